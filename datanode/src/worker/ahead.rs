@@ -114,7 +114,9 @@ impl Worker {
         let orders: SmallVec<[_; GROUP]> = std::iter::from_fn(next).take(GROUP).collect();
         let open = orders.iter().flat_map(|(state, _)| &state.open);
         open.filter_map(|slot| self.write_sets.get(*slot)).for_each(WriteSet::prefetch);
-        let slots = orders.iter().filter_map(|(_, order)| self.find_numbered(order.partition, order.number));
+        let slots = orders
+            .iter()
+            .filter_map(|(_, order)| self.write_sets.find_numbered(&self.cx, order.partition, order.number));
         let sets: SmallVec<[&WriteSet; GROUP]> = slots.filter_map(|slot| self.write_sets.get(slot)).collect();
         self.prefetch_images(&sets);
         orders.len()

@@ -11,10 +11,10 @@ impl Worker {
     pub(super) fn has_backlog(&self) -> bool {
         self.cx.pacing.has_work()
             || self.ticker.has_work()
-            || self.reclaims_eagerly()
+            || self.reclaim.reclaims_eagerly(&self.cx, &self.moves)
             || self.eviction.has_work()
-            || self.can_load()
-            || self.has_disk_table_work()
+            || self.redo.can_load(&self.cx, &self.cold)
+            || self.cold.has_disk_table_work(&self.cx)
             || !self.write_sets.unapplied().is_empty()
             || self.participant.is_releasing()
             || self.cx.store.versions().has_garbage()
@@ -32,14 +32,14 @@ impl Worker {
             self.run_tasks();
         }
         self.apply_slice();
-        self.release_slice();
+        self.participant.release_slice(&mut self.cx);
         self.maintain();
         if self.eviction.has_work() {
             self.evict();
         }
         self.run_disk_table_work();
-        self.load_blocks();
-        if self.reclaims_eagerly() {
+        self.redo.load_blocks(&mut self.cx, &self.cold);
+        if self.reclaim.reclaims_eagerly(&self.cx, &self.moves) {
             self.reclaim_memory();
         }
         if self.cx.pacing.resume_takeovers() {
@@ -58,24 +58,25 @@ impl Worker {
             Job::Write { slot, transaction } => self.resume(slot, transaction, Wait::Memory),
             Job::Undo { slot, transaction } => {
                 if self.participant.locals().get(slot).is_some_and(|local| local.id == transaction)
-                    && !self.continue_undo(slot)
+                    && !self.participant.continue_undo(&mut self.cx, &mut self.write_sets, slot)
                 {
-                    self.postpone(Job::Undo { slot, transaction });
+                    self.cx.postpone(Job::Undo { slot, transaction });
                 }
             }
             Job::Prepare(coordinator, ..) | Job::Decide(coordinator, _)
-                if !self.is_coordinator_alive(&coordinator) => {}
+                if !self.cx.is_coordinator_alive(&coordinator) => {}
             #[cfg(feature = "mutations")]
             job @ Job::Decide(..)
-                if self.redo.is_congested() && self.mutated(crate::mutation::Mutation::WaitForCongestion) =>
+                if self.redo.is_congested()
+                    && self.cx.mutated(crate::mutation::Mutation::WaitForCongestion) =>
             {
                 self.cx.pacing.throttle(job)
             }
             Job::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
             Job::Decide(coordinator, request) => self.on_decide(coordinator, request),
-            Job::Outcome(link, request) => self.on_outcome_req(link, request),
+            Job::Outcome(link, request) => self.write_sets.on_outcome_req(&mut self.cx, link, request),
             Job::Resolve(partition, transaction) => {
-                if let Some(slot) = self.find_write_set(partition, transaction) {
+                if let Some(slot) = self.write_sets.find_write_set(&self.cx, partition, transaction) {
                     self.try_resolve(slot);
                 }
             }
@@ -84,7 +85,9 @@ impl Worker {
 
     pub(super) fn on_slice_replicated(&mut self, number: u64) {
         match self.cx.pacing.take_paused(number) {
-            Some(job @ Job::Decide(..)) if !self.disk_keeps_up() => self.cx.pacing.throttle(job),
+            Some(job @ Job::Decide(..)) if !self.redo.disk_keeps_up(&self.cx, &self.cold) => {
+                self.cx.pacing.throttle(job)
+            }
             Some(job) => self.cx.pacing.resume(job),
             None => {}
         }

@@ -16,6 +16,7 @@ use twofold_proto::{
 use super::{
     Worker,
     context::{ClientPeer, Peer, Said},
+    replica::on_copy_begin,
     tasks::Task,
 };
 
@@ -32,7 +33,7 @@ impl Worker {
             LinkInput::Hello { connection, hello } => self.on_hello(connection, &hello),
             LinkInput::Connected { link, incarnation, received } => {
                 if self.cx.links.connected(link, incarnation, received).is_err() {
-                    self.link_effect(LinkEffect::Disconnect { link });
+                    self.cx.link_effect(LinkEffect::Disconnect { link });
                 }
             }
             // The driver tries again; the next view tells whether it is worth it.
@@ -56,7 +57,7 @@ impl Worker {
         } else if hello.from.node.0 != 0 && !self.cx.config.has_node(hello.from.node) {
             // It may be a new data node, which must not be taken for a client.
             refused(true, &format!("node {} is not in this node's configuration", hello.from.node))
-        } else if let Some(link) = self.abandoned_link(hello) {
+        } else if let Some(link) = self.cx.abandoned_link(hello) {
             // The client gets a new link with its next attempt. This one could be a delayed duplicate.
             self.drop_client(link);
             refused(true, "the session's earlier link is being closed")
@@ -74,12 +75,12 @@ impl Worker {
             let session = hello.incarnation;
             self.cx.peers.add_client(link, session, self.cx.now);
             self.cx.outcomes.session_known(session);
-            self.announce_view(link);
+            self.cx.announce_view(link);
             let reply = self.cx.links.accept(link, hello);
-            self.announce_time();
+            self.cx.announce_time();
             (Some(link), reply)
         };
-        self.link_effect(LinkEffect::Answer { connection, link, reply });
+        self.cx.link_effect(LinkEffect::Answer { connection, link, reply });
     }
 
     /// Disconnects API nodes that were removed from the cluster.
@@ -97,11 +98,11 @@ impl Worker {
     pub(super) fn drop_client(&mut self, link: LinkId) {
         let Some(client) = self.cx.peers.remove_client(link) else { return };
         self.cx.links.remove(link);
-        self.link_effect(LinkEffect::Close { link });
+        self.cx.link_effect(LinkEffect::Close { link });
         self.cx.outcomes.session_gone(client.session, self.cx.now);
-        self.abort_session(client.session);
+        self.coordinator.abort_session(&mut self.cx, client.session);
         self.disowned.forget(client.session);
-        self.unpin_all(link);
+        self.snapshots.unpin_all(&mut self.cx, link);
     }
 
     fn on_frame(&mut self, id: LinkId, header: &FrameHeader, payload: &[u8]) {
@@ -206,11 +207,19 @@ impl Worker {
                 (options, Kind::ExecuteReq, body) => self.on_execute(coordinator, body, options)?,
                 _ => return Err(Malformed("LockingReq")),
             },
-            Kind::ExecuteConf | Kind::BlockedConf => self.on_execute_conf(sender, kind, body)?,
-            Kind::YieldOrd => self.on_yield(coordinator, message::control(body)?),
-            Kind::ProbeOrd => self.on_probe(message::control(body)?),
-            Kind::CycleOrd => self.on_cycle(message::control(body)?),
-            Kind::ExecuteRef => self.on_execute_ref(sender, message::control(body)?),
+            Kind::ExecuteConf | Kind::BlockedConf => {
+                self.coordinator.on_execute_conf(&mut self.cx, sender, kind, body)?
+            }
+            Kind::YieldOrd => self.participant.on_yield(&mut self.cx, coordinator, message::control(body)?),
+            Kind::ProbeOrd => {
+                self.participant.on_probe(&mut self.cx, &self.coordinator, message::control(body)?)
+            }
+            Kind::CycleOrd => {
+                self.participant.on_cycle(&mut self.cx, &mut self.write_sets, message::control(body)?)
+            }
+            Kind::ExecuteRef => {
+                self.coordinator.on_execute_ref(&mut self.cx, sender, message::control(body)?)
+            }
             Kind::UndoOrd => self.cx.tasks.push_back(Task::Undo(coordinator, message::control(body)?)),
             Kind::WoundOrd => self.cx.tasks.push_back(Task::Wounded(message::control(body)?)),
             Kind::EndOrd => self.cx.tasks.push_back(Task::End(coordinator, message::control(body)?)),
@@ -218,21 +227,33 @@ impl Worker {
                 let (request, reply) = message::control_with_tail(body)?;
                 self.on_prepare(coordinator, request, reply);
             }
-            Kind::PrepareConf => self.on_prepare_conf(Some(sender), message::control(body)?),
-            Kind::PrepareRef => self.on_prepare_ref(Some(sender), message::control(body)?),
+            Kind::PrepareConf => {
+                self.coordinator.on_prepare_conf(&mut self.cx, Some(sender), message::control(body)?)
+            }
+            Kind::PrepareRef => {
+                self.coordinator.on_prepare_ref(&mut self.cx, Some(sender), message::control(body)?)
+            }
             Kind::DecideReq => self.on_decide(coordinator, message::control(body)?),
-            Kind::DecideConf => self.on_decide_conf(Some(sender), message::control(body)?),
-            Kind::WriteSetReq => self.on_write_set(Said { sender, under: said_under }, body)?,
+            Kind::DecideConf => {
+                self.coordinator.on_decide_conf(&mut self.cx, Some(sender), message::control(body)?)
+            }
+            Kind::WriteSetReq => {
+                self.write_sets.on_write_set(&mut self.cx, Said { sender, under: said_under }, body)?
+            }
             Kind::DecideOrd => self.on_decide_ord(Said { sender, under: said_under }, body)?,
-            Kind::OutcomeReq => self.on_outcome_req(Some(id), message::control(body)?),
+            Kind::OutcomeReq => {
+                self.write_sets.on_outcome_req(&mut self.cx, Some(id), message::control(body)?)
+            }
             Kind::OutcomeConf => self.on_outcome_conf(message::control(body)?),
             Kind::ReplicaStateOrd => self.on_replica_state(sender.node, message::control(body)?),
-            Kind::CatalogMarkOrd => self.on_catalog_mark(message::control(body)?),
-            Kind::RepairReq => self.on_repair_req(id, body)?,
-            Kind::RepairConf => self.on_repair_conf(id, body)?,
+            Kind::CatalogMarkOrd => {
+                self.marks.on_catalog_mark(&mut self.cx, &mut self.redo, message::control(body)?)
+            }
+            Kind::RepairReq => self.cold.on_repair_req(&mut self.cx, id, body)?,
+            Kind::RepairConf => self.cold.on_repair_conf(&mut self.cx, id, body)?,
             Kind::SpaceOrd => self.cold.note_space(sender, message::control(body)?, self.cx.now),
             Kind::CopyReq => self.on_copy_req(id, body)?,
-            Kind::CopyBeginOrd => self.on_copy_begin(Said { sender, under: said_under }, body)?,
+            Kind::CopyBeginOrd => on_copy_begin(&mut self.cx, Said { sender, under: said_under }, body)?,
             Kind::CopyRowsOrd => self.on_copy_rows(Said { sender, under: said_under }, body)?,
             Kind::CopyEndOrd => self.on_copy_end(Said { sender, under: said_under }, body)?,
             Kind::IncludeOrd => self.on_include(Said { sender, under: said_under }),
@@ -274,13 +295,16 @@ impl Worker {
                 (options, Kind::TransactionReq, body) => self.on_transaction(client, body, options),
                 _ => Err(Malformed("LockingReq")),
             },
-            Kind::PinReq => message::control(body).map(|request| self.on_pin(client, request)),
-            Kind::SealReq => self.on_seal(client, message::control(body)?),
-            Kind::UnpinOrd => Reader::new(body, "UnpinOrd").u64().map(|pin| self.unpin(client, pin)),
+            Kind::PinReq => message::control(body)
+                .map(|request| self.snapshots.on_pin(&mut self.cx, &self.redo, client, request)),
+            Kind::SealReq => self.snapshots.on_seal(&mut self.cx, client, message::control(body)?),
+            Kind::UnpinOrd => {
+                Reader::new(body, "UnpinOrd").u64().map(|pin| self.snapshots.unpin(&mut self.cx, client, pin))
+            }
             Kind::SnapshotReq => self.on_snapshot_req(client, body),
             Kind::ClientCatalogOrd => Reader::new(body, "ClientCatalogOrd")
                 .u64()
-                .map(|version| self.on_client_catalog(client, version)),
+                .map(|version| self.snapshots.on_client_catalog(client, version)),
             Kind::StreamReq => self.on_stream_req(client, body),
             Kind::ScanReq => self.on_scan(client, body),
             Kind::RangeReq => self.on_range(client, body),
@@ -292,17 +316,19 @@ impl Worker {
             Kind::StatusReq => self.on_status(client, &message::control(body)?),
             Kind::MarkOrd => {
                 let mark = Reader::new(body, "MarkOrd").u64()?;
-                self.cx.outcomes.mark(self.session(client), mark);
+                self.cx.outcomes.mark(self.cx.session(client), mark);
                 Ok(())
             }
             Kind::SessionEndOrd => {
                 self.drop_client(client);
                 Ok(())
             }
-            Kind::DurableReq => self.on_durable_req(client, Epoch(Reader::new(body, "DurableReq").u64()?)),
+            Kind::DurableReq => {
+                self.redo.on_durable_req(&mut self.cx, client, Epoch(Reader::new(body, "DurableReq").u64()?))
+            }
             Kind::CancelOrd => {
                 let number = Reader::new(body, "CancelOrd").u64()?;
-                self.on_cancel(TransactionId { session: self.session(client), number });
+                self.on_cancel(TransactionId { session: self.cx.session(client), number });
                 Ok(())
             }
             _ => Err(Malformed("client message")),
@@ -314,13 +340,13 @@ impl Worker {
     fn on_cancel(&mut self, id: TransactionId) {
         let text = format!("the client cancelled the request before node {} completed it", self.cx.own.node);
         let error = Error::new(ErrorCode::Timeout, text);
-        if self.is_in_statement(id) {
+        if self.coordinator.is_in_statement(id) {
             self.cx.counters.cancelled += 1;
-            return self.fail_coordinated(id, error);
+            return self.coordinator.fail_coordinated(&mut self.cx, id, error);
         }
         if let Some(slot) = self.participant.lock_waits().independent_slot(id) {
             self.cx.counters.cancelled += 1;
-            self.statement_failed(slot, None, true, error);
+            self.participant.statement_failed(&mut self.cx, &mut self.write_sets, slot, None, true, error);
         }
     }
 

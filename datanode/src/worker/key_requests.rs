@@ -65,7 +65,7 @@ impl Worker {
                 }
                 run.push(request);
             }
-            let mut takes_reads = self.has_lease() && self.check_load(client).is_ok();
+            let mut takes_reads = self.cx.has_lease() && self.check_load(client).is_ok();
             self.for_each_row(
                 &run,
                 |request| request.place,
@@ -73,7 +73,7 @@ impl Worker {
                     if result.is_err() || worker.run_directly(client, request, takes_reads, &mut table) {
                         return;
                     }
-                    worker.close_batches();
+                    worker.batches.close_batches(&mut worker.cx);
                     result = worker.on_client_message(client, request.kind, request.body);
                     worker.run_tasks();
                     // The request may have raised the table's version, or be waiting.
@@ -82,7 +82,7 @@ impl Worker {
                 },
             );
             if run.len() < RUN || result.is_err() {
-                self.close_batches();
+                self.batches.close_batches(&mut self.cx);
                 return result;
             }
         }
@@ -151,7 +151,8 @@ impl Worker {
         let is_clear = takes_reads
             && self.cx.partitions.served().contains(place.partition)
             && self.cx.links.get(client).is_some_and(|link| link.kept_bytes() <= CLIENT_LINK_BYTES_MAX)
-            && (self.participant.locks().is_empty() || self.undecided(&key).is_none());
+            && (self.participant.locks().is_empty()
+                || self.participant.undecided(&self.cx, &self.write_sets, &key).is_none());
         if is_clear {
             self.answer_read(client, (head.request, body), operation, *place, schema);
         }

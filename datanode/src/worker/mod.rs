@@ -219,7 +219,7 @@ impl Worker {
 
     /// Whether it would serve this partition at this time, if nothing else came before. For the simulator.
     pub fn would_serve(&self, partition: PartitionId, now: Time) -> bool {
-        self.cx.partitions.serves(partition) && self.has_lease_at(now)
+        self.cx.partitions.serves(partition) && self.cx.has_lease_at(now)
     }
 
     /// How many write sets it has confirmed. For the simulator.
@@ -251,15 +251,16 @@ impl Worker {
     #[cfg(feature = "mutations")]
     pub fn set_mutation(&mut self, mutation: Option<crate::mutation::Mutation>) {
         self.cx.mutation = mutation;
-        if self.mutated(crate::mutation::Mutation::SkipIndexAtUpdate) {
+        if self.cx.mutated(crate::mutation::Mutation::SkipIndexAtUpdate) {
             self.cx.store.skip_index_at_update();
         }
-        if self.mutated(crate::mutation::Mutation::AskUnbuiltIndex) {
+        if self.cx.mutated(crate::mutation::Mutation::AskUnbuiltIndex) {
             self.cx.store.answer_by_unbuilt_indexes();
         }
         self.cx.store.versions_mut().skips_entries =
-            self.mutated(crate::mutation::Mutation::ForgetVersionEntries);
-        self.cx.store.versions_mut().skips_deleted = self.mutated(crate::mutation::Mutation::ForgetVersions);
+            self.cx.mutated(crate::mutation::Mutation::ForgetVersionEntries);
+        self.cx.store.versions_mut().skips_deleted =
+            self.cx.mutated(crate::mutation::Mutation::ForgetVersions);
     }
 
     fn step_node(&mut self, input: ToWorker) {
@@ -270,34 +271,34 @@ impl Worker {
                 self.cx.config = config;
                 self.drop_removed_clients();
                 self.cx.store.set_data_memory(data_memory);
-                self.divide_memory();
+                self.cx.divide_memory();
             }
             ToWorker::Version(version) => {
                 self.cx.version = version;
-                self.find_redis_databases();
-                self.find_caches();
+                self.redis.find_redis_databases(&mut self.cx);
+                self.eviction.find_caches(&mut self.cx, &self.redis);
                 // Older workers neither forward deadlock probes nor yield locks.
                 if version >= ClusterVersion::V6 {
                     self.participant.grant_in_arrival_order();
                     self.coordinator.order_locks();
                 }
             }
-            ToWorker::Remembered(view) => self.on_remembered(view),
+            ToWorker::Remembered(view) => self.write_sets.on_remembered(&mut self.cx, view),
             ToWorker::Lease(until) => self.cx.membership.set_lease(until),
             ToWorker::Fenced(life) => self.on_fenced(life),
             ToWorker::Epoch { epoch, complete, durable, wanted, congested, time } => {
-                self.written(durable, wanted, congested);
+                self.redo.written(&mut self.cx, durable, wanted, congested);
                 self.on_epoch(epoch, complete, time);
                 self.report_step();
             }
             ToWorker::Measure => {
                 self.measuring.begin();
-                self.continue_measurement();
+                self.measuring.continue_measurement(&mut self.cx, &self.redo);
             }
             ToWorker::Disk(message) => self.on_disk(message),
             ToWorker::AreYouThere(question) => {
-                self.report_epoch();
-                self.tell_node(Word::Alive(question));
+                self.snapshots.report_epoch(&mut self.cx);
+                self.cx.tell_node(Word::Alive(question));
                 self.tick_if_overdue();
             }
         }
@@ -315,7 +316,7 @@ impl Machine for Worker {
             Input::Link(input) => self.step_link(input),
             Input::Node(input) => {
                 self.step_node(input);
-                self.mark_catalog();
+                self.marks.mark_catalog(&mut self.cx, &mut self.redo);
             }
             Input::Timer => {
                 self.on_timer();
@@ -355,13 +356,13 @@ impl Machine for Worker {
             "bytes of pending versions"
         );
         assert_eq!(
-            held + self.coordinated_bytes(),
+            held + self.coordinator.coordinated_bytes(),
             self.cx.memory.statement_bytes(),
             "bytes held for statements"
         );
         self.cx.partitions.check();
-        self.check_write_sets();
-        self.check_query_scans();
+        self.write_sets.check_write_sets(&self.cx);
+        self.query_scans.check_query_scans(&self.observers);
         assert!(!self.cx.store.has_accesses(), "a reader of disk tables was not finished");
         self.cx.store.versions().check();
         assert!(self.cx.tasks.is_empty(), "tasks are left: {:?}", self.cx.tasks);

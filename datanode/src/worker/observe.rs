@@ -5,7 +5,7 @@ use twofold_proto::{
     message::{LockWait, WriteSetHeader},
 };
 
-use super::Worker;
+use super::{Worker, context::Context, participant::ParticipantState};
 
 /// An edge of the wait-for graph.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -35,29 +35,31 @@ impl Worker {
     /// Returns the observations since the last call.
     pub fn take_observed(&mut self) -> Observed {
         self.cx.observed.work += self.participant.take_lock_operations();
-        self.cx.observed.edges = self.wait_edges();
+        self.cx.observed.edges = wait_edges(&self.cx, &self.participant);
         std::mem::take(&mut self.cx.observed)
     }
+}
 
-    pub(super) fn note_confirmed(&mut self, header: &WriteSetHeader) {
-        self.cx.confirmed.0 += 1;
-        self.cx.confirmed.1.insert(header.partition, (header.number, self.cx.membership.view().number));
+impl Context {
+    pub fn note_confirmed(&mut self, header: &WriteSetHeader) {
+        self.confirmed.0 += 1;
+        self.confirmed.1.insert(header.partition, (header.number, self.membership.view().number));
     }
+}
 
-    pub(super) fn record_waits(&mut self) {
-        let edges = self.wait_edges();
-        self.cx.observed.earlier_edges.extend(edges);
-    }
+pub(super) fn record_waits(cx: &mut Context, participant: &ParticipantState) {
+    let edges = wait_edges(cx, participant);
+    cx.observed.earlier_edges.extend(edges);
+}
 
-    fn wait_edges(&self) -> Vec<WaitEdge> {
-        let mut edges = Vec::new();
-        for slot in self.participant.lock_waits().slots() {
-            let LockWait { transaction: waiter, number, .. } =
-                self.lock_wait(slot).expect("it has a deadline");
-            let blockers =
-                self.awaited(slot).into_iter().filter_map(|blocker| self.participant.locals().get(blocker));
-            edges.extend(blockers.map(|blocker| WaitEdge { waiter, number, blocker: blocker.id }));
-        }
-        edges
+fn wait_edges(cx: &Context, participant: &ParticipantState) -> Vec<WaitEdge> {
+    let mut edges = Vec::new();
+    for slot in participant.lock_waits().slots() {
+        let LockWait { transaction: waiter, number, .. } =
+            participant.lock_wait(cx, slot).expect("it has a deadline");
+        let blockers =
+            participant.awaited(slot).into_iter().filter_map(|blocker| participant.locals().get(blocker));
+        edges.extend(blockers.map(|blocker| WaitEdge { waiter, number, blocker: blocker.id }));
     }
+    edges
 }

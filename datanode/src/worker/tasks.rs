@@ -11,8 +11,9 @@ use super::{
     Worker,
     ahead::GROUP,
     context::Action,
-    participant::{Results, Wait},
+    participant::{Results, Wait, decided_everywhere},
     read::Observer,
+    replica::on_counted,
 };
 
 /// What remains to be done in this step, so that handlers need not call each other in circles.
@@ -67,7 +68,7 @@ pub(super) enum Task {
 impl Worker {
     /// Does what handlers left to do, until nothing is left.
     pub(super) fn run_tasks(&mut self) {
-        let mut done = 0;
+        let (own, mut done) = (self.cx.own, 0);
         while !self.cx.tasks.is_empty() {
             if done % GROUP == 0 {
                 self.look_ahead_in_tasks(done == 0);
@@ -77,26 +78,35 @@ impl Worker {
             match task {
                 Task::Resume { slot, transaction, lock } => self.resume(slot, transaction, Wait::Lock(lock)),
                 Task::Executed { transaction, statement, results, entries, blocked } => {
-                    self.on_executed(self.cx.own, transaction, statement, results, &entries, blocked)
+                    self.coordinator
+                        .on_executed(&mut self.cx, own, (transaction, statement), results, &entries, blocked)
                         .expect("written here");
                 }
-                Task::ExecuteFailed(failure) => self.on_execute_ref(self.cx.own, failure),
-                Task::Wounded(wound) => self.on_wounded(wound),
-                Task::Prepared(conf) => self.on_prepare_conf(None, conf),
-                Task::PrepareRefused(refusal) => self.on_prepare_ref(None, refusal),
-                Task::DecideConfirmed(conf) => self.on_decide_conf(None, conf),
+                Task::ExecuteFailed(failure) => self.coordinator.on_execute_ref(&mut self.cx, own, failure),
+                Task::Wounded(wound) => self.coordinator.on_wounded(&mut self.cx, wound),
+                Task::Prepared(conf) => self.coordinator.on_prepare_conf(&mut self.cx, None, conf),
+                Task::PrepareRefused(refusal) => self.coordinator.on_prepare_ref(&mut self.cx, None, refusal),
+                Task::DecideConfirmed(conf) => self.coordinator.on_decide_conf(&mut self.cx, None, conf),
                 Task::Execute { request, operations, options } => {
-                    self.execute(self.coordinator_here(), &request, &operations, options);
+                    self.execute(self.cx.coordinator_here(), &request, &operations, options);
                 }
-                Task::Yield(coordinator, order) => self.on_yield(coordinator, order),
-                Task::Probe(probe) => self.on_probe(probe),
-                Task::Cycle(order) => self.on_cycle(order),
-                Task::Undo(coordinator, undo) => self.on_undo(coordinator, undo),
-                Task::End(coordinator, transaction) => self.on_end(coordinator, transaction),
-                Task::Prepare(request, reply) => self.on_prepare(self.coordinator_here(), request, &reply),
-                Task::Decide(request) => self.on_decide(self.coordinator_here(), request),
+                Task::Yield(coordinator, order) => {
+                    self.participant.on_yield(&mut self.cx, coordinator, order)
+                }
+                Task::Probe(probe) => self.participant.on_probe(&mut self.cx, &self.coordinator, probe),
+                Task::Cycle(order) => self.participant.on_cycle(&mut self.cx, &mut self.write_sets, order),
+                Task::Undo(coordinator, undo) => {
+                    self.participant.on_undo(&mut self.cx, &mut self.write_sets, coordinator, undo)
+                }
+                Task::End(coordinator, transaction) => {
+                    self.participant.on_end(&mut self.cx, &mut self.write_sets, coordinator, transaction)
+                }
+                Task::Prepare(request, reply) => self.on_prepare(self.cx.coordinator_here(), request, &reply),
+                Task::Decide(request) => self.on_decide(self.cx.coordinator_here(), request),
                 Task::Done(action) => self.on_done(action),
-                Task::Outcome { link, request } => self.on_outcome_req(link, request),
+                Task::Outcome { link, request } => {
+                    self.write_sets.on_outcome_req(&mut self.cx, link, request)
+                }
                 Task::OutcomeKnown(conf) => self.on_outcome_conf(conf),
                 Task::Observer(ticket) => self.on_observed(ticket),
             }
@@ -111,23 +121,23 @@ impl Worker {
             }
             Action::Batch(slot) => self.commit_batch(slot),
             Action::Decided { coordinator, transaction, partition } => {
-                self.decided_everywhere(coordinator, transaction, partition);
+                decided_everywhere(&mut self.cx, coordinator, transaction, partition);
             }
             Action::Refused { coordinator, transaction, partition } => {
-                self.send_prepare_ref(coordinator, transaction, partition);
+                self.participant.send_prepare_ref(&mut self.cx, coordinator, transaction, partition);
             }
-            Action::Marked { view, epoch } => self.on_marked(view, epoch),
-            Action::Counted { view, life } => self.on_counted(view, life),
+            Action::Marked { view, epoch } => self.marker.on_marked(&mut self.cx, view, epoch),
+            Action::Counted { view, life } => on_counted(&mut self.cx, view, life),
             Action::Continue(number) => self.on_slice_replicated(number),
         }
     }
 
     /// What a statement or a read waited for has happened, once.
     fn on_observed(&mut self, ticket: u64) {
-        if let Some((slot, transaction)) = self.unblock(ticket) {
+        if let Some((slot, transaction)) = self.participant.unblock(ticket) {
             return self.resume(slot, transaction, Wait::Decision(ticket));
         }
-        match self.count_down(ticket) {
+        match self.observers.count_down(&mut self.cx, ticket) {
             Some(Observer { client, kind: Kind::QueryReq, pin, body, .. }) => {
                 self.query_scans.resume(client, pin, body)
             }

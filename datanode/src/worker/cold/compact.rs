@@ -8,8 +8,16 @@ use std::collections::BTreeSet;
 use twofold_proto::time::Duration;
 use twofold_storage::store::{Hand, RowHandle};
 
-use super::{fetch::Waiter, files::Stream, spill::SLICE_ROWS};
-use crate::{disk::Space, worker::Worker};
+use super::{
+    Cold,
+    fetch::Waiter,
+    files::{Stream, block_bytes},
+    spill::SLICE_ROWS,
+};
+use crate::{
+    disk::Space,
+    worker::{context::Context, replica::Redo},
+};
 
 /// Dead space, as a percentage of the live rows, at which compaction starts: normally, and when the disk is nearly full.
 const DEAD_PERCENT: u64 = 30;
@@ -45,39 +53,37 @@ impl Compaction {
     }
 }
 
-impl Worker {
+impl Cold {
     /// Starts a compaction if one is due.
-    pub(super) fn begin_file_compaction(&mut self) {
-        let (files, usage) = (&mut self.cold.files, &self.cx.store.cold_usage().files);
+    pub(super) fn begin_file_compaction(&mut self, cx: &Context, redo: &Redo) {
+        let (files, usage) = (&mut self.files, &cx.store.cold_usage().files);
         // When space is short, the files of the last compaction must be gone first.
-        let is_full = self.cold.space.own != Space::Ample;
-        if self.cold.compaction.is_some()
+        let is_full = self.space.own != Space::Ample;
+        if self.compaction.is_some()
             || is_full && files.released_bytes > 0
-            || self.cx.store.is_freeing()
-            || !self.redo.is_loaded()
+            || cx.store.is_freeing()
+            || !redo.is_loaded()
         {
             return;
         }
         let settled = files
             .all
             .iter()
-            .filter(|(number, file)| file.rests_until <= self.cx.now && !files.is_being_written(**number));
+            .filter(|(number, file)| file.rests_until <= cx.now && !files.is_being_written(**number));
         let mut candidates: Vec<_> =
             settled.filter_map(|(&number, file)| Some((number, file, *usage.get(&number)?))).collect();
-        let all_live = self.cx.store.cold_usage().live_bytes();
+        let all_live = cx.store.cold_usage().live_bytes();
         let all_dead: u64 = candidates.iter().map(|(_, file, live)| file.bytes.saturating_sub(*live)).sum();
-        let exceeds = |percent: u64| {
-            all_dead > all_live * percent / 100 + self.cx.spill_limits.file_bytes_min as u64 / 2
-        };
+        let exceeds =
+            |percent: u64| all_dead > all_live * percent / 100 + cx.spill_limits.file_bytes_min as u64 / 2;
         let percent = if is_full { DEAD_PERCENT_WHEN_FULL } else { DEAD_PERCENT };
         candidates.retain(|(_, file, live)| {
             file.is_damaged || exceeds(percent) && file.bytes > live + live * percent / 100
         });
         candidates.sort_by_key(|(_, file, live)| (!file.is_damaged, live * 1000 / file.bytes.max(1)));
 
-        let mut budget = (all_live / SHARE)
-            .min(self.cx.store.data_memory() / 4)
-            .max(self.cx.spill_limits.file_bytes_min as u64);
+        let mut budget =
+            (all_live / SHARE).min(cx.store.data_memory() / 4).max(cx.spill_limits.file_bytes_min as u64);
         let mut chosen = BTreeSet::new();
         for (number, _, live) in candidates {
             chosen.insert(number);
@@ -87,70 +93,65 @@ impl Worker {
         if !chosen.is_empty() {
             chosen.iter().for_each(|&number| files.close(number));
             let (hand, is_behind) = (Some(Hand::default()), exceeds(DEAD_PERCENT_MAX));
-            self.cold.compaction =
-                Some(Compaction { files: chosen, hand, is_behind, ..Compaction::default() });
+            self.compaction = Some(Compaction { files: chosen, hand, is_behind, ..Compaction::default() });
         }
     }
 
     /// Whether spilling must pause, so that dead space stays bounded.
     pub(super) fn yields_to_compaction(&self) -> bool {
-        self.cold.compaction.as_ref().is_some_and(|Compaction { is_behind, written, .. }| {
+        self.compaction.as_ref().is_some_and(|Compaction { is_behind, written, .. }| {
             *is_behind && written[Stream::Spill as usize] > written[Stream::Compaction as usize]
         })
     }
 
-    /// Whether [`Worker::compact_files`] has something to do.
+    /// Whether [`Cold::compact_files`] has something to do.
     #[inline]
-    pub(super) fn can_compact_files(&self) -> bool {
-        self.cold.compaction.as_ref().is_some_and(|compaction| match compaction.hand {
+    pub(super) fn can_compact_files(&self, cx: &Context) -> bool {
+        self.compaction.as_ref().is_some_and(|compaction| match compaction.hand {
             _ if compaction.is_fetching => false,
-            Some(_) => self.cold.files.takes_rows(Stream::Compaction, self.cx.now),
-            None => !self.cold.files.is_writing(Stream::Compaction),
+            Some(_) => self.files.takes_rows(Stream::Compaction, cx.now),
+            None => !self.files.is_writing(Stream::Compaction),
         })
     }
 
     /// Runs one slice of the compaction.
-    pub(super) fn compact_files(&mut self) {
-        let batch_bytes = 2 * self.block_bytes();
-        let Some(compaction) = &mut self.cold.compaction else { return };
-        let Some(hand) = compaction.hand else { return self.end_file_compaction() };
+    pub(super) fn compact_files(&mut self, cx: &mut Context, redo: &Redo) {
+        let batch_bytes = 2 * block_bytes(cx);
+        let Some(compaction) = &mut self.compaction else { return };
+        let Some(hand) = compaction.hand else { return self.end_file_compaction(cx, redo) };
         let limits = (SLICE_ROWS, batch_bytes - compaction.batch_bytes().min(batch_bytes));
-        compaction.hand = self.cx.store.evacuate(
-            hand,
-            limits,
-            |file| compaction.files.contains(&file),
-            &mut compaction.batch,
-        );
+        compaction.hand =
+            cx.store.evacuate(hand, limits, |file| compaction.files.contains(&file), &mut compaction.batch);
         if compaction.hand.is_none()
             || compaction.batch_bytes() >= batch_bytes
             || compaction.batch.len() >= BATCH_ROWS
         {
             compaction.is_fetching = true;
             let stubs = compaction.batch.clone();
-            self.fetch(Waiter::Compaction, Some(stubs), false);
+            self.fetch(cx, Waiter::Compaction, Some(stubs), false);
         }
     }
 
     /// Writes the fetched batch. A lost row stays where it is, so that reading it remains an error.
-    pub(super) fn rewrite_batch(&mut self) {
-        let compaction = self.cold.compaction.as_mut().expect("it waits for its batch");
+    pub(super) fn rewrite_batch(&mut self, cx: &mut Context) {
+        let compaction = self.compaction.as_mut().expect("it waits for its batch");
         compaction.is_fetching = false;
         for stub in compaction.batch.drain(..) {
-            if let Some(body) = self.cx.store.fetched_body(stub.address()) {
-                self.cold.counts.compacted_bytes += body.len() as u64;
-                self.cold.files.append(Stream::Compaction, stub, body, self.cx.now);
+            if let Some(body) = cx.store.fetched_body(stub.address()) {
+                self.counts.compacted_bytes += body.len() as u64;
+                self.files.append(Stream::Compaction, stub, body, cx.now);
             }
         }
-        self.write_block(Stream::Compaction, 1);
+        self.write_block(cx, Stream::Compaction, 1);
     }
 
-    fn end_file_compaction(&mut self) {
-        for number in self.cold.compaction.take().into_iter().flat_map(|compaction| compaction.files) {
-            self.cold.files.all.entry(number).and_modify(|file| file.rests_until = self.cx.now + REST);
+    fn end_file_compaction(&mut self, cx: &mut Context, redo: &Redo) {
+        for number in self.compaction.take().into_iter().flat_map(|compaction| compaction.files) {
+            self.files.all.entry(number).and_modify(|file| file.rests_until = cx.now + REST);
         }
-        self.cold.counts.compactions += 1;
-        self.cold.spill.wake();
-        self.release_files();
-        self.begin_file_compaction();
+        self.counts.compactions += 1;
+        self.spill.wake();
+        self.release_files(cx);
+        self.begin_file_compaction(cx, redo);
     }
 }

@@ -12,12 +12,15 @@ use twofold_storage::{
     store::{RowHandle, Store},
 };
 
-use super::repair::Repair;
+use super::{
+    Cold,
+    repair::{Repair, answer_repair},
+};
 use crate::{
     disk::{RowRead, RowReadResult},
     worker::{
         Effect, Worker,
-        context::{BYTES_PER_UNIT, ROW_WORK, check_statement_bytes},
+        context::{BYTES_PER_UNIT, Context, ROW_WORK, check_statement_bytes},
         participant::Wait,
     },
 };
@@ -126,19 +129,20 @@ impl Fetches {
     }
 }
 
-impl Worker {
+impl Cold {
     /// Ends a client's request that may have met cold rows. If it lacked any, it has not been answered, and will run again.
     #[inline]
-    pub(in crate::worker) fn finish_read(
+    pub fn finish_read(
         &mut self,
+        cx: &mut Context,
         client: LinkId,
         (kind, pin, body): (Kind, Option<u64>, &[u8]),
         promotes: impl FnOnce(&Store) -> bool,
     ) -> Result<(), Error> {
-        if !self.cx.store.has_accesses() {
+        if !cx.store.has_accesses() {
             return Ok(());
         }
-        self.await_rows(promotes(&self.cx.store), || Waiter::Request {
+        self.await_rows(cx, promotes(&cx.store), || Waiter::Request {
             client,
             kind,
             pin,
@@ -150,21 +154,22 @@ impl Worker {
     /// Ends a reader. Returns a ticket if it lacked rows, or an error if the first of them is lost. With `promotes`, its rows
     /// count as used.
     #[inline(never)]
-    pub(in crate::worker) fn await_rows(
+    pub fn await_rows(
         &mut self,
+        cx: &mut Context,
         promotes: bool,
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<Option<u64>, Error> {
-        let accesses = self.cx.store.take_accesses(promotes);
+        let accesses = cx.store.take_accesses(promotes);
         let Some(missing) = accesses.missing else { return Ok(None) };
-        let fetches = &mut self.cold.fetches;
+        let fetches = &mut self.fetches;
         if let Some(State::Finished(Err(error))) =
             fetches.all.get(&fetch_id(missing)).map(|fetch| &fetch.state)
         {
             return Err(error.clone());
         }
         fetches.bytes_max =
-            self.cx.spill_limits.fetched_bytes_max.min((self.cx.store.data_memory() / MEMORY_SHARE) as usize);
+            cx.spill_limits.fetched_bytes_max.min((cx.store.data_memory() / MEMORY_SHARE) as usize);
         // A request's own pins do not count, so one that needs more than the limit gets its turn when it is alone.
         let is_admitted = match fetches.resumed_bytes {
             Some(own) => fetches.bytes - own <= fetches.bytes_max,
@@ -172,16 +177,22 @@ impl Worker {
         };
         let waiter = waiter();
         if let Waiter::Request { client, body, .. } = &waiter {
-            check_statement_bytes(self.cx.own, fetches.request_bytes + body.len())?;
+            check_statement_bytes(cx.own, fetches.request_bytes + body.len())?;
             fetches.request_bytes += body.len();
-            self.cx.peers.opened(*client, 1);
+            cx.peers.opened(*client, 1);
         }
-        Ok(Some(self.fetch(waiter, is_admitted.then_some(accesses.stubs), promotes)))
+        Ok(Some(self.fetch(cx, waiter, is_admitted.then_some(accesses.stubs), promotes)))
     }
 
     /// Pins rows for a waiter, or queues it if `stubs` is `None`. Returns its ticket.
-    pub(super) fn fetch(&mut self, waiter: Waiter, stubs: Option<Vec<RowHandle>>, promotes: bool) -> u64 {
-        let (ticket, fetches, is_queued) = (self.cx.ticket(), &mut self.cold.fetches, stubs.is_none());
+    pub(super) fn fetch(
+        &mut self,
+        cx: &mut Context,
+        waiter: Waiter,
+        stubs: Option<Vec<RowHandle>>,
+        promotes: bool,
+    ) -> u64 {
+        let (ticket, fetches, is_queued) = (cx.ticket(), &mut self.fetches, stubs.is_none());
 
         let (mut waiting, mut reads) = (Waiting { waiter, pins: SmallVec::new(), left: 0 }, Vec::new());
         let mut stubs = stubs.unwrap_or_default();
@@ -201,18 +212,49 @@ impl Worker {
             if is_queued { &mut fetches.queued } else { &mut fetches.ready }.push_back(ticket);
         }
         fetches.waiting.insert(ticket, waiting);
-        self.start_reads(reads);
+        self.start_reads(cx, reads);
         ticket
     }
 
-    pub(super) fn start_reads(&mut self, reads: Vec<RowRead>) {
+    pub(super) fn start_reads(&mut self, cx: &mut Context, reads: Vec<RowRead>) {
         if !reads.is_empty() {
-            self.cold.counts.reads += reads.len() as u64;
-            self.cold.counts.read_bytes += reads.iter().map(|read| u64::from(read.length)).sum::<u64>();
-            self.cx.effects.push(Effect::ReadRows(reads));
+            self.counts.reads += reads.len() as u64;
+            self.counts.read_bytes += reads.iter().map(|read| u64::from(read.length)).sum::<u64>();
+            cx.effects.push(Effect::ReadRows(reads));
         }
     }
 
+    pub(super) fn finish_fetch(&mut self, cx: &mut Context, id: u64, result: Result<&[u8], Error>) {
+        let Fetches { all, waiting, ready, .. } = &mut self.fetches;
+        let fetch = all.get_mut(&id).expect("it is unfinished");
+        fetch.state = State::Finished(result.map(|body| cx.store.add_fetched(&fetch.stub, body)));
+        for ticket in fetch.tickets.drain(..) {
+            let waiting = waiting.get_mut(&ticket).expect("a waiter stays until its rows are fetched");
+            waiting.left -= 1;
+            ready.extend((waiting.left == 0).then_some(ticket));
+        }
+        if fetch.pins == 0 {
+            self.unpin_row(cx, id);
+        }
+    }
+
+    fn unpin_row(&mut self, cx: &mut Context, id: u64) {
+        let Entry::Occupied(mut entry) = self.fetches.all.entry(id) else { panic!("fetch {id} is pinned") };
+        if entry.get().pins > 1 {
+            entry.get_mut().pins -= 1;
+            return;
+        }
+        let Fetch { stub, promotes, .. } = &*entry.remove();
+        self.fetches.bytes -= memory_of(stub);
+        #[cfg(feature = "mutations")]
+        if *promotes && cx.mutated(crate::mutation::Mutation::PromoteStaleRow) {
+            cx.store.promote_unchecked(stub);
+        }
+        cx.store.remove_fetched(stub, *promotes && self.can_promote(cx, memory_of(stub)));
+    }
+}
+
+impl Worker {
     pub(super) fn on_rows_read(&mut self, results: Vec<RowReadResult>) {
         for (id, result) in results {
             let fetch = self.cold.fetches.all.get_mut(&id).expect("a fetch outlives its read");
@@ -225,50 +267,19 @@ impl Worker {
                 false => Err("checksum mismatch".into()),
             });
             for (buddy, their_id) in std::mem::take(buddies) {
-                self.answer_repair(buddy, their_id, Some(result.as_deref().unwrap_or_default()));
+                answer_repair(&mut self.cx, buddy, their_id, Some(result.as_deref().unwrap_or_default()));
             }
             match result {
-                Ok(body) => self.finish_fetch(id, Ok(&body)),
+                Ok(body) => self.cold.finish_fetch(&mut self.cx, id, Ok(&body)),
                 // If a buddy's request could start a repair, replicas would ask each other for a lost row forever.
                 Err(_) if is_for_buddies => {
                     self.cold.files.note_damage(file);
-                    self.unpin_row(id);
+                    self.cold.unpin_row(&mut self.cx, id);
                 }
-                Err(cause) => self.begin_repair(id, &cause),
+                Err(cause) => self.cold.begin_repair(&mut self.cx, id, &cause),
             }
         }
         self.resume_waiters();
-    }
-
-    pub(super) fn finish_fetch(&mut self, id: u64, result: Result<&[u8], Error>) {
-        let Fetches { all, waiting, ready, .. } = &mut self.cold.fetches;
-        let fetch = all.get_mut(&id).expect("it is unfinished");
-        fetch.state = State::Finished(result.map(|body| self.cx.store.add_fetched(&fetch.stub, body)));
-        for ticket in fetch.tickets.drain(..) {
-            let waiting = waiting.get_mut(&ticket).expect("a waiter stays until its rows are fetched");
-            waiting.left -= 1;
-            ready.extend((waiting.left == 0).then_some(ticket));
-        }
-        if fetch.pins == 0 {
-            self.unpin_row(id);
-        }
-    }
-
-    fn unpin_row(&mut self, id: u64) {
-        let Entry::Occupied(mut entry) = self.cold.fetches.all.entry(id) else {
-            panic!("fetch {id} is pinned")
-        };
-        if entry.get().pins > 1 {
-            entry.get_mut().pins -= 1;
-            return;
-        }
-        let Fetch { stub, promotes, .. } = &*entry.remove();
-        self.cold.fetches.bytes -= memory_of(stub);
-        #[cfg(feature = "mutations")]
-        if *promotes && self.mutated(crate::mutation::Mutation::PromoteStaleRow) {
-            self.cx.store.promote_unchecked(stub);
-        }
-        self.cx.store.remove_fetched(stub, *promotes && self.can_promote(memory_of(stub)));
     }
 
     /// Runs waiters again, for as long as this event-loop iteration has time.
@@ -283,7 +294,7 @@ impl Worker {
             fetches.resumed_bytes = Some(bytes);
             self.run_waiter(ticket, waiter);
             self.cold.fetches.resumed_bytes = None;
-            pins.into_iter().for_each(|id| self.unpin_row(id));
+            pins.into_iter().for_each(|id| self.cold.unpin_row(&mut self.cx, id));
             self.cx.pacing.charge(ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
             self.run_tasks();
         }
@@ -298,7 +309,7 @@ impl Worker {
             }
             Waiter::Statement { slot, transaction } => self.resume(slot, transaction, Wait::Rows(ticket)),
             Waiter::Copy(link) => self.resume_copies(link),
-            Waiter::Compaction => self.rewrite_batch(),
+            Waiter::Compaction => self.cold.rewrite_batch(&mut self.cx),
             Waiter::Scrub => self.cold.scrub.is_fetching = false,
         }
     }

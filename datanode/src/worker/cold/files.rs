@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use twofold_proto::time::{Duration, Time};
 use twofold_storage::{arena::ColdUsage, cold::Address, store::RowHandle};
 
-use crate::{disk::ToRowFiles, worker::Worker};
+use super::{Cold, tell_row_files};
+use crate::{disk::ToRowFiles, worker::context::Context};
 
 /// Blocks of one stream that are being written at once.
 const BLOCKS_IN_FLIGHT: usize = 4;
@@ -139,18 +140,10 @@ impl Files {
     }
 }
 
-impl Worker {
-    pub(super) fn block_bytes(&self) -> usize {
-        self.cx
-            .spill_limits
-            .block_bytes
-            .min((self.cx.store.data_memory() / BLOCKS_PER_MEMORY) as usize)
-            .max(1)
-    }
-
+impl Cold {
     /// Writes the block of a stream, if it has at least so many bytes.
-    pub(super) fn write_block(&mut self, stream: Stream, least: usize) {
-        let Files { all, numbers, outputs, in_flight, .. } = &mut self.cold.files;
+    pub(super) fn write_block(&mut self, cx: &mut Context, stream: Stream, least: usize) {
+        let Files { all, numbers, outputs, in_flight, .. } = &mut self.files;
         let output = &mut outputs[stream as usize];
         let Some((next, stride)) = numbers.as_mut().filter(|_| output.bodies.len() >= least) else { return };
         let number = *output.file.get_or_insert_with(|| {
@@ -162,7 +155,7 @@ impl Worker {
         let spare = Vec::with_capacity(output.bodies.len() * 5 / 4);
         let (mut bodies, mut block) =
             (std::mem::replace(&mut output.bodies, spare), std::mem::take(&mut output.block));
-        bodies.resize(bodies.len().next_multiple_of(self.cx.spill_limits.alignment), 0);
+        bodies.resize(bodies.len().next_multiple_of(cx.spill_limits.alignment), 0);
         let file = all.entry(number).or_default();
         let offset = file.bytes as u32;
         file.bytes += bodies.len() as u64;
@@ -172,47 +165,46 @@ impl Worker {
         in_flight.push_back((stream, number, block));
 
         // The space that is reserved for a compaction must hold a whole file.
-        let live = self.cx.store.cold_usage().live_bytes();
-        let most = (live / FILES).min(self.cx.store.data_memory() / 4).min(FILE_BYTES_MAX);
-        output.file.take_if(|_| file.bytes >= most.max(self.cx.spill_limits.file_bytes_min as u64));
-        self.cold.counts.written_bytes += bodies.len() as u64;
-        if let Some(compaction) = &mut self.cold.compaction {
+        let live = cx.store.cold_usage().live_bytes();
+        let most = (live / FILES).min(cx.store.data_memory() / 4).min(FILE_BYTES_MAX);
+        output.file.take_if(|_| file.bytes >= most.max(cx.spill_limits.file_bytes_min as u64));
+        self.counts.written_bytes += bodies.len() as u64;
+        if let Some(compaction) = &mut self.compaction {
             compaction.written[stream as usize] += bodies.len();
         }
-        self.tell_row_files(ToRowFiles::Write(number, offset, bodies));
+        tell_row_files(cx, ToRowFiles::Write(number, offset, bodies));
     }
 
-    pub(super) fn on_block_written(&mut self, is_written: bool) {
-        let (_, number, block) = self.cold.files.in_flight.pop_front().expect("a block was being written");
+    pub(super) fn on_block_written(&mut self, cx: &mut Context, is_written: bool) {
+        let (_, number, block) = self.files.in_flight.pop_front().expect("a block was being written");
         let mut cell = Vec::new();
         for (row, address) in &block.rows {
             #[cfg(feature = "mutations")]
-            let row =
-                &self.cx.store.unchecked(row, self.mutated(crate::mutation::Mutation::InstallStaleAddress));
-            self.cx.store.finish_write(row, is_written.then_some(*address), &mut cell);
+            let row = &cx.store.unchecked(row, cx.mutated(crate::mutation::Mutation::InstallStaleAddress));
+            cx.store.finish_write(row, is_written.then_some(*address), &mut cell);
         }
         if !is_written {
-            self.cold.files.close(number);
-            self.cold.files.retry_at = self.cx.now + RETRY_AFTER;
+            self.files.close(number);
+            self.files.retry_at = cx.now + RETRY_AFTER;
         }
-        self.cold.spill.wake();
+        self.spill.wake();
     }
 
     /// Releases the files that no row, retained version, read or write refers to.
-    pub(super) fn release_files(&mut self) {
-        let files = &mut self.cold.files;
+    pub(super) fn release_files(&mut self, cx: &mut Context) {
+        let files = &mut self.files;
         let is_needed = |number: u32| {
             let (is_retained, is_read) =
-                (self.cx.store.versions().needs_file(number), self.cold.fetches.needs_file(number));
+                (cx.store.versions().needs_file(number), self.fetches.needs_file(number));
             #[cfg(feature = "mutations")]
             let (is_retained, is_read) = (
-                is_retained && self.cx.mutation != Some(crate::mutation::Mutation::ReleaseRetainedRows),
-                is_read && self.cx.mutation != Some(crate::mutation::Mutation::ReleaseUnderReads),
+                is_retained && cx.mutation != Some(crate::mutation::Mutation::ReleaseRetainedRows),
+                is_read && cx.mutation != Some(crate::mutation::Mutation::ReleaseUnderReads),
             );
-            self.cx.store.cold_usage().files.contains_key(&number)
+            cx.store.cold_usage().files.contains_key(&number)
                 || is_retained
                 || is_read
-                || self.cold.compaction.as_ref().is_some_and(|compaction| compaction.needs_file(number))
+                || self.compaction.as_ref().is_some_and(|compaction| compaction.needs_file(number))
                 || files.is_being_written(number)
         };
         let unused: Vec<u32> = files.all.keys().copied().filter(|&number| !is_needed(number)).collect();
@@ -221,7 +213,11 @@ impl Worker {
             files.close(number);
         }
         if !unused.is_empty() {
-            self.tell_row_files(ToRowFiles::Release(unused));
+            tell_row_files(cx, ToRowFiles::Release(unused));
         }
     }
+}
+
+pub(super) fn block_bytes(cx: &Context) -> usize {
+    cx.spill_limits.block_bytes.min((cx.store.data_memory() / BLOCKS_PER_MEMORY) as usize).max(1)
 }

@@ -33,7 +33,7 @@ use twofold_redis::value::head::Head;
 
 pub(super) use self::fetch::Waiter;
 use self::{compact::Compaction, fetch::Fetches, files::Files, scrub::Scrub, space::Shortage, spill::Spill};
-use super::{Effect, Worker};
+use super::{Effect, Worker, context::Context};
 use crate::disk::{FromRowFiles, Space, ToDisk, ToRowFiles};
 
 /// How often files are released, compaction is considered, and the disk is told the worker's status.
@@ -111,6 +111,24 @@ impl Cold {
     pub fn note_space(&mut self, worker: Endpoint, space: Space, now: Time) {
         self.space.note(worker, space, now);
     }
+
+    /// A table has become a disk table, so the rows that it already has must join the row cache.
+    pub fn admit_all_rows(&mut self) {
+        self.spill.admit_all();
+    }
+
+    #[inline]
+    pub fn has_disk_table_work(&self, cx: &Context) -> bool {
+        self.fetches.has_ready() || self.wants_spill(cx) || self.can_compact_files(cx)
+    }
+
+    /// Logs at most one warning per second, since a lost file damages thousands of rows.
+    fn warn(&mut self, cx: &mut Context, text: String) {
+        if self.warned.is_none_or(|at| cx.now.since(at) >= Duration::from_secs(1)) {
+            self.warned = Some(cx.now);
+            cx.effects.push(Effect::Warn(text));
+        }
+    }
 }
 
 /// The sweeper of Redis pages must know the generation of a cold head row. Such a table is recognized by its column types,
@@ -130,30 +148,15 @@ impl Worker {
         self.cx.spill_limits = limits;
     }
 
-    /// Follows a new definition of a disk table.
-    pub(super) fn define_disk_table(&mut self, schema: &Arc<Schema>) {
-        self.cx.store.set_step_bytes(self.cx.spill_limits.step_bytes);
-        self.cx.store.define_disk_table(schema, resident_prefixes(schema), self.cx.spill_limits.saving_min);
-    }
-
-    /// A table has become a disk table, so the rows that it already has must join the row cache.
-    pub(super) fn admit_all_rows(&mut self) {
-        self.cold.spill.admit_all();
-    }
-
     pub(super) fn on_row_files(&mut self, message: FromRowFiles) {
         match message {
             FromRowFiles::Numbers(first, stride) => self.cold.files.numbers = Some((first, stride)),
             FromRowFiles::Shares(shares) => self.cold.files.adopt(shares, self.cx.store.cold_usage()),
-            FromRowFiles::Written(is_written) => self.on_block_written(is_written),
+            FromRowFiles::Written(is_written) => self.cold.on_block_written(&mut self.cx, is_written),
             FromRowFiles::Deleted(bytes) => self.cold.files.released_bytes -= bytes,
             FromRowFiles::Space(space) => self.cold.space.own = space,
             FromRowFiles::Read(results) => self.on_rows_read(results),
         }
-    }
-
-    pub(super) fn tell_row_files(&mut self, message: ToRowFiles) {
-        self.cx.effects.push(Effect::Disk(ToDisk::RowFiles(self.cx.own.worker, message)));
     }
 
     pub(super) fn tick_disk_tables(&mut self) {
@@ -161,44 +164,29 @@ impl Worker {
             return;
         }
         self.spill();
-        let is_overflowing = self.is_overflowing();
+        let is_overflowing = self.cold.is_overflowing(&self.cx);
         if std::mem::replace(&mut self.cold.spill.is_overflowing, is_overflowing) != is_overflowing
             || self.cx.now.since(self.cold.reviewed) >= REVIEW_EVERY
         {
             self.cold.reviewed = self.cx.now;
-            self.tell_row_files(ToRowFiles::Status {
-                used_bytes: self.cx.store.used_bytes(),
-                is_overflowing,
-            });
-            self.announce_space();
-            self.redirect_repairs();
-            self.release_files();
-            self.begin_file_compaction();
-            self.scrub();
+            let status = ToRowFiles::Status { used_bytes: self.cx.store.used_bytes(), is_overflowing };
+            tell_row_files(&mut self.cx, status);
+            self.cold.announce_space(&mut self.cx);
+            self.cold.redirect_repairs(&mut self.cx);
+            self.cold.release_files(&mut self.cx);
+            self.cold.begin_file_compaction(&self.cx, &self.redo);
+            self.cold.scrub(&mut self.cx, &self.redo);
         }
-    }
-
-    #[inline]
-    pub(super) fn has_disk_table_work(&self) -> bool {
-        self.cold.fetches.has_ready() || self.wants_spill() || self.can_compact_files()
     }
 
     /// Gives one slice to each kind of it.
     pub(super) fn run_disk_table_work(&mut self) {
         self.resume_waiters();
-        if self.can_compact_files() {
-            self.compact_files();
+        if self.cold.can_compact_files(&self.cx) {
+            self.cold.compact_files(&mut self.cx, &self.redo);
         }
-        if self.wants_spill() {
+        if self.cold.wants_spill(&self.cx) {
             self.spill();
-        }
-    }
-
-    /// Logs at most one warning per second, since a lost file damages thousands of rows.
-    fn warn(&mut self, text: String) {
-        if self.cold.warned.is_none_or(|at| self.cx.now.since(at) >= Duration::from_secs(1)) {
-            self.cold.warned = Some(self.cx.now);
-            self.cx.effects.push(Effect::Warn(text));
         }
     }
 
@@ -211,7 +199,7 @@ impl Worker {
             file_bytes: self.cold.files.bytes(),
             live_bytes: usage.live_bytes(),
             is_compacting: self.cold.compaction.is_some(),
-            is_full: self.is_disk_full(),
+            is_full: self.cold.is_disk_full(&self.cx),
             ..self.cold.counts
         }
     }
@@ -249,4 +237,14 @@ impl Worker {
             tell(Figure { kind, ..Figure::gauge("disk_table", name, help, value) });
         }
     }
+}
+
+/// Follows a new definition of a disk table.
+pub(super) fn define_disk_table(cx: &mut Context, schema: &Arc<Schema>) {
+    cx.store.set_step_bytes(cx.spill_limits.step_bytes);
+    cx.store.define_disk_table(schema, resident_prefixes(schema), cx.spill_limits.saving_min);
+}
+
+pub(super) fn tell_row_files(cx: &mut Context, message: ToRowFiles) {
+    cx.effects.push(Effect::Disk(ToDisk::RowFiles(cx.own.worker, message)));
 }

@@ -6,8 +6,8 @@ use twofold_proto::{
 };
 use twofold_storage::store::Hand;
 
-use super::{fetch::Waiter, spill::SLICE_ROWS};
-use crate::worker::Worker;
+use super::{Cold, fetch::Waiter, spill::SLICE_ROWS};
+use crate::worker::{context::Context, replica::Redo};
 
 #[derive(Debug, Default)]
 pub(super) struct Scrub {
@@ -23,27 +23,25 @@ fn first_partition(time: ClusterTime, period: Duration, partitions: u16) -> Part
     PartitionId((u128::from(time.0) % period * u128::from(partitions) / period) as u16)
 }
 
-impl Worker {
+impl Cold {
     /// Fetches the next rows, at the pace of one pass in [`SpillLimits::scrub_period`](super::SpillLimits::scrub_period).
-    pub(super) fn scrub(&mut self) {
-        let (scrub, limits) = (&mut self.cold.scrub, &self.cx.spill_limits);
-        let live = self.cx.store.cold_usage().live_bytes();
-        if live == 0 || scrub.is_fetching || !self.redo.is_loaded() || self.cx.time == ClusterTime::default()
-        {
+    pub(super) fn scrub(&mut self, cx: &mut Context, redo: &Redo) {
+        let (scrub, limits) = (&mut self.scrub, &cx.spill_limits);
+        let live = cx.store.cold_usage().live_bytes();
+        if live == 0 || scrub.is_fetching || !redo.is_loaded() || cx.time == ClusterTime::default() {
             return;
         }
         if scrub.since.is_none() {
-            scrub.hand =
-                Hand::at(first_partition(self.cx.time, limits.scrub_period, self.cx.config.partitions));
+            scrub.hand = Hand::at(first_partition(cx.time, limits.scrub_period, cx.config.partitions));
         }
-        let elapsed = self.cx.now.since(*scrub.since.get_or_insert(self.cx.now));
+        let elapsed = cx.now.since(*scrub.since.get_or_insert(cx.now));
         let due = u128::from(live) * elapsed.as_millis() / limits.scrub_period.as_millis().max(1);
         if due >= live.min(limits.step_bytes as u64).into() {
             let (mut rows, bytes) = (Vec::new(), due.min(limits.fetched_bytes_max as u128) as usize);
-            scrub.hand = self.cx.store.rows_on_disk(scrub.hand, (SLICE_ROWS, bytes), &mut rows);
+            scrub.hand = cx.store.rows_on_disk(scrub.hand, (SLICE_ROWS, bytes), &mut rows);
             if !rows.is_empty() {
-                (scrub.since, scrub.is_fetching) = (Some(self.cx.now), true);
-                self.fetch(Waiter::Scrub, Some(rows), false);
+                (scrub.since, scrub.is_fetching) = (Some(cx.now), true);
+                self.fetch(cx, Waiter::Scrub, Some(rows), false);
             }
         }
     }

@@ -9,7 +9,8 @@ use twofold_proto::{
     time::{Duration, Time},
 };
 
-use crate::{disk::Space, worker::Worker};
+use super::Cold;
+use crate::{disk::Space, worker::context::Context};
 
 /// A worker repeats its announcement for as long as it lacks space. Each one holds for this long.
 const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(1);
@@ -33,23 +34,18 @@ impl Shortage {
     }
 }
 
-impl Worker {
+impl Cold {
     /// Whether this node has disk tables and no space for them to grow.
-    pub(in crate::worker) fn is_disk_full(&self) -> bool {
-        self.cx.store.has_disk_tables() && self.cold.space.own != Space::Ample
+    pub fn is_disk_full(&self, cx: &Context) -> bool {
+        cx.store.has_disk_tables() && self.space.own != Space::Ample
     }
 
-    pub(super) fn announce_space(&mut self) {
-        let Shortage { own, others } = &mut self.cold.space;
-        others.retain(|_, (_, at)| self.cx.now.since(*at) < ANNOUNCEMENT_HOLDS);
-        for (peer, &link) in self.cx.peers.data_links().iter().filter(|_| *own != Space::Ample) {
-            if self
-                .cx
-                .membership
-                .view()
-                .replica_peers(&self.cx.config, self.cx.own.node)
-                .any(|node| node == peer.node)
-                && let Some(link) = self.cx.links.get_mut(link)
+    pub(super) fn announce_space(&mut self, cx: &mut Context) {
+        let Shortage { own, others } = &mut self.space;
+        others.retain(|_, (_, at)| cx.now.since(*at) < ANNOUNCEMENT_HOLDS);
+        for (peer, &link) in cx.peers.data_links().iter().filter(|_| *own != Space::Ample) {
+            if cx.membership.view().replica_peers(&cx.config, cx.own.node).any(|node| node == peer.node)
+                && let Some(link) = cx.links.get_mut(link)
             {
                 link.send_control(Kind::SpaceOrd, own);
             }
@@ -58,26 +54,24 @@ impl Worker {
 
     /// Checks that all replicas have disk space for a row that is not a deletion.
     #[cold]
-    pub(in crate::worker) fn check_space(
+    pub fn check_space(
         &self,
+        cx: &Context,
         table: TableId,
         partition: PartitionId,
         grows: bool,
     ) -> Result<(), Error> {
-        let Some(schema) = self.cx.tables.get(table).filter(|_| self.cx.store.is_disk_table(table)) else {
+        let Some(schema) = cx.tables.get(table).filter(|_| cx.store.is_disk_table(table)) else {
             return Ok(());
         };
-        let Shortage { own, others } = &self.cold.space;
-        for worker in self.cx.membership.map().replicas(partition).iter().map(|replica| replica.endpoint) {
-            let refused = match if worker == self.cx.own {
-                Some(*own)
-            } else {
-                others.get(&worker).map(|known| known.0)
-            } {
-                Some(Space::Exhausted) => "accepts only deletes",
-                Some(Space::Low) if grows => "cannot grow",
-                _ => continue,
-            };
+        let Shortage { own, others } = &self.space;
+        for worker in cx.membership.map().replicas(partition).iter().map(|replica| replica.endpoint) {
+            let refused =
+                match if worker == cx.own { Some(*own) } else { others.get(&worker).map(|known| known.0) } {
+                    Some(Space::Exhausted) => "accepts only deletes",
+                    Some(Space::Low) if grows => "cannot grow",
+                    _ => continue,
+                };
             let text = format!(
                 "table `{}` {refused}: the disk of node {} is full, apart from the space reserved for checkpoints, redo_bytes and change_retention",
                 schema.name, worker.node

@@ -5,10 +5,13 @@ use std::cell::Cell;
 use twofold_proto::{time::Duration, view::MemberState};
 use twofold_storage::store::Hand;
 
-use super::files::Stream;
+use super::{
+    Cold,
+    files::{Stream, block_bytes},
+};
 use crate::worker::{
     Worker,
-    context::{COMPACTION_PERCENT, TARGET_PERCENT},
+    context::{COMPACTION_PERCENT, Context, TARGET_PERCENT},
 };
 
 /// Rows that one slice visits.
@@ -53,39 +56,38 @@ impl Spill {
     }
 }
 
-impl Worker {
+impl Cold {
     #[inline]
-    pub(super) fn wants_spill(&self) -> bool {
-        self.cold.spill.has_work.get() || self.cx.store.cold_usage().cached_bytes > self.cold.spill.next_slice
+    pub(super) fn wants_spill(&self, cx: &Context) -> bool {
+        self.spill.has_work.get() || cx.store.cold_usage().cached_bytes > self.spill.next_slice
     }
 
-    pub(super) fn can_promote(&self, bytes: usize) -> bool {
-        let most = self.cold.spill.capacity + self.memory_share(PROMOTION_PERCENT);
-        self.cx.store.cold_usage().cached_bytes + bytes as u64 <= most && self.has_margin(bytes)
+    pub(super) fn can_promote(&self, cx: &Context, bytes: usize) -> bool {
+        let most = self.spill.capacity + cx.memory_share(PROMOTION_PERCENT);
+        cx.store.cold_usage().cached_bytes + bytes as u64 <= most && cx.has_margin(bytes)
     }
 
     /// Whether spilling is able to free memory soon.
-    fn can_spill(&self) -> bool {
-        let is_large = self.cx.store.cold_usage().cached_bytes
-            > self.memory_share(CACHE_PERCENT_MIN) + self.block_bytes() as u64;
-        self.cx.store.has_disk_tables()
-            && (self.cold.spill.admission.is_some()
-                || self.cold.spill.compacts
-                || is_large && self.cold.files.is_working(self.cx.now)
-                || self.is_fragmented(0))
+    fn can_spill(&self, cx: &Context) -> bool {
+        let is_large =
+            cx.store.cold_usage().cached_bytes > cx.memory_share(CACHE_PERCENT_MIN) + block_bytes(cx) as u64;
+        cx.store.has_disk_tables()
+            && (self.spill.admission.is_some()
+                || self.spill.compacts
+                || is_large && self.files.is_working(cx.now)
+                || cx.is_fragmented(0))
     }
 
     /// The part of the row cache that yields to cache tables.
-    pub(in crate::worker) fn spare_cache_bytes(&self) -> u64 {
-        let spare =
-            self.cx.store.cold_usage().cached_bytes.saturating_sub(self.memory_share(CACHE_PERCENT_KEPT));
-        if self.cold.files.is_working(self.cx.now) { spare } else { 0 }
+    pub fn spare_cache_bytes(&self, cx: &Context) -> u64 {
+        let spare = cx.store.cold_usage().cached_bytes.saturating_sub(cx.memory_share(CACHE_PERCENT_KEPT));
+        if self.files.is_working(cx.now) { spare } else { 0 }
     }
 
     /// Asks for memory for a write of this size. Returns false if spilling cannot provide it.
-    pub(in crate::worker) fn request_spill(&self, bytes: usize) -> bool {
-        let Spill { wanted, has_work, .. } = &self.cold.spill;
-        let can_help = self.can_spill();
+    pub fn request_spill(&self, cx: &Context, bytes: usize) -> bool {
+        let Spill { wanted, has_work, .. } = &self.spill;
+        let can_help = self.can_spill(cx);
         if can_help && wanted.get() <= bytes {
             wanted.set(bytes + 1);
             has_work.set(true);
@@ -95,40 +97,39 @@ impl Worker {
 
     /// Whether a write of this size must wait for rows to be spilled. Even one that keeps its row's size may replace a stub.
     #[inline]
-    pub(in crate::worker) fn awaits_spill(&self, bytes: usize) -> bool {
-        self.cx.store.has_disk_tables() && !self.has_margin(bytes) && self.request_spill(bytes)
+    pub fn awaits_spill(&self, cx: &Context, bytes: usize) -> bool {
+        cx.store.has_disk_tables() && !cx.has_margin(bytes) && self.request_spill(cx, bytes)
     }
 
     /// A backup cannot refuse a write or make it wait.
-    pub(super) fn is_overflowing(&self) -> bool {
-        self.cx.membership.state() == Some(MemberState::Up)
-            && self.cx.store.used_bytes() > self.cx.store.data_memory() + OVERFLOW_BYTES
-            && self.can_spill()
+    pub(super) fn is_overflowing(&self, cx: &Context) -> bool {
+        cx.membership.state() == Some(MemberState::Up)
+            && cx.store.used_bytes() > cx.store.data_memory() + OVERFLOW_BYTES
+            && self.can_spill(cx)
     }
 
-    /// The size that the row cache should have.
-    fn cache_capacity(&self, wanted: usize) -> u64 {
-        let by_memory = self
-            .memory_share(TARGET_PERCENT)
-            .saturating_sub(self.cx.store.resident_bytes() + self.demand(wanted));
-        let by_ids = match self.cx.store.bytes_beyond_ids(COMPACTION_PERCENT) {
-            0 => u64::MAX,
-            beyond => self.cx.store.cold_usage().cached_bytes.saturating_sub(beyond),
-        };
-        let capacity = by_memory.min(by_ids).max(self.memory_share(CACHE_PERCENT_MIN));
-        capacity.min(self.cx.spill_limits.cache_bytes.unwrap_or(u64::MAX))
+    /// The bytes that the clock hand should free now.
+    fn spillable_excess(&self, cx: &Context) -> u64 {
+        let (files, cached) = (&self.files, cx.store.cold_usage().cached_bytes);
+        // The rows of a dropped table are still counted, but the hand cannot find them.
+        let is_paused = !files.takes_rows(Stream::Spill, cx.now)
+            || self.yields_to_compaction()
+            || !cx.store.has_disk_tables();
+        if is_paused { 0 } else { cached.saturating_sub(self.spill.capacity + files.spilling_bytes()) }
     }
+}
 
+impl Worker {
     /// Runs one slice of the clock hand, and of the compaction of memory.
     pub(super) fn spill(&mut self) {
-        let (wanted, block_bytes) = (self.cold.spill.wanted.get(), self.block_bytes());
-        let is_fragmented = self.is_fragmented(wanted);
-        self.cold.spill.compacts =
-            (is_fragmented || self.cold.spill.compacts) && self.compact_slice(is_fragmented);
+        let (wanted, block_bytes) = (self.cold.spill.wanted.get(), block_bytes(&self.cx));
+        let is_fragmented = self.cx.is_fragmented(wanted);
+        self.cold.spill.compacts = (is_fragmented || self.cold.spill.compacts)
+            && self.reclaim.compact_slice(&mut self.cx, is_fragmented);
         self.cold.spill.admission =
             self.cold.spill.admission.and_then(|at| self.cx.store.admit_rows(at, SLICE_ROWS / 4));
-        self.cold.spill.capacity = self.cache_capacity(wanted);
-        let excess = self.spillable_excess();
+        self.cold.spill.capacity = cache_capacity(&self.cx, wanted);
+        let excess = self.cold.spillable_excess(&self.cx);
         if excess > 0 {
             let (files, now) = (&mut self.cold.files, self.cx.now);
             let limits = (SLICE_ROWS, block_bytes.min(excess as usize));
@@ -137,30 +138,32 @@ impl Worker {
                 .store
                 .spill(self.cold.spill.hand, limits, |row, body| files.append(Stream::Spill, row, body, now));
         }
-        let goes_on = self.spillable_excess() > 0;
+        let goes_on = self.cold.spillable_excess(&self.cx) > 0;
         let is_due = |since| wanted > 0 && !goes_on || self.cx.now.since(since) >= BLOCK_WAIT;
         let least =
             if self.cold.files.waiting_since(Stream::Spill).is_some_and(is_due) { 1 } else { block_bytes };
-        self.write_block(Stream::Spill, least);
+        self.cold.write_block(&mut self.cx, Stream::Spill, least);
 
         let spill = &mut self.cold.spill;
         spill.has_work.set(goes_on || spill.compacts || spill.admission.is_some());
         spill.next_slice =
             spill.capacity.max(self.cx.store.cold_usage().cached_bytes) + block_bytes as u64 / 4;
-        if wanted > 0 && (self.has_margin(wanted) || !self.can_spill()) {
+        if wanted > 0 && (self.cx.has_margin(wanted) || !self.cold.can_spill(&self.cx)) {
             self.cold.spill.wanted.set(0);
             self.cx.pacing.unthrottle();
             self.continue_copy_in();
         }
     }
+}
 
-    /// The bytes that the clock hand should free now.
-    fn spillable_excess(&self) -> u64 {
-        let (files, cached) = (&self.cold.files, self.cx.store.cold_usage().cached_bytes);
-        // The rows of a dropped table are still counted, but the hand cannot find them.
-        let is_paused = !files.takes_rows(Stream::Spill, self.cx.now)
-            || self.yields_to_compaction()
-            || !self.cx.store.has_disk_tables();
-        if is_paused { 0 } else { cached.saturating_sub(self.cold.spill.capacity + files.spilling_bytes()) }
-    }
+/// The size that the row cache should have.
+fn cache_capacity(cx: &Context, wanted: usize) -> u64 {
+    let by_memory =
+        cx.memory_share(TARGET_PERCENT).saturating_sub(cx.store.resident_bytes() + cx.demand(wanted));
+    let by_ids = match cx.store.bytes_beyond_ids(COMPACTION_PERCENT) {
+        0 => u64::MAX,
+        beyond => cx.store.cold_usage().cached_bytes.saturating_sub(beyond),
+    };
+    let capacity = by_memory.min(by_ids).max(cx.memory_share(CACHE_PERCENT_MIN));
+    capacity.min(cx.spill_limits.cache_bytes.unwrap_or(u64::MAX))
 }

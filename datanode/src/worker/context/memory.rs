@@ -7,7 +7,7 @@ use twofold_proto::{
     limits::TRANSACTION_BYTES_MAX,
 };
 
-use crate::worker::Worker;
+use super::Context;
 
 /// A worker's share of `transaction_memory` is at least this, or all of it, so that many workers do not make it tiny.
 const SHARE_MIN: u64 = 32 << 20;
@@ -84,34 +84,33 @@ impl Memory {
     }
 }
 
-impl Worker {
+impl Context {
     /// Derives this worker's shares from the settings of the node.
-    pub(in crate::worker) fn divide_memory(&mut self) {
-        let workers = u64::from(
-            self.cx.membership.view().member(self.cx.own.node).map_or(1, |member| member.workers.max(1)),
-        );
-        let whole = self.cx.config.transaction_memory;
-        self.cx.memory.transaction_share = (whole / workers).max(whole.min(SHARE_MIN)) as usize;
-        self.cx.store.versions_mut().set_limit((self.cx.config.snapshot_memory / workers) as usize);
+    pub fn divide_memory(&mut self) {
+        let workers =
+            u64::from(self.membership.view().member(self.own.node).map_or(1, |member| member.workers.max(1)));
+        let whole = self.config.transaction_memory;
+        self.memory.transaction_share = (whole / workers).max(whole.min(SHARE_MIN)) as usize;
+        self.store.versions_mut().set_limit((self.config.snapshot_memory / workers) as usize);
     }
 
-    pub(in crate::worker) fn memory_share(&self, percent: u64) -> u64 {
-        self.cx.store.data_memory() / 100 * percent
+    pub fn memory_share(&self, percent: u64) -> u64 {
+        self.store.data_memory() / 100 * percent
     }
 
     /// The memory that the pending writes and another of this size may need, including those of the buddies.
-    pub(in crate::worker) fn demand(&self, bytes: usize) -> u64 {
-        (self.cx.memory.reserved_bytes() + bytes) as u64 * u64::from(self.cx.config.replicas)
+    pub fn demand(&self, bytes: usize) -> u64 {
+        (self.memory.reserved_bytes() + bytes) as u64 * u64::from(self.config.replicas)
     }
 
-    pub(in crate::worker) fn has_margin(&self, bytes: usize) -> bool {
-        self.cx.store.has_room((self.demand(bytes) + self.memory_share(MARGIN_PERCENT)) as usize)
+    pub fn has_margin(&self, bytes: usize) -> bool {
+        self.store.has_room((self.demand(bytes) + self.memory_share(MARGIN_PERCENT)) as usize)
     }
 
     /// Whether memory should be compacted for a write of this size.
-    pub(in crate::worker) fn is_fragmented(&self, bytes: usize) -> bool {
-        self.cx.store.used_bytes() + self.demand(bytes) > self.memory_share(COMPACTION_PERCENT)
-            && self.cx.store.reclaimable_bytes() > self.memory_share(MARGIN_PERCENT)
+    pub fn is_fragmented(&self, bytes: usize) -> bool {
+        self.store.used_bytes() + self.demand(bytes) > self.memory_share(COMPACTION_PERCENT)
+            && self.store.reclaimable_bytes() > self.memory_share(MARGIN_PERCENT)
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) use self::{
 #[cfg(feature = "mutations")]
 use super::observe::Observed;
 use super::{
-    Effect, Worker,
+    Effect,
     cold::SpillLimits,
     metrics::Counters,
     replica::{Membership, Outcomes, Partitions},
@@ -139,38 +139,36 @@ impl Context {
         self.next_ticket += 1;
         self.next_ticket - 1
     }
-}
 
-impl Worker {
     /// Whether a deliberate fault is at work.
     #[cfg(feature = "mutations")]
-    pub(super) fn mutated(&self, mutation: crate::mutation::Mutation) -> bool {
-        self.cx.mutation == Some(mutation)
+    pub fn mutated(&self, mutation: crate::mutation::Mutation) -> bool {
+        self.mutation == Some(mutation)
     }
 
-    pub(super) fn tell_node(&mut self, word: Word) {
-        self.cx.effects.push(Effect::Node(FromWorker { worker: self.cx.own.worker, word }));
+    pub fn tell_node(&mut self, word: Word) {
+        self.effects.push(Effect::Node(FromWorker { worker: self.own.worker, word }));
     }
 
-    pub(super) fn link_effect(&mut self, effect: LinkEffect) {
-        self.cx.effects.push(Effect::Link(effect));
+    pub fn link_effect(&mut self, effect: LinkEffect) {
+        self.effects.push(Effect::Link(effect));
     }
 
     /// Sends a control message to an endpoint of the view; to itself it is a task.
-    pub(super) fn send_control<T: serde::Serialize>(&mut self, link: LinkId, kind: Kind, value: &T) {
-        if let Some(link) = self.cx.links.get_mut(link) {
+    pub fn send_control<T: serde::Serialize>(&mut self, link: LinkId, kind: Kind, value: &T) {
+        if let Some(link) = self.links.get_mut(link) {
             link.send(kind as u8, 0, |out| put_control(out, value));
         }
     }
 
-    pub(super) fn coordinator_here(&self) -> Coordinator {
-        Coordinator { endpoint: self.cx.own, incarnation: self.cx.life.incarnation }
+    pub fn coordinator_here(&self) -> Coordinator {
+        Coordinator { endpoint: self.own, incarnation: self.life.incarnation }
     }
 
     /// The id of a transaction that no client has asked for. All workers of a node share a session.
-    pub(super) fn own_transaction(&mut self) -> TransactionId {
-        self.cx.own_transactions += 1;
-        let number = u64::from(self.cx.own.worker.0) << 48 | self.cx.own_transactions;
-        TransactionId { session: self.cx.life.incarnation, number }
+    pub fn own_transaction(&mut self) -> TransactionId {
+        self.own_transactions += 1;
+        let number = u64::from(self.own.worker.0) << 48 | self.own_transactions;
+        TransactionId { session: self.life.incarnation, number }
     }
 }

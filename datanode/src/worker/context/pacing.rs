@@ -13,7 +13,10 @@ use twofold_proto::{
     time::{Duration, Time},
 };
 
-use super::waits::{Action, outstanding};
+use super::{
+    Context,
+    waits::{Action, outstanding},
+};
 use crate::worker::Worker;
 
 /// The work of running an operation, or of changing a row or one of its index entries.
@@ -221,49 +224,46 @@ impl Worker {
     /// Changes the sizes of its slices. For the simulator.
     pub fn set_pace(&mut self, pace: Pace) {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipPacing) {
+        if self.cx.mutated(crate::mutation::Mutation::SkipPacing) {
             return;
         }
         self.cx.pacing.pace = pace;
     }
+}
 
-    pub(in crate::worker) fn postpone(&mut self, job: Job) {
-        self.cx.counters.postponed += 1;
-        self.cx.pacing.jobs.push_back(job);
+impl Context {
+    pub fn postpone(&mut self, job: Job) {
+        self.counters.postponed += 1;
+        self.pacing.jobs.push_back(job);
     }
 
     /// Continues a job once the replicas have processed everything sent so far. They handle a whole frame in one step, so they
     /// rely on the primary to pace them.
-    pub(in crate::worker) fn postpone_for_replicas(&mut self, job: Job) {
-        self.cx.counters.postponed += 1;
-        self.cx.pacing.next_pause += 1;
-        let number = self.cx.pacing.next_pause;
-        self.cx.pacing.paused.insert(number, job);
+    pub fn postpone_for_replicas(&mut self, job: Job) {
+        self.counters.postponed += 1;
+        self.pacing.next_pause += 1;
+        let number = self.pacing.next_pause;
+        self.pacing.paused.insert(number, job);
         let is_replica = |node| {
-            self.cx.membership.view().counts(node)
-                && self
-                    .cx
-                    .membership
-                    .view()
-                    .replica_peers(&self.cx.config, self.cx.own.node)
-                    .any(|peer| peer == node)
+            self.membership.view().counts(node)
+                && self.membership.view().replica_peers(&self.config, self.own.node).any(|peer| peer == node)
         };
-        let links = self.cx.peers.data_links().iter().filter(|(endpoint, _)| is_replica(endpoint.node));
-        let positions: Vec<_> = links.filter_map(|(_, &link)| outstanding(&self.cx.links, link)).collect();
+        let links = self.peers.data_links().iter().filter(|(endpoint, _)| is_replica(endpoint.node));
+        let positions: Vec<_> = links.filter_map(|(_, &link)| outstanding(&self.links, link)).collect();
         for &(link, _) in &positions {
-            self.cx.links.get_mut(link).into_iter().for_each(|link| link.want_acknowledgement());
+            self.links.get_mut(link).into_iter().for_each(|link| link.want_acknowledgement());
         }
-        self.cx.waits.add(positions.into_iter(), Action::Continue(number), &mut self.cx.tasks);
+        self.waits.add(positions.into_iter(), Action::Continue(number), &mut self.tasks);
     }
 
     /// Keeps clients from timing out behind a commit that takes seconds.
-    pub(in crate::worker) fn announce_busy(&mut self, is_applying: bool) {
-        let is_committing = is_applying || !self.cx.pacing.is_idle();
-        if !is_committing || self.cx.version < ClusterVersion::V6 {
-            self.cx.pacing.busy_since = None;
-        } else if self.cx.now.since(*self.cx.pacing.busy_since.get_or_insert(self.cx.now)) >= BUSY_EVERY {
-            self.cx.pacing.busy_since = Some(self.cx.now);
-            for client in self.cx.peers.clients().map(|(link, _)| link).collect::<Vec<_>>() {
+    pub fn announce_busy(&mut self, is_applying: bool) {
+        let is_committing = is_applying || !self.pacing.is_idle();
+        if !is_committing || self.version < ClusterVersion::V6 {
+            self.pacing.busy_since = None;
+        } else if self.now.since(*self.pacing.busy_since.get_or_insert(self.now)) >= BUSY_EVERY {
+            self.pacing.busy_since = Some(self.now);
+            for client in self.peers.clients().map(|(link, _)| link).collect::<Vec<_>>() {
                 self.client_link(client)
                     .into_iter()
                     .for_each(|link| link.send(Kind::BusyOrd as u8, 0, |_| ()));

@@ -13,7 +13,7 @@ use twofold_proto::{
     wire::Writer,
 };
 
-use crate::worker::Worker;
+use super::Context;
 
 /// How often a client is sent cluster time.
 const ANNOUNCE_TIME_EVERY: Duration = Duration::from_millis(500);
@@ -168,57 +168,50 @@ impl Peers {
     }
 }
 
-impl Worker {
+impl Context {
     /// The used link of a client that starts from the beginning. A client forgets its link when a view removes this node, and
     /// that view can be lost with the management nodes' data.
-    pub(in crate::worker) fn abandoned_link(&self, hello: &Hello) -> Option<LinkId> {
-        let id = self.cx.links.to(hello.from, hello.incarnation).filter(|_| hello.received == 0)?;
-        let is_used =
-            self.cx.links.get(id).is_some_and(|link| link.received() > 0 || link.acknowledged() > 0);
-        (is_used && self.cx.peers.client(id).is_some()).then_some(id)
+    pub fn abandoned_link(&self, hello: &Hello) -> Option<LinkId> {
+        let id = self.links.to(hello.from, hello.incarnation).filter(|_| hello.received == 0)?;
+        let is_used = self.links.get(id).is_some_and(|link| link.received() > 0 || link.acknowledged() > 0);
+        (is_used && self.peers.client(id).is_some()).then_some(id)
     }
 
     /// Sends cluster time to the clients that are due for it. They count relative expiry times from it.
-    pub(in crate::worker) fn announce_time(&mut self) {
-        if self.cx.time == ClusterTime::default() {
+    pub fn announce_time(&mut self) {
+        if self.time == ClusterTime::default() {
             return;
         }
-        for (&link, peer) in &mut self.cx.peers.all {
+        for (&link, peer) in &mut self.peers.all {
             if let Peer::Client(client) = peer
-                && client.time_due <= self.cx.now
+                && client.time_due <= self.now
                 && client.lost.is_none()
-                && let Some(link) = self.cx.links.get_mut(link)
+                && let Some(link) = self.links.get_mut(link)
                 && link.kept_bytes() <= CLIENT_LINK_BYTES_MAX
             {
-                client.time_due = self.cx.now + ANNOUNCE_TIME_EVERY;
-                link.send(Kind::TimeOrd as u8, 0, |out| out.put_u64(self.cx.time.0));
+                client.time_due = self.now + ANNOUNCE_TIME_EVERY;
+                link.send(Kind::TimeOrd as u8, 0, |out| out.put_u64(self.time.0));
             }
         }
     }
 
-    pub(in crate::worker) fn session(&self, client: LinkId) -> Incarnation {
-        self.cx.peers.client(client).map_or(Incarnation::default(), |client| client.session)
+    pub fn session(&self, client: LinkId) -> Incarnation {
+        self.peers.client(client).map_or(Incarnation::default(), |client| client.session)
     }
 
     /// The link to a client, for another message. A client that has far too much to read goes instead.
     #[inline]
-    pub(in crate::worker) fn client_link(&mut self, client: LinkId) -> Option<&mut Link> {
-        let link = self.cx.links.get_mut(client)?;
+    pub fn client_link(&mut self, client: LinkId) -> Option<&mut Link> {
+        let link = self.links.get_mut(client)?;
         if link.kept_bytes() > 2 * CLIENT_LINK_BYTES_MAX {
-            self.cx.peers.unread.insert(client);
+            self.peers.unread.insert(client);
             return None;
         }
         Some(link)
     }
 
     #[inline]
-    pub(in crate::worker) fn answer_write(
-        &mut self,
-        client: LinkId,
-        request: u32,
-        epoch: Epoch,
-        result: &[u8],
-    ) {
+    pub fn answer_write(&mut self, client: LinkId, request: u32, epoch: Epoch, result: &[u8]) {
         if let Some(link) = self.client_link(client) {
             link.send(Kind::WriteConf as u8, 0, |out| {
                 out.put_u32(request);
@@ -228,7 +221,7 @@ impl Worker {
         }
     }
 
-    pub(in crate::worker) fn answer_operation(&mut self, client: LinkId, request: u32, result: &[u8]) {
+    pub fn answer_operation(&mut self, client: LinkId, request: u32, result: &[u8]) {
         if let Some(link) = self.client_link(client) {
             link.send(Kind::OperationConf as u8, 0, |out| {
                 out.put_u32(request);
@@ -237,16 +230,16 @@ impl Worker {
         }
     }
 
-    pub(in crate::worker) fn refuse_operation(&mut self, client: LinkId, request: u32, error: &Error) {
+    pub fn refuse_operation(&mut self, client: LinkId, request: u32, error: &Error) {
         if let Some(link) = self.client_link(client) {
             link.send(Kind::OperationRef as u8, 0, |out| message::put_operation_ref(out, request, error));
         }
     }
 
-    pub(in crate::worker) fn announce_view(&mut self, link: LinkId) {
-        let view = self.cx.membership.view().clone();
+    pub fn announce_view(&mut self, link: LinkId) {
+        let view = self.membership.view().clone();
         if view.number.0 > 0
-            && let Some(link) = self.cx.links.get_mut(link)
+            && let Some(link) = self.links.get_mut(link)
         {
             link.send(Kind::ViewOrd as u8, 0, |out| view.put(out));
         }

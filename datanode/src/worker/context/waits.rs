@@ -8,7 +8,8 @@ use twofold_proto::{
     message::{Coordinator, Life},
 };
 
-use crate::worker::{Worker, replica::Part, slab::Slab, tasks::Task};
+use super::Context;
+use crate::worker::{replica::Part, slab::Slab, tasks::Task};
 
 /// What happens then.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,12 +130,12 @@ pub(in crate::worker) fn outstanding(links: &Links, link: LinkId) -> Option<(Lin
     (sent.acknowledged() < sent.position()).then_some((link, sent.position()))
 }
 
-impl Worker {
+impl Context {
     /// `action`, once all replicas but those that are still being copied to have what was sent to them so far.
-    pub(in crate::worker) fn when_replicated(&mut self, partition: PartitionId, action: Action) {
-        let links = &self.cx.links;
-        let replicas = self.cx.partitions[partition].replicas(Part::Included);
+    pub fn when_replicated(&mut self, partition: PartitionId, action: Action) {
+        let links = &self.links;
+        let replicas = self.partitions[partition].replicas(Part::Included);
         let outstanding = replicas.filter_map(|link| outstanding(links, link));
-        self.cx.waits.add(outstanding, action, &mut self.cx.tasks);
+        self.waits.add(outstanding, action, &mut self.tasks);
     }
 }

@@ -9,8 +9,8 @@ use twofold_proto::{
     wire::Writer,
 };
 
-use super::{Committing, Stage, Statement};
-use crate::worker::Worker;
+use super::{Committing, CoordinatorState, Stage, Statement};
+use crate::worker::context::Context;
 
 /// The reply to a commit, for a client that does not receive the TC's answer.
 #[derive(Debug, Default)]
@@ -45,58 +45,58 @@ impl Committing {
     }
 }
 
-impl Worker {
+impl CoordinatorState {
     /// The reply of a transaction that this TC has committed and not yet finished; empty for any other.
-    pub(in crate::worker) fn committed_reply(&self, id: TransactionId) -> &[u8] {
-        match self.coordinator.coordinated.get(&id) {
+    pub fn committed_reply(&self, id: TransactionId) -> &[u8] {
+        match self.coordinated.get(&id) {
             Some(known) if matches!(known.stage, Stage::Decided(Outcome::Committed(_))) => &known.reply.bytes,
             _ => &[],
         }
     }
+}
 
-    pub(super) fn answer_transaction(
-        &mut self,
-        client: LinkId,
-        conf: &TransactionConf,
-        results: &[Option<Vec<u8>>],
-    ) {
-        let Some(link) = self.client_link(client) else { return };
-        link.send(Kind::TransactionConf as u8, 0, |out| {
-            conf.encode(out);
-            for result in results {
-                out.put_block(result.as_deref().unwrap_or(&[]));
-            }
-        });
-    }
-
-    /// Tells the client that a statement has failed.
-    pub(super) fn refuse_statement_of(
-        &mut self,
-        client: LinkId,
-        statement: &Statement,
-        state: TransactionState,
-        operation: Option<u16>,
-        error: Error,
-    ) {
-        match statement.alone {
-            true => self.refuse_operation(client, statement.request, &error),
-            false => self.refuse_transaction(client, statement.request, state, operation, error),
+pub(super) fn answer_transaction(
+    cx: &mut Context,
+    client: LinkId,
+    conf: &TransactionConf,
+    results: &[Option<Vec<u8>>],
+) {
+    let Some(link) = cx.client_link(client) else { return };
+    link.send(Kind::TransactionConf as u8, 0, |out| {
+        conf.encode(out);
+        for result in results {
+            out.put_block(result.as_deref().unwrap_or(&[]));
         }
-    }
+    });
+}
 
-    pub(super) fn refuse_transaction(
-        &mut self,
-        client: LinkId,
-        request: u32,
-        state: TransactionState,
-        operation: Option<u16>,
-        error: Error,
-    ) {
-        let refusal = TransactionRef { request, state, operation, error };
-        if self.cx.peers.client(client).is_some()
-            && let Some(link) = self.client_link(client)
-        {
-            link.send(Kind::TransactionRef as u8, 0, |out| put_control(out, &refusal));
-        }
+/// Tells the client that a statement has failed.
+pub(super) fn refuse_statement_of(
+    cx: &mut Context,
+    client: LinkId,
+    statement: &Statement,
+    state: TransactionState,
+    operation: Option<u16>,
+    error: Error,
+) {
+    match statement.alone {
+        true => cx.refuse_operation(client, statement.request, &error),
+        false => refuse_transaction(cx, client, statement.request, state, operation, error),
+    }
+}
+
+pub(super) fn refuse_transaction(
+    cx: &mut Context,
+    client: LinkId,
+    request: u32,
+    state: TransactionState,
+    operation: Option<u16>,
+    error: Error,
+) {
+    let refusal = TransactionRef { request, state, operation, error };
+    if cx.peers.client(client).is_some()
+        && let Some(link) = cx.client_link(client)
+    {
+        link.send(Kind::TransactionRef as u8, 0, |out| put_control(out, &refusal));
     }
 }

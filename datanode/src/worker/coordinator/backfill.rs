@@ -15,7 +15,11 @@ use twofold_proto::{
 };
 use twofold_storage::evaluate::CurrentRow;
 
-use crate::{local::Word, worker::Worker};
+use super::CoordinatorState;
+use crate::{
+    local::Word,
+    worker::{Worker, context::Context, participant::ParticipantState, replica::Redo, upkeep::Moves},
+};
 
 /// Rows whose entries are being made at once.
 const UNDER_WAY_MAX: usize = 512;
@@ -102,11 +106,11 @@ impl Entering {
     }
 }
 
-impl Worker {
+impl CoordinatorState {
     /// The tables have changed, or the state of the copies.
-    pub(in crate::worker) fn find_unentered(&mut self) {
+    pub fn find_unentered(&mut self, cx: &mut Context) {
         let mut indexes = BTreeMap::new();
-        for schema in self.cx.tables.schemas().filter(|schema| schema.has_unique()) {
+        for schema in cx.tables.schemas().filter(|schema| schema.has_unique()) {
             let is_building = |index: &&Index| matches!(index.state, IndexState::Building { .. });
             let unique = schema.indexes.iter().filter(|index| index.is_unique());
             let building: Vec<IndexId> = unique.filter(is_building).map(|index| index.id).collect();
@@ -114,13 +118,13 @@ impl Worker {
                 indexes.insert(schema.id, building);
             }
         }
-        let state = self.cx.membership.copy_state();
-        let copies = self.cx.tables.schemas().filter_map(|schema| match (state, schema.copies?) {
+        let state = cx.membership.copy_state();
+        let copies = cx.tables.schemas().filter_map(|schema| match (state, schema.copies?) {
             (CopyState::Clearing, copies) => Some((copies, state)),
-            (CopyState::Filling, _) if self.cx.membership.groups().are_several() => Some((schema.id, state)),
+            (CopyState::Filling, _) if cx.membership.groups().are_several() => Some((schema.id, state)),
             _ => None,
         });
-        let entering = &mut self.coordinator.entering;
+        let entering = &mut self.entering;
         let earlier_copies = std::mem::replace(&mut entering.copies, copies.collect());
         entering.copies.keys().for_each(|&table| _ = indexes.entry(table).or_default());
         entering.left.retain(|(table, _), _| indexes.contains_key(table));
@@ -131,64 +135,47 @@ impl Worker {
             if building.iter().any(|index| known.is_none_or(|known| !known.contains(index)))
                 || entering.copies.contains_key(&table) && !earlier_copies.contains_key(&table)
             {
-                let served = (0..self.cx.config.partitions).map(PartitionId);
-                let served = served.filter(|partition| self.cx.partitions.serves(*partition));
+                let served = (0..cx.config.partitions).map(PartitionId);
+                let served = served.filter(|partition| cx.partitions.serves(*partition));
                 entering.begin(table, served);
             }
         }
         entering.indexes = indexes;
-        self.tell_unbuildable();
+        self.tell_unbuildable(cx);
     }
 
-    /// Goes on with the rows that unique indexes lack.
-    pub(in crate::worker) fn enter_rows(&mut self) {
-        let entering = &self.coordinator.entering;
-        if entering.indexes.is_empty() || !entering.unbuildable.is_empty() || !self.has_lease() {
-            return;
-        }
-        if !self.are_earlier_open() && self.check_writes().is_ok() {
-            for row in std::mem::take(&mut self.coordinator.entering.again) {
-                // Who serves it now, or again, begins anew.
-                let is_served = self.cx.partitions.serves(row.partition);
-                if is_served && self.coordinator.entering.indexes.contains_key(&row.table) {
-                    self.enter_row(row);
-                }
-            }
-            self.look_for_rows();
-            self.run_tasks();
-        }
-        self.tell_entered();
-    }
-
-    fn are_earlier_open(&mut self) -> bool {
-        let (locks, indexes) = (self.participant.locks(), &self.coordinator.entering.indexes);
-        let earlier = self.coordinator.entering.earlier.get_or_insert_with(|| {
-            let locals = self.participant.locals().iter().filter(|(_, local)| {
+    fn are_earlier_open(&mut self, participant: &ParticipantState) -> bool {
+        let (locks, indexes) = (participant.locks(), &self.entering.indexes);
+        let earlier = self.entering.earlier.get_or_insert_with(|| {
+            let locals = participant.locals().iter().filter(|(_, local)| {
                 local.locks().any(|lock| {
                     locks.exclusive(lock).is_some() && indexes.contains_key(&locks.key(lock).table)
                 })
             });
             locals.map(|(slot, local)| (slot, local.id)).collect()
         });
-        earlier.retain(|&(slot, id)| self.participant.locals().get(slot).is_some_and(|local| local.id == id));
+        earlier.retain(|&(slot, id)| participant.locals().get(slot).is_some_and(|local| local.id == id));
         !earlier.is_empty()
     }
 
-    fn look_for_rows(&mut self) {
+    fn look_for_rows(&mut self, cx: &mut Context, moves: &Moves) {
         let mut visited = 0;
-        while let Some((&(table, partition), &tag)) = self.coordinator.entering.left.first_key_value() {
-            let concerns_copies = self.coordinator.entering.copies.contains_key(&table);
-            let most =
-                if concerns_copies && self.yields_to_requests() { UNDER_WAY_BUSY_MAX } else { UNDER_WAY_MAX };
-            let room = most.saturating_sub(self.coordinator.entering.under_way.len());
+        while let Some((&(table, partition), &tag)) = self.entering.left.first_key_value() {
+            let concerns_copies = self.entering.copies.contains_key(&table);
+            let most = if concerns_copies && moves.yields_to_requests(cx) {
+                UNDER_WAY_BUSY_MAX
+            } else {
+                UNDER_WAY_MAX
+            };
+            let room = most.saturating_sub(self.entering.under_way.len());
             if room == 0 || visited >= VISITED_MAX {
                 return;
             }
             visited += 1;
-            let schema = self.cx.tables[table].clone();
+            let schema = cx.tables[table].clone();
             let (mut rows, mut fault, mut next) = (Vec::new(), None, None);
-            if self.cx.partitions.serves(partition) {
-                let (stored, behind) = self.cx.store.rows_from(table, partition, tag, room);
+            if cx.partitions.serves(partition) {
+                let (stored, behind) = cx.store.rows_from(table, partition, tag, room);
                 next = behind;
                 visited += stored.len();
                 let mut skeleton = Vec::new();
@@ -211,76 +198,75 @@ impl Worker {
             }
             if let Some(error) = fault {
                 // Others may be built that the table has been given: once this one is dropped it goes on here.
-                return self.note_unbuildable(table, None, error);
+                return self.note_unbuildable(cx, table, None, error);
             }
             match next {
-                Some(tag) => _ = self.coordinator.entering.left.insert((table, partition), tag),
-                None => _ = self.coordinator.entering.left.remove(&(table, partition)),
+                Some(tag) => _ = self.entering.left.insert((table, partition), tag),
+                None => _ = self.entering.left.remove(&(table, partition)),
             }
-            rows.into_iter().for_each(|row| self.enter_row(row));
+            rows.into_iter().for_each(|row| self.enter_row(cx, row));
         }
     }
 
     /// Has the entries made that a row lacks: a transaction reads it with a lock, and its TC, this worker, makes them.
-    fn enter_row(&mut self, row: Row) {
+    fn enter_row(&mut self, cx: &mut Context, row: Row) {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipOldRows) {
+        if cx.mutated(crate::mutation::Mutation::SkipOldRows) {
             return;
         }
-        let id = self.own_transaction();
-        let deletes = self.coordinator.entering.clears(row.table);
+        let id = cx.own_transaction();
+        let deletes = self.entering.clears(row.table);
         let kind = if deletes { OperationKind::Delete } else { OperationKind::Read };
-        let operation = Operation::new(kind, &self.cx.tables[row.table], row.key.clone());
+        let operation = Operation::new(kind, &cx.tables[row.table], row.key.clone());
         let mut operation = operation.expect("stored rows have keys of their tables");
         match deletes {
             true => operation.hash = operation.hash.moved(row.partition),
             false => operation.lock = LockMode::Shared,
         }
-        self.coordinator.entering.under_way.insert(id, row);
+        self.entering.under_way.insert(id, row);
         // As the youngest it makes way for everybody.
         let write = IndependentWrite { request: 0, number: id.number, timestamp: u64::MAX, commit_number: 0 };
-        self.coordinate_write(LinkId::NONE, id, &write, &operation.to_bytes(), Default::default())
+        self.coordinate_write(cx, LinkId::NONE, id, &write, &operation.to_bytes(), Default::default())
             .expect("its number is new");
     }
 
     /// A transaction has failed. If it was about a row's entries, these may be of an index that cannot be. The row is tried again nevertheless:
     /// other indexes may want it.
-    pub(super) fn cannot_enter(&mut self, id: TransactionId, index: Option<IndexId>, error: &Error) {
+    pub(super) fn cannot_enter(
+        &mut self,
+        cx: &mut Context,
+        id: TransactionId,
+        index: Option<IndexId>,
+        error: &Error,
+    ) {
         let is_final = error.code.class() == ErrorClass::Permanent || error.code.is_out_of_space();
-        if is_final && let Some(row) = self.coordinator.entering.under_way.get(&id) {
-            self.note_unbuildable(row.table, index, error.clone());
+        if is_final && let Some(row) = self.entering.under_way.get(&id) {
+            self.note_unbuildable(cx, row.table, index, error.clone());
         }
     }
 
     /// An index of the table cannot be built: this one, if it is known which.
-    fn note_unbuildable(&mut self, table: TableId, index: Option<IndexId>, error: Error) {
-        let Some(building) =
-            self.coordinator.entering.indexes.get(&table).filter(|building| !building.is_empty())
-        else {
+    fn note_unbuildable(&mut self, cx: &mut Context, table: TableId, index: Option<IndexId>, error: Error) {
+        let Some(building) = self.entering.indexes.get(&table).filter(|building| !building.is_empty()) else {
             return;
         };
         let index = index.filter(|index| building.contains(index)).unwrap_or(building[0]);
-        self.coordinator.entering.unbuildable.entry(index).or_insert(error);
-        self.tell_unbuildable();
+        self.entering.unbuildable.entry(index).or_insert(error);
+        self.tell_unbuildable(cx);
     }
 
-    fn tell_unbuildable(&mut self) {
-        let first = self
-            .coordinator
-            .entering
-            .unbuildable
-            .first_key_value()
-            .map(|(&index, error)| (index, error.clone()));
+    fn tell_unbuildable(&mut self, cx: &mut Context) {
+        let first = self.entering.unbuildable.first_key_value().map(|(&index, error)| (index, error.clone()));
         let index = first.as_ref().map(|(index, _)| *index);
-        if std::mem::replace(&mut self.coordinator.entering.told_unbuildable, index) != index {
-            self.tell_node(Word::Unbuildable(first));
+        if std::mem::replace(&mut self.entering.told_unbuildable, index) != index {
+            cx.tell_node(Word::Unbuildable(first));
         }
     }
 
     /// Tells the node once no row of this worker lacks an entry, and none will after a restart of the cluster.
-    fn tell_entered(&mut self) {
-        let is_taking_over = !self.cx.partitions.serves_all(self.cx.own);
-        let entering = &mut self.coordinator.entering;
+    fn tell_entered(&mut self, cx: &mut Context, redo: &Redo) {
+        let is_taking_over = !cx.partitions.serves_all(cx.own);
+        let entering = &mut self.entering;
         let is_open = !entering.left.is_empty()
             || !entering.under_way.is_empty()
             || !entering.again.is_empty()
@@ -289,10 +275,34 @@ impl Worker {
             entering.done = None;
             return;
         }
-        let done = *entering.done.get_or_insert(self.cx.epoch);
-        let told = (self.cx.membership.view().number, self.cx.tables.catalog_version());
-        if self.redo.durable() >= done && std::mem::replace(&mut entering.told, told) != told {
-            self.tell_node(Word::Entered(told.0, told.1));
+        let done = *entering.done.get_or_insert(cx.epoch);
+        let told = (cx.membership.view().number, cx.tables.catalog_version());
+        if redo.durable() >= done && std::mem::replace(&mut entering.told, told) != told {
+            cx.tell_node(Word::Entered(told.0, told.1));
         }
+    }
+}
+
+impl Worker {
+    /// Goes on with the rows that unique indexes lack.
+    pub(in crate::worker) fn enter_rows(&mut self) {
+        let entering = &self.coordinator.entering;
+        if entering.indexes.is_empty() || !entering.unbuildable.is_empty() || !self.cx.has_lease() {
+            return;
+        }
+        if !self.coordinator.are_earlier_open(&self.participant)
+            && self.redo.check_writes(&mut self.cx).is_ok()
+        {
+            for row in std::mem::take(&mut self.coordinator.entering.again) {
+                // Who serves it now, or again, begins anew.
+                let is_served = self.cx.partitions.serves(row.partition);
+                if is_served && self.coordinator.entering.indexes.contains_key(&row.table) {
+                    self.coordinator.enter_row(&mut self.cx, row);
+                }
+            }
+            self.coordinator.look_for_rows(&mut self.cx, &self.moves);
+            self.run_tasks();
+        }
+        self.coordinator.tell_entered(&mut self.cx, &self.redo);
     }
 }

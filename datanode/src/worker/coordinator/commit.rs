@@ -12,14 +12,18 @@ use twofold_proto::{
     wire::Writer,
 };
 
-use super::{Committing, Coordinated, Part, Stage, answers::Reply};
-use crate::worker::{Worker, participant::Origin, tasks::Task};
+use super::{
+    Committing, Coordinated, CoordinatorState, Part, Stage,
+    answers::{Reply, answer_transaction, refuse_transaction},
+};
+use crate::worker::{context::Context, participant::Origin, tasks::Task};
 
-impl Worker {
+impl CoordinatorState {
     /// The partition of an independent write that is prepared is handed over: from here on this worker is its TC as
     /// that of any other transaction, and asks the new primary.
-    pub(in crate::worker) fn coordinate_independent(
+    pub fn coordinate_independent(
         &mut self,
+        cx: &mut Context,
         (origin, timestamp, result): (Origin, u64, Vec<u8>),
         header: &WriteSetHeader,
     ) {
@@ -32,8 +36,8 @@ impl Worker {
         // The write set already carries the reply to the new primary.
         let reply =
             Reply { partition: None, bytes: committing.as_ref().map(Committing::reply).unwrap_or_default() };
-        self.cx.memory.hold_for_statement(reply.bytes.len());
-        let part = Part { operations: 1, endpoint: self.cx.own, stamp: None, knows: false };
+        cx.memory.hold_for_statement(reply.bytes.len());
+        let part = Part { operations: 1, endpoint: cx.own, stamp: None, knows: false };
         let coordinated = Coordinated {
             client,
             timestamp,
@@ -51,33 +55,38 @@ impl Worker {
             reply,
             commit_number: header.commit_number,
             prepared: header.prepared,
-            began: self.cx.now,
-            last_used: self.cx.now,
+            began: cx.now,
+            last_used: cx.now,
         };
-        self.cx.epochs.open(header.prepared);
-        self.cx.peers.opened(client, 1);
-        self.coordinator.coordinated.insert(header.transaction, coordinated);
+        cx.epochs.open(header.prepared);
+        cx.peers.opened(client, 1);
+        self.coordinated.insert(header.transaction, coordinated);
     }
 
     /// Asks all participants to prepare.
-    pub(super) fn prepare_all(&mut self, id: TransactionId) {
-        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it commits");
+    pub(super) fn prepare_all(&mut self, cx: &mut Context, id: TransactionId) {
+        let coordinated = self.coordinated.get_mut(&id).expect("it commits");
         (coordinated.stage, coordinated.unconfirmed) = (Stage::Preparing, coordinated.parts.len());
-        coordinated.prepared = self.cx.epoch;
+        coordinated.prepared = cx.epoch;
         if let Some(committing) = coordinated.committing.as_ref().filter(|_| coordinated.wrote) {
             coordinated.reply.bytes = committing.reply();
-            self.cx.memory.hold_for_statement(coordinated.reply.bytes.len());
+            cx.memory.hold_for_statement(coordinated.reply.bytes.len());
         }
-        self.cx.epochs.open(self.cx.epoch);
+        cx.epochs.open(cx.epoch);
         if coordinated.parts.is_empty() {
-            return self.conclude(id, Outcome::Committed(self.cx.epoch));
+            return self.conclude(cx, id, Outcome::Committed(cx.epoch));
         }
         let partitions = coordinated.parts.keys().copied().collect();
-        self.send_prepare(id, partitions);
+        self.send_prepare(cx, id, partitions);
     }
 
-    pub(super) fn send_prepare(&mut self, id: TransactionId, partitions: BTreeSet<PartitionId>) {
-        let coordinated = &self.coordinator.coordinated[&id];
+    pub(super) fn send_prepare(
+        &self,
+        cx: &mut Context,
+        id: TransactionId,
+        partitions: BTreeSet<PartitionId>,
+    ) {
+        let coordinated = &self.coordinated[&id];
         let participants: Vec<Participant> = coordinated
             .parts
             .iter()
@@ -95,10 +104,10 @@ impl Worker {
                 participants: participants.clone(),
                 partitions,
             };
-            if worker == self.cx.own {
-                self.cx.tasks.push_back(Task::Prepare(request, reply.into()));
+            if worker == cx.own {
+                cx.tasks.push_back(Task::Prepare(request, reply.into()));
             } else if let Some(link) =
-                self.cx.peers.data_links().get(&worker).and_then(|&link| self.cx.links.get_mut(link))
+                cx.peers.data_links().get(&worker).and_then(|&link| cx.links.get_mut(link))
             {
                 link.send(Kind::PrepareReq as u8, 0, |out| {
                     put_control(out, &request);
@@ -113,7 +122,7 @@ impl Worker {
         id: TransactionId,
         partitions: BTreeSet<PartitionId>,
     ) -> BTreeMap<Endpoint, Vec<PartitionId>> {
-        let parts = &self.coordinator.coordinated[&id].parts;
+        let parts = &self.coordinated[&id].parts;
         let mut workers: BTreeMap<Endpoint, Vec<PartitionId>> = BTreeMap::new();
         for partition in partitions {
             workers.entry(parts[&partition].endpoint).or_default().push(partition);
@@ -122,9 +131,9 @@ impl Worker {
     }
 
     /// A participant is prepared (`PrepareConf`). `sender`: `None` is this worker.
-    pub(in crate::worker) fn on_prepare_conf(&mut self, sender: Option<Endpoint>, conf: PrepareConf) {
-        let sender = sender.unwrap_or(self.cx.own);
-        let Some(coordinated) = self.coordinator.coordinated.get_mut(&conf.transaction) else { return };
+    pub fn on_prepare_conf(&mut self, cx: &mut Context, sender: Option<Endpoint>, conf: PrepareConf) {
+        let sender = sender.unwrap_or(cx.own);
+        let Some(coordinated) = self.coordinated.get_mut(&conf.transaction) else { return };
         let Some(part) = coordinated.parts.get_mut(&conf.partition) else { return };
         // A primary that the newest view deposed does not count.
         if coordinated.stage != Stage::Preparing || part.endpoint != sender {
@@ -132,21 +141,21 @@ impl Worker {
         }
         coordinated.unconfirmed -= usize::from(part.stamp.replace(conf.stamp).is_none());
         #[cfg(feature = "mutations")]
-        if self.cx.mutation == Some(crate::mutation::Mutation::CommitOnFirstConfirmation) {
-            return self.conclude(conf.transaction, Outcome::Committed(conf.stamp));
+        if cx.mutation == Some(crate::mutation::Mutation::CommitOnFirstConfirmation) {
+            return self.conclude(cx, conf.transaction, Outcome::Committed(conf.stamp));
         }
         if coordinated.unconfirmed == 0
             && let Some(epoch) = coordinated.parts.values().filter_map(|part| part.stamp).max()
         {
-            self.conclude(conf.transaction, Outcome::Committed(epoch));
+            self.conclude(cx, conf.transaction, Outcome::Committed(epoch));
         }
     }
 
     /// A participant refuses (`PrepareRef`).
-    pub(in crate::worker) fn on_prepare_ref(&mut self, sender: Option<Endpoint>, refusal: PrepareRef) {
-        let sender = sender.unwrap_or(self.cx.own);
+    pub fn on_prepare_ref(&mut self, cx: &mut Context, sender: Option<Endpoint>, refusal: PrepareRef) {
+        let sender = sender.unwrap_or(cx.own);
         let id = refusal.transaction;
-        let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else { return };
+        let Some(coordinated) = self.coordinated.get_mut(&id) else { return };
         let part = coordinated.parts.get(&refusal.partition);
         if coordinated.stage != Stage::Preparing || part.is_none_or(|part| part.endpoint != sender) {
             return;
@@ -154,72 +163,73 @@ impl Worker {
         let client = coordinated.client;
         match coordinated.committing.take() {
             Some(Committing::Transaction { request, held, .. }) => {
-                self.cx.memory.release_from_statement(held);
-                self.refuse_transaction(client, request, TransactionState::Aborted, None, refusal.error);
+                cx.memory.release_from_statement(held);
+                refuse_transaction(cx, client, request, TransactionState::Aborted, None, refusal.error);
             }
             Some(Committing::Operation { request, .. }) => {
-                self.refuse_operation(client, request, &refusal.error)
+                cx.refuse_operation(client, request, &refusal.error)
             }
             None => {}
         }
-        self.conclude(id, Outcome::Aborted);
+        self.conclude(cx, id, Outcome::Aborted);
     }
 
     /// The outcome is known: tells the client, then the participants.
-    fn conclude(&mut self, id: TransactionId, outcome: Outcome) {
-        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it was prepared");
+    fn conclude(&mut self, cx: &mut Context, id: TransactionId, outcome: Outcome) {
+        let coordinated = self.coordinated.get_mut(&id).expect("it was prepared");
         (coordinated.stage, coordinated.unconfirmed) = (Stage::Decided(outcome), coordinated.parts.len());
         let (client, committing) = (coordinated.client, coordinated.committing.take());
         let commit_number = coordinated.commit_number;
-        self.cx.counters.rows_entered += u64::from(self.coordinator.entering.decided(id, outcome));
+        cx.counters.rows_entered += u64::from(self.entering.decided(id, outcome));
         let (read_only, parts) =
             (!coordinated.wrote, coordinated.parts.keys().copied().collect::<BTreeSet<_>>());
         match outcome {
             Outcome::Committed(epoch) => {
-                self.cx.counters.commits += 1;
+                cx.counters.commits += 1;
                 match committing {
                     Some(Committing::Transaction { request, results, held }) => {
-                        self.cx.memory.release_from_statement(held);
+                        cx.memory.release_from_statement(held);
                         let state = TransactionState::Committed;
                         let conf = TransactionConf { request, state, epoch, results: results.len() as u16 };
-                        self.answer_transaction(client, &conf, &results);
+                        answer_transaction(cx, client, &conf, &results);
                     }
                     Some(Committing::Operation { request, result }) => {
-                        self.answer_write(client, request, epoch, &result)
+                        cx.answer_write(client, request, epoch, &result)
                     }
                     None => {}
                 }
                 if read_only {
                     // Participants let go when they confirmed, and keep nothing that could be asked for.
-                    self.cx.outcomes.keep_read(id, commit_number, epoch);
-                    return self.finish(id);
+                    cx.outcomes.keep_read(id, commit_number, epoch);
+                    return self.finish(cx, id);
                 }
             }
-            Outcome::Aborted => self.cx.counters.aborts += 1,
+            Outcome::Aborted => cx.counters.aborts += 1,
         }
-        self.send_decision(id, outcome, parts);
+        self.send_decision(cx, id, outcome, parts);
     }
 
     pub(super) fn send_decision(
-        &mut self,
+        &self,
+        cx: &mut Context,
         id: TransactionId,
         outcome: Outcome,
         partitions: BTreeSet<PartitionId>,
     ) {
         for (worker, partitions) in self.by_worker(id, partitions) {
             let request = DecideReq { transaction: id, outcome, partitions };
-            if worker == self.cx.own {
-                self.cx.tasks.push_back(Task::Decide(request));
-            } else if let Some(&link) = self.cx.peers.data_links().get(&worker) {
-                self.send_control(link, Kind::DecideReq, &request);
+            if worker == cx.own {
+                cx.tasks.push_back(Task::Decide(request));
+            } else if let Some(&link) = cx.peers.data_links().get(&worker) {
+                cx.send_control(link, Kind::DecideReq, &request);
             }
         }
     }
 
     /// A participant and its replicas know the decision (`DecideConf`). `sender`: `None` is this worker.
-    pub(in crate::worker) fn on_decide_conf(&mut self, sender: Option<Endpoint>, conf: DecideConf) {
-        let sender = sender.unwrap_or(self.cx.own);
-        let Some(coordinated) = self.coordinator.coordinated.get_mut(&conf.transaction) else { return };
+    pub fn on_decide_conf(&mut self, cx: &mut Context, sender: Option<Endpoint>, conf: DecideConf) {
+        let sender = sender.unwrap_or(cx.own);
+        let Some(coordinated) = self.coordinated.get_mut(&conf.transaction) else { return };
         if !matches!(coordinated.stage, Stage::Decided(_)) {
             return;
         }
@@ -229,21 +239,21 @@ impl Worker {
             coordinated.unconfirmed -= usize::from(!std::mem::replace(&mut part.knows, true));
         }
         if coordinated.unconfirmed == 0 {
-            self.finish(conf.transaction);
+            self.finish(cx, conf.transaction);
         }
     }
 
     /// Everybody knows: forgets the transaction.
-    fn finish(&mut self, id: TransactionId) {
-        let coordinated = self.coordinator.coordinated.remove(&id).expect("it was decided");
-        self.cx.memory.release_from_statement(coordinated.reply.bytes.len());
-        self.cx.peers.ended(coordinated.client, 1);
-        self.cx.epochs.close(coordinated.prepared);
+    fn finish(&mut self, cx: &mut Context, id: TransactionId) {
+        let coordinated = self.coordinated.remove(&id).expect("it was decided");
+        cx.memory.release_from_statement(coordinated.reply.bytes.len());
+        cx.peers.ended(coordinated.client, 1);
+        cx.epochs.close(coordinated.prepared);
     }
 
     /// What was decided, of a transaction that is not forgotten yet.
-    pub(in crate::worker) fn coordinated_outcome(&self, id: TransactionId) -> Option<Outcome> {
-        match self.coordinator.coordinated.get(&id)?.stage {
+    pub fn coordinated_outcome(&self, id: TransactionId) -> Option<Outcome> {
+        match self.coordinated.get(&id)?.stage {
             Stage::Decided(outcome) => Some(outcome),
             _ => None,
         }

@@ -21,8 +21,8 @@ use twofold_proto::{
     wire::{Malformed, Reader},
 };
 
-use super::{Statement, foreign_keys::ForeignKeys};
-use crate::worker::{Worker, participant::is_search, upkeep::Tables, write::KEY_CHANGE};
+use super::{CoordinatorState, Statement, foreign_keys::ForeignKeys};
+use crate::worker::{context::Context, participant::is_search, upkeep::Tables, write::KEY_CHANGE};
 
 /// What workers are asked to change at once, about: bytes, and entries or copies.
 const ROUND_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
@@ -307,19 +307,19 @@ pub(super) fn nearest<'a>(
     Some(OperationRef { table, hash: groups.copy(&operation.hash, group)?, ..*operation })
 }
 
-impl Worker {
+impl CoordinatorState {
     /// Has the entries and copies changed that a statement concerns, whose operations have run.
-    pub(super) fn change_entries(&mut self, id: TransactionId, mut statement: Statement) {
-        match statement.entries.operations(&self.cx.tables, self.cx.membership.groups()) {
+    pub(super) fn change_entries(&mut self, cx: &mut Context, id: TransactionId, mut statement: Statement) {
+        match statement.entries.operations(&cx.tables, cx.membership.groups()) {
             Ok((count, operations)) => {
                 if statement.entries.asked.iter().any(|asked| asked.entry.is_copy()) {
-                    self.coordinator.coordinated.get_mut(&id).expect("it has a statement").uses_copies = true;
+                    self.coordinated.get_mut(&id).expect("it has a statement").uses_copies = true;
                 }
                 statement.first = 0;
-                let sent = self.send_operations(id, statement, count, &operations);
+                let sent = self.send_operations(cx, id, statement, count, &operations);
                 sent.expect("they were encoded here");
             }
-            Err(error) => self.fail_statement(id, statement, None, error),
+            Err(error) => self.fail_statement(cx, id, statement, None, error),
         }
     }
 }

@@ -39,7 +39,7 @@ use twofold_proto::{
 };
 
 use self::{answers::Reply, backfill::Entering, entries::Entries, rounds::Round, segments::Segments};
-use super::{Worker, tasks::Task};
+use super::{context::Context, tasks::Task};
 
 /// A participant, as its TC sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -238,19 +238,9 @@ impl CoordinatorState {
         let users = self.coordinated.iter().filter(|(_, open)| open.uses_copies && open.began <= since);
         users.map(|(id, _)| *id).collect()
     }
-}
-
-impl Worker {
-    fn tell_worker<T: serde::Serialize>(&mut self, worker: Endpoint, kind: Kind, value: &T, task: Task) {
-        if worker == self.cx.own {
-            self.cx.tasks.push_back(task);
-        } else if let Some(&link) = self.cx.peers.data_links().get(&worker) {
-            self.send_control(link, kind, value);
-        }
-    }
 
     /// Bytes held for statements and their results until they are answered. For checks.
-    pub(super) fn coordinated_bytes(&self) -> usize {
+    pub fn coordinated_bytes(&self) -> usize {
         let of = |coordinated: &Coordinated| {
             let committing = match &coordinated.committing {
                 Some(Committing::Transaction { held, .. }) => *held,
@@ -260,26 +250,33 @@ impl Worker {
                 + committing
                 + coordinated.reply.bytes.len()
         };
-        self.coordinator.coordinated.values().map(of).sum()
+        self.coordinated.values().map(of).sum()
     }
 
     /// Reports at most `limit` transactions. Returns where to continue.
-    pub(super) fn report_transactions(
+    pub fn report_transactions(
         &self,
+        cx: &Context,
         from: TransactionId,
         limit: usize,
         report: &mut Report,
     ) -> Option<Subject> {
-        for (&id, coordinated) in
-            self.coordinator.coordinated.range((Bound::Included(from), Bound::Unbounded))
-        {
+        for (&id, coordinated) in self.coordinated.range((Bound::Included(from), Bound::Unbounded)) {
             if report.transactions.len() >= limit {
                 return Some(Subject::Transactions(id));
             }
             // Without a client it is the worker's own.
-            let client = self.cx.links.get(coordinated.client).map_or(self.cx.own, |link| link.peer());
-            report.transactions.push(coordinated.report(id, client, self.cx.now));
+            let client = cx.links.get(coordinated.client).map_or(cx.own, |link| link.peer());
+            report.transactions.push(coordinated.report(id, client, cx.now));
         }
         None
+    }
+}
+
+fn tell_worker<T: serde::Serialize>(cx: &mut Context, worker: Endpoint, kind: Kind, value: &T, task: Task) {
+    if worker == cx.own {
+        cx.tasks.push_back(task);
+    } else if let Some(&link) = cx.peers.data_links().get(&worker) {
+        cx.send_control(link, kind, value);
     }
 }

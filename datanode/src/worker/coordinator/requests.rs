@@ -16,8 +16,14 @@ use twofold_proto::{
     wire::{Malformed, Reader},
 };
 
-use super::{Coordinated, Stage, Statement, answers::Reply, entries::Entries, segments::Segments};
-use crate::worker::{Worker, tasks::Task};
+use super::{
+    Coordinated, CoordinatorState, Stage, Statement,
+    answers::{Reply, answer_transaction, refuse_transaction},
+    entries::Entries,
+    segments::Segments,
+    tell_worker,
+};
+use crate::worker::{Worker, context::Context, tasks::Task};
 
 /// Whether a request asks only for metadata locks or table locks.
 fn locks_only_tables(request: &TransactionReq, operations: &[u8]) -> bool {
@@ -41,7 +47,7 @@ impl Worker {
         let mut reader = Reader::new(body, "TransactionReq");
         let request = TransactionReq::parse(&mut reader)?;
         let operations = reader.rest();
-        let id = TransactionId { session: self.session(client), number: request.number };
+        let id = TransactionId { session: self.cx.session(client), number: request.number };
         self.cx.counters.statements += 1;
         let now = self.cx.now;
         if request.has(BEGIN)
@@ -51,18 +57,26 @@ impl Worker {
             // Reads and DROP TABLE must stay possible while writes are refused.
             let is_unchecked = locks_only_tables(&request, operations);
             let checked = self.check_statement(client);
-            if let Err(error) = checked.and_then(|()| if is_unchecked { Ok(()) } else { self.check_writes() })
+            if let Err(error) = checked
+                .and_then(|()| if is_unchecked { Ok(()) } else { self.redo.check_writes(&mut self.cx) })
             {
-                self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
+                refuse_transaction(
+                    &mut self.cx,
+                    client,
+                    request.request,
+                    TransactionState::Aborted,
+                    None,
+                    error,
+                );
                 return Ok(());
             }
-            self.coordinate(client, id, &request).is_unchecked = is_unchecked;
+            self.coordinator.coordinate(&mut self.cx, client, id, &request).is_unchecked = is_unchecked;
         }
         let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else {
             let unknown =
                 || Error::new(ErrorCode::NoSuchTransaction, format!("transaction {} is not open", id.number));
             let error = self.coordinator.failed.remove(&id).map_or_else(unknown, |(_, error)| error);
-            self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
+            refuse_transaction(&mut self.cx, client, request.request, TransactionState::Aborted, None, error);
             return Ok(());
         };
         if coordinated.stage != Stage::Executing || coordinated.statement.is_some() {
@@ -71,46 +85,57 @@ impl Worker {
         coordinated.last_used = now;
         if coordinated.is_unchecked && request.operations > 0 && !locks_only_tables(&request, operations) {
             coordinated.is_unchecked = false;
-            if let Err(error) = self.check_writes() {
-                self.abandon(id);
-                self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
+            if let Err(error) = self.redo.check_writes(&mut self.cx) {
+                self.coordinator.abandon(&mut self.cx, id);
+                refuse_transaction(
+                    &mut self.cx,
+                    client,
+                    request.request,
+                    TransactionState::Aborted,
+                    None,
+                    error,
+                );
                 return Ok(());
             }
         }
         if request.has(ROLLBACK) {
-            self.abandon(id);
+            self.coordinator.abandon(&mut self.cx, id);
             let conf = TransactionConf {
                 request: request.request,
                 state: TransactionState::Aborted,
                 epoch: self.cx.epoch,
                 results: 0,
             };
-            self.answer_transaction(client, &conf, &[]);
+            answer_transaction(&mut self.cx, client, &conf, &[]);
             return Ok(());
         }
         if request.has(UNDO) {
             let workers = self.coordinator.coordinated[&id].workers.clone();
             let undo = UndoOrd { transaction: id, statement: request.statement };
             for worker in workers {
-                self.tell_worker(worker, Kind::UndoOrd, &undo, Task::Undo(self.coordinator_here(), undo));
+                let task = Task::Undo(self.cx.coordinator_here(), undo);
+                tell_worker(&mut self.cx, worker, Kind::UndoOrd, &undo, task);
             }
         }
         if request.operations > 0
             && !request.has(BEGIN)
             && let Err(error) = self.check_statement(client)
         {
-            self.refuse_transaction(client, request.request, TransactionState::Open, None, error);
+            refuse_transaction(&mut self.cx, client, request.request, TransactionState::Open, None, error);
             return Ok(());
         }
         if request.has(COMMIT) {
             let coordinated = self.coordinator.coordinated.get_mut(&id).expect("checked above");
             coordinated.commit_number = request.commit_number;
         }
-        self.begin_statement(id, &request, operations, false, options)
+        self.coordinator.begin_statement(&mut self.cx, id, &request, operations, false, options)
     }
+}
 
+impl CoordinatorState {
     fn coordinate(
         &mut self,
+        cx: &mut Context,
         client: LinkId,
         id: TransactionId,
         request: &TransactionReq,
@@ -132,36 +157,38 @@ impl Worker {
             reply: Reply::default(),
             commit_number: 0,
             prepared: Epoch::default(),
-            began: self.cx.now,
-            last_used: self.cx.now,
+            began: cx.now,
+            last_used: cx.now,
         };
-        self.cx.peers.opened(client, 1);
-        self.coordinator.coordinated.entry(id).insert_entry(coordinated).into_mut()
+        cx.peers.opened(client, 1);
+        self.coordinated.entry(id).insert_entry(coordinated).into_mut()
     }
 
     /// An independent write that has to change entries of unique indexes, or copies: a transaction of several participants, answered
     /// as such a write is.
-    pub(in crate::worker) fn coordinate_write(
+    pub fn coordinate_write(
         &mut self,
+        cx: &mut Context,
         client: LinkId,
         id: TransactionId,
         write: &IndependentWrite,
         operation: &[u8],
         options: LockOptions,
     ) -> Result<(), Malformed> {
-        if self.coordinator.coordinated.contains_key(&id) {
+        if self.coordinated.contains_key(&id) {
             return Err(Malformed("WriteReq: the transaction is already in progress"));
         }
         let &IndependentWrite { request, number, timestamp, commit_number } = write;
         let flags = BEGIN | COMMIT;
         let request =
             TransactionReq { request, flags, number, timestamp, commit_number, statement: 1, operations: 1 };
-        self.coordinate(client, id, &request).commit_number = commit_number;
-        self.begin_statement(id, &request, operation, true, options)
+        self.coordinate(cx, client, id, &request).commit_number = commit_number;
+        self.begin_statement(cx, id, &request, operation, true, options)
     }
 
     fn begin_statement(
         &mut self,
+        cx: &mut Context,
         id: TransactionId,
         request: &TransactionReq,
         operations: &[u8],
@@ -173,9 +200,8 @@ impl Worker {
         {
             return Err(Malformed("TransactionReq: too large"));
         }
-        let may_split =
-            self.cx.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
-        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &self.cx.tables);
+        let may_split = cx.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
+        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &cx.tables);
         let statement = Statement {
             request: request.request,
             number: request.statement,
@@ -193,9 +219,9 @@ impl Worker {
             segments: may_split.then(split).flatten(),
         };
         if statement.segments.is_some() {
-            self.continue_statement(id, statement);
+            self.continue_statement(cx, id, statement);
             return Ok(());
         }
-        self.send_operations(id, statement, request.operations, operations)
+        self.send_operations(cx, id, statement, request.operations, operations)
     }
 }

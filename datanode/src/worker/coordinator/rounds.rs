@@ -11,8 +11,8 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::Statement;
-use crate::worker::{Worker, tasks::Task};
+use super::{CoordinatorState, Statement, tell_worker};
+use crate::worker::{context::Context, tasks::Task};
 
 /// The operations that a round sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,9 +51,14 @@ pub(super) struct Round {
     pub entries: Vec<u8>,
 }
 
-impl Worker {
+impl CoordinatorState {
     /// Starts the next round. Returns the statement if it needs none.
-    pub(super) fn after_round(&mut self, id: TransactionId, mut statement: Statement) -> Option<Statement> {
+    pub(super) fn after_round(
+        &mut self,
+        cx: &mut Context,
+        id: TransactionId,
+        mut statement: Statement,
+    ) -> Option<Statement> {
         let Some(round) = statement.round.take() else { return Some(statement) };
         let mut reader = Reader::new(&round.entries, "entries");
         while !reader.is_empty() {
@@ -68,43 +73,42 @@ impl Worker {
         }
         let selection = match (round.blocked, round.next) {
             (Some((index, blocker)), _) => {
-                self.cx.counters.ordered_waits += 1;
+                cx.counters.ordered_waits += 1;
                 for &worker in &round.workers {
                     // A deadlock probe could overtake the order, and find the transaction waiting with a lock that it has given up.
-                    let confirm = (worker != blocker && worker != self.cx.own).then_some(statement.number);
+                    let confirm = (worker != blocker && worker != cx.own).then_some(statement.number);
                     statement.waits.extend(confirm.map(|_| worker));
                     // An operation that locks a range everywhere takes the workers in ascending order. One that is about to
                     // fail keeps nothing.
                     let keeps = worker < blocker && statement.options.when_locked == WhenLocked::Wait;
                     let order = YieldOrd { transaction: id, from: index + u16::from(keeps), confirm };
-                    self.tell_worker(
+                    tell_worker(
+                        cx,
                         worker,
                         Kind::YieldOrd,
                         &order,
-                        Task::Yield(self.coordinator_here(), order),
+                        Task::Yield(cx.coordinator_here(), order),
                     );
                 }
                 let next = Some(Selection::Only(index, blocker));
                 statement.round =
                     Some(Box::new(Round { next, blocked: None, entries: Vec::new(), ..*round }));
-                self.cx.memory.hold_for_statement(statement.held());
-                self.coordinator.coordinated.get_mut(&id).expect("it has a statement").statement =
-                    Some(statement);
-                self.statement_answered(id);
+                cx.memory.hold_for_statement(statement.held());
+                self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
+                self.statement_answered(cx, id);
                 return None;
             }
             (None, Some(next)) if next != Selection::From(round.count) => next,
             (None, _) => return Some(statement),
         };
-        self.send_round(id, statement, round.count, &round.operations, selection)
+        self.send_round(cx, id, statement, round.count, &round.operations, selection)
             .expect("they were parsed before");
         None
     }
 
     /// The workers that a transaction's statement waits for.
-    pub(in crate::worker) fn workers_of_statement(&self, id: TransactionId) -> Vec<Endpoint> {
-        let statement =
-            self.coordinator.coordinated.get(&id).and_then(|coordinated| coordinated.statement.as_ref());
+    pub fn workers_of_statement(&self, id: TransactionId) -> Vec<Endpoint> {
+        let statement = self.coordinated.get(&id).and_then(|coordinated| coordinated.statement.as_ref());
         statement.map(|statement| statement.waits.iter().copied().collect()).unwrap_or_default()
     }
 }

@@ -16,8 +16,11 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::Statement;
-use crate::worker::{Worker, context::ROW_WORK, upkeep::Tables};
+use super::{CoordinatorState, Statement};
+use crate::worker::{
+    context::{Context, ROW_WORK},
+    upkeep::Tables,
+};
 
 /// How often the client of a long cascade is told to keep waiting.
 const BUSY_EVERY: Duration = Duration::from_secs(1);
@@ -98,16 +101,17 @@ impl Segments {
     }
 }
 
-impl Worker {
+impl CoordinatorState {
     /// Acts on the results of a round of foreign key work. Returns the statement unless that has failed it.
     pub(super) fn end_foreign_key_round(
         &mut self,
+        cx: &mut Context,
         id: TransactionId,
         mut statement: Statement,
     ) -> Option<Statement> {
-        match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&self.cx.tables)) {
+        match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&cx.tables)) {
             Ok(()) => return Some(statement),
-            Err((operation, error)) => self.fail_statement(id, statement, Some(operation), error),
+            Err((operation, error)) => self.fail_statement(cx, id, statement, Some(operation), error),
         }
         None
     }
@@ -115,6 +119,7 @@ impl Worker {
     /// Sends the next round of foreign key work, or else the next segment. Returns the statement if it has neither.
     pub(super) fn continue_statement(
         &mut self,
+        cx: &mut Context,
         id: TransactionId,
         mut statement: Statement,
     ) -> Option<Statement> {
@@ -122,17 +127,17 @@ impl Worker {
             return Some(statement);
         }
         statement.entries.end_round();
-        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it has a statement");
+        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
         let mut round = None;
         if let Some(work) = &mut statement.entries.foreign_keys {
             #[cfg(feature = "mutations")]
             {
-                work.skips_parent_locks = self.cx.mutation == Some(crate::mutation::Mutation::SkipParentLock);
+                work.skips_parent_locks = cx.mutation == Some(crate::mutation::Mutation::SkipParentLock);
             }
-            match work.next_round(&self.cx.tables, self.cx.membership.spread(), statement.entries.binding) {
+            match work.next_round(&cx.tables, cx.membership.spread(), statement.entries.binding) {
                 Ok(next) => round = next.map(|(count, operations)| (0, count, operations)),
                 Err((operation, error)) => {
-                    self.fail_statement(id, statement, Some(operation), error);
+                    self.fail_statement(cx, id, statement, Some(operation), error);
                     return None;
                 }
             }
@@ -144,20 +149,21 @@ impl Worker {
             }
             return Some(statement);
         };
-        if self.cx.now.since(coordinated.last_used) >= BUSY_EVERY {
-            coordinated.last_used = self.cx.now;
+        if cx.now.since(coordinated.last_used) >= BUSY_EVERY {
+            coordinated.last_used = cx.now;
             let client = coordinated.client;
-            self.client_link(client).into_iter().for_each(|link| link.send(Kind::BusyOrd as u8, 0, |_| ()));
+            cx.client_link(client).into_iter().for_each(|link| link.send(Kind::BusyOrd as u8, 0, |_| ()));
         }
-        self.cx.pacing.charge(u64::from(end - first) * ROW_WORK);
+        cx.pacing.charge(u64::from(end - first) * ROW_WORK);
         statement.first = first;
-        self.send_operations(id, statement, end, &operations).expect("they were encoded or checked here");
+        self.send_operations(cx, id, statement, end, &operations).expect("they were encoded or checked here");
         None
     }
 
     /// Fails a statement that waits for no worker.
     pub(super) fn fail_statement(
         &mut self,
+        cx: &mut Context,
         id: TransactionId,
         mut statement: Statement,
         operation: Option<u16>,
@@ -171,7 +177,7 @@ impl Worker {
             open: true,
             error,
         });
-        self.coordinator.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
-        self.statement_answered(id);
+        self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
+        self.statement_answered(cx, id);
     }
 }

@@ -21,31 +21,34 @@ use twofold_proto::{
 };
 
 use super::{
-    Committing, Part, Statement,
+    Committing, CoordinatorState, Part, Statement,
+    answers::{answer_transaction, refuse_statement_of},
     entries::nearest,
     rounds::{Round, Selection},
+    tell_worker,
 };
 use crate::worker::{
-    Worker,
-    context::check_statement_bytes,
+    context::{Context, check_statement_bytes},
     participant::{PACED, Results, lock_mode, parse_result, results_too_large},
     tasks::Task,
 };
 
-impl Worker {
+impl CoordinatorState {
     /// Sends operations of a statement to the primaries.
     pub(super) fn send_operations(
         &mut self,
+        cx: &mut Context,
         id: TransactionId,
         statement: Statement,
         count: u16,
         operations: &[u8],
     ) -> Result<(), Malformed> {
-        self.send_round(id, statement, count, operations, Selection::From(0))
+        self.send_round(cx, id, statement, count, operations, Selection::From(0))
     }
 
     pub(super) fn send_round(
         &mut self,
+        cx: &mut Context,
         id: TransactionId,
         mut statement: Statement,
         count: u16,
@@ -56,49 +59,41 @@ impl Worker {
         let (mut locking, mut locks_at_several, mut next) = (None, false, None);
         let mut parts: BTreeMap<Endpoint, (u16, Vec<u8>)> = BTreeMap::new();
         let mut reader = Reader::new(operations, "operations");
-        let reads_copies = self.cx.membership.copy_state() == CopyState::Readable;
+        let reads_copies = cx.membership.copy_state() == CopyState::Readable;
         #[cfg(feature = "mutations")]
-        let reads_copies = reads_copies || self.mutated(crate::mutation::Mutation::ReadUnfilledCopies);
-        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it has a statement");
+        let reads_copies = reads_copies || cx.mutated(crate::mutation::Mutation::ReadUnfilledCopies);
+        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
         let (mut lost, mut at_rows) = (None, Vec::new());
         for index in statement.first..count {
             let before = reader.rest();
             let operation = OperationRef::parse(&mut reader)?;
             let bytes = &before[..before.len() - reader.rest().len()];
             let is_locked = lock_mode(&operation, coordinated.serializable).is_some();
-            let copy = self.cx.membership.group().filter(|_| reads_copies).and_then(|group| {
-                nearest(
-                    &operation,
-                    is_locked,
-                    &self.cx.tables,
-                    self.cx.membership.groups(),
-                    group,
-                    &mut at_rows,
-                )
+            let copy = cx.membership.group().filter(|_| reads_copies).and_then(|group| {
+                nearest(&operation, is_locked, &cx.tables, cx.membership.groups(), group, &mut at_rows)
             });
             if !selection.has_operation(index) {
                 continue;
             }
-            self.cx.counters.copies_read += u64::from(copy.is_some());
+            cx.counters.copies_read += u64::from(copy.is_some());
             coordinated.uses_copies |= copy.is_some();
             let operation = copy.unwrap_or(operation);
-            let own = operation.hash.partition(self.cx.config.partitions);
+            let own = operation.hash.partition(cx.config.partitions);
             if statement.alone {
                 coordinated.reply.partition.get_or_insert(own);
             }
             let everywhere =
                 operation.kind == OperationKind::LockRange && LockedRange::of(&operation)?.everywhere;
             coordinated.everywhere |= everywhere;
-            if self.cx.tables.has_foreign_keys() && statement.entries.binding.is_none() {
+            if cx.tables.has_foreign_keys() && statement.entries.binding.is_none() {
                 statement.entries.binding = Binding::split(operation.body).0;
             }
             next = matches!(selection, Selection::Only(..))
                 .then_some(Selection::From(index + u16::from(!everywhere)));
             // What all workers are to lock counts as an operation of one partition of each.
-            let partitions =
-                if everywhere { self.cx.membership.spread() } else { std::slice::from_ref(&own) };
+            let partitions = if everywhere { cx.membership.spread() } else { std::slice::from_ref(&own) };
             for &partition in partitions {
-                let Some(primary) = self.cx.membership.map().primary(partition) else {
+                let Some(primary) = cx.membership.map().primary(partition) else {
                     lost = Some(partition);
                     continue;
                 };
@@ -130,10 +125,10 @@ impl Worker {
         reader.finish()?;
         if let Some(partition) = lost {
             let client = coordinated.client;
-            self.abandon(id);
+            self.abandon(cx, id);
             let error =
                 Error::new(ErrorCode::NotServing, format!("no node is serving partition {partition}"));
-            self.refuse_statement_of(client, &statement, TransactionState::Aborted, None, error);
+            refuse_statement_of(cx, client, &statement, TransactionState::Aborted, None, error);
             return Ok(());
         }
         coordinated.workers.extend(parts.keys());
@@ -151,8 +146,8 @@ impl Worker {
         }
         let is_tentative = locks_at_several
             && match options.when_locked {
-                WhenLocked::Wait => self.coordinator.orders_locks,
-                WhenLocked::Fail => self.cx.version >= ClusterVersion::V14,
+                WhenLocked::Wait => self.orders_locks,
+                WhenLocked::Fail => cx.version >= ClusterVersion::V14,
                 WhenLocked::Skip => false,
             };
         if is_tentative || next.is_some() {
@@ -162,19 +157,19 @@ impl Worker {
         let flags = flag(coordinated.serializable, SERIALIZABLE)
             | flag(is_tentative, TENTATIVE)
             | flag(statement.alone || of_entries, ALONE)
-            | flag(!of_entries && self.coordinator.entering.is_under_way(id), ENTER);
+            | flag(!of_entries && self.entering.is_under_way(id), ENTER);
         let (timestamp, number) = (coordinated.timestamp, statement.number);
         let paced = flag(statement.is_stepwise(), PACED);
-        self.cx.memory.hold_for_statement(statement.held());
+        cx.memory.hold_for_statement(statement.held());
         coordinated.statement = Some(statement);
         for (worker, (count, operations)) in parts {
             let request =
                 ExecuteReq { transaction: id, timestamp, statement: number, flags, operations: count };
-            if worker == self.cx.own {
+            if worker == cx.own {
                 let request = ExecuteReq { flags: flags | paced, ..request };
-                self.cx.tasks.push_back(Task::Execute { request, operations, options });
+                cx.tasks.push_back(Task::Execute { request, operations, options });
             } else if let Some(link) =
-                self.cx.peers.data_links().get(&worker).and_then(|&link| self.cx.links.get_mut(link))
+                cx.peers.data_links().get(&worker).and_then(|&link| cx.links.get_mut(link))
             {
                 link.send_locking(Kind::ExecuteReq, options, |out| {
                     request.encode(out);
@@ -182,13 +177,14 @@ impl Worker {
                 });
             }
         }
-        self.statement_answered(id);
+        self.statement_answered(cx, id);
         Ok(())
     }
 
     /// A worker has run its part (`ExecuteConf`), or the start of it (`BlockedConf`).
-    pub(in crate::worker) fn on_execute_conf(
+    pub fn on_execute_conf(
         &mut self,
+        cx: &mut Context,
         sender: Endpoint,
         kind: Kind,
         body: &[u8],
@@ -197,19 +193,19 @@ impl Worker {
         let blocked = (kind == Kind::BlockedConf).then(|| reader.u16()).transpose()?;
         let conf = ExecuteConf::parse(&mut reader)?;
         let results = (0..conf.results).map(|_| parse_result(&mut reader)).collect::<Result<_, _>>()?;
-        self.on_executed(sender, conf.transaction, conf.statement, results, reader.rest(), blocked)
+        self.on_executed(cx, sender, (conf.transaction, conf.statement), results, reader.rest(), blocked)
     }
 
-    pub(in crate::worker) fn on_executed(
+    pub fn on_executed(
         &mut self,
+        cx: &mut Context,
         sender: Endpoint,
-        id: TransactionId,
-        number: u32,
+        (id, number): (TransactionId, u32),
         results: Results,
         entries: &[u8],
         blocked: Option<u16>,
     ) -> Result<(), Malformed> {
-        let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else { return Ok(()) };
+        let Some(coordinated) = self.coordinated.get_mut(&id) else { return Ok(()) };
         let Some(statement) = coordinated.statement.as_mut().filter(|statement| statement.number == number)
         else {
             return Ok(());
@@ -221,17 +217,17 @@ impl Worker {
         if statement.entries.under_way() {
             let entries = &mut statement.entries;
             let changed = |(place, result): (u16, Vec<u8>)| {
-                entries.changed(place, &result, &self.cx.tables, self.cx.membership.copy_state())
+                entries.changed(place, &result, &cx.tables, cx.membership.copy_state())
             };
             if let Err((operation, error)) = results.into_iter().try_for_each(changed)
                 && statement.failure.is_none()
             {
                 let (operation, open) = (Some(operation), true);
                 let failure = ExecuteRef { transaction: id, statement: number, operation, open, error };
-                self.cx.memory.release_from_statement(statement.fail(failure));
+                cx.memory.release_from_statement(statement.fail(failure));
             }
             statement.waits.remove(&sender);
-            self.statement_answered(id);
+            self.statement_answered(cx, id);
             return Ok(());
         }
         if statement.failure.is_none() {
@@ -242,102 +238,102 @@ impl Worker {
             if let Some(work) = statement.entries.foreign_key_round() {
                 work.record(results);
                 statement.waits.remove(&sender);
-                self.statement_answered(id);
+                self.statement_answered(cx, id);
                 return Ok(());
             }
             let bytes = entries.len() + results.iter().map(|(_, result)| result.len()).sum::<usize>();
             statement.result_bytes += bytes;
-            self.cx.memory.hold_for_statement(bytes);
+            cx.memory.hold_for_statement(bytes);
             for (index, result) in results {
                 if let Some(place) = statement.results.get_mut(usize::from(index)) {
                     let replaced = place.replace(result).map_or(0, |earlier| earlier.len());
                     statement.result_bytes -= replaced;
-                    self.cx.memory.release_from_statement(replaced);
+                    cx.memory.release_from_statement(replaced);
                 }
             }
             let error = if statement.result_bytes > TRANSACTION_BYTES_MAX {
                 Some(results_too_large())
             } else {
-                check_statement_bytes(self.cx.own, self.cx.memory.statement_bytes()).err()
+                check_statement_bytes(cx.own, cx.memory.statement_bytes()).err()
             };
             if let Some(error) = error {
                 let (operation, open) = (None, true);
                 let failure = ExecuteRef { transaction: id, statement: number, operation, open, error };
-                self.cx.memory.release_from_statement(statement.fail(failure));
+                cx.memory.release_from_statement(statement.fail(failure));
             }
         }
         statement.waits.remove(&sender);
-        self.statement_answered(id);
+        self.statement_answered(cx, id);
         Ok(())
     }
 
     /// A worker could not run its part (`ExecuteRef`).
-    pub(in crate::worker) fn on_execute_ref(&mut self, sender: Endpoint, mut failure: ExecuteRef) {
+    pub fn on_execute_ref(&mut self, cx: &mut Context, sender: Endpoint, mut failure: ExecuteRef) {
         let id = failure.transaction;
-        let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else { return };
+        let Some(coordinated) = self.coordinated.get_mut(&id) else { return };
         let statement =
             coordinated.statement.as_mut().filter(|statement| statement.number == failure.statement);
         let Some(statement) = statement else { return };
-        statement.entries.explain(&mut failure, &self.cx.tables);
+        statement.entries.explain(&mut failure, &cx.tables);
         // The failure that ends the transaction counts most, then the first.
         if statement.failure.as_ref().is_none_or(|other| other.open && !failure.open) {
-            self.cx.memory.release_from_statement(statement.fail(failure));
+            cx.memory.release_from_statement(statement.fail(failure));
         }
         statement.waits.remove(&sender);
-        self.statement_answered(id);
+        self.statement_answered(cx, id);
     }
 
     /// Goes on if all workers have answered.
-    pub(super) fn statement_answered(&mut self, id: TransactionId) {
-        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it has a statement");
+    pub(super) fn statement_answered(&mut self, cx: &mut Context, id: TransactionId) {
+        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
         let Some(mut statement) = coordinated.statement.take_if(|statement| statement.waits.is_empty())
         else {
             return;
         };
-        self.cx.memory.release_from_statement(statement.held());
+        cx.memory.release_from_statement(statement.held());
         let client = coordinated.client;
         if let Some(failure) = statement.failure.take() {
             let whole = !failure.open || (statement.begins && statement.commit);
             if whole {
-                self.cannot_enter(id, statement.entries.fault, &failure.error);
-                self.abandon(id);
+                self.cannot_enter(cx, id, statement.entries.fault, &failure.error);
+                self.abandon(cx, id);
             } else {
                 let undo = UndoOrd { transaction: id, statement: statement.number };
                 for worker in coordinated.workers.clone() {
-                    self.tell_worker(worker, Kind::UndoOrd, &undo, Task::Undo(self.coordinator_here(), undo));
+                    tell_worker(cx, worker, Kind::UndoOrd, &undo, Task::Undo(cx.coordinator_here(), undo));
                 }
             }
             let state = if whole { TransactionState::Aborted } else { TransactionState::Open };
-            return self.refuse_statement_of(client, &statement, state, failure.operation, failure.error);
+            return refuse_statement_of(cx, client, &statement, state, failure.operation, failure.error);
         }
-        let Some(statement) = self.after_round(id, statement) else { return };
-        let Some(statement) = self.end_foreign_key_round(id, statement) else { return };
+        let Some(statement) = self.after_round(cx, id, statement) else { return };
+        let Some(statement) = self.end_foreign_key_round(cx, id, statement) else { return };
         if statement.alone
             && let Some(Some(result)) = statement.results.first()
             && result.first() != Some(&(ResultCode::Ok as u8))
         {
             if result.first() == Some(&(ResultCode::NotFound as u8)) {
                 // A row that has gone needs no entries.
-                self.coordinator.entering.end(id);
+                self.entering.end(id);
             }
-            self.abandon(id);
-            return self.answer_operation(client, statement.request, result);
+            self.abandon(cx, id);
+            return cx.answer_operation(client, statement.request, result);
         }
         if statement.entries.are_to_be_changed() {
-            return self.change_entries(id, statement);
+            return self.change_entries(cx, id, statement);
         }
-        let Some(statement) = self.continue_statement(id, statement) else { return };
+        let Some(statement) = self.continue_statement(cx, id, statement) else { return };
         let (held, coordinated) =
-            (statement.held(), self.coordinator.coordinated.get_mut(&id).expect("it has a statement"));
-        if !statement.entries.have_changed && self.coordinator.entering.end_unless_deleting(id) {
-            self.abandon(id);
+            (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
+        if !statement.entries.have_changed && self.entering.end_unless_deleting(id) {
+            self.abandon(cx, id);
             return;
         }
         if statement.commit {
             let Statement { request, mut results, alone, .. } = statement;
             coordinated.committing = Some(match alone {
                 false => {
-                    self.cx.memory.hold_for_statement(held);
+                    cx.memory.hold_for_statement(held);
                     Committing::Transaction { request, results, held }
                 }
                 true => {
@@ -345,19 +341,19 @@ impl Worker {
                     Committing::Operation { request, result }
                 }
             });
-            return self.prepare_all(id);
+            return self.prepare_all(cx, id);
         }
         let conf = TransactionConf {
             request: statement.request,
             state: TransactionState::Open,
-            epoch: self.cx.epoch,
+            epoch: cx.epoch,
             results: statement.results.len() as u16,
         };
-        self.answer_transaction(client, &conf, &statement.results);
+        answer_transaction(cx, client, &conf, &statement.results);
     }
 
     /// Whether a statement of a transaction that is coordinated here is under way.
-    pub(in crate::worker) fn is_in_statement(&self, id: TransactionId) -> bool {
-        self.coordinator.coordinated.get(&id).is_some_and(|coordinated| coordinated.statement.is_some())
+    pub fn is_in_statement(&self, id: TransactionId) -> bool {
+        self.coordinated.get(&id).is_some_and(|coordinated| coordinated.statement.is_some())
     }
 }

@@ -7,79 +7,83 @@ use twofold_proto::{
     message::{Coordinator, DecideConf, Kind, PrepareConf, PrepareRef},
 };
 
-use crate::worker::{Worker, context::Action, replica::Part, tasks::Task};
+use super::ParticipantState;
+use crate::worker::{
+    context::{Action, Context},
+    replica::Part,
+    tasks::Task,
+};
 
-impl Worker {
-    pub(in crate::worker) fn send_prepare_conf(
-        &mut self,
-        coordinator: Coordinator,
-        transaction: TransactionId,
-        partition: PartitionId,
-        stamp: Epoch,
-    ) {
-        let conf = PrepareConf { transaction, partition, stamp };
-        match self.link_to_coordinator(&coordinator) {
-            None => self.cx.tasks.push_back(Task::Prepared(conf)),
-            Some(link) => self.send_control(link, Kind::PrepareConf, &conf),
-        }
-    }
-
-    /// The replicas know the decision.
-    pub(in crate::worker) fn decided_everywhere(
-        &mut self,
-        coordinator: Coordinator,
-        transaction: TransactionId,
-        partition: PartitionId,
-    ) {
-        let conf = DecideConf { transaction, partition };
-        match self.link_to_coordinator(&coordinator) {
-            None => self.cx.tasks.push_back(Task::DecideConfirmed(conf)),
-            Some(link) => self.send_control(link, Kind::DecideConf, &conf),
-        }
-    }
-
-    /// `None`: this worker itself. A coordinator that is gone has a link that is gone.
-    fn link_to_coordinator(&self, coordinator: &Coordinator) -> Option<LinkId> {
-        if coordinator.endpoint == self.cx.own && coordinator.incarnation == self.cx.life.incarnation {
-            return None;
-        }
-        Some(self.cx.links.to(coordinator.endpoint, coordinator.incarnation).unwrap_or(LinkId::NONE))
-    }
-
-    /// Refuses Prepare, once the replicas have dropped what this primary may lack of the transaction: else one of them
-    /// could come to be in doubt about it, and find it prepared.
-    pub(super) fn refuse_prepare(
-        &mut self,
-        coordinator: Coordinator,
-        transaction: TransactionId,
-        partition: PartitionId,
-    ) {
-        for link in self.cx.partitions[partition].replicas(Part::Included) {
-            if let Some(link) = self.cx.links.get_mut(link) {
-                link.want_acknowledgement();
-            }
-        }
-        self.when_replicated(partition, Action::Refused { coordinator, transaction, partition });
-    }
-
-    pub(in crate::worker) fn send_prepare_ref(
-        &mut self,
+impl ParticipantState {
+    pub fn send_prepare_ref(
+        &self,
+        cx: &mut Context,
         coordinator: Coordinator,
         transaction: TransactionId,
         partition: PartitionId,
     ) {
         let lacks = || {
-            let text = format!(
-                "node {} has lost its lease, or some of the transaction's operations",
-                self.cx.own.node
-            );
+            let text =
+                format!("node {} has lost its lease, or some of the transaction's operations", cx.own.node);
             Error::new(ErrorCode::PrimaryChanged, text)
         };
-        let error = self.participant.refused.get(&transaction).map_or_else(lacks, |(_, error)| error.clone());
+        let error = self.refused.get(&transaction).map_or_else(lacks, |(_, error)| error.clone());
         let refusal = PrepareRef { transaction, partition, error };
-        match self.link_to_coordinator(&coordinator) {
-            None => self.cx.tasks.push_back(Task::PrepareRefused(refusal)),
-            Some(link) => self.send_control(link, Kind::PrepareRef, &refusal),
+        match link_to_coordinator(cx, &coordinator) {
+            None => cx.tasks.push_back(Task::PrepareRefused(refusal)),
+            Some(link) => cx.send_control(link, Kind::PrepareRef, &refusal),
         }
     }
+}
+
+pub(in crate::worker) fn send_prepare_conf(
+    cx: &mut Context,
+    coordinator: Coordinator,
+    transaction: TransactionId,
+    partition: PartitionId,
+    stamp: Epoch,
+) {
+    let conf = PrepareConf { transaction, partition, stamp };
+    match link_to_coordinator(cx, &coordinator) {
+        None => cx.tasks.push_back(Task::Prepared(conf)),
+        Some(link) => cx.send_control(link, Kind::PrepareConf, &conf),
+    }
+}
+
+/// The replicas know the decision.
+pub(in crate::worker) fn decided_everywhere(
+    cx: &mut Context,
+    coordinator: Coordinator,
+    transaction: TransactionId,
+    partition: PartitionId,
+) {
+    let conf = DecideConf { transaction, partition };
+    match link_to_coordinator(cx, &coordinator) {
+        None => cx.tasks.push_back(Task::DecideConfirmed(conf)),
+        Some(link) => cx.send_control(link, Kind::DecideConf, &conf),
+    }
+}
+
+/// `None`: this worker itself. A coordinator that is gone has a link that is gone.
+fn link_to_coordinator(cx: &Context, coordinator: &Coordinator) -> Option<LinkId> {
+    if coordinator.endpoint == cx.own && coordinator.incarnation == cx.life.incarnation {
+        return None;
+    }
+    Some(cx.links.to(coordinator.endpoint, coordinator.incarnation).unwrap_or(LinkId::NONE))
+}
+
+/// Refuses Prepare, once the replicas have dropped what this primary may lack of the transaction: else one of them
+/// could come to be in doubt about it, and find it prepared.
+pub(super) fn refuse_prepare(
+    cx: &mut Context,
+    coordinator: Coordinator,
+    transaction: TransactionId,
+    partition: PartitionId,
+) {
+    for link in cx.partitions[partition].replicas(Part::Included) {
+        if let Some(link) = cx.links.get_mut(link) {
+            link.want_acknowledgement();
+        }
+    }
+    cx.when_replicated(partition, Action::Refused { coordinator, transaction, partition });
 }

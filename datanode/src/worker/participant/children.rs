@@ -24,13 +24,14 @@ use twofold_proto::{
 use twofold_storage::lock::LockId;
 
 use super::{
+    ParticipantState,
     local::{Local, Wait},
     lock_wait::Blocker,
     statement::Progress,
 };
 use crate::worker::{
-    Worker,
-    context::{LOCK_WORK, ROW_WORK},
+    context::{Context, LOCK_WORK, ROW_WORK},
+    replica::WriteSets,
 };
 
 /// The bytes of keys that the searches of one request return together, roughly.
@@ -142,10 +143,12 @@ impl Local {
     }
 }
 
-impl Worker {
+impl ParticipantState {
     /// Runs a search, which has this position in its request. The error says whether the transaction can go on.
-    pub(in crate::worker) fn search_children(
+    pub fn search_children(
         &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
         slot: u32,
         position: u16,
         schema: &Schema,
@@ -156,12 +159,11 @@ impl Worker {
             Ok::<_, Malformed>((range, Reader::new(operation.key, "search").u16()?))
         };
         let ((id, range), limit) = parse().map_err(|malformed| (true, malformed.into()))?;
-        if !self.cx.partitions.serves_all(self.cx.own) {
-            let text = format!("node {} is taking over partitions", self.cx.own.node);
+        if !cx.partitions.serves_all(cx.own) {
+            let text = format!("node {} is taking over partitions", cx.own.node);
             return Err((false, Error::new(ErrorCode::NotServing, text)));
         }
-        let Some(index) = schema.index(id).filter(|_| self.cx.store.index_reader(schema.id, id).is_some())
-        else {
+        let Some(index) = schema.index(id).filter(|_| cx.store.index_reader(schema.id, id).is_some()) else {
             let text = format!("index number {id} of table `{}` is not available on this node", schema.name);
             return Err((true, Error::new(ErrorCode::StaleSchema, text)));
         };
@@ -171,39 +173,44 @@ impl Worker {
                 && local.writes > 0
                 && local.tables.contains(&schema.id)
         };
-        let writers: Vec<u32> =
-            self.participant.locals.iter().filter(is_writer).map(|(slot, _)| slot).collect();
-        let start = self.cx.pacing.start();
-        if !writers.iter().all(|&writer| self.index_pending(writer, schema, index, start)) {
+        let writers: Vec<u32> = self.locals.iter().filter(is_writer).map(|(slot, _)| slot).collect();
+        let start = cx.pacing.start();
+        if !writers.iter().all(|&writer| self.index_pending(cx, writer, schema, index, start)) {
             return Ok(Progress::Waits(Wait::Turn));
         }
-        self.cx.pacing.charge((self.participant.locals.len() + self.write_sets.len()) as u64);
-        let blockers =
-            self.putting_into(writers.into_iter().filter(|writer| *writer != slot), schema, index, &range);
+        cx.pacing.charge((self.locals.len() + write_sets.len()) as u64);
+        let blockers = self.putting_into(
+            cx,
+            write_sets,
+            writers.into_iter().filter(|writer| *writer != slot),
+            schema,
+            index,
+            &range,
+        );
         #[cfg(feature = "mutations")]
         let blockers =
-            if self.mutated(crate::mutation::Mutation::SearchPastWriters) { Vec::new() } else { blockers };
+            if cx.mutated(crate::mutation::Mutation::SearchPastWriters) { Vec::new() } else { blockers };
         if !blockers.is_empty() {
-            return Ok(Progress::Waits(self.await_end(slot, blockers)));
+            return Ok(Progress::Waits(self.await_end(cx, write_sets, slot, blockers)));
         }
-        let found = self.candidates(slot, schema, id, range, limit.into());
-        let results = &mut self
-            .participant
-            .locals
-            .get_mut(slot)
-            .expect("it runs")
-            .statement
-            .as_mut()
-            .expect("it runs")
-            .results;
+        let found = self.candidates(cx, slot, schema, id, range, limit.into());
+        let results =
+            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
         results.put_u16(position);
         put_block_with(results, |out| found.encode(out));
         Ok(Progress::Done)
     }
 
     /// Brings a transaction's [`PendingIndex`] up to date. Returns false if the slice that began at `start` ends first.
-    pub(super) fn index_pending(&mut self, slot: u32, schema: &Schema, index: &Index, start: u64) -> bool {
-        let local = self.participant.locals.get_mut(slot).expect("it has written");
+    pub(super) fn index_pending(
+        &mut self,
+        cx: &mut Context,
+        slot: u32,
+        schema: &Schema,
+        index: &Index,
+        start: u64,
+    ) -> bool {
+        let local = self.locals.get_mut(slot).expect("it has written");
         let pending = local.extra.get_or_insert_default().pending_indexes.entry(index.id).or_default();
         if pending.complete_at == Some(local.writes) {
             return true;
@@ -211,40 +218,38 @@ impl Worker {
         for here in local.partitions.iter().filter(|here| !here.writes.is_empty()) {
             let entered = pending.entered.entry(here.partition).or_default();
             while let Some(write) = here.writes.get(*entered) {
-                if self.cx.pacing.is_over(start) {
+                if cx.pacing.is_over(start) {
                     return false;
                 }
                 let entry = entry_of(schema, index, &here.image(write));
-                self.cx.pacing.charge(if entry.is_some() { ROW_WORK } else { 1 });
+                cx.pacing.charge(if entry.is_some() { ROW_WORK } else { 1 });
                 pending.entries.extend(entry.map(|entry| ((entry, *entered as u32), here.partition)));
                 *entered += 1;
             }
         }
-        self.cx.pacing.charge(local.partitions.iter().len() as u64);
+        cx.pacing.charge(local.partitions.iter().len() as u64);
         pending.complete_at = Some(local.writes);
         true
     }
 
     /// The undecided writes that put a row into the range: those of these open transactions, and of any prepared one.
     fn putting_into(
-        &mut self,
+        &self,
+        cx: &mut Context,
+        write_sets: &WriteSets,
         open: impl Iterator<Item = u32>,
         schema: &Schema,
         index: &Index,
         range: &EntryRange,
     ) -> Vec<Blocker> {
-        let blocker = |slot| {
-            Some(Blocker::Lock(
-                self.participant.locals.get(slot)?.pending_in(index.id, range).next()?.lock,
-                slot,
-            ))
-        };
+        let blocker =
+            |slot| Some(Blocker::Lock(self.locals.get(slot)?.pending_in(index.id, range).next()?.lock, slot));
         let mut blockers: Vec<Blocker> = open.filter_map(blocker).collect();
         let mut examined = 0;
-        let prepared = self.write_sets.iter().find(|(_, write_set)| {
+        let prepared = write_sets.iter().find(|(_, write_set)| {
             let is_in_range =
                 |image| entry_of(schema, index, &image).is_some_and(|entry| range.contains(&entry));
-            if !self.cx.partitions.serves(write_set.header.partition) || !write_set.may_write(schema.id) {
+            if !cx.partitions.serves(write_set.header.partition) || !write_set.may_write(schema.id) {
                 return false;
             }
             examined += write_set.header.images;
@@ -253,19 +258,20 @@ impl Worker {
                 || write_set.images().any(is_in_range)
         });
         blockers.extend(prepared.map(|(number, _)| Blocker::WriteSet(number)));
-        self.cx.pacing.charge(u64::from(examined.min(IMAGES_EXAMINED_MAX)) * LOCK_WORK);
+        cx.pacing.charge(u64::from(examined.min(IMAGES_EXAMINED_MAX)) * LOCK_WORK);
         blockers
     }
 
     fn candidates(
-        &mut self,
+        &self,
+        cx: &mut Context,
         slot: u32,
         schema: &Schema,
         index: IndexId,
         range: EntryRange,
         limit: usize,
     ) -> Found {
-        let local = self.participant.locals.get(slot).expect("it runs");
+        let local = self.locals.get(slot).expect("it runs");
         let free = REQUEST_BYTES.saturating_sub(local.statement.as_ref().expect("it runs").results.len());
         let (mut found, mut work) = (Found::default(), 0);
         // The committed and the pending rows each get the whole allowance, so that both advance.
@@ -283,15 +289,15 @@ impl Worker {
             true
         };
         let (mut committed, mut pending) = ((0, 0), (0, 0));
-        let mut reader = self.cx.store.index_reader(schema.id, index).expect("the caller has checked");
+        let mut reader = cx.store.index_reader(schema.id, index).expect("the caller has checked");
         reader.visit(&range.from, range.to.as_deref(), |entry, partition, row| {
-            visit(&mut committed, entry, self.cx.partitions.serves(partition).then(|| row.key()))
+            visit(&mut committed, entry, cx.partitions.serves(partition).then(|| row.key()))
         });
         let own = local.pending_in(index, &range);
         #[cfg(feature = "mutations")]
-        let own = own.filter(|_| self.cx.mutation != Some(crate::mutation::Mutation::ForgetOwnChildren));
+        let own = own.filter(|_| cx.mutation != Some(crate::mutation::Mutation::ForgetOwnChildren));
         { own }.all(|row| visit(&mut pending, row.entry, Some(row.image.key)));
-        self.cx.pacing.charge(work);
+        cx.pacing.charge(work);
         found
     }
 }

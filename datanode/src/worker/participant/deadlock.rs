@@ -11,8 +11,18 @@ use twofold_proto::{
     time::Duration,
 };
 
-use super::local::{Local, Origin, Wait};
-use crate::worker::{Worker, context::LOCK_WORK, tasks::Task};
+use super::{
+    ParticipantState,
+    local::{Local, Origin, Wait},
+};
+#[cfg(feature = "mutations")]
+use crate::worker::observe::record_waits;
+use crate::worker::{
+    context::{Context, LOCK_WORK},
+    coordinator::CoordinatorState,
+    replica::WriteSets,
+    tasks::Task,
+};
 
 /// Longer cycles are left to the lock wait timeout.
 const CYCLE_MAX: usize = 256;
@@ -22,52 +32,51 @@ const PROBES_PER_TICK: usize = 256;
 /// The probes that a wait remembers, so that it forwards each only once.
 const PROBES_REMEMBERED: usize = 4;
 
-impl Worker {
+impl ParticipantState {
     /// Starts a search for a cycle through a waiting transaction.
-    pub(super) fn search_deadlock(&mut self, slot: u32) {
-        let Some(local) = self.participant.locals.get(slot) else { return };
+    pub(super) fn search_deadlock(&mut self, cx: &mut Context, slot: u32) {
+        let Some(local) = self.locals.get(slot) else { return };
         let Some(waiting) = local.waiting() else { return };
         // It holds no lock. A cycle through its place in the queue is found by a later waiter.
         if local.is_independent() && matches!(waiting.wait, Wait::Lock(_)) {
             return;
         }
-        self.participant.lock_waits.probes.push_back((self.cx.now + PROBE_EVERY, slot, waiting.number));
-        if self.participant.locks.is_in_arrival_order() {
-            let number = self.cx.ticket();
-            self.follow(number, &mut Vec::new(), slot);
+        self.lock_waits.probes.push_back((cx.now + PROBE_EVERY, slot, waiting.number));
+        if self.locks.is_in_arrival_order() {
+            let number = cx.ticket();
+            self.follow(cx, number, &mut Vec::new(), slot);
         }
     }
 
-    pub(in crate::worker) fn repeat_deadlock_searches(&mut self) {
-        let (now, mut searches) = (self.cx.now, 0);
+    pub fn repeat_deadlock_searches(&mut self, cx: &mut Context) {
+        let (now, mut searches) = (cx.now, 0);
         while searches < PROBES_PER_TICK
-            && let Some((_, slot, number)) =
-                self.participant.lock_waits.probes.pop_front_if(|(due, ..)| *due <= now)
+            && let Some((_, slot, number)) = self.lock_waits.probes.pop_front_if(|(due, ..)| *due <= now)
         {
-            if self.lock_wait(slot).is_some_and(|wait| wait.number == number) {
+            if self.lock_wait(cx, slot).is_some_and(|wait| wait.number == number) {
                 searches += 1;
-                self.search_deadlock(slot);
+                self.search_deadlock(cx, slot);
             }
         }
     }
 
-    pub(in crate::worker) fn lock_wait(&self, slot: u32) -> Option<LockWait> {
-        let local = self.participant.locals.get(slot)?;
+    pub fn lock_wait(&self, cx: &Context, slot: u32) -> Option<LockWait> {
+        let local = self.locals.get(slot)?;
         let number = local
             .waiting()
             .filter(|waiting| !matches!(waiting.wait, Wait::Turn | Wait::Memory | Wait::Rows(_)))?
             .number;
         // The client retries an independent write unnoticed, which makes it the best victim.
         let timestamp = if local.is_independent() { u64::MAX } else { local.timestamp };
-        Some(LockWait { transaction: local.id, timestamp, worker: self.cx.own, number })
+        Some(LockWait { transaction: local.id, timestamp, worker: cx.own, number })
     }
 
     /// The edges of a waiter. One that is compatible with the holders has an edge to the head of the queue instead, because
     /// aborting that transaction also breaks the cycle.
-    pub(in crate::worker) fn awaited(&self, slot: u32) -> SmallVec<[u32; 4]> {
+    pub fn awaited(&self, slot: u32) -> SmallVec<[u32; 4]> {
         if let Some(Wait::Lock(lock)) =
-            self.participant.locals.get(slot).and_then(Local::waiting).map(|waiting| waiting.wait)
-            && let Some(first) = self.participant.locks.queued_behind(lock, slot)
+            self.locals.get(slot).and_then(Local::waiting).map(|waiting| waiting.wait)
+            && let Some(first) = self.locks.queued_behind(lock, slot)
         {
             return smallvec![first];
         }
@@ -75,19 +84,15 @@ impl Worker {
     }
 
     fn waiting_slot(&self, id: TransactionId) -> Option<u32> {
-        self.participant
-            .local_ids
-            .get(&id)
-            .or_else(|| self.participant.lock_waits.independent.get(&id))
-            .copied()
+        self.local_ids.get(&id).or_else(|| self.lock_waits.independent.get(&id)).copied()
     }
 
     /// Extends a probe's path by the wait of a local transaction, and visits its blockers.
-    fn follow(&mut self, number: u64, path: &mut Vec<LockWait>, slot: u32) {
-        let Some(wait) = self.lock_wait(slot) else { return };
+    fn follow(&mut self, cx: &mut Context, number: u64, path: &mut Vec<LockWait>, slot: u32) {
+        let Some(wait) = self.lock_wait(cx, slot) else { return };
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::IgnoreRangeWaits)
-            && self.participant.lock_waits.barred.contains_key(&slot)
+        if cx.mutated(crate::mutation::Mutation::IgnoreRangeWaits)
+            && self.lock_waits.barred.contains_key(&slot)
         {
             return;
         }
@@ -95,7 +100,7 @@ impl Worker {
             return;
         }
         let probe = (path.first().unwrap_or(&wait).worker, number);
-        let statement = self.participant.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
+        let statement = self.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
         let probes = &mut statement.and_then(|statement| statement.waits.as_mut()).expect("it waits").probes;
         if probes.contains(&probe) {
             return;
@@ -104,9 +109,8 @@ impl Worker {
         probes.insert(0, probe);
         path.push(wait);
         for blocker in self.awaited(slot) {
-            self.cx.pacing.charge(LOCK_WORK);
-            let Some(local) =
-                self.participant.locals.get(blocker).filter(|local| !local.prepared && !local.has_ended)
+            cx.pacing.charge(LOCK_WORK);
+            let Some(local) = self.locals.get(blocker).filter(|local| !local.prepared && !local.has_ended)
             else {
                 continue;
             };
@@ -115,72 +119,70 @@ impl Worker {
                 let youngest =
                     (0..cycle.len()).max_by_key(|&at| (cycle[at].timestamp, cycle[at].transaction));
                 cycle.rotate_left(youngest.map_or(0, |at| at + 1));
-                self.cx.tasks.push_back(Task::Cycle(CycleOrd { cycle, confirmed: 0 }));
-            } else if self.lock_wait(blocker).is_some() {
-                self.follow(number, path, blocker);
+                cx.tasks.push_back(Task::Cycle(CycleOrd { cycle, confirmed: 0 }));
+            } else if self.lock_wait(cx, blocker).is_some() {
+                self.follow(cx, number, path, blocker);
             } else if let Origin::Coordinated(coordinator) = local.origin {
                 let probe = ProbeOrd { number, path: path.clone(), blocker: local.id, to_coordinator: true };
-                self.send_probe(coordinator.endpoint, probe);
+                send_probe(cx, coordinator.endpoint, probe);
             }
         }
         path.pop();
     }
 
-    fn send_probe(&mut self, worker: Endpoint, probe: ProbeOrd) {
-        if worker == self.cx.own {
-            self.cx.tasks.push_back(Task::Probe(probe));
-        } else if let Some(&link) = self.cx.peers.data_links().get(&worker) {
-            self.send_control(link, Kind::ProbeOrd, &probe);
-        }
-    }
-
-    pub(in crate::worker) fn on_probe(&mut self, mut probe: ProbeOrd) {
+    pub fn on_probe(&mut self, cx: &mut Context, coordinator: &CoordinatorState, mut probe: ProbeOrd) {
         if probe.to_coordinator {
-            for worker in self.workers_of_statement(probe.blocker) {
-                self.send_probe(worker, ProbeOrd { to_coordinator: false, ..probe.clone() });
+            for worker in coordinator.workers_of_statement(probe.blocker) {
+                send_probe(cx, worker, ProbeOrd { to_coordinator: false, ..probe.clone() });
             }
         } else if let Some(slot) = self.waiting_slot(probe.blocker) {
-            self.follow(probe.number, &mut probe.path, slot);
+            self.follow(cx, probe.number, &mut probe.path, slot);
         }
     }
 
-    pub(in crate::worker) fn on_cycle(&mut self, mut order: CycleOrd) {
+    pub fn on_cycle(&mut self, cx: &mut Context, write_sets: &mut WriteSets, mut order: CycleOrd) {
         #[cfg(feature = "mutations")]
         {
-            self.record_waits();
-            if self.mutated(crate::mutation::Mutation::SkipCycleConfirmation) {
+            record_waits(cx, self);
+            if cx.mutated(crate::mutation::Mutation::SkipCycleConfirmation) {
                 order.confirmed = order.cycle.len() - 1;
             }
         }
         while let Some(&wait) = order.cycle.get(order.confirmed) {
-            if wait.worker != self.cx.own {
-                if let Some(&link) = self.cx.peers.data_links().get(&wait.worker) {
-                    self.send_control(link, Kind::CycleOrd, &order);
+            if wait.worker != cx.own {
+                if let Some(&link) = cx.peers.data_links().get(&wait.worker) {
+                    cx.send_control(link, Kind::CycleOrd, &order);
                 }
                 return;
             }
             order.confirmed += 1;
             let next = order.cycle[order.confirmed % order.cycle.len()].transaction;
             let is_next = |blocker: &u32| {
-                self.participant
-                    .locals
-                    .get(*blocker)
-                    .is_some_and(|local| local.id == next && !local.has_ended)
+                self.locals.get(*blocker).is_some_and(|local| local.id == next && !local.has_ended)
             };
-            let still_waits =
-                |slot: &u32| self.lock_wait(*slot) == Some(wait) && self.awaited(*slot).iter().any(is_next);
+            let still_waits = |slot: &u32| {
+                self.lock_wait(cx, *slot) == Some(wait) && self.awaited(*slot).iter().any(is_next)
+            };
             let Some(slot) = self.waiting_slot(wait.transaction).filter(still_waits) else { return };
             if order.confirmed == order.cycle.len() {
-                self.cx.counters.deadlocks += 1;
+                cx.counters.deadlocks += 1;
                 #[cfg(feature = "mutations")]
-                self.cx.observed.cycles.push(order.cycle.clone());
+                cx.observed.cycles.push(order.cycle.clone());
                 let text = format!(
                     "deadlock of {} transactions while waiting for {}",
                     order.cycle.len(),
-                    self.wait_text(slot)
+                    self.wait_text(cx, slot)
                 );
-                self.fail_local(slot, Error::new(ErrorCode::Deadlock, text));
+                self.fail_local(cx, write_sets, slot, Error::new(ErrorCode::Deadlock, text));
             }
         }
+    }
+}
+
+fn send_probe(cx: &mut Context, worker: Endpoint, probe: ProbeOrd) {
+    if worker == cx.own {
+        cx.tasks.push_back(Task::Probe(probe));
+    } else if let Some(&link) = cx.peers.data_links().get(&worker) {
+        cx.send_control(link, Kind::ProbeOrd, &probe);
     }
 }

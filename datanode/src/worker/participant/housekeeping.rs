@@ -3,43 +3,41 @@
 use twofold_proto::ids::{PartitionId, TransactionId};
 use twofold_storage::lock::{Acquired, LockId, LockKey, Mode};
 
-use super::local::Origin;
-use crate::worker::Worker;
+use super::{ParticipantState, local::Origin};
+use crate::worker::{context::Context, replica::WriteSets};
 
-impl Worker {
+impl ParticipantState {
     /// Begins one in a partition. Returns its slot and its ID.
-    pub(in crate::worker) fn begin_housekeeping(&mut self, partition: PartitionId) -> (u32, TransactionId) {
-        let id = self.own_transaction();
-        let slot = self.begin_local(id, u64::MAX, Origin::Housekeeping);
-        self.participant.locals.get_mut(slot).expect("just begun").count_operation(partition);
+    pub fn begin_housekeeping(&mut self, cx: &mut Context, partition: PartitionId) -> (u32, TransactionId) {
+        let id = cx.own_transaction();
+        let slot = self.begin_local(cx, id, u64::MAX, Origin::Housekeeping);
+        self.locals.get_mut(slot).expect("just begun").count_operation(partition);
         (slot, id)
     }
 
     /// Locks a key that has no batched write. If it is taken, this ends the transaction instead.
-    pub(in crate::worker) fn lock_or_end(
+    pub fn lock_or_end(
         &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
         (slot, id): (u32, TransactionId),
         key: &LockKey<'_>,
     ) -> Option<LockId> {
-        let lock = match self.participant.locks.acquire(key, slot, Mode::Exclusive, (u64::MAX, id)) {
+        let lock = match self.locks.acquire(key, slot, Mode::Exclusive, (u64::MAX, id)) {
             Acquired::Granted(lock) => lock,
             Acquired::Waits(lock) => {
                 // Somebody else is at it.
-                self.participant.locks.cancel(lock, slot, &mut self.participant.woken);
-                self.end_local(slot);
+                self.locks.cancel(lock, slot, &mut self.woken);
+                self.end_local(cx, write_sets, slot);
                 return None;
             }
             // Ages are the clients' word: one may be as young. It goes first.
             Acquired::Wound(_) => {
-                self.end_local(slot);
+                self.end_local(cx, write_sets, slot);
                 return None;
             }
         };
-        self.participant.locals.get_mut(slot).expect("just begun").hold(
-            slot,
-            lock,
-            &mut self.participant.locks,
-        );
+        self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
         Some(lock)
     }
 }

@@ -10,8 +10,11 @@ use twofold_proto::{
 };
 use twofold_storage::lock::LockKey;
 
-use super::local::{LOCKED_KEY_BYTES, LocalPartition, Origin, Statement};
-use crate::worker::Worker;
+use super::{
+    ParticipantState,
+    local::{LOCKED_KEY_BYTES, LocalPartition, Origin, Statement},
+};
+use crate::worker::{Worker, context::Context};
 
 impl Worker {
     pub(in crate::worker) fn on_write(
@@ -30,26 +33,31 @@ impl Worker {
             return Err(Malformed("WriteReq"));
         }
         let partition = operation.hash.partition(self.cx.config.partitions);
-        let checked = self.check_serving(partition).and_then(|()| self.check_load(client));
-        if let Err(error) = checked.and_then(|()| self.check_writes()) {
-            self.refuse_operation(client, request, &error);
+        let checked = self.cx.check_serving(partition).and_then(|()| self.check_load(client));
+        if let Err(error) = checked.and_then(|()| self.redo.check_writes(&mut self.cx)) {
+            self.cx.refuse_operation(client, request, &error);
             return Ok(());
         }
         self.cx.counters.writes += 1;
-        let id = TransactionId { session: self.session(client), number };
+        let id = TransactionId { session: self.cx.session(client), number };
         if self.disowned.contains(id) {
             let error = Error::new(
                 ErrorCode::NoSuchTransaction,
                 "the transaction was abandoned before its request arrived",
             );
-            self.refuse_operation(client, request, &error);
+            self.cx.refuse_operation(client, request, &error);
             return Ok(());
         }
-        if self.needs_coordinator(operation.table) {
+        if self.cx.needs_coordinator(operation.table) {
             // Entries of unique indexes, or copies, are elsewhere.
-            return self.coordinate_write(client, id, &write, bytes, options);
+            return self.coordinator.coordinate_write(&mut self.cx, client, id, &write, bytes, options);
         }
-        let slot = self.begin_local(id, timestamp, Origin::Independent { client, request, commit_number });
+        let slot = self.participant.begin_local(
+            &mut self.cx,
+            id,
+            timestamp,
+            Origin::Independent { client, request, commit_number },
+        );
         let local = self.participant.locals.get_mut(slot).expect("just begun");
         local.count_operation(partition);
         local.set_options(options);
@@ -64,9 +72,9 @@ impl Worker {
         if local.writes == 0 {
             if let Origin::Independent { client, request, .. } = origin {
                 let result = std::mem::take(&mut local.result);
-                self.answer_operation(client, request, &result);
+                self.cx.answer_operation(client, request, &result);
             }
-            return self.end_local(slot);
+            return self.participant.end_local(&mut self.cx, &mut self.write_sets, slot);
         }
         let commit_number = match origin {
             Origin::Independent { commit_number, .. } => commit_number,
@@ -80,32 +88,10 @@ impl Worker {
             slot,
             partition,
             (commit_number, &[]),
-            self.coordinator_here(),
+            self.cx.coordinator_here(),
             self.cx.epoch,
             &participants,
         );
-    }
-
-    /// Tells the client of an independent write that was decided.
-    pub(in crate::worker) fn independent_decided(&mut self, slot: u32, outcome: Outcome) {
-        let local = self.participant.locals.get_mut(slot).expect("it was prepared");
-        if let Origin::Independent { client, request, .. } = local.origin {
-            let result = std::mem::take(&mut local.result);
-            match outcome {
-                Outcome::Committed(epoch) => {
-                    self.cx.counters.commits += 1;
-                    self.answer_write(client, request, epoch, &result);
-                }
-                Outcome::Aborted => {
-                    self.cx.counters.aborts += 1;
-                    let text = format!("node {} is no longer the row's primary", self.cx.own.node);
-                    self.refuse_operation(client, request, &Error::new(ErrorCode::PrimaryChanged, text));
-                }
-            }
-            if let Some(local) = self.participant.locals.get_mut(slot) {
-                local.result = result;
-            }
-        }
     }
 
     /// Begins an independent write. `operation` has been parsed from `bytes` already.
@@ -116,10 +102,35 @@ impl Worker {
         local.statement = Some(Statement { left: 1, results, ..Statement::default() });
         self.run_statement(slot, bytes);
     }
+}
+
+impl ParticipantState {
+    /// Tells the client of an independent write that was decided.
+    pub fn independent_decided(&mut self, cx: &mut Context, slot: u32, outcome: Outcome) {
+        let local = self.locals.get_mut(slot).expect("it was prepared");
+        if let Origin::Independent { client, request, .. } = local.origin {
+            let result = std::mem::take(&mut local.result);
+            match outcome {
+                Outcome::Committed(epoch) => {
+                    cx.counters.commits += 1;
+                    cx.answer_write(client, request, epoch, &result);
+                }
+                Outcome::Aborted => {
+                    cx.counters.aborts += 1;
+                    let text = format!("node {} is no longer the row's primary", cx.own.node);
+                    cx.refuse_operation(client, request, &Error::new(ErrorCode::PrimaryChanged, text));
+                }
+            }
+            if let Some(local) = self.locals.get_mut(slot) {
+                local.result = result;
+            }
+        }
+    }
 
     /// Creates the prepared transaction of a batched write, whose image has `bytes` bytes. Returns its slot.
-    pub(in crate::worker) fn adopt_batched(
+    pub fn adopt_batched(
         &mut self,
+        cx: &mut Context,
         id: TransactionId,
         origin: Origin,
         key: &LockKey<'_>,
@@ -127,9 +138,9 @@ impl Worker {
         result: &[u8],
     ) -> u32 {
         // A prepared transaction's age is never used.
-        let slot = self.begin_local(id, 0, origin);
-        let lock = self.participant.locks.hold_prepared(key, slot, (0, id), 0);
-        let local = self.participant.locals.get_mut(slot).expect("just begun");
+        let slot = self.begin_local(cx, id, 0, origin);
+        let lock = self.locks.hold_prepared(key, slot, (0, id), 0);
+        let local = self.locals.get_mut(slot).expect("just begun");
         (local.prepared, local.writes) = (true, 1);
         local.bytes += LOCKED_KEY_BYTES + bytes as usize;
         local.result.clear();

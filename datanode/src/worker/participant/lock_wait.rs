@@ -11,12 +11,13 @@ use twofold_proto::{
 use twofold_storage::{lock::LockId, range_lock::RangeId};
 
 use super::{
+    ParticipantState,
     local::{Statement, Wait, Waiting},
     ranges::Barred,
 };
 use crate::worker::{
-    Worker,
-    context::{Job, check_statement_bytes},
+    context::{Context, Job, check_statement_bytes},
+    replica::WriteSets,
 };
 
 /// How much longer a statement waits at a time for rows of a commit that is being applied.
@@ -88,44 +89,50 @@ impl LockWaits {
     }
 }
 
-impl Worker {
+impl ParticipantState {
     /// Makes a statement wait until the first of these has gone.
-    pub(in crate::worker) fn await_end(&mut self, slot: u32, blockers: Vec<Blocker>) -> Wait {
-        let (transaction, first) = (self.participant.locals.get(slot).expect("it runs").id, blockers[0]);
+    pub fn await_end(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        blockers: Vec<Blocker>,
+    ) -> Wait {
+        let (transaction, first) = (self.locals.get(slot).expect("it runs").id, blockers[0]);
         let blockers = blockers.into_iter().map(|blocker| (blocker, self.owner(blocker))).collect();
-        let ticket = self.cx.ticket();
-        self.participant.lock_waits.blocked.insert(ticket, Blocked { slot, transaction, blockers });
+        let ticket = cx.ticket();
+        self.lock_waits.blocked.insert(ticket, Blocked { slot, transaction, blockers });
         match first {
-            Blocker::Lock(lock, _) => self.participant.locks.observe(lock, ticket),
-            Blocker::Range(range) => self.participant.ranges.observe(range, ticket),
-            Blocker::Transaction(other) => self.participant.metadata.observe(other, ticket),
+            Blocker::Lock(lock, _) => self.locks.observe(lock, ticket),
+            Blocker::Range(range) => self.ranges.observe(range, ticket),
+            Blocker::Transaction(other) => self.metadata.observe(other, ticket),
             Blocker::Writer(writer) => {
-                self.participant
-                    .lock_waits
-                    .barred
-                    .get_mut(&writer)
-                    .expect("it is barred")
-                    .observers
-                    .insert(ticket);
+                self.lock_waits.barred.get_mut(&writer).expect("it is barred").observers.insert(ticket);
             }
-            Blocker::WriteSet(write_set) => self.write_sets.observe(write_set, ticket),
+            Blocker::WriteSet(write_set) => write_sets.observe(write_set, ticket),
         }
         Wait::Decision(ticket)
     }
 
     /// Ends the wait that has this ticket, if it is a statement's. Returns the slot and the ID of its transaction.
-    pub(in crate::worker) fn unblock(&mut self, ticket: u64) -> Option<(u32, TransactionId)> {
-        self.participant.lock_waits.blocked.remove(&ticket).map(|blocked| (blocked.slot, blocked.transaction))
+    pub fn unblock(&mut self, ticket: u64) -> Option<(u32, TransactionId)> {
+        self.lock_waits.blocked.remove(&ticket).map(|blocked| (blocked.slot, blocked.transaction))
     }
 
     /// Suspends a statement with the operations that it has left.
-    pub(super) fn suspend(&mut self, slot: u32, wait: Wait, operations: &[u8]) {
-        let local = self.participant.locals.get_mut(slot).expect("it waits");
-        let timeout = Some(local.options().timeout_ms)
-            .filter(|ms| *ms > 0)
-            .unwrap_or(self.cx.config.lock_wait_timeout_ms);
-        let (transaction, deadline) = (local.id, self.cx.now + Duration::from_millis(timeout.into()));
-        let number = self.cx.ticket();
+    pub(super) fn suspend(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        wait: Wait,
+        operations: &[u8],
+    ) {
+        let local = self.locals.get_mut(slot).expect("it waits");
+        let timeout =
+            Some(local.options().timeout_ms).filter(|ms| *ms > 0).unwrap_or(cx.config.lock_wait_timeout_ms);
+        let (transaction, deadline) = (local.id, cx.now + Duration::from_millis(timeout.into()));
+        let number = cx.ticket();
         let statement = local.statement.as_mut().expect("it waits");
         statement.waits = Some(Box::new(Waiting {
             wait,
@@ -134,72 +141,73 @@ impl Worker {
             operations: operations.to_vec(),
             probes: SmallVec::new(),
         }));
-        self.cx.memory.hold_for_statement(statement.held());
-        if let Err(error) = check_statement_bytes(self.cx.own, self.cx.memory.statement_bytes()) {
-            return self.statement_failed(slot, None, true, error);
+        cx.memory.hold_for_statement(statement.held());
+        if let Err(error) = check_statement_bytes(cx.own, cx.memory.statement_bytes()) {
+            return self.statement_failed(cx, write_sets, slot, None, true, error);
         }
         if wait == Wait::Turn {
-            return self.postpone(Job::Statement { slot, transaction });
+            return cx.postpone(Job::Statement { slot, transaction });
         }
         if local.is_independent() {
-            self.participant.lock_waits.independent.insert(transaction, slot);
+            self.lock_waits.independent.insert(transaction, slot);
         }
         if let Wait::Rows(_) = wait {
             return;
         }
         if wait == Wait::Memory {
-            return self.cx.pacing.throttle(Job::Write { slot, transaction });
+            return cx.pacing.throttle(Job::Write { slot, transaction });
         }
-        self.cx.counters.lock_waits += 1;
-        self.participant.lock_waits.deadlines.insert((deadline, slot));
+        cx.counters.lock_waits += 1;
+        self.lock_waits.deadlines.insert((deadline, slot));
 
-        self.search_deadlock(slot);
+        self.search_deadlock(cx, slot);
     }
 
     /// Ends the wait of a statement, if it waits.
     #[inline]
-    pub(super) fn take_wait(&mut self, slot: u32) -> Option<Box<Waiting>> {
-        let local = self.participant.locals.get_mut(slot)?;
+    pub(super) fn take_wait(&mut self, cx: &mut Context, slot: u32) -> Option<Box<Waiting>> {
+        let local = self.locals.get_mut(slot)?;
         let statement = local.statement.as_mut()?;
-        self.cx.memory.release_from_statement(statement.held());
+        cx.memory.release_from_statement(statement.held());
         let waiting = statement.waits.take()?;
-        self.participant.lock_waits.deadlines.remove(&(waiting.deadline, slot));
-        if self.participant.lock_waits.independent.get(&local.id) == Some(&slot) {
-            self.participant.lock_waits.independent.remove(&local.id);
+        self.lock_waits.deadlines.remove(&(waiting.deadline, slot));
+        if self.lock_waits.independent.get(&local.id) == Some(&slot) {
+            self.lock_waits.independent.remove(&local.id);
         }
         Some(waiting)
     }
 
-    /// Ends a statement before it is done, and withdraws its requests for locks. Others may have to be [woken](Self::wake).
+    /// Ends a statement before it is done, and withdraws its requests for locks. Others may have to be [woken](ParticipantState::wake).
     #[inline]
-    pub(super) fn end_statement(&mut self, slot: u32) -> Option<Statement> {
-        self.participant.locals.get(slot)?.statement.as_ref()?;
-        self.participant.ranges.cancel(slot, &mut self.participant.woken);
+    pub(super) fn end_statement(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+    ) -> Option<Statement> {
+        self.locals.get(slot)?.statement.as_ref()?;
+        self.ranges.cancel(slot, &mut self.woken);
         self.unbar(slot);
-        match self.take_wait(slot).map(|waiting| waiting.wait) {
-            Some(Wait::Lock(lock)) => self.participant.locks.cancel(lock, slot, &mut self.participant.woken),
-            Some(Wait::Decision(ticket)) => self.stop_observing(ticket),
+        match self.take_wait(cx, slot).map(|waiting| waiting.wait) {
+            Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
+            Some(Wait::Decision(ticket)) => self.stop_observing(write_sets, ticket),
             Some(Wait::Turn | Wait::Memory | Wait::Rows(_)) | None => {}
         }
-        self.participant.locals.get_mut(slot)?.statement.take()
+        self.locals.get_mut(slot)?.statement.take()
     }
 
-    fn stop_observing(&mut self, ticket: u64) {
-        let Some(Blocked { blockers, .. }) = self.participant.lock_waits.blocked.remove(&ticket) else {
+    fn stop_observing(&mut self, write_sets: &mut WriteSets, ticket: u64) {
+        let Some(Blocked { blockers, .. }) = self.lock_waits.blocked.remove(&ticket) else {
             return;
         };
         match blockers[0].0 {
-            Blocker::Lock(lock, _) => self.participant.locks.forget(lock, ticket),
-            Blocker::Range(range) => self.participant.ranges.forget(range, ticket),
-            Blocker::Transaction(other) => self.participant.metadata.forget(other, ticket),
+            Blocker::Lock(lock, _) => self.locks.forget(lock, ticket),
+            Blocker::Range(range) => self.ranges.forget(range, ticket),
+            Blocker::Transaction(other) => self.metadata.forget(other, ticket),
             Blocker::Writer(writer) => {
-                self.participant
-                    .lock_waits
-                    .barred
-                    .get_mut(&writer)
-                    .map(|barred| barred.observers.remove(&ticket));
+                self.lock_waits.barred.get_mut(&writer).map(|barred| barred.observers.remove(&ticket));
             }
-            Blocker::WriteSet(slot) => self.write_sets.forget(slot, ticket),
+            Blocker::WriteSet(slot) => write_sets.forget(slot, ticket),
         }
     }
 
@@ -207,13 +215,12 @@ impl Worker {
     ///
     /// Earlier waiters for a key are left out. A transaction waits for one lock at a time, so they wait only for the holders too.
     pub(super) fn blockers(&self, slot: u32) -> SmallVec<[u32; 4]> {
-        match self.participant.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait)
-        {
-            Some(Wait::Lock(lock)) if self.participant.locks.is_waiting(lock, slot) => {
-                self.participant.locks.holders(lock).filter(|holder| *holder != slot).collect()
+        match self.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait) {
+            Some(Wait::Lock(lock)) if self.locks.is_waiting(lock, slot) => {
+                self.locks.holders(lock).filter(|holder| *holder != slot).collect()
             }
             Some(Wait::Decision(ticket)) => {
-                let Some(Blocked { blockers, .. }) = self.participant.lock_waits.blocked.get(&ticket) else {
+                let Some(Blocked { blockers, .. }) = self.lock_waits.blocked.get(&ticket) else {
                     return SmallVec::new();
                 };
                 let current = blockers.iter().filter(|(blocker, owner)| self.owner(*blocker) == *owner);
@@ -225,51 +232,54 @@ impl Worker {
 
     fn owner(&self, blocker: Blocker) -> Option<Owner> {
         let (slot, tag) = match blocker {
-            Blocker::Lock(lock, holder) if self.participant.locks.is_exclusive_to(lock, holder) => {
-                (holder, self.participant.locks.key(lock).tag)
+            Blocker::Lock(lock, holder) if self.locks.is_exclusive_to(lock, holder) => {
+                (holder, self.locks.key(lock).tag)
             }
-            Blocker::Range(range) => (self.participant.ranges.get(range)?.owner, 0),
-            Blocker::Writer(writer) if self.participant.lock_waits.barred.contains_key(&writer) => {
-                (writer, 0)
-            }
+            Blocker::Range(range) => (self.ranges.get(range)?.owner, 0),
+            Blocker::Writer(writer) if self.lock_waits.barred.contains_key(&writer) => (writer, 0),
             Blocker::Transaction(other) => (other, 0),
             Blocker::Lock(..) | Blocker::Writer(_) | Blocker::WriteSet(_) => return None,
         };
-        Some(Owner { slot, transaction: self.participant.locals.get(slot)?.id, tag })
+        Some(Owner { slot, transaction: self.locals.get(slot)?.id, tag })
     }
 
     /// Fails the statements that have waited for too long.
-    pub(in crate::worker) fn time_out_lock_waits(&mut self) {
-        while let Some(&(deadline, slot)) = self.participant.lock_waits.deadlines.first()
-            && deadline <= self.cx.now
+    pub fn time_out_lock_waits(&mut self, cx: &mut Context, write_sets: &mut WriteSets) {
+        while let Some(&(deadline, slot)) = self.lock_waits.deadlines.first()
+            && deadline <= cx.now
         {
             // Its client knows that the holder has committed, and does not expect to wait for it at all.
-            let is_prepared =
-                |holder: &u32| self.participant.locals.get(*holder).is_some_and(|local| local.prepared);
+            let is_prepared = |holder: &u32| self.locals.get(*holder).is_some_and(|local| local.prepared);
             let is_applying =
-                !self.write_sets.unapplied().is_empty() && self.blockers(slot).iter().all(is_prepared);
-            let statement = self.participant.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
+                !write_sets.unapplied().is_empty() && self.blockers(slot).iter().all(is_prepared);
+            let statement = self.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
             let waiting = statement
                 .and_then(|statement| statement.waits.as_mut())
                 .expect("a deadline ends with its wait");
             if is_applying {
-                waiting.deadline = self.cx.now + APPLY_GRACE;
-                self.participant.lock_waits.deadlines.pop_first();
-                self.participant.lock_waits.deadlines.insert((waiting.deadline, slot));
+                waiting.deadline = cx.now + APPLY_GRACE;
+                self.lock_waits.deadlines.pop_first();
+                self.lock_waits.deadlines.insert((waiting.deadline, slot));
                 continue;
             }
-            self.cx.counters.lock_timeouts += 1;
-            let text = format!("timed out waiting for {}", self.wait_text(slot));
-            self.statement_failed(slot, None, true, Error::new(ErrorCode::LockWaitTimeout, text));
+            cx.counters.lock_timeouts += 1;
+            let text = format!("timed out waiting for {}", self.wait_text(cx, slot));
+            self.statement_failed(
+                cx,
+                write_sets,
+                slot,
+                None,
+                true,
+                Error::new(ErrorCode::LockWaitTimeout, text),
+            );
         }
     }
 
     /// What a transaction waits for, for an error message.
-    pub(super) fn wait_text(&self, slot: u32) -> String {
-        match self.participant.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait)
-        {
+    pub(super) fn wait_text(&self, cx: &Context, slot: u32) -> String {
+        match self.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait) {
             Some(Wait::Lock(lock)) => {
-                format!("the lock on {}", self.row_text(&self.participant.locks.key(lock)))
+                format!("the lock on {}", cx.row_text(&self.locks.key(lock)))
             }
             _ => "another transaction that writes or has read the same rows".into(),
         }

@@ -9,11 +9,12 @@ use twofold_proto::{
 use twofold_storage::lock::{Acquired, LockId, LockKey, Mode};
 
 use super::{
+    ParticipantState,
     children::is_search,
     local::{LOCKED_KEY_BYTES, Origin, Taken, Wait},
     statement::Progress,
 };
-use crate::worker::{Worker, tasks::Task};
+use crate::worker::{Worker, context::Context, replica::WriteSets, tasks::Task};
 
 impl Worker {
     /// Locks a key for an operation, or returns how the operation goes on without the lock.
@@ -24,7 +25,7 @@ impl Worker {
         key: &LockKey<'_>,
         mode: Mode,
     ) -> Result<Result<LockId, Progress>, Error> {
-        self.promote_key(key);
+        self.batches.promote_key(&mut self.cx, &mut self.participant, &mut self.write_sets, key);
         let local = self.participant.locals.get(slot).expect("it runs");
         if let Err(error) = self.check_transaction_memory(local, LOCKED_KEY_BYTES)
             && self.participant.locks.find(key).is_none()
@@ -54,71 +55,98 @@ impl Worker {
                 }
                 Acquired::Waits(lock) => {
                     // The key's holder may be waiting behind this write for a range.
-                    self.unbar(slot);
-                    self.wake();
+                    self.participant.unbar(slot);
+                    self.participant.wake(&mut self.cx);
                     return Ok(Err(Progress::Waits(Wait::Lock(lock))));
                 }
-                Acquired::Wound(_) if self.finish_releases(key.partition) => {}
+                Acquired::Wound(_) if self.participant.finish_releases(&mut self.cx, key.partition) => {}
                 Acquired::Wound(younger) => {
-                    let what = format!("the lock on {}", self.row_text(key));
-                    self.wound(younger, key.partition, &what);
+                    let what = format!("the lock on {}", self.cx.row_text(key));
+                    self.participant.wound(&mut self.cx, &mut self.write_sets, younger, key.partition, &what);
                 }
             }
         }
     }
+}
 
+impl ParticipantState {
     /// Takes all its locks from a younger transaction, for good: an older one needs `what`, which goes with this partition.
-    pub(super) fn wound(&mut self, slot: u32, partition: PartitionId, what: &str) {
-        self.cx.counters.wounds += 1;
+    pub(super) fn wound(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        partition: PartitionId,
+        what: &str,
+    ) {
+        cx.counters.wounds += 1;
         let text = format!("an older transaction needs {what}");
-        self.take_locks(slot, partition, Error::new(ErrorCode::Deadlock, text));
+        self.take_locks(cx, write_sets, slot, partition, Error::new(ErrorCode::Deadlock, text));
     }
 
     /// Takes all its locks from a transaction that is not prepared in this partition, for good.
-    pub(in crate::worker) fn take_locks(&mut self, slot: u32, partition: PartitionId, error: Error) {
-        let local = self.participant.locals.get(slot).expect("holders exist");
+    pub fn take_locks(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        partition: PartitionId,
+        error: Error,
+    ) {
+        let local = self.locals.get(slot).expect("holders exist");
         if !local.prepared {
-            return self.fail_local(slot, error);
+            return self.fail_local(cx, write_sets, slot, error);
         }
         // In another partition of this worker only: here it will refuse.
         if let Origin::Coordinated(coordinator) = local.origin {
-            self.participant.refused.insert(local.id, (coordinator, error));
+            self.refused.insert(local.id, (coordinator, error));
         }
-        self.release_partition(slot, partition);
+        self.release_partition(cx, write_sets, slot, partition);
     }
 
     /// Ends a local transaction that is not prepared, and tells its TC; whatever else comes of it is refused.
-    pub(super) fn fail_local(&mut self, slot: u32, error: Error) {
-        let local = self.participant.locals.get(slot).expect("it is to fail");
+    pub(super) fn fail_local(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        error: Error,
+    ) {
+        let local = self.locals.get(slot).expect("it is to fail");
         assert!(!local.prepared, "a prepared transaction fails only by decision: {local:?}");
         let (id, origin) = (local.id, local.origin);
         match origin {
             Origin::Coordinated(coordinator) => {
-                self.participant.refused.insert(id, (coordinator, error.clone()));
+                self.refused.insert(id, (coordinator, error.clone()));
                 let wound = WoundOrd { transaction: id, error };
-                if coordinator.endpoint == self.cx.own {
-                    self.cx.tasks.push_back(Task::Wounded(wound));
-                } else if let Some(&link) = self.cx.peers.data_links().get(&coordinator.endpoint) {
-                    self.send_control(link, Kind::WoundOrd, &wound);
+                if coordinator.endpoint == cx.own {
+                    cx.tasks.push_back(Task::Wounded(wound));
+                } else if let Some(&link) = cx.peers.data_links().get(&coordinator.endpoint) {
+                    cx.send_control(link, Kind::WoundOrd, &wound);
                 }
             }
-            Origin::Independent { client, request, .. } => self.refuse_operation(client, request, &error),
+            Origin::Independent { client, request, .. } => cx.refuse_operation(client, request, &error),
             Origin::Housekeeping => {}
         }
-        self.end_local(slot);
+        self.end_local(cx, write_sets, slot);
     }
 
     /// The lock and the slot of a key's writer that may be committed already: a read without a lock waits for the decision.
-    pub(in crate::worker) fn undecided(&mut self, key: &LockKey<'_>) -> Option<(LockId, u32)> {
+    pub fn undecided(
+        &self,
+        cx: &Context,
+        write_sets: &WriteSets,
+        key: &LockKey<'_>,
+    ) -> Option<(LockId, u32)> {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::ReadThroughPrepared) {
+        if cx.mutated(crate::mutation::Mutation::ReadThroughPrepared) {
             return None;
         }
-        let lock = self.participant.locks.find(key)?;
-        let (owner, prepared) = self.participant.locks.exclusive(lock)?;
-        let local = self.participant.locals.get(owner).filter(|_| prepared)?;
+        let lock = self.locks.find(key)?;
+        let (owner, prepared) = self.locks.exclusive(lock)?;
+        let local = self.locals.get(owner).filter(|_| prepared)?;
         let here = local.partitions.get(key.partition)?;
-        here.write_set.filter(|&slot| self.may_be_committed(slot)).map(|_| (lock, owner))
+        here.write_set.filter(|&slot| write_sets.may_be_committed(cx, slot)).map(|_| (lock, owner))
     }
 }
 

@@ -25,8 +25,11 @@ use twofold_storage::{
     store::RangeStep,
 };
 
-use super::local::Local;
-use crate::worker::{Worker, context::LOCK_WORK, replica::Partitions};
+use super::{ParticipantState, local::Local};
+use crate::worker::{
+    context::{Context, LOCK_WORK},
+    replica::{Partitions, WriteSets},
+};
 
 /// A step waits for the prepared write sets of its table if they have more images than this.
 const IMAGES_EXAMINED_MAX: u32 = 8192;
@@ -98,29 +101,13 @@ fn covered(step: &RangeStep<'_>, rest: Option<&EntryRange>) -> EntryRange {
     }
 }
 
-impl Worker {
-    /// The write sets that a step must wait for, because they are too large to examine.
-    pub(in crate::worker) fn unexaminable(&self, table: TableId, program: &[u8]) -> Vec<u32> {
-        if LockingProgram::parse(program).is_none_or(|program| program.contended != Contended::AllVersions) {
-            return Vec::new();
-        }
-        let prepared = || {
-            let all = self.write_sets.iter();
-            all.filter(|(_, write_set)| {
-                write_set.may_write(table) && self.cx.partitions.serves(write_set.header.partition)
-            })
-        };
-        let is_large = prepared().map(|(_, write_set)| u64::from(write_set.header.images)).sum::<u64>()
-            > IMAGES_EXAMINED_MAX.into();
-        let awaited = prepared().filter(|(_, write_set)| is_large || write_set.applying().is_some());
-        awaited.map(|(slot, _)| slot).collect()
-    }
-
+impl ParticipantState {
     /// Like `Store::scan_range`, but each result is a [`Candidate`].
-    pub(in crate::worker) fn scan_candidates(
+    pub fn scan_candidates(
         &mut self,
-        client: LinkId,
-        schema: &Schema,
+        cx: &mut Context,
+        write_sets: &WriteSets,
+        (client, schema): (LinkId, &Schema),
         (step, program): (&RangeStep<'_>, &LockingProgram<'_>),
         is_read: impl Fn(&Partitions, PartitionId) -> bool,
         out: &mut Vec<u8>,
@@ -130,8 +117,8 @@ impl Worker {
         if BodyRef::parse(OperationKind::Read, program.body).map_err(malformed)?.aggregates.is_some() {
             return Err(Some(ResultCode::Malformed.into()));
         }
-        let id = TransactionId { session: self.session(client), number: program.transaction };
-        let own = self.participant.local_ids.get(&id).copied();
+        let id = TransactionId { session: cx.session(client), number: program.transaction };
+        let own = self.local_ids.get(&id).copied();
         let claim_of = |slot| if Some(slot) == own { Claim::Own } else { Claim::Pending };
         let is_reported = |slot| match claim_of(slot) {
             Claim::Own => program.includes_own,
@@ -143,12 +130,11 @@ impl Worker {
                 && local
                     .partitions
                     .iter()
-                    .any(|here| !here.writes.is_empty() && is_read(&self.cx.partitions, here.partition))
+                    .any(|here| !here.writes.is_empty() && is_read(&cx.partitions, here.partition))
         };
-        let writers =
-            self.participant.locals.iter().filter(|(slot, local)| is_reported(*slot) && is_writer(local));
+        let writers = self.locals.iter().filter(|(slot, local)| is_reported(*slot) && is_writer(local));
         let writers: Vec<u32> = writers.map(|(slot, _)| slot).collect();
-        if !self.index_writers(&writers, schema, index) {
+        if !self.index_writers(cx, &writers, schema, index) {
             // The client asks again. The rest of a descending step needs an end.
             let end = || step.descending.then(|| vec![u8::MAX; ENTRY_BYTES_MAX + 1]);
             return Ok((
@@ -159,9 +145,7 @@ impl Worker {
 
         // Finding a row's lock takes a hash of its key, which most rows are spared.
         let mut locked = PartitionSet::default();
-        for (_, local) in
-            self.participant.locals.iter().filter(|(slot, _)| Some(*slot) != own || program.includes_own)
-        {
+        for (_, local) in self.locals.iter().filter(|(slot, _)| Some(*slot) != own || program.includes_own) {
             local.partitions.iter().for_each(|here| locked.insert(here.partition));
         }
         let scanned = Rows { partition: None, of_index: Some((index.id, step.range.clone())) };
@@ -169,10 +153,9 @@ impl Worker {
             program.is_exclusive
                 && Some(lock.owner) != own
                 && lock.age.0 != TABLE_LOCK_TIMESTAMP
-                && self.participant.locals.get(lock.owner).is_some_and(|local| !local.prepared)
+                && self.locals.get(lock.owner).is_some_and(|local| !local.prepared)
         };
         let ranges: Vec<_> = self
-            .participant
             .ranges
             .held_among(schema.id, &scanned)
             .filter(bars_writes)
@@ -189,11 +172,11 @@ impl Worker {
         };
         let (mode, mut committed) =
             (if program.is_exclusive { Mode::Exclusive } else { Mode::Shared }, Vec::new());
-        let (mut rest, _) = self.cx.store.scan_range_where(
+        let (mut rest, _) = cx.store.scan_range_where(
             schema,
             &RangeStep { program: program.body, ..*step },
             |partition, row| {
-                if !is_read(&self.cx.partitions, partition) {
+                if !is_read(&cx.partitions, partition) {
                     return false;
                 }
                 let by_key = || {
@@ -201,11 +184,9 @@ impl Worker {
                         locked.contains(partition).then(|| distribution_hash(schema, row.key()))?.ok()?;
                     let (tag, owner) = (row_tag(schema, &hash, row.key()), own.unwrap_or(u32::MAX));
                     let key = LockKey { table: schema.id, partition, tag, key: row.key() };
-                    match self.participant.locks.exclusive(self.participant.locks.find(&key)?) {
+                    match self.locks.exclusive(self.locks.find(&key)?) {
                         Some((holder, _)) if is_reported(holder) => Some(claim_of(holder)),
-                        _ if self.participant.locks.peek(&key, owner, mode).0
-                            || self.participant.locks.is_ending(&key, owner) =>
-                        {
+                        _ if self.locks.peek(&key, owner, mode).0 || self.locks.is_ending(&key, owner) => {
                             None
                         }
                         _ => Some(Claim::Busy),
@@ -229,16 +210,16 @@ impl Worker {
                 claims.add(claim, &CurrentRow::stored(schema, row.indexed(&mut Vec::new())), step.range);
                 claim == Claim::Busy
             },
-            self.cx.time,
+            cx.time,
             &mut committed,
         )?;
 
         let (mut range, mut examined) = (covered(step, rest.as_ref()), 0);
         for &slot in &writers {
-            let local = self.participant.locals.get(slot).expect("just listed");
+            let local = self.locals.get(slot).expect("just listed");
             let bounds = range.clone();
             let mut pending =
-                local.pending_in(index.id, &bounds).filter(|row| is_read(&self.cx.partitions, row.partition));
+                local.pending_in(index.id, &bounds).filter(|row| is_read(&cx.partitions, row.partition));
             let (mut taken, mut first) = (0, None);
             while let Some(row) = if step.descending { pending.next_back() } else { pending.next() } {
                 // The versions of one entry stay together, so that the step advances.
@@ -255,29 +236,26 @@ impl Worker {
             examined += taken;
         }
         if program.contended == Contended::AllVersions {
-            for (_, write_set) in self.write_sets.iter() {
-                if write_set.may_write(schema.id) && is_read(&self.cx.partitions, write_set.header.partition)
-                {
+            for (_, write_set) in write_sets.iter() {
+                if write_set.may_write(schema.id) && is_read(&cx.partitions, write_set.header.partition) {
                     write_set.images().for_each(|image| claims.add_image(Claim::Pending, &image, &range));
                     examined += write_set.header.images as usize;
                 }
             }
         }
-        self.cx.pacing.charge(
-            examined as u64 * LOCK_WORK + (self.participant.locals.len() + self.write_sets.len()) as u64,
-        );
+        cx.pacing.charge(examined as u64 * LOCK_WORK + (self.locals.len() + write_sets.len()) as u64);
         let (count, omitted) = merge(&claims, &committed, &range, step.descending, out);
         Ok((omitted.map(|entry| step.range.rest(entry, step.descending)).or(rest), count))
     }
 
     /// Indexes the pending versions of these transactions. Returns false if this event-loop iteration has no time left for it.
-    fn index_writers(&mut self, writers: &[u32], schema: &Schema, index: &Index) -> bool {
+    fn index_writers(&mut self, cx: &mut Context, writers: &[u32], schema: &Schema, index: &Index) -> bool {
         loop {
-            let start = self.cx.pacing.start();
-            if writers.iter().all(|&writer| self.index_pending(writer, schema, index, start)) {
+            let start = cx.pacing.start();
+            if writers.iter().all(|&writer| self.index_pending(cx, writer, schema, index, start)) {
                 return true;
             }
-            if self.cx.pacing.is_spent() {
+            if cx.pacing.is_spent() {
                 return false;
             }
         }
@@ -324,4 +302,26 @@ fn merge(
         put_block_with(out, |out| candidate.encode(out));
     }
     (candidates.len() as u32, None)
+}
+
+/// The write sets that a step must wait for, because they are too large to examine.
+pub(in crate::worker) fn unexaminable(
+    cx: &Context,
+    write_sets: &WriteSets,
+    table: TableId,
+    program: &[u8],
+) -> Vec<u32> {
+    if LockingProgram::parse(program).is_none_or(|program| program.contended != Contended::AllVersions) {
+        return Vec::new();
+    }
+    let prepared = || {
+        let all = write_sets.iter();
+        all.filter(|(_, write_set)| {
+            write_set.may_write(table) && cx.partitions.serves(write_set.header.partition)
+        })
+    };
+    let is_large = prepared().map(|(_, write_set)| u64::from(write_set.header.images)).sum::<u64>()
+        > IMAGES_EXAMINED_MAX.into();
+    let awaited = prepared().filter(|(_, write_set)| is_large || write_set.applying().is_some());
+    awaited.map(|(slot, _)| slot).collect()
 }

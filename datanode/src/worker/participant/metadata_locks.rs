@@ -15,12 +15,13 @@ use twofold_proto::{
 use twofold_storage::lock::{Mode, Woken};
 
 use super::{
+    ParticipantState,
     local::{HeldTable, Statement},
     lock_wait::Blocker,
     locking::lock_mode,
     statement::Progress,
 };
-use crate::worker::{Worker, upkeep::TableChanges};
+use crate::worker::{context::Context, replica::WriteSets, upkeep::TableChanges};
 
 #[derive(Clone, Copy, Debug)]
 struct Gate {
@@ -157,21 +158,25 @@ fn is_of_foreign_key(statement: &Statement, operation: &OperationRef<'_>, bindin
     statement.alone && (!operation.writes() || binding.intent == Intent::Cascade)
 }
 
-impl Worker {
+impl ParticipantState {
     /// Checks an operation of a transaction against metadata locks, and records that the transaction holds its table. Returns the
     /// progress of a [`MetadataRequest`], and `None` for any other operation, which can now run.
     #[inline]
-    pub(in crate::worker) fn use_table(
+    pub fn use_table(
         &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
         (slot, index): (u32, u16),
         schema: &Schema,
         operation: &OperationRef<'_>,
         binding: Option<Binding>,
     ) -> Result<Option<Progress>, (bool, Error)> {
-        let local = self.participant.locals.get(slot).expect("it runs");
+        let local = self.locals.get(slot).expect("it runs");
         if operation.kind == OperationKind::LockRange {
             if let Some(request) = MetadataRequest::of(operation) {
-                return self.run_metadata_request((slot, index), schema, request, binding).map(Some);
+                return self
+                    .run_metadata_request(cx, write_sets, (slot, index), schema, request, binding)
+                    .map(Some);
             }
             if matches!(LockedRange::with_gate(operation), Ok((_, Some(_)))) {
                 return Ok(None);
@@ -180,15 +185,14 @@ impl Worker {
         let statement = local.statement.as_ref().expect("it runs");
         let mode = lock_mode(operation, statement.serializable);
         let binding = binding.filter(|binding| !is_of_foreign_key(statement, operation, *binding));
-        if !self.participant.metadata.is_clear(self.cx.tables.changes(), binding) {
-            self.check_operation(slot, schema, operation, (binding, mode))?;
+        if !self.metadata.is_clear(cx.tables.changes(), binding) {
+            self.check_operation(cx, slot, schema, operation, (binding, mode))?;
         }
         // These gates do not stop operations without a binding. An unending series of them would starve a drain, and one that waits
         // at the gate of the table lock would deadlock with it. The table lock waits for their writes.
-        let local = self.participant.locals.get_mut(slot).expect("it runs");
+        let local = self.locals.get_mut(slot).expect("it runs");
         if mode.is_some()
-            && (binding.is_some()
-                || !local.is_independent() && self.participant.metadata.gates_of(schema.id).is_empty())
+            && (binding.is_some() || !local.is_independent() && self.metadata.gates_of(schema.id).is_empty())
         {
             let writes = mode == Some(Mode::Exclusive);
             local.hold_table(HeldTable { table: schema.id, is_bound: binding.is_some(), writes });
@@ -197,36 +201,30 @@ impl Worker {
     }
 
     fn newcomer(&self, slot: u32, writes: bool) -> Newcomer {
-        let local = self.participant.locals.get(slot).expect("it runs");
+        let local = self.locals.get(slot).expect("it runs");
         let timestamp = if local.is_independent() { u64::MAX } else { local.timestamp };
         Newcomer { own: [Some(slot), self.table_lock_holder(local)], timestamp, writes }
     }
 
     fn holds_table(&self, slot: u32, table: TableId, binding: Option<Binding>) -> bool {
         binding.is_some_and(|binding| binding.holds_table)
-            || self.participant.locals.get(slot).expect("it runs").holds_table(table)
+            || self.locals.get(slot).expect("it runs").holds_table(table)
     }
 
     #[cold]
     fn check_operation(
         &self,
+        cx: &Context,
         slot: u32,
         schema: &Schema,
         operation: &OperationRef<'_>,
         (binding, mode): (Option<Binding>, Option<Mode>),
     ) -> Result<(), (bool, Error)> {
-        self.cx.tables.changes().check_entries(operation).map_err(|error| (true, error))?;
+        cx.tables.changes().check_entries(operation).map_err(|error| (true, error))?;
         let Some(binding) = binding else { return Ok(()) };
         let writes = mode == Some(Mode::Exclusive);
         if self.holds_table(slot, schema.id, Some(binding)) {
-            if writes
-                && self
-                    .participant
-                    .metadata
-                    .gates_of(schema.id)
-                    .iter()
-                    .any(|gate| gate.barred.fails_writers())
-            {
+            if writes && self.metadata.gates_of(schema.id).iter().any(|gate| gate.barred.fails_writers()) {
                 let text =
                     format!("a rebuild of table `{}` blocks writes and waits for readers", schema.name);
                 return Err((false, Error::new(ErrorCode::Deadlock, text)));
@@ -236,18 +234,17 @@ impl Worker {
             }
             return Ok(());
         }
-        self.cx.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
+        cx.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
         if mode.is_some() || binding.waits_to_read {
-            self.participant
-                .metadata
-                .check_gates(schema, self.newcomer(slot, writes))
-                .map_err(|error| (true, error))?;
+            self.metadata.check_gates(schema, self.newcomer(slot, writes)).map_err(|error| (true, error))?;
         }
         Ok(())
     }
 
     fn run_metadata_request(
         &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
         (slot, index): (u32, u16),
         schema: &Schema,
         request: MetadataRequest,
@@ -255,29 +252,25 @@ impl Worker {
     ) -> Result<Progress, (bool, Error)> {
         let (table, holds) = (schema.id, self.holds_table(slot, schema.id, binding));
         if let Some(binding) = binding.filter(|_| !holds) {
-            self.cx.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
+            cx.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
         }
         let blockers: Vec<u32> = match request {
             MetadataRequest::Hold { writes: true } if holds => self.table_lockers(slot, table),
             MetadataRequest::Hold { .. } if holds => Vec::new(),
             MetadataRequest::Hold { writes } => {
-                self.participant.metadata.stopping(table, self.newcomer(slot, writes)).collect()
+                self.metadata.stopping(table, self.newcomer(slot, writes)).collect()
             }
             MetadataRequest::Gate { barred, admits_before } => {
-                self.participant.metadata.set_gate(
-                    table,
-                    Gate { owner: slot, barred, admits_before },
-                    &mut self.participant.woken,
-                );
-                self.wake();
+                self.metadata.set_gate(table, Gate { owner: slot, barred, admits_before }, &mut self.woken);
+                self.wake(cx);
                 Vec::new()
             }
-            MetadataRequest::Drain => self.holders_of(slot, table),
-            MetadataRequest::AwaitWriters { before } => self.writers_of(slot, table, before),
+            MetadataRequest::Drain => self.holders_of(cx, slot, table),
+            MetadataRequest::AwaitWriters { before } => self.writers_of(cx, slot, table, before),
         };
         if blockers.is_empty() {
             if let MetadataRequest::Hold { writes } = request {
-                self.participant.locals.get_mut(slot).expect("it runs").hold_table(HeldTable {
+                self.locals.get_mut(slot).expect("it runs").hold_table(HeldTable {
                     table,
                     is_bound: true,
                     writes,
@@ -285,30 +278,35 @@ impl Worker {
             }
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
-        let local = self.participant.locals.get(slot).expect("it runs");
+        let local = self.locals.get(slot).expect("it runs");
         if local.statement.as_ref().is_some_and(|statement| statement.tentative)
             || local.options().when_locked != WhenLocked::Wait
         {
             return Ok(Progress::Conflict);
         }
-        Ok(Progress::Waits(self.await_end(slot, blockers.into_iter().map(Blocker::Transaction).collect())))
+        Ok(Progress::Waits(self.await_end(
+            cx,
+            write_sets,
+            slot,
+            blockers.into_iter().map(Blocker::Transaction).collect(),
+        )))
     }
 
     /// The other sessions whose LOCK TABLES has been granted here. They stop the writes even of a transaction that holds the table.
     fn table_lockers(&self, slot: u32, table: TableId) -> Vec<u32> {
-        let owners = self.participant.metadata.stopping(table, self.newcomer(slot, true));
-        owners.filter(|owner| self.participant.ranges.holds_all(*owner, table)).collect()
+        let owners = self.metadata.stopping(table, self.newcomer(slot, true));
+        owners.filter(|owner| self.ranges.holds_all(*owner, table)).collect()
     }
 
     /// The transactions that must end before the one in `slot` can change a table.
-    fn holders_of(&mut self, slot: u32, table: TableId) -> Vec<u32> {
-        self.cx.pacing.charge(self.participant.locals.len() as u64);
+    fn holders_of(&self, cx: &mut Context, slot: u32, table: TableId) -> Vec<u32> {
+        cx.pacing.charge(self.locals.len() as u64);
         let own = self.newcomer(slot, true).own;
-        let holders = self.participant.locals.iter().filter(|(other, local)| {
+        let holders = self.locals.iter().filter(|(other, local)| {
             !own.contains(&Some(*other)) && !local.has_ended && local.holds_table(table)
         });
         // Gates that came after the session's own table lock are waiting for that lock.
-        let earlier = self.participant.metadata.gates_of(table).iter().map(|gate| gate.owner);
+        let earlier = self.metadata.gates_of(table).iter().map(|gate| gate.owner);
         holders
             .map(|(other, _)| other)
             .chain(earlier.take_while(|owner| !own.contains(&Some(*owner))))
@@ -316,10 +314,10 @@ impl Worker {
     }
 
     /// The other transactions that began before this time and hold a table in order to write.
-    fn writers_of(&mut self, slot: u32, table: TableId, before: u64) -> Vec<u32> {
-        self.cx.pacing.charge(self.participant.locals.len() as u64);
+    fn writers_of(&self, cx: &mut Context, slot: u32, table: TableId, before: u64) -> Vec<u32> {
+        cx.pacing.charge(self.locals.len() as u64);
         let own = self.newcomer(slot, true).own;
-        let writers = self.participant.locals.iter().filter(|(other, local)| {
+        let writers = self.locals.iter().filter(|(other, local)| {
             !own.contains(&Some(*other))
                 && !local.has_ended
                 && local.timestamp < before

@@ -43,15 +43,17 @@ use twofold_storage::{
 };
 
 pub(super) use self::{
+    answers::{decided_everywhere, send_prepare_conf},
     children::{Found, is_search, search},
     local::{HeldTable, LOCKED_KEY_BYTES, Local, LocalPartition, Origin, Wait},
     lock_wait::Blocker,
     locking::lock_mode,
+    locking_scan::unexaminable,
     statement::{PACED, Progress, Results, parse_operation, parse_result, results_too_large},
 };
 use self::{local::Statement, lock_wait::LockWaits, metadata_locks::MetadataLocks};
 use super::{
-    Worker,
+    context::Context,
     slab::{Slab, SpareBuffers},
 };
 
@@ -67,7 +69,7 @@ pub(super) struct ParticipantState {
     locks: LockTable,
     ranges: RangeLocks,
     metadata: MetadataLocks,
-    /// Waiters that a release has let through. Whoever releases a lock must have them [woken](Worker::wake).
+    /// Waiters that a release has let through. Whoever releases a lock must have them [woken](ParticipantState::wake).
     woken: Woken,
     lock_waits: LockWaits,
     /// Locks that are released in slices, with the slots of their transactions.
@@ -166,19 +168,17 @@ impl ParticipantState {
         let waiting = self.locals.iter().filter_map(|(_, local)| local.statement.as_ref());
         (pending, reserved, waiting.map(Statement::held).sum())
     }
-}
 
-impl Worker {
-    fn begin_local(&mut self, id: TransactionId, timestamp: u64, origin: Origin) -> u32 {
-        let mut local = self.participant.locals.recycled();
+    fn begin_local(&mut self, cx: &mut Context, id: TransactionId, timestamp: u64, origin: Origin) -> u32 {
+        let mut local = self.locals.recycled();
         local.reset(id, timestamp, origin);
         let indexed = !local.is_independent();
-        let slot = self.participant.locals.insert(local);
+        let slot = self.locals.insert(local);
         if let Origin::Independent { client, .. } = origin {
-            self.cx.peers.opened(client, 1);
+            cx.peers.opened(client, 1);
         }
         if indexed {
-            let replaced = self.participant.local_ids.insert(id, slot);
+            let replaced = self.local_ids.insert(id, slot);
             assert_eq!(replaced, None, "{id:?} is here twice");
         }
         slot

@@ -9,46 +9,35 @@ use twofold_proto::{
 };
 use twofold_storage::lock::LockId;
 
-use super::local::PendingWrite;
-use crate::worker::Worker;
+use super::{ParticipantState, local::PendingWrite};
+use crate::worker::context::Context;
 
-impl Worker {
+impl ParticipantState {
     /// The buffer of a running statement's results.
     #[inline]
-    pub(in crate::worker) fn results_mut(&mut self, slot: u32) -> &mut Vec<u8> {
-        &mut self
-            .participant
-            .locals
-            .get_mut(slot)
-            .and_then(|local| local.statement.as_mut())
-            .expect("it runs")
-            .results
+    pub fn results_mut(&mut self, slot: u32) -> &mut Vec<u8> {
+        &mut self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs").results
     }
 
     /// Records that a transaction has locked a key of this table exclusively.
     #[inline]
-    pub(in crate::worker) fn note_exclusive(&mut self, slot: u32, table: TableId) {
-        let local = self.participant.locals.get_mut(slot).expect("it runs");
+    pub fn note_exclusive(&mut self, slot: u32, table: TableId) {
+        let local = self.locals.get_mut(slot).expect("it runs");
         if !local.is_independent() && !local.tables.contains(&table) {
             local.tables.push(table);
         }
     }
 
     /// Adds encoded changes of other rows, which the coordinator makes after the statement's operations.
-    pub(in crate::worker) fn add_follow_ups(&mut self, slot: u32, changes: Vec<u8>) {
-        let statement = self
-            .participant
-            .locals
-            .get_mut(slot)
-            .and_then(|local| local.statement.as_mut())
-            .expect("it runs");
+    pub fn add_follow_ups(&mut self, slot: u32, changes: Vec<u8>) {
+        let statement =
+            self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs");
         statement.entries.get_or_insert_default().0.extend(changes);
     }
 
     /// Sets the latest time at which a transaction can be prepared, unless it has one.
-    pub(in crate::worker) fn set_commit_deadline(&mut self, slot: u32, deadline: ClusterTime) {
-        self.participant
-            .locals
+    pub fn set_commit_deadline(&mut self, slot: u32, deadline: ClusterTime) {
+        self.locals
             .get_mut(slot)
             .expect("it runs")
             .extra
@@ -59,19 +48,20 @@ impl Worker {
 
     /// Appends a pending version of about `bytes` bytes, which [`Worker::pend`] has admitted.
     #[inline]
-    pub(in crate::worker) fn add_pending(
+    pub fn add_pending(
         &mut self,
+        cx: &mut Context,
         slot: u32,
         lock: LockId,
         (schema_version, row): (u16, Option<(ClusterTime, &[u8])>),
         notes: Notes<'_>,
         (bytes, grows): (usize, bool),
     ) {
-        let key = self.participant.locks.key(lock);
-        let local = self.participant.locals.get_mut(slot).expect("it runs");
+        let key = self.locks.key(lock);
+        let local = self.locals.get_mut(slot).expect("it runs");
         let here = local.partitions.get_mut(key.partition).expect("it has the lock");
         if here.images.capacity() == 0 {
-            here.images = self.participant.spare_images.take();
+            here.images = self.spare_images.take();
         }
         // The reply is appended to this buffer at Prepare, which should not copy a large row again. Growing by a quarter
         // keeps the real memory of a large transaction close to what is counted.
@@ -85,15 +75,15 @@ impl Worker {
         let reserved = if grows { bytes } else { 0 };
         (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
         (local.bytes, local.writes) = (local.bytes + bytes as usize, local.writes + 1);
-        self.cx.memory.add_pending(bytes as usize, reserved as usize);
+        cx.memory.add_pending(bytes as usize, reserved as usize);
         let statement = local.statement.as_ref().map_or(0, |statement| statement.number);
         here.writes.push(PendingWrite {
             statement,
             lock,
             from,
-            previous: self.participant.locks.pending(lock),
+            previous: self.locks.pending(lock),
             reserves: grows,
         });
-        self.participant.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
+        self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
     }
 }

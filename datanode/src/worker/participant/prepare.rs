@@ -10,12 +10,16 @@ use twofold_proto::{
 };
 use twofold_storage::{lock::LockKey, store::Place};
 
-use super::local::{Local, Origin};
+use super::{
+    ParticipantState,
+    answers::{refuse_prepare, send_prepare_conf},
+    local::{Local, Origin},
+};
 use crate::worker::{
     Worker,
     ahead::WIDE_GROUP,
-    context::{Action, BYTES_PER_UNIT, Job, LOCK_WORK, PARTITION_WORK},
-    replica::Parked,
+    context::{Action, BYTES_PER_UNIT, Context, Job, LOCK_WORK, PARTITION_WORK},
+    replica::{Parked, WriteSets},
 };
 
 /// The participants that a partition's write set lists. Only the first resolves an in-doubt transaction and needs all.
@@ -35,23 +39,23 @@ impl Worker {
         reply: &[u8],
     ) {
         if let Some(&slot) = self.participant.local_ids.get(&request.transaction) {
-            if !self.continue_undo(slot) {
-                return self.postpone(Job::Prepare(coordinator, request, reply.to_vec()));
+            if !self.participant.continue_undo(&mut self.cx, &mut self.write_sets, slot) {
+                return self.cx.postpone(Job::Prepare(coordinator, request, reply.to_vec()));
             }
-            self.refuse_old_stamps(slot);
+            self.participant.refuse_old_stamps(&self.cx, slot);
         }
         let start = self.cx.pacing.start();
         for place in 0..request.partitions.len() {
             if self.cx.pacing.is_over(start) {
                 request.partitions.drain(..place);
-                return self.postpone_for_replicas(Job::Prepare(coordinator, request, Vec::new()));
+                return self.cx.postpone_for_replicas(Job::Prepare(coordinator, request, Vec::new()));
             }
             if place.is_multiple_of(WIDE_GROUP) {
                 self.prefetch_participants(request.transaction, &request.partitions[place..]);
             }
             let partition = request.partitions[place];
             let reply = if place == 0 { reply } else { &[] };
-            if !self.is_primary(partition) {
+            if !self.cx.is_primary(partition) {
                 // The TC has yet to learn of the view; it will ask the new primary.
                 continue;
             }
@@ -80,11 +84,11 @@ impl Worker {
         participants: &[Participant],
     ) {
         let id = request.transaction;
-        if let Some(slot) = self.find_write_set(partition, id) {
+        if let Some(slot) = self.write_sets.find_write_set(&self.cx, partition, id) {
             if self.write_sets.get(slot).expect("just found").header.refusal {
-                return self.refuse_prepare(coordinator, id, partition);
+                return refuse_prepare(&mut self.cx, coordinator, id, partition);
             }
-            return self.confirm_again(slot);
+            return self.write_sets.confirm_again(&mut self.cx, slot);
         }
         let expected = participants.iter().find(|participant| participant.partition == partition);
         let slot = self.participant.local_ids.get(&id).copied();
@@ -92,8 +96,8 @@ impl Worker {
         let can_prepare = match (local, expected) {
             (Some(local), Some(expected)) => {
                 !self.participant.refused.contains_key(&id)
-                    && self.has_lease()
-                    && self.has_all_operations(local, expected)
+                    && self.cx.has_lease()
+                    && has_all_operations(&self.cx, local, expected)
             }
             _ => false,
         };
@@ -101,15 +105,15 @@ impl Worker {
             self.cx.pacing.charge(self.cx.outcomes.search_work());
             // A TC that asks again, after a change of the primary, may be late.
             if let Some(Outcome::Committed(stamp)) = self.cx.outcomes.find(partition, id) {
-                return self.send_prepare_conf(coordinator, id, partition, stamp);
+                return send_prepare_conf(&mut self.cx, coordinator, id, partition, stamp);
             }
-            return self.refuse_prepare(coordinator, id, partition);
+            return refuse_prepare(&mut self.cx, coordinator, id, partition);
         }
         let slot = slot.expect("it can prepare");
         if request.read_only {
-            self.release_partition(slot, partition);
+            self.participant.release_partition(&mut self.cx, &mut self.write_sets, slot, partition);
             let stamp = self.cx.epoch;
-            return self.send_prepare_conf(coordinator, id, partition, stamp);
+            return send_prepare_conf(&mut self.cx, coordinator, id, partition, stamp);
         }
         self.prepare_partition(
             slot,
@@ -119,16 +123,6 @@ impl Worker {
             request.epoch,
             participants,
         );
-    }
-
-    /// Whether nothing of the transaction was lost or is under way here.
-    fn has_all_operations(&self, local: &Local, expected: &Participant) -> bool {
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipOperationCount) {
-            return true;
-        }
-        let here = local.partitions.get(expected.partition);
-        !local.is_waiting() && here.is_some_and(|here| here.operations == expected.operations)
     }
 
     /// Stamps and numbers the write set of a partition, and sends it to the replicas.
@@ -193,17 +187,9 @@ impl Worker {
             Origin::Coordinated(_) | Origin::Housekeeping => write_set.images.extend_from_slice(reply),
         }
         write_set.reply_length = (write_set.images.len() - reply_start) as u16;
-        let write_set = self.open_write_set(write_set);
-        self.note_write_set(slot, partition, write_set);
-        self.replicate(write_set);
-    }
-
-    /// Records the write set by which a transaction is prepared in a partition.
-    #[inline]
-    pub(in crate::worker) fn note_write_set(&mut self, slot: u32, partition: PartitionId, write_set: u32) {
-        let here =
-            self.participant.locals.get_mut(slot).and_then(|local| local.partitions.get_mut(partition));
-        here.expect("it is prepared").write_set = Some(write_set);
+        let write_set = self.write_sets.open_write_set(&mut self.cx, write_set);
+        self.participant.note_write_set(slot, partition, write_set);
+        self.write_sets.replicate(&mut self.cx, write_set);
     }
 
     /// The TC has decided (`DecideReq`).
@@ -214,14 +200,14 @@ impl Worker {
         for place in 0..request.partitions.len() {
             if self.cx.pacing.is_over(start) {
                 request.partitions.drain(..place);
-                return self.postpone_for_replicas(Job::Decide(coordinator, request));
+                return self.cx.postpone_for_replicas(Job::Decide(coordinator, request));
             }
             self.cx.pacing.charge(PARTITION_WORK);
             if place.is_multiple_of(WIDE_GROUP) {
                 self.prefetch_participants(id, &request.partitions[place..]);
             }
             let partition = request.partitions[place];
-            if !self.is_primary(partition) {
+            if !self.cx.is_primary(partition) {
                 continue;
             }
             if !self.cx.partitions.serves(partition) {
@@ -229,41 +215,65 @@ impl Worker {
                 self.cx.partitions.park(partition, Parked::Decide(coordinator, request));
                 continue;
             }
-            if let Some(slot) = self.find_write_set(partition, id) {
+            if let Some(slot) = self.write_sets.find_write_set(&self.cx, partition, id) {
                 self.decide(slot, request.outcome);
             } else {
-                self.abandon_unprepared(id, partition);
+                self.participant.abandon_unprepared(&mut self.cx, &mut self.write_sets, id, partition);
             }
             // Also for a decision that is old news here: the other replicas must have it before the TC may forget.
-            self.when_replicated(partition, Action::Decided { coordinator, transaction: id, partition });
+            self.cx.when_replicated(partition, Action::Decided { coordinator, transaction: id, partition });
         }
         self.participant.refused.remove(&id);
     }
+}
+
+impl ParticipantState {
+    /// Records the write set by which a transaction is prepared in a partition.
+    #[inline]
+    pub fn note_write_set(&mut self, slot: u32, partition: PartitionId, write_set: u32) {
+        let here = self.locals.get_mut(slot).and_then(|local| local.partitions.get_mut(partition));
+        here.expect("it is prepared").write_set = Some(write_set);
+    }
 
     /// The TC has aborted a transaction that refused Prepare in this partition.
-    fn abandon_unprepared(&mut self, id: TransactionId, partition: PartitionId) {
-        let Some(&slot) = self.participant.local_ids.get(&id) else { return };
+    fn abandon_unprepared(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        id: TransactionId,
+        partition: PartitionId,
+    ) {
+        let Some(&slot) = self.local_ids.get(&id) else { return };
         // A repeated decision can find the write set committed but not applied. It must keep its locks.
-        let here = self.participant.locals.get(slot).and_then(|local| local.partitions.get(partition));
+        let here = self.locals.get(slot).and_then(|local| local.partitions.get(partition));
         if here.is_none_or(|here| here.write_set.is_none()) {
-            self.release_partition(slot, partition);
+            self.release_partition(cx, write_sets, slot, partition);
         }
     }
 
     /// Refuses a transaction whose stamps are so old that another site could purge a later tombstone before they arrive.
-    fn refuse_old_stamps(&mut self, slot: u32) {
-        if let Some(local) = self.participant.locals.get(slot)
+    fn refuse_old_stamps(&mut self, cx: &Context, slot: u32) {
+        if let Some(local) = self.locals.get(slot)
             && local
                 .extra
                 .as_ref()
                 .and_then(|extra| extra.commit_by)
-                .is_some_and(|deadline| self.cx.time > deadline)
+                .is_some_and(|deadline| cx.time > deadline)
             && let Origin::Coordinated(coordinator) = local.origin
         {
             let text = "the transaction stayed open too long after it wrote to an active-active table";
-            self.participant
-                .refused
-                .insert(local.id, (coordinator, Error::new(ErrorCode::TransactionFailed, text)));
+            self.refused.insert(local.id, (coordinator, Error::new(ErrorCode::TransactionFailed, text)));
         }
     }
+}
+
+/// Whether nothing of the transaction was lost or is under way here.
+#[cfg_attr(not(feature = "mutations"), expect(unused_variables, reason = "only a mutation uses `cx`"))]
+fn has_all_operations(cx: &Context, local: &Local, expected: &Participant) -> bool {
+    #[cfg(feature = "mutations")]
+    if cx.mutated(crate::mutation::Mutation::SkipOperationCount) {
+        return true;
+    }
+    let here = local.partitions.get(expected.partition);
+    !local.is_waiting() && here.is_some_and(|here| here.operations == expected.operations)
 }

@@ -22,11 +22,16 @@ use twofold_storage::{
 };
 
 use super::{
+    ParticipantState,
     local::{LOCKED_KEY_BYTES, Local, Taken},
     lock_wait::Blocker,
     statement::Progress,
 };
-use crate::worker::{Worker, context::LOCK_WORK};
+use crate::worker::{
+    Worker,
+    context::{Context, LOCK_WORK},
+    replica::WriteSets,
+};
 
 /// A transaction with more pending versions at a worker is taken to have written every row of its tables.
 const WRITES_EXAMINED_MAX: u32 = 8192;
@@ -61,7 +66,7 @@ impl Worker {
         if let Some(release) =
             operation.parse_body().ok().and_then(|body| Release::of(operation.kind, body.row))
         {
-            return Ok(self.release_key((slot, index), schema, operation, release));
+            return Ok(self.participant.release_key(&mut self.cx, (slot, index), schema, operation, release));
         }
         let partition = operation.hash.partition(self.cx.config.partitions);
         let (wanted, gate) =
@@ -86,18 +91,18 @@ impl Worker {
                     Taken::Range(id),
                 );
             }
-            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+            return Ok(self.participant.plain_result(slot, index, ResultCode::Ok));
         }
         let rows = Rows { partition: (!wanted.everywhere).then_some(partition), of_index: wanted.of_index };
         let for_update = operation.lock == LockMode::Exclusive
             && self.participant.locks.is_in_arrival_order()
             && options.table_locks == 0;
         #[cfg(feature = "mutations")]
-        let for_update = for_update && !self.mutated(crate::mutation::Mutation::ShareRanges);
+        let for_update = for_update && !self.cx.mutated(crate::mutation::Mutation::ShareRanges);
         let (id, had) =
             self.participant.ranges.request_with(schema.id, (slot, age), partition, rows, for_update);
         if had {
-            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+            return Ok(self.participant.plain_result(slot, index, ResultCode::Ok));
         }
         let is_sql = local.held_tables.iter().any(|held| held.table == schema.id && held.is_bound);
         // A range that is only requested must not hold up a transaction whose rows it may be waiting for.
@@ -109,14 +114,16 @@ impl Worker {
             .participant
             .ranges
             .rivals(id)
-            .filter(|rival| !is_sql || !may_wait_for_it(*rival) && self.share_a_row(id, *rival))
+            .filter(|rival| {
+                !is_sql || !may_wait_for_it(*rival) && self.participant.share_a_row(&self.cx, id, *rival)
+            })
             .map(Blocker::Range)
             .collect();
         // InnoDB's gap locks do not queue behind an insert that waits.
         let passes_inserts = binding.is_some_and(|binding| binding.waits_to_read);
         blockers.extend(self.writers_among(slot, schema, id, passes_inserts));
         if !self.participant.locks.is_in_arrival_order() {
-            self.wound_writers(slot, schema, &mut blockers);
+            self.participant.wound_writers(&mut self.cx, &mut self.write_sets, slot, schema, &mut blockers);
         }
         if blockers.is_empty() {
             self.participant.ranges.grant(id);
@@ -127,58 +134,15 @@ impl Worker {
                     Taken::Range(id),
                 );
             }
-            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+            return Ok(self.participant.plain_result(slot, index, ResultCode::Ok));
         }
         let are_prepared = matches!(blockers[0], Blocker::WriteSet(_));
         if is_tentative || (options.when_locked != WhenLocked::Wait && !are_prepared) {
             self.participant.ranges.release_one(id, &mut self.participant.woken);
-            self.wake();
+            self.participant.wake(&mut self.cx);
             return Ok(Progress::Conflict);
         }
-        Ok(Progress::Waits(self.await_end(slot, blockers)))
-    }
-
-    /// Whether two overlapping ranges may have a committed row of this worker in common. Like InnoDB's gap locks, the ranges of SQL
-    /// statements do not exclude each other where they are empty.
-    fn share_a_row(&self, own: RangeId, rival: RangeId) -> bool {
-        // LOCK TABLES excludes every range.
-        let of_index = |id| {
-            let lock = self.participant.ranges.get(id).filter(|lock| lock.age.0 != TABLE_LOCK_TIMESTAMP)?;
-            Some(lock.rows.of_index.as_ref())
-        };
-        let (Some(a), Some(b)) = (of_index(own), of_index(rival)) else { return true };
-        let (Some((index, a)), Some((_, b))) = (a.or(b), b.or(a)) else { return true };
-        let Some(mut reader) = self.cx.store.index_reader(own.0, *index) else { return true };
-        let (to, mut has_row, mut copies) = (a.to.iter().chain(&b.to).min(), false, 0);
-        reader.visit((&a.from).max(&b.from), to.map(Vec::as_slice), |_, partition, _| {
-            copies += 1;
-            has_row = self.cx.partitions.serves(partition) || copies > COPIES_EXAMINED_MAX;
-            !has_row
-        });
-        has_row
-    }
-
-    /// Under wound-wait, removes the younger writers from these blockers.
-    fn wound_writers(&mut self, slot: u32, schema: &Schema, blockers: &mut Vec<Blocker>) {
-        let age = self.participant.locals.get(slot).expect("it runs").age();
-        blockers.retain(|blocker| {
-            let Blocker::Lock(lock, other) = *blocker else { return true };
-            let partition = self.participant.locks.key(lock).partition;
-            // With one of its writes a transaction loses the others, too.
-            let Some(local) = self.participant.locals.get(other).filter(|local| local.is_open(partition))
-            else {
-                return false;
-            };
-            let is_older = local.age() < age;
-            if !is_older {
-                self.wound(
-                    other,
-                    partition,
-                    &format!("rows of table `{}` that this transaction has written", schema.name),
-                );
-            }
-            is_older
-        });
+        Ok(Progress::Waits(self.participant.await_end(&mut self.cx, &mut self.write_sets, slot, blockers)))
     }
 
     /// The undecided writes of others among the rows of a range: what was there before, or comes. Undone statements do not count, but
@@ -191,7 +155,14 @@ impl Worker {
         id: RangeId,
         passes_inserts: bool,
     ) -> Vec<Blocker> {
-        self.promote_tables([schema.id].into_iter().collect(), self.cx.epoch);
+        let epoch = self.cx.epoch;
+        self.batches.promote_tables(
+            &mut self.cx,
+            &mut self.participant,
+            &mut self.write_sets,
+            [schema.id].into_iter().collect(),
+            epoch,
+        );
         let range = self.participant.ranges.get(id).expect("just asked for");
         let (rows, is_table_lock) = (&range.rows, range.is_table_lock());
         let is_in_range = |partition| rows.partition.is_none_or(|own| own == partition);
@@ -282,40 +253,92 @@ impl Worker {
         );
         writers
     }
+}
+
+impl ParticipantState {
+    /// Whether two overlapping ranges may have a committed row of this worker in common. Like InnoDB's gap locks, the ranges of SQL
+    /// statements do not exclude each other where they are empty.
+    fn share_a_row(&self, cx: &Context, own: RangeId, rival: RangeId) -> bool {
+        // LOCK TABLES excludes every range.
+        let of_index = |id| {
+            let lock = self.ranges.get(id).filter(|lock| lock.age.0 != TABLE_LOCK_TIMESTAMP)?;
+            Some(lock.rows.of_index.as_ref())
+        };
+        let (Some(a), Some(b)) = (of_index(own), of_index(rival)) else { return true };
+        let (Some((index, a)), Some((_, b))) = (a.or(b), b.or(a)) else { return true };
+        let Some(mut reader) = cx.store.index_reader(own.0, *index) else { return true };
+        let (to, mut has_row, mut copies) = (a.to.iter().chain(&b.to).min(), false, 0);
+        reader.visit((&a.from).max(&b.from), to.map(Vec::as_slice), |_, partition, _| {
+            copies += 1;
+            has_row = cx.partitions.serves(partition) || copies > COPIES_EXAMINED_MAX;
+            !has_row
+        });
+        has_row
+    }
+
+    /// Under wound-wait, removes the younger writers from these blockers.
+    fn wound_writers(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        schema: &Schema,
+        blockers: &mut Vec<Blocker>,
+    ) {
+        let age = self.locals.get(slot).expect("it runs").age();
+        blockers.retain(|blocker| {
+            let Blocker::Lock(lock, other) = *blocker else { return true };
+            let partition = self.locks.key(lock).partition;
+            // With one of its writes a transaction loses the others, too.
+            let Some(local) = self.locals.get(other).filter(|local| local.is_open(partition)) else {
+                return false;
+            };
+            let is_older = local.age() < age;
+            if !is_older {
+                self.wound(
+                    cx,
+                    write_sets,
+                    other,
+                    partition,
+                    &format!("rows of table `{}` that this transaction has written", schema.name),
+                );
+            }
+            is_older
+        });
+    }
 
     /// Whether a range of this table is locked or requested, or a write still waits for one.
     #[inline]
-    pub(in crate::worker) fn has_range_locks(&self, table: TableId) -> bool {
-        !self.participant.ranges.is_empty() && self.participant.ranges.of_table(table).next().is_some()
-            || !self.participant.lock_waits.barred.is_empty()
-                && self.participant.lock_waits.barred.values().any(|barred| barred.place.table == table)
+    pub fn has_range_locks(&self, table: TableId) -> bool {
+        !self.ranges.is_empty() && self.ranges.of_table(table).next().is_some()
+            || !self.lock_waits.barred.is_empty()
+                && self.lock_waits.barred.values().any(|barred| barred.place.table == table)
     }
 
-    /// Like [`Worker::has_range_locks`], for any table.
+    /// Like [`ParticipantState::has_range_locks`], for any table.
     #[inline]
-    pub(in crate::worker) fn has_any_range_locks(&self) -> bool {
-        !self.participant.ranges.is_empty() || !self.participant.lock_waits.barred.is_empty()
+    pub fn has_any_range_locks(&self) -> bool {
+        !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()
     }
 
     /// The ranges of others that keep a transaction from changing a row. `versions` are the row as it was and as it becomes.
-    pub(in crate::worker) fn barring(
+    pub fn barring(
         &self,
         slot: u32,
         schema: &Schema,
         partition: PartitionId,
         versions: &[RowRef<'_>],
     ) -> Vec<RangeId> {
-        let local = self.participant.locals.get(slot).expect("it runs");
-        if !self.participant.locks.is_in_arrival_order() {
-            return self.participant.ranges.barring(schema, (slot, local.age()), partition, versions);
+        let local = self.locals.get(slot).expect("it runs");
+        if !self.locks.is_in_arrival_order() {
+            return self.ranges.barring(schema, (slot, local.age()), partition, versions);
         }
         let holder = self.table_lock_holder(local);
         // A requested range that may be waiting for this transaction must not hold it up.
-        let may_pass = holder.is_some()
-            || local.tables.contains(&schema.id)
-            || self.participant.ranges.holds_any(slot, schema.id);
-        let since = self.participant.lock_waits.barred.get(&slot).map_or(u64::MAX, |barred| barred.since);
-        self.participant.ranges.containing(schema, partition, versions, |id, lock| {
+        let may_pass =
+            holder.is_some() || local.tables.contains(&schema.id) || self.ranges.holds_any(slot, schema.id);
+        let since = self.lock_waits.barred.get(&slot).map_or(u64::MAX, |barred| barred.since);
+        self.ranges.containing(schema, partition, versions, |id, lock| {
             lock.owner != slot
                 && Some(lock.owner) != holder
                 && match lock.gate {
@@ -327,37 +350,37 @@ impl Worker {
     }
 
     /// Returns how a write goes on if it cannot pass these ranges. `write` is its lock and the body of its new row.
-    pub(in crate::worker) fn make_way(
+    pub fn make_way(
         &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
         slot: u32,
         schema: &Schema,
         barring: &[RangeId],
         (lock, body): (LockId, Option<&[u8]>),
     ) -> Option<Progress> {
-        let since = self.unbar(slot).unwrap_or(self.participant.ranges.next_number());
-        self.wake();
-        let local = self.participant.locals.get(slot).expect("it runs");
+        let since = self.unbar(slot).unwrap_or(self.ranges.next_number());
+        self.wake(cx);
+        let local = self.locals.get(slot).expect("it runs");
         let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
         if !barring.is_empty() && (is_tentative || local.options().when_locked != WhenLocked::Wait) {
             // A tentative statement gives up the key when it yields.
             if !is_tentative {
-                self.release_if_new(slot, lock, self.participant.locks.key(lock).partition);
+                self.release_if_new(cx, slot, lock, self.locks.key(lock).partition);
             }
             return Some(Progress::Conflict);
         }
         let (age, mut blockers) = (local.age(), Vec::new());
         for &id in barring {
             // With one range that its owner loses the others may have gone.
-            let Some((owner, partition)) =
-                self.participant.ranges.get(id).map(|lock| (lock.owner, lock.partition))
+            let Some((owner, partition)) = self.ranges.get(id).map(|lock| (lock.owner, lock.partition))
             else {
                 continue;
             };
-            let local = self.participant.locals.get(owner).expect("who holds locks is here");
-            if !self.participant.locks.is_in_arrival_order() && age < local.age() && local.is_open(partition)
-            {
+            let local = self.locals.get(owner).expect("who holds locks is here");
+            if !self.locks.is_in_arrival_order() && age < local.age() && local.is_open(partition) {
                 let text = format!("rows of table `{}` that this transaction has read", schema.name);
-                self.wound(owner, partition, &text);
+                self.wound(cx, write_sets, owner, partition, &text);
             } else {
                 blockers.push(Blocker::Range(id));
             }
@@ -365,27 +388,32 @@ impl Worker {
         if blockers.is_empty() {
             return None;
         }
-        if self.participant.locks.is_in_arrival_order() {
-            let LockKey { table, partition, tag, key } = self.participant.locks.key(lock);
+        if self.locks.is_in_arrival_order() {
+            let LockKey { table, partition, tag, key } = self.locks.key(lock);
             let (place, key) = (Place { table, partition, tag }, key.to_vec());
             let row = body.map(|body| (schema.version as u16, body.to_vec()));
-            self.participant
-                .lock_waits
+            self.lock_waits
                 .barred
                 .insert(slot, Barred { since, place, key, row, observers: BTreeSet::new() });
-            self.release_if_new(slot, lock, partition);
+            self.release_if_new(cx, slot, lock, partition);
         }
-        Some(Progress::Waits(self.await_end(slot, blockers)))
+        Some(Progress::Waits(self.await_end(cx, write_sets, slot, blockers)))
     }
 
     /// Gives up the key that a barred write has just locked. The range's owner probably wants to change the same row, and would
     /// deadlock with the write.
-    pub(super) fn release_if_new(&mut self, slot: u32, lock: LockId, partition: PartitionId) {
+    pub(super) fn release_if_new(
+        &mut self,
+        cx: &mut Context,
+        slot: u32,
+        lock: LockId,
+        partition: PartitionId,
+    ) {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::KeepBarredKey) {
+        if cx.mutated(crate::mutation::Mutation::KeepBarredKey) {
             return;
         }
-        let local = self.participant.locals.get_mut(slot).expect("it runs");
+        let local = self.locals.get_mut(slot).expect("it runs");
         if std::mem::take(&mut local.statement.as_mut().expect("it runs").has_new_lock) {
             let here = local.partitions.get_mut(partition).expect("it has the lock");
             // After a wait for the row's stamp, that lock is the newest, and both are kept.
@@ -394,40 +422,39 @@ impl Worker {
             }
             here.locks.pop();
             local.bytes -= LOCKED_KEY_BYTES;
-            self.participant.locks.release(lock, slot, &mut self.participant.woken);
-            self.wake();
+            self.locks.release(lock, slot, &mut self.woken);
+            self.wake(cx);
         }
     }
 
-    /// Ends a write's wait for ranges, and returns its [`Barred::since`]. Others may have to be [woken](Self::wake).
-    pub(in crate::worker) fn unbar(&mut self, slot: u32) -> Option<u64> {
-        let barred = self.participant.lock_waits.barred.remove(&slot)?;
-        self.participant.woken.observers.extend(barred.observers);
+    /// Ends a write's wait for ranges, and returns its [`Barred::since`]. Others may have to be [woken](ParticipantState::wake).
+    pub fn unbar(&mut self, slot: u32) -> Option<u64> {
+        let barred = self.lock_waits.barred.remove(&slot)?;
+        self.woken.observers.extend(barred.observers);
         Some(barred.since)
     }
 
     /// The slot of the transaction that holds table locks for this one.
     pub(super) fn table_lock_holder(&self, local: &Local) -> Option<u32> {
         let number = Some(local.options().table_locks).filter(|number| *number != 0)?;
-        self.participant.local_ids.get(&TransactionId { session: local.id.session, number }).copied()
+        self.local_ids.get(&TransactionId { session: local.id.session, number }).copied()
     }
 
-    pub(super) fn check_table_locks(&self, slot: u32) -> Result<(), Error> {
-        let local = self.participant.locals.get(slot).expect("it runs");
+    pub(super) fn check_table_locks(&self, cx: &Context, slot: u32) -> Result<(), Error> {
+        let local = self.locals.get(slot).expect("it runs");
         if local.options().table_locks == 0 || self.table_lock_holder(local).is_some() {
             return Ok(());
         }
-        let text = format!("the session's table locks on node {} were lost", self.cx.own.node);
+        let text = format!("the session's table locks on node {} were lost", cx.own.node);
         Err(Error::new(ErrorCode::TransactionFailed, text))
     }
 
     /// Moves the table locks and gates of a dropped table to its successor, if it has one.
-    pub(in crate::worker) fn pass_on_table_locks(&mut self, dropped: TableId, successor: Option<TableId>) {
-        let is_holder = |slot| {
-            self.participant.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP)
-        };
-        self.participant.ranges.pass_on(dropped, successor, is_holder, &mut self.participant.woken);
-        self.participant.metadata.pass_on(dropped, successor);
-        self.wake();
+    pub fn pass_on_table_locks(&mut self, cx: &mut Context, dropped: TableId, successor: Option<TableId>) {
+        let is_holder =
+            |slot| self.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP);
+        self.ranges.pass_on(dropped, successor, is_holder, &mut self.woken);
+        self.metadata.pass_on(dropped, successor);
+        self.wake(cx);
     }
 }

@@ -15,13 +15,15 @@ use twofold_proto::{
 };
 
 use super::{
+    ParticipantState,
     local::{Local, Origin, Statement, Wait},
     locking::lock_mode,
 };
 use crate::worker::{
     Worker,
     ahead::WIDE_GROUP,
-    context::{BYTES_PER_UNIT, ROW_WORK},
+    context::{BYTES_PER_UNIT, Context, ROW_WORK},
+    replica::WriteSets,
     tasks::Task,
 };
 
@@ -81,11 +83,16 @@ impl Worker {
         if self.participant.refused.contains_key(&id) {
             let error =
                 Error::new(ErrorCode::TransactionFailed, format!("transaction {id:?} has lost its locks"));
-            return self.refuse_statement(coordinator, id, request.statement, None, false, error);
+            return refuse_statement(&mut self.cx, coordinator, id, request.statement, None, false, error);
         }
         let slot = match self.participant.local_ids.get(&id) {
             Some(&slot) => slot,
-            None => self.begin_local(id, request.timestamp, Origin::Coordinated(coordinator)),
+            None => self.participant.begin_local(
+                &mut self.cx,
+                id,
+                request.timestamp,
+                Origin::Coordinated(coordinator),
+            ),
         };
         let local = self.participant.locals.get_mut(slot).expect("indexed locals exist");
         if local.origin != Origin::Coordinated(coordinator) {
@@ -93,7 +100,7 @@ impl Worker {
                 "transaction {id:?} already has another coordinator: a client reused a transaction number"
             );
             let error = Error::new(ErrorCode::Malformed, text);
-            return self.refuse_statement(coordinator, id, request.statement, None, false, error);
+            return refuse_statement(&mut self.cx, coordinator, id, request.statement, None, false, error);
         }
         assert!(
             local.statement.is_none() && !local.prepared,
@@ -119,7 +126,13 @@ impl Worker {
             ..Statement::default()
         });
         if has(PACED) && self.cx.pacing.is_spent() {
-            return self.suspend(slot, Wait::Turn, operations);
+            return self.participant.suspend(
+                &mut self.cx,
+                &mut self.write_sets,
+                slot,
+                Wait::Turn,
+                operations,
+            );
         }
         self.run_statement(slot, operations);
     }
@@ -131,18 +144,25 @@ impl Worker {
         };
         let Some(local) = self.participant.locals.get(slot).filter(waits) else { return };
         let (origin, timestamp, options) = (local.origin, local.timestamp, local.options());
-        let Some(waiting) = self.take_wait(slot) else { return };
+        let Some(waiting) = self.participant.take_wait(&mut self.cx, slot) else { return };
         let operation = OperationRef::parse(&mut Reader::new(&waiting.operations, "operations"));
         if let Origin::Independent { client, request, commit_number } = origin
-            && operation.is_ok_and(|operation| self.needs_coordinator(operation.table))
+            && operation.is_ok_and(|operation| self.cx.needs_coordinator(operation.table))
         {
             // The table has been given a unique index meanwhile, whose entries are elsewhere.
             let number = transaction.number;
-            self.end_local(slot);
+            self.participant.end_local(&mut self.cx, &mut self.write_sets, slot);
             let write = IndependentWrite { request, number, timestamp, commit_number };
-            let begun = self.coordinate_write(client, transaction, &write, &waiting.operations, options);
+            let begun = self.coordinator.coordinate_write(
+                &mut self.cx,
+                client,
+                transaction,
+                &write,
+                &waiting.operations,
+                options,
+            );
             return begun
-                .unwrap_or_else(|malformed| self.refuse_operation(client, request, &malformed.into()));
+                .unwrap_or_else(|malformed| self.cx.refuse_operation(client, request, &malformed.into()));
         }
         self.run_statement(slot, &waiting.operations);
     }
@@ -150,21 +170,28 @@ impl Worker {
     pub(super) fn run_statement(&mut self, slot: u32, operations: &[u8]) {
         let mut reader = Reader::new(operations, "operations");
         match self.run_operations(slot, &mut reader) {
-            Ran::Waits { wait, operations } => self.suspend(slot, wait, operations),
+            Ran::Waits { wait, operations } => {
+                self.participant.suspend(&mut self.cx, &mut self.write_sets, slot, wait, operations)
+            }
             Ran::Complete => self.statement_done(slot, None),
             Ran::Blocked(operation) => self.statement_done(slot, Some(operation)),
-            Ran::Failed { operation, open, error } => {
-                self.statement_failed(slot, Some(operation), open, error)
-            }
+            Ran::Failed { operation, open, error } => self.participant.statement_failed(
+                &mut self.cx,
+                &mut self.write_sets,
+                slot,
+                Some(operation),
+                open,
+                error,
+            ),
         }
     }
 
     fn run_operations<'a>(&mut self, slot: u32, reader: &mut Reader<'a>) -> Ran<'a> {
         if self.participant.locals.get(slot).is_some_and(|local| local.extra.is_some()) {
-            if let Err(error) = self.check_table_locks(slot) {
+            if let Err(error) = self.participant.check_table_locks(&self.cx, slot) {
                 return Ran::Failed { operation: 0, open: false, error };
             }
-            if !self.continue_undo(slot) {
+            if !self.participant.continue_undo(&mut self.cx, &mut self.write_sets, slot) {
                 return Ran::Waits { wait: Wait::Turn, operations: reader.rest() };
             }
         }
@@ -196,11 +223,17 @@ impl Worker {
                 }
             };
             let binding = Binding::take(&mut operation);
-            if !independent && self.awaits_eviction(&operation) {
+            if !independent && self.eviction.awaits_eviction(&self.cx, &operation) {
                 return Ran::Waits { wait: Wait::Memory, operations: before };
             }
             if self.cx.store.has_disk_tables() {
-                match self.await_operation(slot, &operation, reader.rest()) {
+                match self.cold.await_operation(
+                    &mut self.cx,
+                    &self.participant,
+                    slot,
+                    &operation,
+                    reader.rest(),
+                ) {
                     Ok(None) => {}
                     Ok(Some(wait)) => return Ran::Waits { wait, operations: before },
                     Err(error) => return Ran::Failed { operation: index, open: true, error },
@@ -208,7 +241,7 @@ impl Worker {
             }
             self.cx.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
             let progress = match self.run_operation(slot, index, &operation, binding) {
-                Ok(Progress::Conflict) => self.on_conflict(slot, index, &operation),
+                Ok(Progress::Conflict) => self.participant.on_conflict(&self.cx, slot, index, &operation),
                 progress => progress,
             };
             match progress {
@@ -229,46 +262,6 @@ impl Worker {
         }
     }
 
-    /// Skips or fails an operation that must not wait, unless its statement is merely tentative.
-    fn on_conflict(
-        &mut self,
-        slot: u32,
-        index: u16,
-        operation: &OperationRef<'_>,
-    ) -> Result<Progress, (bool, Error)> {
-        let local = self.participant.locals.get(slot).expect("it runs");
-        match local.options().when_locked {
-            WhenLocked::Wait => Ok(Progress::Conflict),
-            _ if local.statement.as_ref().is_some_and(|statement| statement.tentative) => {
-                Ok(Progress::Conflict)
-            }
-            WhenLocked::Skip if operation.kind == OperationKind::Read => {
-                Ok(self.plain_result(slot, index, ResultCode::NotFound))
-            }
-            WhenLocked::Skip | WhenLocked::Fail => {
-                let name = self.cx.tables.get(operation.table).map_or("", |schema| &schema.name);
-                let text = format!("another transaction has locked rows of table `{name}`");
-                Err((true, Error::new(ErrorCode::LockWaitTimeout, text)))
-            }
-        }
-    }
-
-    /// Finishes an operation with a result that has no row.
-    pub(super) fn plain_result(&mut self, slot: u32, index: u16, code: ResultCode) -> Progress {
-        let results = &mut self
-            .participant
-            .locals
-            .get_mut(slot)
-            .expect("it runs")
-            .statement
-            .as_mut()
-            .expect("it runs")
-            .results;
-        results.put_u16(index);
-        put_block_with(results, |out| ResultHead::new(code).encode(out));
-        Progress::Done
-    }
-
     fn statement_done(&mut self, slot: u32, blocked: Option<u16>) {
         let local = self.participant.locals.get_mut(slot).expect("its statement is done");
         let statement = local.statement.take().expect("it is done");
@@ -277,7 +270,7 @@ impl Worker {
             Origin::Coordinated(coordinator) if coordinator.endpoint == self.cx.own => {
                 let results = split_results(&statement.results);
                 let entries = statement.entries.unwrap_or_default().0;
-                self.forget_if_unlocked(slot);
+                self.participant.forget_if_unlocked(&mut self.cx, &mut self.write_sets, slot);
                 self.cx.tasks.push_back(Task::Executed {
                     transaction: id,
                     statement: statement.number,
@@ -287,7 +280,7 @@ impl Worker {
                 });
             }
             Origin::Coordinated(coordinator) => {
-                self.forget_if_unlocked(slot);
+                self.participant.forget_if_unlocked(&mut self.cx, &mut self.write_sets, slot);
                 let Some(&link) = self.cx.peers.data_links().get(&coordinator.endpoint) else { return };
                 let Some(link) = self.cx.links.get_mut(link) else { return };
                 let conf =
@@ -308,53 +301,74 @@ impl Worker {
             }
         }
     }
+}
+
+impl ParticipantState {
+    /// Skips or fails an operation that must not wait, unless its statement is merely tentative.
+    fn on_conflict(
+        &mut self,
+        cx: &Context,
+        slot: u32,
+        index: u16,
+        operation: &OperationRef<'_>,
+    ) -> Result<Progress, (bool, Error)> {
+        let local = self.locals.get(slot).expect("it runs");
+        match local.options().when_locked {
+            WhenLocked::Wait => Ok(Progress::Conflict),
+            _ if local.statement.as_ref().is_some_and(|statement| statement.tentative) => {
+                Ok(Progress::Conflict)
+            }
+            WhenLocked::Skip if operation.kind == OperationKind::Read => {
+                Ok(self.plain_result(slot, index, ResultCode::NotFound))
+            }
+            WhenLocked::Skip | WhenLocked::Fail => {
+                let name = cx.tables.get(operation.table).map_or("", |schema| &schema.name);
+                let text = format!("another transaction has locked rows of table `{name}`");
+                Err((true, Error::new(ErrorCode::LockWaitTimeout, text)))
+            }
+        }
+    }
+
+    /// Finishes an operation with a result that has no row.
+    pub(super) fn plain_result(&mut self, slot: u32, index: u16, code: ResultCode) -> Progress {
+        let results =
+            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
+        results.put_u16(index);
+        put_block_with(results, |out| ResultHead::new(code).encode(out));
+        Progress::Done
+    }
 
     /// A transaction that only read without locks leaves no trace.
-    pub(super) fn forget_if_unlocked(&mut self, slot: u32) {
-        if self.participant.locals.get(slot).is_some_and(|local| local.partitions.is_empty()) {
-            self.end_local(slot);
+    pub(super) fn forget_if_unlocked(&mut self, cx: &mut Context, write_sets: &mut WriteSets, slot: u32) {
+        if self.locals.get(slot).is_some_and(|local| local.partitions.is_empty()) {
+            self.end_local(cx, write_sets, slot);
         }
     }
 
     /// A statement's part here failed: undoes it, and tells the TC or the client.
-    pub(in crate::worker) fn statement_failed(
+    pub fn statement_failed(
         &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
         slot: u32,
         operation: Option<u16>,
         open: bool,
         error: Error,
     ) {
-        let statement = self.end_statement(slot).expect("it failed");
-        let &Local { id, origin, .. } = self.participant.locals.get(slot).expect("its statement failed");
-        self.wake();
+        let statement = self.end_statement(cx, write_sets, slot).expect("it failed");
+        let &Local { id, origin, .. } = self.locals.get(slot).expect("its statement failed");
+        self.wake(cx);
         match origin {
             Origin::Coordinated(coordinator) => {
-                self.undo_from(slot, statement.number);
-                self.forget_if_unlocked(slot);
-                self.refuse_statement(coordinator, id, statement.number, operation, open, error);
+                self.undo_from(cx, write_sets, slot, statement.number);
+                self.forget_if_unlocked(cx, write_sets, slot);
+                refuse_statement(cx, coordinator, id, statement.number, operation, open, error);
             }
             Origin::Independent { client, request, .. } => {
-                self.end_local(slot);
-                self.refuse_operation(client, request, &error);
+                self.end_local(cx, write_sets, slot);
+                cx.refuse_operation(client, request, &error);
             }
-            Origin::Housekeeping => self.end_local(slot),
-        }
-    }
-
-    fn refuse_statement(
-        &mut self,
-        coordinator: Coordinator,
-        transaction: TransactionId,
-        statement: u32,
-        operation: Option<u16>,
-        open: bool,
-        error: Error,
-    ) {
-        let refusal = ExecuteRef { transaction, statement, operation, open, error };
-        if coordinator.endpoint == self.cx.own {
-            self.cx.tasks.push_back(Task::ExecuteFailed(refusal));
-        } else if let Some(&link) = self.cx.peers.data_links().get(&coordinator.endpoint) {
-            self.send_control(link, Kind::ExecuteRef, &refusal);
+            Origin::Housekeeping => self.end_local(cx, write_sets, slot),
         }
     }
 }
@@ -389,4 +403,21 @@ fn split_results(bytes: &[u8]) -> Results {
 
 pub(in crate::worker) fn parse_result(reader: &mut Reader<'_>) -> Result<(u16, Vec<u8>), Malformed> {
     Ok((reader.u16()?, reader.block()?.to_vec()))
+}
+
+fn refuse_statement(
+    cx: &mut Context,
+    coordinator: Coordinator,
+    transaction: TransactionId,
+    statement: u32,
+    operation: Option<u16>,
+    open: bool,
+    error: Error,
+) {
+    let refusal = ExecuteRef { transaction, statement, operation, open, error };
+    if coordinator.endpoint == cx.own {
+        cx.tasks.push_back(Task::ExecuteFailed(refusal));
+    } else if let Some(&link) = cx.peers.data_links().get(&coordinator.endpoint) {
+        cx.send_control(link, Kind::ExecuteRef, &refusal);
+    }
 }

@@ -8,10 +8,13 @@ use twofold_storage::lock::Mode;
 
 #[cfg(feature = "mutations")]
 use super::local::Step;
-use super::local::{FOR_INSERT, LOCKED_KEY_BYTES, LocalPartition, Origin, PendingWrite, Taken};
+use super::{
+    ParticipantState,
+    local::{FOR_INSERT, LOCKED_KEY_BYTES, LocalPartition, Origin, PendingWrite, Taken},
+};
 use crate::worker::{
-    Worker,
-    context::{BYTES_PER_UNIT, Job, LOCK_WORK},
+    context::{BYTES_PER_UNIT, Context, Job, LOCK_WORK},
+    replica::WriteSets,
     slab::spare,
     tasks::Task,
 };
@@ -19,196 +22,195 @@ use crate::worker::{
 /// Locks that are released between two looks at the slice.
 const RELEASED_TOGETHER: usize = 256;
 
-impl Worker {
+impl ParticipantState {
     /// Forgets a local transaction: its request for a lock, its pending versions and the locks it still holds. Its slot stays
     /// taken until all of them are released.
-    pub(super) fn end_local(&mut self, slot: u32) {
-        self.end_statement(slot);
-        let Some(local) = self.participant.locals.get_mut(slot) else { return };
+    pub(super) fn end_local(&mut self, cx: &mut Context, write_sets: &mut WriteSets, slot: u32) {
+        self.end_statement(cx, write_sets, slot);
+        let Some(local) = self.locals.get_mut(slot) else { return };
         let (id, origin) = (local.id, std::mem::take(&mut local.origin));
         (local.has_ended, local.extra) = (true, None);
         match origin {
-            Origin::Independent { client, .. } => self.cx.peers.ended(client, 1),
-            Origin::Coordinated(_) => _ = self.participant.local_ids.remove(&id),
+            Origin::Independent { client, .. } => cx.peers.ended(client, 1),
+            Origin::Coordinated(_) => _ = self.local_ids.remove(&id),
             Origin::Housekeeping => {}
         }
-        while let Some(here) = self.participant.locals.get_mut(slot).and_then(|local| local.partitions.pop())
-        {
-            self.release(slot, here);
+        while let Some(here) = self.locals.get_mut(slot).and_then(|local| local.partitions.pop()) {
+            self.release(cx, slot, here);
         }
-        self.participant.ranges.release(slot, None, &mut self.participant.woken);
-        self.participant.metadata.release(slot, &mut self.participant.woken);
+        self.ranges.release(slot, None, &mut self.woken);
+        self.metadata.release(slot, &mut self.woken);
         self.free_if_released(slot);
-        self.wake();
+        self.wake(cx);
     }
 
     /// Gives up the locks in one partition.
-    pub(in crate::worker) fn release_partition(&mut self, slot: u32, partition: PartitionId) {
-        let Some(local) = self.participant.locals.get_mut(slot) else { return };
+    pub fn release_partition(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        partition: PartitionId,
+    ) {
+        let Some(local) = self.locals.get_mut(slot) else { return };
         if local.partitions.iter().all(|here| here.partition == partition) {
-            return self.end_local(slot);
+            return self.end_local(cx, write_sets, slot);
         }
         if let Some(here) = local.partitions.remove(partition) {
-            self.release(slot, here);
+            self.release(cx, slot, here);
         }
-        self.participant.ranges.release(slot, Some(partition), &mut self.participant.woken);
-        self.wake();
+        self.ranges.release(slot, Some(partition), &mut self.woken);
+        self.wake(cx);
     }
 
     #[inline]
-    fn release(&mut self, slot: u32, mut here: LocalPartition) {
-        let local = self.participant.locals.get_mut(slot).expect("it holds locks");
-        let (pace, work) = (self.cx.pacing.pace(), here.locks.len() as u64 * LOCK_WORK);
+    fn release(&mut self, cx: &mut Context, slot: u32, mut here: LocalPartition) {
+        let local = self.locals.get_mut(slot).expect("it holds locks");
+        let (pace, work) = (cx.pacing.pace(), here.locks.len() as u64 * LOCK_WORK);
         let is_small = here.locks.len() <= 1 || (local.bytes / BYTES_PER_UNIT) as u64 <= pace.least;
-        if is_small || self.cx.pacing.may_release(work) {
-            self.release_some(slot, &mut here, usize::MAX);
+        if is_small || cx.pacing.may_release(work) {
+            self.release_some(cx, slot, &mut here, usize::MAX);
         } else {
             local.releasing += 1;
-            self.cx.counters.postponed += 1;
-            self.participant.releasing.push_back((slot, here));
+            cx.counters.postponed += 1;
+            self.releasing.push_back((slot, here));
         }
     }
 
     /// Drops the partition's pending versions, and releases so many of its locks at most.
     #[inline]
-    fn release_some(&mut self, slot: u32, here: &mut LocalPartition, locks: usize) {
+    fn release_some(&mut self, cx: &mut Context, slot: u32, here: &mut LocalPartition, locks: usize) {
         let left = here.locks.len().saturating_sub(locks);
         let (released, bytes) = (here.locks.len() - left, std::mem::take(&mut here.bytes) as usize);
         if released > 4 {
-            self.participant.locks.prefetch(here.locks[left..].iter().copied().take(RELEASED_TOGETHER));
+            self.locks.prefetch(here.locks[left..].iter().copied().take(RELEASED_TOGETHER));
         }
         for &lock in &here.locks[left..] {
-            self.participant.locks.release(lock, slot, &mut self.participant.woken);
+            self.locks.release(lock, slot, &mut self.woken);
         }
         here.locks.truncate(left);
-        self.cx
-            .pacing
+        cx.pacing
             .charge_releasing(released as u64 * LOCK_WORK + (here.images.len() / BYTES_PER_UNIT / 4) as u64);
-        self.participant.spare_images.give(std::mem::take(&mut here.images));
-        self.cx.memory.remove_pending(bytes, std::mem::take(&mut here.reserved) as usize);
-        self.participant.locals.get_mut(slot).expect("it holds locks").bytes -=
-            bytes + released * LOCKED_KEY_BYTES;
+        self.spare_images.give(std::mem::take(&mut here.images));
+        cx.memory.remove_pending(bytes, std::mem::take(&mut here.reserved) as usize);
+        self.locals.get_mut(slot).expect("it holds locks").bytes -= bytes + released * LOCKED_KEY_BYTES;
     }
 
     #[inline]
     fn free_if_released(&mut self, slot: u32) {
-        if self.participant.locals.get(slot).is_some_and(|local| local.has_ended && local.releasing == 0) {
-            let mut local = self.participant.locals.remove(slot).expect("just seen");
+        if self.locals.get(slot).is_some_and(|local| local.has_ended && local.releasing == 0) {
+            let mut local = self.locals.remove(slot).expect("just seen");
             spare(&mut local.result);
             local.partitions.shrink();
-            self.participant.locals.recycle(local);
+            self.locals.recycle(local);
         }
     }
 
-    pub(in crate::worker) fn release_slice(&mut self) {
-        while self.cx.pacing.may_release(1)
-            && let Some((slot, mut here)) = self.participant.releasing.pop_front()
+    pub fn release_slice(&mut self, cx: &mut Context) {
+        while cx.pacing.may_release(1)
+            && let Some((slot, mut here)) = self.releasing.pop_front()
         {
-            let locks = RELEASED_TOGETHER.min(self.cx.pacing.pace().slice.div_ceil(LOCK_WORK) as usize);
-            self.release_some(slot, &mut here, locks);
+            let locks = RELEASED_TOGETHER.min(cx.pacing.pace().slice.div_ceil(LOCK_WORK) as usize);
+            self.release_some(cx, slot, &mut here, locks);
             match here.locks.is_empty() {
                 true => self.released(slot),
-                false => self.participant.releasing.push_front((slot, here)),
+                false => self.releasing.push_front((slot, here)),
             }
         }
-        self.wake();
+        self.wake(cx);
     }
 
     /// Releases now the locks in a partition that wait for that. Returns whether there were any.
-    pub(in crate::worker) fn finish_releases(&mut self, partition: PartitionId) -> bool {
+    pub fn finish_releases(&mut self, cx: &mut Context, partition: PartitionId) -> bool {
         let mut found = false;
-        while let Some(at) =
-            self.participant.releasing.iter().position(|(_, here)| here.partition == partition)
-        {
-            let (slot, mut here) = self.participant.releasing.remove(at).expect("just found");
-            self.release_some(slot, &mut here, usize::MAX);
+        while let Some(at) = self.releasing.iter().position(|(_, here)| here.partition == partition) {
+            let (slot, mut here) = self.releasing.remove(at).expect("just found");
+            self.release_some(cx, slot, &mut here, usize::MAX);
             self.released(slot);
-            self.wake();
+            self.wake(cx);
             found = true;
         }
         found
     }
 
     fn released(&mut self, slot: u32) {
-        self.participant.locals.get_mut(slot).expect("its slot is kept").releasing -= 1;
+        self.locals.get_mut(slot).expect("its slot is kept").releasing -= 1;
         self.free_if_released(slot);
     }
 
     /// Turns what the lock table let through into tasks.
     #[inline]
-    pub(in crate::worker) fn wake(&mut self) {
-        if !self.participant.woken.granted.is_empty() || !self.participant.woken.observers.is_empty() {
-            self.queue_woken();
+    pub fn wake(&mut self, cx: &mut Context) {
+        if !self.woken.granted.is_empty() || !self.woken.observers.is_empty() {
+            self.queue_woken(cx);
         }
     }
 
-    fn queue_woken(&mut self) {
-        for (lock, slot) in self.participant.woken.granted.drain(..) {
-            let local = self.participant.locals.get_mut(slot).expect("who has ended waits for no lock");
+    fn queue_woken(&mut self, cx: &mut Context) {
+        for (lock, slot) in self.woken.granted.drain(..) {
+            let local = self.locals.get_mut(slot).expect("who has ended waits for no lock");
             // From now on it has the lock to release, whatever comes before it goes on.
-            local.hold(slot, lock, &mut self.participant.locks);
-            self.cx.tasks.push_back(Task::Resume { slot, transaction: local.id, lock });
+            local.hold(slot, lock, &mut self.locks);
+            cx.tasks.push_back(Task::Resume { slot, transaction: local.id, lock });
         }
-        self.cx.tasks.extend(self.participant.woken.observers.drain(..).map(Task::Observer));
+        cx.tasks.extend(self.woken.observers.drain(..).map(Task::Observer));
     }
 
     /// Takes back the pending versions of all statements from this one on. The locks stay, except those of new keys.
-    pub(super) fn undo_from(&mut self, slot: u32, statement: u32) {
-        let local = self.participant.locals.get_mut(slot).expect("it is undone");
-        let newest = local
-            .partitions
-            .iter()
-            .filter_map(|here| self.participant.locks.held_since(*here.locks.last()?, slot));
+    pub(super) fn undo_from(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        statement: u32,
+    ) {
+        let local = self.locals.get_mut(slot).expect("it is undone");
+        let newest =
+            local.partitions.iter().filter_map(|here| self.locks.held_since(*here.locks.last()?, slot));
         let rewinds = newest.max().is_some_and(|since| since > local.position(statement) + FOR_INSERT);
         let (transaction, extra) = (local.id, local.extra.get_or_insert_default());
         extra.rewinds += u32::from(rewinds);
         extra.steps.clear();
         let earlier = extra.undo_from.replace(extra.undo_from.map_or(statement, |from| from.min(statement)));
-        if !self.continue_undo(slot) && earlier.is_none() {
-            self.postpone(Job::Undo { slot, transaction });
+        if !self.continue_undo(cx, write_sets, slot) && earlier.is_none() {
+            cx.postpone(Job::Undo { slot, transaction });
         }
     }
 
     /// Returns whether no undo is left. Until then, the transaction's later requests must wait.
     #[inline]
-    pub(in crate::worker) fn continue_undo(&mut self, slot: u32) -> bool {
-        let local = self.participant.locals.get(slot).expect("it is here");
+    pub fn continue_undo(&mut self, cx: &mut Context, write_sets: &mut WriteSets, slot: u32) -> bool {
+        let local = self.locals.get(slot).expect("it is here");
         let Some(from) = local.extra.as_ref().and_then(|extra| extra.undo_from) else { return true };
-        let start = self.cx.pacing.start();
+        let start = cx.pacing.start();
         let is_undone =
             |here: &LocalPartition| here.writes.last().is_some_and(|write| write.statement >= from);
         let partitions: Vec<_> =
             local.partitions.iter().filter(|here| is_undone(here)).map(|here| here.partition).collect();
         for partition in partitions {
             while self
-                .participant
                 .locals
                 .get(slot)
                 .and_then(|local| local.partitions.get(partition))
                 .is_some_and(is_undone)
             {
-                if self.cx.pacing.is_over(start) {
+                if cx.pacing.is_over(start) {
                     return false;
                 }
-                let scans = self.scans_awaiting(slot, partition);
-                let write = self.pop_write(slot, partition);
-                self.release_undone(slot, partition, write);
-                if self.participant.locks.is_exclusive_to(write.lock, slot) {
-                    self.dismiss(scans);
+                let scans = self.scans_awaiting(cx, slot, partition);
+                let write = self.pop_write(cx, slot, partition);
+                self.release_undone(cx, slot, partition, write);
+                if self.locks.is_exclusive_to(write.lock, slot) {
+                    self.dismiss(cx, write_sets, scans);
                 }
             }
         }
-        self.participant
-            .locals
-            .get_mut(slot)
-            .and_then(|local| local.extra.as_mut())
-            .expect("just seen")
-            .undo_from = None;
+        self.locals.get_mut(slot).and_then(|local| local.extra.as_mut()).expect("just seen").undo_from = None;
         true
     }
 
-    fn pop_write(&mut self, slot: u32, partition: PartitionId) -> PendingWrite {
-        let local = self.participant.locals.get_mut(slot).expect("it is undone");
+    fn pop_write(&mut self, cx: &mut Context, slot: u32, partition: PartitionId) -> PendingWrite {
+        let local = self.locals.get_mut(slot).expect("it is undone");
         let here = local.partitions.get_mut(partition).expect("it has written there");
         let write = here.writes.pop().expect("it has written there");
         let bytes = here.images.len() as u32 - write.from;
@@ -219,103 +221,104 @@ impl Worker {
         let reserved = if write.reserves { bytes } else { 0 };
         (here.bytes, here.reserved) = (here.bytes - bytes, here.reserved - reserved);
         (local.bytes, local.writes) = (local.bytes - bytes as usize, local.writes - 1);
-        self.cx.memory.remove_pending(bytes as usize, reserved as usize);
-        self.participant.locks.set_pending(write.lock, write.previous);
-        self.cx.pacing.charge(LOCK_WORK);
+        cx.memory.remove_pending(bytes as usize, reserved as usize);
+        self.locks.set_pending(write.lock, write.previous);
+        cx.pacing.charge(LOCK_WORK);
         write
     }
 
     /// What a TC's transaction has here. One of another TC with its id is a client's mistake, and not for this one to end.
     fn local_of(&self, coordinator: Coordinator, id: TransactionId) -> Option<u32> {
-        let slot = *self.participant.local_ids.get(&id)?;
-        self.participant
-            .locals
-            .get(slot)
-            .filter(|local| local.origin == Origin::Coordinated(coordinator))
-            .map(|_| slot)
+        let slot = *self.local_ids.get(&id)?;
+        self.locals.get(slot).filter(|local| local.origin == Origin::Coordinated(coordinator)).map(|_| slot)
     }
 
     /// The TC undoes statements (`UndoOrd`).
-    pub(in crate::worker) fn on_undo(&mut self, coordinator: Coordinator, undo: UndoOrd) {
+    pub fn on_undo(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        coordinator: Coordinator,
+        undo: UndoOrd,
+    ) {
         let Some(slot) = self.local_of(coordinator, undo.transaction) else { return };
-        self.end_statement(slot);
-        self.wake();
+        self.end_statement(cx, write_sets, slot);
+        self.wake(cx);
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipUndo) {
-            return self.forget_if_unlocked(slot);
+        if cx.mutated(crate::mutation::Mutation::SkipUndo) {
+            return self.forget_if_unlocked(cx, write_sets, slot);
         }
-        self.undo_from(slot, undo.statement);
-        self.forget_if_unlocked(slot);
+        self.undo_from(cx, write_sets, slot, undo.statement);
+        self.forget_if_unlocked(cx, write_sets, slot);
     }
 
     /// The TC must wait for an earlier operation, and must not hold the locks of later ones meanwhile (`YieldOrd`).
-    pub(in crate::worker) fn on_yield(&mut self, coordinator: Coordinator, order: YieldOrd) {
-        if let Some((statement, link)) =
-            order.confirm.zip(self.cx.peers.data_links().get(&coordinator.endpoint))
-            && let Some(link) = self.cx.links.get_mut(*link)
+    pub fn on_yield(&mut self, cx: &mut Context, coordinator: Coordinator, order: YieldOrd) {
+        if let Some((statement, link)) = order.confirm.zip(cx.peers.data_links().get(&coordinator.endpoint))
+            && let Some(link) = cx.links.get_mut(*link)
         {
             let conf = ExecuteConf { transaction: order.transaction, statement, results: 0 };
             link.send(Kind::ExecuteConf as u8, 0, |out| conf.encode(out));
         }
         let Some(slot) = self.local_of(coordinator, order.transaction) else { return };
-        let extra = self.participant.locals.get_mut(slot).and_then(|local| local.extra.as_mut());
+        let extra = self.locals.get_mut(slot).and_then(|local| local.extra.as_mut());
         let steps = extra.map(|extra| std::mem::take(&mut extra.steps)).unwrap_or_default();
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipYield) {
-            return self.yield_writes_only(slot, &steps, order.from);
+        if cx.mutated(crate::mutation::Mutation::SkipYield) {
+            return self.yield_writes_only(cx, slot, &steps, order.from);
         }
         for step in steps.into_iter().rev().take_while(|step| step.index >= order.from) {
             let has_later = |here: &LocalPartition| here.writes.len() > step.writes;
             while self
-                .participant
                 .locals
                 .get(slot)
                 .and_then(|local| local.partitions.get(step.partition))
                 .is_some_and(has_later)
             {
-                self.pop_write(slot, step.partition);
+                self.pop_write(cx, slot, step.partition);
             }
-            let local = self.participant.locals.get_mut(slot).expect("indexed locals exist");
+            let local = self.locals.get_mut(slot).expect("indexed locals exist");
             let Some(here) = local.partitions.get_mut(step.partition) else { continue };
             match step.taken {
                 Taken::Key(lock, None) => {
                     assert_eq!(here.locks.pop(), Some(lock), "locks are yielded in reverse order");
                     local.bytes -= LOCKED_KEY_BYTES;
-                    self.participant.locks.release(lock, slot, &mut self.participant.woken);
+                    self.locks.release(lock, slot, &mut self.woken);
                 }
-                Taken::Key(lock, Some(Mode::Shared)) => {
-                    self.participant.locks.downgrade(lock, &mut self.participant.woken)
-                }
+                Taken::Key(lock, Some(Mode::Shared)) => self.locks.downgrade(lock, &mut self.woken),
                 Taken::Key(_, Some(Mode::Exclusive)) => {}
-                Taken::Range(range) => {
-                    self.participant.ranges.release_one(range, &mut self.participant.woken)
-                }
+                Taken::Range(range) => self.ranges.release_one(range, &mut self.woken),
             }
         }
-        self.wake();
+        self.wake(cx);
     }
 
     /// [`Mutation::SkipYield`](crate::mutation::Mutation::SkipYield).
     #[cfg(feature = "mutations")]
-    fn yield_writes_only(&mut self, slot: u32, steps: &[Step], from: u16) {
+    fn yield_writes_only(&mut self, cx: &mut Context, slot: u32, steps: &[Step], from: u16) {
         for step in steps.iter().rev().take_while(|step| step.index >= from) {
-            let here =
-                self.participant.locals.get(slot).and_then(|local| local.partitions.get(step.partition));
+            let here = self.locals.get(slot).and_then(|local| local.partitions.get(step.partition));
             for _ in step.writes..here.map_or(0, |here| here.writes.len()) {
-                self.pop_write(slot, step.partition);
+                self.pop_write(cx, slot, step.partition);
             }
         }
     }
 
     /// The TC has ended a transaction that it has not prepared (`EndOrd`).
-    pub(in crate::worker) fn on_end(&mut self, coordinator: Coordinator, transaction: TransactionId) {
-        if self.participant.refused.get(&transaction).is_some_and(|(other, _)| *other == coordinator) {
-            self.participant.refused.remove(&transaction);
+    pub fn on_end(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        coordinator: Coordinator,
+        transaction: TransactionId,
+    ) {
+        if self.refused.get(&transaction).is_some_and(|(other, _)| *other == coordinator) {
+            self.refused.remove(&transaction);
         }
         if let Some(slot) = self.local_of(coordinator, transaction) {
-            let local = self.participant.locals.get(slot).expect("indexed locals exist");
+            let local = self.locals.get(slot).expect("indexed locals exist");
             assert!(!local.prepared, "EndOrd after Prepare: {local:?}");
-            self.end_local(slot);
+            self.end_local(cx, write_sets, slot);
         }
     }
 }

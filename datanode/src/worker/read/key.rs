@@ -31,7 +31,7 @@ impl Worker {
             return Err(Malformed("ReadReq"));
         }
         if let Err(error) = self.read(client, request, (&operation, binding), body) {
-            self.refuse_operation(client, request, &error);
+            self.cx.refuse_operation(client, request, &error);
         }
         Ok(())
     }
@@ -44,9 +44,9 @@ impl Worker {
         body: &[u8],
     ) -> Result<(), Error> {
         let partition = operation.hash.partition(self.cx.config.partitions);
-        self.check_serving(partition)?;
+        self.cx.check_serving(partition)?;
         self.check_load(client)?;
-        let schema = self.schema(operation.table, operation.schema_version)?;
+        let schema = self.cx.schema(operation.table, operation.schema_version)?;
         self.participant.metadata().check_independent(
             self.cx.tables.changes(),
             &schema,
@@ -55,14 +55,11 @@ impl Worker {
         )?;
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let key = LockKey { table: operation.table, partition, tag, key: operation.key };
-        if let Some((lock, _)) = self.undecided(&key) {
-            let ticket = self.observe(Observer {
-                client,
-                kind: Kind::ReadReq,
-                pin: None,
-                body: body.to_vec(),
-                left: 1,
-            });
+        if let Some((lock, _)) = self.participant.undecided(&self.cx, &self.write_sets, &key) {
+            let ticket = self.observers.observe(
+                &mut self.cx,
+                Observer { client, kind: Kind::ReadReq, pin: None, body: body.to_vec(), left: 1 },
+            );
             self.participant.observe_lock(lock, ticket);
             return Ok(());
         }
@@ -86,13 +83,14 @@ impl Worker {
         place: Place,
         schema: &Schema,
     ) {
-        if self.is_cold(place, operation.key) {
+        if self.cold.is_cold(&mut self.cx, place, operation.key) {
             self.cx.store.require(place, operation.key);
         } else {
             self.answer_from_memory(client, request, operation, place, schema);
         }
-        if let Err(error) = self.finish_read(client, (Kind::ReadReq, None, body), |_| true) {
-            self.refuse_operation(client, request, &error);
+        if let Err(error) = self.cold.finish_read(&mut self.cx, client, (Kind::ReadReq, None, body), |_| true)
+        {
+            self.cx.refuse_operation(client, request, &error);
         }
     }
 

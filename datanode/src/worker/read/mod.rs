@@ -11,5 +11,5 @@ pub(super) use self::{
     observers::{Observer, Observers},
     query_scan::QueryScans,
     snapshot::Snapshots,
-    stream::CatalogMarks,
+    stream::{CatalogMarks, answer_stream},
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{links::LinkId, message::Kind};
 
-use crate::worker::Worker;
+use crate::worker::{context::Context, replica::WriteSets};
 
 /// A client's read or step of a scan that waits for write sets which may be committed already.
 #[derive(Debug)]
@@ -33,41 +33,38 @@ impl Observers {
     pub fn bodies_of(&self, kind: Kind) -> impl Iterator<Item = &[u8]> {
         self.waiting.values().filter(move |observer| observer.kind == kind).map(|observer| &observer.body[..])
     }
-}
 
-impl Worker {
-    pub(super) fn observe(&mut self, observer: Observer) -> u64 {
-        let ticket = self.cx.ticket();
-        self.cx.peers.opened(observer.client, 1);
-        self.observers.waiting.insert(ticket, observer);
+    pub(super) fn observe(&mut self, cx: &mut Context, observer: Observer) -> u64 {
+        let ticket = cx.ticket();
+        cx.peers.opened(observer.client, 1);
+        self.waiting.insert(ticket, observer);
         ticket
     }
 
     /// Handles a request when these write sets are decided.
     pub(super) fn observe_all(
         &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
         client: LinkId,
-        kind: Kind,
-        pin: Option<u64>,
-        body: &[u8],
-        write_sets: Vec<u32>,
+        (kind, pin, body): (Kind, Option<u64>, &[u8]),
+        slots: Vec<u32>,
     ) {
-        let ticket =
-            self.observe(Observer { client, kind, pin, body: body.to_vec(), left: write_sets.len() });
-        for slot in write_sets {
-            self.write_sets.observe(slot, ticket);
+        let ticket = self.observe(cx, Observer { client, kind, pin, body: body.to_vec(), left: slots.len() });
+        for slot in slots {
+            write_sets.observe(slot, ticket);
         }
     }
 
     /// Notes that one of an observer's write sets is decided. Returns the observer if that was its last.
-    pub(in crate::worker) fn count_down(&mut self, ticket: u64) -> Option<Observer> {
-        let left = &mut self.observers.waiting.get_mut(&ticket)?.left;
+    pub fn count_down(&mut self, cx: &mut Context, ticket: u64) -> Option<Observer> {
+        let left = &mut self.waiting.get_mut(&ticket)?.left;
         if *left > 1 {
             *left -= 1;
             return None;
         }
-        let observer = self.observers.waiting.remove(&ticket)?;
-        self.cx.peers.ended(observer.client, 1);
+        let observer = self.waiting.remove(&ticket)?;
+        cx.peers.ended(observer.client, 1);
         Some(observer)
     }
 }

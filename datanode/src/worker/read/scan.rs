@@ -14,7 +14,7 @@ use twofold_proto::{
 use twofold_storage::store::{RangeStep, ScanLimit, ScanStep};
 
 use super::snapshot::{Moment, as_of};
-use crate::worker::{Worker, replica::Partitions};
+use crate::worker::{Worker, context::Context, participant::unexaminable, replica::Partitions};
 
 /// Rows that a step of a scan looks at, so that a filter that lets nothing through does not hold the worker up.
 const SCAN_VISITED_MAX: u32 = 4096;
@@ -34,141 +34,92 @@ impl Worker {
     pub(in crate::worker) fn on_scan(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let scan = ScanReq::parse(body)?;
         let (request, partition) = (scan.request, scan.partition);
-        if let Err(error) = self.check_serving(partition).and_then(|()| self.check_load(client)) {
-            self.refuse_operation(client, request, &error);
+        if let Err(error) = self.cx.check_serving(partition).and_then(|()| self.check_load(client)) {
+            self.cx.refuse_operation(client, request, &error);
             return Ok(());
         }
-        let uncertain = self.uncertain_in(partition);
+        let uncertain = self.write_sets.uncertain_in(&self.cx, partition);
         if uncertain.is_empty() {
             return self.scan_now(client, body);
         }
-        self.observe_all(client, Kind::ScanReq, None, body, uncertain);
+        self.observers.observe_all(
+            &mut self.cx,
+            &mut self.write_sets,
+            client,
+            (Kind::ScanReq, None, body),
+            uncertain,
+        );
         Ok(())
     }
 
     pub(in crate::worker) fn scan_now(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let scan = ScanReq::parse(body)?;
         let checked = self
+            .cx
             .check_serving(scan.partition)
             .and_then(|()| self.check_load(client))
-            .and_then(|()| self.schema(scan.table, scan.schema_version));
-        let answered = checked.and_then(|schema| self.answer_scan(client, &schema, &scan, None));
-        if let Err(error) = answered.and(self.finish_read(client, (Kind::ScanReq, None, body), |_| false)) {
-            self.refuse_operation(client, scan.request, &error);
+            .and_then(|()| self.cx.schema(scan.table, scan.schema_version));
+        let answered = checked.and_then(|schema| answer_scan(&mut self.cx, client, &schema, &scan, None));
+        if let Err(error) =
+            answered.and(self.cold.finish_read(&mut self.cx, client, (Kind::ScanReq, None, body), |_| false))
+        {
+            self.cx.refuse_operation(client, scan.request, &error);
         }
         Ok(())
-    }
-
-    /// Runs a step of a scan of a partition, in a snapshot if there is a moment.
-    pub(super) fn answer_scan(
-        &mut self,
-        client: LinkId,
-        schema: &Schema,
-        scan: &ScanReq<'_>,
-        moment: Option<Moment>,
-    ) -> Result<(), Error> {
-        self.cx.counters.scans += 1;
-        let mut rows = std::mem::take(&mut self.cx.scratch);
-        rows.clear();
-        let &ScanReq { request, schema_version, partition, cursor, program, .. } = scan;
-        let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
-        let (as_of, time) =
-            (as_of(&self.cx.store, schema.id, moment), moment.map_or(self.cx.time, |moment| moment.time));
-        let scanned = self.cx.store.scan_as_of(as_of, schema, &step, time, &mut rows);
-        if self.cx.store.has_missed() {
-            self.cx.scratch = rows;
-            return Ok(());
-        }
-        if let (Ok((cursor, count)), Some(link)) = (scanned, self.cx.links.get_mut(client)) {
-            self.cx.counters.scanned_rows += u64::from(count);
-            link.send(Kind::ScanConf as u8, 0, |out| {
-                ScanConf { request, cursor, rows: count }.encode(out);
-                out.put(&rows);
-            });
-        }
-        self.cx.scratch = rows;
-        scanned.map(drop).map_err(|refusal| in_program(&refusal))
-    }
-
-    /// Runs a step of a scan for the keys of a partition that have changed after an epoch.
-    pub(super) fn answer_changes(&mut self, client: LinkId, scan: &ScanReq<'_>, since: Epoch) {
-        self.cx.counters.scans += 1;
-        let &ScanReq { request, table, schema_version, partition, cursor, program, .. } = scan;
-        let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
-        #[cfg(feature = "mutations")]
-        let since =
-            if self.mutated(crate::mutation::Mutation::SkipFirstChanges) { since.next() } else { since };
-        self.cx.scratch.clear();
-        let (cursor, rows) = self.cx.store.scan_changes(table, since, &step, &mut self.cx.scratch);
-        if let Some(link) = self.cx.links.get_mut(client) {
-            link.send(Kind::ScanConf as u8, 0, |out| {
-                ScanConf { request, cursor, rows }.encode(out);
-                out.put(&self.cx.scratch);
-            });
-        }
     }
 
     /// A step of a scan by index. It waits as a step of a scan of a partition does.
     pub(in crate::worker) fn on_range(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let range = RangeReq::parse(body)?;
-        if let Err(error) = self.check_range(&range).and_then(|()| self.check_load(client)) {
-            self.refuse_operation(client, range.request, &error);
+        if let Err(error) = check_range(&mut self.cx, &range).and_then(|()| self.check_load(client)) {
+            self.cx.refuse_operation(client, range.request, &error);
             return Ok(());
         }
         let uncertain = match range.view {
-            Some(_) => self.uncertain_of(range.table),
-            None => self.uncertain_in(range.partition),
+            Some(_) => self.write_sets.uncertain_of(&self.cx, range.table),
+            None => self.write_sets.uncertain_in(&self.cx, range.partition),
         };
         if uncertain.is_empty() {
             return self.range_now(client, body);
         }
-        self.observe_all(client, Kind::RangeReq, None, body, uncertain);
-        Ok(())
-    }
-
-    /// Whether all that a step by index is about is served here, or why not.
-    fn check_range(&mut self, range: &RangeReq<'_>) -> Result<(), Error> {
-        self.check_serving(range.partition)?;
-        let Some(view) = range.view else { return Ok(()) };
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::ScanUnderAnyView) {
-            return Ok(());
-        }
-        if view != self.cx.membership.view().number {
-            let text = format!(
-                "node {} is in view {}, not {view}",
-                self.cx.own.node,
-                self.cx.membership.view().number
-            );
-            return Err(Error::new(ErrorCode::PrimaryChanged, text));
-        }
-        if !self.cx.partitions.serves_all(self.cx.own) {
-            let text = format!("node {} is taking over partitions", self.cx.own.node);
-            return Err(Error::new(ErrorCode::NotServing, text));
-        }
+        self.observers.observe_all(
+            &mut self.cx,
+            &mut self.write_sets,
+            client,
+            (Kind::RangeReq, None, body),
+            uncertain,
+        );
         Ok(())
     }
 
     pub(in crate::worker) fn range_now(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let range = RangeReq::parse(body)?;
-        let prepared = self.unexaminable(range.table, range.program);
+        let prepared = unexaminable(&self.cx, &self.write_sets, range.table, range.program);
         if !prepared.is_empty() {
-            self.observe_all(client, Kind::RangeReq, None, body, prepared);
+            self.observers.observe_all(
+                &mut self.cx,
+                &mut self.write_sets,
+                client,
+                (Kind::RangeReq, None, body),
+                prepared,
+            );
             return Ok(());
         }
         let answered = self.range_rows(client, &range);
-        if let Err(error) = answered
-            .and(self.finish_read(client, (Kind::RangeReq, None, body), |store| store.is_step_short()))
+        if let Err(error) =
+            answered.and(self.cold.finish_read(&mut self.cx, client, (Kind::RangeReq, None, body), |store| {
+                store.is_step_short()
+            }))
         {
-            self.refuse_operation(client, range.request, &error);
+            self.cx.refuse_operation(client, range.request, &error);
         }
         Ok(())
     }
 
     fn range_rows(&mut self, client: LinkId, range: &RangeReq<'_>) -> Result<(), Error> {
-        self.check_range(range)?;
+        check_range(&mut self.cx, range)?;
         self.check_load(client)?;
-        let schema = self.schema(range.table, range.schema_version)?;
+        let schema = self.cx.schema(range.table, range.schema_version)?;
         self.answer_range(client, &schema, range, None, |partitions, partition| match range.view {
             Some(_) => partitions.serves(partition),
             None => partition == range.partition,
@@ -196,7 +147,14 @@ impl Worker {
         let mut rows = std::mem::take(&mut self.cx.scratch);
         rows.clear();
         let scanned = match LockingProgram::parse(range.program).filter(|_| moment.is_none()) {
-            Some(program) => self.scan_candidates(client, schema, (&step, &program), is_read, &mut rows),
+            Some(program) => self.participant.scan_candidates(
+                &mut self.cx,
+                &self.write_sets,
+                (client, schema),
+                (&step, &program),
+                is_read,
+                &mut rows,
+            ),
             None => self.cx.store.scan_range_as_of(
                 as_of(&self.cx.store, schema.id, moment),
                 schema,
@@ -235,4 +193,70 @@ impl Worker {
         self.cx.scratch = rows;
         answered
     }
+}
+
+/// Runs a step of a scan of a partition, in a snapshot if there is a moment.
+pub(super) fn answer_scan(
+    cx: &mut Context,
+    client: LinkId,
+    schema: &Schema,
+    scan: &ScanReq<'_>,
+    moment: Option<Moment>,
+) -> Result<(), Error> {
+    cx.counters.scans += 1;
+    let mut rows = std::mem::take(&mut cx.scratch);
+    rows.clear();
+    let &ScanReq { request, schema_version, partition, cursor, program, .. } = scan;
+    let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
+    let (as_of, time) = (as_of(&cx.store, schema.id, moment), moment.map_or(cx.time, |moment| moment.time));
+    let scanned = cx.store.scan_as_of(as_of, schema, &step, time, &mut rows);
+    if cx.store.has_missed() {
+        cx.scratch = rows;
+        return Ok(());
+    }
+    if let (Ok((cursor, count)), Some(link)) = (scanned, cx.links.get_mut(client)) {
+        cx.counters.scanned_rows += u64::from(count);
+        link.send(Kind::ScanConf as u8, 0, |out| {
+            ScanConf { request, cursor, rows: count }.encode(out);
+            out.put(&rows);
+        });
+    }
+    cx.scratch = rows;
+    scanned.map(drop).map_err(|refusal| in_program(&refusal))
+}
+
+/// Runs a step of a scan for the keys of a partition that have changed after an epoch.
+pub(super) fn answer_changes(cx: &mut Context, client: LinkId, scan: &ScanReq<'_>, since: Epoch) {
+    cx.counters.scans += 1;
+    let &ScanReq { request, table, schema_version, partition, cursor, program, .. } = scan;
+    let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
+    #[cfg(feature = "mutations")]
+    let since = if cx.mutated(crate::mutation::Mutation::SkipFirstChanges) { since.next() } else { since };
+    cx.scratch.clear();
+    let (cursor, rows) = cx.store.scan_changes(table, since, &step, &mut cx.scratch);
+    if let Some(link) = cx.links.get_mut(client) {
+        link.send(Kind::ScanConf as u8, 0, |out| {
+            ScanConf { request, cursor, rows }.encode(out);
+            out.put(&cx.scratch);
+        });
+    }
+}
+
+/// Whether all that a step by index is about is served here, or why not.
+fn check_range(cx: &mut Context, range: &RangeReq<'_>) -> Result<(), Error> {
+    cx.check_serving(range.partition)?;
+    let Some(view) = range.view else { return Ok(()) };
+    #[cfg(feature = "mutations")]
+    if cx.mutated(crate::mutation::Mutation::ScanUnderAnyView) {
+        return Ok(());
+    }
+    if view != cx.membership.view().number {
+        let text = format!("node {} is in view {}, not {view}", cx.own.node, cx.membership.view().number);
+        return Err(Error::new(ErrorCode::PrimaryChanged, text));
+    }
+    if !cx.partitions.serves_all(cx.own) {
+        let text = format!("node {} is taking over partitions", cx.own.node);
+        return Err(Error::new(ErrorCode::NotServing, text));
+    }
+    Ok(())
 }

@@ -22,9 +22,16 @@ use twofold_storage::{
     versions::{AsOf, PinId},
 };
 
+use super::scan::{answer_changes, answer_scan};
 use crate::{
     local::Word,
-    worker::{Worker, dispatch::MAX_EPOCH_LEAD, replica::WriteSet},
+    worker::{
+        Worker,
+        context::Context,
+        dispatch::MAX_EPOCH_LEAD,
+        replica::{Redo, WriteSet},
+        upkeep::Reclaim,
+    },
 };
 
 /// Snapshots that one worker keeps for all clients.
@@ -96,50 +103,48 @@ impl Snapshots {
     pub fn note_node_epoch(&mut self, epoch: Epoch) {
         self.node_epoch = self.node_epoch.max(epoch);
     }
-}
 
-impl Worker {
-    pub(in crate::worker) fn on_pin(&mut self, client: LinkId, request: PinReq) {
-        let result = self.check_pin(&request).map(|()| {
-            let newest = self.cx.epochs.newest_write().max(self.redo.restored());
-            let owned = self.snapshots.parts.iter().filter(|(table, _)| request.tables.may_contain(**table));
+    pub fn on_pin(&mut self, cx: &mut Context, redo: &Redo, client: LinkId, request: PinReq) {
+        let result = self.check_pin(cx, redo, &request).map(|()| {
+            let newest = cx.epochs.newest_write().max(redo.restored());
+            let owned = self.parts.iter().filter(|(table, _)| request.tables.may_contain(**table));
             let tables = request.tables.union(owned.map(|(_, parts)| *parts).collect());
-            let pin = self.cx.store.versions_mut().pin(tables, newest);
+            let pin = cx.store.versions_mut().pin(tables, newest);
             let snapshot = Snapshot {
                 pin,
                 view: request.view,
                 tables,
-                catalog: self.cx.tables.catalog_version(),
+                catalog: cx.tables.catalog_version(),
                 client_catalog: request.catalog,
                 moment: None,
             };
-            self.unpin(client, request.pin);
-            self.snapshots.open.insert((client, request.pin), snapshot);
-            self.cx.counters.pins += 1;
-            Pinned { newest, epoch: self.cx.epoch, time: self.cx.time }
+            self.unpin(cx, client, request.pin);
+            self.open.insert((client, request.pin), snapshot);
+            cx.counters.pins += 1;
+            Pinned { newest, epoch: cx.epoch, time: cx.time }
         });
-        if let Some(link) = self.client_link(client) {
+        if let Some(link) = cx.client_link(client) {
             link.send_control(Kind::PinConf, &PinConf { pin: request.pin, result });
         }
     }
 
     /// Under the same view and a lease, no commit can have been acknowledged that neither this worker nor another one asked has seen.
-    fn check_pin(&self, request: &PinReq) -> Result<(), Error> {
-        let node = self.cx.own.node;
-        let (code, text) = if request.view != self.cx.membership.view().number {
+    fn check_pin(&self, cx: &Context, redo: &Redo, request: &PinReq) -> Result<(), Error> {
+        let node = cx.own.node;
+        let (code, text) = if request.view != cx.membership.view().number {
             (
                 ErrorCode::NotServing,
-                format!("node {node} is in view {}, not {}", self.cx.membership.view().number, request.view),
+                format!("node {node} is in view {}, not {}", cx.membership.view().number, request.view),
             )
-        } else if self.cx.membership.state() != Some(MemberState::Up)
-            || !self.has_lease()
-            || !self.redo.is_loaded()
-            || self.cx.version < ClusterVersion::V6
+        } else if cx.membership.state() != Some(MemberState::Up)
+            || !cx.has_lease()
+            || !redo.is_loaded()
+            || cx.version < ClusterVersion::V6
         {
             (ErrorCode::NotServing, format!("node {node} is not serving"))
-        } else if self.cx.tables.catalog_version() < request.catalog {
+        } else if cx.tables.catalog_version() < request.catalog {
             (ErrorCode::NotServing, format!("node {node} has not received the latest schema change"))
-        } else if self.snapshots.open.len() >= SNAPSHOTS_MAX {
+        } else if self.open.len() >= SNAPSHOTS_MAX {
             (ErrorCode::TooMany, format!("{SNAPSHOTS_MAX} snapshots are already open on node {node}"))
         } else {
             return Ok(());
@@ -147,110 +152,103 @@ impl Worker {
         Err(Error::new(code, text))
     }
 
-    pub(in crate::worker) fn on_seal(&mut self, client: LinkId, seal: SealReq) -> Result<(), Malformed> {
+    pub fn on_seal(&mut self, cx: &mut Context, client: LinkId, seal: SealReq) -> Result<(), Malformed> {
         let SealReq { pin, epoch, time, confirm } = seal;
-        let snapshot =
-            self.snapshots.open.get_mut(&(client, pin)).ok_or(Malformed("SealReq: unknown pin"))?;
-        if epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD
-            || !self.cx.store.versions_mut().seal(snapshot.pin, epoch)
-        {
+        let snapshot = self.open.get_mut(&(client, pin)).ok_or(Malformed("SealReq: unknown pin"))?;
+        if epoch.0 > cx.epoch.0 + MAX_EPOCH_LEAD || !cx.store.versions_mut().seal(snapshot.pin, epoch) {
             return Err(Malformed("SealReq: epoch"));
         }
         snapshot.moment = Some(Moment { epoch, time });
         #[cfg(feature = "mutations")]
         let epoch =
-            if self.mutated(crate::mutation::Mutation::SealKeepsEpoch) { Epoch::default() } else { epoch };
-        self.cx.epoch = self.cx.epoch.max(epoch.next());
-        if let Some(link) = self.client_link(client).filter(|_| confirm) {
+            if cx.mutated(crate::mutation::Mutation::SealKeepsEpoch) { Epoch::default() } else { epoch };
+        cx.epoch = cx.epoch.max(epoch.next());
+        if let Some(link) = cx.client_link(client).filter(|_| confirm) {
             link.send(Kind::SealConf as u8, 0, |out| out.put_u64(pin));
         }
         Ok(())
     }
 
-    pub(in crate::worker) fn on_client_catalog(&mut self, client: LinkId, version: u64) {
-        for (_, snapshot) in self.snapshots.open.range_mut((client, 0)..=(client, u64::MAX)) {
+    pub fn on_client_catalog(&mut self, client: LinkId, version: u64) {
+        for (_, snapshot) in self.open.range_mut((client, 0)..=(client, u64::MAX)) {
             snapshot.client_catalog = version;
         }
     }
 
-    pub(in crate::worker) fn unpin(&mut self, client: LinkId, pin: u64) {
-        if let Some(snapshot) = self.snapshots.open.remove(&(client, pin)) {
-            self.cx.store.versions_mut().unpin(snapshot.pin);
+    pub fn unpin(&mut self, cx: &mut Context, client: LinkId, pin: u64) {
+        if let Some(snapshot) = self.open.remove(&(client, pin)) {
+            cx.store.versions_mut().unpin(snapshot.pin);
         }
     }
 
-    pub(in crate::worker) fn unpin_all(&mut self, client: LinkId) {
-        for (_, snapshot) in self.snapshots.open.extract_if((client, 0)..=(client, u64::MAX), |_, _| true) {
-            self.cx.store.versions_mut().unpin(snapshot.pin);
+    pub fn unpin_all(&mut self, cx: &mut Context, client: LinkId) {
+        for (_, snapshot) in self.open.extract_if((client, 0)..=(client, u64::MAX), |_, _| true) {
+            cx.store.versions_mut().unpin(snapshot.pin);
         }
     }
 
     /// The earliest view in which a snapshot that can still be read was pinned, or else the current one.
-    pub(in crate::worker) fn oldest_pin(&self) -> ViewNumber {
-        let readable =
-            self.snapshots.open.values().filter(|snapshot| self.cx.store.versions().is_pinned(snapshot.pin));
-        readable.map(|snapshot| snapshot.view).min().unwrap_or(self.cx.membership.view().number)
+    pub fn oldest_pin(&self, cx: &Context) -> ViewNumber {
+        let readable = self.open.values().filter(|snapshot| cx.store.versions().is_pinned(snapshot.pin));
+        readable.map(|snapshot| snapshot.view).min().unwrap_or(cx.membership.view().number)
     }
 
-    pub(in crate::worker) fn drop_pins_before(&mut self, view: ViewNumber) {
+    pub fn drop_pins_before(&mut self, cx: &mut Context, view: ViewNumber) {
         // The seal of an unknown pin would end its client's session.
-        for (_, snapshot) in self
-            .snapshots
-            .open
-            .extract_if(.., |_, snapshot| snapshot.view < view && snapshot.moment.is_some())
+        for (_, snapshot) in
+            self.open.extract_if(.., |_, snapshot| snapshot.view < view && snapshot.moment.is_some())
         {
-            self.cx.store.versions_mut().unpin(snapshot.pin);
+            cx.store.versions_mut().unpin(snapshot.pin);
         }
     }
 
     /// Seals advance epochs without the president. The node must learn of them, or epochs would complete late, and an orderly
     /// shutdown could end before the latest commits.
-    pub(in crate::worker) fn report_epoch(&mut self) {
+    pub fn report_epoch(&mut self, cx: &mut Context) {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::HideSealedEpochs) {
+        if cx.mutated(crate::mutation::Mutation::HideSealedEpochs) {
             return;
         }
-        if self.cx.version >= ClusterVersion::V6 && self.cx.epoch > self.snapshots.node_epoch {
-            self.snapshots.node_epoch = self.cx.epoch;
-            self.tell_node(Word::Epoch(self.cx.epoch));
+        if cx.version >= ClusterVersion::V6 && cx.epoch > self.node_epoch {
+            self.node_epoch = cx.epoch;
+            cx.tell_node(Word::Epoch(cx.epoch));
         }
     }
 
     /// Notes which tables and indexes a new catalog has made readable.
-    pub(in crate::worker) fn note_readable(&mut self) {
+    pub fn note_readable(&mut self, cx: &Context) {
         // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
-        let hidden =
-            self.cx.tables.schemas().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
-        for table in std::mem::replace(&mut self.snapshots.hidden, hidden.collect()) {
-            if let Some(published) = self.cx.tables.get(table).filter(|schema| !is_hidden(&schema.name)) {
+        let hidden = cx.tables.schemas().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
+        for table in std::mem::replace(&mut self.hidden, hidden.collect()) {
+            if let Some(published) = cx.tables.get(table).filter(|schema| !is_hidden(&schema.name)) {
                 let entries = published.indexes.iter().filter_map(|index| index.entries);
                 for id in entries.chain(published.copies).chain([table]) {
-                    self.snapshots.readable_since.remove(&id.0);
+                    self.readable_since.remove(&id.0);
                 }
             }
         }
-        let indexes = || self.cx.tables.schemas().flat_map(|schema| &schema.indexes);
-        let ids = self.cx.tables.ids().map(|table| table.0).chain(indexes().map(|index| index.id.0));
-        let known = &self.snapshots.readable_since;
+        let indexes = || cx.tables.schemas().flat_map(|schema| &schema.indexes);
+        let ids = cx.tables.ids().map(|table| table.0).chain(indexes().map(|index| index.id.0));
+        let known = &self.readable_since;
         let mut since: BTreeMap<_, _> =
-            ids.map(|id| (id, known.get(&id).copied().unwrap_or(self.cx.tables.catalog_version()))).collect();
+            ids.map(|id| (id, known.get(&id).copied().unwrap_or(cx.tables.catalog_version()))).collect();
         // Until a unique index is public, rows can lack their entries.
         for entries in indexes().filter(|index| !index.is_public()).filter_map(|index| index.entries) {
             since.remove(&entries.0);
         }
-        self.snapshots.readable_since = since;
+        self.readable_since = since;
     }
 
     /// The moment of a client's snapshot, if it can still be read here.
-    pub(super) fn moment(&self, client: LinkId, pin: u64) -> Result<Moment, Error> {
-        let node = self.cx.own.node;
-        let text = match self.snapshots.open.get(&(client, pin)) {
-            Some(Snapshot { pin, moment: Some(moment), .. }) if self.cx.store.versions().is_pinned(*pin) => {
+    pub(super) fn moment(&self, cx: &Context, client: LinkId, pin: u64) -> Result<Moment, Error> {
+        let node = cx.own.node;
+        let text = match self.open.get(&(client, pin)) {
+            Some(Snapshot { pin, moment: Some(moment), .. }) if cx.store.versions().is_pinned(*pin) => {
                 return Ok(*moment);
             }
             #[cfg(feature = "mutations")]
             Some(Snapshot { moment: Some(moment), .. })
-                if self.mutated(crate::mutation::Mutation::AnswerWithoutPin) =>
+                if cx.mutated(crate::mutation::Mutation::AnswerWithoutPin) =>
             {
                 return Ok(*moment);
             }
@@ -264,16 +262,17 @@ impl Worker {
         Err(Error::new(ErrorCode::SnapshotTooOld, text))
     }
 
-    /// Checks that a snapshot, for which [`Worker::moment`] has succeeded, can read a table and possibly one of its indexes.
-    pub(in crate::worker) fn check_target(
+    /// Checks that a snapshot, for which [`Snapshots::moment`] has succeeded, can read a table and possibly one of its indexes.
+    pub fn check_target(
         &self,
+        cx: &Context,
         client: LinkId,
         pin: u64,
         table: TableId,
         index: Option<IndexId>,
     ) -> Result<(), Error> {
-        let snapshot = &self.snapshots.open[&(client, pin)];
-        let name = || self.cx.tables.get(table).map_or("", |schema| &schema.name);
+        let snapshot = &self.open[&(client, pin)];
+        let name = || cx.tables.get(table).map_or("", |schema| &schema.name);
         if !snapshot.tables.may_contain(table) {
             return Err(Error::new(
                 ErrorCode::Malformed,
@@ -281,14 +280,14 @@ impl Worker {
             ));
         }
         // A table that is still hidden here may have been published in the client's catalog.
-        if self.cx.tables.catalog_version() < snapshot.client_catalog && !self.snapshots.hidden.is_empty() {
-            let text = format!("node {} has not received the latest schema change", self.cx.own.node);
+        if cx.tables.catalog_version() < snapshot.client_catalog && !self.hidden.is_empty() {
+            let text = format!("node {} has not received the latest schema change", cx.own.node);
             return Err(Error::new(ErrorCode::NotServing, text));
         }
         #[cfg(feature = "mutations")]
-        let index = index.filter(|_| !self.mutated(crate::mutation::Mutation::ReadNewIndex));
+        let index = index.filter(|_| !cx.mutated(crate::mutation::Mutation::ReadNewIndex));
         let is_readable =
-            |id: u32| self.snapshots.readable_since.get(&id).is_some_and(|since| *since <= snapshot.catalog);
+            |id: u32| self.readable_since.get(&id).is_some_and(|since| *since <= snapshot.catalog);
         // A temporary table can be newer than its session's snapshot. All its rows are then that transaction's own writes.
         if is_readable(table.0) && index.is_none_or(|index| is_readable(index.0)) || is_hidden(name()) {
             return Ok(());
@@ -297,36 +296,22 @@ impl Worker {
             format!("table `{}` or its index was created or truncated after the snapshot began", name());
         Err(Error::new(ErrorCode::TableChanged, text))
     }
+}
 
-    /// Checks that this worker knows every commit of the snapshot in a partition. A backup does once the epoch is complete.
-    fn check_complete(&mut self, partition: PartitionId, moment: Moment) -> Result<(), Error> {
-        let exists = partition.0 < self.cx.membership.map().partitions();
-        match exists
-            && self.cx.complete >= moment.epoch
-            && (self.is_replica(partition) || self.reclaim.holds(partition))
-        {
-            true => Ok(()),
-            false => self.check_serving(partition),
-        }
-    }
-
-    pub(super) fn check_all_complete(
-        &mut self,
-        partitions: &PartitionSet,
-        moment: Moment,
-    ) -> Result<(), Error> {
-        let checked =
-            if partitions.first_outside(self.cx.partitions.served()).is_none() { 1 } else { usize::MAX };
-        partitions.iter().take(checked).try_for_each(|partition| self.check_complete(partition, moment))
-    }
-
+impl Worker {
     /// Promotes the batched writes that a read of these tables in a snapshot may have to wait for.
     pub(super) fn promote_for_snapshot(&mut self, tables: TableSet, moment: Moment) {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite) {
+        if self.cx.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite) {
             return;
         }
-        self.promote_tables(tables, moment.epoch);
+        self.batches.promote_tables(
+            &mut self.cx,
+            &mut self.participant,
+            &mut self.write_sets,
+            tables,
+            moment.epoch,
+        );
     }
 
     /// A read or a step of a scan in a snapshot (`SnapshotReq`).
@@ -358,9 +343,13 @@ impl Worker {
             Read::Scan(_) => false,
             Read::Range(_) => store.is_step_short(),
         };
-        if let Err(error) = answered.and(self.finish_read(client, (Kind::SnapshotReq, None, body), promotes))
-        {
-            self.refuse_operation(client, number, &error);
+        if let Err(error) = answered.and(self.cold.finish_read(
+            &mut self.cx,
+            client,
+            (Kind::SnapshotReq, None, body),
+            promotes,
+        )) {
+            self.cx.refuse_operation(client, number, &error);
         }
         Ok(())
     }
@@ -380,7 +369,7 @@ impl Worker {
             Read::Scan(scan) => (scan.table, scan.schema_version, None, scan.partition),
             Read::Range(range) => (range.table, range.schema_version, Some(range.index), range.partition),
         };
-        let moment = self.moment(client, request.pin)?;
+        let moment = self.snapshots.moment(&self.cx, client, request.pin)?;
         let through = if let Read::Scan(scan) = read { changes_through(scan.program) } else { None };
         if through.is_some() && self.reclaim.holds(partition) {
             let text =
@@ -391,12 +380,12 @@ impl Worker {
         let (since, moment) = (moment.epoch, Moment { epoch: through.unwrap_or(moment.epoch), ..moment });
         let partitions = request.partitions.as_ref().filter(|_| index.is_some());
         match partitions {
-            Some(partitions) => self.check_all_complete(partitions, moment)?,
-            None => self.check_complete(partition, moment)?,
+            Some(partitions) => check_all_complete(&mut self.cx, &self.reclaim, partitions, moment)?,
+            None => check_complete(&mut self.cx, &self.reclaim, partition, moment)?,
         }
         self.check_load(client)?;
-        let schema = self.schema(table, version)?;
-        self.check_target(client, request.pin, table, index)?;
+        let schema = self.cx.schema(table, version)?;
+        self.snapshots.check_target(&self.cx, client, request.pin, table, index)?;
 
         self.promote_for_snapshot([table].into_iter().collect(), moment);
         let is_read = |other: PartitionId| partitions.map_or(other == partition, |all| all.contains(other));
@@ -407,7 +396,8 @@ impl Worker {
                 self.write_sets.iter().filter(|(_, set)| is_awaited(set)).map(|(slot, _)| slot).collect()
             }
             None => self
-                .unapplied_in(partition)
+                .write_sets
+                .unapplied_in(&self.cx, partition)
                 .filter(|slot| self.write_sets.get(*slot).is_some_and(is_awaited))
                 .collect(),
         };
@@ -415,23 +405,29 @@ impl Worker {
         let awaited: Vec<u32> = awaited
             .into_iter()
             .filter(|&slot| {
-                !self.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite)
-                    || self.may_be_committed(slot)
+                !self.cx.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite)
+                    || self.write_sets.may_be_committed(&self.cx, slot)
             })
             .collect();
         if !awaited.is_empty() {
             self.cx.counters.snapshot_waits += 1;
-            self.observe_all(client, Kind::SnapshotReq, None, body, awaited);
+            self.observers.observe_all(
+                &mut self.cx,
+                &mut self.write_sets,
+                client,
+                (Kind::SnapshotReq, None, body),
+                awaited,
+            );
             return Ok(());
         }
         self.cx.counters.backup_reads +=
             u64::from(!self.cx.partitions.get(partition).is_some_and(|state| state.serving));
         let operation = match read {
             Read::Scan(scan) if through.is_some() => {
-                self.answer_changes(client, scan, since);
+                answer_changes(&mut self.cx, client, scan, since);
                 return Ok(());
             }
-            Read::Scan(scan) => return self.answer_scan(client, &schema, scan, Some(moment)),
+            Read::Scan(scan) => return answer_scan(&mut self.cx, client, &schema, scan, Some(moment)),
             Read::Range(range) => {
                 return self.answer_range(client, &schema, range, Some(moment), |_, other| is_read(other));
             }
@@ -467,4 +463,28 @@ enum Read<'a> {
     Key(OperationRef<'a>),
     Scan(ScanReq<'a>),
     Range(RangeReq<'a>),
+}
+
+/// Checks that this worker knows every commit of the snapshot in a partition. A backup does once the epoch is complete.
+fn check_complete(
+    cx: &mut Context,
+    reclaim: &Reclaim,
+    partition: PartitionId,
+    moment: Moment,
+) -> Result<(), Error> {
+    let exists = partition.0 < cx.membership.map().partitions();
+    match exists && cx.complete >= moment.epoch && (cx.is_replica(partition) || reclaim.holds(partition)) {
+        true => Ok(()),
+        false => cx.check_serving(partition),
+    }
+}
+
+pub(super) fn check_all_complete(
+    cx: &mut Context,
+    reclaim: &Reclaim,
+    partitions: &PartitionSet,
+    moment: Moment,
+) -> Result<(), Error> {
+    let checked = if partitions.first_outside(cx.partitions.served()).is_none() { 1 } else { usize::MAX };
+    partitions.iter().take(checked).try_for_each(|partition| check_complete(cx, reclaim, partition, moment))
 }

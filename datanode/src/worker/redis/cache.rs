@@ -4,7 +4,8 @@ use twofold_proto::ids::TableId;
 use twofold_redis::value::head::{Head, Type};
 use twofold_storage::store::Place;
 
-use crate::worker::Worker;
+use super::Redis;
+use crate::worker::context::Context;
 
 /// The pages of one value.
 #[derive(Clone, Copy, Debug)]
@@ -15,17 +16,16 @@ pub(in crate::worker) struct ValuePages {
     pub bytes: u64,
 }
 
-impl Worker {
-    pub(in crate::worker) fn page_table(&self, heads: TableId) -> Option<TableId> {
-        self.redis.database(heads).map(|database| database.pages.id)
+impl Redis {
+    pub fn page_table(&self, heads: TableId) -> Option<TableId> {
+        self.database(heads).map(|database| database.pages.id)
     }
 
     /// The pages of a row, if it is a head row that has any.
-    pub(in crate::worker) fn pages_of(&self, place: Place, body: &[u8]) -> Option<ValuePages> {
+    pub fn pages_of(&self, cx: &Context, place: Place, body: &[u8]) -> Option<ValuePages> {
         let table = self.page_table(place.table)?;
         let head = Head::of_body(body).ok().filter(|head| head.generation != 0)?;
-        let all =
-            self.cx.store.unsorted_fragments(place.partition).find(|fragment| fragment.table == table)?;
+        let all = cx.store.unsorted_fragments(place.partition).find(|fragment| fragment.table == table)?;
         let bytes = match head.kind {
             Type::String => head.len,
             _ => head.last_page.min(2 * head.len) * (all.bytes / all.rows.max(1)),
@@ -34,8 +34,8 @@ impl Worker {
     }
 
     /// Whether the sweeper has yet to delete some of these pages.
-    pub(in crate::worker) fn awaits_sweep(&self, ValuePages { head, generation, .. }: ValuePages) -> bool {
-        let database = self.redis.database(head.table);
-        database.is_some_and(|database| self.redis.sweeper.has((database.number, head.partition), generation))
+    pub fn awaits_sweep(&self, ValuePages { head, generation, .. }: ValuePages) -> bool {
+        let database = self.database(head.table);
+        database.is_some_and(|database| self.sweeper.has((database.number, head.partition), generation))
     }
 }

@@ -29,8 +29,13 @@ use twofold_storage::{
     store::{Place, Store},
 };
 
-use super::no_database;
-use crate::worker::{Worker, context::BYTES_PER_UNIT, participant::LocalPartition, slab::spare};
+use super::{Redis, no_database};
+use crate::worker::{
+    Worker,
+    context::{BYTES_PER_UNIT, Context},
+    participant::{LocalPartition, ParticipantState},
+    slab::spare,
+};
 
 /// Parsing or formatting a byte costs about as much as reading this many.
 const TEXT_WEIGHT: usize = 4;
@@ -152,47 +157,34 @@ pub(super) struct Changes {
     pub pages: BTreeMap<u64, Option<Vec<u8>>>,
 }
 
-impl Worker {
-    pub(super) fn rows_of_transaction(&self, slot: Option<u32>, key: &LockKey<'_>) -> Rows<'_> {
-        let own = slot.and_then(|slot| {
-            Some((slot, self.participant.locals().get(slot)?.partitions.get(key.partition)?))
-        });
-        Rows {
-            store: &self.cx.store,
-            locks: self.participant.locks(),
-            own: own.filter(|(_, here)| !here.writes.is_empty()),
-        }
-    }
-
-    /// The time by which a program's keys expire.
-    pub(super) fn time_of(&self, program: &Program<'_>) -> u64 {
-        if program.is_time_fixed { program.now } else { program.now.max(self.cx.time.0) }
-    }
-
+impl Redis {
     /// Appends the result of [`Task::Fetch`](twofold_redis::operation::Task::Fetch).
     pub(super) fn fetch_head(
         &self,
+        cx: &Context,
+        participant: &ParticipantState,
         program: &Program<'_>,
         key: &LockKey<'_>,
         slot: Option<u32>,
         result: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        self.redis.database(key.table).ok_or_else(|| no_database(key.table))?;
+        self.database(key.table).ok_or_else(|| no_database(key.table))?;
         let stored = || {
-            self.cx
-                .store
+            cx.store
                 .read(key.table, key.partition, key.tag, key.key)
-                .map(|row| (row.expiry(), self.cx.store.or_fetched(row).body()))
+                .map(|row| (row.expiry(), cx.store.or_fetched(row).body()))
         };
-        let head = self.rows_of_transaction(slot, key).pending(key).unwrap_or_else(stored);
-        match head.filter(|(expiry, _)| expiry.0 == 0 || expiry.0 > self.time_of(program)) {
+        let head = rows_of_transaction(cx, participant, slot, key).pending(key).unwrap_or_else(stored);
+        match head.filter(|(expiry, _)| expiry.0 == 0 || expiry.0 > time_of(cx, program)) {
             None => Outcome::Token(&[]).encode(result),
             Some((_, body)) if body.len() > program.reply_limit => Outcome::Overflow(0).encode(result),
             Some((expiry, body)) => Outcome::Token(&[&expiry.0.to_le_bytes(), body].concat()).encode(result),
         }
         Ok(())
     }
+}
 
+impl Worker {
     /// Runs a program in the transaction `slot`, and appends its result. A write passes a buffer for the new head row.
     /// If a page must be fetched first, it appends nothing.
     pub(super) fn evaluate_commands(
@@ -207,7 +199,8 @@ impl Worker {
         replies.bytes.clear();
         let database = self.redis.database(key.table).ok_or_else(|| no_database(key.table))?;
         layout::check_key(key.key).map_err(|fault| Error::new(ErrorCode::KeyTooLarge, fault.text()))?;
-        let (rows, now) = (self.rows_of_transaction(slot, key), self.time_of(program));
+        let (rows, now) =
+            (rows_of_transaction(&self.cx, &self.participant, slot, key), time_of(&self.cx, program));
         let pages = StoredPages {
             rows,
             table: &database.pages,
@@ -278,8 +271,32 @@ impl Worker {
         self.redis.replies = replies;
         // The commands have created the key and deleted it again, which WATCH must notice.
         if was_absent && matches!(changes, Some(Changes { head: Action::Delete, .. })) {
-            self.signal(number, Place { table: key.table, partition: key.partition, tag: key.tag });
+            self.redis.signal(
+                &mut self.cx,
+                number,
+                Place { table: key.table, partition: key.partition, tag: key.tag },
+            );
         }
         Ok(changes)
     }
+}
+
+pub(super) fn rows_of_transaction<'w>(
+    cx: &'w Context,
+    participant: &'w ParticipantState,
+    slot: Option<u32>,
+    key: &LockKey<'_>,
+) -> Rows<'w> {
+    let own =
+        slot.and_then(|slot| Some((slot, participant.locals().get(slot)?.partitions.get(key.partition)?)));
+    Rows {
+        store: &cx.store,
+        locks: participant.locks(),
+        own: own.filter(|(_, here)| !here.writes.is_empty()),
+    }
+}
+
+/// The time by which a program's keys expire.
+pub(super) fn time_of(cx: &Context, program: &Program<'_>) -> u64 {
+    if program.is_time_fixed { program.now } else { program.now.max(cx.time.0) }
 }

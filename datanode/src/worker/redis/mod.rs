@@ -28,7 +28,7 @@ use twofold_storage::{lock::LockKey, store::Place};
 
 pub(super) use self::cache::ValuePages;
 use self::{sweep::Sweeper, watch::Watches};
-use super::{Worker, slab::spare};
+use super::{Worker, context::Context, slab::spare};
 
 /// The tables of a database that commands can use.
 #[derive(Debug)]
@@ -80,10 +80,51 @@ impl Redis {
         }
     }
 
-    /// Whether writes to a table must be passed to [`Worker::note_head_write`].
+    /// Whether writes to a table must be passed to [`Redis::note_head_write`].
     #[inline]
     pub fn has_heads(&self, table: TableId) -> bool {
         self.database(table).is_some()
+    }
+
+    /// Finds the databases in a new catalog.
+    pub fn find_redis_databases(&mut self, cx: &mut Context) {
+        let named = cx.tables.schemas().filter(|schema| schema.name.starts_with("redis."));
+        let by_name: BTreeMap<&str, &Arc<Schema>> = named.map(|schema| (&schema.name[..], schema)).collect();
+        let found = by_name.values().filter_map(|&heads| {
+            let number =
+                cx.tables.plan(heads.id)?.redis_database.filter(|_| cx.version >= ClusterVersion::V12)?;
+            let pages = *by_name.get(&layout::pages_name(number)[..])?;
+            layout::check_tables(number, heads, pages).ok()?;
+            Some(Database { number, heads: heads.clone(), pages: pages.clone() })
+        });
+        let found = found.collect();
+        for old in std::mem::replace(&mut self.databases, found) {
+            let Some(new) = self.databases.iter().find(|new| new.number == old.number) else {
+                continue;
+            };
+            if new.heads.id != old.heads.id || old.heads.is_closed() {
+                self.sweep_all(cx, old.number, new.pages.id);
+                self.release_waiters(cx, true);
+            }
+        }
+    }
+
+    /// Forgets what only holds while this worker sees every write of its partitions.
+    pub fn reset_redis_history(&mut self, cx: &mut Context) {
+        self.view_epoch = cx.epoch;
+        self.watches.forget_absent_keys();
+        self.release_waiters(cx, true);
+    }
+
+    /// Reacts to a write of a head row that is not committed yet. `body` is `None` for a deletion.
+    pub fn note_head_write(&mut self, cx: &mut Context, place: Place, key: &[u8], body: Option<&[u8]>) {
+        let Some(&Database { number, ref pages, .. }) = self.database(place.table) else { return };
+        if cx.store.rows_of(pages.id, place.partition) > 0 {
+            self.note_replaced_pages(cx, number, place, key, body);
+        }
+        if body.is_some() {
+            self.signal(cx, number, place);
+        }
     }
 }
 
@@ -94,51 +135,6 @@ fn no_database(table: TableId) -> Error {
 }
 
 impl Worker {
-    /// Finds the databases in a new catalog.
-    pub(super) fn find_redis_databases(&mut self) {
-        let named = self.cx.tables.schemas().filter(|schema| schema.name.starts_with("redis."));
-        let by_name: BTreeMap<&str, &Arc<Schema>> = named.map(|schema| (&schema.name[..], schema)).collect();
-        let found = by_name.values().filter_map(|&heads| {
-            let number = self
-                .cx
-                .tables
-                .plan(heads.id)?
-                .redis_database
-                .filter(|_| self.cx.version >= ClusterVersion::V12)?;
-            let pages = *by_name.get(&layout::pages_name(number)[..])?;
-            layout::check_tables(number, heads, pages).ok()?;
-            Some(Database { number, heads: heads.clone(), pages: pages.clone() })
-        });
-        let found = found.collect();
-        for old in std::mem::replace(&mut self.redis.databases, found) {
-            let Some(new) = self.redis.databases.iter().find(|new| new.number == old.number) else {
-                continue;
-            };
-            if new.heads.id != old.heads.id || old.heads.is_closed() {
-                self.sweep_all(old.number, new.pages.id);
-                self.release_waiters(true);
-            }
-        }
-    }
-
-    /// Forgets what only holds while this worker sees every write of its partitions.
-    pub(super) fn reset_redis_history(&mut self) {
-        self.redis.view_epoch = self.cx.epoch;
-        self.redis.watches.forget_absent_keys();
-        self.release_waiters(true);
-    }
-
-    /// Reacts to a write of a head row that is not committed yet. `body` is `None` for a deletion.
-    pub(super) fn note_head_write(&mut self, place: Place, key: &[u8], body: Option<&[u8]>) {
-        let Some(&Database { number, ref pages, .. }) = self.redis.database(place.table) else { return };
-        if self.cx.store.rows_of(pages.id, place.partition) > 0 {
-            self.note_replaced_pages(number, place, key, body);
-        }
-        if body.is_some() {
-            self.signal(number, place);
-        }
-    }
-
     /// Answers a command operation that takes no lock, or parks it.
     pub(super) fn answer_command(
         &mut self,
@@ -152,7 +148,7 @@ impl Worker {
         // Other workers may still serve the keys that FLUSHDB has removed here.
         if self.redis.database(place.table).is_some_and(|database| database.heads.is_closed()) {
             let error = Error::new(ErrorCode::StaleSchema, "the Redis database is being flushed or replaced");
-            return self.refuse_operation(client, request, &error);
+            return self.cx.refuse_operation(client, request, &error);
         }
         let mut result = std::mem::take(&mut self.redis.result);
         result.clear();
@@ -161,14 +157,18 @@ impl Worker {
                 Err(Error::new(ErrorCode::Overloaded, "the worker is busy with large Redis commands"))
             }
             Task::Run => self.evaluate_commands(&program, &key, None, None, &mut result).map(drop),
-            Task::Watch => self.watch(&program, &key, &mut result),
-            Task::Fetch => self.fetch_head(&program, &key, None, &mut result),
+            Task::Watch => {
+                self.redis.watch(&self.cx, &self.participant, &self.batches, &program, &key, &mut result)
+            }
+            Task::Fetch => {
+                self.redis.fetch_head(&self.cx, &self.participant, &program, &key, None, &mut result)
+            }
             Task::Await(kind) => self.await_type(&program, &key, kind, (client, request)),
         });
         match done {
             Ok(()) if result.is_empty() => {}
-            Ok(()) => self.answer_operation(client, request, &result),
-            Err(error) => self.refuse_operation(client, request, &error),
+            Ok(()) => self.cx.answer_operation(client, request, &result),
+            Err(error) => self.cx.refuse_operation(client, request, &error),
         }
         spare(&mut result);
         self.redis.result = result;

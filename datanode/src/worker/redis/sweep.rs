@@ -19,8 +19,8 @@ use twofold_storage::{
     store::Place,
 };
 
-use super::Database;
-use crate::worker::Worker;
+use super::{Database, Redis, watch::is_being_written};
+use crate::worker::{Worker, context::Context, replica::Redo};
 
 /// Pages that one slice examines, in a requested sweep and on patrol.
 const SLICE_PAGES: usize = 512;
@@ -63,45 +63,53 @@ fn generation_of(row: Option<StoredRow<'_>>) -> u64 {
     row.map_or(0, |row| Head::generation_of(row.indexed(&mut Vec::new()).body()))
 }
 
-impl Worker {
+impl Redis {
     pub(super) fn note_replaced_pages(
         &mut self,
+        cx: &Context,
         database: u8,
         place: Place,
         key: &[u8],
         body: Option<&[u8]>,
     ) {
-        let old = generation_of(self.cx.store.row(place.table, place.partition, place.tag, key));
+        let old = generation_of(cx.store.row(place.table, place.partition, place.tag, key));
         if old != 0 && old != body.map_or(0, Head::generation_of) {
             self.request_sweep((database, place.partition), [old]);
         }
     }
 
     fn request_sweep(&mut self, target: Target, replaced: impl IntoIterator<Item = u64>) {
-        let known = self.redis.sweeper.requested.entry(target).or_default();
+        let known = self.sweeper.requested.entry(target).or_default();
         known.extend(replaced.into_iter().take(REPLACED_MAX - known.len()));
     }
 
     /// Requests a sweep of a whole database.
-    pub(super) fn sweep_all(&mut self, database: u8, pages: TableId) {
-        for partition in (0..self.cx.config.partitions).map(PartitionId) {
-            if self.cx.store.rows_of(pages, partition) > 0 {
+    pub(super) fn sweep_all(&mut self, cx: &Context, database: u8, pages: TableId) {
+        for partition in (0..cx.config.partitions).map(PartitionId) {
+            if cx.store.rows_of(pages, partition) > 0 {
                 self.request_sweep((database, partition), []);
             }
         }
     }
 
-    fn can_sweep(&self) -> bool {
+    fn can_sweep(&self, cx: &Context, redo: &Redo) -> bool {
         // Rows of an unknown table may be the heads of a database that was flushed in a newer catalog.
-        !self.redis.databases.is_empty()
-            && !self.cx.tables.has_unheard()
-            && self.has_lease()
-            && self.takes_writes()
+        !self.databases.is_empty() && !cx.tables.has_unheard() && cx.has_lease() && redo.takes_writes(cx)
     }
 
+    fn next_target(&self, cx: &Context, (database, partition): Target) -> Target {
+        let numbers = self.databases.iter().map(|database| database.number);
+        match numbers.clone().filter(|&number| number > database).min() {
+            Some(next) => (next, partition),
+            None => (numbers.min().unwrap_or(0), PartitionId((partition.0 + 1) % cx.config.partitions)),
+        }
+    }
+}
+
+impl Worker {
     /// Once per tick: moves the patrol on, and starts the requested sweeps.
     pub(in crate::worker) fn patrol_pages(&mut self) {
-        if !self.can_sweep() {
+        if !self.redis.can_sweep(&self.cx, &self.redo) {
             return;
         }
         let Sweeper { requested, round, patrol } = &mut self.redis.sweeper;
@@ -120,24 +128,16 @@ impl Worker {
                 break;
             }
             if !is_finished {
-                self.request_sweep(patrol.target, []);
+                self.redis.request_sweep(patrol.target, []);
             }
-            patrol = Sweep { target: self.next_target(patrol.target), ..Sweep::default() };
+            patrol = Sweep { target: self.redis.next_target(&self.cx, patrol.target), ..Sweep::default() };
         }
         self.redis.sweeper.patrol = patrol;
     }
 
-    fn next_target(&self, (database, partition): Target) -> Target {
-        let numbers = self.redis.databases.iter().map(|database| database.number);
-        match numbers.clone().filter(|&number| number > database).min() {
-            Some(next) => (next, partition),
-            None => (numbers.min().unwrap_or(0), PartitionId((partition.0 + 1) % self.cx.config.partitions)),
-        }
-    }
-
     /// Runs one slice of the requested sweeps. Returns whether more can be done at once.
     pub(in crate::worker) fn sweep_pages(&mut self) -> bool {
-        if !self.can_sweep() {
+        if !self.redis.can_sweep(&self.cx, &self.redo) {
             return false;
         }
         let mut budget = SLICE_PAGES;
@@ -179,17 +179,19 @@ impl Worker {
             let is_locked =
                 self.participant.locks().find(&head).is_some() || self.write_sets.unapplied().has(partition);
             #[cfg(feature = "mutations")]
-            let is_locked = is_locked && !self.mutated(crate::mutation::Mutation::SweepLockedKeys);
+            let is_locked = is_locked && !self.cx.mutated(crate::mutation::Mutation::SweepLockedKeys);
             let was_replaced = sweep.replaced.contains(&generation);
             if generation != current && (was_replaced || !is_locked) {
                 dead.push((row_tag(pages, &hash, row.key()), row.key().to_vec()));
-            } else if was_replaced && (is_locked || self.is_being_written(&head)) {
+            } else if was_replaced
+                && (is_locked || is_being_written(&self.cx, &self.participant, &self.batches, &head))
+            {
                 undecided.insert(generation);
             }
         }
         self.delete_pages(pages.id, partition, &dead);
         if !undecided.is_empty() {
-            self.request_sweep(sweep.target, undecided);
+            self.redis.request_sweep(sweep.target, undecided);
         }
         sweep.cursor = next.unwrap_or(0);
         next.is_none()
@@ -200,11 +202,11 @@ impl Worker {
         if pages.is_empty() {
             return;
         }
-        let (slot, id) = self.begin_housekeeping(partition);
+        let (slot, id) = self.participant.begin_housekeeping(&mut self.cx, partition);
         let mut bytes = 0;
         for (tag, key) in pages {
             let key = LockKey { table, partition, tag: *tag, key };
-            self.promote_key(&key);
+            self.batches.promote_key(&mut self.cx, &mut self.participant, &mut self.write_sets, &key);
             if self.participant.locks().find(&key).is_none()
                 && let Ok(Ok(lock)) = self.lock(slot, 0, &key, Mode::Exclusive)
                 && self.pend(slot, lock, 1, None, Notes::default(), false).is_ok()
@@ -214,7 +216,7 @@ impl Worker {
                     self.cx.store.row(table, partition, *tag, key.key).map_or(0, |row| row.body_length());
             }
         }
-        self.expect_freed(slot, id, bytes as u64);
+        self.eviction.expect_freed(&self.cx, slot, id, bytes as u64);
         self.independent_done(slot);
         self.run_tasks();
     }

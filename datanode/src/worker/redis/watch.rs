@@ -15,8 +15,13 @@ use twofold_redis::{
 };
 use twofold_storage::{arena::StoredRow, lock::LockKey, store::Place};
 
-use super::no_database;
-use crate::worker::{Worker, participant::Origin};
+use super::{Redis, evaluate::time_of, no_database};
+use crate::worker::{
+    Worker,
+    context::Context,
+    participant::{Origin, ParticipantState},
+    write::Batches,
+};
 
 /// At least this many of the most recently watched absent keys are remembered. EXEC fails for a forgotten one.
 const ABSENT_KEYS: usize = 65_536;
@@ -43,48 +48,30 @@ impl Watches {
     }
 }
 
-impl Worker {
+impl Redis {
     fn key_id(&self, key: &LockKey<'_>) -> Result<KeyId, Error> {
-        Ok((
-            self.redis.database(key.table).ok_or_else(|| no_database(key.table))?.number,
-            key.partition,
-            key.tag,
-        ))
-    }
-
-    fn live_head(&self, program: &Program<'_>, key: &LockKey<'_>) -> Option<StoredRow<'_>> {
-        let row = self.cx.store.row(key.table, key.partition, key.tag, key.key)?;
-        (row.expiry().0 == 0 || row.expiry().0 > self.time_of(program)).then_some(row)
-    }
-
-    /// Whether a client's write of a key has been signalled, but is not visible yet.
-    pub(super) fn is_being_written(&self, key: &LockKey<'_>) -> bool {
-        let is_pending = self.participant.locks().find(key).is_some_and(|lock| {
-            let Some((owner, is_prepared)) = self.participant.locks().exclusive(lock) else { return false };
-            let is_purge = self.participant.locals().get(owner).is_some_and(|local| {
-                local.origin == Origin::Housekeeping && local.id.session == self.cx.life.incarnation
-            });
-            !is_purge && (is_prepared || self.participant.locks().pending(lock).is_some())
-        });
-        is_pending || self.batches.has(Place { table: key.table, partition: key.partition, tag: key.tag })
+        Ok((self.database(key.table).ok_or_else(|| no_database(key.table))?.number, key.partition, key.tag))
     }
 
     /// Appends the key's token: the version of its head row, or a random number that its next write invalidates.
     pub(super) fn watch(
         &mut self,
+        cx: &Context,
+        participant: &ParticipantState,
+        batches: &Batches,
         program: &Program<'_>,
         key: &LockKey<'_>,
         result: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let id = self.key_id(key)?;
-        if let Some(version) = self.live_head(program, key).map(|row| row.version()) {
+        if let Some(version) = live_head(cx, program, key).map(|row| row.version()) {
             Outcome::Token([version.epoch.0, version.number].map(u64::to_le_bytes).as_flattened())
                 .encode(result);
             return Ok(());
         }
-        let mut token = self.redis.random.next_u64();
-        if !self.is_being_written(key) {
-            let [recent, older] = &mut self.redis.watches.absent;
+        let mut token = self.random.next_u64();
+        if !is_being_written(cx, participant, batches, key) {
+            let [recent, older] = &mut self.watches.absent;
             token = *recent.entry(id).or_insert(older.remove(&id).unwrap_or(token));
             if recent.len() >= ABSENT_KEYS {
                 *older = std::mem::take(recent);
@@ -94,6 +81,33 @@ impl Worker {
         Ok(())
     }
 
+    /// Reports a pending write of a key. A waiter's next command takes the key's lock, so it waits for the outcome.
+    #[inline]
+    pub(super) fn signal(&mut self, cx: &mut Context, database: u8, place: Place) {
+        #[cfg(feature = "mutations")]
+        if cx.mutated(crate::mutation::Mutation::KeepWatchTokens) {
+            return;
+        }
+        let (id, watches) = ((database, place.partition, place.tag), &mut self.watches);
+        watches.absent.iter_mut().for_each(|tokens| _ = tokens.remove(&id));
+        if let Some(waiters) = watches.waiters.remove(&id) {
+            watches.waiting -= waiters.len();
+            answer_waiters(cx, waiters, true);
+        }
+    }
+
+    /// Answers all waiters, at once or if that is due. Their clients ask again.
+    pub fn release_waiters(&mut self, cx: &mut Context, at_once: bool) {
+        let watches = &mut self.watches;
+        if at_once || cx.now.since(watches.released) >= RELEASE_EVERY {
+            (watches.released, watches.waiting) = (cx.now, 0);
+            let waiters = std::mem::take(&mut watches.waiters);
+            answer_waiters(cx, waiters.into_values().flatten(), false);
+        }
+    }
+}
+
+impl Worker {
     /// Answers a request as soon as its key may have a type.
     pub(super) fn await_type(
         &mut self,
@@ -102,12 +116,12 @@ impl Worker {
         kind: Type,
         waiter: (LinkId, u32),
     ) -> Result<(), Error> {
-        let id = self.key_id(key)?;
-        let found = self.live_head(program, key).and_then(|row| {
+        let id = self.redis.key_id(key)?;
+        let found = live_head(&self.cx, program, key).and_then(|row| {
             Type::of_kind(layout::parse_head_body(self.cx.store.or_fetched(row).body()).ok()?.0)
         });
-        if found == Some(kind) || self.is_being_written(key) {
-            self.answer_waiters([waiter], true);
+        if found == Some(kind) || is_being_written(&self.cx, &self.participant, &self.batches, key) {
+            answer_waiters(&mut self.cx, [waiter], true);
         } else if self.redis.watches.waiting < WAITERS_MAX {
             self.redis.watches.waiting += 1;
             self.redis.watches.waiters.entry(id).or_default().push(waiter);
@@ -118,35 +132,32 @@ impl Worker {
         }
         Ok(())
     }
+}
 
-    /// Reports a pending write of a key. A waiter's next command takes the key's lock, so it waits for the outcome.
-    #[inline]
-    pub(super) fn signal(&mut self, database: u8, place: Place) {
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::KeepWatchTokens) {
-            return;
-        }
-        let (id, watches) = ((database, place.partition, place.tag), &mut self.redis.watches);
-        watches.absent.iter_mut().for_each(|tokens| _ = tokens.remove(&id));
-        if let Some(waiters) = watches.waiters.remove(&id) {
-            watches.waiting -= waiters.len();
-            self.answer_waiters(waiters, true);
-        }
-    }
+fn live_head<'w>(cx: &'w Context, program: &Program<'_>, key: &LockKey<'_>) -> Option<StoredRow<'w>> {
+    let row = cx.store.row(key.table, key.partition, key.tag, key.key)?;
+    (row.expiry().0 == 0 || row.expiry().0 > time_of(cx, program)).then_some(row)
+}
 
-    /// Answers all waiters, at once or if that is due. Their clients ask again.
-    pub(in crate::worker) fn release_waiters(&mut self, at_once: bool) {
-        let watches = &mut self.redis.watches;
-        if at_once || self.cx.now.since(watches.released) >= RELEASE_EVERY {
-            (watches.released, watches.waiting) = (self.cx.now, 0);
-            let waiters = std::mem::take(&mut watches.waiters);
-            self.answer_waiters(waiters.into_values().flatten(), false);
-        }
-    }
+/// Whether a client's write of a key has been signalled, but is not visible yet.
+pub(super) fn is_being_written(
+    cx: &Context,
+    participant: &ParticipantState,
+    batches: &Batches,
+    key: &LockKey<'_>,
+) -> bool {
+    let is_pending = participant.locks().find(key).is_some_and(|lock| {
+        let Some((owner, is_prepared)) = participant.locks().exclusive(lock) else { return false };
+        let is_purge = participant.locals().get(owner).is_some_and(|local| {
+            local.origin == Origin::Housekeeping && local.id.session == cx.life.incarnation
+        });
+        !is_purge && (is_prepared || participant.locks().pending(lock).is_some())
+    });
+    is_pending || batches.has(Place { table: key.table, partition: key.partition, tag: key.tag })
+}
 
-    fn answer_waiters(&mut self, waiters: impl IntoIterator<Item = (LinkId, u32)>, is_ready: bool) {
-        let mut result = Vec::new();
-        Outcome::Token(if is_ready { &[1] } else { &[] }).encode(&mut result);
-        waiters.into_iter().for_each(|(client, request)| self.answer_operation(client, request, &result));
-    }
+fn answer_waiters(cx: &mut Context, waiters: impl IntoIterator<Item = (LinkId, u32)>, is_ready: bool) {
+    let mut result = Vec::new();
+    Outcome::Token(if is_ready { &[1] } else { &[] }).encode(&mut result);
+    waiters.into_iter().for_each(|(client, request)| cx.answer_operation(client, request, &result));
 }

@@ -19,11 +19,14 @@ use twofold_storage::{
     store::TAG_ROWS_MAX,
 };
 
-use super::{evaluate::Changes, no_database};
+use super::{
+    evaluate::{Changes, rows_of_transaction},
+    no_database,
+};
 use crate::worker::{
     Worker,
-    context::{BYTES_PER_UNIT, ROW_WORK},
-    participant::{Progress, Wait},
+    context::{BYTES_PER_UNIT, Context, ROW_WORK},
+    participant::{ParticipantState, Progress, Wait},
     write::may_grow,
 };
 
@@ -63,7 +66,7 @@ impl Worker {
         let program = self.redis.program(operation)?;
         let mut body = std::mem::take(&mut self.cx.scratch);
         body.clear();
-        let mut results = std::mem::take(self.results_mut(slot));
+        let mut results = std::mem::take(self.participant.results_mut(slot));
         let start = results.len();
         results.put_u16(index);
         let changes = put_block_with(&mut results, |out| match program.task {
@@ -74,26 +77,36 @@ impl Worker {
                 operation.writes().then_some(&mut body),
                 out,
             ),
-            Task::Watch => self.watch(&program, key, out).map(|()| None),
-            Task::Fetch => self.fetch_head(&program, key, Some(slot), out).map(|()| None),
+            Task::Watch => self
+                .redis
+                .watch(&self.cx, &self.participant, &self.batches, &program, key, out)
+                .map(|()| None),
+            Task::Fetch => self
+                .redis
+                .fetch_head(&self.cx, &self.participant, &program, key, Some(slot), out)
+                .map(|()| None),
             Task::Await(_) => Err(Malformed("command operation: a transaction cannot wait for a key").into()),
         });
-        let wait = if self.cx.store.has_accesses() { self.await_statement_rows(slot)? } else { None };
+        let wait = if self.cx.store.has_accesses() {
+            self.cold.await_statement_rows(&mut self.cx, &self.participant, slot)?
+        } else {
+            None
+        };
         let held_up = match changes?.zip(lock) {
             _ if wait.is_some() => wait.map(Progress::Waits),
             Some((changes, lock)) => {
                 self.pend_changes((slot, index), operation, (key, lock), &body, &changes)?
             }
             None => {
-                self.unbar(slot);
-                self.wake();
+                self.participant.unbar(slot);
+                self.participant.wake(&mut self.cx);
                 None
             }
         };
         if held_up.is_some() {
             results.truncate(start);
         }
-        (*self.results_mut(slot), self.cx.scratch) = (results, body);
+        (*self.participant.results_mut(slot), self.cx.scratch) = (results, body);
         Ok(held_up.unwrap_or(Progress::Done))
     }
 
@@ -113,7 +126,15 @@ impl Worker {
         }
         let head = if let Action::Put { expiry } = changes.head { Some((expiry, body)) } else { None };
         let mut barring = Vec::new();
-        let replaced = self.inspect_write(slot, &heads, key, head.map(|(_, body)| body), &mut barring)?;
+        let replaced = inspect_write(
+            &self.cx,
+            &self.participant,
+            slot,
+            &heads,
+            key,
+            head.map(|(_, body)| body),
+            &mut barring,
+        )?;
         let (mut page_key, mut page_body, mut locks) =
             (Vec::new(), Vec::new(), Vec::with_capacity(changes.pages.len()));
         let (mut old_bytes, mut new_bytes) = (0, body.len());
@@ -131,17 +152,24 @@ impl Worker {
                 Err(progress) => return Ok(Some(progress)),
             }
             let row = page_row(data.as_deref(), &mut page_body);
-            old_bytes +=
-                self.inspect_write(slot, &pages, &page, row, &mut barring)?.map_or(0, |(bytes, _)| bytes);
+            old_bytes += inspect_write(&self.cx, &self.participant, slot, &pages, &page, row, &mut barring)?
+                .map_or(0, |(bytes, _)| bytes);
             new_bytes += row.map_or(0, <[u8]>::len);
         }
-        if self.has_any_range_locks()
-            && let Some(progress) = self.make_way(slot, &heads, &barring, (lock, head.map(|(_, body)| body)))
+        if self.participant.has_any_range_locks()
+            && let Some(progress) = self.participant.make_way(
+                &mut self.cx,
+                &mut self.write_sets,
+                slot,
+                &heads,
+                &barring,
+                (lock, head.map(|(_, body)| body)),
+            )
         {
             return Ok(Some(progress));
         }
-        self.note_exclusive(slot, heads.id);
-        self.note_exclusive(slot, pages.id);
+        self.participant.note_exclusive(slot, heads.id);
+        self.participant.note_exclusive(slot, pages.id);
         // Removing elements must work when memory is full, although merging two pages makes one of them larger.
         let replaced = replaced.map(|(bytes, expiry)| (bytes + old_bytes, expiry));
         let grows = head.is_some_and(|(expiry, _)| may_grow((new_bytes, expiry), replaced));
@@ -153,37 +181,36 @@ impl Worker {
         }
         Ok(None)
     }
-
-    /// Collects the range locks that bar a write. Returns the size and expiry time of the row that it replaces.
-    fn inspect_write(
-        &self,
-        slot: u32,
-        schema: &Schema,
-        key: &LockKey<'_>,
-        body: Option<&[u8]>,
-        barring: &mut Vec<RangeId>,
-    ) -> Result<Option<(usize, ClusterTime)>, Error> {
-        let mut skeleton = Vec::new();
-        let old = self.rows_of_transaction(Some(slot), key).replaced(key, &mut skeleton);
-        if old.is_none() && self.cx.store.is_crowded(key.table, key.partition, key.tag) {
-            let text = format!(
-                "{}: limit reached: {TAG_ROWS_MAX} other keys have the same hash",
-                self.row_text(key)
-            );
-            return Err(Error::new(ErrorCode::TooMany, text));
-        }
-        if !self.participant.ranges().is_empty() && barring.is_empty() {
-            let bodies = old.map(|(.., body)| body).into_iter().chain(body);
-            let versions: Result<SmallVec<[_; 2]>, _> =
-                bodies.map(|body| RowRef::new(schema, 1, key.key, body)).collect();
-            *barring = self.barring(slot, schema, key.partition, &versions?);
-        }
-        Ok(old.map(|(bytes, expiry, _)| (bytes, expiry)))
-    }
 }
 
 fn page_row<'b>(data: Option<&[u8]>, buffer: &'b mut Vec<u8>) -> Option<&'b [u8]> {
     buffer.clear();
     layout::put_page_body(data?, buffer);
     Some(buffer)
+}
+
+/// Collects the range locks that bar a write. Returns the size and expiry time of the row that it replaces.
+fn inspect_write(
+    cx: &Context,
+    participant: &ParticipantState,
+    slot: u32,
+    schema: &Schema,
+    key: &LockKey<'_>,
+    body: Option<&[u8]>,
+    barring: &mut Vec<RangeId>,
+) -> Result<Option<(usize, ClusterTime)>, Error> {
+    let mut skeleton = Vec::new();
+    let old = rows_of_transaction(cx, participant, Some(slot), key).replaced(key, &mut skeleton);
+    if old.is_none() && cx.store.is_crowded(key.table, key.partition, key.tag) {
+        let text =
+            format!("{}: limit reached: {TAG_ROWS_MAX} other keys have the same hash", cx.row_text(key));
+        return Err(Error::new(ErrorCode::TooMany, text));
+    }
+    if !participant.ranges().is_empty() && barring.is_empty() {
+        let bodies = old.map(|(.., body)| body).into_iter().chain(body);
+        let versions: Result<SmallVec<[_; 2]>, _> =
+            bodies.map(|body| RowRef::new(schema, 1, key.key, body)).collect();
+        *barring = participant.barring(slot, schema, key.partition, &versions?);
+    }
+    Ok(old.map(|(bytes, expiry, _)| (bytes, expiry)))
 }

@@ -14,9 +14,10 @@ use twofold_proto::{
 };
 use twofold_storage::store::Place;
 
+use super::write_sets::WriteSets;
 use crate::worker::{
     Worker,
-    context::{BYTES_PER_UNIT, ROW_WORK},
+    context::{BYTES_PER_UNIT, Context, ROW_WORK},
 };
 
 /// Rows that are brought into the cache together.
@@ -54,19 +55,20 @@ impl Unapplied {
     }
 }
 
-impl Worker {
+impl WriteSets {
     /// Whether a committed write set is applied in the step that decides it.
     #[inline]
-    pub(super) fn applies_at_once(&self, header: &WriteSetHeader) -> bool {
+    pub(super) fn applies_at_once(&self, cx: &Context, header: &WriteSetHeader) -> bool {
         let rows = u64::from(header.images);
-        let is_small = rows <= 1 || rows * ROW_WORK <= self.cx.pacing.pace().least;
-        let overtakes =
-            self.write_sets.unapplied.has(header.partition) && !self.cx.partitions.serves(header.partition);
+        let is_small = rows <= 1 || rows * ROW_WORK <= cx.pacing.pace().least;
+        let overtakes = self.unapplied.has(header.partition) && !cx.partitions.serves(header.partition);
         #[cfg(feature = "mutations")]
-        let overtakes = overtakes && !self.mutated(crate::mutation::Mutation::OvertakeUnapplied);
+        let overtakes = overtakes && !cx.mutated(crate::mutation::Mutation::OvertakeUnapplied);
         rows == 0 || (is_small && !overtakes)
     }
+}
 
+impl Worker {
     /// Queues a committed write set that is no longer open.
     pub(super) fn apply_later(&mut self, slot: u32, epoch: Epoch) {
         let write_set = self.write_sets.slab.get_mut(slot).expect("it was just decided");
@@ -122,7 +124,7 @@ impl Worker {
         self.cx.store.prefetch_entries(places());
         self.cx.store.prefetch_rows(places());
         for image in group {
-            if self.keeps(image.table, image.schema_version) {
+            if self.cx.keeps(image.table, image.schema_version) {
                 self.cx.store.apply(partition, version, &image);
                 #[cfg(feature = "mutations")]
                 {
@@ -143,8 +145,13 @@ impl Worker {
                 self.write_sets.unapplied.queues.remove(&partition);
             }
             let write_set = self.write_sets.slab.remove(slot).expect("just seen");
-            self.finish_write_set(write_set, Outcome::Committed(epoch));
-            self.resume_checkpoint();
+            self.write_sets.finish_write_set(
+                &mut self.cx,
+                &mut self.participant,
+                write_set,
+                Outcome::Committed(epoch),
+            );
+            self.redo.resume_checkpoint(&mut self.cx, &self.write_sets, &self.reclaim);
         }
         true
     }

@@ -8,7 +8,12 @@ use twofold_proto::{
 };
 use twofold_storage::store::Place;
 
-use crate::worker::{Worker, ahead::RUN, context::Said};
+use super::write_sets::WriteSets;
+use crate::worker::{
+    Worker,
+    ahead::RUN,
+    context::{Context, Said},
+};
 
 /// A `CommitOrd`, read in place.
 struct CommitOrd<'a> {
@@ -41,23 +46,25 @@ impl<'a> CommitOrd<'a> {
     }
 }
 
-impl Worker {
+impl WriteSets {
     /// At a replica: a write set of the primary (`WriteSetReq`).
-    pub(in crate::worker) fn on_write_set(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
-        let mut write_set = self.write_sets.recycled();
+    pub fn on_write_set(&mut self, cx: &mut Context, said: Said, body: &[u8]) -> Result<(), Malformed> {
+        let mut write_set = self.recycled();
         write_set.read(body)?;
         let header = write_set.header;
-        let listed = || self.find_numbered(header.partition, header.number);
-        if !self.is_word_of_primary(header.partition, said) || listed().is_some() {
-            self.write_sets.slab.recycle(write_set);
+        let listed = || self.find_numbered(cx, header.partition, header.number);
+        if !cx.is_word_of_primary(header.partition, said) || listed().is_some() {
+            self.slab.recycle(write_set);
             return Ok(());
         }
-        self.cx.counters.replicated += 1;
-        self.cx.partitions.raise_number(header.partition, header.number);
-        self.open_write_set(write_set);
+        cx.counters.replicated += 1;
+        cx.partitions.raise_number(header.partition, header.number);
+        self.open_write_set(cx, write_set);
         Ok(())
     }
+}
 
+impl Worker {
     /// At the only other replica: commits the write sets of the `CommitOrd` messages at the start of `messages`, and advances past
     /// them.
     pub(in crate::worker) fn on_commit_ords(
@@ -89,18 +96,18 @@ impl Worker {
     #[inline]
     fn on_commit_ord(&mut self, said: Said, order: &CommitOrd<'_>) {
         let header = &order.header;
-        if !self.is_word_of_primary(header.partition, said) {
+        if !self.cx.is_word_of_primary(header.partition, said) {
             return;
         }
         self.cx.counters.replicated += 1;
         self.cx.partitions.raise_number(header.partition, header.number);
         let outcome = Outcome::Committed(header.stamp);
-        if self.applies_at_once(header) {
+        if self.write_sets.applies_at_once(&self.cx, header) {
             self.settle(header, order.body, order.reply_length.into(), outcome, true);
         } else {
             let mut write_set = self.write_sets.recycled();
             write_set.read(order.message).expect("it was parsed before");
-            let slot = self.open_write_set(write_set);
+            let slot = self.write_sets.open_write_set(&mut self.cx, write_set);
             self.close(slot, outcome);
         }
     }
@@ -108,10 +115,10 @@ impl Worker {
     /// At a replica: a decision of the primary (`DecideOrd`).
     pub(in crate::worker) fn on_decide_ord(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
         let order = DecideOrd::parse(body)?;
-        if !self.is_word_of_primary(order.partition, said) {
+        if !self.cx.is_word_of_primary(order.partition, said) {
             return Ok(());
         }
-        if let Some(slot) = self.find_numbered(order.partition, order.number) {
+        if let Some(slot) = self.write_sets.find_numbered(&self.cx, order.partition, order.number) {
             let header = &self.write_sets.get(slot).expect("just found").header;
             assert_eq!(header.transaction, order.transaction, "{order:?} {header:?}");
             self.close(slot, order.outcome);

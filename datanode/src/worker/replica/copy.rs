@@ -16,8 +16,14 @@ use twofold_storage::store::{CopyCursor, Stray, fingerprint};
 use super::{
     outcomes::OUTCOMES_IN_MESSAGE,
     partition::{Parked, Part},
+    redo::Redo,
+    write_sets::WriteSets,
 };
-use crate::worker::{Worker, cold::Waiter, context::Said};
+use crate::worker::{
+    Worker,
+    cold::{Cold, Waiter},
+    context::{Context, Said},
+};
 
 /// Bytes of the replies in one `CopyBeginOrd`.
 const REPLY_BYTES_IN_MESSAGE: usize = 4 << 20;
@@ -100,6 +106,98 @@ impl Copies {
     pub fn retain(&mut self, goes_on: impl Fn(LinkId, PartitionId) -> bool) {
         self.outgoing.retain(|copy| goes_on(copy.link, copy.partition));
     }
+
+    /// Tells a joining node that it has been sent all copies that it needs from this worker, if so, and waits for it from
+    /// here on.
+    fn include(&self, cx: &mut Context, link: LinkId) {
+        if self.outgoing.iter().any(|copy| copy.link == link) {
+            return;
+        }
+        let own = Some(cx.own);
+        let led = || cx.partitions.iter().filter(|partition| partition.primary == own);
+        let mut parts = led().flat_map(|partition| &partition.replicas).filter(|(other, _)| *other == link);
+        if !parts.all(|(_, part)| *part > Part::None) {
+            return;
+        }
+        for partition in cx.partitions.iter_mut().filter(|partition| partition.primary == own) {
+            for (_, part) in partition.replicas.iter_mut().filter(|(other, _)| *other == link) {
+                *part = (*part).max(Part::Included);
+            }
+        }
+        if let Some(link) = cx.links.get_mut(link) {
+            link.send(Kind::IncludeOrd as u8, 0, |_| ());
+        }
+    }
+
+    /// Under a new view: the joining nodes want to hear it again.
+    pub(super) fn include_joining(&self, cx: &mut Context) {
+        for link in cx.joining().collect::<Vec<_>>() {
+            self.include(cx, link);
+        }
+    }
+
+    /// The size of a copy's next chunk, or `None` if its cold rows must be fetched first. The chunk is built only in the step
+    /// that sends it, so a deletion cannot overtake it.
+    fn prepare_chunk(&mut self, cx: &mut Context, cold: &mut Cold, place: usize) -> Option<usize> {
+        let CopyOut { link, partition, since, cursor, paused_until } = self.outgoing[place];
+        if cx.store.cold_usage().stubs == 0 {
+            return Some(CHUNK_BYTES);
+        }
+        // The rest of the tag was fetched with its first rows.
+        if cursor.skip > 0 {
+            return Some(1);
+        }
+        if cx.now < paused_until {
+            return None;
+        }
+        let bytes = cx.spill_limits.step_bytes;
+        cx.store.require_rows(
+            partition,
+            (cursor.table, cursor.tag),
+            bytes,
+            |_| true,
+            |version| version.epoch > since,
+        );
+        self.outgoing[place].paused_until = match cold.await_rows(cx, false, || Waiter::Copy(link)) {
+            Ok(None) => return Some(bytes),
+            Ok(Some(_)) => Time(u64::MAX),
+            Err(_) => cx.now + LOST_ROW_PAUSE,
+        };
+        None
+    }
+
+    /// Syncing: what this node has of the partition may lack the end of the old primary's stream. It is compared with
+    /// what the new one has.
+    pub(super) fn renew_copy(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        partition: PartitionId,
+    ) {
+        let state = cx.partitions.get_mut(partition);
+        state.handover.copied_from = None;
+        for slot in std::mem::take(&mut state.open) {
+            write_sets.slab.remove(slot);
+        }
+        self.incoming.pulling.remove(&partition);
+        if !cx.store.is_empty(partition) {
+            self.incoming.mixed.insert(partition);
+        }
+    }
+
+    /// Asks a partition's primary for the rows that are newer than `since`. `mixed` says whether other rows may be here.
+    pub fn request_copy(&mut self, cx: &mut Context, partition: PartitionId, since: Epoch, mixed: bool) {
+        let link =
+            cx.membership.map().primary(partition).and_then(|primary| cx.peers.data_links().get(&primary));
+        let Some(link) = link.and_then(|&link| cx.links.get_mut(link)) else { return };
+        link.send(Kind::CopyReq as u8, 0, |out| {
+            out.put_u16(partition.0);
+            out.put_u64(since.0);
+        });
+        self.incoming
+            .pulling
+            .insert(partition, Pull { mixed, from: CopyCursor::default(), told: BTreeSet::new() });
+    }
 }
 
 impl Worker {
@@ -165,41 +263,12 @@ impl Worker {
         self.continue_copies(link, 0);
     }
 
-    /// Tells a joining node that it has been sent all copies that it needs from this worker, if so, and waits for it from
-    /// here on.
-    fn include(&mut self, link: LinkId) {
-        if self.copies.outgoing.iter().any(|copy| copy.link == link) {
-            return;
-        }
-        let own = Some(self.cx.own);
-        let led = || self.cx.partitions.iter().filter(|partition| partition.primary == own);
-        let mut parts = led().flat_map(|partition| &partition.replicas).filter(|(other, _)| *other == link);
-        if !parts.all(|(_, part)| *part > Part::None) {
-            return;
-        }
-        for partition in self.cx.partitions.iter_mut().filter(|partition| partition.primary == own) {
-            for (_, part) in partition.replicas.iter_mut().filter(|(other, _)| *other == link) {
-                *part = (*part).max(Part::Included);
-            }
-        }
-        if let Some(link) = self.cx.links.get_mut(link) {
-            link.send(Kind::IncludeOrd as u8, 0, |_| ());
-        }
-    }
-
-    /// Under a new view: the joining nodes want to hear it again.
-    pub(super) fn include_joining(&mut self) {
-        for link in self.joining().collect::<Vec<_>>() {
-            self.include(link);
-        }
-    }
-
     /// Sends more of what is copied over the link, as long as its peer keeps up; so many messages in any case.
     pub(in crate::worker) fn continue_copies(&mut self, link: LinkId, least: usize) {
         let mut sent = 0;
         while let Some(place) = self.copies.outgoing.iter().position(|copy| copy.link == link) {
             let is_move = self.moves.is_copying(self.copies.outgoing[place].partition);
-            let disks_lag = is_move && self.disks_lag();
+            let disks_lag = is_move && self.redo.disks_lag(&self.cx);
             let Some(out) = self.cx.links.get_mut(link) else { return };
             let copy = &mut self.copies.outgoing[place];
             let is_full = disks_lag
@@ -227,7 +296,9 @@ impl Worker {
             if is_behind {
                 return;
             }
-            let Some(chunk_bytes) = self.prepare_chunk(place) else { return };
+            let Some(chunk_bytes) = self.copies.prepare_chunk(&mut self.cx, &mut self.cold, place) else {
+                return;
+            };
             let (Some(out), copy) = (self.cx.links.get_mut(link), &mut self.copies.outgoing[place]) else {
                 return;
             };
@@ -260,41 +331,11 @@ impl Worker {
                     out.send(Kind::CopyEndOrd as u8, 0, |out| out.put_u16(partition.0));
                     self.copies.outgoing.remove(place);
                     if !is_move {
-                        self.include(link);
+                        self.copies.include(&mut self.cx, link);
                     }
                 }
             }
         }
-    }
-
-    /// The size of a copy's next chunk, or `None` if its cold rows must be fetched first. The chunk is built only in the step
-    /// that sends it, so a deletion cannot overtake it.
-    fn prepare_chunk(&mut self, place: usize) -> Option<usize> {
-        let CopyOut { link, partition, since, cursor, paused_until } = self.copies.outgoing[place];
-        if self.cx.store.cold_usage().stubs == 0 {
-            return Some(CHUNK_BYTES);
-        }
-        // The rest of the tag was fetched with its first rows.
-        if cursor.skip > 0 {
-            return Some(1);
-        }
-        if self.cx.now < paused_until {
-            return None;
-        }
-        let bytes = self.cx.spill_limits.step_bytes;
-        self.cx.store.require_rows(
-            partition,
-            (cursor.table, cursor.tag),
-            bytes,
-            |_| true,
-            |version| version.epoch > since,
-        );
-        self.copies.outgoing[place].paused_until = match self.await_rows(false, || Waiter::Copy(link)) {
-            Ok(None) => return Some(bytes),
-            Ok(Some(_)) => Time(u64::MAX),
-            Err(_) => self.cx.now + LOST_ROW_PAUSE,
-        };
-        None
     }
 
     /// The cold rows of a link's next chunk have been fetched.
@@ -307,20 +348,6 @@ impl Worker {
         self.continue_copies(link, 1);
     }
 
-    /// Syncing: what this node has of the partition may lack the end of the old primary's stream. It is compared with
-    /// what the new one has.
-    pub(super) fn renew_copy(&mut self, partition: PartitionId) {
-        let state = self.cx.partitions.get_mut(partition);
-        state.handover.copied_from = None;
-        for slot in std::mem::take(&mut state.open) {
-            self.write_sets.slab.remove(slot);
-        }
-        self.copies.incoming.pulling.remove(&partition);
-        if !self.cx.store.is_empty(partition) {
-            self.copies.incoming.mixed.insert(partition);
-        }
-    }
-
     /// Asks for more partitions, or reports that all are there.
     pub(in crate::worker) fn continue_copy_in(&mut self) {
         if self.cx.membership.state() != Some(MemberState::Syncing) || !self.redo.is_loaded() {
@@ -329,7 +356,7 @@ impl Worker {
         let (mut left, mut primaries) = (false, BTreeSet::new());
         for number in 0..self.cx.membership.map().partitions() {
             let partition = PartitionId(number);
-            if !self.is_replica(partition) {
+            if !self.cx.is_replica(partition) {
                 continue;
             }
             let state = &self.cx.partitions[partition];
@@ -339,13 +366,16 @@ impl Worker {
                 continue;
             }
             left = true;
-            if self.copies.incoming.pulling.len() >= PULLED_AT_ONCE || !self.disk_keeps_up() {
+            if self.copies.incoming.pulling.len() >= PULLED_AT_ONCE
+                || !self.redo.disk_keeps_up(&self.cx, &self.cold)
+            {
                 return;
             }
             if !self.copies.incoming.pulling.contains_key(&partition) {
                 let restored = self.redo.restored();
                 let since = if self.copies.incoming.holed.contains(&partition) { Epoch(0) } else { restored };
-                self.request_copy(
+                self.copies.request_copy(
+                    &mut self.cx,
                     partition,
                     since,
                     restored > Epoch(0) || self.copies.incoming.mixed.contains(&partition),
@@ -354,27 +384,8 @@ impl Worker {
         }
         let view = Some(&self.cx.membership.view().number);
         if !left && primaries.iter().all(|primary| self.copies.incoming.included.get(primary) == view) {
-            self.all_copied();
+            self.redo.all_copied(&mut self.cx);
         }
-    }
-
-    /// Asks a partition's primary for the rows that are newer than `since`. `mixed` says whether other rows may be here.
-    pub(in crate::worker) fn request_copy(&mut self, partition: PartitionId, since: Epoch, mixed: bool) {
-        let link = self
-            .cx
-            .membership
-            .map()
-            .primary(partition)
-            .and_then(|primary| self.cx.peers.data_links().get(&primary));
-        let Some(link) = link.and_then(|&link| self.cx.links.get_mut(link)) else { return };
-        link.send(Kind::CopyReq as u8, 0, |out| {
-            out.put_u16(partition.0);
-            out.put_u64(since.0);
-        });
-        self.copies
-            .incoming
-            .pulling
-            .insert(partition, Pull { mixed, from: CopyCursor::default(), told: BTreeSet::new() });
     }
 
     /// A primary has sent all its copies, and waits for this worker from here on (`IncludeOrd`).
@@ -383,28 +394,11 @@ impl Worker {
         self.continue_copy_in();
     }
 
-    /// The primary begins to send a partition (`CopyBeginOrd`).
-    pub(in crate::worker) fn on_copy_begin(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
-        let (begin, replies) = control_with_tail::<CopyBeginOrd>(body)?;
-        let mut replies = Reader::new(replies, "CopyBeginOrd");
-        if self.is_word_of_primary(begin.partition, said) {
-            self.cx.partitions.raise_number(begin.partition, begin.number);
-            self.cx.outcomes.forget_to(begin.forgotten);
-            for (session, mark) in begin.marks {
-                self.cx.outcomes.learn_mark(session, mark, self.cx.now);
-            }
-            for outcome in &begin.outcomes {
-                self.cx.outcomes.keep(begin.partition, outcome, replies.block()?);
-            }
-        }
-        Ok(())
-    }
-
     /// Rows of a partition (`CopyRowsOrd`).
     pub(in crate::worker) fn on_copy_rows(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "CopyRowsOrd");
         let partition = partition_of(&mut reader, self.cx.partitions.len())?;
-        if !self.is_word_of_primary(partition, said) {
+        if !self.cx.is_word_of_primary(partition, said) {
             return Ok(());
         }
         self.apply_all(partition);
@@ -418,45 +412,25 @@ impl Worker {
         while !copied.is_empty() {
             let row = CopyRow::parse(&mut copied)?;
             let version = Version { epoch: row.epoch, number: u64::from(row.number) };
-            if self.keeps(row.table, row.schema_version) {
+            if self.cx.keeps(row.table, row.schema_version) {
                 self.cx.store.apply(partition, version, &row.image());
                 if pull.mixed {
                     pull.told.insert(fingerprint(row.table, row.key, version));
                 }
             }
         }
-        self.log_rows(partition, rows);
+        self.redo.log_rows(&mut self.cx, &self.moves, partition, rows);
         if pull.mixed {
-            self.remove_strays(partition, &mut pull, to);
+            remove_strays(&mut self.cx, &mut self.redo, partition, &mut pull, to);
         }
         self.copies.incoming.pulling.insert(partition, pull);
         Ok(())
     }
 
-    /// All rows before this are told. What else is here is gone at the primary; it was deleted while this node was away.
-    fn remove_strays(&mut self, partition: PartitionId, pull: &mut Pull, to: CopyCursor) {
-        let from = std::mem::replace(&mut pull.from, to);
-        let strays = self.cx.store.strays(partition, from, to, &mut pull.told);
-        #[cfg(feature = "mutations")]
-        let strays = match self.mutated(crate::mutation::Mutation::KeepStrays) {
-            true => Vec::new(),
-            false => strays,
-        };
-        self.cx.counters.strays += strays.len() as u64;
-        for stray in strays {
-            // Newer than the row, and not newer than what deleted it.
-            let version = Version { epoch: stray.version.epoch, number: stray.version.number + 1 };
-            let Stray { table, tag, key, .. } = &stray;
-            let image = Image { table: *table, schema_version: 0, tag: *tag, key, row: None };
-            self.cx.store.apply(partition, version, &image);
-            self.log_image(partition, version, &image);
-        }
-    }
-
     /// The partition is whole (`CopyEndOrd`).
     pub(in crate::worker) fn on_copy_end(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
         let partition = partition_of(&mut Reader::new(body, "CopyEndOrd"), self.cx.partitions.len())?;
-        if !self.is_word_of_primary(partition, said) {
+        if !self.cx.is_word_of_primary(partition, said) {
             return Ok(());
         }
         let Some(pull) = self.copies.incoming.pulling.remove(&partition) else { return Ok(()) };
@@ -486,4 +460,41 @@ impl Worker {
 fn partition_of(reader: &mut Reader<'_>, partitions: usize) -> Result<PartitionId, Malformed> {
     let partition = PartitionId(reader.u16()?);
     if usize::from(partition.0) < partitions { Ok(partition) } else { Err(Malformed("partition")) }
+}
+
+/// The primary begins to send a partition (`CopyBeginOrd`).
+pub(in crate::worker) fn on_copy_begin(cx: &mut Context, said: Said, body: &[u8]) -> Result<(), Malformed> {
+    let (begin, replies) = control_with_tail::<CopyBeginOrd>(body)?;
+    let mut replies = Reader::new(replies, "CopyBeginOrd");
+    if cx.is_word_of_primary(begin.partition, said) {
+        cx.partitions.raise_number(begin.partition, begin.number);
+        cx.outcomes.forget_to(begin.forgotten);
+        for (session, mark) in begin.marks {
+            cx.outcomes.learn_mark(session, mark, cx.now);
+        }
+        for outcome in &begin.outcomes {
+            cx.outcomes.keep(begin.partition, outcome, replies.block()?);
+        }
+    }
+    Ok(())
+}
+
+/// All rows before this are told. What else is here is gone at the primary; it was deleted while this node was away.
+fn remove_strays(cx: &mut Context, redo: &mut Redo, partition: PartitionId, pull: &mut Pull, to: CopyCursor) {
+    let from = std::mem::replace(&mut pull.from, to);
+    let strays = cx.store.strays(partition, from, to, &mut pull.told);
+    #[cfg(feature = "mutations")]
+    let strays = match cx.mutated(crate::mutation::Mutation::KeepStrays) {
+        true => Vec::new(),
+        false => strays,
+    };
+    cx.counters.strays += strays.len() as u64;
+    for stray in strays {
+        // Newer than the row, and not newer than what deleted it.
+        let version = Version { epoch: stray.version.epoch, number: stray.version.number + 1 };
+        let Stray { table, tag, key, .. } = &stray;
+        let image = Image { table: *table, schema_version: 0, tag: *tag, key, row: None };
+        cx.store.apply(partition, version, &image);
+        redo.log_image(cx, partition, version, &image);
+    }
 }

@@ -13,7 +13,7 @@ use twofold_proto::{
     view::{MemberState, View},
 };
 
-use crate::worker::Worker;
+use crate::worker::context::Context;
 
 /// The adopted view. The map, the group and the state are derived from it when it is adopted; only [`super::view`] does that.
 #[derive(Debug)]
@@ -95,33 +95,33 @@ impl Membership {
     }
 }
 
-impl Worker {
-    pub(in crate::worker) fn has_lease(&self) -> bool {
-        self.has_lease_at(self.cx.now)
+impl Context {
+    pub fn has_lease(&self) -> bool {
+        self.has_lease_at(self.now)
     }
 
-    pub(in crate::worker) fn has_lease_at(&self, now: Time) -> bool {
+    pub fn has_lease_at(&self, now: Time) -> bool {
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::IgnoreLease) {
             return true;
         }
-        now < self.cx.membership.lease_until
+        now < self.membership.lease_until
     }
 
     /// Whether the life that coordinates a transaction is in the view.
-    pub(in crate::worker) fn is_coordinator_alive(&self, coordinator: &Coordinator) -> bool {
-        self.cx.membership.view.contains(coordinator.endpoint.node, coordinator.incarnation)
+    pub fn is_coordinator_alive(&self, coordinator: &Coordinator) -> bool {
+        self.membership.view.contains(coordinator.endpoint.node, coordinator.incarnation)
     }
 
-    pub(in crate::worker) fn is_replica(&self, partition: PartitionId) -> bool {
-        self.cx.membership.map.replicas(partition).iter().any(|replica| replica.endpoint == self.cx.own)
+    pub fn is_replica(&self, partition: PartitionId) -> bool {
+        self.membership.map.replicas(partition).iter().any(|replica| replica.endpoint == self.own)
     }
 
     /// Links to nodes that are joining.
-    pub(in crate::worker) fn joining(&self) -> impl Iterator<Item = LinkId> + '_ {
-        let links = self.cx.peers.data_links().iter();
+    pub fn joining(&self) -> impl Iterator<Item = LinkId> + '_ {
+        let links = self.peers.data_links().iter();
         let joins = |node| {
-            self.cx.membership.view.member(node).is_some_and(|member| member.state == MemberState::Syncing)
+            self.membership.view.member(node).is_some_and(|member| member.state == MemberState::Syncing)
         };
         links.filter(move |(endpoint, _)| joins(endpoint.node)).map(|(_, link)| *link)
     }

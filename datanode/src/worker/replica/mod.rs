@@ -27,13 +27,14 @@ mod view;
 mod write_sets;
 
 pub(super) use self::{
-    copy::Copies,
+    copy::{Copies, on_copy_begin},
     membership::Membership,
     outcomes::Outcomes,
     partition::{Parked, Part, Partitions},
     redo::Redo,
     status::Disowned,
     takeover::Takeover,
+    view::on_counted,
     write_sets::{WriteSet, WriteSets},
 };
 #[cfg(test)]

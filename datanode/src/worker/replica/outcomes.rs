@@ -11,7 +11,7 @@ use twofold_proto::{
     time::{Duration, Time},
 };
 
-use crate::worker::{Worker, ahead::prefetch_end};
+use crate::worker::{ahead::prefetch_end, context::Context};
 
 /// How long the outcomes of a session without a connection are kept.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -337,18 +337,18 @@ impl Outcomes {
     }
 }
 
-impl Worker {
+impl Context {
     /// Whether the outcomes of more commits can be kept.
     pub(super) fn check_outcomes(&self) -> Result<(), Error> {
-        let kept = self.cx.outcomes.len();
+        let kept = self.outcomes.len();
         if kept < OUTCOMES_MAX {
             return Ok(());
         }
         let text = format!(
             "node {} is retaining {kept} transaction outcomes: epoch {} is not complete, or sessions are \
              not acknowledging them",
-            self.cx.own.node,
-            self.cx.complete.next()
+            self.own.node,
+            self.complete.next()
         );
         Err(Error::new(ErrorCode::Overloaded, text))
     }

@@ -12,7 +12,7 @@ use twofold_proto::{
     prefetch,
 };
 
-use crate::worker::{Worker, context::Said};
+use crate::worker::context::{Context, Said};
 
 /// A partition as one worker sees it. Each write looks at one of thousands, so the fields that a batched write needs come first,
 /// in one cache line.
@@ -210,35 +210,35 @@ impl std::ops::Index<PartitionId> for Partitions {
     }
 }
 
-impl Worker {
+impl Context {
     /// Whether what a replica hears of the partition counts: its primary says it, and as such. What it said before it
     /// lost the partition and got it back does not.
     pub(super) fn is_word_of_primary(&self, partition: PartitionId, said: Said) -> bool {
-        let state = self.cx.partitions.get(partition);
+        let state = self.partitions.get(partition);
         state.is_some_and(|state| state.primary == Some(said.sender) && said.under >= state.changed)
     }
 
     /// Whether this worker is the partition's primary under the newest view.
-    pub(in crate::worker) fn is_primary(&self, partition: PartitionId) -> bool {
-        self.cx.partitions.get(partition).is_some_and(|state| state.primary == Some(self.cx.own))
+    pub fn is_primary(&self, partition: PartitionId) -> bool {
+        self.partitions.get(partition).is_some_and(|state| state.primary == Some(self.own))
     }
 
     /// Whether operations on the partition may be served now, or why not.
-    pub(in crate::worker) fn check_serving(&mut self, partition: PartitionId) -> Result<(), Error> {
-        let serving = self.cx.partitions.get(partition).is_some_and(|state| state.serving);
+    pub fn check_serving(&mut self, partition: PartitionId) -> Result<(), Error> {
+        let serving = self.partitions.get(partition).is_some_and(|state| state.serving);
         if serving && self.has_lease() {
             return Ok(());
         }
-        self.cx.counters.not_serving += 1;
-        let text = match self.cx.membership.map().primary(partition) {
-            Some(primary) if primary != self.cx.own => {
+        self.counters.not_serving += 1;
+        let text = match self.membership.map().primary(partition) {
+            Some(primary) if primary != self.own => {
                 format!(
                     "partition {partition} is served by node {}, not by node {}",
-                    primary.node, self.cx.own.node
+                    primary.node, self.own.node
                 )
             }
-            Some(_) if serving => format!("node {} has no lease", self.cx.own.node),
-            Some(_) => format!("node {} is taking over partition {partition}", self.cx.own.node),
+            Some(_) if serving => format!("node {} has no lease", self.own.node),
+            Some(_) => format!("node {} is taking over partition {partition}", self.own.node),
             None => format!("no node is serving partition {partition}"),
         };
         Err(Error::new(ErrorCode::NotServing, text))

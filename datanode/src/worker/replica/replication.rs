@@ -5,79 +5,103 @@ use twofold_proto::{
     message::{DecideOrd, Kind, Outcome},
 };
 
-use super::{partition::Part, write_sets::WriteSet};
+use super::{
+    partition::Part,
+    write_sets::{WriteSet, WriteSets},
+};
 use crate::worker::{
     Worker,
-    context::{Action, outstanding},
-    participant::Origin,
+    context::{Action, Context, outstanding},
+    participant::{Origin, send_prepare_conf},
     tasks::Task,
 };
 
-impl Worker {
+impl WriteSets {
     /// Sends a new write set to every replica that gets it, and waits for those that count.
     ///
     /// With a single participant and a single other replica it is committed as soon as it is there, whoever lives on: so that
     /// replica is told at once.
-    pub(in crate::worker) fn replicate(&mut self, slot: u32) {
-        let write_set = self.write_sets.slab.get_mut(slot).expect("it was just opened");
+    pub fn replicate(&mut self, cx: &mut Context, slot: u32) {
+        let write_set = self.slab.get_mut(slot).expect("it was just opened");
         let header = write_set.header;
-        self.cx.epochs.open(header.prepared);
-        let replicas = &self.cx.partitions[header.partition].replicas;
+        cx.epochs.open(header.prepared);
+        let replicas = &cx.partitions[header.partition].replicas;
         let mut kind = Kind::WriteSetReq;
         let is_alone = header.participants == 1 && !header.refusal;
         if is_alone && let [(link, Part::Counts)] = replicas[..] {
             (kind, write_set.commits_at) = (Kind::CommitOrd, Some(link));
         }
         #[cfg(feature = "mutations")]
-        if is_alone && self.cx.mutation == Some(crate::mutation::Mutation::CommitAtFirstReplica) {
+        if is_alone && cx.mutation == Some(crate::mutation::Mutation::CommitAtFirstReplica) {
             kind = Kind::CommitOrd;
         }
         for &(link, part) in replicas {
-            let Some(link) = self.cx.links.get_mut(link).filter(|_| part >= Part::Gets) else { continue };
+            let Some(link) = cx.links.get_mut(link).filter(|_| part >= Part::Gets) else { continue };
             link.send(kind as u8, 0, |out| write_set.encode(out));
             if part == Part::Counts {
                 link.want_acknowledgement();
             }
         }
-        self.cx.counters.write_sets += 1;
-        self.await_confirmation(slot);
+        cx.counters.write_sets += 1;
+        self.await_confirmation(cx, slot);
     }
 
     /// The write set is confirmed when all replicas that count have what was sent to them so far.
-    pub(in crate::worker) fn await_confirmation(&mut self, slot: u32) {
-        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
+    pub fn await_confirmation(&mut self, cx: &mut Context, slot: u32) {
+        let write_set = self.slab.get_mut(slot).expect("it is open");
         write_set.confirmed = false;
-        write_set.awaits = self.cx.membership.view().number;
+        write_set.awaits = cx.membership.view().number;
         let header = &write_set.header;
         let (partition, number) = (header.partition, header.number);
-        let action = Action::Confirm { slot, partition, number, view: self.cx.membership.view().number };
-        let links = &self.cx.links;
-        let counted = self.cx.partitions[partition].replicas(Part::Counts);
+        let action = Action::Confirm { slot, partition, number, view: cx.membership.view().number };
+        let links = &cx.links;
+        let counted = cx.partitions[partition].replicas(Part::Counts);
         #[cfg(feature = "mutations")]
         let counted =
-            counted.filter(|_| self.cx.mutation != Some(crate::mutation::Mutation::CommitWithoutReplicas));
+            counted.filter(|_| cx.mutation != Some(crate::mutation::Mutation::CommitWithoutReplicas));
         let outstanding = counted.filter_map(|link| outstanding(links, link));
-        self.cx.waits.add(outstanding, action, &mut self.cx.tasks);
+        cx.waits.add(outstanding, action, &mut cx.tasks);
     }
 
     /// The disk knows the views up to this one.
-    pub(in crate::worker) fn on_remembered(&mut self, view: ViewNumber) {
-        self.write_sets.remembered = self.write_sets.remembered.max(view);
-        if !self.is_unheard_of() {
-            self.cx.tasks.extend(self.write_sets.unremembered.drain(..).map(Task::Done));
+    pub fn on_remembered(&mut self, cx: &mut Context, view: ViewNumber) {
+        self.remembered = self.remembered.max(view);
+        if !self.is_unheard_of(cx) {
+            cx.tasks.extend(self.unremembered.drain(..).map(Task::Done));
         }
     }
 
     /// Whether what is committed now would be missing at somebody who, for all that is on disk here, has everything: if this
     /// node dies, and the register is lost, that one would serve in its place.
-    pub(in crate::worker) fn is_unheard_of(&self) -> bool {
+    #[cfg_attr(not(feature = "mutations"), expect(unused_variables, reason = "only a mutation uses `cx`"))]
+    pub fn is_unheard_of(&self, cx: &Context) -> bool {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::CommitUnheardOf) {
+        if cx.mutated(crate::mutation::Mutation::CommitUnheardOf) {
             return false;
         }
-        self.write_sets.remembered < self.write_sets.bereaved
+        self.remembered < self.bereaved
     }
 
+    /// The write set is confirmed: tells whoever waits for that.
+    fn confirm_to_coordinator(&mut self, cx: &mut Context, slot: u32) {
+        let WriteSet { header, answer_coordinator, .. } = self.slab.get_mut(slot).expect("confirmed");
+        if std::mem::take(answer_coordinator) {
+            let header = *header;
+            send_prepare_conf(cx, header.coordinator, header.transaction, header.partition, header.stamp);
+        }
+    }
+
+    /// The TC has repeated its Prepare: answers it as soon as the write set is confirmed.
+    pub fn confirm_again(&mut self, cx: &mut Context, slot: u32) {
+        let write_set = self.slab.get_mut(slot).expect("it is open");
+        write_set.answer_coordinator = true;
+        if write_set.confirmed {
+            self.confirm_to_coordinator(cx, slot);
+        }
+    }
+}
+
+impl Worker {
     /// The replicas that `view` counts have acknowledged the write set that was in this slot.
     pub(in crate::worker) fn on_acknowledged(
         &mut self,
@@ -86,7 +110,7 @@ impl Worker {
         number: u64,
         view: ViewNumber,
     ) {
-        if self.is_unheard_of() {
+        if self.write_sets.is_unheard_of(&self.cx) {
             return self.write_sets.unremembered.push(Action::Confirm { slot, partition, number, view });
         }
         // Under a newer view it was put to wait again, or is another primary's.
@@ -96,7 +120,7 @@ impl Worker {
         if write_set.header.partition != partition {
             self.cx.counters.strayed += 1;
             #[cfg(feature = "mutations")]
-            if self.mutated(crate::mutation::Mutation::ConfirmBySlotAlone) {
+            if self.cx.mutated(crate::mutation::Mutation::ConfirmBySlotAlone) {
                 return self.confirmed(slot);
             }
             return;
@@ -113,7 +137,7 @@ impl Worker {
         write_set.confirmed = true;
         let (header, local) = (write_set.header, write_set.local);
         #[cfg(feature = "mutations")]
-        self.note_confirmed(&header);
+        self.cx.note_confirmed(&header);
         if header.refusal {
             return self.decide(slot, Outcome::Aborted);
         }
@@ -123,8 +147,8 @@ impl Worker {
         if independent {
             return self.decide(slot, Outcome::Committed(header.stamp));
         }
-        self.answer_leader(slot);
-        self.confirm_to_coordinator(slot);
+        self.write_sets.answer_leader(&mut self.cx, slot);
+        self.write_sets.confirm_to_coordinator(&mut self.cx, slot);
         let Some(write_set) = self.write_sets.get(slot) else { return };
         if write_set.doubt().is_some() {
             if alone { self.decide(slot, Outcome::Committed(header.stamp)) } else { self.try_resolve(slot) }
@@ -150,26 +174,7 @@ impl Worker {
             }
         }
         self.cx.epochs.close(header.prepared);
-        self.answer_decided(slot, outcome);
+        self.write_sets.answer_decided(&mut self.cx, slot, outcome);
         self.close(slot, outcome);
-    }
-
-    /// The write set is confirmed: tells whoever waits for that.
-    fn confirm_to_coordinator(&mut self, slot: u32) {
-        let WriteSet { header, answer_coordinator, .. } =
-            self.write_sets.slab.get_mut(slot).expect("confirmed");
-        if std::mem::take(answer_coordinator) {
-            let header = *header;
-            self.send_prepare_conf(header.coordinator, header.transaction, header.partition, header.stamp);
-        }
-    }
-
-    /// The TC has repeated its Prepare: answers it as soon as the write set is confirmed.
-    pub(in crate::worker) fn confirm_again(&mut self, slot: u32) {
-        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
-        write_set.answer_coordinator = true;
-        if write_set.confirmed {
-            self.confirm_to_coordinator(slot);
-        }
     }
 }

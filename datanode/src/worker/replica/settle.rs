@@ -5,10 +5,11 @@ use twofold_proto::{
     message::{Outcome, WriteSetHeader},
 };
 
-use super::write_sets::{WriteSet, images};
+use super::write_sets::{WriteSet, WriteSets, images};
 use crate::worker::{
     Worker,
-    context::{BYTES_PER_UNIT, ROW_WORK},
+    context::{BYTES_PER_UNIT, Context, ROW_WORK},
+    participant::ParticipantState,
     slab::{spare, spare_list},
     tasks::Task,
 };
@@ -23,7 +24,7 @@ impl Worker {
         let open = &mut self.cx.partitions.get_mut(header.partition).open;
         let place = open.iter().position(|&other| other == slot).expect("open write sets are listed");
         open.remove(place);
-        let at_once = self.applies_at_once(&header);
+        let at_once = self.write_sets.applies_at_once(&self.cx, &header);
         let rows = if at_once { u64::from(header.images) } else { 0 };
         self.cx.pacing.charge(rows * ROW_WORK + (body.len() / BYTES_PER_UNIT) as u64);
         self.settle(&header, &body, reply_length, outcome, at_once);
@@ -32,23 +33,8 @@ impl Worker {
             Outcome::Committed(epoch) if !at_once => self.apply_later(slot, epoch),
             _ => {
                 let write_set = self.write_sets.slab.remove(slot).expect("it is open");
-                self.finish_write_set(write_set, outcome);
+                self.write_sets.finish_write_set(&mut self.cx, &mut self.participant, write_set, outcome);
             }
-        }
-    }
-
-    /// Ends a write set that is applied or aborted: wakes its observers and, at the primary, frees its locks.
-    pub(super) fn finish_write_set(&mut self, mut write_set: Box<WriteSet>, outcome: Outcome) {
-        if let Some(interest) = write_set.interest.take() {
-            self.cx.tasks.extend(interest.observers.into_iter().map(Task::Observer));
-        }
-        let (local, partition) = (write_set.local, write_set.header.partition);
-        spare(&mut write_set.images);
-        spare_list(&mut write_set.participants);
-        self.write_sets.slab.recycle(write_set);
-        if let Some(local) = local {
-            self.independent_decided(local, outcome);
-            self.release_partition(local, partition);
         }
     }
 
@@ -68,7 +54,7 @@ impl Worker {
             self.cx.epochs.note_write(epoch);
             let version = Version { epoch, number: header.number };
             for image in images(header, encoded).take_while(|_| applies) {
-                if self.keeps(image.table, image.schema_version) {
+                if self.cx.keeps(image.table, image.schema_version) {
                     self.cx.store.apply(header.partition, version, &image);
                     #[cfg(feature = "mutations")]
                     {
@@ -76,18 +62,41 @@ impl Worker {
                     }
                 }
             }
-            self.log_commit(header, epoch, encoded);
+            self.redo.log_commit(&mut self.cx, &self.moves, header, epoch, encoded);
         }
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::ForgetOutcomeEarly) {
+        if self.cx.mutated(crate::mutation::Mutation::ForgetOutcomeEarly) {
             return;
         }
         #[cfg(feature = "mutations")]
-        let reply: &[u8] = match self.cx.mutation.filter(|_| !self.is_primary(header.partition)) {
+        let reply: &[u8] = match self.cx.mutation.filter(|_| !self.cx.is_primary(header.partition)) {
             Some(crate::mutation::Mutation::ForgetReplies) => &[],
             Some(crate::mutation::Mutation::GuessReplies) if reply.len() == 2 => &[0, 2],
             _ => reply,
         };
         self.cx.outcomes.record(header, outcome, reply);
+    }
+}
+
+impl WriteSets {
+    /// Ends a write set that is applied or aborted: wakes its observers and, at the primary, frees its locks.
+    pub(super) fn finish_write_set(
+        &mut self,
+        cx: &mut Context,
+        participant: &mut ParticipantState,
+        mut write_set: Box<WriteSet>,
+        outcome: Outcome,
+    ) {
+        if let Some(interest) = write_set.interest.take() {
+            cx.tasks.extend(interest.observers.into_iter().map(Task::Observer));
+        }
+        let (local, partition) = (write_set.local, write_set.header.partition);
+        spare(&mut write_set.images);
+        spare_list(&mut write_set.participants);
+        self.slab.recycle(write_set);
+        if let Some(local) = local {
+            participant.independent_decided(cx, local, outcome);
+            participant.release_partition(cx, self, local, partition);
+        }
     }
 }

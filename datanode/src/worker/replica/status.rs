@@ -10,7 +10,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use crate::worker::Worker;
+use crate::worker::{Worker, context::Context};
 
 /// Transactions that were called aborted before they came, and how long they are kept: no request takes as long to come
 /// once somebody else can ask about it.
@@ -63,15 +63,15 @@ impl Worker {
             return Err(Malformed("StatusReq"));
         }
         let id = request.transaction;
-        self.promote_all();
+        self.batches.promote_all(&mut self.cx, &mut self.participant, &mut self.write_sets);
         let (status, reply) = match self.cx.outcomes.find_with_reply(request.partition, id) {
             Some((outcome, reply)) => (Status::Decided(outcome), reply),
-            None => (self.status(client, request), self.committed_reply(id)),
+            None => (self.status(client, request), self.coordinator.committed_reply(id)),
         };
         // Only the session that sent the operations can use their results.
-        let reply = if self.session(client) == id.session { reply.to_vec() } else { Vec::new() };
+        let reply = if self.cx.session(client) == id.session { reply.to_vec() } else { Vec::new() };
         let conf = StatusConf { request: request.request, status };
-        if let Some(link) = self.client_link(client) {
+        if let Some(link) = self.cx.client_link(client) {
             link.send(Kind::StatusConf as u8, 0, |out| {
                 put_control(out, &conf);
                 out.extend_from_slice(&reply);
@@ -83,24 +83,25 @@ impl Worker {
     /// The status of a transaction whose outcome is not recorded in the partition here.
     fn status(&mut self, client: LinkId, request: &StatusReq) -> Status {
         let id = request.transaction;
-        if !request.disowned && self.is_coordinator_alive(&request.coordinator) {
-            if request.coordinator != self.coordinator_here() {
+        if !request.disowned && self.cx.is_coordinator_alive(&request.coordinator) {
+            if request.coordinator != self.cx.coordinator_here() {
                 return Status::AskElsewhere;
             }
-            let open = self.coordinator.contains(id) || self.find_write_set(request.partition, id).is_some();
+            let open = self.coordinator.contains(id)
+                || self.write_sets.find_write_set(&self.cx, request.partition, id).is_some();
             let waiting = || self.participant.locals().iter().any(|(_, local)| local.id == id);
             let read = || self.cx.outcomes.find_read(id, request.commit_number).map(Outcome::Committed);
             let may_have_read = self.cx.outcomes.may_have_read(id.session, request.commit_number);
-            return match self.coordinated_outcome(id).or_else(read) {
+            return match self.coordinator.coordinated_outcome(id).or_else(read) {
                 Some(outcome) => Status::Decided(outcome),
                 None if open || waiting() => Status::Pending,
-                None if may_have_read || self.was_confirmed(request) => Status::Finished,
+                None if may_have_read || was_confirmed(&self.cx, request) => Status::Finished,
                 // It never came, or it has ended: the partition knows. The session's requests come in order, so none can
                 // come after its own question. After another's one could: it is refused from now on.
-                None if self.session(client) == id.session => Status::Disowned,
+                None if self.cx.session(client) == id.session => Status::Disowned,
                 None if self.disowned.ids.len() >= DISOWNED_MAX => Status::Pending,
                 #[cfg(feature = "mutations")]
-                None if self.mutated(crate::mutation::Mutation::NotFoundMeansAborted) => {
+                None if self.cx.mutated(crate::mutation::Mutation::NotFoundMeansAborted) => {
                     Status::Decided(Outcome::Aborted)
                 }
                 None => {
@@ -113,10 +114,13 @@ impl Worker {
         if state.primary != Some(self.cx.own) {
             return Status::AskElsewhere;
         }
-        if !state.serving || !self.has_lease() || self.find_write_set(request.partition, id).is_some() {
+        if !state.serving
+            || !self.cx.has_lease()
+            || self.write_sets.find_write_set(&self.cx, request.partition, id).is_some()
+        {
             return Status::Pending;
         }
-        if self.was_confirmed(request) {
+        if was_confirmed(&self.cx, request) {
             return Status::Finished;
         }
         if request.disowned {
@@ -125,15 +129,16 @@ impl Worker {
         }
         // The client hears of the refusal when it asks again, once all replicas have it. It need not be kept longer than
         // others may be in doubt: who asks late gets another. What the question says of itself is not to be relied on.
-        if self.check_outcomes().is_ok() {
-            self.plant_refusal(request.partition, id, 0, request.coordinator, self.cx.epoch);
+        if self.cx.check_outcomes().is_ok() {
+            let epoch = self.cx.epoch;
+            self.write_sets.plant_refusal(&mut self.cx, request.partition, id, 0, request.coordinator, epoch);
         }
         Status::Pending
     }
+}
 
-    fn was_confirmed(&self, request: &StatusReq) -> bool {
-        self.cx.outcomes.has_confirmed(request.transaction.session, request.commit_number)
-            || self.cx.outcomes.may_have_forgotten(request.epoch)
-            || (request.epoch <= self.cx.complete && !self.cx.outcomes.knows(request.transaction.session))
-    }
+fn was_confirmed(cx: &Context, request: &StatusReq) -> bool {
+    cx.outcomes.has_confirmed(request.transaction.session, request.commit_number)
+        || cx.outcomes.may_have_forgotten(request.epoch)
+        || (request.epoch <= cx.complete && !cx.outcomes.knows(request.transaction.session))
 }

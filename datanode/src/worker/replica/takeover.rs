@@ -14,8 +14,9 @@ use twofold_proto::{
 use super::{
     outcomes::OUTCOMES_IN_MESSAGE,
     partition::{Parked, Part},
+    write_sets::WriteSets,
 };
-use crate::worker::{Worker, participant::Origin, tasks::Task};
+use crate::worker::{Worker, context::Context, participant::Origin, tasks::Task};
 
 /// What a worker must know of other incarnations before it takes a partition over.
 #[derive(Debug, Default)]
@@ -28,30 +29,37 @@ pub(in crate::worker) struct Takeover {
     known_lives: BTreeMap<NodeId, Incarnation>,
 }
 
-impl Worker {
+impl Takeover {
     /// Members of the group that the view dropped may hold a lease until the node says that they are fenced. And what is committed
     /// without one that was counted may be committed here alone.
-    pub(super) fn remember_unfenced(&mut self, before: &View) {
-        let buddies: BTreeSet<NodeId> = before.replica_peers(&self.cx.config, self.cx.own.node).collect();
+    pub(super) fn remember_unfenced(&mut self, cx: &Context, write_sets: &mut WriteSets, before: &View) {
+        let buddies: BTreeSet<NodeId> = before.replica_peers(&cx.config, cx.own.node).collect();
         for member in &before.members {
             let life = Life { node: member.node, incarnation: member.incarnation };
-            let dropped = !self.cx.membership.view().contains(member.node, member.incarnation);
+            let dropped = !cx.membership.view().contains(member.node, member.incarnation);
             if !dropped || !buddies.contains(&member.node) {
                 continue;
             }
-            if !self.takeover.fenced.contains(&life) {
-                self.takeover.unfenced.insert(life);
+            if !self.fenced.contains(&life) {
+                self.unfenced.insert(life);
             }
             if member.state >= MemberState::Ready {
-                self.write_sets.bereaved = self.cx.membership.view().number;
+                write_sets.bereaved = cx.membership.view().number;
             }
         }
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipFence) {
-            self.takeover.unfenced.clear();
+        if cx.mutated(crate::mutation::Mutation::SkipFence) {
+            self.unfenced.clear();
         }
     }
 
+    fn is_same_life(&self, cx: &Context, node: NodeId) -> bool {
+        let now = cx.membership.view().member(node).map(|member| member.incarnation);
+        self.known_lives.get(&node).copied() == now
+    }
+}
+
+impl Worker {
     /// A life holds no lease any more.
     pub(in crate::worker) fn on_fenced(&mut self, life: Life) {
         self.takeover.fenced.insert(life);
@@ -75,13 +83,14 @@ impl Worker {
             let primary = self.cx.membership.map().primary(partition);
             let before = std::mem::replace(&mut self.cx.partitions.get_mut(partition).primary, primary);
             // The life counts too: a primary that came back under its id is another.
-            let same_life =
-                before.is_none_or(|before| before == self.cx.own || self.is_same_life(before.node));
+            let same_life = before.is_none_or(|before| {
+                before == self.cx.own || self.takeover.is_same_life(&self.cx, before.node)
+            });
             let moved = before != primary || !same_life;
             if moved {
                 changed.insert(partition);
             }
-            if !self.is_replica(partition) {
+            if !self.cx.is_replica(partition) {
                 if held.contains(partition) {
                     self.leave_partition(partition, previous);
                 }
@@ -90,18 +99,18 @@ impl Worker {
             if !held.contains(partition) {
                 self.cx.partitions.get_mut(partition).changed = self.cx.membership.view().number;
             }
-            self.update_replicas(partition, moved);
+            update_replicas(&mut self.cx, partition, moved);
             if moved {
                 let decided = recent.remove(&partition).unwrap_or_default();
                 self.primary_changed(partition, before, primary, decided, &mut words);
             } else if primary == Some(self.cx.own) {
-                self.replicas_changed(partition);
+                replicas_changed(&mut self.cx, &mut self.write_sets, partition);
             }
         }
         self.copies.retain(|link, partition| self.cx.partitions[partition].has_replica(link));
         // While this node loads nothing may be written over what it has.
         if self.redo.is_loaded() {
-            self.send_replica_states(words);
+            send_replica_states(&mut self.cx, words);
         }
         self.takeover.known_lives = self
             .cx
@@ -112,38 +121,6 @@ impl Worker {
             .map(|member| (member.node, member.incarnation))
             .collect();
         changed
-    }
-
-    pub(super) fn send_replica_states(
-        &mut self,
-        words: BTreeMap<Endpoint, Vec<(PartitionId, ReplicaState)>>,
-    ) {
-        for (primary, word) in words {
-            let Some(&link) = self.cx.peers.data_links().get(&primary) else { continue };
-            for order in split_words(self.cx.membership.view().number, word) {
-                self.send_control(link, Kind::ReplicaStateOrd, &order);
-            }
-        }
-    }
-
-    fn is_same_life(&self, node: NodeId) -> bool {
-        let now = self.cx.membership.view().member(node).map(|member| member.incarnation);
-        self.takeover.known_lives.get(&node).copied() == now
-    }
-
-    fn update_replicas(&mut self, partition: PartitionId, moved: bool) {
-        let state = self.cx.partitions.get_mut(partition);
-        let before = std::mem::take(&mut state.replicas);
-        for replica in self.cx.membership.map().replicas(partition) {
-            let Some(&link) = self.cx.peers.data_links().get(&replica.endpoint) else { continue };
-            // Who joins copies anew from a new primary, and goes on with one that stays.
-            let kept = before.iter().find(|(other, _)| *other == link && !moved);
-            let part = match replica.state {
-                MemberState::Syncing => kept.map_or(Part::None, |(_, part)| (*part).min(Part::Included)),
-                MemberState::Ready | MemberState::Up => Part::Counts,
-            };
-            state.replicas.push((link, part));
-        }
     }
 
     fn primary_changed(
@@ -174,7 +151,7 @@ impl Worker {
             let state = self.cx.partitions.get_mut(partition);
             state.handover.since = view;
             state.handover.missing = others;
-            self.take_early_states(partition);
+            take_early_states(&mut self.cx, partition);
         } else if self.cx.membership.state() >= Some(MemberState::Ready) {
             let open = self.cx.partitions[partition]
                 .open
@@ -187,7 +164,7 @@ impl Worker {
                 words.entry(primary).or_default().push((partition, word));
             }
         } else {
-            self.renew_copy(partition);
+            self.copies.renew_copy(&mut self.cx, &mut self.write_sets, partition);
         }
     }
 
@@ -209,30 +186,15 @@ impl Worker {
                 !matches!(local.origin, Origin::Coordinated(_))
             };
             if let Some(local) = local.filter(independent) {
-                let handed = self.hand_over_independent(local);
-                self.coordinate_independent(handed, &header);
+                let handed = self.participant.hand_over_independent(local);
+                self.coordinator.coordinate_independent(&mut self.cx, handed, &header);
             }
         }
         for slot in self.write_sets.unapplied.of(partition) {
             self.write_sets.slab.get_mut(slot).expect("queued write sets exist").step_down();
         }
-        self.lose_partition(partition);
+        self.participant.lose_partition(&mut self.cx, &mut self.write_sets, partition);
         self.copies.retain(|_, copied| copied != partition);
-    }
-
-    /// Still its primary, with other replicas: those that left are not waited for, and those that count now are.
-    fn replicas_changed(&mut self, partition: PartitionId) {
-        let view = self.cx.membership.view().clone();
-        self.cx.partitions.get_mut(partition).handover.missing.retain(|&node| view.counts(node));
-        if !self.cx.partitions.serves(partition) {
-            return;
-        }
-        let open = self.cx.partitions[partition].open.clone();
-        for slot in open {
-            if self.write_sets.get(slot).is_some_and(|write_set| !write_set.confirmed) {
-                self.await_confirmation(slot);
-            }
-        }
     }
 
     /// The word of another replica (`ReplicaStateOrd`).
@@ -250,18 +212,9 @@ impl Worker {
                 }
                 _ => _ = state.handover.states.insert(node, (order.view, word)),
             }
-            self.take_early_states(partition);
+            take_early_states(&mut self.cx, partition);
             self.try_serve(partition);
         }
-    }
-
-    /// Counts the words that came under a view at least as new as that which made this worker the primary.
-    fn take_early_states(&mut self, partition: PartitionId) {
-        let state = self.cx.partitions.get_mut(partition);
-        let since = state.handover.since;
-        state.handover.states.retain(|_, (view, _)| *view >= since);
-        let states = &state.handover.states;
-        state.handover.missing.retain(|node| states.get(node).is_none_or(|(_, word)| word.goes_on));
     }
 
     pub(in crate::worker) fn try_serve_all(&mut self) {
@@ -295,18 +248,18 @@ impl Worker {
             self.cx.pacing.postpone_takeovers();
             return;
         }
-        self.finish_releases(partition);
+        self.participant.finish_releases(&mut self.cx, partition);
         self.cx.counters.takeovers += 1;
-        self.succeed_source(partition);
-        self.reconcile(partition);
-        self.rebuild_locks(partition);
+        self.moves.succeed_source(&mut self.cx, partition);
+        reconcile(&mut self.cx, &self.write_sets, partition);
+        self.participant.rebuild_locks(&mut self.cx, &mut self.write_sets, partition);
         self.cx.partitions.begin_serving(partition);
         self.coordinator.restart_backfill(partition);
         let open = self.cx.partitions[partition].open.clone();
         for slot in open {
-            self.await_confirmation(slot);
+            self.write_sets.await_confirmation(&mut self.cx, slot);
             let header = self.write_sets.get(slot).expect("open").header;
-            if !header.refusal && !self.is_coordinator_alive(&header.coordinator) {
+            if !header.refusal && !self.cx.is_coordinator_alive(&header.coordinator) {
                 self.doubt(slot);
             }
         }
@@ -314,7 +267,7 @@ impl Worker {
             match parked {
                 // What a TC said that has left the view meanwhile does not count.
                 Parked::Prepare(coordinator, ..) | Parked::Decide(coordinator, _)
-                    if !self.is_coordinator_alive(&coordinator) => {}
+                    if !self.cx.is_coordinator_alive(&coordinator) => {}
                 Parked::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
                 Parked::Decide(coordinator, request) => self.on_decide(coordinator, request),
                 Parked::Outcome(link, request) => self.cx.tasks.push_back(Task::Outcome { link, request }),
@@ -327,69 +280,12 @@ impl Worker {
     fn learn_decisions(&mut self, partition: PartitionId) {
         let states = std::mem::take(&mut self.cx.partitions.get_mut(partition).handover.states);
         for &(number, transaction, outcome) in states.values().flat_map(|(_, state)| &state.decided) {
-            let Some(slot) = self.find_numbered(partition, number) else { continue };
+            let Some(slot) = self.write_sets.find_numbered(&self.cx, partition, number) else { continue };
             if self.write_sets.get(slot).expect("open").header.transaction == transaction {
                 self.close(slot, outcome);
             }
         }
         self.cx.partitions.get_mut(partition).handover.states = states;
-    }
-
-    /// Makes the replicas agree, after [`Worker::learn_decisions`]. This replica is the truth: what others have open and it does
-    /// not is decided, or dropped; what it has open and they do not is sent.
-    fn reconcile(&mut self, partition: PartitionId) {
-        let states = std::mem::take(&mut self.cx.partitions.get_mut(partition).handover.states);
-        let replicas = self.cx.membership.map().replicas(partition).to_vec();
-        let open: Vec<u32> = self.cx.partitions[partition].open.iter().copied().collect();
-        // Who is joining gets a copy.
-        for replica in replicas.into_iter().filter(|replica| replica.state >= MemberState::Ready) {
-            let Some(&link) = self.cx.peers.data_links().get(&replica.endpoint) else { continue };
-            let theirs = states.get(&replica.endpoint.node).map_or(&[][..], |(_, theirs)| &theirs.open);
-            for &(number, transaction) in theirs {
-                self.tell_decision(link, partition, number, transaction);
-            }
-            for &slot in &open {
-                let write_set = self.write_sets.get(slot).expect("open");
-                let header = &write_set.header;
-                if theirs.contains(&(header.number, header.transaction)) {
-                    continue;
-                }
-                if let Some(link) = self.cx.links.get_mut(link) {
-                    link.send(Kind::WriteSetReq as u8, 0, |out| write_set.encode(out));
-                }
-            }
-            if let Some(link) = self.cx.links.get_mut(link) {
-                link.want_acknowledgement();
-            }
-        }
-        for slot in open {
-            let prepared = self.write_sets.get(slot).expect("open").header.prepared;
-            self.cx.epochs.open(prepared);
-        }
-    }
-
-    /// Says what became of a write set that another replica has open, unless it is open here too.
-    fn tell_decision(
-        &mut self,
-        link: LinkId,
-        partition: PartitionId,
-        number: u64,
-        transaction: TransactionId,
-    ) {
-        let open = self.find_numbered(partition, number).and_then(|slot| self.write_sets.get(slot));
-        if open.is_some_and(|open| open.header.transaction == transaction) {
-            return;
-        }
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::ForgetOutcomes) {
-            return;
-        }
-        // A write set that this replica lacks was never confirmed: to drop it is to refuse it.
-        let outcome = self.cx.outcomes.find(partition, transaction).unwrap_or(Outcome::Aborted);
-        let order = DecideOrd { partition, number, transaction, outcome };
-        if let Some(link) = self.cx.links.get_mut(link) {
-            link.send(Kind::DecideOrd as u8, 0, |out| order.encode(out));
-        }
     }
 
     /// Stops replicating a partition whose move was completed or cancelled by the view that follows `before`.
@@ -401,12 +297,17 @@ impl Worker {
         *state.handover = Default::default();
         for slot in std::mem::take(&mut state.open) {
             let write_set = self.write_sets.slab.remove(slot).expect("it was open");
-            self.finish_write_set(write_set, Outcome::Aborted);
+            self.write_sets.finish_write_set(
+                &mut self.cx,
+                &mut self.participant,
+                write_set,
+                Outcome::Aborted,
+            );
         }
         self.copies.stop_pulling(partition);
         let was_owner = before.batch().is_some_and(|batch| batch.phase == Phase::Switched);
         #[cfg(feature = "mutations")]
-        let was_owner = was_owner && !self.mutated(crate::mutation::Mutation::FreePinnedPartitions);
+        let was_owner = was_owner && !self.cx.mutated(crate::mutation::Mutation::FreePinnedPartitions);
         self.reclaim.depart(partition, if was_owner { self.moves.switched() } else { ViewNumber::default() });
     }
 }
@@ -438,4 +339,113 @@ pub(in crate::worker) fn split_words(
         orders.push(ReplicaStateOrd { view, partitions });
     }
     orders
+}
+
+pub(super) fn send_replica_states(
+    cx: &mut Context,
+    words: BTreeMap<Endpoint, Vec<(PartitionId, ReplicaState)>>,
+) {
+    for (primary, word) in words {
+        let Some(&link) = cx.peers.data_links().get(&primary) else { continue };
+        for order in split_words(cx.membership.view().number, word) {
+            cx.send_control(link, Kind::ReplicaStateOrd, &order);
+        }
+    }
+}
+
+fn update_replicas(cx: &mut Context, partition: PartitionId, moved: bool) {
+    let state = cx.partitions.get_mut(partition);
+    let before = std::mem::take(&mut state.replicas);
+    for replica in cx.membership.map().replicas(partition) {
+        let Some(&link) = cx.peers.data_links().get(&replica.endpoint) else { continue };
+        // Who joins copies anew from a new primary, and goes on with one that stays.
+        let kept = before.iter().find(|(other, _)| *other == link && !moved);
+        let part = match replica.state {
+            MemberState::Syncing => kept.map_or(Part::None, |(_, part)| (*part).min(Part::Included)),
+            MemberState::Ready | MemberState::Up => Part::Counts,
+        };
+        state.replicas.push((link, part));
+    }
+}
+
+/// Still its primary, with other replicas: those that left are not waited for, and those that count now are.
+fn replicas_changed(cx: &mut Context, write_sets: &mut WriteSets, partition: PartitionId) {
+    let view = cx.membership.view().clone();
+    cx.partitions.get_mut(partition).handover.missing.retain(|&node| view.counts(node));
+    if !cx.partitions.serves(partition) {
+        return;
+    }
+    let open = cx.partitions[partition].open.clone();
+    for slot in open {
+        if write_sets.get(slot).is_some_and(|write_set| !write_set.confirmed) {
+            write_sets.await_confirmation(cx, slot);
+        }
+    }
+}
+
+/// Counts the words that came under a view at least as new as that which made this worker the primary.
+fn take_early_states(cx: &mut Context, partition: PartitionId) {
+    let state = cx.partitions.get_mut(partition);
+    let since = state.handover.since;
+    state.handover.states.retain(|_, (view, _)| *view >= since);
+    let states = &state.handover.states;
+    state.handover.missing.retain(|node| states.get(node).is_none_or(|(_, word)| word.goes_on));
+}
+
+/// Makes the replicas agree, after [`Worker::learn_decisions`]. This replica is the truth: what others have open and it does
+/// not is decided, or dropped; what it has open and they do not is sent.
+fn reconcile(cx: &mut Context, write_sets: &WriteSets, partition: PartitionId) {
+    let states = std::mem::take(&mut cx.partitions.get_mut(partition).handover.states);
+    let replicas = cx.membership.map().replicas(partition).to_vec();
+    let open: Vec<u32> = cx.partitions[partition].open.iter().copied().collect();
+    // Who is joining gets a copy.
+    for replica in replicas.into_iter().filter(|replica| replica.state >= MemberState::Ready) {
+        let Some(&link) = cx.peers.data_links().get(&replica.endpoint) else { continue };
+        let theirs = states.get(&replica.endpoint.node).map_or(&[][..], |(_, theirs)| &theirs.open);
+        for &(number, transaction) in theirs {
+            tell_decision(cx, write_sets, link, partition, number, transaction);
+        }
+        for &slot in &open {
+            let write_set = write_sets.get(slot).expect("open");
+            let header = &write_set.header;
+            if theirs.contains(&(header.number, header.transaction)) {
+                continue;
+            }
+            if let Some(link) = cx.links.get_mut(link) {
+                link.send(Kind::WriteSetReq as u8, 0, |out| write_set.encode(out));
+            }
+        }
+        if let Some(link) = cx.links.get_mut(link) {
+            link.want_acknowledgement();
+        }
+    }
+    for slot in open {
+        let prepared = write_sets.get(slot).expect("open").header.prepared;
+        cx.epochs.open(prepared);
+    }
+}
+
+/// Says what became of a write set that another replica has open, unless it is open here too.
+fn tell_decision(
+    cx: &mut Context,
+    write_sets: &WriteSets,
+    link: LinkId,
+    partition: PartitionId,
+    number: u64,
+    transaction: TransactionId,
+) {
+    let open = write_sets.find_numbered(cx, partition, number).and_then(|slot| write_sets.get(slot));
+    if open.is_some_and(|open| open.header.transaction == transaction) {
+        return;
+    }
+    #[cfg(feature = "mutations")]
+    if cx.mutated(crate::mutation::Mutation::ForgetOutcomes) {
+        return;
+    }
+    // A write set that this replica lacks was never confirmed: to drop it is to refuse it.
+    let outcome = cx.outcomes.find(partition, transaction).unwrap_or(Outcome::Aborted);
+    let order = DecideOrd { partition, number, transaction, outcome };
+    if let Some(link) = cx.links.get_mut(link) {
+        link.send(Kind::DecideOrd as u8, 0, |out| order.encode(out));
+    }
 }

@@ -16,7 +16,11 @@ use super::{
     apply::{Applying, Unapplied},
     doubt::Doubt,
 };
-use crate::worker::{Worker, ahead::IMAGE_BYTES_MAX, context::Action, slab::Slab};
+use crate::worker::{
+    ahead::IMAGE_BYTES_MAX,
+    context::{Action, Context},
+    slab::Slab,
+};
 
 /// A write set that is not decided, or not applied yet: the same at the primary and at replicas.
 ///
@@ -273,68 +277,66 @@ impl WriteSets {
     pub fn remembered(&self) -> ViewNumber {
         self.remembered
     }
-}
 
-impl Worker {
     /// Adds a write set to its partition's open ones.
-    pub(in crate::worker) fn open_write_set(&mut self, write_set: Box<WriteSet>) -> u32 {
+    pub fn open_write_set(&mut self, cx: &mut Context, write_set: Box<WriteSet>) -> u32 {
         let header = write_set.header;
-        self.cx.epochs.note_write(header.stamp);
-        let slot = self.write_sets.slab.insert(write_set);
-        self.cx.partitions.get_mut(header.partition).open.push(slot);
+        cx.epochs.note_write(header.stamp);
+        let slot = self.slab.insert(write_set);
+        cx.partitions.get_mut(header.partition).open.push(slot);
         slot
     }
 
     /// The write sets of a partition that are open, or committed and not applied yet.
-    pub(in crate::worker) fn unapplied_in(&self, partition: PartitionId) -> impl Iterator<Item = u32> {
-        self.cx.partitions[partition].open.iter().copied().chain(self.write_sets.unapplied.of(partition))
+    pub fn unapplied_in(&self, cx: &Context, partition: PartitionId) -> impl Iterator<Item = u32> {
+        cx.partitions[partition].open.iter().copied().chain(self.unapplied.of(partition))
     }
 
-    pub(in crate::worker) fn find_numbered(&self, partition: PartitionId, number: u64) -> Option<u32> {
-        let open = &self.cx.partitions[partition].open;
-        let is = |slot: &u32| self.write_sets.get(*slot).is_some_and(|set| set.header.number == number);
+    pub fn find_numbered(&self, cx: &Context, partition: PartitionId, number: u64) -> Option<u32> {
+        let open = &cx.partitions[partition].open;
+        let is = |slot: &u32| self.get(*slot).is_some_and(|set| set.header.number == number);
         open.iter().copied().find(is)
     }
 
-    pub(in crate::worker) fn find_write_set(
+    pub fn find_write_set(
         &self,
+        cx: &Context,
         partition: PartitionId,
         transaction: TransactionId,
     ) -> Option<u32> {
-        let open = &self.cx.partitions[partition].open;
-        let is =
-            |slot: &u32| self.write_sets.get(*slot).is_some_and(|set| set.header.transaction == transaction);
+        let open = &cx.partitions[partition].open;
+        let is = |slot: &u32| self.get(*slot).is_some_and(|set| set.header.transaction == transaction);
         open.iter().copied().find(is)
     }
 
     /// Whether the client of an open write set may have heard «committed» already: its TC is or was another worker, or
     /// may tell it when this partition's decision is still to come.
-    pub(in crate::worker) fn may_be_committed(&self, slot: u32) -> bool {
-        self.write_sets.get(slot).is_some_and(|write_set| {
+    pub fn may_be_committed(&self, cx: &Context, slot: u32) -> bool {
+        self.get(slot).is_some_and(|write_set| {
             write_set.header.participants > 1
-                || write_set.header.coordinator != self.coordinator_here()
+                || write_set.header.coordinator != cx.coordinator_here()
                 || write_set.applying().is_some()
         })
     }
 
     /// The open write sets of a partition that may be committed already.
-    pub(in crate::worker) fn uncertain_in(&self, partition: PartitionId) -> Vec<u32> {
-        self.unapplied_in(partition).filter(|&slot| self.may_be_committed(slot)).collect()
+    pub fn uncertain_in(&self, cx: &Context, partition: PartitionId) -> Vec<u32> {
+        self.unapplied_in(cx, partition).filter(|&slot| self.may_be_committed(cx, slot)).collect()
     }
 
     /// The open write sets of all partitions served here that may be committed already and have rows of this table.
-    pub(in crate::worker) fn uncertain_of(&self, table: TableId) -> Vec<u32> {
-        let open = self.write_sets.iter().filter(|(slot, write_set)| {
-            self.cx.partitions.serves(write_set.header.partition)
-                && self.may_be_committed(*slot)
+    pub fn uncertain_of(&self, cx: &Context, table: TableId) -> Vec<u32> {
+        let open = self.iter().filter(|(slot, write_set)| {
+            cx.partitions.serves(write_set.header.partition)
+                && self.may_be_committed(cx, *slot)
                 && write_set.may_write(table)
         });
         open.map(|(slot, _)| slot).collect()
     }
 
-    pub(in crate::worker) fn check_write_sets(&self) {
-        for (slot, write_set) in self.write_sets.iter() {
-            let is_listed = self.unapplied_in(write_set.header.partition).any(|other| other == slot);
+    pub fn check_write_sets(&self, cx: &Context) {
+        for (slot, write_set) in self.iter() {
+            let is_listed = self.unapplied_in(cx, write_set.header.partition).any(|other| other == slot);
             assert!(is_listed, "a write set is not in its partition's list: {write_set:?}");
         }
     }

@@ -31,7 +31,7 @@ fn who_joins_copies_no_faster_than_its_disk_writes() {
     cluster.slow_disk = Some(0);
     let rows = vec![0; 200 << 10];
     let Node { worker, effects } = &mut cluster.nodes[0];
-    (0..100).for_each(|_| worker.log_rows(PartitionId(0), &rows));
+    (0..100).for_each(|_| worker.redo.log_rows(&mut worker.cx, &worker.moves, PartitionId(0), &rows));
     effects.append(&mut worker.cx.effects);
     cluster.adopt(view);
     cluster.epoch(7);

@@ -21,7 +21,8 @@ fn a_snapshot_cannot_read_a_table_whose_publication_only_its_client_knows() {
     cluster.send(0, Kind::PinReq, &pin);
     let client = cluster.link(0, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
     let check = |cluster: &Cluster| {
-        cluster.nodes[0].worker.check_target(client, 1, schema().id, None).map_err(|error| error.code)
+        let worker = &cluster.nodes[0].worker;
+        worker.snapshots.check_target(&worker.cx, client, 1, schema().id, None).map_err(|error| error.code)
     };
     assert_eq!(check(&cluster), Ok(()));
 

@@ -34,8 +34,8 @@ impl Worker {
         }
         self.cx.tables.catalog_version = catalog.version;
         self.cx.counters.catalogs += 1;
-        self.mark_catalog();
-        self.promote_all();
+        self.marks.mark_catalog(&mut self.cx, &mut self.redo);
+        self.batches.promote_all(&mut self.cx, &mut self.participant, &mut self.write_sets);
         self.cx.tables.next_table = catalog.next_table;
         let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
         let dropped: Vec<_> = self.cx.tables.ids().filter(|id| !known.contains(id)).collect();
@@ -53,7 +53,7 @@ impl Worker {
             let (known, parts) = (self.cx.tables.get(table.id), catalog.parts.get(&table.id).copied());
             let (is_closed, role) = (catalog.closed.contains_key(&table.id), catalog.role(table.id));
             #[cfg(feature = "mutations")]
-            let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
+            let is_closed = is_closed && !self.cx.mutated(crate::mutation::Mutation::WriteClosedTable);
             if known.is_none_or(|schema| {
                 *schema.table() != *table
                     || schema.parts() != parts
@@ -71,9 +71,9 @@ impl Worker {
                 let next = schema.next().filter(|_| version > schema.version).cloned();
                 let schema = next.unwrap_or_else(|| Arc::new(schema));
                 if schema.is_on_disk() && !self.cx.store.is_disk_table(schema.id) {
-                    self.admit_all_rows();
+                    self.cold.admit_all_rows();
                 }
-                self.define(schema, is_internal);
+                self.cx.define(schema, is_internal);
             }
         }
         for table in dropped {
@@ -86,14 +86,14 @@ impl Worker {
         for table in heard.into_iter().filter(|table| !self.cx.tables.contains(*table)) {
             self.cx.store.drop_table(table);
         }
-        self.find_unentered();
-        self.find_redis_databases();
-        self.find_caches();
+        self.coordinator.find_unentered(&mut self.cx);
+        self.redis.find_redis_databases(&mut self.cx);
+        self.eviction.find_caches(&mut self.cx, &self.redis);
         self.snapshots.set_parts(&catalog.parts);
-        self.note_readable();
-        self.tell_node(Word::Catalog(catalog.version));
+        self.snapshots.note_readable(&self.cx);
+        self.cx.tell_node(Word::Catalog(catalog.version));
         // What there is to build is built at the ticks.
-        self.build_indexes(0);
+        self.ticker.build_indexes(&mut self.cx, 0);
     }
 
     /// The table is dropped. Who has locked rows of it and is not prepared loses all that it has: else the rest would be committed without
@@ -122,7 +122,13 @@ impl Worker {
         }
         for (slot, partition) in users {
             if self.participant.locals().get(slot).is_some_and(|local| local.is_open(partition)) {
-                self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text.clone()));
+                self.participant.take_locks(
+                    &mut self.cx,
+                    &mut self.write_sets,
+                    slot,
+                    partition,
+                    Error::new(ErrorCode::StaleSchema, text.clone()),
+                );
             }
         }
     }
@@ -164,9 +170,9 @@ impl Worker {
             changes.withdrawn.extend(going.filter_map(|index| index.entries));
         }
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
+        if self.cx.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
             self.cx.tables.changes.changed.clear();
-        } else if self.mutated(crate::mutation::Mutation::KeepHolders) {
+        } else if self.cx.mutated(crate::mutation::Mutation::KeepHolders) {
             return;
         }
         if !redefined.is_empty() {
@@ -189,7 +195,13 @@ impl Worker {
                     "table `{}`, which the transaction uses, was changed",
                     self.cx.tables[table].name
                 );
-                self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text));
+                self.participant.take_locks(
+                    &mut self.cx,
+                    &mut self.write_sets,
+                    slot,
+                    partition,
+                    Error::new(ErrorCode::StaleSchema, text),
+                );
             }
         }
     }
@@ -201,6 +213,6 @@ impl Worker {
             |id: &TableId| catalog.first_ids.contains_key(id) && !self.cx.tables.contains(*id);
         let successor =
             catalog.table(&self.cx.tables[dropped].name).map(|table| table.id).filter(is_replacement);
-        self.pass_on_table_locks(dropped, successor);
+        self.participant.pass_on_table_locks(&mut self.cx, dropped, successor);
     }
 }

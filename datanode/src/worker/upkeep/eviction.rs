@@ -23,8 +23,10 @@ use twofold_storage::{
 
 use crate::worker::{
     Worker,
-    context::{COMPACTION_PERCENT, TARGET_PERCENT},
-    redis::ValuePages,
+    cold::Cold,
+    context::{COMPACTION_PERCENT, Context, TARGET_PERCENT},
+    participant::ParticipantState,
+    redis::{Redis, ValuePages},
 };
 
 const BIAS_PERCENT_MAX: u64 = 3;
@@ -85,6 +87,117 @@ impl Eviction {
     pub fn counts(&self) -> &BTreeMap<TableId, u64> {
         &self.counts
     }
+
+    /// Follows a new catalog.
+    pub fn find_caches(&mut self, cx: &mut Context, redis: &Redis) {
+        let caches = cx.tables.plans().filter(|plan| plan.is_cache).map(|plan| &plan.schema);
+        let counts = &mut self.counts;
+        *counts = caches.map(|schema| (schema.id, counts.get(&schema.id).copied().unwrap_or(0))).collect();
+        let tables: Vec<TableId> = counts.keys().copied().collect();
+        if tables.is_empty() {
+            *self = Eviction::default();
+        }
+        let pages = tables.iter().filter_map(|&table| redis.page_table(table)).collect();
+        cx.store.set_caches(tables, pages);
+        (self.is_exhausted, self.progressed) = (false, self.visits);
+    }
+
+    #[inline]
+    fn has_caches(&self, cx: &Context) -> bool {
+        !self.counts.is_empty() && cx.version >= ClusterVersion::V12
+    }
+
+    /// Asks for memory for a write of this size. Returns false if eviction cannot provide it.
+    pub fn request_eviction(&self, cx: &Context, bytes: usize) -> bool {
+        let Eviction { wanted, has_work, is_exhausted, .. } = self;
+        let can_help =
+            self.has_caches(cx) && !is_exhausted && cx.demand(bytes) < cx.memory_share(TARGET_PERCENT);
+        if can_help {
+            wanted.set(wanted.get().max(bytes).max(1));
+            has_work.set(true);
+        }
+        can_help
+    }
+
+    /// Whether an operation of a transaction must wait for evictions. Unlike an autocommit write, it would not be retried.
+    #[inline]
+    pub fn awaits_eviction(&self, cx: &Context, operation: &OperationRef<'_>) -> bool {
+        let bytes = operation.key.len() + operation.body.len();
+        self.has_caches(cx)
+            && operation.writes()
+            && operation.kind != OperationKind::Delete
+            && !cx.has_margin(bytes)
+            && self.request_eviction(cx, bytes)
+    }
+
+    /// Buddies store the same rows, so the one that reached the target first would evict all of its own partitions and the
+    /// other none. A worker whose partitions have less than their share of the cache therefore raises its target.
+    fn continue_census(&mut self, cx: &mut Context, cold: &Cold) {
+        let mut census = std::mem::take(&mut self.census);
+        let end = census.next.saturating_add(MEASURED_PARTITIONS).min(cx.config.partitions);
+        for partition in (census.next..end).map(PartitionId).filter(|&partition| cx.is_replica(partition)) {
+            let (bytes, served) =
+                (cx.store.cache_bytes(partition), u64::from(cx.partitions.serves(partition)));
+            census.partitions += 1;
+            census.bytes += bytes;
+            census.served_partitions += served;
+            census.served_bytes += served * bytes;
+        }
+        if end < cx.config.partitions {
+            self.census = Census { next: end, ..census };
+            return;
+        }
+        self.cache_bytes = census.bytes;
+        let fair = census.bytes * census.served_partitions / census.partitions.max(1);
+        let most = cx.memory_share(BIAS_PERCENT_MAX) as i64;
+        self.bias = ((fair as i64 - census.served_bytes as i64) / 4).clamp(-most, most);
+        let free = cx
+            .memory_share(TARGET_PERCENT)
+            .saturating_sub(cx.store.live_bytes() - cold.spare_cache_bytes(cx));
+        cx.store.set_cache_capacity(census.bytes + free);
+    }
+
+    /// Records that a housekeeping transaction will free this much memory.
+    pub fn expect_freed(&mut self, cx: &Context, slot: u32, id: TransactionId, bytes: u64) {
+        if self.has_caches(cx) {
+            self.in_flight.push_back((slot, id, bytes));
+            self.in_flight_bytes += bytes;
+        }
+    }
+
+    /// The bytes to evict, beyond the deletions in flight.
+    fn excess(&mut self, cx: &Context, participant: &ParticipantState, cold: &Cold) -> u64 {
+        while let Some(&(slot, id, bytes)) = self.in_flight.front()
+            && participant.locals().get(slot).is_none_or(|local| local.id != id)
+        {
+            self.in_flight.pop_front();
+            self.in_flight_bytes -= bytes;
+        }
+        let target = cx.memory_share(TARGET_PERCENT).saturating_add_signed(self.bias);
+        let needed = cx.store.live_bytes() - cold.spare_cache_bytes(cx) + cx.demand(self.wanted.get());
+        let excess = needed.saturating_sub(target).max(cx.store.bytes_beyond_ids(COMPACTION_PERCENT));
+        let orphaned: u64 = self.orphans.iter().map(|pages| pages.bytes).sum();
+        excess.saturating_sub(self.in_flight_bytes + orphaned)
+    }
+
+    fn take_sample(&mut self, cx: &Context) -> Vec<Candidate> {
+        let (mut sample, partitions) =
+            (Vec::with_capacity(SAMPLE_ROWS + PARTITION_ROWS), cx.config.partitions);
+        for _ in 0..partitions {
+            self.visits += 1;
+            let round = (self.visits / u64::from(partitions)) as u32;
+            let partition = PartitionId((self.visits % u64::from(partitions)) as u16);
+            if cx.partitions.serves(partition) {
+                // Multiples of the golden ratio cover the tags evenly.
+                let tag = round.wrapping_add(partition.0.into()).wrapping_mul(0x9e37_79b9);
+                cx.store.sample(partition, tag, PARTITION_ROWS, &mut sample);
+            }
+            if sample.len() >= SAMPLE_ROWS {
+                break;
+            }
+        }
+        sample
+    }
 }
 
 /// A measurement of the cache tables in progress.
@@ -98,125 +211,37 @@ struct Census {
 }
 
 impl Worker {
-    /// Follows a new catalog.
-    pub(in crate::worker) fn find_caches(&mut self) {
-        let caches = self.cx.tables.plans().filter(|plan| plan.is_cache).map(|plan| &plan.schema);
-        let counts = &mut self.eviction.counts;
-        *counts = caches.map(|schema| (schema.id, counts.get(&schema.id).copied().unwrap_or(0))).collect();
-        let tables: Vec<TableId> = counts.keys().copied().collect();
-        if tables.is_empty() {
-            self.eviction = Eviction::default();
-        }
-        let pages = tables.iter().filter_map(|&table| self.page_table(table)).collect();
-        self.cx.store.set_caches(tables, pages);
-        (self.eviction.is_exhausted, self.eviction.progressed) = (false, self.eviction.visits);
-    }
-
-    #[inline]
-    fn has_caches(&self) -> bool {
-        !self.eviction.counts.is_empty() && self.cx.version >= ClusterVersion::V12
-    }
-
-    /// Asks for memory for a write of this size. Returns false if eviction cannot provide it.
-    pub(in crate::worker) fn request_eviction(&self, bytes: usize) -> bool {
-        let Eviction { wanted, has_work, is_exhausted, .. } = &self.eviction;
-        let can_help =
-            self.has_caches() && !is_exhausted && self.demand(bytes) < self.memory_share(TARGET_PERCENT);
-        if can_help {
-            wanted.set(wanted.get().max(bytes).max(1));
-            has_work.set(true);
-        }
-        can_help
-    }
-
-    /// Whether an operation of a transaction must wait for evictions. Unlike an autocommit write, it would not be retried.
-    #[inline]
-    pub(in crate::worker) fn awaits_eviction(&self, operation: &OperationRef<'_>) -> bool {
-        let bytes = operation.key.len() + operation.body.len();
-        self.has_caches()
-            && operation.writes()
-            && operation.kind != OperationKind::Delete
-            && !self.has_margin(bytes)
-            && self.request_eviction(bytes)
-    }
-
     pub(super) fn tick_eviction(&mut self) {
-        if self.has_caches() {
-            self.continue_census();
+        if self.eviction.has_caches(&self.cx) {
+            self.eviction.continue_census(&mut self.cx, &self.cold);
             self.evict();
         }
-    }
-
-    /// Buddies store the same rows, so the one that reached the target first would evict all of its own partitions and the
-    /// other none. A worker whose partitions have less than their share of the cache therefore raises its target.
-    fn continue_census(&mut self) {
-        let mut census = std::mem::take(&mut self.eviction.census);
-        let end = census.next.saturating_add(MEASURED_PARTITIONS).min(self.cx.config.partitions);
-        for partition in (census.next..end).map(PartitionId).filter(|&partition| self.is_replica(partition)) {
-            let (bytes, served) =
-                (self.cx.store.cache_bytes(partition), u64::from(self.cx.partitions.serves(partition)));
-            census.partitions += 1;
-            census.bytes += bytes;
-            census.served_partitions += served;
-            census.served_bytes += served * bytes;
-        }
-        if end < self.cx.config.partitions {
-            self.eviction.census = Census { next: end, ..census };
-            return;
-        }
-        self.eviction.cache_bytes = census.bytes;
-        let fair = census.bytes * census.served_partitions / census.partitions.max(1);
-        let most = self.memory_share(BIAS_PERCENT_MAX) as i64;
-        self.eviction.bias = ((fair as i64 - census.served_bytes as i64) / 4).clamp(-most, most);
-        let free = self
-            .memory_share(TARGET_PERCENT)
-            .saturating_sub(self.cx.store.live_bytes() - self.spare_cache_bytes());
-        self.cx.store.set_cache_capacity(census.bytes + free);
-    }
-
-    /// Records that a housekeeping transaction will free this much memory.
-    pub(in crate::worker) fn expect_freed(&mut self, slot: u32, id: TransactionId, bytes: u64) {
-        if self.has_caches() {
-            self.eviction.in_flight.push_back((slot, id, bytes));
-            self.eviction.in_flight_bytes += bytes;
-        }
-    }
-
-    /// The bytes to evict, beyond the deletions in flight.
-    fn excess(&mut self) -> u64 {
-        while let Some(&(slot, id, bytes)) = self.eviction.in_flight.front()
-            && self.participant.locals().get(slot).is_none_or(|local| local.id != id)
-        {
-            self.eviction.in_flight.pop_front();
-            self.eviction.in_flight_bytes -= bytes;
-        }
-        let target = self.memory_share(TARGET_PERCENT).saturating_add_signed(self.eviction.bias);
-        let needed =
-            self.cx.store.live_bytes() - self.spare_cache_bytes() + self.demand(self.eviction.wanted.get());
-        let excess = needed.saturating_sub(target).max(self.cx.store.bytes_beyond_ids(COMPACTION_PERCENT));
-        let orphaned: u64 = self.eviction.orphans.iter().map(|pages| pages.bytes).sum();
-        excess.saturating_sub(self.eviction.in_flight_bytes + orphaned)
     }
 
     /// Runs one slice of eviction and compaction.
     pub(in crate::worker) fn evict(&mut self) {
         self.eviction.has_work.set(false);
         // The memory of a dropped table is about to be free.
-        if !self.has_caches() || !self.has_lease() || !self.takes_writes() || self.cx.store.is_freeing() {
+        if !self.eviction.has_caches(&self.cx)
+            || !self.cx.has_lease()
+            || !self.redo.takes_writes(&self.cx)
+            || self.cx.store.is_freeing()
+        {
             return;
         }
         let wanted = self.eviction.wanted.get();
-        let is_fragmented = self.is_fragmented(wanted);
-        let compacts = (is_fragmented || self.eviction.compacts) && self.compact_slice(is_fragmented);
+        let is_fragmented = self.cx.is_fragmented(wanted);
+        let compacts = (is_fragmented || self.eviction.compacts)
+            && self.reclaim.compact_slice(&mut self.cx, is_fragmented);
         self.eviction.compacts = compacts;
 
         let mut orphans = std::mem::take(&mut self.eviction.orphans);
-        orphans.retain(|&pages| self.awaits_sweep(pages));
+        orphans.retain(|&pages| self.redis.awaits_sweep(pages));
         self.eviction.orphans = orphans;
         self.cx.store.record_reads();
         let (mut is_done, mut is_stuck) = (false, false);
         for _ in 0..if wanted > 0 { URGENT_SLICE_SAMPLES } else { SLICE_SAMPLES } {
-            let excess = self.excess();
+            let excess = self.eviction.excess(&self.cx, &self.participant, &self.cold);
             is_done =
                 excess == 0 || self.eviction.in_flight.len() + self.eviction.orphans.len() >= IN_FLIGHT_MAX;
             if is_done || self.evict_sample(excess) {
@@ -231,23 +256,28 @@ impl Worker {
         self.eviction.is_exhausted =
             is_stuck && !compacts && self.eviction.in_flight.is_empty() && self.eviction.orphans.is_empty();
         self.eviction.has_work.set(compacts || !(is_done || is_stuck));
-        if self.eviction.is_exhausted || is_done && self.has_margin(wanted) {
+        if self.eviction.is_exhausted || is_done && self.cx.has_margin(wanted) {
             self.eviction.wanted.set(0);
         }
     }
 
     /// Evicts the oldest rows of a new sample, until `excess` bytes are covered. Returns whether it found any.
     fn evict_sample(&mut self, mut excess: u64) -> bool {
-        let sample = self.take_sample();
+        let sample = self.eviction.take_sample(&self.cx);
         let age = |&candidate: &Candidate| {
             let (row, age) = self.cx.store.examine(candidate);
             let has_expired = row.expiry().0 != 0 && row.expiry() <= self.cx.time;
-            self.is_evictable(candidate.place, row).then_some((has_expired, age, candidate))
+            is_evictable(&self.cx, &self.participant, candidate.place, row).then_some((
+                has_expired,
+                age,
+                candidate,
+            ))
         };
         let mut ranked: Vec<_> = sample.iter().filter_map(age).collect();
         ranked.sort_by_key(|&(has_expired, age, _)| Reverse((has_expired, age)));
-        let pages =
-            |candidate: Candidate| self.pages_of(candidate.place, self.cx.store.examine(candidate).0.body());
+        let pages = |candidate: Candidate| {
+            self.redis.pages_of(&self.cx, candidate.place, self.cx.store.examine(candidate).0.body())
+        };
         let size =
             |candidate| self.cx.store.size_of(candidate) + pages(candidate).map_or(0, |pages| pages.bytes);
         let sampled_bytes: u64 = ranked.iter().map(|&(.., candidate)| size(candidate)).sum();
@@ -268,7 +298,7 @@ impl Worker {
         let before = self.eviction.in_flight.len();
         for (partition, row, bytes, pages, has_expired) in victims {
             let Some((slot, id)) = self.purge_row(partition, &row) else { continue };
-            self.expect_freed(slot, id, bytes);
+            self.eviction.expect_freed(&self.cx, slot, id, bytes);
             self.eviction.orphans.extend(pages);
             if has_expired {
                 self.cx.counters.purged += 1;
@@ -279,36 +309,22 @@ impl Worker {
         }
         self.eviction.in_flight.len() > before
     }
+}
 
-    fn take_sample(&mut self) -> Vec<Candidate> {
-        let (mut sample, partitions) =
-            (Vec::with_capacity(SAMPLE_ROWS + PARTITION_ROWS), self.cx.config.partitions);
-        for _ in 0..partitions {
-            self.eviction.visits += 1;
-            let round = (self.eviction.visits / u64::from(partitions)) as u32;
-            let partition = PartitionId((self.eviction.visits % u64::from(partitions)) as u16);
-            if self.cx.partitions.serves(partition) {
-                // Multiples of the golden ratio cover the tags evenly.
-                let tag = round.wrapping_add(partition.0.into()).wrapping_mul(0x9e37_79b9);
-                self.cx.store.sample(partition, tag, PARTITION_ROWS, &mut sample);
-            }
-            if sample.len() >= SAMPLE_ROWS {
-                break;
-            }
-        }
-        sample
-    }
-
-    /// Whether a DELETE of the row would neither wait nor fail.
-    fn is_evictable(&self, Place { table, partition, tag }: Place, row: StoredRow<'_>) -> bool {
-        let Some(schema) = self.cx.tables.get(table).filter(|schema| !schema.is_closed()) else {
-            return false;
-        };
-        let is_outside_ranges = || {
-            let versions = [CurrentRow::stored(schema, row).row];
-            self.participant.ranges().containing(schema, partition, &versions, |_, _| true).is_empty()
-        };
-        self.participant.locks().find(&LockKey { table, partition, tag, key: row.key() }).is_none()
-            && (self.participant.ranges().is_empty() || is_outside_ranges())
-    }
+/// Whether a DELETE of the row would neither wait nor fail.
+fn is_evictable(
+    cx: &Context,
+    participant: &ParticipantState,
+    Place { table, partition, tag }: Place,
+    row: StoredRow<'_>,
+) -> bool {
+    let Some(schema) = cx.tables.get(table).filter(|schema| !schema.is_closed()) else {
+        return false;
+    };
+    let is_outside_ranges = || {
+        let versions = [CurrentRow::stored(schema, row).row];
+        participant.ranges().containing(schema, partition, &versions, |_, _| true).is_empty()
+    };
+    participant.locks().find(&LockKey { table, partition, tag, key: row.key() }).is_none()
+        && (participant.ranges().is_empty() || is_outside_ranges())
 }

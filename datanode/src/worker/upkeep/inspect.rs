@@ -13,7 +13,9 @@ use twofold_storage::lock::Mode;
 
 use crate::worker::{
     Worker,
-    participant::{Local, Wait, is_search},
+    context::Context,
+    participant::{Local, ParticipantState, Wait, is_search},
+    replica::Redo,
 };
 
 /// Fragments, locks or transactions that an answer goes through: as many as a step of a scan looks at rows. Those of one partition
@@ -33,112 +35,116 @@ impl Worker {
         let mut report = Report::default();
         let rest = match subject {
             Subject::Worker => {
-                report.worker = Some(self.report());
+                report.worker = Some(report_worker(&self.cx, &self.redo));
                 None
             }
-            Subject::Fragments(from) => self.report_fragments(from, &mut report),
-            Subject::Locks(from) => self.report_locks(from, &mut report),
-            Subject::Transactions(from) => self.report_transactions(from, VISITED_MAX, &mut report),
+            Subject::Fragments(from) => report_fragments(&self.cx, from, &mut report),
+            Subject::Locks(from) => report_locks(&self.cx, &self.participant, from, &mut report),
+            Subject::Transactions(from) => {
+                self.coordinator.report_transactions(&self.cx, from, VISITED_MAX, &mut report)
+            }
             Subject::Evictions => {
                 let evictions: Vec<_> =
                     self.eviction.counts().iter().map(|(&table, &rows)| (table, rows)).collect();
-                return self.send_control(client, Kind::EvictionsConf, &(request, evictions));
+                return self.cx.send_control(client, Kind::EvictionsConf, &(request, evictions));
             }
             Subject::DiskTables => {
                 let answer =
                     (request, self.disk_table_report(), Vec::from_iter(self.cx.store.cold_rows().clone()));
-                return self.send_control(client, Kind::DiskTablesConf, &answer);
+                return self.cx.send_control(client, Kind::DiskTablesConf, &answer);
             }
         };
-        if let Some(link) = self.client_link(client) {
+        if let Some(link) = self.cx.client_link(client) {
             link.send_control(Kind::InspectConf, &InspectConf { request, rest, report });
         }
     }
+}
 
-    fn report(&self) -> WorkerReport {
-        let connected = self.cx.peers.clients().filter(|(_, client)| client.lost.is_none());
-        let clients: BTreeSet<NodeId> =
-            connected.filter_map(|(link, _)| Some(self.cx.links.get(link)?.peer().node)).collect();
-        WorkerReport {
-            view: self.cx.membership.view().number,
-            epoch: self.cx.epoch,
-            complete: self.cx.complete,
-            durable: self.redo.durable(),
-            rows: self.cx.store.rows(),
-            used_bytes: self.cx.store.resident_bytes(),
-            data_memory: self.cx.store.data_memory(),
-            pending_bytes: self.cx.memory.pending_bytes() as u64,
-            statement_bytes: self.cx.memory.statement_bytes() as u64,
-            clients: clients.into_iter().collect(),
-        }
+fn report_worker(cx: &Context, redo: &Redo) -> WorkerReport {
+    let connected = cx.peers.clients().filter(|(_, client)| client.lost.is_none());
+    let clients: BTreeSet<NodeId> =
+        connected.filter_map(|(link, _)| Some(cx.links.get(link)?.peer().node)).collect();
+    WorkerReport {
+        view: cx.membership.view().number,
+        epoch: cx.epoch,
+        complete: cx.complete,
+        durable: redo.durable(),
+        rows: cx.store.rows(),
+        used_bytes: cx.store.resident_bytes(),
+        data_memory: cx.store.data_memory(),
+        pending_bytes: cx.memory.pending_bytes() as u64,
+        statement_bytes: cx.memory.statement_bytes() as u64,
+        clients: clients.into_iter().collect(),
     }
+}
 
-    fn report_fragments(&self, from: PartitionId, report: &mut Report) -> Option<Subject> {
-        if from == PartitionId(0) {
-            report.indexes = self.cx.store.indexes().collect();
+fn report_fragments(cx: &Context, from: PartitionId, report: &mut Report) -> Option<Subject> {
+    if from == PartitionId(0) {
+        report.indexes = cx.store.indexes().collect();
+    }
+    for partition in (from.0..cx.config.partitions).map(PartitionId) {
+        if report.fragments.len() >= VISITED_MAX {
+            return Some(Subject::Fragments(partition));
         }
-        for partition in (from.0..self.cx.config.partitions).map(PartitionId) {
-            if report.fragments.len() >= VISITED_MAX {
-                return Some(Subject::Fragments(partition));
+        report.fragments.extend(cx.store.fragments(partition));
+    }
+    None
+}
+
+fn report_locks(
+    cx: &Context,
+    participant: &ParticipantState,
+    from: u32,
+    report: &mut Report,
+) -> Option<Subject> {
+    let transaction = |owner| participant.locals().get(owner).map(|local| local.id).unwrap_or_default();
+    if from == 0 {
+        report.locks.extend(participant.ranges().iter().map(|(table, owner, partition, granted)| {
+            LockReport {
+                table,
+                partition,
+                key: None,
+                exclusive: false,
+                granted,
+                transaction: transaction(owner),
             }
-            report.fragments.extend(self.cx.store.fragments(partition));
-        }
-        None
+        }));
+        report.locks.extend(participant.locals().iter().filter_map(|(_, local)| unqueued_wait(cx, local)));
     }
+    let mut bytes = 0;
+    for slot in from..participant.locks().slots() {
+        if (slot - from) as usize >= VISITED_MAX || bytes >= SCAN_BATCH_BYTES {
+            return Some(Subject::Locks(slot));
+        }
+        for (key, owner, mode, granted) in participant.locks().claims(slot) {
+            bytes += size_of::<LockReport>() + key.key.len();
+            report.locks.push(LockReport {
+                table: key.table,
+                partition: key.partition,
+                key: Some(key.key.to_vec()),
+                exclusive: mode == Mode::Exclusive,
+                granted,
+                transaction: transaction(owner),
+            });
+        }
+    }
+    None
+}
 
-    fn report_locks(&self, from: u32, report: &mut Report) -> Option<Subject> {
-        let transaction =
-            |owner| self.participant.locals().get(owner).map(|local| local.id).unwrap_or_default();
-        if from == 0 {
-            report.locks.extend(self.participant.ranges().iter().map(
-                |(table, owner, partition, granted)| LockReport {
-                    table,
-                    partition,
-                    key: None,
-                    exclusive: false,
-                    granted,
-                    transaction: transaction(owner),
-                },
-            ));
-            report
-                .locks
-                .extend(self.participant.locals().iter().filter_map(|(_, local)| self.unqueued_wait(local)));
-        }
-        let mut bytes = 0;
-        for slot in from..self.participant.locks().slots() {
-            if (slot - from) as usize >= VISITED_MAX || bytes >= SCAN_BATCH_BYTES {
-                return Some(Subject::Locks(slot));
-            }
-            for (key, owner, mode, granted) in self.participant.locks().claims(slot) {
-                bytes += size_of::<LockReport>() + key.key.len();
-                report.locks.push(LockReport {
-                    table: key.table,
-                    partition: key.partition,
-                    key: Some(key.key.to_vec()),
-                    exclusive: mode == Mode::Exclusive,
-                    granted,
-                    transaction: transaction(owner),
-                });
-            }
-        }
-        None
-    }
-
-    /// The request of a statement that waits for another transaction without being in a lock's queue, such as a write into a
-    /// locked range.
-    fn unqueued_wait(&self, local: &Local) -> Option<LockReport> {
-        let waiting = local.statement.as_ref()?.waits.as_ref()?;
-        let Wait::Decision(_) = waiting.wait else { return None };
-        let operation = local.waiting_operation()?;
-        let is_range = operation.kind == OperationKind::LockRange;
-        // A requested range lock is listed with the ranges.
-        (!is_range || is_search(&operation)).then(|| LockReport {
-            table: operation.table,
-            partition: operation.hash.partition(self.cx.config.partitions),
-            key: (!is_range).then(|| operation.key.to_vec()),
-            exclusive: operation.lock == LockMode::Exclusive,
-            granted: false,
-            transaction: local.id,
-        })
-    }
+/// The request of a statement that waits for another transaction without being in a lock's queue, such as a write into a
+/// locked range.
+fn unqueued_wait(cx: &Context, local: &Local) -> Option<LockReport> {
+    let waiting = local.statement.as_ref()?.waits.as_ref()?;
+    let Wait::Decision(_) = waiting.wait else { return None };
+    let operation = local.waiting_operation()?;
+    let is_range = operation.kind == OperationKind::LockRange;
+    // A requested range lock is listed with the ranges.
+    (!is_range || is_search(&operation)).then(|| LockReport {
+        table: operation.table,
+        partition: operation.hash.partition(cx.config.partitions),
+        key: (!is_range).then(|| operation.key.to_vec()),
+        exclusive: operation.lock == LockMode::Exclusive,
+        granted: false,
+        transaction: local.id,
+    })
 }

@@ -14,7 +14,8 @@ use twofold_proto::{
     view::View,
 };
 
-use crate::worker::Worker;
+use super::reclaim::Reclaim;
+use crate::worker::{Worker, context::Context};
 
 /// Partitions that a worker requests at once.
 const PULLED_AT_ONCE: usize = 64;
@@ -83,24 +84,22 @@ impl Moves {
     pub fn note_sent(&mut self, bytes: usize) {
         self.allowance -= bytes as i64;
     }
-}
 
-impl Worker {
     /// Adopts the batch of a new view, after its partition map.
-    pub(in crate::worker) fn adopt_batch(&mut self, before: &View) {
-        let view = self.cx.membership.view().clone();
+    pub fn adopt_batch(&mut self, cx: &Context, reclaim: &mut Reclaim, before: &View) {
+        let view = cx.membership.view().clone();
         if view.switches() != before.switches() {
-            self.moves.switched = view.number;
+            self.switched = view.number;
         }
         if view.batch() == before.batch() && view.members == before.members {
             return;
         }
-        self.moves.transit = None;
+        self.transit = None;
         if view.batch() != before.batch() {
-            self.moves.unrequested.clear();
+            self.unrequested.clear();
         }
         let (Some(topology), Some(batch), Some(group)) =
-            (&view.topology, view.batch(), self.cx.membership.group())
+            (&view.topology, view.batch(), cx.membership.group())
         else {
             return;
         };
@@ -110,17 +109,15 @@ impl Worker {
         let arriving: PartitionSet =
             batch.targets().filter(|(_, slot)| slot.group == group).map(|(partition, _)| partition).collect();
         if batch.phase == Phase::Copying && view.batch() != before.batch() {
-            self.moves.unrequested =
-                arriving.iter().filter(|&partition| self.is_replica(partition)).collect();
+            self.unrequested = arriving.iter().filter(|&partition| cx.is_replica(partition)).collect();
             // The leader's memory check assumes that free cells of any size can be used.
             if !arriving.is_empty() {
-                self.reclaim.request_compaction();
+                reclaim.request_compaction();
             }
         }
-        let own = batch
-            .targets()
-            .filter(|(partition, _)| self.cx.membership.map().primary(*partition) == Some(self.cx.own));
-        self.moves.transit = Some(Box::new(Transit {
+        let own =
+            batch.targets().filter(|(partition, _)| cx.membership.map().primary(*partition) == Some(cx.own));
+        self.transit = Some(Box::new(Transit {
             leaving: batch.leaving(group),
             arriving,
             phase: batch.phase,
@@ -129,96 +126,97 @@ impl Worker {
         }));
     }
 
-    /// Requests more of the arriving partitions.
-    pub(in crate::worker) fn pull_arriving(&mut self) {
-        while self.copies.pulled() < PULLED_AT_ONCE
-            && self.disk_keeps_up()
-            && !self.is_disk_full()
-            && let Some(partition) =
-                self.moves.unrequested.pop_front_if(|partition| !self.reclaim.holds(*partition))
-        {
-            self.log_reset(partition);
-            self.request_copy(partition, Epoch::default(), false);
-        }
-    }
-
-    /// What the copying phase is waiting for at this worker.
-    pub(super) fn copy_progress(&self) -> Awaiting {
-        match self.moves.unrequested.front() {
-            Some(&partition) if self.is_retained(partition) => Awaiting::Snapshots,
-            None if self.copies.pulled() == 0 => Awaiting::Nothing,
-            _ => Awaiting::Rows,
-        }
-    }
-
     /// Whether the background work of a change should give way to requests.
-    pub(in crate::worker) fn yields_to_requests(&self) -> bool {
-        self.moves.is_busy(self.cx.now) && self.rate() != Rate::Unlimited
-    }
-
-    fn rate(&self) -> Rate {
-        self.cx
-            .membership
-            .view()
-            .topology
-            .as_ref()
-            .and_then(|topology| topology.change.as_ref())
-            .map_or(Rate::Auto, |change| change.rate)
+    pub fn yields_to_requests(&self, cx: &Context) -> bool {
+        self.is_busy(cx.now) && rate(cx) != Rate::Unlimited
     }
 
     /// Renews the allowance for copying, once per tick.
-    pub(super) fn pace_moves(&mut self) {
-        let counters = &self.cx.counters;
+    pub(super) fn pace_moves(&mut self, cx: &Context) {
+        let counters = &cx.counters;
         let requests = counters.reads + counters.writes + counters.statements + counters.scans;
-        let (then, earlier) = std::mem::replace(&mut self.moves.sampled, (self.cx.now, requests));
-        let elapsed = self.cx.now.since(then).min(BURST);
+        let (then, earlier) = std::mem::replace(&mut self.sampled, (cx.now, requests));
+        let elapsed = cx.now.since(then).min(BURST);
         let amount =
             |rate: u64, time: Duration| (u128::from(rate) * time.as_micros()).div_ceil(1_000_000) as i64;
-        if (requests - earlier) as i64 > amount(BUSY_REQUESTS, elapsed.max(self.cx.config.epoch())) {
-            self.moves.busy_until = self.cx.now + BUSY_FOR;
+        if (requests - earlier) as i64 > amount(BUSY_REQUESTS, elapsed.max(cx.config.epoch())) {
+            self.busy_until = cx.now + BUSY_FOR;
         }
-        let Some(&Transit { share: (own, all), .. }) = self.moves.transit.as_deref() else {
-            self.moves.allowance = self.moves.allowance.min(0);
+        let Some(&Transit { share: (own, all), .. }) = self.transit.as_deref() else {
+            self.allowance = self.allowance.min(0);
             return;
         };
-        let rate = match self.rate() {
+        let rate = match rate(cx) {
             Rate::BytesPerSecond(rate) => {
-                rate.saturating_mul(own * u64::from(self.cx.config.replicas)) / all.max(1)
+                rate.saturating_mul(own * u64::from(cx.config.replicas)) / all.max(1)
             }
-            Rate::Auto if self.yields_to_requests() => BUSY_RATE,
+            Rate::Auto if self.yields_to_requests(cx) => BUSY_RATE,
             Rate::Auto | Rate::Unlimited => u64::MAX,
         };
-        self.moves.allowance = (self.moves.allowance + amount(rate, elapsed)).min(amount(rate, BURST));
+        self.allowance = (self.allowance + amount(rate, elapsed)).min(amount(rate, BURST));
     }
 
     /// Whether a commit is logged only for recovery here, because change streams read it from the group that prepared it.
     #[inline]
-    pub(in crate::worker) fn is_mirrored(&self, header: &WriteSetHeader) -> bool {
+    #[cfg_attr(not(feature = "mutations"), expect(unused_variables, reason = "only a mutation uses `cx`"))]
+    pub fn is_mirrored(&self, cx: &Context, header: &WriteSetHeader) -> bool {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::StreamMirroredCommits) {
+        if cx.mutated(crate::mutation::Mutation::StreamMirroredCommits) {
             return false;
         }
-        self.moves.transit.as_ref().is_some_and(|transit| {
-            match header.number < transit.first_switched_number {
-                true => transit.arriving.contains(header.partition),
-                false => transit.leaving.contains(header.partition),
-            }
+        self.transit.as_ref().is_some_and(|transit| match header.number < transit.first_switched_number {
+            true => transit.arriving.contains(header.partition),
+            false => transit.leaving.contains(header.partition),
         })
     }
 
     /// At the destination, makes later write sets follow those of the source in both number and epoch. One key's changes
     /// in one epoch are then in one group's redo.
     #[cold]
-    pub(in crate::worker) fn succeed_source(&mut self, partition: PartitionId) {
+    pub fn succeed_source(&self, cx: &mut Context, partition: PartitionId) {
         let is_switched =
             |transit: &&Transit| transit.phase == Phase::Switched && transit.arriving.contains(partition);
-        let Some(&Transit { first_switched_number, .. }) = self.moves.transit.as_deref().filter(is_switched)
-        else {
+        let Some(&Transit { first_switched_number, .. }) = self.transit.as_deref().filter(is_switched) else {
             return;
         };
-        self.cx.epoch = self.cx.epoch.max(self.cx.epochs.newest_write().next());
+        cx.epoch = cx.epoch.max(cx.epochs.newest_write().next());
         // Row versions keep only the low 32 bits, which must go on counting.
-        let number = self.cx.partitions[partition].number as u32;
-        self.cx.partitions.raise_number(partition, first_switched_number | u64::from(number));
+        let number = cx.partitions[partition].number as u32;
+        cx.partitions.raise_number(partition, first_switched_number | u64::from(number));
     }
+}
+
+impl Worker {
+    /// Requests more of the arriving partitions.
+    pub(in crate::worker) fn pull_arriving(&mut self) {
+        while self.copies.pulled() < PULLED_AT_ONCE
+            && self.redo.disk_keeps_up(&self.cx, &self.cold)
+            && !self.cold.is_disk_full(&self.cx)
+            && let Some(partition) =
+                self.moves.unrequested.pop_front_if(|partition| !self.reclaim.holds(*partition))
+        {
+            self.redo.log_reset(&mut self.cx, partition);
+            self.copies.request_copy(&mut self.cx, partition, Epoch::default(), false);
+        }
+    }
+
+    /// What the copying phase is waiting for at this worker.
+    pub(super) fn copy_progress(&self) -> Awaiting {
+        match self.moves.unrequested.front() {
+            Some(&partition) if self.reclaim.is_retained(&self.cx, &self.snapshots, partition) => {
+                Awaiting::Snapshots
+            }
+            None if self.copies.pulled() == 0 => Awaiting::Nothing,
+            _ => Awaiting::Rows,
+        }
+    }
+}
+
+fn rate(cx: &Context) -> Rate {
+    cx.membership
+        .view()
+        .topology
+        .as_ref()
+        .and_then(|topology| topology.change.as_ref())
+        .map_or(Rate::Auto, |change| change.rate)
 }

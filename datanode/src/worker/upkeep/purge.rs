@@ -7,7 +7,7 @@ use twofold_proto::{
 };
 use twofold_storage::{lock::LockKey, store::Expired};
 
-use crate::worker::Worker;
+use crate::worker::{Worker, write::former_key};
 
 /// Rows looked at for expiry at each tick that have not expired; and those freed at most.
 const LOOKED_AT_ROWS: u32 = 512;
@@ -24,7 +24,7 @@ pub(in crate::worker) struct Purge {
 impl Worker {
     /// Frees some expired rows, by ordinary transactions.
     pub(super) fn purge_expired(&mut self) {
-        if !self.has_lease() || self.check_writes().is_err() {
+        if !self.cx.has_lease() || self.redo.check_writes(&mut self.cx).is_err() {
             return;
         }
         let (mut others, mut wanted) = (LOOKED_AT_ROWS, PURGED_ROWS);
@@ -60,13 +60,14 @@ impl Worker {
         expired: &Expired,
     ) -> Option<(u32, TransactionId)> {
         let plan = self.cx.tables.plan(expired.table)?.clone();
-        let (slot, id) = self.begin_housekeeping(partition);
+        let (slot, id) = self.participant.begin_housekeeping(&mut self.cx, partition);
         let key = LockKey { table: expired.table, partition, tag: expired.tag, key: &expired.key };
-        self.promote_key(&key);
-        let lock = self.lock_or_end((slot, id), &key)?;
+        self.batches.promote_key(&mut self.cx, &mut self.participant, &mut self.write_sets, &key);
+        let lock = self.participant.lock_or_end(&mut self.cx, &mut self.write_sets, (slot, id), &key)?;
         let row = self.cx.store.row(expired.table, partition, expired.tag, &expired.key);
         let key_values = &row.map_or_else(Vec::new, |row| {
-            self.former_key(
+            former_key(
+                &self.cx,
                 &plan,
                 Some(&CurrentRow::stored(&plan.schema, row.indexed(&mut Vec::new()))),
                 None,

@@ -8,7 +8,8 @@ use twofold_proto::{
 };
 use twofold_storage::store::Compaction;
 
-use crate::worker::Worker;
+use super::moves::Moves;
+use crate::worker::{Worker, context::Context, read::Snapshots};
 
 /// Rows that one slice frees or relocates.
 const SLICE_ROWS: usize = 512;
@@ -48,34 +49,33 @@ impl Reclaim {
     pub fn is_freeing(&self) -> bool {
         self.has_work || self.wants_compaction
     }
-}
 
-impl Worker {
     /// Whether a departed partition is kept for a snapshot.
-    pub(super) fn is_retained(&self, partition: PartitionId) -> bool {
-        self.reclaim.departed.get(&partition).is_some_and(|&switched| self.oldest_pin() < switched)
+    pub(super) fn is_retained(&self, cx: &Context, snapshots: &Snapshots, partition: PartitionId) -> bool {
+        self.departed.get(&partition).is_some_and(|&switched| snapshots.oldest_pin(cx) < switched)
     }
 
-    pub(super) fn retains_partitions(&self) -> bool {
-        self.reclaim.departed.values().max().is_some_and(|&switched| self.oldest_pin() < switched)
+    pub(super) fn retains_partitions(&self, cx: &Context, snapshots: &Snapshots) -> bool {
+        self.departed.values().max().is_some_and(|&switched| snapshots.oldest_pin(cx) < switched)
     }
 
     /// Whether slices run between ticks as well. Sending rows comes first, unless memory is short.
     #[inline]
-    pub(in crate::worker) fn reclaims_eagerly(&self) -> bool {
-        self.reclaim.has_work
-            && !self.yields_to_requests()
-            && (!self.moves.is_source() || self.cx.store.used_bytes() > self.cx.store.data_memory() / 2)
+    pub fn reclaims_eagerly(&self, cx: &Context, moves: &Moves) -> bool {
+        self.has_work
+            && !moves.yields_to_requests(cx)
+            && (!moves.is_source() || cx.store.used_bytes() > cx.store.data_memory() / 2)
     }
 
     /// Runs one slice of a compaction, which it begins if `may_begin`. Returns whether there was one.
-    pub(in crate::worker) fn compact_slice(&mut self, may_begin: bool) -> bool {
-        let position =
-            self.reclaim.compaction.or_else(|| may_begin.then(|| self.cx.store.begin_compaction()));
-        self.reclaim.compaction = position.and_then(|at| self.cx.store.compact(at, SLICE_ROWS));
+    pub fn compact_slice(&mut self, cx: &mut Context, may_begin: bool) -> bool {
+        let position = self.compaction.or_else(|| may_begin.then(|| cx.store.begin_compaction()));
+        self.compaction = position.and_then(|at| cx.store.compact(at, SLICE_ROWS));
         position.is_some()
     }
+}
 
+impl Worker {
     /// Runs one slice of freeing or compaction.
     pub(in crate::worker) fn reclaim_memory(&mut self) {
         if self.reclaim.is_idle() && !self.reclaim.wants_compaction {
@@ -86,10 +86,11 @@ impl Worker {
         let change = view.topology.as_ref().and_then(|topology| topology.change.as_ref());
         if change.is_some_and(|change| matches!(change.goal, Goal::Remove { force: true, .. })) {
             let returning =
-                self.reclaim.departed.iter().filter(|(partition, _)| self.is_replica(**partition));
-            self.drop_pins_before(returning.map(|(_, switched)| *switched).max().unwrap_or_default());
+                self.reclaim.departed.iter().filter(|(partition, _)| self.cx.is_replica(**partition));
+            let switched = returning.map(|(_, switched)| *switched).max().unwrap_or_default();
+            self.snapshots.drop_pins_before(&mut self.cx, switched);
         }
-        let (oldest, mut budget) = (self.oldest_pin(), SLICE_ROWS);
+        let (oldest, mut budget) = (self.snapshots.oldest_pin(&self.cx), SLICE_ROWS);
         let Reclaim { departed, wants_compaction, compaction, has_work } = &mut self.reclaim;
         let unused = departed.iter().filter(|&(&partition, &switched)| {
             oldest >= switched && !self.write_sets.unapplied().has(partition)

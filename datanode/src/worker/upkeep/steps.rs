@@ -10,7 +10,17 @@ use twofold_proto::{
     view::{MemberState, View},
 };
 
-use crate::{local::Word, worker::Worker};
+use super::moves::Moves;
+use crate::{
+    local::Word,
+    worker::{
+        Worker,
+        context::Context,
+        coordinator::CoordinatorState,
+        read::Snapshots,
+        replica::{Redo, WriteSets},
+    },
+};
 
 /// How long a step waits for the transactions that it would abort.
 const GRACE: Duration = Duration::from_secs(10);
@@ -32,6 +42,67 @@ impl Steps {
     pub fn note_stream_read(&mut self, now: Time) {
         self.stream_read = Some(now);
     }
+
+    /// Starts the step that a new view defines. `before` is `None` in the first view with this incarnation.
+    pub fn adopt_step(
+        &mut self,
+        cx: &mut Context,
+        coordinator: &mut CoordinatorState,
+        before: Option<&View>,
+    ) {
+        self.barrier = Barrier::Unstarted;
+        let view = cx.membership.view().clone();
+        let Some(topology) = &view.topology else { return };
+        if before.is_none_or(|before| before.topology != view.topology) {
+            self.since = cx.now;
+        }
+        if cx.membership.adopt_copies(topology, before.is_none()) {
+            coordinator.find_unentered(cx);
+        }
+    }
+
+    fn passes_barrier(&mut self, cx: &mut Context, write_sets: &WriteSets, redo: &Redo) -> bool {
+        #[cfg(feature = "mutations")]
+        if cx.mutated(crate::mutation::Mutation::SkipMoveBarrier) {
+            return true;
+        }
+        self.barrier = match self.barrier {
+            Barrier::Unstarted => Barrier::Complete(cx.epoch),
+            Barrier::Complete(epoch) if cx.complete >= epoch => Barrier::Durable(cx.epoch),
+            Barrier::Complete(_) => return false,
+            Barrier::Durable(epoch) => {
+                return redo.durable() >= epoch && write_sets.remembered() >= cx.membership.view().number;
+            }
+        };
+        cx.tell_node(Word::Expedite(cx.epoch));
+        false
+    }
+
+    fn relayout_progress(
+        &self,
+        cx: &mut Context,
+        coordinator: &mut CoordinatorState,
+        topology: &Topology,
+        in_grace: bool,
+    ) -> Awaiting {
+        match topology.copies {
+            CopyState::WriteOnly | CopyState::Unused => {
+                let older = coordinator.users_of_copies(self.since);
+                for &id in older.iter().filter(|_| !in_grace) {
+                    let text =
+                        "the copies of a fully replicated table that the transaction used are being moved";
+                    coordinator.fail_coordinated(cx, id, Error::new(ErrorCode::PrimaryChanged, text));
+                }
+                if older.is_empty() { Awaiting::Nothing } else { Awaiting::Transactions }
+            }
+            // A backfill can lack memory, which must not keep partitions from moving to a new group.
+            _ if topology.relayout_is_deferred() => Awaiting::Nothing,
+            CopyState::Clearing | CopyState::Filling if coordinator.entering().has_copies_left() => {
+                Awaiting::Copies
+            }
+            _ => Awaiting::Nothing,
+        }
+    }
 }
 
 /// Waits until every transaction that was prepared before it is decided, known to all replicas and durable.
@@ -45,19 +116,6 @@ enum Barrier {
 }
 
 impl Worker {
-    /// Starts the step that a new view defines. `before` is `None` in the first view with this incarnation.
-    pub(in crate::worker) fn adopt_step(&mut self, before: Option<&View>) {
-        self.steps.barrier = Barrier::Unstarted;
-        let view = self.cx.membership.view().clone();
-        let Some(topology) = &view.topology else { return };
-        if before.is_none_or(|before| before.topology != view.topology) {
-            self.steps.since = self.cx.now;
-        }
-        if self.cx.membership.adopt_copies(topology, before.is_none()) {
-            self.find_unentered();
-        }
-    }
-
     pub(in crate::worker) fn report_step(&mut self) {
         if self.cx.membership.view().topology.as_ref().is_none_or(|topology| topology.is_settled())
             || self.cx.membership.state() != Some(MemberState::Up)
@@ -69,7 +127,7 @@ impl Worker {
         if std::mem::replace(&mut self.steps.reported, report) != report
             && let Some((view, awaiting)) = report
         {
-            self.tell_node(Word::Step(view, awaiting));
+            self.cx.tell_node(Word::Step(view, awaiting));
         }
     }
 
@@ -81,13 +139,13 @@ impl Worker {
         let work = match topology.phase() {
             Some(Phase::Copying) => return self.copy_progress(),
             Some(_) => Awaiting::Nothing,
-            None => self.relayout_progress(topology, in_grace),
+            None => self.steps.relayout_progress(&mut self.cx, &mut self.coordinator, topology, in_grace),
         };
         if work != Awaiting::Nothing {
             self.steps.barrier = Barrier::Unstarted;
             return work;
         }
-        if !self.passes_barrier() {
+        if !self.steps.passes_barrier(&mut self.cx, &self.write_sets, &self.redo) {
             return Awaiting::Durability;
         }
         match &topology.batch {
@@ -96,54 +154,14 @@ impl Worker {
                 let is_open = self.coordinator.deserves_grace(&moving, self.steps.since);
                 if is_open { Awaiting::Transactions } else { Awaiting::Nothing }
             }
-            Some(batch) if batch.phase == Phase::Switched && self.may_serve_rebuild() => Awaiting::Rebuild,
+            Some(batch)
+                if batch.phase == Phase::Switched
+                    && may_serve_rebuild(&self.cx, &self.snapshots, &self.moves) =>
+            {
+                Awaiting::Rebuild
+            }
             Some(_) => Awaiting::Nothing,
             None => self.cleanup_progress(topology, in_grace),
-        }
-    }
-
-    fn passes_barrier(&mut self) -> bool {
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipMoveBarrier) {
-            return true;
-        }
-        self.steps.barrier = match self.steps.barrier {
-            Barrier::Unstarted => Barrier::Complete(self.cx.epoch),
-            Barrier::Complete(epoch) if self.cx.complete >= epoch => Barrier::Durable(self.cx.epoch),
-            Barrier::Complete(_) => return false,
-            Barrier::Durable(epoch) => {
-                return self.redo.durable() >= epoch
-                    && self.write_sets.remembered() >= self.cx.membership.view().number;
-            }
-        };
-        self.tell_node(Word::Expedite(self.cx.epoch));
-        false
-    }
-
-    /// A rebuild asks an old snapshot for later changes, which a source lacks once it stops replicating.
-    fn may_serve_rebuild(&self) -> bool {
-        self.moves.is_source()
-            && self.snapshots.has_hidden_tables()
-            && self.oldest_pin() < self.moves.switched()
-    }
-
-    fn relayout_progress(&mut self, topology: &Topology, in_grace: bool) -> Awaiting {
-        match topology.copies {
-            CopyState::WriteOnly | CopyState::Unused => {
-                let older = self.coordinator.users_of_copies(self.steps.since);
-                for &id in older.iter().filter(|_| !in_grace) {
-                    let text =
-                        "the copies of a fully replicated table that the transaction used are being moved";
-                    self.fail_coordinated(id, Error::new(ErrorCode::PrimaryChanged, text));
-                }
-                if older.is_empty() { Awaiting::Nothing } else { Awaiting::Transactions }
-            }
-            // A backfill can lack memory, which must not keep partitions from moving to a new group.
-            _ if topology.relayout_is_deferred() => Awaiting::Nothing,
-            CopyState::Clearing | CopyState::Filling if self.coordinator.entering().has_copies_left() => {
-                Awaiting::Copies
-            }
-            _ => Awaiting::Nothing,
         }
     }
 
@@ -158,7 +176,7 @@ impl Worker {
         let is_drained = topology.group(group).and_then(|group| group.history?.through).is_some();
         if force || !is_drained {
             Awaiting::Nothing
-        } else if self.retains_partitions() {
+        } else if self.reclaim.retains_partitions(&self.cx, &self.snapshots) {
             Awaiting::Snapshots
         } else if in_grace && !self.coordinator.is_empty() {
             Awaiting::Transactions
@@ -168,4 +186,9 @@ impl Worker {
             Awaiting::Nothing
         }
     }
+}
+
+/// A rebuild asks an old snapshot for later changes, which a source lacks once it stops replicating.
+fn may_serve_rebuild(cx: &Context, snapshots: &Snapshots, moves: &Moves) -> bool {
+    moves.is_source() && snapshots.has_hidden_tables() && snapshots.oldest_pin(cx) < moves.switched()
 }

@@ -7,7 +7,7 @@ use twofold_proto::{
     ids::{PartitionId, TableId},
 };
 
-use crate::worker::Worker;
+use crate::worker::{Worker, context::Context};
 
 /// Tables that have figures of their own, the oldest first: whoever collects metrics keeps as many series for each thread of each node.
 const TABLES_TOLD: usize = 100;
@@ -42,68 +42,9 @@ pub(in crate::worker) struct TableSums {
 }
 
 impl Worker {
-    fn begin_table_sums(&self, sums: &mut TableSums) {
-        let tables = || self.cx.tables.schemas();
-        let parts_of = |table: TableId| {
-            let schema = &self.cx.tables[table];
-            let entries = schema.indexes.iter().filter_map(|index| index.entries);
-            entries.chain(schema.copies).chain(schema.parts()).map(move |part| (part, table))
-        };
-        let mut parts: Vec<(TableId, TableId)> = tables().flat_map(|schema| parts_of(schema.id)).collect();
-        parts.sort_unstable();
-        let is_part = |id: TableId| parts.binary_search_by_key(&id, |(part, _)| *part).is_ok();
-        let own: Vec<TableId> = tables().map(|schema| schema.id).filter(|&id| !is_part(id)).collect();
-        let (told, untold) = own.split_at(own.len().min(TABLES_TOLD));
-        let mut owners: Vec<(TableId, TableId)> =
-            told.iter().flat_map(|&id| parts_of(id).chain([(id, id)])).collect();
-        owners.sort_unstable();
-        let names = told.iter().map(|&id| (id, Arc::from(&*self.cx.tables[id].name))).collect();
-        let (catalog, untold) = (self.cx.tables.catalog_version(), untold.len());
-        let former = std::mem::take(&mut sums.told);
-        *sums = TableSums { catalog, names, owners, untold, told: former, ..TableSums::default() };
-        sums.told.retain(|id, _| sums.names.contains_key(id));
-    }
-
-    fn go_on_with_table_sums(&self, sums: &mut TableSums) {
-        // Not in the midst of it: where tables come and go all the time it would never end.
-        if sums.next == 0 && sums.catalog != self.cx.tables.catalog_version() {
-            self.begin_table_sums(sums);
-        }
-        let mut visited = 0;
-        while let Some(partition) = self.cx.partitions.get(PartitionId(sums.next)) {
-            if visited >= VISITED_MAX {
-                return;
-            }
-            for fragment in self.cx.store.unsorted_fragments(PartitionId(sums.next)) {
-                visited += 1;
-                let place = sums.owners.binary_search_by_key(&fragment.table, |(part, _)| *part);
-                let Ok((part, table)) = place.map(|place| sums.owners[place]) else { continue };
-                let sum = sums.found.entry(table).or_default();
-                sum.bytes += fragment.bytes;
-                if part == table {
-                    sum.rows += if partition.serving { fragment.rows } else { 0 };
-                    sum.reads += fragment.reads;
-                    sum.writes += fragment.writes;
-                }
-            }
-            sums.next += 1;
-        }
-        for index in self.cx.store.indexes() {
-            if let Some(sum) = sums.found.get_mut(&index.table) {
-                sum.bytes += index.bytes;
-                sum.reads += index.reads;
-            }
-        }
-        for (table, sum) in std::mem::take(&mut sums.found) {
-            let told = sums.told.entry(table).or_default();
-            *told = Sum { reads_told: told.reads_told + sum.reads.saturating_sub(told.reads), ..sum };
-        }
-        sums.next = 0;
-    }
-
     pub(in crate::worker) fn table_figures(&self, tell: &mut dyn FnMut(Figure)) {
         let mut sums = self.table_sums.borrow_mut();
-        self.go_on_with_table_sums(&mut sums);
+        go_on_with_table_sums(&self.cx, &mut sums);
         let mut figure = |kind, name, help, value: fn(&Sum) -> u64| {
             for (table, sum) in &sums.told {
                 let label = Some(("table", sums.names[table].clone()));
@@ -120,4 +61,63 @@ impl Worker {
         let help = "Tables without per-table metrics, which only the oldest tables have";
         tell(Figure::gauge("worker", "tables_untold", help, sums.untold as u64));
     }
+}
+
+fn begin_table_sums(cx: &Context, sums: &mut TableSums) {
+    let tables = || cx.tables.schemas();
+    let parts_of = |table: TableId| {
+        let schema = &cx.tables[table];
+        let entries = schema.indexes.iter().filter_map(|index| index.entries);
+        entries.chain(schema.copies).chain(schema.parts()).map(move |part| (part, table))
+    };
+    let mut parts: Vec<(TableId, TableId)> = tables().flat_map(|schema| parts_of(schema.id)).collect();
+    parts.sort_unstable();
+    let is_part = |id: TableId| parts.binary_search_by_key(&id, |(part, _)| *part).is_ok();
+    let own: Vec<TableId> = tables().map(|schema| schema.id).filter(|&id| !is_part(id)).collect();
+    let (told, untold) = own.split_at(own.len().min(TABLES_TOLD));
+    let mut owners: Vec<(TableId, TableId)> =
+        told.iter().flat_map(|&id| parts_of(id).chain([(id, id)])).collect();
+    owners.sort_unstable();
+    let names = told.iter().map(|&id| (id, Arc::from(&*cx.tables[id].name))).collect();
+    let (catalog, untold) = (cx.tables.catalog_version(), untold.len());
+    let former = std::mem::take(&mut sums.told);
+    *sums = TableSums { catalog, names, owners, untold, told: former, ..TableSums::default() };
+    sums.told.retain(|id, _| sums.names.contains_key(id));
+}
+
+fn go_on_with_table_sums(cx: &Context, sums: &mut TableSums) {
+    // Not in the midst of it: where tables come and go all the time it would never end.
+    if sums.next == 0 && sums.catalog != cx.tables.catalog_version() {
+        begin_table_sums(cx, sums);
+    }
+    let mut visited = 0;
+    while let Some(partition) = cx.partitions.get(PartitionId(sums.next)) {
+        if visited >= VISITED_MAX {
+            return;
+        }
+        for fragment in cx.store.unsorted_fragments(PartitionId(sums.next)) {
+            visited += 1;
+            let place = sums.owners.binary_search_by_key(&fragment.table, |(part, _)| *part);
+            let Ok((part, table)) = place.map(|place| sums.owners[place]) else { continue };
+            let sum = sums.found.entry(table).or_default();
+            sum.bytes += fragment.bytes;
+            if part == table {
+                sum.rows += if partition.serving { fragment.rows } else { 0 };
+                sum.reads += fragment.reads;
+                sum.writes += fragment.writes;
+            }
+        }
+        sums.next += 1;
+    }
+    for index in cx.store.indexes() {
+        if let Some(sum) = sums.found.get_mut(&index.table) {
+            sum.bytes += index.bytes;
+            sum.reads += index.reads;
+        }
+    }
+    for (table, sum) in std::mem::take(&mut sums.found) {
+        let told = sums.told.entry(table).or_default();
+        *told = Sum { reads_told: told.reads_told + sum.reads.saturating_sub(told.reads), ..sum };
+    }
+    sums.next = 0;
 }

@@ -6,7 +6,11 @@ use twofold_proto::{
 };
 use twofold_storage::ordered::BuildProgress;
 
-use crate::{local::Word, worker::Worker};
+use super::marker::ask_for_acknowledgements;
+use crate::{
+    local::Word,
+    worker::{Worker, context::Context},
+};
 
 /// Slices of [`Worker::maintain`] per tick. Only the first runs in the tick itself, so ticks that queue up behind a busy worker
 /// stay cheap.
@@ -41,6 +45,24 @@ impl Ticker {
     pub fn take_seal_all(&mut self) -> bool {
         std::mem::take(&mut self.seal_all)
     }
+
+    /// Goes on building indexes, and tells the node how far that is.
+    pub(super) fn build_indexes(&mut self, cx: &mut Context, rows: u32) -> BuildProgress {
+        let progress = cx.store.build_indexes(rows);
+        let is_built = progress == BuildProgress::Done;
+        if is_built && self.indexes_told.0 < cx.tables.catalog_version() && rows > 0 {
+            cx.counters.index_builds += 1;
+        }
+        let built = match is_built {
+            true => cx.tables.catalog_version(),
+            false => self.indexes_told.0.max(cx.store.indexes_built_up_to().min(cx.tables.catalog_version())),
+        };
+        let told = (built, progress == BuildProgress::Full);
+        if std::mem::replace(&mut self.indexes_told, told) != told {
+            cx.tell_node(Word::Indexes { built, full: told.1 });
+        }
+        progress
+    }
 }
 
 impl Worker {
@@ -48,17 +70,17 @@ impl Worker {
     pub(in crate::worker) fn on_epoch(&mut self, epoch: Epoch, complete: Epoch, time: ClusterTime) {
         self.cx.epoch = self.cx.epoch.max(epoch);
         self.snapshots.note_node_epoch(epoch);
-        self.report_epoch();
+        self.snapshots.report_epoch(&mut self.cx);
         self.cx.time = self.cx.time.max(time);
         if complete > self.cx.complete {
             assert!(complete < self.cx.epoch, "epoch {complete:?} is complete in {:?}", self.cx.epoch);
             self.cx.complete = complete;
         }
-        if self.is_hurried() && self.cx.now.since(self.ticker.ticked) < self.cx.config.epoch() {
-            self.log_epoch();
+        if self.redo.is_hurried() && self.cx.now.since(self.ticker.ticked) < self.cx.config.epoch() {
+            self.redo.log_epoch(&mut self.cx);
             self.ticker.seal_all = true;
         } else {
-            self.announce_time();
+            self.cx.announce_time();
             self.tick();
         }
     }
@@ -73,33 +95,33 @@ impl Worker {
     fn tick(&mut self) {
         self.ticker.ticked = self.cx.now;
         self.participant.shrink();
-        self.announce_busy(!self.write_sets.unapplied().is_empty());
+        self.cx.announce_busy(!self.write_sets.unapplied().is_empty());
         self.cx.pacing.unthrottle();
-        self.repeat_deadlock_searches();
+        self.participant.repeat_deadlock_searches(&mut self.cx);
         self.cx.outcomes.complete(self.cx.complete, self.cx.now);
         self.disowned.forget_old(self.cx.now);
         self.query_scans.tick(self.cx.now);
         self.ticker.maintenance_slices = MAINTENANCE_SLICES;
         self.maintain();
-        self.pace_moves();
+        self.moves.pace_moves(&self.cx);
         self.reclaim_memory();
-        self.continue_measurement();
+        self.measuring.continue_measurement(&mut self.cx, &self.redo);
         self.enter_rows();
         self.on_timer();
-        self.end_idle_transactions();
+        self.coordinator.end_idle_transactions(&mut self.cx);
         self.drop_lost_clients();
         self.purge_expired();
         self.patrol_pages();
-        self.release_waiters(false);
+        self.redis.release_waiters(&mut self.cx, false);
         self.tick_eviction();
         self.tick_disk_tables();
         // Whatever the users write meanwhile, a copy comes to its end.
         for link in self.copies.links() {
             self.continue_copies(link, 1);
         }
-        self.continue_marker();
-        self.log_epoch();
-        self.ask_for_acknowledgements();
+        self.marker.continue_marker(&mut self.cx, &self.write_sets);
+        self.redo.log_epoch(&mut self.cx);
+        ask_for_acknowledgements(&mut self.cx);
         self.ticker.seal_all = true;
     }
 
@@ -107,35 +129,13 @@ impl Worker {
     pub(in crate::worker) fn maintain(&mut self) {
         let Some(left) = self.ticker.maintenance_slices.checked_sub(1) else { return };
         self.cx.store.free_doomed(FREED_ROWS);
-        let has_more =
-            self.build_indexes(INDEXED_ROWS) == BuildProgress::Unfinished || self.cx.store.is_freeing();
+        let has_more = self.ticker.build_indexes(&mut self.cx, INDEXED_ROWS) == BuildProgress::Unfinished
+            || self.cx.store.is_freeing();
         self.ticker.maintenance_slices = if self.sweep_pages() || has_more { left } else { 0 };
     }
 
-    /// Goes on building indexes, and tells the node how far that is.
-    pub(super) fn build_indexes(&mut self, rows: u32) -> BuildProgress {
-        let progress = self.cx.store.build_indexes(rows);
-        let is_built = progress == BuildProgress::Done;
-        if is_built && self.ticker.indexes_told.0 < self.cx.tables.catalog_version() && rows > 0 {
-            self.cx.counters.index_builds += 1;
-        }
-        let built = match is_built {
-            true => self.cx.tables.catalog_version(),
-            false => self
-                .ticker
-                .indexes_told
-                .0
-                .max(self.cx.store.indexes_built_up_to().min(self.cx.tables.catalog_version())),
-        };
-        let told = (built, progress == BuildProgress::Full);
-        if std::mem::replace(&mut self.ticker.indexes_told, told) != told {
-            self.tell_node(Word::Indexes { built, full: told.1 });
-        }
-        progress
-    }
-
     pub(in crate::worker) fn on_timer(&mut self) {
-        self.time_out_lock_waits();
+        self.participant.time_out_lock_waits(&mut self.cx, &mut self.write_sets);
         self.run_tasks();
     }
 }

@@ -6,7 +6,10 @@ use twofold_proto::{
     view::MemberState,
 };
 
-use crate::{local::Word, worker::Worker};
+use crate::{
+    local::Word,
+    worker::{context::Context, replica::Redo},
+};
 
 /// Fragments that are examined per tick.
 const VISITED_MAX: usize = 16_384;
@@ -28,42 +31,36 @@ impl Measuring {
     pub fn begin(&mut self) {
         self.current = Some(Measurement::default());
     }
-}
 
-impl Worker {
-    pub(in crate::worker) fn continue_measurement(&mut self) {
-        let Some(Measurement { mut next, mut sizes }) =
-            self.measuring.current.take_if(|_| self.redo.is_loaded())
-        else {
+    pub fn continue_measurement(&mut self, cx: &mut Context, redo: &Redo) {
+        let Some(Measurement { mut next, mut sizes }) = self.current.take_if(|_| redo.is_loaded()) else {
             return;
         };
         let mut visited = 0;
-        while next < self.cx.config.partitions {
+        while next < cx.config.partitions {
             if visited >= VISITED_MAX {
-                self.measuring.current = Some(Measurement { next, sizes });
+                self.current = Some(Measurement { next, sizes });
                 return;
             }
             let partition = PartitionId(next);
-            let mut replicas = self.cx.membership.map().replicas(partition).iter();
-            if replicas.any(|replica| replica.endpoint == self.cx.own && replica.state >= MemberState::Ready)
-            {
-                let fragments = self.cx.store.unsorted_fragments(partition).inspect(|_| visited += 1);
+            let mut replicas = cx.membership.map().replicas(partition).iter();
+            if replicas.any(|replica| replica.endpoint == cx.own && replica.state >= MemberState::Ready) {
+                let fragments = cx.store.unsorted_fragments(partition).inspect(|_| visited += 1);
                 sizes
                     .push((partition, fragments.map(|of| DataSize { rows: of.rows, bytes: of.bytes }).sum()));
             }
             next += 1;
         }
         // Ordered indexes span partitions, so their memory is divided by rows.
-        let (index_bytes, rows) =
-            (self.cx.store.indexes().map(|index| index.bytes).sum::<u64>(), self.cx.store.rows());
+        let (index_bytes, rows) = (cx.store.indexes().map(|index| index.bytes).sum::<u64>(), cx.store.rows());
         // The row cache does not move with a partition.
-        let cached = self.cx.store.cold_usage().cached_bytes;
+        let cached = cx.store.cold_usage().cached_bytes;
         let total = sizes.iter().map(|(_, size)| size.bytes).sum::<u64>().max(cached).max(1);
         for (_, size) in &mut sizes {
             size.bytes -= (u128::from(size.bytes) * u128::from(cached) / u128::from(total)) as u64;
             size.bytes +=
                 (u128::from(index_bytes) * u128::from(size.rows.min(rows)) / u128::from(rows.max(1))) as u64;
         }
-        self.tell_node(Word::Usage(Usage { used_bytes: self.cx.store.resident_bytes(), partitions: sizes }));
+        cx.tell_node(Word::Usage(Usage { used_bytes: cx.store.resident_bytes(), partitions: sizes }));
     }
 }

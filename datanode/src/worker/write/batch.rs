@@ -25,13 +25,13 @@ use twofold_storage::{
     store::Place,
 };
 
-use super::{memory::may_grow, plan::WritePlan};
+use super::{former_key::former_key, memory::may_grow, plan::WritePlan};
 use crate::worker::{
     Worker,
     ahead::prefetch_end,
-    context::{Action, BYTES_PER_UNIT, ROW_WORK, outstanding},
-    participant::Origin,
-    replica::Part,
+    context::{Action, BYTES_PER_UNIT, Context, ROW_WORK, outstanding},
+    participant::{Origin, ParticipantState},
+    replica::{Part, WriteSets},
     slab::Slab,
 };
 
@@ -176,6 +176,130 @@ impl Batches {
         assert_eq!(writes, self.len(), "marks of batched writes");
         (bytes, reserved)
     }
+
+    /// Lets the open batches wait for their backups. This must precede any other handling of requests or tasks.
+    pub fn close_batches(&mut self, cx: &mut Context) {
+        while let Some(slot) = self.open.pop() {
+            let batch = self.all.get(slot).expect("it is open");
+            let (writes, bytes) = (batch.writes.len(), batch.bytes.len());
+            let Batch { client, backup, stamp, .. } = *batch;
+            if writes == 0 {
+                let batch = self.all.remove(slot).expect("it is open");
+                self.recycle(batch);
+                continue;
+            }
+            cx.peers.opened(client, writes);
+            cx.epochs.open(stamp);
+            cx.epochs.note_write(stamp);
+            cx.pacing.charge(writes as u64 * ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
+            cx.counters.writes += writes as u64;
+            cx.counters.write_sets += writes as u64;
+            cx.counters.batched_writes += writes as u64;
+            #[cfg(feature = "mutations")]
+            let backup = backup.filter(|_| !cx.mutated(crate::mutation::Mutation::CommitWithoutReplicas));
+            request_acknowledgement(cx, backup);
+            let position = backup.and_then(|link| outstanding(&cx.links, link));
+            cx.waits.add(position.into_iter(), Action::Batch(slot), &mut cx.tasks);
+        }
+    }
+
+    /// Promotes the batched write of a key, if there is one.
+    #[inline]
+    pub fn promote_key(
+        &mut self,
+        cx: &mut Context,
+        participant: &mut ParticipantState,
+        write_sets: &mut WriteSets,
+        &LockKey { table, partition, tag, .. }: &LockKey<'_>,
+    ) {
+        #[cfg(feature = "mutations")]
+        if cx.mutated(crate::mutation::Mutation::LockPastBatch) {
+            return;
+        }
+        if !self.marks.is_empty()
+            && let Some(mark) = self.find(Place { table, partition, tag })
+        {
+            self.promote(cx, participant, write_sets, mark.slot, mark.index as usize);
+        }
+    }
+
+    /// Promotes at least the batched writes to these tables that are stamped with this epoch or an earlier one.
+    pub fn promote_tables(
+        &mut self,
+        cx: &mut Context,
+        participant: &mut ParticipantState,
+        write_sets: &mut WriteSets,
+        tables: TableSet,
+        through: Epoch,
+    ) {
+        if self.marks.is_empty() {
+            return;
+        }
+        let is_affected = |batch: &Batch| batch.stamp <= through && batch.tables.intersects(tables);
+        let slots: Vec<u32> =
+            self.all.iter().filter(|(_, batch)| is_affected(batch)).map(|(slot, _)| slot).collect();
+        for slot in slots {
+            let batch = self.all.get_mut(slot).expect("just listed");
+            batch.tables = TableSet::EMPTY;
+            for index in 0..batch.writes.len() {
+                self.promote(cx, participant, write_sets, slot, index);
+            }
+        }
+    }
+
+    /// Promotes all batched writes.
+    pub fn promote_all(
+        &mut self,
+        cx: &mut Context,
+        participant: &mut ParticipantState,
+        write_sets: &mut WriteSets,
+    ) {
+        self.promote_tables(cx, participant, write_sets, TableSet::ALL, cx.epoch);
+    }
+
+    /// Gives a batched write the transaction state, lock and write set of an ordinary prepared write.
+    fn promote(
+        &mut self,
+        cx: &mut Context,
+        participant: &mut ParticipantState,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        index: usize,
+    ) {
+        debug_assert!(self.open.is_empty(), "a write is promoted while batches are open");
+        let write = &mut self.all.get_mut(slot).expect("it has a write").writes[index];
+        if std::mem::replace(&mut write.is_promoted, true) {
+            return;
+        }
+        cx.counters.promoted_writes += 1;
+        let batch = self.all.get(slot).expect("it has a write");
+        let (write, client, backup) = (&batch.writes[index], batch.client, batch.backup);
+        let header = header(batch, write, cx.coordinator_here());
+        let (place @ Place { table, partition, tag }, reserved) = (write.place, write.reserved());
+        let BatchedWrite { request, commit_number, image_length, result_length, .. } = *write;
+        let mut write_set = write_sets.recycled();
+        write_set.reset(header, None, &[Participant { partition, operations: 1 }]);
+        write_set.images.extend_from_slice(batch.body(write));
+        self.unmark(place);
+
+        // The client's count of open requests passes from the batch to the new state.
+        cx.peers.ended(client, 1);
+        let (image, result) = write_set.images.split_at(image_length as usize);
+        let key = Image::parse(&mut Reader::new(image, "image")).expect("written here").key;
+        let origin = Origin::Independent { client, request, commit_number };
+        let key = LockKey { table, partition, tag, key };
+        let owner =
+            participant.adopt_batched(cx, header.transaction, origin, &key, (image_length, reserved), result);
+
+        (write_set.local, write_set.place, write_set.commits_at) = (Some(owner), Some(place), backup);
+        write_set.tables.insert(table);
+        write_set.reply_length = result_length;
+        let write_set = write_sets.open_write_set(cx, write_set);
+        participant.note_write_set(owner, partition, write_set);
+        cx.epochs.open(header.prepared);
+        request_acknowledgement(cx, backup);
+        write_sets.await_confirmation(cx, write_set);
+    }
 }
 
 impl Worker {
@@ -201,8 +325,8 @@ impl Worker {
         let key = LockKey { table, partition, tag, key: operation.key };
         if self.batches.find(place).is_some()
             || self.participant.locks().find(&key).is_some()
-            || self.has_range_locks(table)
-            || plan.has_cold_rows && self.bars_batching(place, operation)
+            || self.participant.has_range_locks(table)
+            || plan.has_cold_rows && self.cold.bars_batching(&mut self.cx, place, operation)
         {
             return false;
         }
@@ -241,13 +365,14 @@ impl Worker {
             Ok(Change::Delete) => None,
             Ok(Change::Nothing) | Err(_) => {
                 let result = std::mem::take(result);
-                self.answer_operation(client, write.request, &result);
+                self.cx.answer_operation(client, write.request, &result);
                 self.batches.result = result;
                 self.cx.counters.writes += 1;
                 return true;
             }
         };
-        let former_key = self.former_key(plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
+        let former_key =
+            former_key(&self.cx, plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
         let notes = Notes { key_values: &former_key, ..Notes::default() };
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
         let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
@@ -258,7 +383,7 @@ impl Worker {
             return false;
         }
 
-        let coordinator = self.coordinator_here();
+        let coordinator = self.cx.coordinator_here();
         let Batches { all, marks, result, .. } = &mut self.batches;
         let batch = all.get_mut(slot).expect("it is open");
         let start = batch.bytes.len();
@@ -297,11 +422,11 @@ impl Worker {
         let is_full = batch.writes.len() >= BATCH_WRITES_MAX || batch.bytes.len() >= BATCH_BYTES_MAX;
         if plan.redis_database.is_some() && self.redis.has_heads(table) {
             let (is_put, body) = (row.is_some(), std::mem::take(&mut self.cx.scratch));
-            self.note_head_write(place, operation.key, is_put.then_some(&body));
+            self.redis.note_head_write(&mut self.cx, place, operation.key, is_put.then_some(&body));
             self.cx.scratch = body;
         }
         if is_full {
-            self.close_batches();
+            self.batches.close_batches(&mut self.cx);
         }
         true
     }
@@ -316,58 +441,26 @@ impl Worker {
 
     fn new_batch(&mut self, client: LinkId, backup: Option<LinkId>) -> Option<u32> {
         let lag = backup.and_then(|link| self.cx.links.get(link)).map_or(0, |link| link.kept_bytes());
-        let is_clear = self.has_lease()
-            && !self.is_unheard_of()
+        let is_clear = self.cx.has_lease()
+            && !self.write_sets.is_unheard_of(&self.cx)
             && lag <= LINK_BYTES_MAX
             && self.check_load(client).is_ok()
-            && self.takes_writes();
+            && self.redo.takes_writes(&self.cx);
         if !is_clear {
             return None;
         }
         let mut batch = self.batches.spare.pop().unwrap_or_default();
-        (batch.client, batch.session, batch.backup) = (client, self.session(client), backup);
+        (batch.client, batch.session, batch.backup) = (client, self.cx.session(client), backup);
         (batch.stamp, batch.tables) = (self.cx.epoch, TableSet::EMPTY);
         let slot = self.batches.all.insert(batch);
         self.batches.open.push(slot);
         Some(slot)
     }
 
-    /// Lets the open batches wait for their backups. This must precede any other handling of requests or tasks.
-    pub(in crate::worker) fn close_batches(&mut self) {
-        while let Some(slot) = self.batches.open.pop() {
-            let batch = self.batches.all.get(slot).expect("it is open");
-            let (writes, bytes) = (batch.writes.len(), batch.bytes.len());
-            let Batch { client, backup, stamp, .. } = *batch;
-            if writes == 0 {
-                let batch = self.batches.all.remove(slot).expect("it is open");
-                self.batches.recycle(batch);
-                continue;
-            }
-            self.cx.peers.opened(client, writes);
-            self.cx.epochs.open(stamp);
-            self.cx.epochs.note_write(stamp);
-            self.cx.pacing.charge(writes as u64 * ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
-            self.cx.counters.writes += writes as u64;
-            self.cx.counters.write_sets += writes as u64;
-            self.cx.counters.batched_writes += writes as u64;
-            #[cfg(feature = "mutations")]
-            let backup = backup.filter(|_| !self.mutated(crate::mutation::Mutation::CommitWithoutReplicas));
-            self.request_acknowledgement(backup);
-            let position = backup.and_then(|link| outstanding(&self.cx.links, link));
-            self.cx.waits.add(position.into_iter(), Action::Batch(slot), &mut self.cx.tasks);
-        }
-    }
-
-    fn request_acknowledgement(&mut self, link: Option<LinkId>) {
-        if let Some(link) = link.and_then(|link| self.cx.links.get_mut(link)) {
-            link.want_acknowledgement();
-        }
-    }
-
     /// The backup has a batch, which commits the writes that are still in it. A change of view would have promoted them.
     pub(in crate::worker) fn commit_batch(&mut self, slot: u32) {
         let batch = self.batches.all.remove(slot).expect("a batch stays until it is acknowledged");
-        let (coordinator, mut committed) = (self.coordinator_here(), 0);
+        let (coordinator, mut committed) = (self.cx.coordinator_here(), 0);
         self.for_each_row(
             &batch.writes,
             |write| write.place,
@@ -377,7 +470,7 @@ impl Worker {
                 }
                 let (header, body) = (header(&batch, write, coordinator), batch.body(write));
                 #[cfg(feature = "mutations")]
-                worker.note_confirmed(&header);
+                worker.cx.note_confirmed(&header);
                 worker.settle(
                     &header,
                     body,
@@ -385,7 +478,7 @@ impl Worker {
                     Outcome::Committed(batch.stamp),
                     true,
                 );
-                worker.answer_write(
+                worker.cx.answer_write(
                     batch.client,
                     write.request,
                     batch.stamp,
@@ -401,78 +494,6 @@ impl Worker {
         self.cx.pacing.charge(committed as u64 * ROW_WORK + (batch.bytes.len() / BYTES_PER_UNIT) as u64);
         self.cx.epochs.close(batch.stamp);
         self.batches.recycle(batch);
-    }
-
-    /// Promotes the batched write of a key, if there is one.
-    #[inline]
-    pub(in crate::worker) fn promote_key(&mut self, &LockKey { table, partition, tag, .. }: &LockKey<'_>) {
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::LockPastBatch) {
-            return;
-        }
-        if !self.batches.marks.is_empty()
-            && let Some(mark) = self.batches.find(Place { table, partition, tag })
-        {
-            self.promote(mark.slot, mark.index as usize);
-        }
-    }
-
-    /// Promotes at least the batched writes to these tables that are stamped with this epoch or an earlier one.
-    pub(in crate::worker) fn promote_tables(&mut self, tables: TableSet, through: Epoch) {
-        if self.batches.marks.is_empty() {
-            return;
-        }
-        let is_affected = |batch: &Batch| batch.stamp <= through && batch.tables.intersects(tables);
-        let slots: Vec<u32> =
-            self.batches.all.iter().filter(|(_, batch)| is_affected(batch)).map(|(slot, _)| slot).collect();
-        for slot in slots {
-            let batch = self.batches.all.get_mut(slot).expect("just listed");
-            batch.tables = TableSet::EMPTY;
-            for index in 0..batch.writes.len() {
-                self.promote(slot, index);
-            }
-        }
-    }
-
-    /// Promotes all batched writes.
-    pub(in crate::worker) fn promote_all(&mut self) {
-        self.promote_tables(TableSet::ALL, self.cx.epoch);
-    }
-
-    /// Gives a batched write the transaction state, lock and write set of an ordinary prepared write.
-    fn promote(&mut self, slot: u32, index: usize) {
-        debug_assert!(self.batches.open.is_empty(), "a write is promoted while batches are open");
-        let write = &mut self.batches.all.get_mut(slot).expect("it has a write").writes[index];
-        if std::mem::replace(&mut write.is_promoted, true) {
-            return;
-        }
-        self.cx.counters.promoted_writes += 1;
-        let batch = self.batches.all.get(slot).expect("it has a write");
-        let (write, client, backup) = (&batch.writes[index], batch.client, batch.backup);
-        let header = header(batch, write, self.coordinator_here());
-        let (place @ Place { table, partition, tag }, reserved) = (write.place, write.reserved());
-        let BatchedWrite { request, commit_number, image_length, result_length, .. } = *write;
-        let mut write_set = self.write_sets.recycled();
-        write_set.reset(header, None, &[Participant { partition, operations: 1 }]);
-        write_set.images.extend_from_slice(batch.body(write));
-        self.batches.unmark(place);
-
-        // The client's count of open requests passes from the batch to the new state.
-        self.cx.peers.ended(client, 1);
-        let (image, result) = write_set.images.split_at(image_length as usize);
-        let key = Image::parse(&mut Reader::new(image, "image")).expect("written here").key;
-        let origin = Origin::Independent { client, request, commit_number };
-        let key = LockKey { table, partition, tag, key };
-        let owner = self.adopt_batched(header.transaction, origin, &key, (image_length, reserved), result);
-
-        (write_set.local, write_set.place, write_set.commits_at) = (Some(owner), Some(place), backup);
-        write_set.tables.insert(table);
-        write_set.reply_length = result_length;
-        let write_set = self.open_write_set(write_set);
-        self.note_write_set(owner, partition, write_set);
-        self.cx.epochs.open(header.prepared);
-        self.request_acknowledgement(backup);
-        self.await_confirmation(write_set);
     }
 }
 
@@ -490,5 +511,11 @@ fn header(batch: &Batch, write: &BatchedWrite, coordinator: Coordinator) -> Writ
         refusal: false,
         participants: 1,
         images: 1,
+    }
+}
+
+fn request_acknowledgement(cx: &mut Context, link: Option<LinkId>) {
+    if let Some(link) = link.and_then(|link| cx.links.get_mut(link)) {
+        link.want_acknowledgement();
     }
 }

@@ -3,25 +3,7 @@
 use twofold_proto::{change::key_note, evaluate::CurrentRow, format::ClusterVersion, row::RowRef};
 
 use super::plan::WritePlan;
-use crate::worker::Worker;
-
-impl Worker {
-    /// The [`Notes::key_values`] for deleting a row, or for replacing it by a `new` body of some schema version.
-    #[inline]
-    pub(in crate::worker) fn former_key(
-        &self,
-        plan: &WritePlan,
-        old: Option<&CurrentRow<'_>>,
-        new: Option<(u32, &[u8])>,
-    ) -> Vec<u8> {
-        match old {
-            Some(old) if plan.has_collated_key && self.cx.version >= ClusterVersion::V10 => {
-                lost_spelling(&old.row, new)
-            }
-            _ => Vec::new(),
-        }
-    }
-}
+use crate::worker::context::Context;
 
 /// The encoded key values of `old`, unless the `new` body has the same ones.
 #[inline(never)]
@@ -32,4 +14,20 @@ fn lost_spelling(old: &RowRef<'_>, new: Option<(u32, &[u8])>) -> Vec<u8> {
         return Vec::new();
     }
     key_note(old).expect("stored rows are valid")
+}
+
+/// The [`Notes::key_values`] for deleting a row, or for replacing it by a `new` body of some schema version.
+#[inline]
+pub(in crate::worker) fn former_key(
+    cx: &Context,
+    plan: &WritePlan,
+    old: Option<&CurrentRow<'_>>,
+    new: Option<(u32, &[u8])>,
+) -> Vec<u8> {
+    match old {
+        Some(old) if plan.has_collated_key && cx.version >= ClusterVersion::V10 => {
+            lost_spelling(&old.row, new)
+        }
+        _ => Vec::new(),
+    }
 }

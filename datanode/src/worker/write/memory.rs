@@ -87,11 +87,11 @@ impl Worker {
             return Ok(());
         }
         let node = self.cx.own.node;
-        if self.request_eviction(bytes) {
+        if self.eviction.request_eviction(&self.cx, bytes) {
             let text = format!("node {node} is evicting rows to free data_memory");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }
-        if self.request_spill(bytes) {
+        if self.cold.request_spill(&self.cx, bytes) {
             let text = format!("node {node} is moving rows to disk to free data_memory");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }

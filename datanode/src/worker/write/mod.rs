@@ -13,6 +13,7 @@ mod stamps;
 pub(super) use self::{
     batch::Batches,
     constraints::{KEY_CHANGE, cannot_expire},
+    former_key::former_key,
     memory::may_grow,
     plan::WritePlan,
 };

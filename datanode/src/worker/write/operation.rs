@@ -38,6 +38,7 @@ use twofold_storage::{
 
 use super::{
     constraints::key_changes,
+    former_key::former_key,
     large::follow_references,
     memory::may_grow,
     plan::WritePlan,
@@ -148,18 +149,32 @@ impl Worker {
         binding: Option<Binding>,
     ) -> Result<Progress, (bool, Error)> {
         let partition = operation.hash.partition(self.cx.config.partitions);
-        self.check_serving(partition).map_err(|error| (false, error))?;
-        let plan = self.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
+        self.cx.check_serving(partition).map_err(|error| (false, error))?;
+        let plan = self.cx.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
         let schema = &*plan.schema;
         if plan.is_closed {
             self.check_closed(slot, schema, operation).map_err(|error| (true, error))?;
         }
-        if let Some(progress) = self.use_table((slot, index), schema, operation, binding)? {
+        if let Some(progress) = self.participant.use_table(
+            &mut self.cx,
+            &mut self.write_sets,
+            (slot, index),
+            schema,
+            operation,
+            binding,
+        )? {
             return Ok(progress);
         }
         if operation.kind == OperationKind::LockRange {
             return match is_search(operation) {
-                true => self.search_children(slot, index, schema, operation),
+                true => self.participant.search_children(
+                    &mut self.cx,
+                    &mut self.write_sets,
+                    slot,
+                    index,
+                    schema,
+                    operation,
+                ),
                 false => self.lock_range(slot, index, schema, operation, binding),
             };
         }
@@ -186,7 +201,7 @@ impl Worker {
         // 2. Evaluate.
         let (mut body, mut skeleton) = (std::mem::take(&mut self.cx.scratch), Vec::new());
         body.clear();
-        let mut results = std::mem::take(self.results_mut(op.slot));
+        let mut results = std::mem::take(self.participant.results_mut(op.slot));
         let frame = results.len();
         let before = self.row_before(op, locked, &mut skeleton);
         let action = self.evaluate_row(op, locked, &before, &mut body, &mut results);
@@ -209,7 +224,7 @@ impl Worker {
         if way.is_err() {
             results.truncate(frame);
         }
-        *self.results_mut(op.slot) = results;
+        *self.participant.results_mut(op.slot) = results;
 
         // 5. Stage.
         let progress = match way {
@@ -226,7 +241,7 @@ impl Worker {
         let &RowOperation { slot, index, operation, binding, ref key, mode, .. } = op;
         #[cfg(feature = "mutations")]
         let mode = mode.filter(|&mode| {
-            mode == Mode::Exclusive || !self.mutated(crate::mutation::Mutation::SkipReadLocks)
+            mode == Mode::Exclusive || !self.cx.mutated(crate::mutation::Mutation::SkipReadLocks)
         });
         let is_futile = op.role == Role::Ordinary
             && !op.is_verbatim
@@ -245,8 +260,13 @@ impl Worker {
                 Err(progress) => return Ok(Err(progress)),
             },
             None => {
-                if let Some((lock, holder)) = self.undecided(key) {
-                    return Ok(Err(Progress::Waits(self.await_end(slot, vec![Blocker::Lock(lock, holder)]))));
+                if let Some((lock, holder)) = self.participant.undecided(&self.cx, &self.write_sets, key) {
+                    return Ok(Err(Progress::Waits(self.participant.await_end(
+                        &mut self.cx,
+                        &mut self.write_sets,
+                        slot,
+                        vec![Blocker::Lock(lock, holder)],
+                    ))));
                 }
                 self.participant
                     .locks()
@@ -255,7 +275,7 @@ impl Worker {
             }
         };
         if let (Some(lock), Some(Mode::Shared)) = (lock, mode) {
-            self.admit_futile_waiters(lock, &op.plan.schema, key);
+            self.participant.admit_futile_waiters(&mut self.cx, lock, &op.plan.schema, key);
         }
         Ok(Ok(Locked { lock, mode, is_futile }))
     }
@@ -328,13 +348,14 @@ impl Worker {
         };
         let LockKey { table, partition, tag, key } = op.key;
         match before.is_pending.then(|| self.cx.store.row(table, partition, tag, key)) {
-            Some(Some(row)) => self.former_key(
+            Some(Some(row)) => former_key(
+                &self.cx,
                 op.plan,
                 Some(&CurrentRow::stored(&op.plan.schema, row.indexed(&mut Vec::new()))),
                 new,
             ),
             Some(None) if new.is_some() => Vec::new(),
-            _ => self.former_key(op.plan, before.row.as_ref(), new),
+            _ => former_key(&self.cx, op.plan, before.row.as_ref(), new),
         }
     }
 
@@ -351,7 +372,7 @@ impl Worker {
         let after = expiry.map(|_| RowRef::new(schema, op.version, op.key.key, change.body)).transpose()?;
         let entered = live;
         #[cfg(feature = "mutations")]
-        let entered = entered.filter(|_| !self.mutated(crate::mutation::Mutation::ForgetOldEntries));
+        let entered = entered.filter(|_| !self.cx.mutated(crate::mutation::Mutation::ForgetOldEntries));
         if op.is_verbatim {
             self.derive_copies(op, entered, after, &mut follow_ups);
             return Ok(follow_ups);
@@ -379,7 +400,7 @@ impl Worker {
         if plan.has_large_values {
             let before = before.map(|row| &row.row);
             #[cfg(feature = "mutations")]
-            let before = before.filter(|_| !self.mutated(crate::mutation::Mutation::KeepParts));
+            let before = before.filter(|_| !self.cx.mutated(crate::mutation::Mutation::KeepParts));
             follow_references(schema, op.index, before, after.as_ref().zip(expiry), &mut follow_ups)?;
         }
         let live = live.map(|row| &row.row);
@@ -402,7 +423,9 @@ impl Worker {
         follow_ups: &mut Vec<u8>,
     ) {
         #[cfg(feature = "mutations")]
-        if before.is_some() && after.is_some() && self.mutated(crate::mutation::Mutation::SkipCopiesAtUpdate)
+        if before.is_some()
+            && after.is_some()
+            && self.cx.mutated(crate::mutation::Mutation::SkipCopiesAtUpdate)
         {
             return;
         }
@@ -447,7 +470,7 @@ impl Worker {
         let writes = matches!(change.action, Ok(Action::Put { .. } | Action::Delete));
         #[cfg(feature = "mutations")]
         let writes =
-            writes && (before.is_some() || !self.mutated(crate::mutation::Mutation::InsertIntoRanges));
+            writes && (before.is_some() || !self.cx.mutated(crate::mutation::Mutation::InsertIntoRanges));
         let versions: SmallVec<[RowRef<'_>; 2]> = if writes {
             let after = matches!(change.action, Ok(Action::Put { .. }))
                 .then(|| RowRef::new(schema, op.version, op.key.key, change.body).expect("just built"));
@@ -462,7 +485,7 @@ impl Worker {
         } else {
             return Vec::new();
         };
-        self.barring(op.slot, schema, op.key.partition, &versions)
+        self.participant.barring(op.slot, schema, op.key.partition, &versions)
     }
 
     /// Returns the locked stamp of the row if it needs one, or else how an operation goes on that cannot be staged yet. An error
@@ -477,10 +500,16 @@ impl Worker {
         follow_ups: &mut Result<Vec<u8>, Error>,
     ) -> Result<Option<LockedStamp>, Progress> {
         let (action, mut way) = (change.action, Ok(None));
-        if let Some(lock) = locked.lock.filter(|_| self.has_any_range_locks()) {
+        if let Some(lock) = locked.lock.filter(|_| self.participant.has_any_range_locks()) {
             let has_body = matches!(action, Ok(Action::Put { .. })) && op.version == op.plan.version;
-            let held_up =
-                self.make_way(op.slot, &op.plan.schema, barring, (lock, has_body.then_some(change.body)));
+            let held_up = self.participant.make_way(
+                &mut self.cx,
+                &mut self.write_sets,
+                op.slot,
+                &op.plan.schema,
+                barring,
+                (lock, has_body.then_some(change.body)),
+            );
             way = held_up.map_or(Ok(None), Err);
         }
         if op.role != Role::Ordinary && way.is_ok() && action.is_ok_and(|action| action != Action::Nothing) {
@@ -522,11 +551,11 @@ impl Worker {
     ) -> Result<(), Error> {
         let (slot, LockKey { table, partition, tag, key }) = (op.slot, op.key);
         if locked.mode == Some(Mode::Exclusive) {
-            self.note_exclusive(slot, table);
+            self.participant.note_exclusive(slot, table);
         }
         let follow_ups = follow_ups?;
         if !follow_ups.is_empty() {
-            self.add_follow_ups(slot, follow_ups);
+            self.participant.add_follow_ups(slot, follow_ups);
         }
         let row = match change.action {
             Ok(Action::Put { expiry }) => Some((expiry, change.body)),
@@ -539,7 +568,7 @@ impl Worker {
         };
         let lock = locked.lock.unwrap_or_else(|| panic!("a write without a lock: {:?}", op.operation));
         if row.is_some() && change.replaced.is_none() && self.cx.store.is_crowded(table, partition, tag) {
-            let row = self.row_text(&op.key);
+            let row = self.cx.row_text(&op.key);
             let text = format!("{row}: limit reached: {TAG_ROWS_MAX} other keys have the same hash");
             return Err(Error::new(ErrorCode::TooMany, text));
         }
@@ -586,7 +615,7 @@ impl Worker {
                 return Err(Error::new(ErrorCode::Overloaded, text));
             }
             if self.cold.lacks_space() {
-                self.check_space(key.table, key.partition, grows)?;
+                self.cold.check_space(&self.cx, key.table, key.partition, grows)?;
             }
             self.check_transaction_memory(local, bytes)?;
             if grows {
@@ -594,11 +623,16 @@ impl Worker {
             }
         }
         let is_head = self.redis.has_heads(key.table);
-        self.add_pending(slot, lock, (schema_version, row), notes, (bytes, grows));
+        self.participant.add_pending(&mut self.cx, slot, lock, (schema_version, row), notes, (bytes, grows));
         if is_head {
             let LockKey { table, partition, tag, key } = self.participant.locks().key(lock);
             let key = SmallVec::<[u8; 64]>::from_slice(key);
-            self.note_head_write(Place { table, partition, tag }, &key, row.map(|(_, body)| body));
+            self.redis.note_head_write(
+                &mut self.cx,
+                Place { table, partition, tag },
+                &key,
+                row.map(|(_, body)| body),
+            );
         }
         Ok(())
     }

@@ -45,7 +45,7 @@ impl Worker {
         key: &LockKey<'_>,
     ) -> Result<Result<Option<LockedStamp>, Progress>, Error> {
         let Role::Active { stamps: table, site, grace_ms } = role else { return Ok(Ok(None)) };
-        let stamps = self.schema(table, 1)?;
+        let stamps = self.cx.schema(table, 1)?;
         let lock = match self.lock(slot, index, &LockKey { table, ..*key }, Mode::Exclusive)? {
             Ok(lock) => lock,
             Err(progress) => return Ok(Err(progress)),
@@ -53,10 +53,10 @@ impl Worker {
         let stored = self.cx.store.row(table, key.partition, key.tag, key.key);
         let previous =
             stored.map_or(Ok(Stamp::NONE), |row| Stamp::of(&CurrentRow::stored(&stamps, row).row))?;
-        self.set_commit_deadline(slot, ClusterTime(self.cx.time.0.saturating_add(grace_ms / 2)));
+        self.participant.set_commit_deadline(slot, ClusterTime(self.cx.time.0.saturating_add(grace_ms / 2)));
         #[cfg(feature = "mutations")]
         let previous =
-            if self.mutated(crate::mutation::Mutation::StampByClock) { Stamp::NONE } else { previous };
+            if self.cx.mutated(crate::mutation::Mutation::StampByClock) { Stamp::NONE } else { previous };
         let notes = Notes { stamp: previous.next(self.cx.time, site), previous, key_values: &[] };
         Ok(Ok(Some(LockedStamp { lock, stamps, notes })))
     }

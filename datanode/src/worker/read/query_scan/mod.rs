@@ -23,8 +23,11 @@ use twofold_proto::{
 use twofold_storage::store::Store;
 
 use self::cache::{Cache, Compiled};
-use super::snapshot::Moment;
-use crate::worker::Worker;
+use super::{
+    observers::Observers,
+    snapshot::{Moment, check_all_complete},
+};
+use crate::worker::{Worker, context::Context, replica::WriteSets};
 
 /// Bytes of steps that wait for their turn or for a commit decision. Further steps are refused.
 const WAITING_BYTES_MAX: usize = 32 << 20;
@@ -83,6 +86,12 @@ impl QueryScans {
     pub fn resume(&mut self, client: LinkId, pin: Option<u64>, body: Vec<u8>) {
         self.queue.push_front(Waiting { client, pin, body, has_waited: true });
     }
+
+    pub fn check_query_scans(&self, observers: &Observers) {
+        let observing = observers.bodies_of(Kind::QueryReq);
+        let waiting = self.queue.iter().map(|waiting| &waiting.body[..]).chain(observing);
+        assert_eq!(self.waiting_bytes, waiting.map(waiting_bytes).sum::<usize>(), "bytes of waiting steps");
+    }
 }
 
 impl Worker {
@@ -96,7 +105,12 @@ impl Worker {
         let scans = &mut self.query_scans;
         if scans.waiting_bytes > WAITING_BYTES_MAX {
             let text = format!("too many query scans are waiting on node {}", self.cx.own.node);
-            self.refuse_query(client, &step, Refusal(step.target, Error::new(ErrorCode::Overloaded, text)));
+            refuse_query(
+                &mut self.cx,
+                client,
+                &step,
+                Refusal(step.target, Error::new(ErrorCode::Overloaded, text)),
+            );
         } else if scans.has_time() && !scans.has_queued() {
             self.start_query(client, pin, step, body, false);
         } else {
@@ -119,13 +133,6 @@ impl Worker {
         }
     }
 
-    fn refuse_query(&mut self, client: LinkId, step: &QueryReq<'_>, Refusal(target, error): Refusal) {
-        let refusal = QueryRef { request: step.request, target, error };
-        if let Some(link) = self.client_link(client) {
-            link.send(Kind::QueryRef as u8, 0, |out| refusal.encode(out));
-        }
-    }
-
     pub(in crate::worker) fn start_query(
         &mut self,
         client: LinkId,
@@ -135,20 +142,23 @@ impl Worker {
         has_waited: bool,
     ) {
         #[cfg(feature = "mutations")]
-        let step = match self.mutated(crate::mutation::Mutation::QueryAllPartitions) {
+        let step = match self.cx.mutated(crate::mutation::Mutation::QueryAllPartitions) {
             true if step.partitions.first_outside(self.cx.partitions.served()).is_none() => {
                 QueryReq { partitions: self.cx.partitions.served().clone(), ..step }
             }
             _ => step,
         };
         self.query_scans.work += STEP_WORK + (body.len() / BYTES_PER_UNIT) as u64;
-        let moment =
-            pin.map(|pin| self.moment(client, pin)).transpose().map_err(|error| Refusal(step.target, error));
+        let moment = pin
+            .map(|pin| self.snapshots.moment(&self.cx, client, pin))
+            .transpose()
+            .map_err(|error| Refusal(step.target, error));
         let admitted = moment.and_then(|moment| {
             let Some(compiled) = self.admit_query(client, &step, moment)? else { return Ok(None) };
             for &target in compiled.joined.iter().flatten().map(|(target, _)| target).chain([&step.target]) {
-                let checked =
-                    pin.map_or(Ok(()), |pin| self.check_target(client, pin, target.table, target.index));
+                let checked = pin.map_or(Ok(()), |pin| {
+                    self.snapshots.check_target(&self.cx, client, pin, target.table, target.index)
+                });
                 checked.map_err(|error| Refusal(target, error))?;
             }
             Ok(Some((compiled, moment)))
@@ -162,17 +172,23 @@ impl Worker {
                 let undecided = if has_waited && moment.is_none() {
                     Vec::new()
                 } else {
-                    self.undecided_for(&step, &compiled, moment)
+                    undecided_for(&self.cx, &self.write_sets, &step, &compiled, moment)
                 };
                 if !undecided.is_empty() {
                     self.query_scans.waiting_bytes += waiting_bytes(body);
-                    return self.observe_all(client, Kind::QueryReq, pin, body, undecided);
+                    return self.observers.observe_all(
+                        &mut self.cx,
+                        &mut self.write_sets,
+                        client,
+                        (Kind::QueryReq, pin, body),
+                        undecided,
+                    );
                 }
-                let conf = self.run_query(&step, &compiled, moment);
+                let conf = self.query_scans.run_query(&mut self.cx, &step, &compiled, moment);
                 let is_void = self.cx.store.has_missed();
                 let promotes =
                     |store: &Store| !matches!(step.source, StepSource::Fragments(_)) && store.is_step_short();
-                match self.finish_read(client, (Kind::QueryReq, pin, body), promotes) {
+                match self.cold.finish_read(&mut self.cx, client, (Kind::QueryReq, pin, body), promotes) {
                     Ok(()) if is_void => return,
                     Ok(()) => conf,
                     Err(error) => Err(Refusal(step.target, error)),
@@ -181,10 +197,10 @@ impl Worker {
             Ok(None) => Ok(QueryConf { request: step.request, ..QueryConf::default() }),
             Err(refusal) => Err(refusal),
         };
-        match (conf, self.client_link(client)) {
+        match (conf, self.cx.client_link(client)) {
             (Ok(conf), Some(link)) => link.send(Kind::QueryConf as u8, 0, |out| conf.encode(out)),
             (Ok(_), None) => {}
-            (Err(refusal), _) => self.refuse_query(client, &step, refusal),
+            (Err(refusal), _) => refuse_query(&mut self.cx, client, &step, refusal),
         }
     }
 
@@ -200,11 +216,11 @@ impl Worker {
         let unserved = step.partitions.first_outside(self.cx.partitions.served());
         let partition = unserved.or_else(|| step.partitions.iter().next()).unwrap_or(PartitionId(u16::MAX));
         let readable = match moment {
-            Some(moment) => self.check_all_complete(&step.partitions, moment),
-            None => self.check_serving(partition),
+            Some(moment) => check_all_complete(&mut self.cx, &self.reclaim, &step.partitions, moment),
+            None => self.cx.check_serving(partition),
         };
         readable.and_then(|()| self.check_load(client)).map_err(refuse)?;
-        let schema = self.target_schema(step.target)?;
+        let schema = target_schema(&mut self.cx, step.target)?;
 
         let is_current =
             |known: &Arc<Schema>| self.cx.tables.get(known.id).is_some_and(|now| Arc::ptr_eq(known, now));
@@ -218,59 +234,11 @@ impl Worker {
             return Ok(None);
         }
         self.query_scans.work += step.program.len() as u64;
-        let compiled = Arc::new(self.compile(step, schema)?);
+        let compiled = Arc::new(compile(&mut self.cx, step, schema)?);
         if step.program.len() >= QUERY_CACHED_PROGRAM_BYTES_MIN {
             self.query_scans.cache.insert(client, step, compiled.clone(), self.cx.now);
         }
         Ok(Some(compiled))
-    }
-
-    fn target_schema(&mut self, target: QueryTarget) -> Result<Arc<Schema>, Refusal> {
-        self.schema(target.table, target.schema_version).map_err(|error| Refusal(target, error))
-    }
-
-    fn compile(&mut self, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result<Compiled, Refusal> {
-        let malformed = |malformed: Malformed| Refusal(step.target, malformed.into());
-        let (program, client_time) = Program::decode_with_time(step.program).map_err(malformed)?;
-        let mut joined = Vec::with_capacity(program.joins.len());
-        for join in &program.joins {
-            let Inner::Table { table, schema_version, index, .. } = join.inner else {
-                joined.push(None);
-                continue;
-            };
-            let target = QueryTarget { table, schema_version, index };
-            let schema = self.target_schema(target)?;
-            if index.is_some_and(|index| schema.index(index).is_none()) {
-                return Err(unusable_index(&schema, target));
-            }
-            joined.push(Some((target, schema)));
-        }
-        let partner =
-            |table, _| joined.iter().flatten().map(|(_, schema)| &**schema).find(|of| of.id == table);
-        let prepared = Prepared::new(program, &schema, partner).map_err(malformed)?;
-        Ok(Compiled { prepared, schema, joined, client_time: client_time.unwrap_or_default() })
-    }
-
-    /// The open write sets that may be committed already and have rows that a step could read.
-    fn undecided_for(&self, step: &QueryReq<'_>, compiled: &Compiled, moment: Option<Moment>) -> Vec<u32> {
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::QueryThroughPrepared) {
-            return Vec::new();
-        }
-        let open = self.write_sets.iter().filter(|(slot, write_set)| {
-            step.partitions.contains(write_set.header.partition)
-                && moment.map_or_else(|| self.may_be_committed(*slot), |moment| moment.awaits(write_set))
-                && compiled.schemas().any(|schema| write_set.may_write(schema.id))
-        });
-        open.map(|(slot, _)| slot).collect()
-    }
-
-    pub(in crate::worker) fn check_query_scans(&self) {
-        let scans = &self.query_scans;
-
-        let observing = self.observers.bodies_of(Kind::QueryReq);
-        let waiting = scans.queue.iter().map(|waiting| &waiting.body[..]).chain(observing);
-        assert_eq!(scans.waiting_bytes, waiting.map(waiting_bytes).sum::<usize>(), "bytes of waiting steps");
     }
 }
 
@@ -287,4 +255,57 @@ fn unusable_index(schema: &Schema, target: QueryTarget) -> Refusal {
         }
     };
     Refusal(target, error)
+}
+
+fn refuse_query(cx: &mut Context, client: LinkId, step: &QueryReq<'_>, Refusal(target, error): Refusal) {
+    let refusal = QueryRef { request: step.request, target, error };
+    if let Some(link) = cx.client_link(client) {
+        link.send(Kind::QueryRef as u8, 0, |out| refusal.encode(out));
+    }
+}
+
+fn target_schema(cx: &mut Context, target: QueryTarget) -> Result<Arc<Schema>, Refusal> {
+    cx.schema(target.table, target.schema_version).map_err(|error| Refusal(target, error))
+}
+
+fn compile(cx: &mut Context, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result<Compiled, Refusal> {
+    let malformed = |malformed: Malformed| Refusal(step.target, malformed.into());
+    let (program, client_time) = Program::decode_with_time(step.program).map_err(malformed)?;
+    let mut joined = Vec::with_capacity(program.joins.len());
+    for join in &program.joins {
+        let Inner::Table { table, schema_version, index, .. } = join.inner else {
+            joined.push(None);
+            continue;
+        };
+        let target = QueryTarget { table, schema_version, index };
+        let schema = target_schema(cx, target)?;
+        if index.is_some_and(|index| schema.index(index).is_none()) {
+            return Err(unusable_index(&schema, target));
+        }
+        joined.push(Some((target, schema)));
+    }
+    let partner = |table, _| joined.iter().flatten().map(|(_, schema)| &**schema).find(|of| of.id == table);
+    let prepared = Prepared::new(program, &schema, partner).map_err(malformed)?;
+    Ok(Compiled { prepared, schema, joined, client_time: client_time.unwrap_or_default() })
+}
+
+/// The open write sets that may be committed already and have rows that a step could read.
+fn undecided_for(
+    cx: &Context,
+    write_sets: &WriteSets,
+    step: &QueryReq<'_>,
+    compiled: &Compiled,
+    moment: Option<Moment>,
+) -> Vec<u32> {
+    #[cfg(feature = "mutations")]
+    if cx.mutated(crate::mutation::Mutation::QueryThroughPrepared) {
+        return Vec::new();
+    }
+    let open = write_sets.iter().filter(|(slot, write_set)| {
+        step.partitions.contains(write_set.header.partition)
+            && moment
+                .map_or_else(|| write_sets.may_be_committed(cx, *slot), |moment| moment.awaits(write_set))
+            && compiled.schemas().any(|schema| write_set.may_write(schema.id))
+    });
+    open.map(|(slot, _)| slot).collect()
 }

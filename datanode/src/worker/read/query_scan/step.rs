@@ -17,9 +17,9 @@ use twofold_proto::{
 };
 use twofold_storage::{arena::StoredRow, store::Visitor};
 
-use super::{Refusal, cache::Compiled, partners::JoinedTables, unusable_index};
+use super::{QueryScans, Refusal, cache::Compiled, partners::JoinedTables, unusable_index};
 use crate::worker::{
-    Worker,
+    context::Context,
     read::snapshot::{Moment, as_of},
 };
 
@@ -103,9 +103,10 @@ fn cursor(position: &[u8], paused: &[u8]) -> Vec<u8> {
     cursor
 }
 
-impl Worker {
+impl QueryScans {
     pub(super) fn run_query(
         &mut self,
+        cx: &mut Context,
         request: &QueryReq<'_>,
         compiled: &Compiled,
         moment: Option<Moment>,
@@ -117,27 +118,26 @@ impl Worker {
             bytes: QUERY_REPLY_BYTES,
             rows: if request.rows == 0 { usize::MAX } else { request.rows as usize },
         };
-        let as_of = |table| as_of(&self.cx.store, table, moment);
-        let time = moment.map_or(self.cx.time.max(compiled.client_time), |moment| moment.time);
+        let as_of = |table| as_of(&cx.store, table, moment);
+        let time = moment.map_or(cx.time.max(compiled.client_time), |moment| moment.time);
         let mut step = Step {
             runner: Runner::new(&compiled.prepared, limits),
             schema: &compiled.schema,
-            tables: JoinedTables::new(&self.cx.store, compiled, (time, limits.rows), as_of)?,
+            tables: JoinedTables::new(&cx.store, compiled, (time, limits.rows), as_of)?,
             paused,
-            stubs_suffice: self.cx.store.stubs_have(
+            stubs_suffice: cx.store.stubs_have(
                 compiled.schema.id,
                 compiled.prepared.program().columns.iter().map(|(column, _)| *column),
             ),
             examined: 0,
             pushed: Ok(Pushed::Done),
         };
-        let stop = self.cx.store.walk(as_of(step.schema.id), step.schema, request, from, &mut step);
+        let stop = cx.store.walk(as_of(step.schema.id), step.schema, request, from, &mut step);
         let stop = stop.ok_or_else(|| unusable_index(step.schema, request.target))?;
 
         let Step { runner, examined, pushed, .. } = step;
         // A step that has used up its allowance is the last of this iteration.
-        self.query_scans.work +=
-            if runner.work() >= limits.work { QUERY_EFFORT_MAX.into() } else { runner.work() };
+        self.work += if runner.work() >= limits.work { QUERY_EFFORT_MAX.into() } else { runner.work() };
         // Clients read large values by plain scans, once they know that the table has any.
         let unreadable = |error: Malformed| match error {
             IN_PARTS => Refusal(
@@ -151,11 +151,11 @@ impl Worker {
             Pushed::Paused(paused) => (stop.finished, cursor(&stop.position, &paused)),
             Pushed::Failed => (request.source.items(), Vec::new()),
         };
-        if self.cx.store.has_missed() {
+        if cx.store.has_missed() {
             return Ok(QueryConf::default());
         }
-        self.cx.counters.scans += 1;
-        self.cx.counters.scanned_rows += runner.rows() as u64;
+        cx.counters.scans += 1;
+        cx.counters.scanned_rows += runner.rows() as u64;
         let mut reply = Vec::new();
         runner.finish(if request.counted { 0 } else { examined + stop.count }, &mut reply);
         Ok(QueryConf {

@@ -6,9 +6,10 @@ use twofold_storage::{
     store::CopyCursor,
 };
 
+use super::Redo;
 use crate::{
     disk::ToDisk,
-    worker::{Effect, Worker},
+    worker::{Effect, context::Context, replica::write_sets::WriteSets, upkeep::Reclaim},
 };
 
 /// Bytes of rows that a checkpoint hands over at a time, but for the last row.
@@ -25,71 +26,71 @@ pub(super) struct Walk {
     pub withheld: Option<usize>,
 }
 
-impl Worker {
+impl Redo {
     /// A write set has been applied, which the checkpoint may have waited for.
-    pub(in crate::worker::replica) fn resume_checkpoint(&mut self) {
-        let walk = self.redo.checkpoint.as_mut().filter(|_| self.write_sets.unapplied().is_empty());
+    pub fn resume_checkpoint(&mut self, cx: &mut Context, write_sets: &WriteSets, reclaim: &Reclaim) {
+        let walk = self.checkpoint.as_mut().filter(|_| write_sets.unapplied().is_empty());
         if let Some(budget) = walk.and_then(|walk| walk.withheld.take()) {
-            self.continue_checkpoint(budget);
+            self.continue_checkpoint(cx, reclaim, budget);
         }
     }
 
     /// Sends some more rows of the checkpoint.
-    pub(super) fn continue_checkpoint(&mut self, budget: usize) {
-        if let Some(Walk { withheld: Some(withheld), .. }) = &mut self.redo.checkpoint {
+    pub(super) fn continue_checkpoint(&mut self, cx: &mut Context, reclaim: &Reclaim, budget: usize) {
+        if let Some(Walk { withheld: Some(withheld), .. }) = &mut self.checkpoint {
             *withheld += budget;
             return;
         }
-        let Some(mut walk) = self.redo.checkpoint.take() else { return };
+        let Some(mut walk) = self.checkpoint.take() else { return };
         let mut sent = 0;
         // Within a tag it goes on at once: the tag's rows may have changed when it comes back.
         while sent < budget || walk.cursor.skip > 0 {
-            let rows = self.next_rows(&mut walk);
+            let rows = next_rows(cx, reclaim, &mut walk);
             if rows.is_empty() {
                 // What it reflects was committed by now.
-                let newest = self.cx.epoch.max(walk.newest);
+                let newest = cx.epoch.max(walk.newest);
                 #[cfg(feature = "mutations")]
-                let newest = match self.mutated(crate::mutation::Mutation::CheckpointTooNew) {
+                let newest = match cx.mutated(crate::mutation::Mutation::CheckpointTooNew) {
                     true => Epoch::default(),
                     false => newest,
                 };
-                self.hand_over(0);
-                return self.cx.effects.push(Effect::Disk(ToDisk::End(self.cx.own.worker, newest)));
+                self.hand_over(cx, 0);
+                return cx.effects.push(Effect::Disk(ToDisk::End(cx.own.worker, newest)));
             }
             sent += rows.len();
-            self.cx.effects.push(Effect::Disk(ToDisk::Rows(self.cx.own.worker, rows)));
+            cx.effects.push(Effect::Disk(ToDisk::Rows(cx.own.worker, rows)));
         }
-        self.redo.checkpoint = Some(walk);
+        self.checkpoint = Some(walk);
     }
+}
 
-    /// Records of some more rows of the checkpoint; none: that was all.
-    fn next_rows(&self, walk: &mut Walk) -> Vec<u8> {
-        let mut out = Vec::with_capacity(ROWS_BYTES + ROWS_BYTES / 8);
-        while out.len() < ROWS_BYTES && usize::from(walk.partition) < self.cx.partitions.len() {
-            let (partition, start) = (PartitionId(walk.partition), out.len());
-            let mut stubs = Vec::new();
-            let (next, has_rows) = put_rows(partition, &mut out, |out| {
-                // It may have returned to another worker, whose reset can precede this checkpoint.
-                if self.reclaim.holds(partition) {
-                    return (None, false);
-                }
-                let before = out.len();
-                (
-                    self.cx.store.checkpoint_out(partition, walk.cursor, ROWS_BYTES - start, out, &mut stubs),
-                    out.len() > before,
-                )
-            });
-            if !has_rows {
-                out.truncate(start);
+/// Records of some more rows of the checkpoint; none: that was all.
+fn next_rows(cx: &Context, reclaim: &Reclaim, walk: &mut Walk) -> Vec<u8> {
+    let mut out = Vec::with_capacity(ROWS_BYTES + ROWS_BYTES / 8);
+    while out.len() < ROWS_BYTES && usize::from(walk.partition) < cx.partitions.len() {
+        let (partition, start) = (PartitionId(walk.partition), out.len());
+        let mut stubs = Vec::new();
+        let (next, has_rows) = put_rows(partition, &mut out, |out| {
+            // It may have returned to another worker, whose reset can precede this checkpoint.
+            if reclaim.holds(partition) {
+                return (None, false);
             }
-            if !stubs.is_empty() {
-                put_stubs(partition, &stubs, &mut out);
-            }
-            match next {
-                Some(cursor) => walk.cursor = cursor,
-                None => (walk.partition, walk.cursor) = (walk.partition + 1, CopyCursor::default()),
-            }
+            let before = out.len();
+            (
+                cx.store.checkpoint_out(partition, walk.cursor, ROWS_BYTES - start, out, &mut stubs),
+                out.len() > before,
+            )
+        });
+        if !has_rows {
+            out.truncate(start);
         }
-        out
+        if !stubs.is_empty() {
+            put_stubs(partition, &stubs, &mut out);
+        }
+        match next {
+            Some(cursor) => walk.cursor = cursor,
+            None => (walk.partition, walk.cursor) = (walk.partition + 1, CopyCursor::default()),
+        }
     }
+    out
 }

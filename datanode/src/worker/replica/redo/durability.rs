@@ -10,7 +10,7 @@ use twofold_proto::{
 };
 
 use super::Redo;
-use crate::{local::Word, worker::Worker};
+use crate::{local::Word, worker::context::Context};
 
 /// How long ago what is on no disk yet may have been committed: so much is lost at most when all nodes fail at once.
 const DURABLE_WITHIN: Duration = Duration::from_secs(2);
@@ -18,86 +18,87 @@ const DURABLE_WITHIN: Duration = Duration::from_secs(2);
 const NOTED_EVERY: Duration = Duration::from_millis(100);
 const NOTED_MAX: usize = 32;
 
-impl Worker {
+impl Redo {
     /// Whether commits wait for the disks.
-    pub(in crate::worker) fn is_hurried(&self) -> bool {
-        self.redo.wanted > self.redo.durable
+    pub fn is_hurried(&self) -> bool {
+        self.wanted > self.durable
     }
 
     /// A client waits for an epoch to be durable (`DurableReq`).
-    pub(in crate::worker) fn on_durable_req(
+    pub fn on_durable_req(
         &mut self,
+        cx: &mut Context,
         client: LinkId,
         epoch: Epoch,
     ) -> Result<(), Malformed> {
-        if epoch > self.cx.epoch {
+        if epoch > cx.epoch {
             return Err(Malformed("DurableReq: epoch is in the future"));
         }
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::AnswerBeforeDurable) {
-            self.tell_durable(client, epoch);
+        if cx.mutated(crate::mutation::Mutation::AnswerBeforeDurable) {
+            tell_durable(cx, client, epoch);
             return Ok(());
         }
-        if epoch <= self.redo.durable {
-            self.tell_durable(client, self.redo.durable);
-        } else if self.cx.peers.await_durable(client, epoch) {
-            self.redo.asked = self.redo.asked.max(epoch);
-            self.tell_node(Word::Wanted(epoch));
+        if epoch <= self.durable {
+            tell_durable(cx, client, self.durable);
+        } else if cx.peers.await_durable(client, epoch) {
+            self.asked = self.asked.max(epoch);
+            cx.tell_node(Word::Wanted(epoch));
         }
         Ok(())
     }
 
-    fn tell_durable(&mut self, client: LinkId, durable: Epoch) {
-        if let Some(link) = self.client_link(client) {
-            link.send(Kind::DurableConf as u8, 0, |out| out.put_u64(durable.0));
-        }
-    }
-
     /// The president's word on the disks.
-    pub(in crate::worker) fn written(&mut self, durable: Epoch, wanted: Epoch, congested: bool) {
-        if durable > self.redo.durable && self.redo.asked > self.redo.durable {
-            for client in self.cx.peers.note_durable(durable) {
-                self.tell_durable(client, durable);
+    pub fn written(&mut self, cx: &mut Context, durable: Epoch, wanted: Epoch, congested: bool) {
+        if durable > self.durable && self.asked > self.durable {
+            for client in cx.peers.note_durable(durable) {
+                tell_durable(cx, client, durable);
             }
         }
-        let redo = &mut self.redo;
-        (redo.durable, redo.wanted, redo.congested) = (durable, wanted, congested);
-        while redo.begun.pop_front_if(|(epoch, _)| *epoch <= durable).is_some() {}
-        if redo.begun.len() < NOTED_MAX
-            && redo.begun.back().is_none_or(|(_, at)| self.cx.now.since(*at) >= NOTED_EVERY)
+
+        (self.durable, self.wanted, self.congested) = (durable, wanted, congested);
+        while self.begun.pop_front_if(|(epoch, _)| *epoch <= durable).is_some() {}
+        if self.begun.len() < NOTED_MAX
+            && self.begun.back().is_none_or(|(_, at)| cx.now.since(*at) >= NOTED_EVERY)
         {
-            redo.begun.push_back((self.cx.epoch, self.cx.now));
+            self.begun.push_back((cx.epoch, cx.now));
         }
     }
 
-    /// Whether [`Worker::check_writes`] would succeed. Unlike it, this counts no refusal.
-    pub(in crate::worker) fn takes_writes(&self) -> bool {
-        !self.redo.congested && !self.is_durability_late() && self.check_outcomes().is_ok()
+    /// Whether [`Redo::check_writes`] would succeed. Unlike it, this counts no refusal.
+    pub fn takes_writes(&self, cx: &Context) -> bool {
+        !self.congested && !self.is_durability_late(cx) && cx.check_outcomes().is_ok()
     }
 
     /// Whether some node's disk is falling behind, well before writes would be refused for that.
-    pub(in crate::worker::replica) fn disks_lag(&self) -> bool {
-        let usual = self.cx.config.flush() + self.cx.config.epoch() * 10;
-        self.redo.congested || self.redo.begun.front().is_some_and(|(_, at)| self.cx.now.since(*at) > usual)
+    pub fn disks_lag(&self, cx: &Context) -> bool {
+        let usual = cx.config.flush() + cx.config.epoch() * 10;
+        self.congested || self.begun.front().is_some_and(|(_, at)| cx.now.since(*at) > usual)
     }
 
-    fn is_durability_late(&self) -> bool {
-        self.redo.begun.front().is_some_and(|(_, at)| self.cx.now.since(*at) > DURABLE_WITHIN)
+    fn is_durability_late(&self, cx: &Context) -> bool {
+        self.begun.front().is_some_and(|(_, at)| cx.now.since(*at) > DURABLE_WITHIN)
     }
 
     /// Whether more can be committed: the outcomes be kept, and what is written be on disk before long.
-    pub(in crate::worker) fn check_writes(&mut self) -> Result<(), Error> {
-        let Redo { durable, congested, .. } = &self.redo;
+    pub fn check_writes(&self, cx: &mut Context) -> Result<(), Error> {
+        let Redo { durable, congested, .. } = self;
         let text = if *congested {
-            self.cx.counters.disk_busy += 1;
+            cx.counters.disk_busy += 1;
             "a data node's disk cannot keep up".into()
-        } else if self.is_durability_late() {
-            self.cx.counters.not_durable += 1;
+        } else if self.is_durability_late(cx) {
+            cx.counters.not_durable += 1;
             let seconds = DURABLE_WITHIN.as_secs();
             format!("commits made after epoch {durable}, {seconds} s ago, are not on all disks yet")
         } else {
-            return self.check_outcomes();
+            return cx.check_outcomes();
         };
         Err(Error::new(ErrorCode::Overloaded, text))
+    }
+}
+
+fn tell_durable(cx: &mut Context, client: LinkId, durable: Epoch) {
+    if let Some(link) = cx.client_link(client) {
+        link.send(Kind::DurableConf as u8, 0, |out| out.put_u64(durable.0));
     }
 }

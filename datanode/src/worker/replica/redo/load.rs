@@ -14,9 +14,15 @@ use twofold_storage::{
     store::Place,
 };
 
+use super::Redo;
 use crate::{
     disk::{Horizon, ToDisk, ToRowFiles},
-    worker::{Effect, Worker},
+    worker::{
+        Effect, Worker,
+        cold::{Cold, tell_row_files},
+        context::Context,
+        replica::takeover::send_replica_states,
+    },
 };
 
 /// An event-loop iteration loads no further block after this many bytes, so that the worker answers its node in time.
@@ -27,98 +33,28 @@ const RESTORED_AT_ONCE: usize = 16;
 /// Images that were loaded and are to be applied.
 type Restored<'b> = SmallVec<[(PartitionId, Version, Image<'b>); RESTORED_AT_ONCE]>;
 
-impl Worker {
+impl Redo {
     #[inline]
-    pub(in crate::worker) fn can_load(&self) -> bool {
-        !self.redo.unloaded.is_empty() && !self.awaits_spill(0)
+    pub fn can_load(&self, cx: &Context, cold: &Cold) -> bool {
+        !self.unloaded.is_empty() && !cold.awaits_spill(cx, 0)
     }
 
-    pub(in crate::worker) fn load_blocks(&mut self) {
-        while self.cx.pacing.loaded_bytes() < LOADED_BYTES_PER_TURN && self.can_load() {
-            let (block, horizon) = self.redo.unloaded.pop_front().expect("a block waits");
-            self.cx.pacing.charge_loading(block.len());
-            self.load(&block, &horizon)
-                .unwrap_or_else(|error| panic!("a checked frame has records: {error}"));
-            self.cx.effects.push(Effect::Disk(ToDisk::Loaded(self.cx.own.worker)));
+    pub fn load_blocks(&mut self, cx: &mut Context, cold: &Cold) {
+        while cx.pacing.loaded_bytes() < LOADED_BYTES_PER_TURN && self.can_load(cx, cold) {
+            let (block, horizon) = self.unloaded.pop_front().expect("a block waits");
+            cx.pacing.charge_loading(block.len());
+            load(cx, &block, &horizon).unwrap_or_else(|error| panic!("a checked frame has records: {error}"));
+            cx.effects.push(Effect::Disk(ToDisk::Loaded(cx.own.worker)));
         }
     }
+}
 
-    /// Takes in the records of its partitions.
-    fn load(&mut self, block: &Arc<[u8]>, horizon: &Horizon) -> Result<(), Malformed> {
-        let mut group = Restored::new();
-        for record in records(block) {
-            match record? {
-                Record::Images(Images { partition, version, .. })
-                | Record::Mirrored(Images { partition, version, .. })
-                    if !horizon.keeps(version.epoch) || !self.is_replica(partition) => {}
-                Record::Images(images) | Record::Mirrored(images) => {
-                    for image in images.images() {
-                        self.restore(images.partition, images.version, image?, &mut group);
-                    }
-                }
-                Record::Rows(rows) => {
-                    if !self.is_replica(rows.partition) {
-                        continue;
-                    }
-                    for row in rows.rows() {
-                        let row = row?;
-                        if horizon.keeps(row.epoch) {
-                            let version = Version { epoch: row.epoch, number: row.number.into() };
-                            self.restore(rows.partition, version, row.image(), &mut group);
-                        }
-                    }
-                }
-                Record::Stubs(stubs) if !self.is_replica(stubs.partition) => {}
-                Record::Stubs(stubs) => {
-                    for stub in stubs.rows() {
-                        let stub = stub?;
-                        if horizon.keeps(stub.epoch) && self.keeps(stub.table, stub.schema_version) {
-                            self.cx.store.apply_stub(stubs.partition, &stub)?;
-                        }
-                    }
-                }
-                Record::Reset(partition) if self.is_replica(partition) => {
-                    self.apply_restored(&mut group);
-                    self.cx.store.discard(partition, &mut { usize::MAX });
-                }
-                Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
-            }
-        }
-        self.apply_restored(&mut group);
-        Ok(())
-    }
-
-    fn restore<'b>(
-        &mut self,
-        partition: PartitionId,
-        version: Version,
-        image: Image<'b>,
-        group: &mut Restored<'b>,
-    ) {
-        if self.keeps(image.table, image.schema_version) {
-            group.push((partition, version, image));
-            if group.len() == RESTORED_AT_ONCE {
-                self.apply_restored(group);
-            }
-        }
-    }
-
-    fn apply_restored(&mut self, group: &mut Restored<'_>) {
-        let places =
-            || group.iter().map(|&(partition, _, Image { table, tag, .. })| Place { table, partition, tag });
-        self.cx.store.prefetch_entries(places());
-        self.cx.store.prefetch_rows(places());
-        for (partition, version, image) in group.drain(..) {
-            self.cx.store.apply(partition, version, &image);
-        }
-    }
-
+impl Worker {
     /// All is loaded: from now on it takes part.
     pub(super) fn on_load_end(&mut self, restored: Epoch) {
         (self.redo.loaded, self.redo.restored) = (true, restored);
-        self.tell_row_files(ToRowFiles::Loaded(
-            self.cx.store.cold_usage().files.clone().into_iter().collect(),
-        ));
+        let files = self.cx.store.cold_usage().files.clone().into_iter().collect();
+        tell_row_files(&mut self.cx, ToRowFiles::Loaded(files));
         self.redo.begun.push_back((self.cx.epoch, self.cx.now));
         if self.cx.membership.state().is_none() {
             return;
@@ -132,14 +68,84 @@ impl Worker {
             else {
                 continue;
             };
-            if self.is_replica(partition) && self.cx.membership.state() >= Some(MemberState::Ready) {
+            if self.cx.is_replica(partition) && self.cx.membership.state() >= Some(MemberState::Ready) {
                 let word = ReplicaState { open: vec![], decided: vec![], goes_on: false };
                 words.entry(primary).or_insert_with(Vec::new).push((partition, word));
             }
         }
-        self.send_replica_states(words);
+        send_replica_states(&mut self.cx, words);
         self.try_serve_all();
         self.continue_copy_in();
         self.run_tasks();
+    }
+}
+
+/// Takes in the records of its partitions.
+fn load(cx: &mut Context, block: &Arc<[u8]>, horizon: &Horizon) -> Result<(), Malformed> {
+    let mut group = Restored::new();
+    for record in records(block) {
+        match record? {
+            Record::Images(Images { partition, version, .. })
+            | Record::Mirrored(Images { partition, version, .. })
+                if !horizon.keeps(version.epoch) || !cx.is_replica(partition) => {}
+            Record::Images(images) | Record::Mirrored(images) => {
+                for image in images.images() {
+                    restore(cx, images.partition, images.version, image?, &mut group);
+                }
+            }
+            Record::Rows(rows) => {
+                if !cx.is_replica(rows.partition) {
+                    continue;
+                }
+                for row in rows.rows() {
+                    let row = row?;
+                    if horizon.keeps(row.epoch) {
+                        let version = Version { epoch: row.epoch, number: row.number.into() };
+                        restore(cx, rows.partition, version, row.image(), &mut group);
+                    }
+                }
+            }
+            Record::Stubs(stubs) if !cx.is_replica(stubs.partition) => {}
+            Record::Stubs(stubs) => {
+                for stub in stubs.rows() {
+                    let stub = stub?;
+                    if horizon.keeps(stub.epoch) && cx.keeps(stub.table, stub.schema_version) {
+                        cx.store.apply_stub(stubs.partition, &stub)?;
+                    }
+                }
+            }
+            Record::Reset(partition) if cx.is_replica(partition) => {
+                apply_restored(cx, &mut group);
+                cx.store.discard(partition, &mut { usize::MAX });
+            }
+            Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
+        }
+    }
+    apply_restored(cx, &mut group);
+    Ok(())
+}
+
+fn restore<'b>(
+    cx: &mut Context,
+    partition: PartitionId,
+    version: Version,
+    image: Image<'b>,
+    group: &mut Restored<'b>,
+) {
+    if cx.keeps(image.table, image.schema_version) {
+        group.push((partition, version, image));
+        if group.len() == RESTORED_AT_ONCE {
+            apply_restored(cx, group);
+        }
+    }
+}
+
+fn apply_restored(cx: &mut Context, group: &mut Restored<'_>) {
+    let places =
+        || group.iter().map(|&(partition, _, Image { table, tag, .. })| Place { table, partition, tag });
+    cx.store.prefetch_entries(places());
+    cx.store.prefetch_rows(places());
+    for (partition, version, image) in group.drain(..) {
+        cx.store.apply(partition, version, &image);
     }
 }

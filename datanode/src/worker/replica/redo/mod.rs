@@ -23,7 +23,9 @@ use self::checkpoint::Walk;
 use crate::{
     disk::{FromDisk, Horizon, ToDisk},
     local::Word,
-    worker::{Effect, Worker, ahead::prefetch_end},
+    worker::{
+        Effect, Worker, ahead::prefetch_end, cold::Cold, context::Context, read::answer_stream, upkeep::Moves,
+    },
 };
 
 /// Bytes of records that are handed over at a time; one record may be longer.
@@ -106,163 +108,181 @@ impl Redo {
     pub fn is_congested(&self) -> bool {
         self.congested
     }
-}
 
-impl Worker {
     /// A write set is committed.
     #[inline]
-    pub(super) fn log_commit(&mut self, header: &WriteSetHeader, epoch: Epoch, images: &[u8]) {
+    pub(super) fn log_commit(
+        &mut self,
+        cx: &mut Context,
+        moves: &Moves,
+        header: &WriteSetHeader,
+        epoch: Epoch,
+        images: &[u8],
+    ) {
         if header.images > 0 {
             let version = Version { epoch, number: header.number };
-            if self.is_mirrored(header) {
-                return self.log_mirrored(header.partition, version, images);
+            if moves.is_mirrored(cx, header) {
+                return self.log_mirrored(cx, moves, header.partition, version, images);
             }
             for piece in pieces(images, |reader| Image::parse(reader).map(drop)) {
-                let before = self.redo.records.len();
-                put_images(header.partition, version, &mut self.redo.records, |out| out.put(piece));
-                prefetch_end(&self.redo.records, self.redo.records.len() - before);
-                self.hand_over(HANDED_BYTES);
+                let before = self.records.len();
+                put_images(header.partition, version, &mut self.records, |out| out.put(piece));
+                prefetch_end(&self.records, self.records.len() - before);
+                self.hand_over(cx, HANDED_BYTES);
             }
         }
     }
 
     #[cold]
-    fn log_mirrored(&mut self, partition: PartitionId, version: Version, images: &[u8]) {
+    fn log_mirrored(
+        &mut self,
+        cx: &mut Context,
+        moves: &Moves,
+        partition: PartitionId,
+        version: Version,
+        images: &[u8],
+    ) {
         for piece in pieces(images, |reader| Image::parse(reader).map(drop)) {
-            put_mirrored(partition, version, piece, &mut self.redo.records);
-            self.hand_over(HANDED_BYTES);
+            put_mirrored(partition, version, piece, &mut self.records);
+            self.hand_over(cx, HANDED_BYTES);
         }
-        if self.cx.partitions.serves(partition) {
-            self.succeed_source(partition);
+        if cx.partitions.serves(partition) {
+            moves.succeed_source(cx, partition);
         }
     }
 
     /// Voids the rows that the disk may have from an earlier stay of an arriving partition.
-    pub(in crate::worker) fn log_reset(&mut self, partition: PartitionId) {
+    pub fn log_reset(&mut self, cx: &mut Context, partition: PartitionId) {
         #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipPartitionReset) {
+        if cx.mutated(crate::mutation::Mutation::SkipPartitionReset) {
             return;
         }
-        put_reset(partition, &mut self.redo.records);
-        self.hand_over(HANDED_BYTES);
+        put_reset(partition, &mut self.records);
+        self.hand_over(cx, HANDED_BYTES);
     }
 
     /// Rows were copied to this node.
-    pub(in crate::worker) fn log_rows(&mut self, partition: PartitionId, rows: &[u8]) {
+    pub fn log_rows(&mut self, cx: &mut Context, moves: &Moves, partition: PartitionId, rows: &[u8]) {
         for piece in pieces(rows, |reader| CopyRow::parse(reader).map(drop)) {
-            put_rows(partition, &mut self.redo.records, |out| out.put(piece));
-            self.redo.moved += if self.moves.is_copying(partition) { piece.len() as u64 } else { 0 };
-            self.hand_over(HANDED_BYTES);
+            put_rows(partition, &mut self.records, |out| out.put(piece));
+            self.moved += if moves.is_copying(partition) { piece.len() as u64 } else { 0 };
+            self.hand_over(cx, HANDED_BYTES);
         }
     }
 
     /// A row was removed that the primary has not.
-    pub(super) fn log_image(&mut self, partition: PartitionId, version: Version, image: &Image<'_>) {
-        put_images(partition, version, &mut self.redo.records, |out| image.encode(out));
-        self.hand_over(HANDED_BYTES);
+    pub(super) fn log_image(
+        &mut self,
+        cx: &mut Context,
+        partition: PartitionId,
+        version: Version,
+        image: &Image<'_>,
+    ) {
+        put_images(partition, version, &mut self.records, |out| image.encode(out));
+        self.hand_over(cx, HANDED_BYTES);
     }
 
-    pub(in crate::worker) fn log_catalog(&mut self, epoch: Epoch, version: u64) {
-        put_catalog(epoch, version, &mut self.redo.records);
-        self.hand_over(HANDED_BYTES);
+    pub fn log_catalog(&mut self, cx: &mut Context, epoch: Epoch, version: u64) {
+        put_catalog(epoch, version, &mut self.records);
+        self.hand_over(cx, HANDED_BYTES);
     }
 
     /// Hands over what is logged, if it is that much.
-    fn hand_over(&mut self, least: usize) {
-        if self.redo.records.len() >= least.max(1) {
-            self.append(false);
+    fn hand_over(&mut self, cx: &mut Context, least: usize) {
+        if self.records.len() >= least.max(1) {
+            self.append(cx, false);
         }
     }
 
     /// Hands over what is logged; `urgent`: to be flushed at once.
-    fn append(&mut self, urgent: bool) {
+    fn append(&mut self, cx: &mut Context, urgent: bool) {
         // The next ones will be about as many.
-        let room = Vec::with_capacity(self.redo.records.len() + self.redo.records.len() / 8);
-        let records = std::mem::replace(&mut self.redo.records, room);
+        let room = Vec::with_capacity(self.records.len() + self.records.len() / 8);
+        let records = std::mem::replace(&mut self.records, room);
         assert!(
             records.len() <= PAYLOAD_MAX,
             "{} bytes of records are more than a frame takes",
             records.len()
         );
-        self.redo.handed += records.len() as u64;
-        if self.redo.moved > 0 {
-            self.cx
-                .effects
-                .push(Effect::Disk(ToDisk::Moved(self.cx.own.worker, std::mem::take(&mut self.redo.moved))));
+        self.handed += records.len() as u64;
+        if self.moved > 0 {
+            cx.effects.push(Effect::Disk(ToDisk::Moved(cx.own.worker, std::mem::take(&mut self.moved))));
         }
-        let message = ToDisk::Append { worker: self.cx.own.worker, records, urgent };
-        self.cx.effects.push(Effect::Disk(message));
+        let message = ToDisk::Append { worker: cx.own.worker, records, urgent };
+        cx.effects.push(Effect::Disk(message));
     }
 
     /// Whether it holds all that it has to hold.
-    fn is_whole(&self) -> bool {
-        self.redo.loaded
-            && (self.cx.membership.state() >= Some(MemberState::Ready)
-                || self.redo.copied.is_some_and(|(view, _)| view == self.cx.membership.view().number))
+    fn is_whole(&self, cx: &Context) -> bool {
+        self.loaded
+            && (cx.membership.state() >= Some(MemberState::Ready)
+                || self.copied.is_some_and(|(view, _)| view == cx.membership.view().number))
     }
 
     /// An epoch has ended.
-    pub(in crate::worker) fn log_epoch(&mut self) {
-        if self.is_whole() && self.cx.complete > self.redo.logged {
-            put_complete(self.cx.complete, &mut self.redo.records);
-            put_time(self.cx.time, &mut self.redo.records);
+    pub fn log_epoch(&mut self, cx: &mut Context) {
+        if self.is_whole(cx) && cx.complete > self.logged {
+            put_complete(cx.complete, &mut self.records);
+            put_time(cx.time, &mut self.records);
             #[cfg(feature = "mutations")]
-            if self.mutated(crate::mutation::Mutation::DurableBeforeFlush) {
-                self.tell_node(Word::Durable(self.cx.complete));
+            if cx.mutated(crate::mutation::Mutation::DurableBeforeFlush) {
+                cx.tell_node(Word::Durable(cx.complete));
             }
-            self.redo.logged = self.cx.complete;
-            let end = self.redo.handed + self.redo.records.len() as u64;
-            self.redo.unflushed.push_back((end, self.cx.complete));
-            self.append(self.is_hurried());
+            self.logged = cx.complete;
+            let end = self.handed + self.records.len() as u64;
+            self.unflushed.push_back((end, cx.complete));
+            self.append(cx, self.is_hurried());
         }
-        self.hand_over(0);
+        self.hand_over(cx, 0);
     }
 
     /// Syncing: all is copied from the primaries of this view.
-    pub(super) fn all_copied(&mut self) {
-        if self.redo.copied.is_none_or(|(view, _)| view != self.cx.membership.view().number) {
-            let (view, epoch) = (self.cx.membership.view().number, self.cx.epoch);
-            self.redo.copied = Some((view, epoch));
+    pub(super) fn all_copied(&mut self, cx: &mut Context) {
+        if self.copied.is_none_or(|(view, _)| view != cx.membership.view().number) {
+            let (view, epoch) = (cx.membership.view().number, cx.epoch);
+            self.copied = Some((view, epoch));
             #[cfg(feature = "mutations")]
-            if self.mutated(crate::mutation::Mutation::UpBeforeDurable) {
-                self.tell_node(Word::Durable(epoch));
-                self.tell_node(Word::Copied(view, epoch));
+            if cx.mutated(crate::mutation::Mutation::UpBeforeDurable) {
+                cx.tell_node(Word::Durable(epoch));
+                cx.tell_node(Word::Copied(view, epoch));
             }
         }
     }
 
+    /// Whether the disk keeps up with what is copied to this node.
+    pub fn disk_keeps_up(&self, cx: &Context, cold: &Cold) -> bool {
+        self.handed - self.flushed <= COPIED_AHEAD_BYTES && !cold.awaits_spill(cx, 0)
+    }
+}
+
+impl Worker {
     pub(in crate::worker) fn on_disk(&mut self, message: FromDisk) {
         match message {
             FromDisk::Load(block, horizon) => {
                 // It says whose replica this worker is. The node's word may come later.
                 self.adopt_view(horizon.view.clone());
                 #[cfg(feature = "mutations")]
-                let horizon = match self.mutated(crate::mutation::Mutation::RestorePastCut) {
+                let horizon = match self.cx.mutated(crate::mutation::Mutation::RestorePastCut) {
                     true => Arc::new(horizon.past()),
                     false => horizon,
                 };
                 self.redo.unloaded.push_back((block, horizon));
-                self.load_blocks();
+                self.redo.load_blocks(&mut self.cx, &self.cold);
             }
             FromDisk::LoadEnd(restored) => self.on_load_end(restored),
             FromDisk::Flushed(bytes) => self.on_flushed(bytes),
             FromDisk::Checkpoint => {
-                self.hand_over(0);
+                self.redo.hand_over(&mut self.cx, 0);
                 let newest = self.cx.epoch.max(self.redo.restored);
                 let withheld = (!self.write_sets.unapplied().is_empty()).then_some(0);
                 self.redo.checkpoint = Some(Walk { newest, withheld, ..Walk::default() });
                 let message = ToDisk::Begin(self.cx.own.worker, self.cx.store.used_bytes());
                 self.cx.effects.push(Effect::Disk(message));
             }
-            FromDisk::Log(client, request, result) => self.answer_stream(client, request, &result),
+            FromDisk::Log(client, request, result) => answer_stream(&mut self.cx, client, request, &result),
             FromDisk::RowFiles(message) => self.on_row_files(message),
-            FromDisk::Budget(bytes) => self.continue_checkpoint(bytes),
+            FromDisk::Budget(bytes) => self.redo.continue_checkpoint(&mut self.cx, &self.reclaim, bytes),
         }
-    }
-
-    /// Whether the disk keeps up with what is copied to this node.
-    pub(in crate::worker) fn disk_keeps_up(&self) -> bool {
-        self.redo.handed - self.redo.flushed <= COPIED_AHEAD_BYTES && !self.awaits_spill(0)
     }
 
     fn on_flushed(&mut self, bytes: u64) {
@@ -274,13 +294,13 @@ impl Worker {
             durable = Some(epoch);
         }
         let Some(durable) = durable else { return };
-        self.tell_node(Word::Durable(durable));
+        self.cx.tell_node(Word::Durable(durable));
         let view = self.cx.membership.view().number;
         if let Some((copied, epoch)) = self.redo.copied
             && copied == view
             && durable >= epoch
         {
-            self.tell_node(Word::Copied(view, epoch));
+            self.cx.tell_node(Word::Copied(view, epoch));
         }
     }
 }

@@ -17,7 +17,7 @@ use twofold_proto::{
 };
 use twofold_storage::lock::LockKey;
 
-use crate::worker::{Worker, write::WritePlan};
+use crate::worker::{cold::define_disk_table, context::Context, write::WritePlan};
 
 /// The last change of a table that has invalidated bindings.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ pub(super) struct LastChange {
     pub schema_version: u32,
 }
 
-/// What the adopted catalog says. Only [catalog adoption](super) and [`Worker::raise_version`] change it.
+/// What the adopted catalog says. Only [catalog adoption](super) and [`Context::raise_version`] change it.
 ///
 /// Each table here is defined in the store with the same schema. IDs are never reused, so an absent table whose ID is below
 /// `next_table` was dropped.
@@ -139,19 +139,19 @@ impl TableChanges {
     }
 }
 
-impl Worker {
+impl Context {
     /// The table's schema, of which the client may know an older version.
-    pub(in crate::worker) fn schema(&mut self, table: TableId, version: u32) -> Result<Arc<Schema>, Error> {
-        match self.cx.tables.plan(table) {
+    pub fn schema(&mut self, table: TableId, version: u32) -> Result<Arc<Schema>, Error> {
+        match self.tables.plan(table) {
             Some(plan) if plan.accepts(version) => Ok(plan.schema.clone()),
             _ => self.next_plan(table, version).map(|plan| plan.schema.clone()),
         }
     }
 
-    /// Like [`Worker::schema`], with the table's plan.
+    /// Like [`Context::schema`], with the table's plan.
     #[inline]
-    pub(in crate::worker) fn plan(&mut self, table: TableId, version: u32) -> Result<Rc<WritePlan>, Error> {
-        match self.cx.tables.plan(table) {
+    pub fn plan(&mut self, table: TableId, version: u32) -> Result<Rc<WritePlan>, Error> {
+        match self.tables.plan(table) {
             Some(plan) if plan.accepts(version) => Ok(plan.clone()),
             _ => self.next_plan(table, version),
         }
@@ -160,16 +160,16 @@ impl Worker {
     /// The plan for a schema version that is not installed, if it is the next one. The client has then heard of it first.
     #[cold]
     fn next_plan(&mut self, table: TableId, version: u32) -> Result<Rc<WritePlan>, Error> {
-        match self.cx.tables.get(table) {
+        match self.tables.get(table) {
             Some(schema) if schema.next().is_some_and(|next| next.version == version) => {
                 self.raise_version(table);
-                Ok(self.cx.tables.plans[&table].clone())
+                Ok(self.tables.plans[&table].clone())
             }
             Some(schema) => {
                 let text = format!("table {} has version {}, not {version}", schema.name, schema.version);
                 Err(Error::new(ErrorCode::StaleSchema, text))
             }
-            None if table.0 < self.cx.tables.next_table => {
+            None if table.0 < self.tables.next_table => {
                 Err(Error::new(ErrorCode::NoSuchTable, format!("table number {table} was dropped")))
             }
             None => Err(Error::new(
@@ -180,30 +180,30 @@ impl Worker {
     }
 
     /// See [`WritePlan::needs_coordinator`].
-    pub(in crate::worker) fn needs_coordinator(&self, table: TableId) -> bool {
-        self.cx.tables.plan(table).is_some_and(|plan| plan.needs_coordinator(self.cx.membership.groups()))
+    pub fn needs_coordinator(&self, table: TableId) -> bool {
+        self.tables.plan(table).is_some_and(|plan| plan.needs_coordinator(self.membership.groups()))
     }
 
     /// A row for people.
-    pub(in crate::worker) fn row_text(&self, key: &LockKey<'_>) -> String {
-        match self.cx.tables.get(key.table) {
+    pub fn row_text(&self, key: &LockKey<'_>) -> String {
+        match self.tables.get(key.table) {
             Some(schema) => format!("key {} of table `{}`", key_text(schema, key.key), schema.table().name),
             None => format!("a key of table number {}, which was dropped", key.table),
         }
     }
 
     /// Whether a row laid out by this version is to be kept: its table may have been dropped since.
-    pub(in crate::worker) fn keeps(&mut self, table: TableId, schema_version: u16) -> bool {
-        match self.cx.tables.plan(table) {
+    pub fn keeps(&mut self, table: TableId, schema_version: u16) -> bool {
+        match self.tables.plan(table) {
             Some(plan) if u32::from(schema_version) <= plan.version => true,
             Some(_) => {
                 self.raise_version(table);
                 true
             }
             // Ids are not used again.
-            None if table.0 < self.cx.tables.next_table => false,
+            None if table.0 < self.tables.next_table => false,
             None => {
-                self.cx.tables.unheard.insert(table);
+                self.tables.unheard.insert(table);
                 true
             }
         }
@@ -211,18 +211,18 @@ impl Worker {
 
     /// Installs a schema and compiles its plan. No other function does either.
     pub(super) fn define(&mut self, schema: Arc<Schema>, is_internal: bool) {
-        let (table, had_cold_rows) = (schema.id, self.cx.store.is_disk_table(schema.id));
-        self.cx.store.define(&schema);
+        let (table, had_cold_rows) = (schema.id, self.store.is_disk_table(schema.id));
+        self.store.define(&schema);
         if schema.is_on_disk() {
-            self.define_disk_table(&schema);
+            define_disk_table(self, &schema);
         }
-        self.cx.tables.plans.insert(table, Rc::new(WritePlan::compile(schema, is_internal, had_cold_rows)));
+        self.tables.plans.insert(table, Rc::new(WritePlan::compile(schema, is_internal, had_cold_rows)));
     }
 
     /// Somebody uses the next version of a table, so all data nodes know what it is, and the catalog that brings it is on its way. From
     /// here on rows are written by it alone: under the former version what the new columns of a row hold would be lost.
     fn raise_version(&mut self, table: TableId) {
-        if let Some(plan) = self.cx.tables.plan(table)
+        if let Some(plan) = self.tables.plan(table)
             && let Some(next) = plan.schema.next()
         {
             self.define(next.clone(), plan.is_internal);
