@@ -193,7 +193,6 @@ impl Cold {
         promotes: bool,
     ) -> u64 {
         let (ticket, fetches, is_queued) = (cx.ticket(), &mut self.fetches, stubs.is_none());
-
         let (mut waiting, mut reads) = (Waiting { waiter, pins: SmallVec::new(), left: 0 }, Vec::new());
         let mut stubs = stubs.unwrap_or_default();
         stubs.sort_by_cached_key(|stub| fetch_id(stub.address()));

@@ -91,7 +91,6 @@ pub(in crate::worker) struct Pacing {
     throttled: Vec<Job>,
     /// Whether a takeover has been postponed.
     has_takeovers: bool,
-
     /// Since when clients have not been told of the commit in progress.
     busy_since: Option<Time>,
 }

@@ -1,7 +1,7 @@
 //! The coordinator's queue of the work that foreign keys add to a statement. See `docs/reference/constraints.md`.
 //!
-//! Primaries report [changed keys](super::constraints). A new child value needs a shared lock on its parent. A removed parent key needs
-//! a [search](super::children) at every worker, and then one operation on each row that it finds, which may report further changes.
+//! Primaries report [changed keys](crate::worker::write::KEY_CHANGE). A new child value needs a shared lock on its parent. A removed parent key needs
+//! a [search](crate::worker::participant::search) at every worker, and then one operation on each row that it finds, which may report further changes.
 //! The queue works depth first in rounds of bounded size, so its memory does not depend on the size of a cascade.
 
 use std::{

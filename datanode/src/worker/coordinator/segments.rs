@@ -1,4 +1,4 @@
-//! Runs the work that [foreign keys](super::super::foreign_keys) add to a statement.
+//! Runs the work that [foreign keys](super::foreign_keys) add to a statement.
 //!
 //! A statement's operations run in parallel, and that work follows them. But a referential action must not affect the rows of a later
 //! operation, as it would if a statement deleted a parent and inserted it again with a child. So the statement is split into

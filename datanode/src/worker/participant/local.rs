@@ -325,7 +325,7 @@ impl Local {
         self.held_tables.clear();
     }
 
-    /// Has its cache lines brought into the cache; see [`super::ahead`].
+    /// Has its cache lines brought into the cache; see [`crate::worker::ahead`].
     pub fn prefetch(&self) {
         prefetch::line(&self.id);
         prefetch::line(&self.partitions.list);

@@ -126,7 +126,7 @@ impl ParticipantState {
         self.locks.grant_in_arrival_order();
     }
 
-    /// Has a [`Task::Observer`] with this ticket queued when an exclusive lock is released.
+    /// Has a `Task::Observer` with this ticket queued when an exclusive lock is released.
     pub fn observe_lock(&mut self, lock: LockId, ticket: u64) {
         self.locks.observe(lock, ticket);
     }

@@ -46,7 +46,7 @@ impl ParticipantState {
             .get_or_insert(deadline);
     }
 
-    /// Appends a pending version of about `bytes` bytes, which [`Worker::pend`] has admitted.
+    /// Appends a pending version of about `bytes` bytes, which [`crate::worker::Worker::pend`] has admitted.
     #[inline]
     pub fn add_pending(
         &mut self,

@@ -75,7 +75,6 @@ struct Snapshot {
 pub(in crate::worker) struct Snapshots {
     /// By client and its number for the pin.
     open: BTreeMap<(LinkId, u64), Snapshot>,
-
     /// By the ID of a table or index, the first catalog version whose snapshots can read it.
     readable_since: BTreeMap<u32, u64>,
     /// The tables that had hidden names in the last catalog.

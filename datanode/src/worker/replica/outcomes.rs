@@ -155,7 +155,7 @@ impl Outcomes {
         self.recent + self.unconfirmed.len()
     }
 
-    /// The work of [`Outcomes::find`], in the units of [`super::pacing`].
+    /// The work of [`Outcomes::find`], in the units of [`Pace`](crate::worker::context::Pace).
     pub fn search_work(&self) -> u64 {
         self.recent as u64 / 8
     }

@@ -60,7 +60,7 @@ impl Partition {
         self.replicas.iter().any(|(other, _)| *other == link)
     }
 
-    /// Prefetches its first cache line; see [`super::ahead`].
+    /// Prefetches its first cache line; see [`crate::worker::ahead`].
     #[inline]
     pub fn prefetch(&self) {
         prefetch::line(&self.serving);

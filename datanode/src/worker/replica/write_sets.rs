@@ -95,7 +95,7 @@ impl WriteSet {
         self.reply_length = 0;
     }
 
-    /// Has its cache lines brought into the cache; see [`super::ahead`].
+    /// Has its cache lines brought into the cache; see [`crate::worker::ahead`].
     pub fn prefetch(&self) {
         prefetch::line(&self.header.transaction);
         prefetch::line(&self.header.number);
@@ -259,7 +259,7 @@ impl WriteSets {
         self.slab.get_mut(slot).expect("it is open").local = Some(local);
     }
 
-    /// Has a [`Task::Observer`] with this ticket queued when the write set is applied or aborted.
+    /// Has a `Task::Observer` with this ticket queued when the write set is applied or aborted.
     pub fn observe(&mut self, slot: u32, ticket: u64) {
         self.slab.get_mut(slot).expect("it is open").interest().observers.insert(ticket);
     }

@@ -46,7 +46,6 @@ impl Worker {
         self.note_table_changes(catalog);
         let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
         let mut resolved = twofold_proto::constraint::resolve(catalog);
-
         self.cx.tables.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
         for table in catalog.stored() {
             let constraints = resolved.remove(&table.id);

@@ -57,7 +57,7 @@ struct BatchedWrite {
     start: u32,
     image_length: u32,
     result_length: u16,
-    /// Whether its image counts in [`Memory::reserved_bytes`].
+    /// Whether its image counts in `Memory::reserved_bytes`.
     reserves: bool,
     /// Whether it has left the batch.
     is_promoted: bool,
@@ -161,7 +161,7 @@ impl Batches {
         }
     }
 
-    /// Checks the marks. Returns the writes' shares of [`Memory::pending_bytes`] and [`Memory::reserved_bytes`].
+    /// Checks the marks. Returns the writes' shares of `Memory::pending_bytes` and `Memory::reserved_bytes`.
     pub fn check(&self) -> (usize, usize) {
         assert!(self.open.is_empty(), "batches are left open");
         let (mut writes, mut bytes, mut reserved) = (0, 0, 0);

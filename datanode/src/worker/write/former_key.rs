@@ -16,7 +16,7 @@ fn lost_spelling(old: &RowRef<'_>, new: Option<(u32, &[u8])>) -> Vec<u8> {
     key_note(old).expect("stored rows are valid")
 }
 
-/// The [`Notes::key_values`] for deleting a row, or for replacing it by a `new` body of some schema version.
+/// The [`key_values`](twofold_proto::change::Notes::key_values) for deleting a row, or for replacing it by a `new` body of some schema version.
 #[inline]
 pub(in crate::worker) fn former_key(
     cx: &Context,

@@ -55,7 +55,6 @@ impl Redo {
                 tell_durable(cx, client, durable);
             }
         }
-
         (self.durable, self.wanted, self.congested) = (durable, wanted, congested);
         while self.begun.pop_front_if(|(epoch, _)| *epoch <= durable).is_some() {}
         if self.begun.len() < NOTED_MAX
