@@ -25,25 +25,17 @@ use crate::{
 /// The column of an entry that has the primary key of the row.
 pub const ROW_COLUMN: u16 = 1;
 
-const ENTRIES_NAME: &str = "entries of unique index number";
-
 /// The table of a unique index's entries; `None` for other indexes.
 pub fn entries_table(index: &Index) -> Option<Table> {
     let binary = ColumnType::Binary { max_bytes: KEY_BYTES_MAX as u32 };
     index.entries.map(|id| Table {
         id,
         ..Table::new(
-            format!("{ENTRIES_NAME} {}", index.id),
+            format!("entries of unique index number {}", index.id),
             vec![Column::new("values", binary), Column::new("row", binary)],
             vec![0],
         )
     })
-}
-
-/// Whether a table is an [`entries_table`].
-#[doc(hidden)]
-pub fn is_entries_table(table: &Table) -> bool {
-    table.name.starts_with(ENTRIES_NAME)
 }
 
 /// Appends the key of the entry that has these values, given in the index's order; `false` if one is NULL, so that there is none.

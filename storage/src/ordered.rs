@@ -337,6 +337,8 @@ struct Change {
 /// All ordered indexes of a worker.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
+    /// Includes every table with an index that is being built.
+    building: std::collections::BTreeSet<TableId>,
     /// By table, in the order of its definition; only tables with indexes.
     tables: BTreeMap<TableId, Vec<OrderedIndex>>,
     /// What was dropped: freed bit by bit.
@@ -366,6 +368,7 @@ impl Indexes {
             });
         }
         self.doomed.extend(known);
+        self.building.extend(indexes.iter().any(|index| index.building.is_some()).then_some(schema.id));
         if !indexes.is_empty() {
             self.tables.insert(schema.id, indexes);
         }
@@ -427,14 +430,23 @@ impl Indexes {
     }
 
     /// The tables of which indexes are being built.
-    pub fn unbuilt(&self) -> Vec<TableId> {
-        let unbuilt = |indexes: &Vec<OrderedIndex>| indexes.iter().any(|index| index.building.is_some());
-        self.tables.iter().filter(|(_, indexes)| unbuilt(indexes)).map(|(&table, _)| table).collect()
+    fn unbuilt(&self) -> Vec<TableId> {
+        self.building.iter().copied().filter(|table| self.unbuilt_of(*table).next().is_some()).collect()
+    }
+
+    /// Like [`Indexes::unbuilt`], and later calls need not look at the other tables again.
+    pub(crate) fn forget_built(&mut self) -> Vec<TableId> {
+        self.building = self.unbuilt().into_iter().collect();
+        self.building.iter().copied().collect()
+    }
+
+    fn unbuilt_of(&self, table: TableId) -> impl Iterator<Item = &OrderedIndex> {
+        self.tables.get(&table).into_iter().flatten().filter(|index| index.building.is_some())
     }
 
     /// Up to which version of the catalog all indexes that came with it are built, while some are not.
     pub fn built_up_to(&self) -> u64 {
-        let unbuilt = self.tables.values().flatten().filter(|index| index.building.is_some());
+        let unbuilt = self.building.iter().flat_map(|table| self.unbuilt_of(*table));
         let before = unbuilt.map(|index| match index.keys.index.state {
             // Nobody waits for them yet, or any more.
             IndexState::Announced | IndexState::DeleteOnly | IndexState::Withdrawn | IndexState::Leaving => {

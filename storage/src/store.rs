@@ -532,7 +532,7 @@ impl Store {
         let mut left = rows;
         let has_room = self.arena.has_room(BUILT_BYTES_MAX * rows as usize);
         let is_freeing = self.is_freeing();
-        for table in self.indexes.unbuilt() {
+        for table in self.indexes.forget_built() {
             for index in self.indexes.of_mut(table) {
                 while let Some((partition, tag)) = index.building {
                     if !has_room && index.is_optional() {

@@ -352,7 +352,7 @@ impl Owner<Worker> for WorkerOwner {
 
     fn deliver(message: WorkerMessage, worker: &mut Worker, now: Time, effects: &mut Vec<worker::Effect>) {
         match message {
-            WorkerMessage::Catalog(catalog) => worker.adopt_definitions(now, *catalog, effects),
+            WorkerMessage::Catalog(catalog) => worker.adopt_definitions(now, &catalog, effects),
             message => worker.step(now, Self::input(message), effects),
         }
     }

@@ -47,6 +47,7 @@ mod write;
 use std::{cell::RefCell, sync::Arc};
 
 use twofold_proto::{
+    catalog::Definitions,
     config::ClusterConfig,
     figure::Figure,
     format::ClusterVersion,
@@ -266,7 +267,7 @@ impl Worker {
     fn step_node(&mut self, input: ToWorker) {
         match input {
             ToWorker::View(view) => self.adopt_view(view),
-            ToWorker::Catalog(catalog) => self.adopt_catalog(&catalog),
+            ToWorker::Catalog(catalog) => self.adopt_catalog(&self.cx.tables.catalog().replaced_by(&catalog)),
             ToWorker::Config { config, data_memory } => {
                 self.cx.config = config;
                 self.drop_removed_clients();
@@ -305,13 +306,41 @@ impl Worker {
     }
 }
 
+impl Worker {
+    /// Like a step with [`ToWorker::Catalog`], without a comparison of every table.
+    #[doc(hidden)]
+    pub fn adopt_definitions(&mut self, now: Time, catalog: &Definitions, effects: &mut Vec<Effect>) {
+        self.begin_step(now, effects);
+        self.adopt_catalog(catalog);
+        self.marks.mark_catalog(&mut self.cx, &mut self.redo);
+        self.end_step(effects);
+    }
+
+    #[inline]
+    fn begin_step(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.cx.now = self.cx.now.max(now);
+        std::mem::swap(&mut self.cx.effects, effects);
+    }
+
+    #[inline]
+    fn end_step(&mut self, effects: &mut Vec<Effect>) {
+        self.run_tasks();
+        while let Some(client) = self.cx.peers.pop_unread() {
+            self.cx.counters.clients_dropped += 1;
+            self.drop_client(client);
+            self.run_tasks();
+        }
+        self.hasten();
+        std::mem::swap(&mut self.cx.effects, effects);
+    }
+}
+
 impl Machine for Worker {
     type Input<'a> = Input<'a>;
     type Effect = Effect;
 
     fn step(&mut self, now: Time, input: Input<'_>, effects: &mut Vec<Effect>) {
-        self.cx.now = self.cx.now.max(now);
-        std::mem::swap(&mut self.cx.effects, effects);
+        self.begin_step(now, effects);
         match input {
             Input::Link(input) => self.step_link(input),
             Input::Node(input) => {
@@ -325,14 +354,7 @@ impl Machine for Worker {
                 self.run_queued_queries();
             }
         }
-        self.run_tasks();
-        while let Some(client) = self.cx.peers.pop_unread() {
-            self.cx.counters.clients_dropped += 1;
-            self.drop_client(client);
-            self.run_tasks();
-        }
-        self.hasten();
-        std::mem::swap(&mut self.cx.effects, effects);
+        self.end_step(effects);
     }
 
     fn next_timeout(&self) -> Option<Time> {

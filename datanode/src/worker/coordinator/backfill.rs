@@ -110,7 +110,7 @@ impl CoordinatorState {
     /// The tables have changed, or the state of the copies.
     pub fn find_unentered(&mut self, cx: &mut Context) {
         let mut indexes = BTreeMap::new();
-        for schema in cx.tables.schemas().filter(|schema| schema.has_unique()) {
+        for schema in cx.tables.with_upkeep().map(|plan| &plan.schema).filter(|schema| schema.has_unique()) {
             let is_building = |index: &&Index| matches!(index.state, IndexState::Building { .. });
             let unique = schema.indexes.iter().filter(|index| index.is_unique());
             let building: Vec<IndexId> = unique.filter(is_building).map(|index| index.id).collect();
@@ -119,10 +119,12 @@ impl CoordinatorState {
             }
         }
         let state = cx.membership.copy_state();
-        let copies = cx.tables.schemas().filter_map(|schema| match (state, schema.copies?) {
-            (CopyState::Clearing, copies) => Some((copies, state)),
-            (CopyState::Filling, _) if cx.membership.groups().are_several() => Some((schema.id, state)),
-            _ => None,
+        let copies = cx.tables.with_upkeep().map(|plan| &plan.schema).filter_map(|schema| {
+            match (state, schema.copies?) {
+                (CopyState::Clearing, copies) => Some((copies, state)),
+                (CopyState::Filling, _) if cx.membership.groups().are_several() => Some((schema.id, state)),
+                _ => None,
+            }
         });
         let entering = &mut self.entering;
         let earlier_copies = std::mem::replace(&mut entering.copies, copies.collect());

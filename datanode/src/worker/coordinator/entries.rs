@@ -263,9 +263,8 @@ impl Entries {
 
 /// The unique index that has its entries in this table, and its own table.
 fn index_of(tables: &Tables, entries: TableId) -> Option<(&Schema, &Index)> {
-    let mut indexes =
-        tables.schemas().flat_map(|schema| schema.indexes.iter().map(move |index| (&**schema, index)));
-    indexes.find(|(_, index)| index.entries == Some(entries))
+    let schema = &**tables.get(tables.catalog().owner_of(entries)?.id)?;
+    Some((schema, schema.indexes.iter().find(|index| index.entries == Some(entries))?))
 }
 
 /// The index has gone, or the table, or it is not known everywhere yet.

@@ -1,6 +1,7 @@
 //! Key locks that protect nothing, and are given up or weakened before their transaction ends. See `docs/internals/locking.md`.
 
 use twofold_proto::{
+    catalog::Purpose,
     format::ClusterVersion,
     ids::PartitionId,
     metadata_lock::{Binding, Intent},
@@ -8,7 +9,6 @@ use twofold_proto::{
     range_lock::Release,
     replication::Role,
     schema::Schema,
-    unique::is_entries_table,
 };
 use twofold_storage::{
     fragment::row_tag,
@@ -64,7 +64,8 @@ impl ParticipantState {
         }
         let LockKey { table, tag, key, .. } = self.locks.key(write.lock);
         let is_new = cx.store.row(table, partition, tag, key).is_none();
-        let is_entry = cx.tables.get(table).is_some_and(|schema| is_entries_table(schema));
+        let is_entry =
+            cx.tables.get(table).is_some_and(|schema| schema.attributes().purpose == Purpose::UniqueEntries);
         self.take_back(cx, slot, partition, write.lock, |taken| match taken & FOR_INSERT {
             0 => (taken >> 1) as u32 == write.statement && (is_new || is_entry),
             _ => is_new,

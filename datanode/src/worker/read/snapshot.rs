@@ -1,6 +1,9 @@
 //! Pins, seals and reads of snapshots. See `docs/internals/snapshots.md`.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -11,6 +14,7 @@ use twofold_proto::{
     message::{Kind, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through},
     operation::{LockMode, OperationKind, OperationRef},
     partition_set::PartitionSet,
+    schema::Schema,
     time::ClusterTime,
     view::MemberState,
     wire::{Malformed, Reader, Writer},
@@ -78,7 +82,7 @@ pub(in crate::worker) struct Snapshots {
     /// By the ID of a table or index, the first catalog version whose snapshots can read it.
     readable_since: BTreeMap<u32, u64>,
     /// The tables that had hidden names in the last catalog.
-    hidden: Vec<TableId>,
+    hidden: BTreeSet<TableId>,
     /// By table, the table of its large values. A snapshot of the first includes the second.
     parts: BTreeMap<TableId, TableId>,
     /// The newest epoch that the node is known to have seen.
@@ -92,11 +96,6 @@ impl Snapshots {
 
     pub fn has_hidden_tables(&self) -> bool {
         !self.hidden.is_empty()
-    }
-
-    /// Follows a new catalog's tables of large values.
-    pub fn set_parts(&mut self, parts: &BTreeMap<TableId, TableId>) {
-        self.parts.clone_from(parts);
     }
 
     pub fn note_node_epoch(&mut self, epoch: Epoch) {
@@ -214,28 +213,37 @@ impl Snapshots {
         }
     }
 
-    /// Notes which tables and indexes a new catalog has made readable.
-    pub fn note_readable(&mut self, cx: &Context) {
+    /// Notes which tables and indexes become readable in the catalog `version`, which replaces the schemas `old` by `new`.
+    pub fn note_schemas(&mut self, old: &[Arc<Schema>], new: &[Arc<Schema>], version: u64) {
+        fn ids(schema: &Schema) -> impl Iterator<Item = u32> {
+            schema.indexes.iter().map(|index| index.id.0).chain([schema.id.0])
+        }
+        let mut known = BTreeMap::new();
+        known.extend(
+            old.iter().flat_map(|schema| ids(schema)).filter_map(|id| self.readable_since.remove_entry(&id)),
+        );
         // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
-        let hidden = cx.tables.schemas().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
-        for table in std::mem::replace(&mut self.hidden, hidden.collect()) {
-            if let Some(published) = cx.tables.get(table).filter(|schema| !is_hidden(&schema.name)) {
-                let entries = published.indexes.iter().filter_map(|index| index.entries);
-                for id in entries.chain(published.copies).chain([table]) {
-                    self.readable_since.remove(&id.0);
-                }
+        for published in new.iter().filter(|schema| !schema.is_hidden() && self.hidden.contains(&schema.id)) {
+            let entries = published.indexes.iter().filter_map(|index| index.entries);
+            for id in entries.chain(published.copies).chain([published.id]) {
+                known.remove(&id.0);
             }
         }
-        let indexes = || cx.tables.schemas().flat_map(|schema| &schema.indexes);
-        let ids = cx.tables.ids().map(|table| table.0).chain(indexes().map(|index| index.id.0));
-        let known = &self.readable_since;
-        let mut since: BTreeMap<_, _> =
-            ids.map(|id| (id, known.get(&id).copied().unwrap_or(cx.tables.catalog_version()))).collect();
-        // Until a unique index is public, rows can lack their entries.
-        for entries in indexes().filter(|index| !index.is_public()).filter_map(|index| index.entries) {
-            since.remove(&entries.0);
+        for schema in old {
+            self.hidden.remove(&schema.id);
+            self.parts.remove(&schema.id);
         }
-        self.readable_since = since;
+        for schema in new {
+            self.hidden.extend(schema.is_hidden().then_some(schema.id));
+            self.parts.extend(schema.parts().map(|parts| (schema.id, parts)));
+            self.readable_since
+                .extend(ids(schema).map(|id| (id, known.get(&id).copied().unwrap_or(version))));
+        }
+        // Until a unique index is public, rows can lack their entries.
+        let unbuilt = new.iter().flat_map(|schema| &schema.indexes).filter(|index| !index.is_public());
+        for entries in unbuilt.filter_map(|index| index.entries) {
+            self.readable_since.remove(&entries.0);
+        }
     }
 
     /// The moment of a client's snapshot, if it can still be read here.

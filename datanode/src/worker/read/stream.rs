@@ -168,7 +168,7 @@ fn export_rows(cx: &Context, write_sets: &WriteSets, export: &Export) -> StreamR
     }
     // By the ID of an active-active table or of its stamps, if those are wanted: both IDs.
     let mut stamped = BTreeMap::<TableId, (TableId, TableId)>::new();
-    for schema in cx.tables.schemas() {
+    for schema in cx.tables.with_upkeep().map(|plan| &plan.schema) {
         if let Role::Active { stamps, .. } = schema.role()
             && tables.contains(&stamps)
         {

@@ -88,7 +88,7 @@ impl Redis {
 
     /// Finds the databases in a new catalog.
     pub fn find_redis_databases(&mut self, cx: &mut Context) {
-        let named = cx.tables.schemas().filter(|schema| schema.name.starts_with("redis."));
+        let named = cx.tables.with_upkeep().map(|plan| &plan.schema);
         let by_name: BTreeMap<&str, &Arc<Schema>> = named.map(|schema| (&schema.name[..], schema)).collect();
         let found = by_name.values().filter_map(|&heads| {
             let number =

@@ -2,19 +2,13 @@
 
 mod tables;
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_proto::{
+    catalog::{Definitions, TableDef},
     error::{Error, ErrorCode},
-    hidden::is_hidden,
     ids::{PartitionId, TableId},
-    message::Catalog,
     schema::Schema,
-    stored_program::StoredProgram,
 };
 
 use self::tables::LastChange;
@@ -28,55 +22,31 @@ use crate::{
 };
 
 impl Worker {
-    pub(in crate::worker) fn adopt_catalog(&mut self, catalog: &Catalog) {
-        if catalog.version <= self.cx.tables.catalog_version {
+    /// Takes time in proportion to the tables that differ from those of the previous catalog.
+    pub(in crate::worker) fn adopt_catalog(&mut self, catalog: &Definitions) {
+        if catalog.version <= self.cx.tables.catalog_version() {
             return;
         }
-        self.cx.tables.catalog_version = catalog.version;
+        let previous = std::mem::replace(&mut self.cx.tables.catalog, catalog.clone());
         self.cx.counters.catalogs += 1;
         self.marks.mark_catalog(&mut self.cx, &mut self.redo);
         self.batches.promote_all(&mut self.cx, &mut self.participant, &mut self.write_sets);
-        self.cx.tables.next_table = catalog.next_table;
-        let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
-        let dropped: Vec<_> = self.cx.tables.ids().filter(|id| !known.contains(id)).collect();
+        let affected = catalog.affected_tables(&previous);
+        let replaced = self.cx.tables.installed(&previous, &affected);
+        let dropped: BTreeSet<TableId> =
+            replaced.iter().map(|schema| schema.id).filter(|&id| catalog.owner_of(id).is_none()).collect();
         for &table in &dropped {
             self.keep_table_locks(table, catalog);
-            self.fail_users_of(table, &known);
+            self.fail_users_of(table, &previous, catalog);
         }
-        self.note_table_changes(catalog);
-        let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
-        let mut resolved = twofold_proto::constraint::resolve(catalog);
-        self.cx.tables.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
-        for table in catalog.stored() {
-            let constraints = resolved.remove(&table.id);
-            let (known, parts) = (self.cx.tables.get(table.id), catalog.parts.get(&table.id).copied());
-            let (is_closed, role) = (catalog.closed.contains_key(&table.id), catalog.role(table.id));
-            #[cfg(feature = "mutations")]
-            let is_closed = is_closed && !self.cx.mutated(crate::mutation::Mutation::WriteClosedTable);
-            if known.is_none_or(|schema| {
-                *schema.table() != *table
-                    || schema.parts() != parts
-                    || schema.is_closed() != is_closed
-                    || schema.role() != role
-                    || schema.resolved_constraints() != constraints.as_ref()
-            }) {
-                let version = known.map_or(0, |schema| schema.version);
-                // `Catalog::stored` borrows the tables that users have declared, and derives the others.
-                let is_internal = matches!(table, Cow::Owned(_)) || copies.contains(&table.id);
-                let schema = Schema::new(table.into_owned()).expect("the register checks tables");
-                let schema = schema.with_closed(is_closed).with_role(role).with_constraints(constraints);
-                let schema =
-                    if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
-                let next = schema.next().filter(|_| version > schema.version).cloned();
-                let schema = next.unwrap_or_else(|| Arc::new(schema));
-                if schema.is_on_disk() && !self.cx.store.is_disk_table(schema.id) {
-                    self.cold.admit_all_rows();
-                }
-                self.cx.define(schema, is_internal);
+        self.note_table_changes(&affected, &previous, catalog);
+        for table in affected.iter().filter_map(|&id| catalog.table_by_id(id)) {
+            for schema in catalog.stored_schemas(table).expect("the metadata store checks tables") {
+                self.install(schema, table);
             }
         }
         for table in dropped {
-            self.cx.tables.plans.remove(&table);
+            self.cx.tables.remove(table);
             self.cx.store.drop_table(table);
         }
         // Some may have been made and dropped before this worker heard of them.
@@ -88,26 +58,67 @@ impl Worker {
         self.coordinator.find_unentered(&mut self.cx);
         self.redis.find_redis_databases(&mut self.cx);
         self.eviction.find_caches(&mut self.cx, &self.redis);
-        self.snapshots.set_parts(&catalog.parts);
-        self.snapshots.note_readable(&self.cx);
+        self.snapshots.note_schemas(
+            &replaced,
+            &self.cx.tables.installed(catalog, &affected),
+            catalog.version,
+        );
         self.cx.tell_node(Word::Catalog(catalog.version));
         // What there is to build is built at the ticks.
         self.ticker.build_indexes(&mut self.cx, 0);
+        #[cfg(feature = "mutations")]
+        self.check_schemas(catalog);
+    }
+
+    /// Installs the schema of `owner` or of one of its internal tables, unless it is unchanged.
+    fn install(&mut self, schema: Schema, owner: &TableDef) {
+        #[cfg(feature = "mutations")]
+        let schema = match self.cx.mutated(crate::mutation::Mutation::WriteClosedTable) {
+            true => schema.with_closed(false),
+            false => schema,
+        };
+        let known = self.cx.tables.get(schema.id);
+        if known.is_some_and(|known| **known == schema) {
+            return;
+        }
+        // A request may have raised the version already.
+        let next =
+            schema.next().filter(|_| known.is_some_and(|known| known.version > schema.version)).cloned();
+        let schema = next.unwrap_or_else(|| Arc::new(schema));
+        if schema.is_on_disk() && !self.cx.store.is_disk_table(schema.id) {
+            self.cold.admit_all_rows();
+        }
+        let is_internal = schema.id != owner.id;
+        self.cx.define(schema, is_internal);
+    }
+
+    /// For the simulator: panics unless the worker has the schemas that loading the whole catalog would give it.
+    #[cfg(feature = "mutations")]
+    fn check_schemas(&self, catalog: &Definitions) {
+        let whole = Definitions::from(&catalog.to_catalog());
+        let expected: Vec<Schema> =
+            whole.tables().flat_map(|table| whole.stored_schemas(table)).flatten().collect();
+        assert_eq!(expected.len(), self.cx.tables.plans.len());
+        for schema in expected {
+            let known = &self.cx.tables[schema.id];
+            let is_current = **known == schema || schema.next() == Some(known);
+            assert!(is_current || self.cx.mutated(crate::mutation::Mutation::WriteClosedTable), "{known:?}");
+        }
     }
 
     /// The table is dropped. Who has locked rows of it and is not prepared loses all that it has: else the rest would be committed without
     /// them. Entries that go with their index alone are missed by nobody.
-    fn fail_users_of(&mut self, table: TableId, known: &BTreeSet<TableId>) {
-        let is_of = |schema: &&Arc<Schema>| {
-            schema.parts() == Some(table) || schema.indexes.iter().any(|index| index.entries == Some(table))
+    fn fail_users_of(&mut self, table: TableId, previous: &Definitions, catalog: &Definitions) {
+        let is_part_of = |owner: &&TableDef| {
+            owner.parts == Some(table) || owner.indexes.iter().any(|index| index.entries == Some(table))
         };
-        let owner = self.cx.tables.schemas().find(is_of).unwrap_or(&self.cx.tables[table]);
-        if known.contains(&owner.id) {
+        let owner = previous.owner_of(table).filter(is_part_of).map_or(table, |owner| owner.id);
+        if catalog.table_by_id(owner).is_some() {
             return;
         }
         let text = format!(
             "table `{}`, in which the transaction has locked rows, was dropped, truncated or rebuilt",
-            owner.name
+            self.cx.tables[owner].name
         );
         let mut users: Vec<(u32, PartitionId)> = self.participant.ranges().of_table(table).collect();
         for (slot, local) in self.participant.locals().iter() {
@@ -134,40 +145,35 @@ impl Worker {
 
     /// Compares a new catalog with the schemas that the worker still has. From now on it refuses older bindings of the tables that
     /// have changed.
-    fn note_table_changes(&mut self, catalog: &Catalog) {
-        let mut by_name: BTreeMap<&str, Vec<StoredProgram>> = BTreeMap::new();
-        for program in &catalog.programs {
-            if let Some(activation) = &program.activation {
-                by_name.entry(&activation.table).or_default().push(program.clone());
-            }
-        }
+    fn note_table_changes(
+        &mut self,
+        affected: &BTreeSet<TableId>,
+        previous: &Definitions,
+        catalog: &Definitions,
+    ) {
         let changes = &mut self.cx.tables.changes;
-        let (changed, triggers) =
-            (std::mem::take(&mut changes.changed), std::mem::take(&mut changes.triggers));
         let mut redefined = BTreeSet::new();
-        changes.withdrawn.clear();
-        for new in &catalog.tables {
-            let (old, new_triggers) = (self.cx.tables.plans.get(&new.id), by_name.remove(&*new.name));
+        for new in affected.iter().filter_map(|&id| catalog.table_by_id(id)) {
+            let old = self.cx.tables.plans.get(&new.id).map(|plan| &plan.schema);
             // The holders of a table that comes out of hiding have heard of that first, and are bound to its new definition.
-            let old = old
-                .map(|plan| plan.schema.table())
-                .filter(|old| !is_hidden(&old.name) || is_hidden(&new.name));
+            let old = old.filter(|old| !old.is_hidden() || new.attributes.purpose.is_hidden());
             if old.is_some_and(|old| {
                 old.name != new.name
                     || !new.columns.starts_with(&old.columns)
-                    || triggers.get(&new.id) != new_triggers.as_ref()
+                    || previous.triggers(&old.name) != catalog.triggers(&new.name)
             }) {
                 redefined.insert(new.id);
             }
             let is_current =
                 |last: &&LastChange| last.schema_version == new.version && !redefined.contains(&new.id);
-            let since = changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
+            let since =
+                changes.changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
             changes.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
             changes.latest_change = changes.latest_change.max(since);
-            changes.triggers.extend(new_triggers.map(|triggers| (new.id, triggers)));
-            let going = new.indexes.iter().filter(|index| index.state.is_going());
-            changes.withdrawn.extend(going.filter_map(|index| index.entries));
         }
+        let indexes = catalog.changing_tables().flat_map(|table| &table.indexes);
+        changes.withdrawn =
+            indexes.filter(|index| index.state.is_going()).filter_map(|index| index.entries).collect();
         #[cfg(feature = "mutations")]
         if self.cx.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
             self.cx.tables.changes.changed.clear();
@@ -207,11 +213,11 @@ impl Worker {
 
     /// Lets the holders of table locks outlive a table that `catalog` no longer has. If it was truncated, their locks pass to
     /// its replacement before any request can use that.
-    fn keep_table_locks(&mut self, dropped: TableId, catalog: &Catalog) {
+    fn keep_table_locks(&mut self, dropped: TableId, catalog: &Definitions) {
         let is_replacement =
-            |id: &TableId| catalog.first_ids.contains_key(id) && !self.cx.tables.contains(*id);
+            |table: &&TableDef| table.first_id.is_some() && !self.cx.tables.contains(table.id);
         let successor =
-            catalog.table(&self.cx.tables[dropped].name).map(|table| table.id).filter(is_replacement);
+            catalog.table(&self.cx.tables[dropped].name).filter(is_replacement).map(|table| table.id);
         self.participant.pass_on_table_locks(&mut self.cx, dropped, successor);
     }
 }

@@ -90,7 +90,7 @@ impl Eviction {
 
     /// Follows a new catalog.
     pub fn find_caches(&mut self, cx: &mut Context, redis: &Redis) {
-        let caches = cx.tables.plans().filter(|plan| plan.is_cache).map(|plan| &plan.schema);
+        let caches = cx.tables.with_upkeep().filter(|plan| plan.is_cache).map(|plan| &plan.schema);
         let counts = &mut self.counts;
         *counts = caches.map(|schema| (schema.id, counts.get(&schema.id).copied().unwrap_or(0))).collect();
         let tables: Vec<TableId> = counts.keys().copied().collect();

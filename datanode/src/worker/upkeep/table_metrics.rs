@@ -64,22 +64,17 @@ impl Worker {
 }
 
 fn begin_table_sums(cx: &Context, sums: &mut TableSums) {
-    let tables = || cx.tables.schemas();
     let parts_of = |table: TableId| {
         let schema = &cx.tables[table];
         let entries = schema.indexes.iter().filter_map(|index| index.entries);
         entries.chain(schema.copies).chain(schema.parts()).map(move |part| (part, table))
     };
-    let mut parts: Vec<(TableId, TableId)> = tables().flat_map(|schema| parts_of(schema.id)).collect();
-    parts.sort_unstable();
-    let is_part = |id: TableId| parts.binary_search_by_key(&id, |(part, _)| *part).is_ok();
-    let own: Vec<TableId> = tables().map(|schema| schema.id).filter(|&id| !is_part(id)).collect();
-    let (told, untold) = own.split_at(own.len().min(TABLES_TOLD));
+    let told: Vec<TableId> = cx.tables.catalog().tables().take(TABLES_TOLD).map(|table| table.id).collect();
     let mut owners: Vec<(TableId, TableId)> =
         told.iter().flat_map(|&id| parts_of(id).chain([(id, id)])).collect();
     owners.sort_unstable();
     let names = told.iter().map(|&id| (id, Arc::from(&*cx.tables[id].name))).collect();
-    let (catalog, untold) = (cx.tables.catalog_version(), untold.len());
+    let (catalog, untold) = (cx.tables.catalog_version(), cx.tables.catalog().table_count() - told.len());
     let former = std::mem::take(&mut sums.told);
     *sums = TableSums { catalog, names, owners, untold, told: former, ..TableSums::default() };
     sums.told.retain(|id, _| sums.names.contains_key(id));

@@ -3,12 +3,8 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    hidden::is_hidden,
-    ids::TableId,
-    operation::OperationRef,
-    placement::Groups,
-    replication::Role,
-    schema::{Column, Schema},
+    catalog::Purpose, ids::TableId, operation::OperationRef, placement::Groups, replication::Role,
+    schema::Schema,
 };
 use twofold_redis::{layout, operation::is_command};
 
@@ -64,7 +60,7 @@ impl WritePlan {
         let (is_closed, role) = (schema.is_closed(), schema.role());
         // Internal tables inherit the columns of their owner, but nobody computes their values.
         let has_generated_columns =
-            !is_internal && schema.next().unwrap_or(&schema).columns.iter().any(Column::is_generated);
+            !is_internal && schema.next().unwrap_or(&schema).attributes().has_generated_columns();
         let is_plain = !(schema.is_followed()
             || schema.owns_parts()
             || schema.resolved_constraints().is_some()
@@ -90,11 +86,21 @@ impl WritePlan {
             is_plain,
             has_collated_key: schema.has_collated_key(),
             has_cold_rows: had_cold_rows || schema.is_on_disk(),
-            is_cache: schema.is_cache() && role == Role::Ordinary && !is_hidden(&schema.name),
+            is_cache: schema.is_cache() && role == Role::Ordinary && !schema.is_hidden(),
             redis_database: layout::database_of(&schema.name),
             batching,
             schema,
         }
+    }
+
+    /// Whether background work can concern the table: the backfill of a unique index or of copies, eviction, the sweep of Redis
+    /// pages or the export of stamps. Such work never looks at other tables, however many there are.
+    pub fn needs_upkeep(&self) -> bool {
+        self.schema.indexes.iter().any(|index| index.is_unique() && !index.is_public())
+            || self.copies.is_some()
+            || self.is_cache
+            || matches!(self.schema.attributes().purpose, Purpose::RedisKeys | Purpose::RedisInternal)
+            || matches!(self.role, Role::Active { .. })
     }
 
     /// Whether a client that knows this schema version can use the table.
@@ -122,7 +128,7 @@ impl WritePlan {
 mod tests {
     use twofold_proto::{
         annotation::STORED,
-        schema::{ColumnType, Table},
+        schema::{Column, ColumnType, Table},
     };
 
     use super::*;

@@ -147,7 +147,7 @@ impl Actor {
                     Input::Timer => worker::Input::Timer,
                     Input::Message(Message::ToWorker(word)) => worker::Input::Node(word),
                     Input::Message(Message::Handoff(Handoff::Worker(_, catalog))) => {
-                        machine.adopt_definitions(now, catalog, &mut wanted);
+                        machine.adopt_definitions(now, &catalog, &mut wanted);
                         return effects.extend(wanted.into_iter().map(of_worker));
                     }
                     Input::Message(other) => panic!("{other:?} is not for a worker"),

@@ -7,13 +7,13 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::Definitions,
     error::{Error, ErrorCode},
     ids::TableId,
     key::key_text,
     metadata_lock::Binding,
     operation::{OperationKind, OperationRef},
     schema::Schema,
-    stored_program::StoredProgram,
 };
 use twofold_storage::lock::LockKey;
 
@@ -35,10 +35,11 @@ pub(super) struct LastChange {
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Tables {
     pub(super) plans: BTreeMap<TableId, Rc<WritePlan>>,
-    pub(super) catalog_version: u64,
-    pub(super) next_table: u32,
-    /// Whether any table has one.
-    pub(super) has_foreign_keys: bool,
+    pub(super) catalog: Definitions,
+    /// The parents and children of foreign keys.
+    with_foreign_keys: BTreeSet<TableId>,
+    /// See [`WritePlan::needs_upkeep`].
+    with_upkeep: BTreeSet<TableId>,
     /// Tables of which there are rows here, and which the catalog will bring, or has had meanwhile.
     pub(super) unheard: BTreeSet<TableId>,
     pub(super) changes: TableChanges,
@@ -50,7 +51,6 @@ pub(in crate::worker) struct TableChanges {
     pub(super) changed: BTreeMap<TableId, LastChange>,
     /// The latest catalog version among those.
     pub(super) latest_change: u64,
-    pub(super) triggers: BTreeMap<TableId, Vec<StoredProgram>>,
     /// The entry tables of unique indexes that are being dropped. Other workers may have stopped adding to them.
     pub(super) withdrawn: BTreeSet<TableId>,
 }
@@ -61,8 +61,9 @@ impl Tables {
         self.plans.get(&table)
     }
 
-    pub fn plans(&self) -> impl Iterator<Item = &WritePlan> {
-        self.plans.values().map(|plan| &**plan)
+    /// The plans that [need upkeep](WritePlan::needs_upkeep), by ascending ID.
+    pub fn with_upkeep(&self) -> impl Iterator<Item = &WritePlan> {
+        self.with_upkeep.iter().map(|table| &*self.plans[table])
     }
 
     #[inline]
@@ -74,25 +75,50 @@ impl Tables {
         self.plans.contains_key(&table)
     }
 
-    pub fn ids(&self) -> impl Iterator<Item = TableId> {
-        self.plans.keys().copied()
-    }
-
-    pub fn schemas(&self) -> impl Iterator<Item = &Arc<Schema>> {
-        self.plans.values().map(|plan| &plan.schema)
+    pub fn catalog(&self) -> &Definitions {
+        &self.catalog
     }
 
     pub fn catalog_version(&self) -> u64 {
-        self.catalog_version
+        self.catalog.version
     }
 
     /// The lowest ID that no table has had yet.
     pub fn next_table(&self) -> u32 {
-        self.next_table
+        self.catalog.next_table
     }
 
     pub fn has_foreign_keys(&self) -> bool {
-        self.has_foreign_keys
+        !self.with_foreign_keys.is_empty()
+    }
+
+    /// The installed schemas of those of these tables that `catalog` has, and of their internal tables.
+    pub(super) fn installed(&self, catalog: &Definitions, tables: &BTreeSet<TableId>) -> Vec<Arc<Schema>> {
+        let mut schemas = Vec::new();
+        for table in tables.iter().filter_map(|&id| catalog.table_by_id(id)) {
+            let internal = catalog.internal_tables(table).into_iter().map(|internal| internal.id);
+            schemas.extend(std::iter::once(table.id).chain(internal).filter_map(|id| self.get(id)).cloned());
+        }
+        schemas
+    }
+
+    fn insert(&mut self, plan: WritePlan) {
+        let table = plan.schema.id;
+        for (set, is_member) in [
+            (&mut self.with_foreign_keys, plan.has_foreign_keys),
+            (&mut self.with_upkeep, plan.needs_upkeep()),
+        ] {
+            set.remove(&table);
+            set.extend(is_member.then_some(table));
+        }
+        self.plans.insert(table, Rc::new(plan));
+    }
+
+    pub(super) fn remove(&mut self, table: TableId) {
+        self.plans.remove(&table);
+        self.with_foreign_keys.remove(&table);
+        self.with_upkeep.remove(&table);
+        self.changes.changed.remove(&table);
     }
 
     /// Whether the store has rows of tables that no catalog has mentioned yet.
@@ -169,7 +195,7 @@ impl Context {
                 let text = format!("table {} has version {}, not {version}", schema.name, schema.version);
                 Err(Error::new(ErrorCode::StaleSchema, text))
             }
-            None if table.0 < self.tables.next_table => {
+            None if table.0 < self.tables.next_table() => {
                 Err(Error::new(ErrorCode::NoSuchTable, format!("table number {table} was dropped")))
             }
             None => Err(Error::new(
@@ -201,7 +227,7 @@ impl Context {
                 true
             }
             // Ids are not used again.
-            None if table.0 < self.tables.next_table => false,
+            None if table.0 < self.tables.next_table() => false,
             None => {
                 self.tables.unheard.insert(table);
                 true
@@ -211,12 +237,12 @@ impl Context {
 
     /// Installs a schema and compiles its plan. No other function does either.
     pub(super) fn define(&mut self, schema: Arc<Schema>, is_internal: bool) {
-        let (table, had_cold_rows) = (schema.id, self.store.is_disk_table(schema.id));
+        let had_cold_rows = self.store.is_disk_table(schema.id);
         self.store.define(&schema);
         if schema.is_on_disk() {
             define_disk_table(self, &schema);
         }
-        self.tables.plans.insert(table, Rc::new(WritePlan::compile(schema, is_internal, had_cold_rows)));
+        self.tables.insert(WritePlan::compile(schema, is_internal, had_cold_rows));
     }
 
     /// Somebody uses the next version of a table, so all data nodes know what it is, and the catalog that brings it is on its way. From
