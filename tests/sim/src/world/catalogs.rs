@@ -9,7 +9,8 @@ use super::{Process, World};
 impl World {
     /// Panics if a client or a data directory has another catalog under the version of the leader's.
     pub fn check_catalogs(&self) {
-        let Some(leader) = self.leader().and_then(|leader| self.processes[leader].management_machine())
+        let Some(leader) =
+            self.leader().and_then(|leader| self.processes[leader.process].management_machine())
         else {
             return;
         };
