@@ -38,6 +38,18 @@ codes! {
     VIEW_VARIABLE = 1351, "HY000";
     /// An object that a view uses is missing or not accessible.
     VIEW_INVALID = 1356, "HY000";
+    /// A view that cannot be changed has WITH CHECK OPTION.
+    CHECK_OPTION_NOT_UPDATABLE = 1368, "HY000";
+    /// A row does not satisfy the condition of a view with WITH CHECK OPTION.
+    CHECK_OPTION_FAILED = 1369, "HY000";
+    /// SHOW ENGINE names an engine that does not exist.
+    UNKNOWN_ENGINE = 1286, "42000";
+    /// A row of VALUES in a query is empty.
+    EMPTY_ROW = 3942, "HY000";
+    /// A row of VALUES in a query has DEFAULT.
+    MISPLACED_DEFAULT = 3943, "HY000";
+    /// An argument is a JSON document of the wrong type.
+    WRONG_JSON_TYPE = 3853, "22032";
     /// A view uses itself.
     VIEW_RECURSIVE = 1462, "HY000";
     /// The target of an INSERT is a view that cannot be changed.
@@ -160,6 +172,8 @@ codes! {
     NULL_FIELD = 1263, "22004";
     /// The client does not send local files.
     LOCAL_FILES_DISABLED = 3948, "42000";
+    /// A query has two INTO clauses.
+    MULTIPLE_INTO = 3953, "HY000";
     /// An INTO clause where there can be none.
     MISPLACED_INTO = 3954, "HY000";
     /// An index hint names an index that does not exist.

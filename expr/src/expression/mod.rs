@@ -8,6 +8,8 @@ pub mod convert;
 pub mod evaluate;
 pub mod function;
 pub mod json;
+#[doc(hidden)]
+pub mod named_function;
 mod numeric;
 pub(crate) mod pattern;
 mod predicate;
@@ -20,6 +22,7 @@ mod time;
 pub mod typing;
 pub mod user_lock;
 pub mod variable;
+mod xml;
 
 use std::{
     cell::{Cell, RefCell},

@@ -6,7 +6,7 @@
 
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
-use super::{Expr, Function, function::Call};
+use super::{Expr, Function, function::Call, named_function::NamedFunction};
 use crate::{
     error::{SqlError, codes},
     types::SqlType,
@@ -93,7 +93,11 @@ impl Expr {
 
     /// Whether it contains a call of a stored function.
     pub fn calls_stored(&self) -> bool {
-        let mut calls = matches!(self, Expr::Call(Function::Stored, _));
+        let mut calls = match self {
+            Expr::Call(Function::Stored, values) => !matches!(&values[..],
+                [_, Expr::Constant(database, _), Expr::Constant(name, _), ..] if NamedFunction::of(database, name).is_some()),
+            _ => false,
+        };
         self.each_child(&mut |child| calls = calls || child.calls_stored());
         calls
     }
@@ -106,6 +110,9 @@ pub fn misplaced() -> SqlError {
 
 /// Evaluates the expression that [`Expr::stored_call`] builds.
 pub(super) fn call(call: &Call<'_>) -> Result<Datum, SqlError> {
+    if let Some(function) = NamedFunction::of(&call.values[1], &call.values[2]) {
+        return function.evaluate(&Call { values: &call.values[FIRST_ARGUMENT..], ..*call });
+    }
     let mut calls = call.context.stored_calls.borrow_mut();
     let calls = calls.as_mut().ok_or_else(misplaced)?;
     let key = ProgramKey::new(ProgramKind::Function, &call.text(1), &call.text(2));

@@ -3,13 +3,16 @@
 //! Evaluation cannot wait. A call without an answer therefore records a [`Request`] and fails. The statement's runner
 //! performs the request, stores the answer and evaluates the statement again. This preserves the order of calls and
 //! the laziness of CASE, IF, AND and OR, and is valid only for statements that have no other effects before they finish.
+//!
+//! A statement that uses tables instead waits for each call [as for a stored function](super::stored_call); see [`call_per_row`].
 
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use super::{
-    Function,
+    Context, Expr, Function,
     convert::{escaped, to_count},
     function::Call,
+    named_function, stored_call,
 };
 use crate::{
     error::{SqlError, codes},
@@ -63,7 +66,7 @@ impl Calls {
 
 /// The error for a call in a statement that cannot be evaluated repeatedly.
 pub fn misplaced() -> SqlError {
-    SqlError::not_supported("SLEEP and user lock functions outside DO, SET and a SELECT without FROM")
+    SqlError::not_supported("SLEEP and user lock functions in this position")
 }
 
 /// Evaluates a call. Its first value is its position.
@@ -72,7 +75,41 @@ pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Dat
     let (Some(calls), [Datum::UInt(position), arguments @ ..]) = (context.user_locks, values) else {
         return Err(misplaced());
     };
-    let request = match (function, arguments) {
+    let request = request(function, arguments, context)?;
+    let answers = calls.answers.borrow();
+    if let Some(answer) = answers.get(position) {
+        return Ok(answer.clone());
+    }
+    if answers.len() >= CALLS_MAX {
+        return Err(SqlError::not_supported(format_args!(
+            "more than {CALLS_MAX} user lock calls in a statement"
+        )));
+    }
+    calls.pending.borrow_mut().get_or_insert((*position, request));
+    Err(SqlError::new(codes::INTERNAL, "a user lock call has not been answered"))
+}
+
+/// Turns a call into one that the executor waits for each time that it is evaluated.
+#[doc(hidden)]
+pub fn call_per_row(call: Expr) -> Expr {
+    let returns = call.bound_type();
+    match call {
+        Expr::Call(function, mut values) => {
+            Expr::stored_call(&named_function::key(function.name()), returns, values.split_off(1))
+        }
+        other => other,
+    }
+}
+
+/// What a call from [`call_per_row`] asks for; `None` for a call of a stored function.
+#[doc(hidden)]
+pub fn request_of(call: &stored_call::Request, context: &Context<'_>) -> Option<Result<Request, SqlError>> {
+    let function = Function::from_name(&call.key.name).filter(|_| call.key.database.is_empty())?;
+    Some(request(function, &call.arguments, context))
+}
+
+fn request(function: Function, arguments: &[Datum], context: &Context<'_>) -> Result<Request, SqlError> {
+    Ok(match (function, arguments) {
         (Function::GetLock, [lock, timeout]) => {
             let seconds = if timeout.is_null() { 0 } else { to_count(timeout, context)? };
             Request::Get(name(lock)?, u64::try_from(seconds).ok().map(Duration::from_secs))
@@ -88,18 +125,7 @@ pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Dat
             Request::Sleep(Duration::try_from_secs_f64(seconds.to_f64()).unwrap_or(Duration::MAX))
         }
         _ => return Err(misplaced()),
-    };
-    let answers = calls.answers.borrow();
-    if let Some(answer) = answers.get(position) {
-        return Ok(answer.clone());
-    }
-    if answers.len() >= CALLS_MAX {
-        return Err(SqlError::not_supported(format_args!(
-            "more than {CALLS_MAX} user lock calls in a statement"
-        )));
-    }
-    calls.pending.borrow_mut().get_or_insert((*position, request));
-    Err(SqlError::new(codes::INTERNAL, "a user lock call has not been answered"))
+    })
 }
 
 /// Validates a name, which MySQL keeps in `utf8mb3`, and converts it to lower case.

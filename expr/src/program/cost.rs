@@ -104,13 +104,18 @@ pub fn is_pushable(expr: &Expr) -> bool {
 
 /// Like [`is_pushable`], for the workers of a cluster of this version.
 pub fn is_pushable_at(expr: &Expr, version: ClusterVersion) -> bool {
+    is_pushable_within(expr, version, DEPTH_MAX)
+}
+
+/// Like [`is_pushable_at`], for an expression of at most this many levels.
+pub(super) fn is_pushable_within(expr: &Expr, version: ClusterVersion, levels: usize) -> bool {
     let longest = std::cell::Cell::new(0);
     let column = |_, sql_type: SqlType| {
         longest.set(longest_string([sql_type]).max(longest.get()));
         Some(sql_type.is_string())
     };
     let mut meter = Meter::default();
-    meter.measure(expr, &column).is_some()
+    meter.nested(expr, &column, levels).is_some()
         && meter.version <= Some(version)
         && meter.operators <= OPERATORS_MAX
         && meter.cost.at(longest.get()) <= EXPRESSION_COST_MAX
@@ -147,17 +152,17 @@ pub(super) struct Meter {
 impl Meter {
     /// Adds the cost of an expression and returns the size of its value; `None` if a worker must not evaluate it.
     pub fn measure(&mut self, expr: &Expr, columns: Columns<'_>) -> Option<Linear> {
-        self.nested(expr, columns, 0)
+        self.nested(expr, columns, DEPTH_MAX)
     }
 
-    fn nested(&mut self, expr: &Expr, columns: Columns<'_>, depth: usize) -> Option<Linear> {
-        if depth >= DEPTH_MAX {
+    fn nested(&mut self, expr: &Expr, columns: Columns<'_>, levels: usize) -> Option<Linear> {
+        if levels == 0 {
             return None;
         }
         let mut operands = Some(Vec::new());
         expr.each_child(&mut |child| {
             operands = operands.take().and_then(|mut sizes| {
-                sizes.push(self.nested(child, columns, depth + 1)?);
+                sizes.push(self.nested(child, columns, levels - 1)?);
                 Some(sizes)
             });
         });

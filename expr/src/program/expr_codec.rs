@@ -290,14 +290,15 @@ pub(super) fn read_exprs(reader: &mut Reader<'_>) -> Result<Vec<Expr>, Malformed
 }
 
 pub(super) fn read_expr(reader: &mut Reader<'_>) -> Result<Expr, Malformed> {
-    read_nested(reader, 0)
+    read_nested(reader, DEPTH_MAX)
 }
 
-fn read_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Expr, Malformed> {
-    if depth >= DEPTH_MAX {
+/// Reads an expression of at most this many levels.
+pub(super) fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Expr, Malformed> {
+    if levels == 0 {
         return Err(Malformed("program: an expression is nested too deeply"));
     }
-    let child = |reader: &mut Reader<'_>| read_nested(reader, depth + 1);
+    let child = |reader: &mut Reader<'_>| read_nested(reader, levels - 1);
     let boxed = |reader: &mut Reader<'_>| child(reader).map(Box::new);
     let escape =
         |reader: &mut Reader<'_>| char::from_u32(reader.varint()?).ok_or(Malformed("program: escape"));

@@ -1,15 +1,17 @@
 //! The condition of a CHECK constraint, as the catalog stores it and as a worker evaluates it.
 
 use twofold_proto::{
+    format::ClusterVersion,
     row::RowRef,
     schema::Schema,
+    value::ValueRef,
     wire::{Malformed, Reader},
 };
 
 use super::{
     check::require,
-    cost::is_pushable,
-    expr_codec::{put_expr, read_expr},
+    cost::{DEPTH_MAX, is_pushable_within},
+    expr_codec::{put_expr, read_nested},
     source::Source,
 };
 use crate::{
@@ -19,12 +21,20 @@ use crate::{
     value::Datum,
 };
 
+/// Levels of a condition from cluster version 14 on: the longest chain of operators in SQL, and conversions below it.
+const LEVELS_MAX: usize = 256 + DEPTH_MAX;
+
+/// The first of the columns that [`without_null_tests`] adds. No table has as many.
+const NULL_TESTS: usize = 1 << 16;
+
 /// A condition on the rows of one table.
 #[derive(Debug)]
 pub struct RowCheck {
-    /// True for a row that violates the condition. Its columns are those of `sources`.
+    /// True for a row that violates the condition. Its first columns are those of `sources`.
     violation: Expr,
     sources: Vec<Source>,
+    /// The columns that it tests for NULL. They follow `sources`, and their values are not read.
+    null_tested: Vec<u16>,
     /// Caches the last regular expression.
     context: Context<'static>,
 }
@@ -34,12 +44,26 @@ impl RowCheck {
     pub fn encode(condition: &Expr) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         put_expr(condition, &mut bytes);
-        (is_bounded(condition) && read_expr(&mut Reader::new(&bytes, "check")).is_ok()).then_some(bytes)
+        (is_bounded(condition, DEPTH_MAX)
+            && read_nested(&mut Reader::new(&bytes, "check"), DEPTH_MAX).is_ok())
+        .then_some(bytes)
+    }
+
+    /// Like [`RowCheck::encode`], within the wider limits of the workers of this cluster version.
+    #[doc(hidden)]
+    pub fn encode_at(condition: &Expr, version: ClusterVersion) -> Option<Vec<u8>> {
+        if version < ClusterVersion::V14 {
+            return RowCheck::encode(condition);
+        }
+        let mut bytes = Vec::new();
+        put_expr(condition, &mut bytes);
+        let is_bounded = is_bounded(&without_null_tests(condition.clone(), &mut Vec::new()), LEVELS_MAX);
+        (is_bounded && read_nested(&mut Reader::new(&bytes, "check"), LEVELS_MAX).is_ok()).then_some(bytes)
     }
 
     /// The positions of the columns that an encoded condition reads.
     pub fn columns(bytes: &[u8]) -> Vec<u16> {
-        let condition = read_expr(&mut Reader::new(bytes, "check"));
+        let condition = read_nested(&mut Reader::new(bytes, "check"), LEVELS_MAX);
         condition.iter().flat_map(columns_of).map(|(column, _)| column).collect()
     }
 
@@ -49,23 +73,33 @@ impl RowCheck {
     /// If it is malformed, or does not fit the table's columns.
     pub fn new(bytes: &[u8], schema: &Schema) -> Result<RowCheck, Malformed> {
         let mut reader = Reader::new(bytes, "check");
-        let condition = read_expr(&mut reader)?;
+        let (condition, mut null_tested) = (read_nested(&mut reader, LEVELS_MAX)?, Vec::new());
         reader.finish()?;
-        require(is_bounded(&condition), "check: the condition cannot run on a data node")?;
+        Source::all(schema, &columns_of(&condition), 0)?;
+        let mut has_far_column = false;
+        condition.each_column(&mut |column| has_far_column |= column >= NULL_TESTS);
+        let condition = without_null_tests(condition, &mut null_tested);
+        require(
+            !has_far_column && is_bounded(&condition, LEVELS_MAX),
+            "check: the condition cannot run on a data node",
+        )?;
         let columns = columns_of(&condition);
         let condition = condition.with_columns(&|column, sql_type| {
-            let position = columns.iter().position(|known| *known == (column as u16, sql_type));
+            let read = || columns.iter().position(|known| *known == (column as u16, sql_type));
+            let position = column.checked_sub(NULL_TESTS).map(|tested| columns.len() + tested).or_else(read);
             Expr::Column(position.expect("it was just collected"), sql_type)
         });
         let context = Context::default();
         context.strict.set(true);
         let violation = Expr::Unary(Unary::IsFalse, Box::new(condition));
-        Ok(RowCheck { violation, sources: Source::all(schema, &columns, 0)?, context })
+        Ok(RowCheck { violation, sources: Source::all(schema, &columns, 0)?, null_tested, context })
     }
 
     /// Whether two versions of a row agree in every column that the condition reads.
     pub fn has_same_inputs(&self, row: &RowRef<'_>, other: &RowRef<'_>) -> bool {
-        self.sources.iter().all(|source| row.has_value_of(other, source.column) == Ok(true))
+        let mut columns =
+            self.sources.iter().map(|source| source.column).chain(self.null_tested.iter().copied());
+        columns.all(|column| row.has_value_of(other, column) == Ok(true))
     }
 
     /// Whether the condition is false for the row, as opposed to true or NULL.
@@ -82,6 +116,16 @@ impl RowCheck {
                 false => SqlError::new(codes::INTERNAL, malformed.to_string()),
             })?;
         }
+        for &column in &self.null_tested {
+            values.push(match row.get(column) {
+                Ok(ValueRef::Null) => Datum::Null,
+                Err(malformed) if !row.has_references() => {
+                    return Err(SqlError::new(codes::INTERNAL, malformed.to_string()));
+                }
+                // A value that is stored outside the row is not NULL.
+                _ => Datum::Int(0),
+            });
+        }
         let result = self.violation.holds(&values, &self.context);
         self.context.warnings.take();
         result
@@ -90,7 +134,7 @@ impl RowCheck {
 
 fn columns_of(expr: &Expr) -> Vec<(u16, SqlType)> {
     fn collect(expr: &Expr, columns: &mut Vec<(u16, SqlType)>) {
-        if let Expr::Column(column, sql_type) = *expr
+        if let Expr::Column(column @ ..NULL_TESTS, sql_type) = *expr
             && !columns.contains(&(column as u16, sql_type))
         {
             columns.push((column as u16, sql_type));
@@ -102,8 +146,22 @@ fn columns_of(expr: &Expr) -> Vec<(u16, SqlType)> {
     columns
 }
 
+/// Makes each `column IS NULL` test a stand-in that is NULL exactly if the column is. It then costs the same for any length.
+fn without_null_tests(condition: Expr, tested: &mut Vec<u16>) -> Expr {
+    match condition {
+        Expr::Unary(Unary::IsNull, operand) if let Expr::Column(column, _) = *operand => {
+            tested.push(column as u16);
+            Expr::Unary(Unary::IsNull, Box::new(Expr::Column(NULL_TESTS + tested.len() - 1, SqlType::BIGINT)))
+        }
+        other => {
+            let mapped = other.map_children(&mut |child| Ok(without_null_tests(child, tested)));
+            mapped.expect("no child fails")
+        }
+    }
+}
+
 /// Unlike a scan program, a condition may match a constant regular expression. That takes time linear in the text.
-fn is_bounded(condition: &Expr) -> bool {
+fn is_bounded(condition: &Expr, levels: usize) -> bool {
     fn without_patterns(expr: Expr) -> Result<Expr, SqlError> {
         Ok(match expr.map_children(&mut without_patterns)? {
             Expr::Call(Function::Regexp, arguments)
@@ -115,5 +173,6 @@ fn is_bounded(condition: &Expr) -> bool {
             other => other,
         })
     }
-    without_patterns(condition.clone()).is_ok_and(|rest| is_pushable(&rest))
+    without_patterns(condition.clone())
+        .is_ok_and(|rest| is_pushable_within(&rest, ClusterVersion::NEWEST, levels))
 }

@@ -9,6 +9,7 @@ pub(super) mod modify;
 mod normal;
 mod parse;
 mod path;
+pub(super) mod schema;
 pub(super) mod search;
 mod table;
 
