@@ -1,7 +1,8 @@
 //! What a connection remembers from one statement to the next, but for its transaction.
 
+mod locale;
 mod registry;
-mod variables;
+pub(crate) mod variables;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -12,6 +13,7 @@ use twofold_proto::{
     sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
 };
 
+pub(crate) use self::locale::Locale;
 use self::registry::{GROUP_CONCAT_BYTES, READ_TIMEOUT, RECURSION_DEPTH, WAIT_TIMEOUT, WRITE_TIMEOUT};
 use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
@@ -225,6 +227,13 @@ pub struct Session {
     has_followed_profile: bool,
     /// `time_zone`, whose text is in `variables`.
     time_zone: TimeZone,
+    /// `timestamp`, in microseconds since 1970.
+    fixed_time: Option<i64>,
+    /// `lc_time_names`, unless it is the default.
+    pub(crate) locale: Option<Locale>,
+    /// Whether COMMIT RELEASE or ROLLBACK RELEASE has asked to close the connection.
+    #[doc(hidden)]
+    pub is_released: bool,
     /// Variables that were set and have no field of their own.
     variables: BTreeMap<&'static str, Datum>,
     /// Those of the user, by their names in small letters.
@@ -265,6 +274,9 @@ impl Session {
             sql: SqlSettings::default(),
             has_followed_profile: false,
             time_zone: TimeZone::default(),
+            fixed_time: None,
+            locale: None,
+            is_released: false,
             variables: BTreeMap::new(),
             user_variables: BTreeMap::new(),
         }
@@ -453,7 +465,18 @@ impl Session {
 
     /// The sessions that can share plans with this one have the same.
     pub fn plan_scope(&self) -> PlanScope {
-        (self.scope(), self.time_zone.clone(), self.sql_mode, self.temporary_tables.clone())
+        let mut names = self.temporary_tables.clone();
+        // The released type has no place for the locale, so it takes the empty name, which no table has.
+        if let Some(locale) = self.locale {
+            Arc::make_mut(names.get_or_insert_default()).insert(String::new(), locale.name().to_owned());
+        }
+        (self.scope(), self.time_zone.clone(), self.sql_mode, names)
+    }
+
+    /// The time that `SET timestamp` has given all statements, in microseconds since 1970.
+    #[doc(hidden)]
+    pub fn fixed_time(&self) -> Option<i64> {
+        self.fixed_time
     }
 
     /// The zone of NOW() and of the TIMESTAMP values that the client sends and receives.

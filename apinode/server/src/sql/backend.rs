@@ -313,7 +313,10 @@ impl Backend for Runner {
         call: &'a Request,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<Datum, SqlError>> {
-        Box::pin(self.run_function(call, None, context))
+        match twofold_apinode::sql::expression::user_lock::request_of(call, context) {
+            Some(request) => Box::pin(async move { self.perform_lock_call(request?).await }),
+            None => Box::pin(self.run_function(call, None, context)),
+        }
     }
 
     fn call_function_from<'a>(

@@ -298,6 +298,7 @@ impl Connection {
             // One that sends ahead takes turns with the others.
             tokio::task::consume_budget().await;
             match self.command(&payload, peer).await {
+                Ok(true) if self.runner.session.is_released => return self.flush().await,
                 Ok(true) => self.flush().await?,
                 Ok(false) => return Ok(()),
                 Err(Stop::Failed(error)) => {
@@ -456,6 +457,9 @@ impl Connection {
             self.packets.encoding = self.runner.session.charsets.results;
             let text = text::decode(&text, self.runner.session.charsets.client)?;
             self.run(Asked::Query(&text), &[], more).await?;
+            if self.runner.session.is_released {
+                break;
+            }
         }
         Ok(())
     }

@@ -145,11 +145,15 @@ impl Server {
     ) -> Arc<Server> {
         let has_tls = auth.settings.certificate.is_some();
         let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname");
+        let [high, low] = [(); 2].map(|()| twofold_runtime::clock::random_seed());
+        let digits = format!("{high:016x}{low:016x}");
+        let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-");
         let variables = [
             ("have_ssl", if has_tls { "YES" } else { "DISABLED" }.into()),
             ("hostname", hostname.as_deref().map_or("localhost", str::trim).into()),
             ("max_connections", Datum::UInt(connections_max as u64)),
             ("require_secure_transport", auth.settings.require_tls.into()),
+            ("server_uuid", Datum::Text(uuid)),
         ];
         Arc::new(Server {
             query_memory: resources.query_memory,

@@ -386,6 +386,7 @@ impl Runner {
             }
             Statement::Transaction(transaction) => {
                 self.transaction(transaction, context).await?;
+                self.session.is_released |= statement.extras.releases;
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Set(settings) => {

@@ -73,6 +73,7 @@ impl Runner {
                 Compiled::from(statement).with_program_tables(programs.program_tables()).with_origin(origin);
             compiled.warnings = binder.warnings.take();
             compiled.loader = binder.take_loader();
+            compiled.extras = binder.take_extras();
             compiled.bound_at = binder.volatile.get().then_some(binder.now);
             (Rc::new(compiled), (!binder.volatile.get()).then(|| binder.placeholder_types()))
         });
@@ -223,7 +224,7 @@ impl Runner {
                     let held = identity.grants.on_table(&name.database, &name.table);
                     let is_definer = identity.account == definer(&view);
                     if !is_definer && !held.contains(Privilege::Select | Privilege::ShowView) {
-                        view.query.clear();
+                        information::views::hide_query(&mut view);
                     } else if reads_definition {
                         view.query = ours.view_definition(&name, &view)?;
                     }

@@ -23,13 +23,14 @@ use super::{
     column_def::Columns,
     constraint::{Declaration, check_temporary},
     define::{TableOptions, check_first_id, is_fully_replicated},
-    key::Key,
+    key::{Key, is_keyless},
     refuse,
     rename::table_exists,
 };
 use crate::{
     collation,
     error::{SqlError, codes},
+    expression::Level,
     parse::{
         alter::{Algorithm, Alter, Clause, Lock},
         partition::Partitioning,
@@ -159,6 +160,16 @@ impl Binder<'_> {
         self.volatile.set(true);
         let (alteration, version) =
             (self.alteration(self.changed_with(needed, name)?, clauses)?, self.session.cluster_version);
+        if self.parsed.mysql.orders_rows {
+            refuse([(
+                is_keyless(&alteration.new),
+                "ALTER TABLE … ORDER BY for a table without a primary key",
+            )])?;
+            let table = &alteration.name.table;
+            let text =
+                format!("ORDER BY ignored as there is a user-defined clustered index in the table '{table}'");
+            self.warnings.borrow_mut().push((Level::Warning, SqlError::new(codes::UNKNOWN_ERROR, text)));
+        }
         if version >= ClusterVersion::V8 {
             return Ok(Define::Alter(Box::new(alteration)));
         }

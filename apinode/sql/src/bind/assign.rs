@@ -3,7 +3,7 @@
 use twofold_proto::collation::Repertoire;
 
 use super::{
-    Binder, BoundTable, Conflict, From, Made, NewRows, Select, SetOperation, Statement, What,
+    Binder, BoundTable, Conflict, From, Given, Made, NewRows, Select, SetOperation, Statement, What,
     coerce::enum_position,
     comparison::{Construct, Counterpart},
     float_scale::{rounded_to, scale_of_parts, with_decimals},
@@ -84,7 +84,15 @@ impl Binder<'_> {
                 if let Conflict::Update(assignments) = &mut insert.conflict {
                     self.convert_assignments(&insert.table, assignments, true);
                     // These run as they are bound. The planner does the same for all other expressions.
-                    for value in assignments.iter_mut().filter_map(|(_, value)| value.as_mut()) {
+                    let subqueries = insert.given.iter_mut().filter_map(|given| match given {
+                        Given::Subquery(subquery) => Some(subquery.select.outer_values_mut()),
+                        Given::Outer(_) => None,
+                    });
+                    for value in assignments
+                        .iter_mut()
+                        .filter_map(|(_, value)| value.as_mut())
+                        .chain(subqueries.flatten())
+                    {
                         convert(value, |expr| {
                             localized(normalized(expr, &insert.table.schema), self.session.time_zone())
                         });

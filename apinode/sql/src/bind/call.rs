@@ -13,6 +13,7 @@ use crate::{
     expression::{
         Binary, Conversion, Expr, Function, Unary,
         function::{Argument, Strings},
+        named_function::NamedFunction,
         typing,
     },
     session::VERSION,
@@ -23,7 +24,12 @@ use crate::{
 
 impl Binder<'_> {
     pub(super) fn function(&self, function: &ast::Function, names: &Names<'_>) -> Result<Expr, SqlError> {
-        let name = function.name.to_string().to_lowercase();
+        let written = function.name.to_string().to_lowercase();
+        // Unlike in MySQL, a quoted name means a stored function if there is one.
+        let name = match written.strip_prefix('`').and_then(|rest| rest.strip_suffix('`')) {
+            Some(bare) if function.name.0.len() == 1 && !self.has_function(bare) => bare.to_owned(),
+            _ => written,
+        };
         super::refuse([
             (function.filter.is_some(), "FILTER"),
             (!function.within_group.is_empty(), "WITHIN GROUP"),
@@ -74,17 +80,10 @@ impl Binder<'_> {
         if let Some(call) = self.user_lock_call(&name, function, &plain, names)? {
             return Ok(call);
         }
-        if name == "values" && names.new_row {
-            let [Ast::Identifier(column)] = plain[..] else {
-                return Err(SqlError::new(
-                    codes::SYNTAX,
-                    "You have an error in your SQL syntax: VALUES() takes a column",
-                ));
-            };
-            let names = Names { sources: &names.sources[..1], ..*names };
-            let (index, sql_type) =
-                names.own(&[], &column.value)?.ok_or_else(|| names.unknown(&[], &column.value))?;
-            return Ok(Expr::Column(names.sources[0].width() + index, sql_type));
+        if name == "values"
+            && let Some(value) = self.inserted_value(&plain, names)?
+        {
+            return Ok(value);
         }
         if name == "mod"
             && let [left, right] = plain[..]
@@ -387,6 +386,10 @@ impl Binder<'_> {
             }
             "now" | "current_timestamp" | "localtime" | "localtimestamp" | "utc_timestamp" | "sysdate"
             | "curtime" | "current_time" | "utc_time" => {
+                super::refuse([(
+                    name == "sysdate" && session.fixed_time().is_some(),
+                    "SYSDATE() after SET timestamp",
+                )])?;
                 let unit = 10i64.pow(6 - u32::from(digits()?));
                 self.volatile.set(true);
                 let at = now().div_euclid(unit) * unit;
@@ -421,6 +424,34 @@ impl Binder<'_> {
         };
         self.volatile.set(true);
         Ok(Some(constant(&value)))
+    }
+}
+
+impl Binder<'_> {
+    /// A call of a function that has no variant in [`Function`].
+    pub(super) fn named_call(
+        &self,
+        function: &NamedFunction,
+        arguments: &[&Ast],
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        if arguments.len() != function.arguments.len() {
+            return Err(wrong_count(function.name));
+        }
+        let mut values = Vec::new();
+        for (index, (argument, kind)) in arguments.iter().zip(function.arguments).enumerate() {
+            let value = self.expr(argument, names)?;
+            values.push(match kind {
+                Argument::Json => json::document(value, index, function.name),
+                Argument::Real => names.real(value),
+                _ => names.string(value),
+            });
+        }
+        if function.arguments[0] == Argument::Text {
+            let collation = self.collation_of(&values, names)?;
+            values.push(constant(&collation.is_none_or(|collation| collation.is_exact()).into()));
+        }
+        Ok(function.call(values))
     }
 }
 

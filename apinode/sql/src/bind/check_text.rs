@@ -4,11 +4,11 @@
 
 use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, UnaryOperator, Value};
 
-use super::{computed::parse_expression, view_text::ViewText};
+use super::view_text::ViewText;
 use crate::{
     error::{SqlError, codes},
     expression::Function,
-    parse::text::quoted,
+    parse::{parse_expression, text::quoted},
 };
 
 /// Functions that depend on the time, the session or chance, with the names that MySQL reports.
@@ -337,8 +337,6 @@ impl<'a> Printer<'a> {
                 format!("convert({} using {})", self.value(expr)?, lower(charset))
             }
             Ast::Position { expr, r#in } => format!("locate({})", self.list([&**expr, r#in])?),
-            Ast::Ceil { expr, .. } => format!("ceiling({})", self.value(expr)?),
-            Ast::Floor { expr, .. } => format!("floor({})", self.value(expr)?),
             Ast::Extract { field, expr, .. } => {
                 format!("extract({} from {})", lower(field), self.value(expr)?)
             }

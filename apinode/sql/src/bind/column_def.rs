@@ -10,7 +10,6 @@ use twofold_proto::{
 use super::{
     Binder,
     charset::CharsetClauses,
-    computed::parse_expression,
     data_type::{TypeName, wrong_specifier},
     define::{check_name, find_column},
     key::Key,
@@ -23,9 +22,8 @@ use crate::{
     error::{SqlError, codes},
     expression::{Expr, store::store},
     parse::{
-        column::{as_type_suffix, expression_text},
-        rewrite::BINARY_ATTRIBUTE,
-        storage::attribute_value,
+        column::{Attribute, expression_text},
+        parse_expression,
     },
     sql_mode::SqlMode,
     types::{Computed, Declared, NumberFormat, SqlType, list_of, members},
@@ -92,7 +90,7 @@ impl Binder<'_> {
         let name = &definition.name.value;
         check_name(name)?;
         columns.check_unused(name)?;
-        let clauses = charset_clauses(definition, TypeName::of_column(definition).is_national());
+        let clauses = charset_clauses(definition, TypeName::new(&definition.data_type).is_national());
         let own = clauses.resolve_or_binary(self.session)?;
         let is_binary = clauses.is_binary() || columns.is_binary && own.is_none();
         let fallback = columns.collation.or(columns.presumed).unwrap_or(collation::DEFAULT);
@@ -106,17 +104,8 @@ impl Binder<'_> {
         }
         let mut column = Column::new(name.clone(), sql_type.column_type()).nullable();
         let (mut default, mut generated, mut is_unique) = (None, None, type_name.is_serial());
-        for (position, option) in definition.options.iter().enumerate() {
+        for option in &definition.options {
             match &option.option {
-                suffix if as_type_suffix(suffix).is_some() => {
-                    if position > 0 {
-                        return Err(syntax_error(format_args!(
-                            "{suffix} must follow the type of column '{name}'"
-                        )));
-                    }
-                }
-                // See `check_storage`.
-                attribute if attribute_value(attribute).is_some() => {}
                 ColumnOption::Null => column.nullable = true,
                 ColumnOption::NotNull => column.nullable = false,
                 ColumnOption::Default(expr) => default = Some(expr),
@@ -133,14 +122,14 @@ impl Binder<'_> {
                     let text = format!("Invalid ON UPDATE clause for '{name}' column");
                     return Err(SqlError::new(codes::INVALID_ON_UPDATE, text));
                 }
-                keyword @ ColumnOption::DialectSpecific(_)
-                    if keyword.to_string().eq_ignore_ascii_case("auto_increment") =>
-                {
+                attribute if Attribute::of(attribute) == Some(Attribute::AutoIncrement) => {
                     if !matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) {
                         return Err(wrong_specifier(name));
                     }
                     declared.auto_increment = true;
                 }
+                // See `check_storage` and `is_binary_attribute`.
+                attribute if Attribute::of(attribute).is_some() => {}
                 ColumnOption::Unique(_) => is_unique = true,
                 // See `constraint::column_declarations`.
                 ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
@@ -286,7 +275,7 @@ fn invalid_default(column: &Column) -> SqlError {
 }
 
 fn is_binary_attribute(option: &ColumnOption) -> bool {
-    matches!(option, ColumnOption::Collation(name) if name.to_string() == BINARY_ATTRIBUTE)
+    Attribute::of(option) == Some(Attribute::Binary)
 }
 
 fn charset_clauses(definition: &ast::ColumnDef, is_national: bool) -> CharsetClauses {
@@ -294,7 +283,6 @@ fn charset_clauses(definition: &ast::ColumnDef, is_national: bool) -> CharsetCla
         CharsetClauses { charset: is_national.then(|| collation::UTF8MB3.name.to_owned()), collation: None };
     for option in &definition.options {
         match &option.option {
-            option if is_binary_attribute(option) => {}
             ColumnOption::Collation(name) => clauses.collation = Some(name.to_string()),
             ColumnOption::CharacterSet(name) => clauses.charset = Some(name.to_string()),
             _ => {}

@@ -6,8 +6,9 @@ use super::{Binder, Statement, TableLock, delivery::variable_value, identifier, 
 use crate::{
     error::{SqlError, codes},
     expression::Expr,
-    parse::rewrite,
-    session::Isolation,
+    parse::CharsetSetting,
+    session::{Isolation, variables::CHARACTER_SET},
+    types::SqlType,
     value::Datum,
 };
 
@@ -78,6 +79,12 @@ impl Binder<'_> {
     pub(super) fn command(&self, statement: &ast::Statement) -> Result<Option<Statement>, SqlError> {
         use ast::Statement as Ast;
         let transaction = |transaction| Ok(Some(Statement::Transaction(transaction)));
+        if self.parsed.mysql.releases {
+            // Sessions of both protocols share plans.
+            self.volatile.set(true);
+            refuse([(self.session.unicode_only, "RELEASE over gRPC")])?;
+            self.extras.borrow_mut().releases = true;
+        }
         match statement {
             Ast::StartTransaction {
                 modes,
@@ -112,14 +119,41 @@ impl Binder<'_> {
             Ast::Kill { modifier, id } => {
                 refuse([(*modifier == Some(ast::KillType::Mutation), "KILL MUTATION")])?;
                 let statement_alone = *modifier == Some(ast::KillType::Query);
-                Ok(Some(Statement::Kill { connection: *id, statement_alone }))
+                let connection = self.parsed.mysql.killed.as_ref().map_or(Ok(*id), |id| self.killed(id))?;
+                Ok(Some(Statement::Kill { connection, statement_alone }))
             }
             Ast::Set(set) => self.settings_statement(|names| self.set(set, names)).map(Some),
             other => Ok(self.show(other)?.map(|show| Statement::Show(Box::new(show)))),
         }
     }
 
+    /// The connection that an expression after KILL names.
+    fn killed(&self, connection: &ast::Expr) -> Result<u64, SqlError> {
+        let bound = self.expr(connection, &Names::none("field list"))?;
+        self.volatile.set(true);
+        let id = self.known_value(&Expr::Cast(Box::new(bound), SqlType::UNSIGNED));
+        match id.ok_or_else(|| SqlError::not_supported("KILL of a value that is not constant"))? {
+            Datum::UInt(id) => Ok(id),
+            Datum::Int(id) => Ok(id.cast_unsigned()),
+            _ => Ok(0),
+        }
+    }
+
     pub(super) fn set(&self, set: &ast::Set, names: &Names<'_>) -> Result<Vec<Setting>, SqlError> {
+        let mut settings = self.assigned_settings(set, names)?;
+        for (position, charset) in &self.parsed.mysql.charsets {
+            let setting = match charset.clone() {
+                CharsetSetting::Names(charset, collation) => Setting::Names(charset, collation),
+                CharsetSetting::CharacterSet(charset) => {
+                    Setting::Variable(CHARACTER_SET.to_owned(), Some(super::constant(&Datum::Text(charset))))
+                }
+            };
+            settings.insert(settings.len().min(*position), setting);
+        }
+        Ok(settings)
+    }
+
+    fn assigned_settings(&self, set: &ast::Set, names: &Names<'_>) -> Result<Vec<Setting>, SqlError> {
         match set {
             ast::Set::SingleAssignment { scope, hivevar: false, variable, values } => match &values[..] {
                 [value] => Ok(vec![self.setting(scope.as_ref(), variable, value, names)?]),
@@ -152,10 +186,9 @@ impl Binder<'_> {
         let parts: Vec<String> = super::identifiers(name)?.iter().map(|part| part.to_lowercase()).collect();
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         let name = match parts[..] {
-            [rewrite::NAMES] => return set_names(value),
             ["@@session" | "@@local", name] => name,
             ["@@global", name] => &format!("global.{name}"),
-            ["@@persist", _] => return Err(SqlError::not_supported("SET PERSIST")),
+            ["@@persist" | "@@persist_only", _] => return Err(SqlError::not_supported("SET PERSIST")),
             [name] if name.starts_with("@@") => &name[2..],
             [name] if name.starts_with('@') => {
                 return Ok(Setting::User(name[1..].to_owned(), variable_value(self.expr(value, names)?)));
@@ -182,22 +215,6 @@ impl Binder<'_> {
             other => self.expr(other, names),
         }
     }
-}
-
-/// `SET NAMES 'charset' [COLLATE collation]`.
-fn set_names(value: &ast::Expr) -> Result<Setting, SqlError> {
-    let (charset, collation) = match value {
-        ast::Expr::Collate { expr, collation } => (&**expr, Some(identifier(collation)?)),
-        other => (other, None),
-    };
-    let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(charset), .. }) = charset
-    else {
-        return Err(SqlError::new(
-            codes::SYNTAX,
-            "You have an error in your SQL syntax: SET NAMES takes a character set",
-        ));
-    };
-    Ok(Setting::Names(charset.clone(), collation.filter(|name| !name.eq_ignore_ascii_case("default"))))
 }
 
 fn modes_of(modes: &[ast::TransactionMode]) -> Result<(Option<Isolation>, Option<bool>), SqlError> {

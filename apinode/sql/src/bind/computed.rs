@@ -19,29 +19,12 @@ use crate::{
     charset::Encoding,
     error::{SqlError, codes},
     expression::Expr,
-    parse::{Parsed, Syntax, column::has_variable, parse},
+    parse::{Scanner, parse_expression},
     plan::{json_text::with_normal_columns, local_time::localized, rows},
     sql_mode::SqlMode,
     types::Computed,
     value::Datum,
 };
-
-/// Parses the text of a column's expression.
-pub(super) fn parse_expression(text: &str) -> Result<(Parsed, ast::Expr), SqlError> {
-    let parsed = parse(&format!("DO ({text})"))?;
-    match &parsed.statement {
-        Syntax::Do(list)
-            if parsed.placeholders() == 0
-                && let [ast::Expr::Nested(expr)] = &list[..] =>
-        {
-            let expr = (**expr).clone();
-            Ok((parsed, expr))
-        }
-        _ => Err(syntax_error(format_args!(
-            "Expected: one expression without placeholders or subqueries, found: {text}"
-        ))),
-    }
-}
 
 /// The trigger events of an INSERT that treats duplicates in this way.
 fn events(conflict: &Conflict) -> &'static [TriggerEvent] {
@@ -154,7 +137,7 @@ impl Binder<'_> {
         let subject =
             if is_default { "Default value expression of column" } else { "Expression of generated column" };
         let error = |code, problem: &str| SqlError::new(code, format!("{subject} '{name}' {problem}"));
-        if has_variable(text) {
+        if Scanner::of(text).has_variable() {
             return Err(error(codes::EXPRESSION_VARIABLE, "cannot refer user or system variables."));
         }
         let mut session = if is_default { self.session.clone() } else { self.session.with_defaults() };

@@ -18,7 +18,6 @@ use twofold_proto::{
 
 use super::{
     Binder, BoundTable, TableName, check_text,
-    computed::parse_expression,
     define::check_name,
     from::From,
     key::{checked_prefix, index_name, positions as key_positions},
@@ -28,7 +27,7 @@ use super::{
 use crate::{
     error::{SqlError, codes},
     expression::Context,
-    parse::text::quoted,
+    parse::{parse_expression, text::quoted},
     plan::conditions::fold,
     session::Session,
     types::{Declared, SqlType},
@@ -342,8 +341,9 @@ impl Scope<'_> {
             return Err(SqlError::new(codes::CHECK_AUTO_INCREMENT, text));
         }
         // Data nodes need some operands as constants, such as the pattern of `LIKE BINARY 'a%'`.
-        let folded = || RowCheck::encode(&fold(condition.clone(), &Context::default()));
-        RowCheck::encode(&condition).or_else(folded).ok_or_else(unsupported)
+        let version = session.cluster_version;
+        let folded = || RowCheck::encode_at(&fold(condition.clone(), &Context::default()), version);
+        RowCheck::encode_at(&condition, version).or_else(folded).ok_or_else(unsupported)
     }
 }
 

@@ -7,7 +7,6 @@ use twofold_proto::limits::ROW_BYTES_MAX;
 use crate::{
     decimal::SCALE_MAX,
     error::{SqlError, codes},
-    parse::column::as_type_suffix,
     types::{Declared, NumberFormat, SqlType},
     wide::PRECISION_MAX,
 };
@@ -33,18 +32,7 @@ pub(super) struct TypeName {
 }
 
 impl TypeName {
-    /// The type of a column definition.
-    pub fn of_column(definition: &ast::ColumnDef) -> TypeName {
-        let mut type_name = TypeName::new(&definition.data_type);
-        for token in
-            definition.options.first().and_then(|first| as_type_suffix(&first.option)).unwrap_or_default()
-        {
-            type_name.append(&token.to_string());
-        }
-        type_name
-    }
-
-    fn new(data_type: &DataType) -> TypeName {
+    pub fn new(data_type: &DataType) -> TypeName {
         let list = |name: &str, members: Vec<&String>| TypeName {
             name: name.to_owned(),
             members: members.iter().map(|member| member.trim_end_matches(' ').to_owned()).collect(),
@@ -206,7 +194,9 @@ impl TypeName {
             ("tinytext", []) => Text(0xff),
             ("text", [] | [0]) => Text(0xffff),
             ("text", &[length]) => Text(size(length.saturating_mul(4))),
-            ("mediumtext" | "long" | "long varchar" | "long char varying", []) => Text(0xff_ffff),
+            ("mediumtext" | "long" | "long varchar" | "long char varying" | "long character varying", []) => {
+                Text(0xff_ffff)
+            }
             ("longtext", []) => Text(u32::MAX),
             ("tinyblob", []) => Blob(0xff),
             ("blob", [] | [0]) => Blob(0xffff),

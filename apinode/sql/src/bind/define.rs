@@ -20,11 +20,12 @@ use super::{
     index::TableChange,
     key::{Key, auto_increment_column, check_auto_increment, is_keyless, keyed_table, positions},
     refuse,
+    storage::table_storage,
 };
 use crate::{
     collation,
     error::{SqlError, codes},
-    parse::{partition::Partitioning, storage::table_storage},
+    parse::partition::Partitioning,
     privilege::{Privilege, Privileges},
     session::OWN_DATABASE,
     types::{Declared, SqlType},

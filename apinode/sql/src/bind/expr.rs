@@ -134,12 +134,6 @@ impl Binder<'_> {
                     if to.is_string() { names.string(operand) } else { self.assigned(operand, to, names) };
                 Ok(Expr::Cast(Box::new(operand), to))
             }
-            Ast::Ceil { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
-                call(Function::Ceiling, &[expr])
-            }
-            Ast::Floor { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
-                call(Function::Floor, &[expr])
-            }
             Ast::Substring { expr, substring_from: Some(from), substring_for, .. } => match substring_for {
                 Some(most) => call(Function::Substring, &[expr, from, most]),
                 None => call(Function::Substring, &[expr, from]),
@@ -294,6 +288,12 @@ impl Binder<'_> {
 
     fn variable(&self, name: &str) -> Result<Expr, SqlError> {
         self.volatile.set(true);
+        if ["timestamp", "session.timestamp", "local.timestamp"]
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(name))
+        {
+            return Ok(constant(&Datum::Double(self.now as f64 / 1e6)));
+        }
         Ok(constant(&self.session.variable(name)?))
     }
 

@@ -18,7 +18,6 @@ use super::{
     charset::inherit_collation,
     check_text,
     column_def::Columns,
-    computed::parse_expression,
     create_from::stored_type,
     key::{Indexed, keyed_table},
     names::Names,
@@ -28,6 +27,7 @@ use super::{
 use crate::{
     error::{SqlError, codes},
     expression::{Binary, Expr, Function},
+    parse::parse_expression,
     plan::conditions::{contains, map_operands},
     types::SqlType,
 };

@@ -438,7 +438,6 @@ impl Binder<'_> {
         part: &ast::TableWithJoins,
         names: &Names<'_>,
     ) -> Result<Joined, SqlError> {
-        let mut before_comma = Joined { sources: sources.len()..sources.len(), ..Joined::default() };
         let mut left = self.factor(sources, &part.relation, names)?;
         for join in &part.joins {
             use ast::JoinOperator as Operator;
@@ -450,12 +449,6 @@ impl Binder<'_> {
                     names.frame.inspect(|frame| frame.straight.set(true));
                     (Kind::Inner, on)
                 }
-                // The parser's spelling of a comma.
-                Operator::CrossApply => {
-                    before_comma.append(left);
-                    left = self.factor(sources, &join.relation, names)?;
-                    continue;
-                }
                 Operator::FullOuter(_) => return Err(SqlError::not_supported("FULL JOIN")),
                 _ => return Err(SqlError::not_supported("this form of join")),
             };
@@ -466,8 +459,7 @@ impl Binder<'_> {
             }
             left = self.join(sources, left, right, kind, constraint, names)?;
         }
-        before_comma.append(left);
-        Ok(before_comma)
+        Ok(left)
     }
 
     fn factor(
@@ -495,7 +487,7 @@ impl Binder<'_> {
                 Source::new(alias.name.value.clone(), offset, Rows::Made(made))
             }
             ast::TableFactor::JsonTable { alias: Some(alias), .. } if !sources.is_empty() => {
-                return self.factor(sources, &super::json_table::lateral(factor, alias)?, names);
+                return self.factor(sources, &super::json_table::lateral(factor, alias), names);
             }
             ast::TableFactor::JsonTable { .. } => {
                 let (alias, made) = self.json_table(factor, names)?;

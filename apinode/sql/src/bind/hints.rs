@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, TableIndexHintForClause, TableIndexHintType};
 
-use super::{IndexHints, Source, refuse};
+use super::{IndexHints, Source};
 use crate::error::{SqlError, codes};
 
 /// The hints of the table reference from which `source` was bound.
@@ -28,11 +28,11 @@ pub(super) fn index_hints(factor: &ast::TableFactor, source: &Source) -> Result<
                 format!("You have an error in your SQL syntax: {} INDEX needs an index", hint.hint_type);
             return Err(SqlError::new(codes::SYNTAX, text));
         }
-        let is_for_order = !matches!(hint.for_clause, None | Some(TableIndexHintForClause::Join));
-        refuse([(is_for_order, "index hints FOR ORDER BY and FOR GROUP BY")])?;
-        let list = if hint.hint_type == TableIndexHintType::Ignore { &mut ignored } else { &mut used };
-        for name in &hint.index_names {
-            list.push(position(name)?);
+        let positions = hint.index_names.iter().map(position).collect::<Result<Vec<_>, _>>()?;
+        match hint.hint_type {
+            _ if !is_for_rows(hint) => {}
+            TableIndexHintType::Ignore => ignored.extend(positions),
+            _ => used.extend(positions),
         }
     }
     let has = |wanted| hints.iter().any(|hint| hint.hint_type == wanted);
@@ -40,6 +40,15 @@ pub(super) fn index_hints(factor: &ast::TableFactor, source: &Source) -> Result<
     if uses && force {
         return Err(SqlError::new(codes::WRONG_USAGE, "Incorrect usage of USE INDEX and FORCE INDEX"));
     }
-    let is_ignored = |index: &usize| ignored.contains(index) || (uses || force) && !used.contains(index);
+    let restricts =
+        hints.iter().any(|hint| hint.hint_type != TableIndexHintType::Ignore && is_for_rows(hint));
+    let force = force && restricts;
+    let is_ignored = |index: &usize| ignored.contains(index) || restricts && !used.contains(index);
     Ok(IndexHints { ignored: (0..indexes.len()).filter(is_ignored).collect(), force })
+}
+
+/// Whether a hint is about finding rows. One FOR ORDER BY or FOR GROUP BY is only checked: the planner chooses an index for order by
+/// its cost.
+fn is_for_rows(hint: &ast::TableIndexHints) -> bool {
+    matches!(hint.for_clause, None | Some(TableIndexHintForClause::Join))
 }

@@ -8,6 +8,7 @@ use crate::{
     parse::{
         Parsed, Syntax,
         alter::{Alter, Clause},
+        column::Attribute,
         program::ProgramSyntax,
         show::Subject,
     },
@@ -51,10 +52,7 @@ fn has_misplaced_default(column: &ColumnDef) -> bool {
     column.options.iter().any(|option| match &option.option {
         ColumnOption::Default(Expr::Value(literal)) => literal.value == Value::Null,
         ColumnOption::Default(default) => matches!(default, Expr::Function(_)),
-        keyword @ ColumnOption::DialectSpecific(_) => {
-            keyword.to_string().eq_ignore_ascii_case("auto_increment")
-        }
-        _ => false,
+        other => Attribute::of(other) == Some(Attribute::AutoIncrement),
     })
 }
 

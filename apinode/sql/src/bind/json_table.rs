@@ -11,7 +11,7 @@ use crate::{
         Context,
         json::{JsonColumn, JsonTable, ValueColumn},
     },
-    parse::{Syntax, parse},
+    parse::query_of_table,
     types::SqlType,
     value::Datum,
 };
@@ -46,20 +46,9 @@ impl Binder<'_> {
 }
 
 /// JSON_TABLE after other sources, whose columns it can read: `LATERAL (SELECT * FROM JSON_TABLE(…) alias) alias`.
-pub(super) fn lateral(factor: &TableFactor, alias: &ast::TableAlias) -> Result<TableFactor, SqlError> {
-    if let Syntax::Tree(statement) = parse("SELECT * FROM t")?.statement
-        && let ast::Statement::Query(mut subquery) = *statement
-        && let ast::SetExpr::Select(select) = &mut *subquery.body
-    {
-        select.from[0].relation = factor.clone();
-        return Ok(TableFactor::Derived {
-            lateral: true,
-            subquery,
-            alias: Some(alias.clone()),
-            sample: None,
-        });
-    }
-    unreachable!("the text is a SELECT")
+pub(super) fn lateral(factor: &TableFactor, alias: &ast::TableAlias) -> TableFactor {
+    let (subquery, alias) = (query_of_table(factor.clone()), Some(alias.clone()));
+    TableFactor::Derived { lateral: true, subquery, alias, sample: None }
 }
 
 fn string(literal: &ast::ValueWithSpan) -> Result<String, SqlError> {

@@ -50,7 +50,7 @@ impl Binder<'_> {
         is_native: bool,
         char_bytes: u8,
     ) -> TypeName {
-        let (mut type_name, name) = (TypeName::of_column(definition), &definition.name.value);
+        let (mut type_name, name) = (TypeName::new(&definition.data_type), &definition.name.value);
         let is_value = |option: &ast::ColumnOptionDef| matches!(&option.option, ast::ColumnOption::Default(value) if value.to_string() != "NULL");
         if !self.is_strict()
             && !definition.options.iter().any(is_value)

@@ -75,8 +75,9 @@ impl Binder<'_> {
     /// LOCK TABLES. A view stands for all tables that it reads.
     pub(super) fn lock_tables(&self, tables: &[ast::LockTable]) -> Result<Transaction, SqlError> {
         let mut locks = Vec::new();
-        for table in tables {
-            let name = self.table_name(&table.table.clone().into())?;
+        for (at, table) in tables.iter().enumerate() {
+            let database = self.parsed.mysql.locked_databases.get(at).into_iter().flatten();
+            let name = self.table_name(&Vec::from_iter(database.chain([&table.table]).cloned()).into())?;
             if !self.has_temporary(&name) {
                 self.session.require_on_database(Privilege::LockTables, &name.database)?;
             }

@@ -32,6 +32,7 @@ mod describe;
 mod expansion;
 mod expr;
 mod expression_index;
+mod extras;
 mod float_scale;
 mod from;
 mod group;
@@ -68,7 +69,9 @@ mod subquery;
 pub(crate) mod tests;
 mod time_call;
 mod union;
+mod upsert;
 mod user_lock;
+mod values;
 mod variable;
 mod view;
 mod view_definition;
@@ -94,6 +97,8 @@ pub use twofold_expr::{
 };
 use twofold_proto::{hidden::is_hidden, schema::Schema};
 
+#[doc(hidden)]
+pub use self::extras::Extras;
 #[doc(hidden)]
 pub use self::implicit_commit::ImplicitCommit;
 pub(super) use self::literal::checked_number;
@@ -383,6 +388,7 @@ pub struct Binder<'a> {
     values: &'a [Datum],
     placeholder_types: RefCell<PlaceholderTypes>,
     loader: RefCell<Option<Box<crate::loader::Loader>>>,
+    extras: RefCell<Extras>,
 }
 
 impl<'a> Binder<'a> {
@@ -414,6 +420,7 @@ impl<'a> Binder<'a> {
             values: &[],
             placeholder_types: RefCell::default(),
             loader: RefCell::default(),
+            extras: RefCell::default(),
         }
     }
 
@@ -515,7 +522,7 @@ impl<'a> Binder<'a> {
         format: Option<ast::AnalyzeFormatKind>,
     ) -> Result<Statement, SqlError> {
         use ast::{
-            AnalyzeFormat::{TEXT, TREE},
+            AnalyzeFormat::{TRADITIONAL, TREE},
             AnalyzeFormatKind::Assignment,
         };
         let statement = Box::new(self.statement(statement)?);
@@ -530,7 +537,7 @@ impl<'a> Binder<'a> {
             return Err(SqlError::not_supported("EXPLAIN for this type of statement"));
         }
         match (format, analyze) {
-            (None | Some(Assignment(TEXT)), false) => Ok(Statement::Explain(statement)),
+            (None | Some(Assignment(TRADITIONAL)), false) => Ok(Statement::Explain(statement)),
             (None | Some(Assignment(TREE)), _) => Ok(Statement::ExplainTree { statement, analyze }),
             (Some(Assignment(_)), _) => Err(SqlError::not_supported("EXPLAIN ANALYZE FORMAT=TRADITIONAL")),
             _ => Err(syntax_error("Expected: = after FORMAT")),

@@ -143,8 +143,10 @@ impl<'n> Names<'n> {
             let Given::Outer(outer) = given.get(*index)? else { return None };
             return frame.parent?.origin(outer);
         }
-        if let (true, Expr::Column(column, _)) = (self.new_row, expr) {
-            return self.sources.first().and_then(|table| table.origin(column % table.width()));
+        if let (true, Expr::Column(column, _), [table, ..]) = (self.new_row, expr, self.sources)
+            && *column < 2 * table.width()
+        {
+            return table.origin(column % table.width());
         }
         let (source, at) = self.source_of(expr)?;
         source.origin(at)

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     collation::Coercibility,
     error::SqlError,
+    expression::named_function::NamedFunction,
     expression::{Expr, Unary},
     parse::{
         VariableName,
@@ -23,12 +24,9 @@ use crate::{
 };
 
 /// MySQL's built-in functions that are refused as unsupported instead of being reported as missing stored functions.
-const UNSUPPORTED: [&str; 31] = [
+const UNSUPPORTED: [&str; 28] = [
     "benchmark",
     "current_role",
-    "extractvalue",
-    "format_bytes",
-    "format_pico_time",
     "geomcollection",
     "geometrycollection",
     "gtid_subset",
@@ -56,7 +54,7 @@ const UNSUPPORTED: [&str; 31] = [
     "wait_for_executed_gtid_set",
     "weight_string",
 ];
-const UNSUPPORTED_PREFIXES: [&str; 4] = ["st_", "mbr", "json_schema_", "json_storage_"];
+const UNSUPPORTED_PREFIXES: [&str; 5] = ["sql_tsi_", "st_", "mbr", "json_schema_", "json_storage_"];
 
 /// The stored programs that one statement can use.
 pub trait Programs {
@@ -267,6 +265,12 @@ impl<'a> Binder<'a> {
         Ok(Statement::Call(Box::new(Call { key: program.stored.key(), arguments, receivers })))
     }
 
+    /// Whether the default database has a stored function of this name.
+    pub(super) fn has_function(&self, name: &str) -> bool {
+        let key = self.database().map(|database| ProgramKey::new(ProgramKind::Function, &database, name));
+        key.is_ok_and(|key| self.stored_program(&key).is_some())
+    }
+
     /// Binds a call that names no built-in function.
     pub(super) fn stored_function(
         &self,
@@ -288,11 +292,13 @@ impl<'a> Binder<'a> {
         let is_built_in = name.database.is_none()
             && (UNSUPPORTED.contains(&&*lower)
                 || UNSUPPORTED_PREFIXES.iter().any(|prefix| lower.starts_with(prefix)));
-        let exists = || {
-            let key =
-                self.database().map(|database| ProgramKey::new(ProgramKind::Function, &database, &lower));
-            key.is_ok_and(|key| self.stored_program(&key).is_some())
-        };
+        let exists = || self.has_function(&lower);
+        if name.database.is_none()
+            && let Some(function) = NamedFunction::find(&lower)
+            && !exists()
+        {
+            return self.named_call(function, arguments, names);
+        }
         // Checks, defaults and generated columns are bound without programs.
         if self.programs.is_none() || is_built_in && !exists() {
             return Err(SqlError::not_supported(format_args!("function {}", name.name.to_uppercase())));

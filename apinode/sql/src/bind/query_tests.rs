@@ -117,7 +117,6 @@ fn the_remaining_gaps_are_named() {
     for (query, feature) in [
         ("EXPLAIN FORMAT=JSON SELECT 1", "EXPLAIN FORMAT=JSON"),
         ("ANALYZE TABLE t UPDATE HISTOGRAM ON a", "histograms"),
-        ("SELECT 1 FROM u USE INDEX FOR ORDER BY (ab)", "index hints FOR ORDER BY and FOR GROUP BY"),
         ("UPDATE u USE INDEX (ab) SET a = 1 LIMIT 1", "index hints in an UPDATE with ORDER BY or LIMIT"),
         ("SELECT (SELECT SUM(t.a + (SELECT 1))) FROM t", "a subquery in an aggregate of an outer query"),
         (
@@ -125,8 +124,8 @@ fn the_remaining_gaps_are_named() {
             "comparing a window function with a correlated or row subquery",
         ),
         (
-            "INSERT INTO u (id) VALUES (1) ON DUPLICATE KEY UPDATE a = (SELECT 1 FROM t WHERE c = id)",
-            "a correlated subquery in ON DUPLICATE KEY UPDATE",
+            "INSERT INTO u (id) VALUES (1) ON DUPLICATE KEY UPDATE a = b, b = (SELECT 1 FROM t WHERE c = u.a)",
+            "a subquery in SET that reads a column assigned before it",
         ),
     ] {
         assert_eq!(refused(query), feature, "{query}");

@@ -186,10 +186,10 @@ impl Binder<'_> {
             ast::SetExpr::Query(inner) if order_by.is_none() && limit_clause.is_none() => {
                 self.query(inner, parent)
             }
-            ast::SetExpr::SetOperation { .. } | ast::SetExpr::Query(_) => {
+            ast::SetExpr::SetOperation { .. } | ast::SetExpr::Query(_) | ast::SetExpr::Values(_) => {
                 self.union(body, order_by.as_ref(), parent)
             }
-            ast::SetExpr::Values(_) => Err(SqlError::not_supported("VALUES as a query")),
+
             _ => Err(SqlError::not_supported("this form of query")),
         };
         let mut bound = self.deeper(QUERY_DEPTH, || self.with(with.as_ref(), parent, bind))?;
@@ -348,15 +348,15 @@ impl Binder<'_> {
         let ast::GroupByExpr::Expressions(list, modifiers) = group_by else {
             return Err(SqlError::not_supported("GROUP BY ALL"));
         };
-        let (keys, rollup): (Vec<&ast::Expr>, bool) = match (&list[..], &modifiers[..]) {
-            ([call], []) if let Some(keys) = rollup_arguments(call) => (keys, true),
-            (_, [] | [ast::GroupByWithModifier::Rollup]) => (list.iter().collect(), !modifiers.is_empty()),
-            _ => return Err(SqlError::not_supported("CUBE and GROUPING SETS")),
-        };
-        if rollup && keys.len() > ROLLUP_KEYS_MAX {
+        refuse([(
+            modifiers.iter().any(|modifier| *modifier != ast::GroupByWithModifier::Rollup),
+            "CUBE and GROUPING SETS",
+        )])?;
+        let rollup = !modifiers.is_empty();
+        if rollup && list.len() > ROLLUP_KEYS_MAX {
             return Err(SqlError::not_supported(format_args!("ROLLUP of more than {ROLLUP_KEYS_MAX} keys")));
         }
-        let keys = keys.into_iter().map(|key| self.sort_or_group_key(key, names));
+        let keys = list.iter().map(|key| self.sort_or_group_key(key, names));
         Ok((keys.collect::<Result<_, _>>()?, rollup))
     }
 
@@ -397,19 +397,6 @@ impl Binder<'_> {
         };
         list.iter().map(key).collect()
     }
-}
-
-/// The keys of `GROUP BY ROLLUP (a, b)`.
-fn rollup_arguments(call: &ast::Expr) -> Option<Vec<&ast::Expr>> {
-    let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = call
-    else {
-        return None;
-    };
-    let keys = list.args.iter().map(|argument| match argument {
-        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(key)) => Some(key),
-        _ => None,
-    });
-    (name.to_string().eq_ignore_ascii_case("rollup") && !list.args.is_empty()).then(|| keys.collect())?
 }
 
 /// The error for an aggregate that ORDER BY must not have; `target` describes the rows that it sorts.

@@ -166,10 +166,6 @@ impl Binder<'_> {
                 Show::CreateTable(self.shown_table(obj_name)?)
             }
             Ast::ShowProcessList { full } => Show::Processes(*full),
-            Ast::ShowVariable { variable } => {
-                let words: Vec<String> = variable.iter().map(|word| word.value.to_uppercase()).collect();
-                return Err(SqlError::not_supported(format_args!("SHOW {}", words.join(" "))));
-            }
             _ => return Ok(None),
         }))
     }

@@ -10,10 +10,7 @@ use twofold_proto::{
 use super::{Alteration, Binder, TableName, refuse};
 use crate::{
     error::SqlError,
-    parse::{
-        alter::Clause,
-        storage::{column_storage, table_storage},
-    },
+    parse::{alter::Clause, column::Attribute},
 };
 
 impl Binder<'_> {
@@ -60,6 +57,22 @@ impl Binder<'_> {
         let clauses: Vec<Clause> = clauses.iter().filter(applies).cloned().collect();
         Ok(Some(Box::new(self.alteration(TableName::from_catalog(&pages), &clauses)?)))
     }
+}
+
+/// The storage that a table option specifies. There are no tablespaces, so the name is ignored.
+pub(super) fn table_storage(option: &ast::TablespaceOption) -> Option<Storage> {
+    option.storage.as_ref().map(|storage| match storage {
+        ast::StorageType::Disk => Storage::Disk,
+        ast::StorageType::Memory => Storage::Memory,
+    })
+}
+
+/// The storage that a column's definition specifies.
+fn column_storage(definition: &ast::ColumnDef) -> Option<Storage> {
+    definition.options.iter().rev().find_map(|option| match Attribute::of(&option.option)? {
+        Attribute::Storage(storage) => storage,
+        _ => None,
+    })
 }
 
 fn sets_storage(clause: &Clause) -> bool {

@@ -58,6 +58,17 @@ pub enum Given {
     Subquery(Box<Subquery>),
 }
 
+impl Given {
+    /// The values that a subquery reads from the row. Only those of ON DUPLICATE KEY UPDATE have any.
+    pub(crate) fn row_inputs(&self) -> impl Iterator<Item = &Expr> {
+        let subquery = if let Given::Subquery(subquery) = self { Some(subquery) } else { None };
+        subquery
+            .into_iter()
+            .flat_map(|subquery| subquery.select.outer_values())
+            .filter(|value| !value.is_constant())
+    }
+}
+
 /// A subquery whose answer is a column of the query around it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Apply {
@@ -212,7 +223,8 @@ impl Binder<'_> {
         };
         let is_fixed = |given: &Given| !matches!(given, Given::Outer(expr) if !expr.is_constant());
         let varies = is_volatile && frame.width.get().is_some_and(|width| width > 0);
-        let fixed = select.given.iter().all(is_fixed) && !varies;
+        // ON DUPLICATE KEY UPDATE has no plan that a subquery could be applied in.
+        let fixed = select.given.iter().all(is_fixed) && !varies || names.new_row;
         let mut collation = Collation::Binary;
         if let Some(quantified) = &mut quantified {
             self.match_subquery(&mut quantified.of, &mut select, names);

@@ -7,6 +7,7 @@ use crate::{
     error::SqlError,
     expression::{Conversion, Expr, Function, function::Repeated},
     interval::{self, Compound, Unit},
+    session::Locale,
     types::SqlType,
     value::Datum,
 };
@@ -41,7 +42,7 @@ impl Binder<'_> {
             ("from_unixtime", [seconds, format @ ..]) if format.len() <= 1 => {
                 let at = self.call_with(Function::FromUnixTime, &[seconds], names)?.from_utc(zone);
                 match format {
-                    [format] => self.call(Function::DateFormat, vec![at, bind(format)?], names),
+                    [format] => self.date_format(at, bind(format)?, names),
                     _ => Ok(at),
                 }
             }
@@ -51,6 +52,12 @@ impl Binder<'_> {
                     other => self.call(Function::Timestamp, vec![other], names)?,
                 };
                 self.call(Function::UnixTime, vec![local.to_utc(zone, Repeated::First)], names)
+            }
+            ("date_format", [at, format]) if self.session.locale.is_some() => {
+                self.date_format(bind(at)?, bind(format)?, names)
+            }
+            ("monthname" | "dayname", [at]) if let Some(locale) = self.session.locale => {
+                self.time_name(bind(at)?, if name == "dayname" { 'W' } else { 'M' }, locale, names)
             }
             ("str_to_date", [text, format]) => {
                 let mut bound = vec![bind(text)?, bind(format)?];
@@ -77,6 +84,49 @@ impl Binder<'_> {
             _ => return Ok(None),
         }
         .map(Some)
+    }
+
+    /// DATE_FORMAT. In another locale than the default, the names become a part of the format.
+    fn date_format(&self, at: Expr, format: Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let Some(locale) = self.session.locale else {
+            return self.call(Function::DateFormat, vec![at, format], names);
+        };
+        let what = "DATE_FORMAT with a format that is not constant under lc_time_names";
+        let known = self.known_value(&format).ok_or_else(|| SqlError::not_supported(what))?.text();
+        let (mut parts, mut plain, mut characters) = (Vec::new(), String::new(), known.chars());
+        while let Some(character) = characters.next() {
+            match (character == '%').then(|| characters.next()).flatten() {
+                Some(specifier) if locale.names(specifier).is_some() => {
+                    self.copied(&at)?;
+                    parts.push(constant(&Datum::Text(std::mem::take(&mut plain))));
+                    parts.push(self.time_name(at.clone(), specifier, locale, names)?);
+                }
+                specifier => plain.extend([character].into_iter().chain(specifier)),
+            }
+        }
+        if parts.is_empty() {
+            return self.call(Function::DateFormat, vec![at, format], names);
+        }
+        parts.push(constant(&Datum::Text(plain)));
+        self.call(Function::DateFormat, vec![at, self.call(Function::Concat, parts, names)?], names)
+    }
+
+    /// The name of a date's month or day, as this specifier of DATE_FORMAT gives it.
+    fn time_name(
+        &self,
+        at: Expr,
+        specifier: char,
+        locale: Locale,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let mut choices: Vec<Expr> =
+            locale.names(specifier).into_iter().flatten().map(|name| constant(&name.into())).collect();
+        let is_day = choices.len() == 7;
+        // DAYOFWEEK counts from Sunday.
+        choices.rotate_right(is_day.into());
+        let field = constant(&if is_day { "dayofweek" } else { "month" }.into());
+        choices.insert(0, Expr::Call(Function::Part, vec![field, self.dated(at)]));
+        self.call(Function::Elt, choices, names)
     }
 
     /// Adds an interval to a time, or subtracts it.

@@ -111,7 +111,7 @@ impl Binder<'_> {
         Ok(made_of(vec![Part { select, all: true, operation: SetOperation::Union }]))
     }
 
-    /// A set operation, or a query in parentheses: selects from what its operands give.
+    /// A set operation, VALUES, or a query in parentheses: selects from what its operands give.
     pub(super) fn union(
         &self,
         body: &ast::SetExpr,
@@ -123,6 +123,7 @@ impl Binder<'_> {
         let operands = operands(body)?;
         let made = match around.recursion_of(body) {
             Some(recursion) => self.recursive(recursion, &operands, &around)?,
+            None if let ast::SetExpr::Values(values) = body => self.table_of_values(values, &around)?,
             None => {
                 let parts = operands.iter().map(|operand| self.operand(operand, &around));
                 self.combined(parts.collect::<Result<_, _>>()?)?
@@ -165,7 +166,9 @@ impl Binder<'_> {
         let select = match operand.query {
             ast::SetExpr::Select(select) => self.select(select, None, Some(around))?,
             ast::SetExpr::Query(query) => self.query(query, Some(around))?,
-            ast::SetExpr::SetOperation { .. } => self.union(operand.query, None, Some(around))?,
+            ast::SetExpr::SetOperation { .. } | ast::SetExpr::Values(_) => {
+                self.union(operand.query, None, Some(around))?
+            }
             _ => return Err(SqlError::not_supported("this form of query")),
         };
         Ok(Part { select, all: operand.all, operation: operand.operation })

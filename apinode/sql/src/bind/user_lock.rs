@@ -1,4 +1,4 @@
-//! GET_LOCK and its relatives. [`user_lock`] explains why only some statements can call them.
+//! GET_LOCK and its relatives. [`user_lock`] explains how statements wait for them.
 
 use sqlparser::ast::{self, Expr as Ast};
 
@@ -36,15 +36,22 @@ impl Binder<'_> {
         if self.within.is_some() {
             return Err(user_lock::misplaced());
         }
-        self.calls_user_locks.set(true);
         let mut bound = vec![position(call)];
         for argument in arguments {
             bound.push(self.expr(argument, names)?);
         }
-        self.call(function, bound, names).map(Some)
+        let call = self.call(function, bound, names)?;
+        let Some(programs) = self.programs.filter(|_| self.parsed.uses_rows) else {
+            self.calls_user_locks.set(true);
+            return Ok(Some(call));
+        };
+        programs.note_use();
+        self.calls_functions.set(true);
+        self.volatile_calls.update(|count| count + 1);
+        Ok(Some(user_lock::call_per_row(call)))
     }
 
-    /// Refuses a statement that calls a lock function where it could run once per row, or after a write.
+    /// Refuses a statement that waits for a lock function by being evaluated again, if that could repeat other effects.
     pub(super) fn check_user_locks(&self, statement: &Statement) -> Result<(), SqlError> {
         match statement {
             _ if !self.calls_user_locks.get() => Ok(()),

@@ -8,7 +8,10 @@ use std::{
     sync::Arc,
 };
 
-use sqlparser::ast;
+use sqlparser::{
+    ast,
+    tokenizer::{Token, TokenWithSpan},
+};
 use twofold_proto::{schema::Column, sql_view::SqlView};
 
 use super::{
@@ -21,9 +24,9 @@ use crate::{
     error::{SqlError, codes},
     expression::stored_call::CallingView,
     parse::{
-        Parsed, Syntax, parse,
+        Parsed, Syntax,
         text::quoted,
-        view::{Edits, rewrite},
+        view::{Edits, parse_query, rewrite},
     },
     privilege::Privilege,
     session::Session,
@@ -227,7 +230,7 @@ impl<'a> Binder<'a> {
     }
 
     fn view_query(&self, query: &str, session: &Session, within: &Within<'_>) -> Result<Made, SqlError> {
-        self.parsed_view_query(&parse(query)?, session, within)
+        self.parsed_view_query(&parse_query(query)?, session, within)
     }
 
     pub(super) fn parsed_view_query(
@@ -270,7 +273,7 @@ impl<'a> Binder<'a> {
         let edits = RefCell::default();
         let within = Within { edits: Some(&edits), qualifies, ..self.enter(name, database) };
         let made = self.view_query(query, session, &within)?;
-        Ok((made, rewrite(query, &edits.borrow())?))
+        Ok((made, rewrite(query, &edits.borrow())))
     }
 
     /// Records a table name of a view's query.
@@ -309,9 +312,13 @@ impl<'a> Binder<'a> {
         };
         let list: Vec<String> =
             columns.iter().filter_map(|output| from.source_of(output.column?)).map(reference).collect();
-        let star = star.wildcard_token.0.span;
+        let (mut list, TokenWithSpan { token, span: star }) = (list.join(", "), &star.wildcard_token.0);
+        // The keyword TABLE stands for `SELECT * FROM`.
+        if *token != Token::Mul {
+            list = format!("SELECT {list} FROM");
+        }
         let start = qualifier.map_or(star.start, |qualifier| qualifier.span.start);
-        edits.borrow_mut().insert(start, (star.end, list.join(", ")));
+        edits.borrow_mut().insert(start, (star.end, list));
         columns
     }
 

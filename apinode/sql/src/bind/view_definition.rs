@@ -18,7 +18,10 @@ use crate::{
     account::Grants,
     collation,
     expression::Expr,
-    parse::{Parsed, parse},
+    parse::{
+        Parsed,
+        view::{CheckOption, parse_query},
+    },
     session::Session,
 };
 
@@ -132,11 +135,13 @@ impl Binder<'_> {
         }
     }
 
-    /// The text for `information_schema.views`.
+    /// The text for `information_schema.views`, followed by the check option.
     #[doc(hidden)]
     pub fn view_definition(&self, name: &TableName, view: &SqlView) -> String {
-        self.trusting_definers(|| self.canonical_query(name, view, Style::Definition))
-            .map_or_else(|| view.query.clone(), |(query, _)| query)
+        self.trusting_definers(|| self.canonical_query(name, view, Style::Definition)).map_or_else(
+            || view.query.clone(),
+            |(query, _)| query + CheckOption::split(&view.query).1.map_or("", CheckOption::clause),
+        )
     }
 
     /// The canonical text, and whether it needs a list of the view's columns. `None` if the view is invalid or cannot be printed.
@@ -194,7 +199,7 @@ impl Binder<'_> {
         session: &Session,
         database: Option<&str>,
     ) -> Option<Resolved> {
-        let (parsed, meanings) = (parse(query).ok()?, RefCell::default());
+        let (parsed, meanings) = (parse_query(query).ok()?, RefCell::default());
         // A binder of its own keeps each attempt within the limits of one statement.
         let binder = Binder {
             views: self.views,

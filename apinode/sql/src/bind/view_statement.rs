@@ -14,7 +14,7 @@ use crate::{
     information::views::create_statement,
     parse::{
         text::quoted,
-        view::{ViewDefinition, ViewMode},
+        view::{CheckOption, ViewDefinition, ViewMode},
     },
     privilege::{Privilege, Privileges},
 };
@@ -43,7 +43,7 @@ impl Binder<'_> {
         let (made, query) =
             self.normalize_query(&name, &definition.query, self.session, current, qualifies)?;
         let columns =
-            column_names(&definition.columns, made.columns.into_iter().map(|(label, _)| label).collect())?;
+            column_names(&definition.columns, made.columns.iter().map(|(label, _)| label.clone()).collect())?;
         let algorithm = definition.algorithm.or(altered.as_ref().map(|view| &*view.algorithm));
         let connection = self.session.charsets.connection;
         let mut view = SqlView {
@@ -61,6 +61,9 @@ impl Binder<'_> {
             definer_host: definer.host,
             invoker: definition.invoker.or(altered.as_ref().map(|view| view.invoker)).unwrap_or(false),
         };
+        if CheckOption::split(&view.query).1.is_some() {
+            self.check_updatable(&name, &made, &view.algorithm)?;
+        }
         if view.bytes() > VIEW_BYTES_MAX {
             return Err(SqlError::not_supported(format_args!(
                 "a view definition of more than {VIEW_BYTES_MAX} bytes"
@@ -142,6 +145,7 @@ impl Binder<'_> {
                 self.canonical_query(name, view, Style::Statement(self.session.database.as_deref()))
             })
         {
+            let query = query + CheckOption::split(&view.query).1.map_or("", CheckOption::clause);
             return create_statement(&SqlView { lists_columns, ..view.clone() }, shown, &query);
         }
         if is_elsewhere {

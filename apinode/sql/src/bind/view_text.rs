@@ -311,11 +311,6 @@ impl<'a> Printer<'a> {
                     JoinOperator::StraightJoin(on) => (left, "straight_join", right, on),
                     JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => (left, "left join", right, on),
                     JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (right, "left join", left, on),
-                    // The parser's spelling of a comma.
-                    JoinOperator::CrossApply => {
-                        parts.push(std::mem::replace(&mut left, right));
-                        continue;
-                    }
                     _ => return Err(unprintable()),
                 };
                 left = format!("({first} {word} {second}{})", self.join_condition(constraint)?);
@@ -373,7 +368,12 @@ impl<'a> Printer<'a> {
                             quoted(&index.value)
                         })
                     })?;
-                    text += &format!(" {} INDEX ({names})", hint.hint_type);
+                    let purpose = hint
+                        .for_clause
+                        .as_ref()
+                        .filter(|purpose| **purpose != ast::TableIndexHintForClause::Join);
+                    let purpose = purpose.map_or_else(String::new, |purpose| format!("FOR {purpose} "));
+                    text += &format!(" {} INDEX {purpose}({names})", hint.hint_type);
                 }
                 Ok(text)
             }

@@ -3,16 +3,19 @@
 //! The statement is bound against a copy of that table whose columns have the view's names. Column positions are the same in both, so
 //! afterwards the real table takes the copy's place and the view's conditions join the statement's.
 
-use std::sync::Arc;
+use std::{rc::Rc, sync::Arc};
 
-use twofold_proto::schema::Schema;
+use twofold_proto::{format::ClusterVersion, schema::Schema};
 
 use super::{
-    Binder, BoundTable, Made, Rows, Statement, TableName, What, modify::not_updatable, view::invalid,
+    Binder, BoundTable, Made, Rows, Select, Statement, TableName, What, extras::ViewCheck,
+    modify::not_updatable, view::invalid,
 };
 use crate::{
     error::{SqlError, codes},
     expression::Expr,
+    parse::view::CheckOption,
+    plan::{json_text::normalized, local_time::localized},
     privilege::Privileges,
 };
 
@@ -23,6 +26,8 @@ pub(super) struct WrittenView {
     columns: Vec<usize>,
     /// The conditions of the view and of those below it, on the table's rows.
     conditions: Vec<Expr>,
+    /// Those of them that a check option applies to.
+    checked: Vec<Expr>,
 }
 
 impl WrittenView {
@@ -66,6 +71,13 @@ impl Binder<'_> {
         };
         self.check_not_system(&view.table.name.database)?;
         self.check_writing_below(&name, &made, needed)?;
+        if !view.checked.is_empty() && verb != "DELETE" {
+            let condition = localized(
+                normalized(Expr::All(view.checked.clone()), &view.table.schema),
+                self.session.time_zone(),
+            );
+            self.extras.borrow_mut().view_check = Some(Rc::new(ViewCheck { view: name.clone(), condition }));
+        }
         let mut renamed = view.table.schema.table().clone();
         for (place, column) in renamed.columns.iter_mut().enumerate() {
             let shown = view.columns.iter().position(|shown| *shown == place);
@@ -113,6 +125,28 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Refuses WITH CHECK OPTION for a view with this query and algorithm, unless its rows are those of tables.
+    pub(super) fn check_updatable(
+        &self,
+        name: &TableName,
+        made: &Made,
+        algorithm: &str,
+    ) -> Result<(), SqlError> {
+        let version = self.session.cluster_version;
+        if version < ClusterVersion::V14 {
+            return Err(version.unsupported("WITH CHECK OPTION", ClusterVersion::V14).into());
+        }
+        let has_rows = |select: &Select| select.is_mergeable() && !select.from.sources.is_empty();
+        if algorithm != "TEMPTABLE" && matches!(&made.what, What::Parts(parts) if has_rows(&parts[0].select))
+        {
+            return Ok(());
+        }
+        Err(SqlError::new(
+            codes::CHECK_OPTION_NOT_UPDATABLE,
+            format!("CHECK OPTION on non-updatable view '{name}'"),
+        ))
+    }
+
     /// The columns of an INSERT without a column list, if its target is a view.
     pub(super) fn written_view_columns(&self) -> Option<Vec<usize>> {
         self.written_view.borrow().as_ref().map(|view| view.columns.clone())
@@ -134,11 +168,14 @@ impl Binder<'_> {
                 table: table.clone(),
                 columns: (0..table.columns.len()).collect(),
                 conditions: Vec::new(),
+                checked: Vec::new(),
             }),
             (Rows::Made(made), Some(name)) => self.written_through(name, made)?,
             (Rows::Made(_), None) => None,
         };
-        let Some(WrittenView { table, columns: below, mut conditions }) = below else { return Ok(None) };
+        let Some(WrittenView { table, columns: below, mut conditions, mut checked }) = below else {
+            return Ok(None);
+        };
         if !select.given.is_empty() || !select.applied.is_empty() {
             return Err(unsupported("a subquery"));
         }
@@ -152,7 +189,13 @@ impl Binder<'_> {
         let on_table = |condition: &Expr| {
             condition.with_columns(&|column, sql_type| Expr::Column(below[column], sql_type))
         };
+        let own = conditions.len();
         conditions.extend(select.filter.iter().flat_map(Expr::conjuncts).map(on_table));
-        Ok(Some(WrittenView { table, columns, conditions }))
+        match self.stored_view(name).and_then(|view| CheckOption::split(&view.query).1) {
+            Some(CheckOption::Cascaded) => checked.clone_from(&conditions),
+            Some(CheckOption::Local) => checked.extend_from_slice(&conditions[own..]),
+            None => {}
+        }
+        Ok(Some(WrittenView { table, columns, conditions, checked }))
     }
 }

@@ -323,6 +323,7 @@ impl Binder<'_> {
             refuse([(aggregate.distinct && !ignores_duplicates, "<window function>(DISTINCT ..)")])?;
             return Ok(WindowFunction::Aggregate(Aggregate { distinct: false, ..aggregate }));
         }
+        refuse([(name == "st_collect", "function ST_COLLECT")])?;
         let wrong = || syntax_error(format_args!("{name}() with these arguments is not a window function"));
         let plain = |argument| match argument {
             &FunctionArg::Unnamed(FunctionArgExpr::Expr(ref expr))

@@ -1,13 +1,10 @@
 //! INSERT, REPLACE, UPDATE, DELETE.
 
-use std::sync::Arc;
-
 use sqlparser::ast;
-use twofold_proto::schema::Schema;
 
 use super::{
-    Apply, Binder, BoundTable, From, Given, Order, Rows, Select, Source, Statement, TableName,
-    access::row_expressions, modify::not_updatable, names::Names, refuse, subquery::Frame, syntax_error,
+    Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName, access::row_expressions,
+    modify::not_updatable, names::Names, refuse, subquery::Frame, syntax_error, upsert::name_new_row,
 };
 use crate::{
     error::{SqlError, codes},
@@ -184,7 +181,7 @@ impl Binder<'_> {
         let frame = Frame::default();
         let from = From::of_table(table.clone());
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
-        let (columns, source) = if assignments.is_empty() {
+        let (columns, mut source) = if assignments.is_empty() {
             let named: Result<Vec<usize>, SqlError> =
                 columns.iter().map(|name| column(&names, name)).collect();
             let all = || self.written_view_columns().unwrap_or_else(|| table.visible_columns().collect());
@@ -224,7 +221,7 @@ impl Binder<'_> {
         if let Some(alias) = insert_alias {
             name_new_row(&mut with_new_row, &table, &columns, alias)?;
         }
-        let names = Names { frame: Some(&frame), ..Names::of(&with_new_row, "field list") };
+
         let conflict = match on {
             Some(_) if *replace_into => {
                 return Err(SqlError::new(codes::SYNTAX, "REPLACE does not take ON DUPLICATE KEY UPDATE"));
@@ -232,20 +229,10 @@ impl Binder<'_> {
             None if *replace_into => Conflict::Replace,
             None if *ignore => Conflict::Ignore,
             None => Conflict::Fail,
-            Some(_) if *ignore => return Err(SqlError::not_supported("IGNORE with ON DUPLICATE KEY UPDATE")),
-            Some(ast::OnInsert::DuplicateKeyUpdate(list)) => Conflict::Update(
-                self.upsert(&table, list, &names, &frame).map_err(|error| match &source {
-                    NewRows::Select(select)
-                        if error.code == codes::UNKNOWN_COLUMN && !select.from.sources.is_empty() =>
-                    {
-                        SqlError::not_supported(format_args!(
-                            "columns of the SELECT in ON DUPLICATE KEY UPDATE; use VALUES() ({})",
-                            error.text
-                        ))
-                    }
-                    _ => error,
-                })?,
-            ),
+            Some(ast::OnInsert::DuplicateKeyUpdate(list)) => {
+                self.extras.borrow_mut().ignores = *ignore;
+                Conflict::Update(self.upsert(&table, list, with_new_row, &mut source, &frame)?)
+            }
             Some(_) => return Err(SqlError::not_supported("ON CONFLICT")),
         };
         if let Conflict::Update(assignments) = &conflict {
@@ -256,28 +243,11 @@ impl Binder<'_> {
         Ok(Statement::Insert(Box::new(Insert { columns, source, more, conflict, given, table })))
     }
 
-    /// The assignments of ON DUPLICATE KEY UPDATE.
-    fn upsert(
-        &self,
-        table: &BoundTable,
-        list: &[ast::Assignment],
-        names: &Names<'_>,
-        frame: &Frame<'_>,
-    ) -> Result<Vec<(usize, Option<Expr>)>, SqlError> {
-        let before = frame.given.borrow().len();
-        let assignments = self.assignments(list, &Names { new_row: true, ..*names })?;
-        refuse_generated(table, &assignments)?;
-        refuse([(!frame.applied.borrow().is_empty(), "a correlated subquery in ON DUPLICATE KEY UPDATE")])?;
-        refuse_reading(table, &frame.given.borrow()[before..], &[])?;
-        Ok(assignments)
-    }
-
     fn source(&self, query: &ast::Query, names: &Names<'_>) -> Result<NewRows, SqlError> {
-        let ast::SetExpr::Values(values) = &*query.body else {
+        let is_bare = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
+        let (ast::SetExpr::Values(values), true) = (&*query.body, is_bare) else {
             return self.query(query, None).map(|select| NewRows::Select(Box::new(select)));
         };
-        let rest = query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some();
-        refuse([(rest, "this form of VALUES"), (values.explicit_row, "VALUES ROW")])?;
         let row = |row: &ast::Parens<Vec<ast::Expr>>| {
             row.content.iter().map(|expr| self.or_default(expr, names)).collect()
         };
@@ -472,40 +442,6 @@ impl Binder<'_> {
     }
 }
 
-/// Adds the row alias of `INSERT … VALUES … AS alias` as a second source. It has only the inserted `columns`.
-fn name_new_row(
-    from: &mut From,
-    table: &BoundTable,
-    columns: &[usize],
-    alias: &ast::InsertAliases,
-) -> Result<(), SqlError> {
-    let name = super::identifier(&alias.row_alias)?;
-    if name == table.alias {
-        return Err(SqlError::new(codes::SAME_ALIAS, format!("Not unique table/alias: '{name}'")));
-    }
-    let renamed = alias.col_aliases.as_deref().unwrap_or_default();
-    if !renamed.is_empty() && renamed.len() != columns.len() {
-        let text = "In definition of view, derived table or common table expression, SELECT list and column names list have \
-                    different column counts";
-        return Err(SqlError::new(codes::NAME_COUNT, text));
-    }
-    let mut definition = table.schema.table().clone();
-    for (at, column) in definition.columns.iter_mut().enumerate() {
-        match columns.iter().position(|listed| *listed == at) {
-            Some(listed) if let Some(new) = renamed.get(listed) => column.name.clone_from(&new.value),
-            Some(_) => {}
-            None => column.name = format!("\0{at}"),
-        }
-    }
-    let schema =
-        Schema::new(definition).map_err(|invalid| SqlError::new(codes::DUPLICATE_COLUMN, invalid.0))?;
-    let row = BoundTable::new(table.name.clone(), Some(name.clone()), Arc::new(schema));
-    let source = Source::new(name, from.width(), Rows::Table(row));
-    from.star.extend(source.range());
-    from.sources.push(source);
-    Ok(())
-}
-
 /// The row with this number of an INSERT has more or fewer values than there are columns.
 pub fn value_count(row: usize) -> SqlError {
     SqlError::new(codes::VALUE_COUNT, format!("Column count doesn't match value count at row {row}"))
@@ -542,7 +478,7 @@ pub(super) fn refuse_reading(table: &BoundTable, given: &[Given], applied: &[App
         Given::Outer(_) => None,
     });
     let mut given = given.map(|subquery| subquery.select.reads(table, false));
-    let mut applied = applied.iter().map(|apply| apply.subquery.select.reads(table, true));
+    let mut applied = applied.iter().map(|apply| apply.subquery.select.reads(table, false));
     if given.any(|reads| reads) || applied.any(|reads| reads) {
         let text = format!("You can't specify target table '{}' for update in FROM clause", table.alias);
         return Err(SqlError::new(codes::CHANGED_TABLE, text));
@@ -551,7 +487,7 @@ pub(super) fn refuse_reading(table: &BoundTable, given: &[Given], applied: &[App
 }
 
 /// Whether an expression reads a column for which `wanted` holds.
-fn reads(expr: &Expr, wanted: impl Fn(usize) -> bool) -> bool {
+pub(super) fn reads(expr: &Expr, wanted: impl Fn(usize) -> bool) -> bool {
     let mut found = false;
     expr.each_column(&mut |column| found |= wanted(column));
     found

@@ -16,7 +16,8 @@ use crate::{
 
 /// Whether the error is a constraint violation, for which IGNORE skips the row.
 pub(super) fn is_violation(error: &SqlError) -> bool {
-    [codes::NO_REFERENCED_ROW, codes::ROW_IS_REFERENCED, codes::CHECK_VIOLATED].contains(&error.code)
+    [codes::NO_REFERENCED_ROW, codes::ROW_IS_REFERENCED, codes::CHECK_VIOLATED, codes::CHECK_OPTION_FAILED]
+        .contains(&error.code)
 }
 
 impl Env<'_> {

@@ -71,7 +71,7 @@ pub(super) async fn explain<'e>(
         Statement::Insert(insert) => Some(("INSERT", "1 request for each row", Some(&insert.table))),
         Statement::Delete(_) | Statement::Update(_) | Statement::Modify(_) => {
             let is_delete = query.targets.iter().all(|target| target.assignments.is_none());
-            let is_direct = direct_write(statement, &env.context)?.is_some();
+            let is_direct = direct_write(statement, env)?.is_some();
             let how = if is_direct { "changed in place" } else { "rows are read and locked, then changed" };
             Some((if is_delete { "DELETE" } else { "UPDATE" }, how, None))
         }

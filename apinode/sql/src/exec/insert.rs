@@ -22,22 +22,23 @@ use super::{
     insert_order::is_duplicate,
     open,
     spill::Spool,
+    statement::run_subqueries,
     transaction::{duplicate, failed, head, refused, write_failed},
     trigger::Assignment,
     unique::Placement,
     update::RowUpdate,
-    write::{changed, pushed_changes},
+    write::{changed, pushed_changes, skip_conflict},
 };
 use crate::{
     auto_increment::{StatementIds, exhausted, type_max},
     bind::{Conflict, Insert, NewRows, value_count},
     budget::Kept,
     error::{SqlError, codes},
-    expression::{Context, Expr, Level, store::store},
+    expression::{Context, Expr, GivenValue, Level, store::store},
     plan::{
+        query::Query,
         rows,
         tally::{Effect, RowId, Tally},
-        tree::Plan,
     },
     value::Datum,
     wire::result::Done,
@@ -54,7 +55,8 @@ const ATTEMPTS_MAX: u32 = 12;
 /// How many requests a failed batch spends on finding its first duplicate.
 const PROBES_MAX: u32 = 12;
 
-/// The values that a statement gives for a row; `None` is the column's default.
+/// The values that a statement gives for a row; `None` is the column's default. After those of the listed columns come the
+/// columns of a SELECT's sources that ON DUPLICATE KEY UPDATE reads.
 type Given = Vec<Option<Datum>>;
 
 /// The rows of a statement. They are all computed first: an attempt may be repeated, and a SELECT must not see the new rows.
@@ -63,10 +65,10 @@ struct NewValues {
     selected: Option<Spool>,
 }
 
-/// Runs an INSERT. `select` is the plan of its SELECT.
+/// Runs an INSERT.
 pub(super) async fn insert<'e>(
     insert: &Insert,
-    select: Option<&'e Plan>,
+    query: &'e Query,
     execution: Execution,
     env: &mut Env<'e>,
 ) -> Result<Done, Halt> {
@@ -81,15 +83,15 @@ pub(super) async fn insert<'e>(
             });
         }
     }
-    if let Some(plan) = select {
+    if matches!(insert.source, NewRows::Select(_)) {
         let spool = source.selected.insert(Spool::new(env));
-        let rows = open(plan, env, Demand { visible: true, ..Demand::default() }).await?;
+        let rows = open(&query.root, env, Demand { visible: true, ..Demand::default() }).await?;
         rows.each(env, async |env, batch| Ok(spool.push(env, batch).await?)).await?;
     }
     let (schema, in_transaction) = (&insert.table.schema, env.in_transaction());
     let (warnings, assigned_id) = (env.context.warnings.borrow().clone(), env.context.assigned_id());
     for attempt in 0..ATTEMPTS_MAX {
-        let mut inserter = Inserter::new(env, insert, execution.now);
+        let mut inserter = Inserter::new(env, insert, query, execution.now);
         let result = inserter.run(&source).await;
         let Inserter { tally, taken_id, .. } = inserter;
         let context = &env.context;
@@ -119,10 +121,32 @@ pub(super) async fn insert<'e>(
     Err(SqlError::new(codes::TEMPORARY, text).into())
 }
 
+/// A row to insert.
+#[derive(Clone, Copy)]
+struct NewRow<'r> {
+    values: &'r [Value],
+    /// The rest of its [`Given`].
+    carried: &'r [Option<Datum>],
+    id: RowId,
+    key_is_generated: bool,
+    /// Its number in the statement.
+    number: usize,
+}
+
+impl NewRow<'_> {
+    /// What ON DUPLICATE KEY UPDATE reads after the columns of the existing row.
+    fn datums(&self, insert: &Insert) -> Vec<Datum> {
+        let mut all = rows::datums(&insert.table, self.values);
+        all.extend(self.carried.iter().map(|value| value.clone().unwrap_or_default()));
+        all
+    }
+}
+
 /// One attempt at a statement.
 struct Inserter<'i, 'c> {
     env: &'i mut Env<'c>,
     insert: &'i Insert,
+    query: &'c Query,
     now: i64,
     /// The AUTO_INCREMENT column and the largest value of its type.
     id_column: Option<(usize, u64)>,
@@ -146,7 +170,7 @@ struct Inserter<'i, 'c> {
 }
 
 impl<'i, 'c> Inserter<'i, 'c> {
-    fn new(env: &'i mut Env<'c>, insert: &'i Insert, now: i64) -> Self {
+    fn new(env: &'i mut Env<'c>, insert: &'i Insert, query: &'c Query, now: i64) -> Self {
         let count = match &insert.source {
             NewRows::Rows(rows) => Some((rows.len() + insert.more.count()) as u64),
             NewRows::Select(_) => None,
@@ -162,6 +186,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 .then(|| env.backend.enter()),
             env,
             insert,
+            query,
             now,
             id_column: id_column.map(|column| (column, type_max(insert.table.sql_type(column)))),
             ids: StatementIds::new(count).at_site(site),
@@ -231,6 +256,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             self.flush(End::Stay).await?;
         }
         let (insert, table) = (self.insert, &self.insert.table);
+        let (given, carried) = given.split_at(given.len().min(insert.columns.len()));
         let mut values = match table.triggers.has(TriggerEvent::Insert, false) {
             true => Box::pin(self.env.before_insert(insert, given, number, self.now)).await?,
             false => rows::stored(table, &insert.columns, given, number, self.now, &self.env.context)?,
@@ -257,7 +283,20 @@ impl<'i, 'c> Inserter<'i, 'c> {
             (values[column], key_is_generated) = (Some(Value::UInt(self.next_row_id().await?)), true);
         }
         let values: Vec<Value> = values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect();
-        if let Some(operation) = blind_write(insert, &values, key_is_generated, &self.env.context)? {
+        if self.env.extras.view_check.is_some()
+            && let Some(error) = Box::pin(self.env.view_violation(&rows::datums(table, &values))).await?
+        {
+            if insert.conflict != Conflict::Ignore && !self.env.extras.ignores {
+                return Err(error);
+            }
+            self.env.context.warnings.borrow_mut().push(Level::Warning, error);
+            self.tally.count(id, Effect::Ignored);
+            return Ok(());
+        }
+        let row = NewRow { values: &values, carried, id, key_is_generated, number };
+        if !self.reads_conflicts()
+            && let Some(operation) = blind_write(insert, &row, &self.env.context)?
+        {
             self.pending_bytes += operation.key.len() + operation.row.as_ref().map_or(0, Vec::len);
             self.pending.push(operation);
             self.pending_ids.push(id);
@@ -271,7 +310,10 @@ impl<'i, 'c> Inserter<'i, 'c> {
         self.entered.get_or_insert_with(|| self.env.backend.enter());
         self.flush(End::Stay).await?;
         self.tally.attempted(insert, id);
-        let (id, effect) = self.read_and_write(&values, id, key_is_generated, number).await?;
+        let (id, effect) = match self.env.extras.ignores {
+            true => Box::pin(self.write_or_skip(&row)).await?,
+            false => self.read_and_write(&row).await?,
+        };
         self.ids.advance(id.unsigned().filter(|_| matches!(effect, Effect::Inserted(_))));
         self.tally.count(id, effect);
         if !table.triggers.is_empty() && matches!(effect, Effect::Inserted(_)) {
@@ -418,14 +460,42 @@ impl<'i, 'c> Inserter<'i, 'c> {
         failed(&self.insert.table, operations, failure)
     }
 
+    /// Whether an upsert has clauses that a data node cannot apply.
+    fn reads_conflicts(&self) -> bool {
+        let extras = &self.env.extras;
+        matches!(self.insert.conflict, Conflict::Update(_))
+            && (extras.ignores || extras.view_check.is_some() || !self.query.upsert_inputs.is_empty())
+    }
+
+    /// Like [`Inserter::read_and_write`], under IGNORE: a row that would be a duplicate or violate a constraint is skipped.
+    async fn write_or_skip(&mut self, new: &NewRow<'_>) -> Result<(RowId, Effect), SqlError> {
+        let entered = self.env.backend.enter();
+        let written = self.read_and_write(new).await;
+        self.env.backend.leave(entered, written.is_ok()).await?;
+        match written {
+            Err(error) if self.taken_id.is_none() => {
+                skip_conflict(error, self.env).map(|()| (new.id, Effect::Ignored))
+            }
+            written => written,
+        }
+    }
+
+    /// Runs the subqueries of ON DUPLICATE KEY UPDATE that read the existing row or the new one.
+    async fn run_upsert_subqueries(&mut self, row: &[Datum]) -> Result<Kept, SqlError> {
+        let (query, mut memory) = (self.query, self.env.context.keep());
+        for &(slot, column) in &query.upsert_inputs {
+            self.env.context.given[slot] = GivenValue::Value(row[column].clone());
+        }
+        match run_subqueries(query, query.upsert_subqueries.., false, &mut memory, self.env).await {
+            Ok(_) => Ok(memory),
+            Err(Halt::Failed(error)) => Err(error),
+            Err(_) => Err(SqlError::new(codes::INTERNAL, "a subquery has stopped without an error")),
+        }
+    }
+
     /// Writes a row after locking and reading those that it conflicts with. Returns the id of the row that was affected.
-    async fn read_and_write(
-        &mut self,
-        values: &[Value],
-        id: RowId,
-        key_is_generated: bool,
-        number: usize,
-    ) -> Result<(RowId, Effect), SqlError> {
+    async fn read_and_write(&mut self, new: &NewRow<'_>) -> Result<(RowId, Effect), SqlError> {
+        let NewRow { values, id, key_is_generated, number, .. } = *new;
         let (insert, table) = (self.insert, &self.insert.table);
         match self.env.insert_among(insert, values, key_is_generated).await? {
             Placement::Done(effect) => Ok((id, effect)),
@@ -436,8 +506,13 @@ impl<'i, 'c> Inserter<'i, 'c> {
             Placement::Update { key, row, assignments } => {
                 let id = self.id_column.and_then(|(column, _)| row[column].to_i128());
                 let id = id.map_or(RowId::Absent, RowId::Explicit);
-                let new = rows::datums(table, values);
+                let new = new.datums(insert);
+                let _answers = match self.query.upsert_inputs.is_empty() {
+                    true => None,
+                    false => Some(Box::pin(self.run_upsert_subqueries(&[&row[..], &new].concat())).await?),
+                };
                 let is_written = table.triggers.watch(TriggerEvent::Update)
+                    || self.env.extras.view_check.is_some()
                     || self.env.must_wait_for(assignments.iter().flat_map(|(_, value)| value));
                 let values = if is_written {
                     let change =
@@ -506,11 +581,10 @@ fn evaluate(
 /// The write of a new row; `None` if the rows that it may conflict with must be read first.
 fn blind_write(
     insert: &Insert,
-    values: &[Value],
-    key_is_generated: bool,
+    row: &NewRow<'_>,
     context: &Context<'_>,
 ) -> Result<Option<Operation>, SqlError> {
-    let table = &insert.table;
+    let (table, NewRow { values, key_is_generated, .. }) = (&insert.table, *row);
     if (table.schema.has_unique() || !table.triggers.is_empty()) && insert.conflict != Conflict::Fail {
         return Ok(None);
     }
@@ -528,7 +602,7 @@ fn blind_write(
             operation.keep_existing();
         }
         Conflict::Update(assignments) => {
-            let new = rows::datums(table, values);
+            let new = row.datums(insert);
             let Some(changes) = pushed_changes(table, assignments, Some(&new), context) else {
                 return Ok(None);
             };

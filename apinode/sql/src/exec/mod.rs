@@ -162,6 +162,7 @@ struct Env<'e> {
     reads_latest: bool,
     /// Set by the first read that needs it.
     snapshot: Option<Rc<dyn Snapshot>>,
+    extras: crate::bind::Extras,
 }
 
 impl Env<'_> {

@@ -21,11 +21,11 @@ use super::{
     write,
 };
 use crate::{
-    bind::{BoundTable, NewRows, Statement, TableName},
+    bind::{BoundTable, Statement, TableName},
     budget::Kept,
     error::{SqlError, codes},
     expression::{Context, GivenValue},
-    plan::{optimize::Facts, query::Query},
+    plan::{optimize::Facts, query::Query, tree::Subquery},
     sql_mode::SqlMode,
     types::SqlType,
     value::Datum,
@@ -49,6 +49,9 @@ pub struct Compiled {
     /// The rules of a LOAD DATA.
     #[doc(hidden)]
     pub loader: Option<Box<crate::loader::Loader>>,
+    /// Its further clauses.
+    #[doc(hidden)]
+    pub extras: crate::bind::Extras,
     origin: Option<Origin>,
     /// The time of `NOW()`, in a statement that is bound for one execution. Defaults and triggers must use it too.
     #[doc(hidden)]
@@ -98,6 +101,7 @@ impl From<Statement> for Compiled {
             columns: OnceCell::new(),
             program_tables: None,
             loader: None,
+            extras: Default::default(),
             origin: None,
             bound_at: None,
         }
@@ -145,7 +149,8 @@ pub async fn execute(
         statement => (statement, None),
     };
     context.strict.set(!matches!(statement, Statement::Select(_)) && is_dry.is_none());
-    let (has_ignore, is_lenient) = (statement.has_ignore(), !context.sql_mode.has(SqlMode::STRICT));
+    let has_ignore = statement.has_ignore() || compiled.extras.ignores;
+    let is_lenient = !context.sql_mode.has(SqlMode::STRICT);
     context.ignore.set(has_ignore || is_lenient && context.strict.get());
     context
         .rejects_null
@@ -186,9 +191,11 @@ pub async fn execute(
             write_wait: Default::default(),
             reads_latest: false,
             snapshot: None,
+            extras: compiled.extras.clone(),
         };
         let mut memory = env.context.keep();
-        let mut result = match run_subqueries(&query, !joins_sets, &mut memory, &mut env).await {
+        let count = if is_dry.is_some() { query.subqueries.len() } else { query.upsert_subqueries };
+        let mut result = match run_subqueries(&query, ..count, !joins_sets, &mut memory, &mut env).await {
             Ok(true) => run(compiled, statement, &query, execution, &mut env, writer).await,
             Ok(false) => {
                 if let Some(entered) = entered {
@@ -207,14 +214,15 @@ pub async fn execute(
     }
 }
 
-/// Runs the subqueries that precede the statement. Returns false if it has given up on a large set.
-async fn run_subqueries<'e>(
+/// Runs some of the subqueries that precede the statement. Returns false if it has given up on a large set.
+pub(super) async fn run_subqueries<'e>(
     query: &'e Query,
+    which: impl std::slice::SliceIndex<[Subquery], Output = [Subquery]>,
     may_give_up: bool,
     memory: &mut Kept,
     env: &mut Env<'e>,
 ) -> Result<bool, Halt> {
-    for subquery in &query.subqueries {
+    for subquery in &query.subqueries[which] {
         if let Some(spooled) = query.spooled.iter().find(|spooled| spooled.slot == subquery.slot) {
             Box::pin(apply::spool(&subquery.plan, spooled.id(), env)).await?;
             continue;
@@ -305,10 +313,7 @@ async fn run<'e>(
             let limit = execution.select_limit.filter(|_| select.limit.is_none());
             send_rows(query, columns, limit, env, writer).await.map(|()| None)
         }
-        Statement::Insert(bound) => {
-            let selected = matches!(bound.source, NewRows::Select(_)).then_some(&query.root);
-            Box::pin(insert::insert(bound, selected, execution, env)).await.map(Some)
-        }
+        Statement::Insert(bound) => Box::pin(insert::insert(bound, query, execution, env)).await.map(Some),
         _ => Box::pin(write::change(statement, query, execution, env)).await.map(Some),
     }
 }

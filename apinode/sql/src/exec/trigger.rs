@@ -73,6 +73,17 @@ fn is_computed(insert: &Insert, given: &[Option<Datum>], column: usize) -> bool 
 }
 
 impl Env<'_> {
+    /// Whether triggers or a view's check option read the rows that the statement writes.
+    pub(super) fn needs_whole_rows(&self, table: &BoundTable) -> bool {
+        !table.triggers.is_empty() || self.extras.view_check.is_some()
+    }
+
+    /// The error if a row does not satisfy the check option of the view that it is written through.
+    pub(super) async fn view_violation(&mut self, row: &[Datum]) -> Result<Option<SqlError>, SqlError> {
+        let Some(check) = self.extras.view_check.clone() else { return Ok(None) };
+        self.with_calls(|context| check.violation(row, context)).await
+    }
+
     /// Fires the triggers for one row, given as it is stored. Returns NEW as they have left it, in local time.
     pub(super) async fn fire(
         &mut self,
@@ -197,6 +208,9 @@ impl Env<'_> {
         }
         let is_changed = write::derive(table, &mut current, &mut values, old, now, number, &self.context)?;
         if is_changed {
+            if let Some(error) = self.view_violation(&current[..old.len()]).await? {
+                return Ok(Err(error));
+            }
             let entered = self.backend.enter();
             let written = self.update_rows(table, vec![RowUpdate { key, values: values.clone() }]).await;
             self.backend.leave(entered, written.is_ok()).await?;

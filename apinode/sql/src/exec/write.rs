@@ -55,7 +55,7 @@ pub(super) async fn change<'e>(
     let (mut counts, is_delete) = (Counts::default(), query.targets[0].assignments.is_none());
     counts.skips_conflicts = statement.has_ignore();
     let mut is_done = false;
-    if let Some(operation) = direct_write(statement, &env.context)? {
+    if let Some(operation) = direct_write(statement, env)? {
         is_done = true;
         let mark = env.lock_mark();
         match env.write_one(&query.targets[0].table, &operation).await? {
@@ -88,10 +88,8 @@ pub(super) async fn change<'e>(
 }
 
 /// The one operation that does the whole statement, if it changes one row and the data node can do that alone.
-pub(super) fn direct_write(
-    statement: &Statement,
-    context: &Context<'_>,
-) -> Result<Option<Operation>, SqlError> {
+pub(super) fn direct_write(statement: &Statement, env: &Env<'_>) -> Result<Option<Operation>, SqlError> {
+    let context = &env.context;
     let (table, given, is_simple, filter, assignments) = match statement {
         Statement::Update(update) => {
             let is_simple = update.applied.is_empty() && update.order.is_empty() && update.limit.is_none();
@@ -110,7 +108,7 @@ pub(super) fn direct_write(
     // The planner may have turned such a subquery into a join, and then its slot has no value.
     let is_set =
         |given: &Given| matches!(given, Given::Subquery(subquery) if subquery.answer != Answer::Value);
-    if !is_simple || given.iter().any(is_set) || !table.triggers.is_empty() {
+    if !is_simple || given.iter().any(is_set) || env.needs_whole_rows(table) {
         return Ok(None);
     }
     // Only the planner converts TIMESTAMP columns to the session's time zone.
@@ -198,7 +196,7 @@ async fn write_rows(
 ) -> Result<(), SqlError> {
     let (table, mut deletes, mut updates) = (&target.table, Vec::new(), Vec::new());
     let values = target.assignments.iter().flatten().flat_map(|(_, value)| value);
-    if !table.triggers.is_empty() || env.must_wait_for(values) {
+    if env.needs_whole_rows(table) || env.must_wait_for(values) {
         return Box::pin(write_each(target, own, batch, now, counts, env)).await;
     }
     for index in 0..batch.len() {
@@ -247,7 +245,7 @@ async fn write_rows(
     Ok(())
 }
 
-/// Like [`write_rows`], one row at a time, for a table with triggers or for assignments that call stored functions.
+/// Like [`write_rows`], one row at a time, for a table with triggers, a view with a check option, or assignments that call stored functions.
 async fn write_each(
     target: &Target,
     own: Option<Datum>,
@@ -268,7 +266,7 @@ async fn write_each(
                     .iter()
                     .map(|at| at.map(|at| source[at].clone()).unwrap_or_default())
                     .collect();
-                if !table.triggers.is_empty() {
+                if env.needs_whole_rows(table) {
                     let Some(old) = env.locked_row(table, &key).await? else { continue };
                     row.splice(..old.len(), old);
                 }
@@ -287,7 +285,7 @@ async fn write_each(
 }
 
 /// Turns the error of one row into a warning, if IGNORE applies to it.
-fn skip_conflict(error: SqlError, env: &Env<'_>) -> Result<(), SqlError> {
+pub(super) fn skip_conflict(error: SqlError, env: &Env<'_>) -> Result<(), SqlError> {
     if error.code != codes::DUPLICATE_KEY && !is_violation(&error) || !env.in_transaction() {
         return Err(error);
     }

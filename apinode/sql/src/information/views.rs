@@ -3,7 +3,11 @@
 use twofold_proto::sql_view::SqlView;
 
 use super::own_table_row;
-use crate::{bind::TableName, parse::text::quoted, value::Datum};
+use crate::{
+    bind::TableName,
+    parse::{text::quoted, view::CheckOption},
+    value::Datum,
+};
 
 /// The client character set that is reported for every view. Definitions are stored in UTF-8, whatever their client sent.
 pub const CLIENT_CHARSET: &str = "utf8mb4";
@@ -29,17 +33,28 @@ pub fn table_row(name: &TableName) -> Vec<Datum> {
     row
 }
 
+/// Removes the query from the text of a view, for a user who may not see it.
+#[doc(hidden)]
+pub fn hide_query(view: &mut SqlView) {
+    view.query = CheckOption::split(&view.query).1.map_or("", CheckOption::clause).to_owned();
+}
+
 /// The view's row in `VIEWS`.
 pub fn view_row(name: &TableName, view: &SqlView, is_updatable: bool) -> Vec<Datum> {
     let updatable = if is_updatable { "YES" } else { "NO" };
     let definer = format!("{}@{}", view.definer_user, view.definer_host);
     let security = if view.invoker { "INVOKER" } else { "DEFINER" };
+    let (query, check_option) = match CheckOption::split(&view.query) {
+        (query, None) => (query, "NONE"),
+        (query, Some(CheckOption::Local)) => (query, "LOCAL"),
+        (query, Some(CheckOption::Cascaded)) => (query, "CASCADED"),
+    };
     [
         "def",
         &name.database,
         &name.table,
-        &view.query,
-        "NONE",
+        query,
+        check_option,
         updatable,
         &definer,
         security,

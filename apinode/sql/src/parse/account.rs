@@ -1,286 +1,166 @@
-//! Statements about users, which the parser has in other dialects' words.
+//! Statements about users, after their first words.
 
-use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
-
+use super::{Parse, Parser, Scanner, Syntax, lexer::Kind};
 use crate::{
     account::{Account, AccountStatement, Described, LOCALHOST, Options, Who},
-    error::{SqlError, codes},
+    error::SqlError,
     wire::password::{Method, StoredPassword},
 };
 
-/// The first words of such statements.
-const BEGINNINGS: [&str; 10] = [
-    "create user",
-    "alter user",
-    "drop user",
-    "set password",
-    "show grants",
-    "show create user",
-    "flush privileges",
-    "alter instance",
-    "grant",
-    "revoke",
-];
-
-/// Whether a statement with these first words, in small letters, is one about users.
-pub(super) fn is_about_users(words: &str) -> bool {
-    let ends = |rest: &str| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
-    BEGINNINGS.into_iter().any(|begin| words.strip_prefix(begin).is_some_and(ends))
-}
-
-/// Reads a statement about users.
-pub(super) fn parse(tokens: &[TokenWithSpan]) -> Result<AccountStatement, SqlError> {
-    let visible = tokens.iter().map(|token| &token.token);
-    let tokens = visible.filter(|token| !matches!(token, Token::Whitespace(_) | Token::EOF)).collect();
-    let mut words = Words { tokens, at: 0 };
-    let statement = words.statement()?;
-    match words.peek() {
-        None => Ok(statement),
-        // What stands behind is an option that there is not, as likely as a mistake.
-        Some(Token::Word(word)) => {
-            Err(SqlError::not_supported(format_args!("{} in this statement", word.value.to_uppercase())))
-        }
-        Some(_) => Err(words.wanted("end of statement")),
-    }
-}
-
-pub(super) struct Words<'t> {
-    pub tokens: Vec<&'t Token>,
-    pub at: usize,
-}
-
-impl<'t> Words<'t> {
-    pub fn peek(&self) -> Option<&'t Token> {
-        self.tokens.get(self.at).copied()
-    }
-
-    pub fn wanted(&self, what: &str) -> SqlError {
-        let found = self.peek().map_or("end of statement".to_owned(), Token::to_string);
-        let text = format!("You have an error in your SQL syntax: Expected: {what}, found: {found}");
-        SqlError::new(codes::SYNTAX, text)
-    }
-
-    /// Passes these words, if they come next.
-    pub fn take(&mut self, words: &str) -> bool {
-        let is = |token: Option<&&Token>, word: &str| match token {
-            Some(Token::Word(Word { value, quote_style: None, .. })) => value.eq_ignore_ascii_case(word),
-            _ => false,
-        };
-        let count = words.split(' ').count();
-        let comes =
-            words.split(' ').enumerate().all(|(index, word)| is(self.tokens.get(self.at + index), word));
-        self.at += if comes { count } else { 0 };
-        comes
-    }
-
-    pub fn take_sign(&mut self, sign: &Token) -> bool {
-        let comes = self.peek() == Some(sign);
-        self.at += usize::from(comes);
-        comes
-    }
-
-    pub fn expect(&mut self, words: &str) -> Result<(), SqlError> {
-        if self.take(words) { Ok(()) } else { Err(self.wanted(words)) }
-    }
-
-    fn string(&mut self, what: &str) -> Result<&'t str, SqlError> {
-        match self.peek() {
-            Some(Token::SingleQuotedString(text) | Token::DoubleQuotedString(text)) => {
-                self.at += 1;
-                Ok(text)
-            }
-            _ => Err(self.wanted(what)),
-        }
-    }
-
-    /// What stands between commas.
-    pub fn list<T>(&mut self, one: impl Fn(&mut Self) -> Result<T, SqlError>) -> Result<Vec<T>, SqlError> {
-        let mut all = vec![one(self)?];
-        while self.take_sign(&Token::Comma) {
-            all.push(one(self)?);
-        }
-        Ok(all)
-    }
-
-    fn statement(&mut self) -> Result<AccountStatement, SqlError> {
-        if self.take("create user") {
-            let if_not_exists = self.take("if not exists");
-            let users = self.list(Self::described)?;
-            Ok(AccountStatement::Create { users, options: self.options()?, if_not_exists })
-        } else if self.take("alter user") {
-            let if_exists = self.take("if exists");
-            let users = self.list(Self::described)?;
-            Ok(AccountStatement::Alter { users, options: self.options()?, if_exists })
-        } else if self.take("drop user") {
-            let if_exists = self.take("if exists");
-            Ok(AccountStatement::Drop { users: self.list(Self::who)?, if_exists })
-        } else if self.take("set password") {
-            let who = if self.take("for") { self.who()? } else { Who::Current };
-            if !self.take_sign(&Token::Eq) {
-                return Err(self.wanted("="));
-            }
-            let hashed = self.take("password") && self.take_sign(&Token::LParen);
-            let password = password(self.string("a password in quotes")?);
-            if hashed && !self.take_sign(&Token::RParen) {
-                return Err(self.wanted(")"));
-            }
-            let users = vec![Described { who, password: Some(password) }];
-            Ok(AccountStatement::Alter { users, options: Options::default(), if_exists: false })
-        } else if self.take("show grants") {
-            Ok(AccountStatement::Show(if self.take("for") { self.who()? } else { Who::Current }))
-        } else if self.take("show create user") {
-            Ok(AccountStatement::ShowCreate(if self.peek().is_some() { self.who()? } else { Who::Current }))
-        } else if self.take("flush privileges") {
-            Ok(AccountStatement::Flush)
-        } else if self.take("alter instance") {
-            self.expect("reload tls")?;
-            Ok(AccountStatement::ReloadTls)
-        } else if self.take("grant") {
-            self.grant()
-        } else {
-            self.expect("revoke")?;
-            self.revoke()
-        }
-    }
-
-    pub fn who(&mut self) -> Result<Who, SqlError> {
-        let called = self.tokens.get(self.at + 1) == Some(&&Token::LParen);
-        if self.take("current_user") || called && self.take("user") {
-            if self.take_sign(&Token::LParen) && !self.take_sign(&Token::RParen) {
-                return Err(self.wanted(")"));
-            }
+impl Scanner<'_> {
+    /// `user[@host]`, `CURRENT_USER[()]` or `USER()`
+    pub(super) fn who(&mut self) -> Parse<Who> {
+        if self.take_any(&["CURRENT_USER ( )", "CURRENT_USER", "USER ( )"]) {
             return Ok(Who::Current);
         }
-        let (user, host) = match self.peek() {
-            Some(Token::SingleQuotedString(name) | Token::DoubleQuotedString(name)) => (name.as_str(), None),
-            // Without quotes the sign is a part of the word.
-            Some(Token::Word(Word { value, quote_style: None, .. })) => match value.split_once('@') {
-                Some((user, host)) => (user, Some(host)),
-                None => (value.as_str(), None),
-            },
-            Some(Token::Word(word)) => (word.value.as_str(), None),
-            _ => return Err(self.wanted("a user, like 'name'@'%'")),
-        };
-        self.at += 1;
-        let host = match (host, self.peek()) {
-            (Some(""), _) => self.host()?,
-            (Some(host), _) => host,
-            (None, Some(Token::AtSign)) => {
-                self.at += 1;
-                self.host()?
+        let user = self.name_or_string().map_err(|_| self.wanted("a user, like 'name'@'%'"))?;
+        let host = match self.token() {
+            b"@" => {
+                self.advance();
+                self.name_or_string()?
             }
-            (None, Some(Token::Word(Word { value, quote_style: None, .. }))) if value.starts_with('@') => {
-                self.at += 1;
-                if value.len() > 1 { &value[1..] } else { self.host()? }
-            }
-            (None, _) => "%",
+            _ if self.kind == Kind::UserVariable => self.take_value(),
+            _ => "%".to_owned(),
         };
         let is_local = host.eq_ignore_ascii_case(LOCALHOST);
-        Ok(Who::Account(Account::new(user, if is_local { LOCALHOST } else { host })))
+        Ok(Who::Account(Account::new(user, if is_local { LOCALHOST } else { &host })))
     }
+}
 
-    fn host(&mut self) -> Result<&'t str, SqlError> {
-        match self.peek() {
-            Some(Token::Word(word)) => {
-                self.at += 1;
-                Ok(&word.value)
-            }
-            _ => self.string("a host in quotes"),
+impl Parser<'_> {
+    /// Ends a statement about users. A further word is one of MySQL's many options, as likely as a mistake.
+    pub(super) fn account_statement(&self, statement: AccountStatement) -> Parse<Syntax> {
+        match self.is_name() {
+            true => Err(SqlError::not_supported(format_args!(
+                "{} in this statement",
+                self.value().to_uppercase()
+            ))),
+            false => Ok(Syntax::Account(statement)),
         }
     }
 
-    /// A user, and how it shows who it is.
-    fn described(&mut self) -> Result<Described, SqlError> {
-        let who = self.who()?;
-        if !self.take("identified") {
-            return Ok(Described { who, password: None });
+    pub(super) fn accounts(&mut self) -> Parse<Vec<Who>> {
+        self.list(|parser| parser.who())
+    }
+
+    pub(super) fn create_user(&mut self) -> Parse<Syntax> {
+        let if_not_exists = self.take("IF NOT EXISTS");
+        let (users, options) = (self.list(Self::described)?, self.account_options()?);
+        self.account_statement(AccountStatement::Create { users, options, if_not_exists })
+    }
+
+    pub(super) fn alter_user(&mut self) -> Parse<Syntax> {
+        let if_exists = self.take("IF EXISTS");
+        let (users, options) = (self.list(Self::described)?, self.account_options()?);
+        if self.kind == Kind::Number && self.advanced().is("FACTOR") {
+            return Err(SqlError::not_supported("multifactor authentication"));
         }
-        if self.take("with") {
-            let name = match self.peek() {
-                Some(Token::Word(word)) => word.value.as_str(),
-                Some(Token::SingleQuotedString(name) | Token::DoubleQuotedString(name)) => name.as_str(),
-                _ => return Err(self.wanted("an authentication plugin")),
-            };
-            self.at += 1;
+        self.account_statement(AccountStatement::Alter { users, options, if_exists })
+    }
+
+    pub(super) fn drop_user(&mut self) -> Parse<Syntax> {
+        let (if_exists, users) = (self.take("IF EXISTS"), self.accounts()?);
+        self.account_statement(AccountStatement::Drop { users, if_exists })
+    }
+
+    /// `[FOR user] = 'password'`. As in MySQL 5.7, the password can stand in `PASSWORD()`.
+    pub(super) fn set_password(&mut self) -> Parse<Syntax> {
+        let who = self.after("FOR", |parser| parser.who())?.unwrap_or(Who::Current);
+        self.refuse(&["TO RANDOM"], "RANDOM PASSWORD")?;
+        self.expect_one(&["=", ":="])?;
+        let text = if self.take("PASSWORD") {
+            self.parenthesized(|parser| parser.string())?
+        } else {
+            self.string()?
+        };
+        let users = vec![Described { who, password: Some(password(&text)) }];
+        self.account_statement(AccountStatement::Alter {
+            users,
+            options: Options::default(),
+            if_exists: false,
+        })
+    }
+
+    pub(super) fn show_grants(&mut self) -> Parse<Syntax> {
+        let who = self.after("FOR", |parser| parser.who())?.unwrap_or(Who::Current);
+        self.account_statement(AccountStatement::Show(who))
+    }
+
+    pub(super) fn show_create_user(&mut self) -> Parse<Syntax> {
+        let who = if self.is_at_end() { Who::Current } else { self.who()? };
+        self.account_statement(AccountStatement::ShowCreate(who))
+    }
+
+    pub(super) fn alter_instance(&mut self) -> Parse<Syntax> {
+        self.refuse_named("ALTER INSTANCE ", &["ROTATE", "ENABLE", "DISABLE", "RELOAD KEYRING"])?;
+        self.expect("RELOAD TLS")?;
+        self.account_statement(AccountStatement::ReloadTls)
+    }
+
+    /// `user [IDENTIFIED …]`
+    fn described(&mut self) -> Parse<Described> {
+        Ok(Described { who: self.who()?, password: self.after("IDENTIFIED", Self::identification)? })
+    }
+
+    fn identification(&mut self) -> Parse<Option<StoredPassword>> {
+        if self.take("WITH") {
+            // Either method will do, whichever is named.
+            let name = self.name_or_string()?;
             if Method::from_name(name.to_lowercase().as_bytes()).is_none() {
                 return Err(SqlError::not_supported(format_args!("IDENTIFIED WITH {name}")));
             }
-            if self.take("as") {
-                return Ok(Described { who, password: Some(self.hashed()?) });
+            if self.take("AS") {
+                return self.hashed();
             }
-            // Either method will do, whichever is named.
-            if !self.take("by") {
-                return Ok(Described { who, password: Some(None) });
+            if !self.take("BY") {
+                return Ok(None);
             }
         } else {
-            self.expect("by")?;
-            if self.take("password") {
-                return Ok(Described { who, password: Some(self.hashed()?) });
+            self.expect("BY")?;
+            if self.take("PASSWORD") {
+                return self.hashed();
             }
         }
-        if self.take("random password") {
-            return Err(SqlError::not_supported("RANDOM PASSWORD"));
-        }
-        Ok(Described { who, password: Some(password(self.string("a password in quotes")?)) })
+        self.refuse(&["RANDOM PASSWORD"], "RANDOM PASSWORD")?;
+        Ok(password(&self.string()?))
     }
 
     /// A password as `mysql.user` has it.
-    fn hashed(&mut self) -> Result<Option<StoredPassword>, SqlError> {
-        match self.string("a hash in quotes")? {
+    fn hashed(&mut self) -> Parse<Option<StoredPassword>> {
+        let unsupported = || {
+            SqlError::not_supported("this hash format: use * and 40 hex digits, as in mysql_native_password")
+        };
+        if self.kind == Kind::Hex {
+            return Err(unsupported());
+        }
+        match self.string()?.as_str() {
             "" => Ok(None),
-            text => match StoredPassword::parse(text) {
-                Some(password) => Ok(Some(password)),
-                None => Err(SqlError::not_supported(
-                    "this hash format: use * and 40 hex digits, as in mysql_native_password",
-                )),
-            },
+            text => StoredPassword::parse(text).map(Some).ok_or_else(unsupported),
         }
     }
 
-    fn options(&mut self) -> Result<Options, SqlError> {
-        let mut options = Options { require_tls: self.require_tls()?, ..Options::default() };
-        if self.take("with") {
-            loop {
-                let option = if self.take("max_user_connections") {
-                    &mut options.max_connections
-                } else if self.take("max_operations_per_second") {
-                    &mut options.max_operations
-                } else if self.take("max_memory") {
-                    &mut options.max_memory
-                } else if self.take("max_queries_per_hour") || self.take("max_updates_per_hour") {
-                    return Err(SqlError::not_supported("hourly limits: use MAX_OPERATIONS_PER_SECOND"));
-                } else {
-                    break;
-                };
-                *option = Some(self.number()?);
-            }
-            if options.max_connections.or(options.max_operations).or(options.max_memory).is_none() {
-                return Err(self.wanted("MAX_USER_CONNECTIONS, MAX_OPERATIONS_PER_SECOND or MAX_MEMORY"));
-            }
+    /// `[REQUIRE {SSL | NONE}] [WITH limit …]`
+    fn account_options(&mut self) -> Parse<Options> {
+        const LIMITS: [&str; 3] = ["MAX_USER_CONNECTIONS", "MAX_OPERATIONS_PER_SECOND", "MAX_MEMORY"];
+        const HOURLY: [&str; 3] =
+            ["MAX_QUERIES_PER_HOUR", "MAX_UPDATES_PER_HOUR", "MAX_CONNECTIONS_PER_HOUR"];
+        let require_tls = self.after("REQUIRE", |parser| {
+            let is_required = parser.choose(&[("SSL", true), ("NONE", false)]);
+            is_required.ok_or_else(|| SqlError::not_supported("REQUIRE options other than SSL and NONE"))
+        })?;
+        let mut options = Options { require_tls, ..Options::default() };
+        let mut has_more = self.take("WITH");
+        while has_more {
+            self.refuse(&HOURLY, "hourly limits: use MAX_OPERATIONS_PER_SECOND")?;
+            let limit = match self.expect_one(&LIMITS)? {
+                "MAX_USER_CONNECTIONS" => &mut options.max_connections,
+                "MAX_MEMORY" => &mut options.max_memory,
+                _ => &mut options.max_operations,
+            };
+            *limit = Some(self.integer()?);
+            has_more = self.is_any(&LIMITS) || self.is_any(&HOURLY);
         }
         Ok(options)
-    }
-
-    fn number(&mut self) -> Result<u32, SqlError> {
-        let number = match self.peek() {
-            Some(Token::Number(digits, _)) => digits.parse().ok(),
-            _ => None,
-        };
-        let number = number.ok_or_else(|| self.wanted("a number up to 4294967295"))?;
-        self.at += 1;
-        Ok(number)
-    }
-
-    fn require_tls(&mut self) -> Result<Option<bool>, SqlError> {
-        if !self.take("require") {
-            Ok(None)
-        } else if self.take("none") {
-            Ok(Some(false))
-        } else if self.take("ssl") {
-            Ok(Some(true))
-        } else {
-            Err(SqlError::not_supported("REQUIRE options other than SSL and NONE"))
-        }
     }
 }
 
@@ -294,7 +174,7 @@ mod tests {
     use super::*;
     use crate::{
         account::Privilege,
-        parse::{Syntax, parse, text},
+        parse::{parse, text},
     };
 
     fn parsed(text: &str) -> Result<AccountStatement, u16> {
@@ -398,7 +278,7 @@ mod tests {
     #[test]
     fn a_certificate_is_read_anew() {
         assert_eq!(parsed("ALTER INSTANCE RELOAD TLS"), Ok(AccountStatement::ReloadTls));
-        assert_eq!(parsed("ALTER INSTANCE ROTATE BINLOG MASTER KEY"), Err(1064));
+        assert_eq!(parsed("ALTER INSTANCE ROTATE BINLOG MASTER KEY"), Err(1235));
     }
 
     #[test]

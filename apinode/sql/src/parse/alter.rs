@@ -1,13 +1,8 @@
-//! ALTER TABLE, and the other schema changes that `sqlparser` lacks in whole or in part. Definitions of columns, keys and
-//! table options are still read by `sqlparser`, as in CREATE TABLE.
+//! ALTER TABLE and the other statements that change existing tables or databases, after their first words.
 
-use sqlparser::{
-    ast::{self, ObjectName},
-    parser::{Parser, ParserError},
-    tokenizer::{Token, TokenWithSpan},
-};
+use sqlparser::ast::{self, ObjectName};
 
-use super::lexer::is_word;
+use super::{Parse, Parser, Syntax};
 use crate::error::{SqlError, codes};
 
 /// A statement that changes existing tables or databases.
@@ -144,332 +139,233 @@ impl Lock {
 
 /// Clauses that MySQL has and Twofold does not, by their first words.
 const REFUSED: [&str; 17] = [
-    "add partition",
-    "drop partition",
-    "truncate partition",
-    "coalesce partition",
-    "reorganize partition",
-    "exchange partition",
-    "analyze partition",
-    "check partition",
-    "optimize partition",
-    "rebuild partition",
-    "repair partition",
-    "discard",
-    "import",
-    "order by",
-    "with validation",
-    "without validation",
-    "secondary_load",
+    "ADD PARTITION",
+    "DROP PARTITION",
+    "TRUNCATE PARTITION",
+    "COALESCE PARTITION",
+    "REORGANIZE PARTITION",
+    "EXCHANGE PARTITION",
+    "ANALYZE PARTITION",
+    "CHECK PARTITION",
+    "OPTIMIZE PARTITION",
+    "REBUILD PARTITION",
+    "REPAIR PARTITION",
+    "DISCARD",
+    "IMPORT",
+    "WITH VALIDATION",
+    "WITHOUT VALIDATION",
+    "SECONDARY_LOAD",
+    "SECONDARY_UNLOAD",
 ];
 
-/// Why a statement cannot be read.
-pub(super) enum Invalid {
-    Syntax(ParserError),
-    Refused(SqlError),
+const CONSTRAINT_KINDS: [(&str, ConstraintKind); 3] = [
+    ("CHECK", ConstraintKind::Check),
+    ("CONSTRAINT", ConstraintKind::Any),
+    ("FOREIGN KEY", ConstraintKind::ForeignKey),
+];
+
+fn syntax(alter: Alter) -> Syntax {
+    Syntax::Alter(Box::new(alter))
 }
 
-impl From<ParserError> for Invalid {
-    fn from(error: ParserError) -> Invalid {
-        Invalid::Syntax(error)
-    }
-}
-
-impl From<SqlError> for Invalid {
-    fn from(error: SqlError) -> Invalid {
-        Invalid::Refused(error)
-    }
-}
-
-/// Whether the tokens are a statement that [`parse`] reads.
-pub(super) fn is_alter(tokens: &[TokenWithSpan]) -> bool {
-    let [first, second, ..] = tokens else { return false };
-    let is = |verb: &str, objects: &[&str]| {
-        is_word(&first.token, verb) && objects.iter().any(|object| is_word(&second.token, object))
-    };
-    is("alter", &["table", "database"])
-        || is("drop", &["index"])
-        || ["rename", "optimize"].iter().any(|verb| is_word(&first.token, verb))
-}
-
-pub(super) fn parse(parser: &mut Parser<'_>) -> Result<Alter, Invalid> {
-    let mut reader = Reader(parser);
-    if reader.take("alter table") {
-        reader.refuse_conditions()?;
-        Ok(Alter::Table(reader.table()?, reader.clauses()?))
-    } else if reader.take("alter database") {
-        reader.database()
-    } else if reader.take("drop index") {
-        reader.drop_index()
-    } else if reader.take("rename") {
-        reader.expect_any(&["TABLE", "TABLES"])?;
-        let pair = |parser: &mut Parser<'_>| {
-            let mut reader = Reader(parser);
-            let old = reader.table()?;
-            reader.expect_any(&["TO"])?;
-            Ok((old, reader.table()?))
-        };
-        Ok(Alter::Rename(reader.0.parse_comma_separated(pair)?))
-    } else {
-        reader.expect_any(&["OPTIMIZE"])?;
-        // There is no binary log to skip.
-        reader.take_any(&["no_write_to_binlog", "local"]);
-        reader.expect_any(&["TABLE", "TABLES"])?;
-        Ok(Alter::Optimize(reader.0.parse_comma_separated(|parser| parser.parse_object_name(false))?))
-    }
-}
-
-struct Reader<'r, 'p>(&'r mut Parser<'p>);
-
-impl Reader<'_, '_> {
-    /// Whether these words, separated by spaces, come next.
-    fn sees(&self, words: &str) -> bool {
-        words.split(' ').enumerate().all(|(at, word)| is_word(&self.0.peek_nth_token_ref(at).token, word))
+impl Parser<'_> {
+    /// `name [clause, …] [PARTITION BY … | REMOVE PARTITIONING]`
+    pub(super) fn alter_table(&mut self) -> Parse<Syntax> {
+        self.refuse_conditions()?;
+        let (name, mut clauses) = (self.object_name()?, Vec::new());
+        if !self.is_at_end() && !self.is_any(&["PARTITION BY", "REMOVE PARTITIONING"]) {
+            self.list(|parser| parser.alter_clause(&mut clauses))?;
+        }
+        clauses.extend(self.take("REMOVE PARTITIONING").then_some(Clause::RemovePartitioning));
+        self.partition_by()?;
+        Ok(syntax(Alter::Table(name, clauses)))
     }
 
-    fn take(&mut self, words: &str) -> bool {
-        let found = self.sees(words);
-        words.split(' ').filter(|_| found).for_each(|_| self.0.advance_token());
-        found
+    /// `[name] options`
+    pub(super) fn alter_database(&mut self) -> Parse<Syntax> {
+        const OPTIONS: [&str; 7] =
+            ["DEFAULT", "CHARACTER", "CHAR", "COLLATE", "READ", "CHARSET", "ENCRYPTION"];
+        // Each of the others can also be the name, if an option follows.
+        let is_option = self.is("DEFAULT") || self.is_any(&OPTIONS) && !self.advanced().is_any(&OPTIONS);
+        let name = if is_option { None } else { Some(self.name_or_string()?) };
+        self.refuse(&["READ ONLY"], "ALTER DATABASE … READ ONLY")?;
+        let mut options = Vec::new();
+        if !self.table_option(&mut options)? {
+            return Err(self.wanted("a database option"));
+        }
+        while self.take(",") | self.table_option(&mut options)? {}
+        Ok(syntax(Alter::Database(name, options)))
     }
 
-    fn take_any(&mut self, choices: &[&str]) -> bool {
-        choices.iter().any(|words| self.take(words))
+    /// `name ON table [ALGORITHM …] [LOCK …]`
+    pub(super) fn drop_index(&mut self) -> Parse<Syntax> {
+        let mut clauses = vec![Clause::DropIndex(self.altered_name()?)];
+        self.expect("ON")?;
+        let table = self.object_name()?;
+        while let Some(clause) = self.alter_method()? {
+            clauses.push(clause);
+        }
+        Ok(syntax(Alter::DropIndex(table, clauses)))
     }
 
-    fn expect_any(&mut self, choices: &[&str]) -> Result<(), ParserError> {
-        if self.take_any(choices) { Ok(()) } else { self.expected(&choices.join(" or ")) }
+    /// `TABLE old TO new, …`
+    pub(super) fn rename_tables(&mut self) -> Parse<Syntax> {
+        self.expect_one(&["TABLE", "TABLES"])?;
+        Ok(syntax(Alter::Rename(self.list(|parser| parser.renaming(Self::object_name))?)))
     }
 
-    fn expected<T>(&self, what: &str) -> Result<T, ParserError> {
-        self.0.expected_ref(what, self.0.peek_token_ref())
+    pub(super) fn optimize(&mut self) -> Parse<Syntax> {
+        self.no_binlog();
+        Ok(syntax(Alter::Optimize(self.table_list()?)))
     }
 
-    fn is_at_end(&self) -> bool {
-        self.0.peek_token_ref().token == Token::EOF
+    pub(super) fn analyze(&mut self) -> Parse<Syntax> {
+        self.no_binlog();
+        let tables = self.table_list()?;
+        self.refuse(&["UPDATE HISTOGRAM", "DROP HISTOGRAM"], "histograms").map(|()| Syntax::Analyze(tables))
     }
 
-    fn name(&mut self) -> Result<String, ParserError> {
-        Ok(self.0.parse_identifier()?.value)
-    }
-
-    fn table(&mut self) -> Result<ObjectName, ParserError> {
-        self.0.parse_object_name(false)
-    }
-
-    /// `old TO new`.
-    fn renaming(&mut self) -> Result<(String, String), ParserError> {
-        let old = self.name()?;
-        self.expect_any(&["TO"])?;
-        Ok((old, self.name()?))
+    /// `old TO new`
+    fn renaming<T>(&mut self, name: fn(&mut Self) -> Parse<T>) -> Parse<(T, T)> {
+        let old = name(self)?;
+        self.expect("TO")?;
+        Ok((old, name(self)?))
     }
 
     /// MariaDB's IF EXISTS and IF NOT EXISTS, which MySQL lacks.
-    fn refuse_conditions(&self) -> Result<(), SqlError> {
-        match self.sees("if exists") || self.sees("if not exists") {
-            true => Err(SqlError::not_supported("IF [NOT] EXISTS in ALTER TABLE or DROP INDEX")),
-            false => Ok(()),
-        }
+    fn refuse_conditions(&self) -> Parse<()> {
+        self.refuse(&["IF EXISTS", "IF NOT EXISTS"], "IF [NOT] EXISTS in ALTER TABLE or DROP INDEX")
     }
 
     /// The name of the column, index or constraint that a clause changes.
-    fn target(&mut self) -> Result<String, Invalid> {
+    fn altered_name(&mut self) -> Parse<String> {
         self.refuse_conditions()?;
-        Ok(self.name()?)
-    }
-
-    fn database(&mut self) -> Result<Alter, Invalid> {
-        let is_option = ["default", "character", "collate"].iter().any(|word| self.sees(word))
-            || self.sees("charset")
-                && !["default", "character", "collate"]
-                    .iter()
-                    .any(|word| self.sees(&format!("charset {word}")));
-        let name = if is_option { None } else { Some(self.name()?) };
-        if self.is_at_end() {
-            self.expected::<()>("a database option")?;
-        }
-        let options = self.0.parse_plain_options()?;
-        if self.sees("read only") {
-            return Err(SqlError::not_supported("ALTER DATABASE … READ ONLY").into());
-        }
-        Ok(Alter::Database(name, options))
-    }
-
-    fn drop_index(&mut self) -> Result<Alter, Invalid> {
-        let mut clauses = vec![Clause::DropIndex(self.target()?)];
-        self.expect_any(&["ON"])?;
-        let table = self.table()?;
-        while let Some(clause) = self.method()? {
-            clauses.push(clause);
-        }
-        Ok(Alter::DropIndex(table, clauses))
+        self.name_or_string()
     }
 
     /// ALGORITHM or LOCK, if one comes next.
-    fn method(&mut self) -> Result<Option<Clause>, Invalid> {
-        let is_algorithm = self.take("algorithm");
-        if !is_algorithm && !self.take("lock") {
-            return Ok(None);
-        }
-        _ = self.0.consume_token(&Token::Eq);
-        let name = self.name()?;
-        Ok(Some(match is_algorithm {
-            true => Clause::Algorithm(Algorithm::from_name(&name)?),
-            false => Clause::Lock(Lock::from_name(&name)?),
+    pub(super) fn alter_method(&mut self) -> Parse<Option<Clause>> {
+        let Some(keyword) = self.take_one(&["ALGORITHM", "LOCK"]) else { return Ok(None) };
+        self.take("=");
+        let name = self.name_or_string()?;
+        Ok(Some(match keyword {
+            "LOCK" => Clause::Lock(Lock::from_name(&name)?),
+            _ => Clause::Algorithm(Algorithm::from_name(&name)?),
         }))
     }
 
-    fn clauses(&mut self) -> Result<Vec<Clause>, Invalid> {
-        let mut clauses = Vec::new();
-        let mut more = !self.is_at_end() && !self.sees("remove");
-        while more {
-            self.clause(&mut clauses)?;
-            more = self.0.consume_token(&Token::Comma);
-        }
-        if self.sees("invisible") {
-            return Err(SqlError::not_supported("invisible columns and indexes").into());
-        }
-        clauses.extend(self.take("remove partitioning").then_some(Clause::RemovePartitioning));
-        Ok(clauses)
-    }
-
     /// Reads up to the next comma that separates clauses.
-    fn clause(&mut self, clauses: &mut Vec<Clause>) -> Result<(), Invalid> {
-        if let Some(words) = REFUSED.iter().find(|words| self.sees(words)) {
-            return Err(
-                SqlError::not_supported(format_args!("ALTER TABLE … {}", words.to_uppercase())).into()
-            );
-        }
-        let clause = if self.take("add") {
-            return self.add(clauses);
-        } else if self.take("drop") {
-            self.drop()?
-        } else if self.take_any(&["modify column", "modify"]) {
+    fn alter_clause(&mut self, clauses: &mut Vec<Clause>) -> Parse<()> {
+        self.refuse_named("ALTER TABLE … ", &REFUSED)?;
+        let clause = if self.take("ADD") {
+            return self.add_clauses(clauses);
+        } else if self.take("DROP") {
+            self.drop_clause()?
+        } else if self.take_any(&["MODIFY COLUMN", "MODIFY"]) {
             self.refuse_conditions()?;
-            let definition = self.0.parse_column_def()?;
+            let definition = self.column_definition()?;
             Clause::ChangeColumn(definition.name.value.clone(), Box::new(definition), self.position()?)
-        } else if self.take_any(&["change column", "change"]) {
-            Clause::ChangeColumn(self.target()?, Box::new(self.0.parse_column_def()?), self.position()?)
-        } else if self.take("alter") {
-            self.alter()?
-        } else if self.take("rename column") {
-            self.renaming().map(|(old, new)| Clause::RenameColumn(old, new))?
-        } else if self.take_any(&["rename index", "rename key"]) {
-            self.renaming().map(|(old, new)| Clause::RenameIndex(old, new))?
-        } else if self.take_any(&["rename to", "rename as", "rename"]) {
-            Clause::RenameTable(self.table()?)
-        } else if self.take("convert to") {
-            self.expect_any(&["CHARACTER SET", "CHARSET"])?;
-            let charset = if self.take("default") { None } else { Some(self.name()?) };
-            Clause::Convert { charset, collation: self.take("collate").then(|| self.name()).transpose()? }
-        } else if self.take("force") {
+        } else if self.take_any(&["CHANGE COLUMN", "CHANGE"]) {
+            Clause::ChangeColumn(self.altered_name()?, Box::new(self.column_definition()?), self.position()?)
+        } else if self.take("ALTER") {
+            self.alter_part()?
+        } else if self.take("RENAME COLUMN") {
+            self.renaming(Self::altered_name).map(|(old, new)| Clause::RenameColumn(old, new))?
+        } else if self.take_any(&["RENAME INDEX", "RENAME KEY"]) {
+            self.renaming(Self::altered_name).map(|(old, new)| Clause::RenameIndex(old, new))?
+        } else if self.take_any(&["RENAME TO", "RENAME AS", "RENAME =", "RENAME"]) {
+            Clause::RenameTable(self.object_name()?)
+        } else if self.take("CONVERT TO") {
+            self.expect_one(&["CHARACTER SET", "CHAR SET", "CHARSET"])?;
+            let charset = if self.take("DEFAULT") { None } else { Some(self.name_or_string()?) };
+            Clause::Convert { charset, collation: self.after("COLLATE", |parser| parser.name_or_string())? }
+        } else if self.take("ORDER BY") {
+            self.list(|parser| parser.object_name().map(|_| parser.take_any(&["ASC", "DESC"])))?;
+            self.parsed.mysql.orders_rows = true;
+            return Ok(());
+        } else if self.take("FORCE") {
             Clause::Force
-        } else if self.take_any(&["disable keys", "enable keys"]) {
+        } else if self.take_any(&["DISABLE KEYS", "ENABLE KEYS"]) {
             Clause::Keys
-        } else if let Some(method) = self.method()? {
+        } else if let Some(method) = self.alter_method()? {
             method
         } else {
-            return Ok(self.options(clauses)?);
+            let mut options = Vec::new();
+            if !self.table_option(&mut options)? {
+                return Err(self.wanted("a clause of ALTER TABLE"));
+            }
+            while self.table_option(&mut options)? {}
+            clauses.extend(options.into_iter().map(|option| Clause::Option(Box::new(option))));
+            return Ok(());
         };
         clauses.push(clause);
         Ok(())
     }
 
-    fn options(&mut self, clauses: &mut Vec<Clause>) -> Result<(), ParserError> {
-        let options = super::storage::table_options(self.0)?;
-        if options.is_empty() {
-            return self.expected("a clause of ALTER TABLE");
-        }
-        // `sqlparser` also takes a comma after the last option.
-        if self.0.get_current_token().token == Token::Comma {
-            self.0.prev_token();
-        }
-        clauses.extend(options.into_iter().map(|option| Clause::Option(Box::new(option))));
-        Ok(())
-    }
-
-    fn add(&mut self, clauses: &mut Vec<Clause>) -> Result<(), Invalid> {
-        let is_column = self.take("column");
+    fn add_clauses(&mut self, clauses: &mut Vec<Clause>) -> Parse<()> {
+        let is_column = self.take("COLUMN");
         self.refuse_conditions()?;
-        if !self.0.consume_token(&Token::LParen) {
-            let mut element = self.element(is_column)?;
-            if let Clause::AddColumn(_, position) = &mut element {
-                *position = self.position()?;
-            }
-            clauses.push(element);
+        if self.is("(") {
+            clauses.extend(self.parenthesized_list(|parser| parser.added(false))?);
             return Ok(());
         }
-        clauses.extend(self.0.parse_comma_separated(|parser| Reader(parser).element(false))?);
-        self.0.expect_token(&Token::RParen)?;
+        let mut clause = self.added(is_column)?;
+        if let Clause::AddColumn(_, position) = &mut clause {
+            *position = self.position()?;
+        }
+        clauses.push(clause);
         Ok(())
     }
 
     /// The definition of a column, an index or a constraint.
-    fn element(&mut self, is_column: bool) -> Result<Clause, ParserError> {
-        match if is_column { None } else { self.0.parse_optional_table_constraint()? } {
+    fn added(&mut self, is_column: bool) -> Parse<Clause> {
+        match if is_column { None } else { self.table_constraint()? } {
             Some(constraint) => Ok(Clause::Add(Box::new(constraint))),
-            None => Ok(Clause::AddColumn(Box::new(self.0.parse_column_def()?), None)),
+            None => Ok(Clause::AddColumn(Box::new(self.column_definition()?), None)),
         }
     }
 
-    fn position(&mut self) -> Result<Option<Position>, ParserError> {
-        match self.take("first") {
+    fn position(&mut self) -> Parse<Option<Position>> {
+        match self.take("FIRST") {
             true => Ok(Some(Position::First)),
-            false => self.take("after").then(|| self.name().map(Position::After)).transpose(),
+            false => self.after("AFTER", |parser| parser.name_or_string().map(Position::After)),
         }
     }
 
-    fn constraint_kind(&mut self) -> Option<ConstraintKind> {
-        let kinds = [
-            ("foreign key", ConstraintKind::ForeignKey),
-            ("check", ConstraintKind::Check),
-            ("constraint", ConstraintKind::Any),
-        ];
-        kinds.into_iter().find(|(words, _)| self.take(words)).map(|(_, kind)| kind)
-    }
-
-    fn drop(&mut self) -> Result<Clause, Invalid> {
-        if self.take("primary key") {
+    fn drop_clause(&mut self) -> Parse<Clause> {
+        if self.take("PRIMARY KEY") {
             return Ok(Clause::DropIndex("PRIMARY".into()));
         }
-        if self.take_any(&["index", "key"]) {
-            return self.target().map(Clause::DropIndex);
+        if self.take_any(&["INDEX", "KEY"]) {
+            return self.altered_name().map(Clause::DropIndex);
         }
-        if let Some(kind) = self.constraint_kind() {
-            return Ok(Clause::DropConstraint(kind, self.target()?));
+        if let Some(kind) = self.choose(&CONSTRAINT_KINDS) {
+            return Ok(Clause::DropConstraint(kind, self.altered_name()?));
         }
-        self.take("column");
-        let name = self.target()?;
+        self.take("COLUMN");
+        let name = self.altered_name()?;
         // MySQL accepts these words, and gives them no meaning.
-        self.take_any(&["restrict", "cascade"]);
+        self.take_any(&["RESTRICT", "CASCADE"]);
         Ok(Clause::DropColumn(name))
     }
 
-    fn alter(&mut self) -> Result<Clause, Invalid> {
-        if self.take("index") {
-            let name = self.target()?;
-            if self.sees("invisible") {
-                return Err(SqlError::not_supported("invisible indexes").into());
-            }
-            self.expect_any(&["VISIBLE"])?;
-            return Ok(Clause::ShowIndex(name));
+    /// The rest of ALTER INDEX, ALTER CHECK, ALTER CONSTRAINT or ALTER COLUMN.
+    fn alter_part(&mut self) -> Parse<Clause> {
+        if self.take("INDEX") {
+            let name = self.altered_name()?;
+            self.refuse(&["INVISIBLE"], "invisible indexes")?;
+            return self.expect("VISIBLE").map(|()| Clause::ShowIndex(name));
         }
-        if !self.sees("foreign")
-            && let Some(kind) = self.constraint_kind()
-        {
-            let (name, is_enforced) = (self.target()?, !self.take("not"));
-            self.expect_any(&["ENFORCED"])?;
-            return Ok(Clause::Enforce(kind, name, is_enforced));
+        if let Some(kind) = self.choose(&CONSTRAINT_KINDS[..2]) {
+            let (name, is_enforced) = (self.altered_name()?, !self.take("NOT"));
+            return self.expect("ENFORCED").map(|()| Clause::Enforce(kind, name, is_enforced));
         }
-        self.take("column");
-        let name = self.target()?;
-        if self.sees("set visible") || self.sees("set invisible") {
-            return Err(SqlError::not_supported("invisible columns").into());
-        }
-        if self.take("drop default") {
-            return Ok(Clause::SetDefault(name, None));
-        }
-        self.expect_any(&["SET DEFAULT", "DROP DEFAULT"])?;
-        Ok(Clause::SetDefault(name, Some(Box::new(self.0.parse_expr()?))))
+        self.take("COLUMN");
+        let name = self.altered_name()?;
+        self.refuse(&["SET VISIBLE", "SET INVISIBLE"], "invisible columns")?;
+        Ok(match self.expect_one(&["SET DEFAULT", "DROP DEFAULT"])? {
+            "SET DEFAULT" => Clause::SetDefault(name, Some(Box::new(self.column_default()?))),
+            _ => Clause::SetDefault(name, None),
+        })
     }
 }

@@ -1,110 +1,171 @@
-//! The parts of column and index definitions that `sqlparser` lacks.
+//! The definition of a column.
 
 use sqlparser::{
-    ast::{self, ColumnOption},
+    ast::{self, ColumnOption, Expr, GeneratedExpressionMode, Value},
     keywords::Keyword,
-    parser::Parser,
-    tokenizer::{Token, TokenWithSpan},
+    tokenizer::{Token, Word},
 };
+use twofold_proto::disk_table::Storage;
 
 use super::{
-    grammar::CONCATENATE,
-    lexer::{is_word, keyword, tokenize},
-    offsets,
+    Parse, Parser,
+    key::{primary_key, unique_key},
+    scanner::string,
 };
 use crate::error::SqlError;
 
-/// Words that continue the name of a type, as in `NATIONAL VARCHAR` or `INT ZEROFILL`.
-const TYPE_WORDS: [&str; 8] =
-    ["unsigned", "signed", "zerofill", "char", "character", "varchar", "varbinary", "varying"];
+/// An attribute of a column that the tree has no variant for. It is held as its words, in [`ColumnOption::DialectSpecific`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Attribute {
+    AutoIncrement,
+    /// The binary collation of the column's character set.
+    Binary,
+    /// `None` for STORAGE DEFAULT.
+    Storage(Option<Storage>),
+    /// COLUMN_FORMAT, which only selects NDB's row layout.
+    Format,
+}
 
-/// Replaces the expression in `DEFAULT (…)` and `AS (…)` by a string that holds its text, which is what the catalog stores.
-/// Drops VISIBLE, which is the default.
-pub(super) fn quote_expressions(text: &str, tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
-    let is_alter = tokens.first().is_some_and(|first| keyword(&first.token) == Keyword::ALTER);
-    let mut rest = std::mem::take(tokens).into_iter();
-    let (mut depth, mut offset) = (0usize, offsets(text));
-    while let Some(token) = rest.next() {
-        let (word, ahead) = (keyword(&token.token), rest.as_slice());
-        let follows_list = tokens.last().is_some_and(|last| last.token == Token::RParen);
-        if follows_list && is_word(&token.token, "visible") && depth <= 1 {
-            continue;
-        }
-        depth = (depth + usize::from(token.token == Token::LParen))
-            .saturating_sub((token.token == Token::RParen).into());
-        tokens.push(token);
-        if matches!(word, Keyword::SELECT | Keyword::WITH) {
-            break;
-        }
-        let is_in_column = depth == 1 || depth == 0 && is_alter;
-        if !is_in_column
-            || !matches!(word, Keyword::DEFAULT | Keyword::AS)
-            || ahead.first().is_none_or(|next| next.token != Token::LParen)
-        {
-            continue;
-        }
-        let Some(close @ 2..) = closing(ahead) else { break };
-        let inner = &ahead[1..close];
-        if inner.iter().any(|token| token.token == CONCATENATE) {
-            return Err(SqlError::not_supported(
-                "|| in a column's expression under PIPES_AS_CONCAT: use CONCAT()",
-            ));
-        }
-        let source = &text[offset(inner[0].span.start)..offset(inner[close - 2].span.end)];
-        let quoted = TokenWithSpan::new(Token::SingleQuotedString(source.to_owned()), inner[0].span);
-        tokens.extend([ahead[0].clone(), quoted, ahead[close].clone()]);
-        rest.nth(close);
+const ATTRIBUTES: [(&str, Attribute); 8] = [
+    ("AUTO_INCREMENT", Attribute::AutoIncrement),
+    ("BINARY", Attribute::Binary),
+    ("STORAGE DISK", Attribute::Storage(Some(Storage::Disk))),
+    ("STORAGE MEMORY", Attribute::Storage(Some(Storage::Memory))),
+    ("STORAGE DEFAULT", Attribute::Storage(None)),
+    ("COLUMN_FORMAT FIXED", Attribute::Format),
+    ("COLUMN_FORMAT DYNAMIC", Attribute::Format),
+    ("COLUMN_FORMAT DEFAULT", Attribute::Format),
+];
+
+impl Attribute {
+    pub fn of(option: &ColumnOption) -> Option<Attribute> {
+        let text = matches!(option, ColumnOption::DialectSpecific(_)).then(|| option.to_string())?;
+        ATTRIBUTES
+            .iter()
+            .find(|(words, _)| words.eq_ignore_ascii_case(&text))
+            .map(|(_, attribute)| *attribute)
     }
-    tokens.extend(rest);
-    Ok(())
 }
 
-/// The position of the parenthesis that closes the first token.
-fn closing(tokens: &[TokenWithSpan]) -> Option<usize> {
-    let mut depth = 0;
-    tokens.iter().position(|token| {
-        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
-        depth == 0
-    })
+fn attribute(words: &str) -> ColumnOption {
+    let word = |word: &str| {
+        Token::Word(Word { value: word.to_owned(), quote_style: None, keyword: Keyword::NoKeyword })
+    };
+    ColumnOption::DialectSpecific(words.split(' ').map(word).collect())
 }
 
-/// The text of an expression that [`quote_expressions`] has replaced.
-pub(crate) fn expression_text(expr: &ast::Expr) -> Option<&str> {
+/// The text of the expression in `DEFAULT (…)` or `AS (…)`. The tree has it as a string, since that is what the catalog stores.
+pub(crate) fn expression_text(expr: &Expr) -> Option<&str> {
     match expr {
-        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }) => {
-            Some(text)
-        }
+        Expr::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(text), .. }) => Some(text),
         _ => None,
     }
 }
 
-/// Whether the text of an expression has a user or system variable.
-pub(crate) fn has_variable(text: &str) -> bool {
-    let is_variable = |token: &TokenWithSpan| matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.starts_with('@'));
-    tokenize(text).is_ok_and(|tokens| tokens.iter().any(is_variable))
-}
-
-/// Reads the rest of a type that `sqlparser` has read only in part. It comes back as the column's first option.
-pub(super) fn type_suffix(parser: &mut Parser<'_>) -> Option<ColumnOption> {
-    let mut tokens = Vec::new();
-    loop {
-        let length = match parser.peek_tokens_ref::<5>().map(|token| &token.token) {
-            [Token::LParen, Token::Number(..), Token::RParen, ..] => 3,
-            [Token::LParen, Token::Number(..), Token::Comma, Token::Number(..), Token::RParen] => 5,
-            [word, next, ..]
-                if TYPE_WORDS.iter().any(|name| is_word(word, name)) && keyword(next) != Keyword::SET =>
-            {
-                1
+impl Parser<'_> {
+    /// `name type [attributes]`
+    pub(super) fn column_definition(&mut self) -> Parse<ast::ColumnDef> {
+        let mut column =
+            ast::ColumnDef { name: self.ident()?, data_type: self.data_type()?, options: Vec::new() };
+        let unnamed = |option| ast::ColumnOptionDef { name: None, option };
+        loop {
+            self.refuse(&["INVISIBLE"], "invisible columns")?;
+            let refused = ["SRID", "NOT SECONDARY", "ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"];
+            self.refuse_named("column attribute ", &refused)?;
+            if self.take("SERIAL DEFAULT VALUE") {
+                let unique = ColumnOption::Unique(unique_key());
+                column
+                    .options
+                    .extend([ColumnOption::NotNull, attribute("AUTO_INCREMENT"), unique].map(unnamed));
+            } else if !self.take("VISIBLE") {
+                let is_constraint = self.is("CONSTRAINT");
+                let name = self.constraint_name()?;
+                match self.column_option()? {
+                    Some(option) => column.options.push(ast::ColumnOptionDef { name, option }),
+                    None if is_constraint => return Err(self.wanted("CHECK")),
+                    None => return Ok(column),
+                }
             }
-            _ => return (!tokens.is_empty()).then_some(ColumnOption::DialectSpecific(tokens)),
-        };
-        tokens.extend((0..length).map(|_| parser.next_token().token));
+        }
     }
-}
 
-/// The tokens of an option that [`type_suffix`] has read.
-pub(crate) fn as_type_suffix(option: &ColumnOption) -> Option<&[Token]> {
-    let ColumnOption::DialectSpecific(tokens) = option else { return None };
-    let first = tokens.first()?;
-    (*first == Token::LParen || TYPE_WORDS.iter().any(|name| is_word(first, name))).then_some(tokens)
+    fn column_option(&mut self) -> Parse<Option<ColumnOption>> {
+        Ok(Some(if self.take("NOT NULL") {
+            ColumnOption::NotNull
+        } else if self.take("NULL") {
+            ColumnOption::Null
+        } else if self.take("DEFAULT") {
+            ColumnOption::Default(self.column_default()?)
+        } else if self.take("ON UPDATE") {
+            ColumnOption::OnUpdate(self.default_expr()?)
+        } else if self.take("COMMENT") {
+            ColumnOption::Comment(self.string()?)
+        } else if self.take("COLLATE") {
+            ColumnOption::Collation(self.charset_name()?)
+        } else if let Some(charset) = self.type_charset()? {
+            ColumnOption::CharacterSet(charset)
+        } else if self.take_any(&["PRIMARY KEY", "KEY"]) {
+            ColumnOption::PrimaryKey(ast::PrimaryKeyConstraint {
+                characteristics: self.key_characteristics(),
+                ..primary_key()
+            })
+        } else if self.take_any(&["UNIQUE KEY", "UNIQUE"]) {
+            ColumnOption::Unique(ast::UniqueConstraint {
+                characteristics: self.key_characteristics(),
+                ..unique_key()
+            })
+        } else if self.take("CHECK") {
+            ColumnOption::Check(self.check(None)?)
+        } else if self.is("REFERENCES") {
+            ColumnOption::ForeignKey(self.references(None, None, Vec::new())?)
+        } else if let Some(words) = self.take_one(&["GENERATED ALWAYS AS", "AS"]) {
+            self.generated(words != "AS")?
+        } else {
+            return Ok(ATTRIBUTES
+                .iter()
+                .find(|(words, _)| self.take(words))
+                .map(|(words, _)| attribute(words)));
+        }))
+    }
+
+    /// The value after DEFAULT.
+    pub(super) fn column_default(&mut self) -> Parse<Expr> {
+        if self.is("(") { Ok(Expr::Nested(Box::new(self.stored_expression()?))) } else { self.default_expr() }
+    }
+
+    /// `(expression) [VIRTUAL | STORED]`
+    fn generated(&mut self, generated_keyword: bool) -> Parse<ColumnOption> {
+        let generation_expr = Some(self.stored_expression()?);
+        let mode = self.choose(&[
+            ("STORED", GeneratedExpressionMode::Stored),
+            ("VIRTUAL", GeneratedExpressionMode::Virtual),
+        ]);
+        let is_stored = mode == Some(GeneratedExpressionMode::Stored);
+        Ok(ColumnOption::Generated {
+            generated_as: if is_stored { ast::GeneratedAs::ExpStored } else { ast::GeneratedAs::Always },
+            sequence_options: None,
+            generation_expr,
+            generation_expr_mode: mode,
+            generated_keyword,
+        })
+    }
+
+    /// `(expression)`, as [`expression_text`] reads it.
+    fn stored_expression(&mut self) -> Parse<Expr> {
+        self.parenthesized(|parser| {
+            let (start, placeholders, concatenations) =
+                (parser.scanner, parser.parsed.placeholders(), parser.counts.concatenations);
+            parser.expr_or_query()?;
+            if parser.parsed.placeholders() > placeholders {
+                return Err(start.wanted("an expression without placeholders"));
+            }
+            // The text is read again in the default mode.
+            if parser.counts.concatenations > concatenations {
+                return Err(SqlError::not_supported(
+                    "|| in a column's expression under PIPES_AS_CONCAT: use CONCAT()",
+                ));
+            }
+            Ok(Expr::value(Value::SingleQuotedString(string(parser.since(start.start)))))
+        })
+    }
 }

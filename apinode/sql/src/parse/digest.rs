@@ -137,10 +137,10 @@ fn token(text: &str, follows_operand: bool) -> (Kind, usize) {
         [b'\'' | b'"', ..] => (Kind::Literal, quoted(0)),
         [b'b' | b'B' | b'n' | b'N' | b'x' | b'X', b'\'', ..] => (Kind::Literal, quoted(1)),
         [b'`', ..] => (Kind::Name, quoted(0)),
-        [b'0', ..] if let Some((_, length)) = bit_string(text) => (Kind::Literal, length),
-        [b'0'..=b'9' | b'.', ..] if let Some(digits) = number(text) => (Kind::Literal, digits.len()),
-        [b'-' | b'+', ..] if !follows_operand && let Some(digits) = number(&text[1..]) => {
-            (Kind::Literal, 1 + digits.len())
+        [b'0', ..] if let Some((_, length)) = bit_string(bytes) => (Kind::Literal, length),
+        [b'0'..=b'9' | b'.', ..] if let Some(length) = number(bytes) => (Kind::Literal, length),
+        [b'-' | b'+', ..] if !follows_operand && let Some(length) = number(&bytes[1..]) => {
+            (Kind::Literal, 1 + length)
         }
         [first, ..] if is_word_byte(*first) => {
             (Kind::Name, text.bytes().position(|byte| !is_word_byte(byte)).unwrap_or(text.len()))

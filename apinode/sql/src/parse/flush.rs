@@ -1,18 +1,24 @@
-//! FLUSH, except for a lone FLUSH PRIVILEGES.
+//! FLUSH.
 
-use sqlparser::{
-    ast::ObjectName,
-    parser::{Parser, ParserError},
-    tokenizer::Token,
-};
+use sqlparser::ast::ObjectName;
 
-use super::{lexer::is_word, load::expect, show::take};
-use crate::error::SqlError;
+use super::{Parse, Parser, Syntax};
+use crate::account::AccountStatement;
 
-/// The kinds of log that can precede LOGS.
-const LOGS: [&str; 6] = ["binary", "engine", "error", "general", "relay", "slow"];
-/// The other caches. None of them exists here.
-const CACHES: [&str; 5] = ["logs", "privileges", "optimizer_costs", "user_resources", "hosts"];
+/// The logs and caches. None of them exists here.
+const CACHES: [&str; 11] = [
+    "LOGS",
+    "BINARY LOGS",
+    "ENGINE LOGS",
+    "ERROR LOGS",
+    "GENERAL LOGS",
+    "RELAY LOGS",
+    "SLOW LOGS",
+    "PRIVILEGES",
+    "OPTIMIZER_COSTS",
+    "USER_RESOURCES",
+    "HOSTS",
+];
 
 /// A FLUSH statement. There are no caches or logs to flush, so only its lock has an effect.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -23,35 +29,22 @@ pub struct Flush {
     pub locks: bool,
 }
 
-/// The inner error is for valid syntax that is not supported.
-pub(super) fn flush(parser: &mut Parser<'_>) -> Result<Result<Flush, SqlError>, ParserError> {
-    expect(parser, &["flush"])?;
-    take(parser, &["no_write_to_binlog", "local"]);
-    let mut flush = Flush::default();
-    if take(parser, &["table", "tables"]) {
-        let next = &parser.peek_token_ref().token;
-        if *next != Token::EOF && !is_word(next, "with") {
-            flush.tables = parser.parse_comma_separated(|parser| parser.parse_object_name(false))?;
+impl Parser<'_> {
+    pub(super) fn flush(&mut self) -> Parse<Syntax> {
+        if self.advanced().is_at_end() && self.take("PRIVILEGES") {
+            return Ok(Syntax::Account(AccountStatement::Flush));
         }
-        if take(parser, &["for"]) {
-            return expect(parser, &["export"])
-                .map(|()| Err(SqlError::not_supported("FLUSH TABLES … FOR EXPORT")));
+        self.no_binlog();
+        if !self.take_any(&["TABLE", "TABLES"]) {
+            self.list(|parser| {
+                parser.refuse_named("FLUSH ", &["STATUS", "RELAY LOGS FOR CHANNEL"])?;
+                parser.expect_one(&CACHES)
+            })?;
+            return Ok(Syntax::Flush(Flush::default()));
         }
-        flush.locks = take(parser, &["with"]);
-        if flush.locks {
-            expect(parser, &["read", "lock"])?;
-        }
-        return Ok(Ok(flush));
-    }
-    loop {
-        if take(parser, &["status"]) {
-            return Ok(Err(SqlError::not_supported("FLUSH STATUS")));
-        }
-        if take(parser, &LOGS) || !take(parser, &CACHES) {
-            expect(parser, &["logs"])?;
-        }
-        if !parser.consume_token(&Token::Comma) {
-            return Ok(Ok(flush));
-        }
+        let has_tables = !self.is_at_end() && !self.is("WITH");
+        let tables = if has_tables { self.list(Self::object_name)? } else { Vec::new() };
+        self.refuse(&["FOR EXPORT"], "FLUSH TABLES … FOR EXPORT")?;
+        Ok(Syntax::Flush(Flush { tables, locks: self.take("WITH READ LOCK") }))
     }
 }

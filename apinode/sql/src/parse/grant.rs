@@ -1,8 +1,6 @@
 //! GRANT, REVOKE and SHOW PRIVILEGES.
 
-use sqlparser::tokenizer::Token;
-
-use super::account::Words;
+use super::{Parse, Parser, Syntax};
 use crate::{
     account::{AccountStatement, Privilege as Clause},
     bind::NAME_MAX,
@@ -13,42 +11,41 @@ use crate::{
 /// Characters of a database pattern, in which every character may be escaped.
 const PATTERN_MAX: usize = 2 * NAME_MAX;
 
-impl Words<'_> {
+impl Parser<'_> {
     /// The rest of GRANT.
-    pub(super) fn grant(&mut self) -> Result<AccountStatement, SqlError> {
+    pub(super) fn grant(&mut self) -> Parse<Syntax> {
         let (object, mut privileges) = self.privileges_on()?;
-        self.expect("to")?;
-        let users = self.list(Self::who)?;
-        privileges = privileges | Privileges::GRANT_OPTION.when(self.take("with grant option"));
-        Ok(AccountStatement::Grant { privileges: Clause::list(object, privileges), users })
+        self.expect("TO")?;
+        let users = self.accounts()?;
+        privileges = privileges | Privileges::GRANT_OPTION.when(self.take("WITH GRANT OPTION"));
+        self.account_statement(AccountStatement::Grant {
+            privileges: Clause::list(object, privileges),
+            users,
+        })
     }
 
     /// The rest of REVOKE.
-    pub(super) fn revoke(&mut self) -> Result<AccountStatement, SqlError> {
-        if self.take("if exists") {
-            return Err(SqlError::not_supported("REVOKE IF EXISTS"));
-        }
-        let start = self.at;
-        let is_everything = self.take_all() && self.take_sign(&Token::Comma) && self.take("grant option");
-        let privileges = if is_everything {
+    pub(super) fn revoke(&mut self) -> Parse<Syntax> {
+        self.refuse(&["IF EXISTS"], "REVOKE IF EXISTS")?;
+        let privileges = if self.take_any(&["ALL PRIVILEGES , GRANT OPTION", "ALL , GRANT OPTION"]) {
             Clause::everything()
         } else {
-            self.at = start;
             let (object, privileges) = self.privileges_on()?;
             Clause::list(object, privileges)
         };
-        self.expect("from")?;
-        Ok(AccountStatement::Revoke { privileges, users: self.list(Self::who)? })
+        self.expect("FROM")?;
+        let users = self.accounts()?;
+        self.account_statement(AccountStatement::Revoke { privileges, users })
     }
 
-    fn take_all(&mut self) -> bool {
-        self.take("all privileges") || self.take("all")
-    }
-
-    fn privileges_on(&mut self) -> Result<(Object, Privileges), SqlError> {
-        let listed = if self.take_all() { None } else { Some(self.list(Self::privilege)?) };
-        self.expect("on")?;
-        let object = self.object()?;
+    fn privileges_on(&mut self) -> Parse<(Object, Privileges)> {
+        let listed =
+            if self.take_any(&["ALL PRIVILEGES", "ALL"]) { None } else { Some(self.list(Self::privilege)?) };
+        if listed.is_some() {
+            self.refuse(&["TO", "FROM"], "roles")?;
+        }
+        self.expect("ON")?;
+        let object = self.granted_object()?;
         let all = object.level.all();
         let privileges = listed.map_or(all, |listed| listed.into_iter().fold(Privileges::NONE, |a, b| a | b));
         match object.level {
@@ -64,36 +61,32 @@ impl Words<'_> {
     }
 
     fn privilege(&mut self) -> Result<Privileges, SqlError> {
-        if self.take("usage") {
+        if self.take("USAGE") {
             return Ok(Privileges::NONE);
         }
         // CREATE VIEW must be tried before CREATE.
         let mut longest_first = Privilege::LIST.to_vec();
         longest_first.sort_by_key(|privilege| std::cmp::Reverse(privilege.name().len()));
         let found = longest_first.into_iter().find(|privilege| self.take(privilege.name()));
-        match (found, self.peek()) {
-            (Some(_), Some(Token::LParen)) => Err(SqlError::not_supported("column privileges; use a view")),
-            (Some(privilege), _) => Ok(privilege.into()),
-            (None, Some(name @ (Token::Word(_) | Token::SingleQuotedString(_)))) => {
+        match found {
+            Some(_) if self.is("(") => Err(SqlError::not_supported("column privileges; use a view")),
+            Some(privilege) => Ok(privilege.into()),
+            None if self.is_name() || self.is_string() => {
+                let name = self.value();
                 Err(SqlError::not_supported(format_args!("roles, proxies and dynamic privileges ({name})")))
             }
-            (None, _) => Err(self.wanted("a privilege")),
+            None => Err(self.wanted("a privilege")),
         }
     }
 
-    fn object(&mut self) -> Result<Object, SqlError> {
-        let level = if self.take("procedure") {
-            Level::Procedure
-        } else if self.take("function") {
-            Level::Function
-        } else {
-            self.take("table");
-            Level::Table
-        };
+    fn granted_object(&mut self) -> Parse<Object> {
+        let levels =
+            [("PROCEDURE", Level::Procedure), ("FUNCTION", Level::Function), ("TABLE", Level::Table)];
+        let level = self.choose(&levels).unwrap_or(Level::Table);
         let first = self.name_or_star()?;
-        let (database, name) = match (first, self.take_sign(&Token::Period)) {
+        let (database, name) = match (first, self.take(".")) {
             (name, false) => (String::new(), name),
-            (None, true) if level == Level::Table && self.take_sign(&Token::Mul) => {
+            (None, true) if level == Level::Table && self.take("*") => {
                 return Ok(Object::GLOBAL);
             }
             (None, true) => return Err(self.wanted("*")),
@@ -112,13 +105,10 @@ impl Words<'_> {
 
     /// A name, or `None` for `*`.
     fn name_or_star(&mut self) -> Result<Option<String>, SqlError> {
-        let name = match self.peek() {
-            Some(Token::Mul) => None,
-            Some(Token::Word(word)) => Some(word.value.clone()),
-            _ => return Err(self.wanted("*.*, `database`.* or `database`.`table`")),
-        };
-        self.at += 1;
-        Ok(name)
+        if self.take("*") {
+            return Ok(None);
+        }
+        self.name().map(Some).map_err(|_| self.wanted("*.*, `database`.* or `database`.`table`"))
     }
 }
 

@@ -2,12 +2,7 @@
 
 use std::time::Duration;
 
-use sqlparser::{keywords::Keyword, tokenizer::Token};
-
-use super::{
-    lexer::{is_name_byte, keyword, tokenize},
-    offsets,
-};
+use super::{Scanner, lexer::is_name_byte};
 
 const NAME: &str = "MAX_EXECUTION_TIME";
 /// The start of the hint as [`keep`] writes it.
@@ -37,13 +32,12 @@ pub fn max_execution_time(query: &str) -> Option<Duration> {
     if !query.contains('+') || !query.contains(PREFIX) {
         return None;
     }
-    let tokens = tokenize(query).ok()?;
     let mut depth = 0;
-    let select = tokens.iter().skip_while(|token| token.token == Token::LParen).find(|token| {
-        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
-        depth == 0 && keyword(&token.token) == Keyword::SELECT
+    let select = Scanner::of(query).tokens().skip_while(|token| token.is("(")).find(|token| {
+        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+        depth == 0 && token.is("SELECT")
     })?;
-    let (digits, _) = query[offsets(query)(select.span.end)..].strip_prefix(PREFIX)?.split_once(')')?;
+    let (digits, _) = query[select.end..].strip_prefix(PREFIX)?.split_once(')')?;
     digits.parse::<u32>().ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.into()))
 }
 

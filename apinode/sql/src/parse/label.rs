@@ -1,63 +1,11 @@
 //! The labels that MySQL gives to selected expressions without an alias.
 
-use sqlparser::{
-    ast::{Expr, UnaryOperator, Value},
-    keywords::Keyword,
-    tokenizer::{Location, Token, TokenWithSpan},
-};
+use sqlparser::ast::{Expr, UnaryOperator, Value};
 
-use super::{
-    lexer::{keyword, tokenize},
-    offsets,
-};
+use super::{Scanner, lexer::Kind};
 
 /// The length of a generated label, in bytes.
 const LABEL_MAX: usize = 255;
-
-/// For each SELECT of a statement, its location and the source text of its items.
-pub(super) fn select_lists(text: &str, tokens: &[TokenWithSpan]) -> Vec<(Location, Vec<String>)> {
-    let mut offset = offsets(text);
-    let selects = tokens.iter().enumerate().filter(|(_, token)| keyword(&token.token) == Keyword::SELECT);
-    let list = |(at, select): (usize, &TokenWithSpan)| {
-        offset(select.span.start);
-        (select.span.start, items(text, &tokens[at + 1..], offset.clone()))
-    };
-    selects.map(list).collect()
-}
-
-fn items(text: &str, tokens: &[TokenWithSpan], mut offset: impl FnMut(Location) -> usize) -> Vec<String> {
-    use Keyword::*;
-    const MODIFIERS: [Keyword; 10] = [
-        ALL,
-        DISTINCT,
-        DISTINCTROW,
-        HIGH_PRIORITY,
-        STRAIGHT_JOIN,
-        SQL_SMALL_RESULT,
-        SQL_BIG_RESULT,
-        SQL_BUFFER_RESULT,
-        SQL_NO_CACHE,
-        SQL_CALC_FOUND_ROWS,
-    ];
-    const ENDS: [Keyword; 13] =
-        [FROM, WHERE, LIMIT, ORDER, FOR, UNION, EXCEPT, INTERSECT, GROUP, HAVING, WINDOW, INTO, ON];
-    let (mut ranges, mut current, mut depth) = (Vec::new(), None, 0);
-    for token in tokens.iter().skip_while(|token| MODIFIERS.contains(&keyword(&token.token))) {
-        match &token.token {
-            Token::Comma if depth == 0 => {
-                ranges.extend(current.take());
-                continue;
-            }
-            end if depth == 0 && (*end == Token::RParen || ENDS.contains(&keyword(end))) => break,
-            Token::LParen => depth += 1,
-            Token::RParen => depth -= 1,
-            _ => {}
-        }
-        let start = offset(token.span.start);
-        current.get_or_insert(start..start).end = offset(token.span.end);
-    }
-    ranges.into_iter().chain(current).map(|range| shortened(&text[range])).collect()
-}
 
 /// The label of an expression with this source text. Columns and literals name themselves, whatever parentheses surround them.
 pub(super) fn label(expr: &Expr, source: &str) -> String {
@@ -86,15 +34,12 @@ pub(super) fn label(expr: &Expr, source: &str) -> String {
 
 /// Adjacent strings are named after the first.
 fn first_string(source: &str) -> Option<String> {
-    tokenize(source).ok()?.into_iter().find_map(|token| match token.token {
-        Token::SingleQuotedString(text)
-        | Token::DoubleQuotedString(text)
-        | Token::NationalStringLiteral(text) => Some(text),
-        _ => None,
-    })
+    let mut tokens = Scanner::of(source).tokens();
+    tokens.find(|token| matches!(token.kind, Kind::String | Kind::NationalString)).map(|token| token.value())
 }
 
 /// Labels are utf8mb3.
-fn shortened(text: &str) -> String {
-    text[..text.floor_char_boundary(LABEL_MAX)].replace(|character| character > '\u{ffff}', "?")
+pub(super) fn shortened(text: &str) -> String {
+    let text = &text[..text.floor_char_boundary(LABEL_MAX)];
+    if text.is_ascii() { text.to_owned() } else { text.replace(|character| character > '\u{ffff}', "?") }
 }

@@ -1,13 +1,7 @@
 //! PREPARE, EXECUTE and DEALLOCATE PREPARE, which the session handles without binding them.
 
-use sqlparser::tokenizer::Token;
-
-use super::{
-    lexer::{is_name_byte, is_word, tokenize},
-    rewrite::user_variable,
-    syntax_error,
-};
-use crate::error::SqlError;
+use super::{Parser, Scanner, lexer::Kind};
+use crate::{error::SqlError, sql_mode::SqlMode};
 
 /// A statement about a prepared statement with a name.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,11 +27,7 @@ pub enum Action {
 
 /// Whether a statement is one of these.
 pub fn is_named(text: &str) -> bool {
-    let mut words = text.as_bytes().split(|byte| !is_name_byte(*byte)).filter(|word| !word.is_empty());
-    let first = words.next().unwrap_or_default();
-    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-    ["prepare", "execute", "deallocate"].iter().any(|verb| is(first, verb))
-        || is(first, "drop") && words.next().is_some_and(|second| is(second, "prepare"))
+    Scanner::of(text).is_any(&["PREPARE", "EXECUTE", "DEALLOCATE", "DROP PREPARE"])
 }
 
 /// Parses a statement for which [`is_named`] holds.
@@ -45,35 +35,20 @@ pub fn is_named(text: &str) -> bool {
 /// # Errors
 /// 1064.
 pub fn parse(text: &str) -> Result<Named, SqlError> {
-    let tokens: Vec<Token> = tokenize(text)?.into_iter().map(|token| token.token).collect();
-    let variable =
-        |item: &[Token]| if let [token] = item { user_variable(token).map(str::to_owned) } else { None };
-    let (name, action) = match &tokens[..] {
-        [verb, name, from, source @ ..] if is_word(verb, "prepare") && is_word(from, "from") => {
-            match source {
-                [Token::SingleQuotedString(text) | Token::DoubleQuotedString(text)] => {
-                    (name, Some(Action::Prepare(text.clone())))
-                }
-                other => (name, variable(other).map(Action::PrepareVariable)),
+    let mut parser = Parser::new(Scanner::of(text).limited(), SqlMode::default());
+    let variable = |parser: &mut Parser<'_>| Ok(parser.user_variable()?.value.split_off(1));
+    let verb = parser.expect_one(&["PREPARE", "EXECUTE", "DEALLOCATE PREPARE", "DROP PREPARE"])?;
+    let name = parser.name()?;
+    let action = match verb {
+        "PREPARE" => {
+            parser.expect("FROM")?;
+            match parser.kind {
+                Kind::UserVariable => Action::PrepareVariable(variable(&mut parser)?),
+                _ => Action::Prepare(parser.string()?),
             }
         }
-        [verb, name] if is_word(verb, "execute") => (name, Some(Action::Execute(Vec::new()))),
-        [verb, name, using, list @ ..] if is_word(verb, "execute") && is_word(using, "using") => {
-            let variables: Option<Vec<String>> =
-                list.split(|token| *token == Token::Comma).map(variable).collect();
-            (name, variables.map(Action::Execute))
-        }
-        [verb, prepare, name]
-            if (is_word(verb, "deallocate") || is_word(verb, "drop")) && is_word(prepare, "prepare") =>
-        {
-            (name, Some(Action::Deallocate))
-        }
-        _ => (&Token::EOF, None),
+        "EXECUTE" => Action::Execute(parser.list_after("USING", variable)?),
+        _ => Action::Deallocate,
     };
-    match (name, action) {
-        (Token::Word(name), Some(action)) => Ok(Named { name: name.value.clone(), action }),
-        _ => Err(syntax_error(
-            "Expected: PREPARE name FROM 'text', EXECUTE name [USING @variable, …] or DEALLOCATE PREPARE name",
-        )),
-    }
+    parser.expect_end().map(|()| Named { name, action })
 }

@@ -1,29 +1,34 @@
-//! The operands of expressions: literals, names, calls and parentheses.
+//! The operands of expressions: literals, names, variables and CASE.
 
-use sqlparser::{
-    ast::{self, BinaryOperator, DataType, Expr, Ident, TimezoneInfo, Value},
-    keywords::Keyword,
-    parser::{Parser, ParserError},
-    tokenizer::Token,
+use sqlparser::ast::{
+    self, BinaryOperator, DataType, Expr, Ident, TimezoneInfo, Value, ValueWithSpan,
+    helpers::attached_token::AttachedToken,
 };
 
-use super::{
-    lexer::{is_word, keyword},
-    special,
-};
-use crate::charset;
+use super::{Parse, Parser, call::function, lexer::Kind};
+use crate::{charset, error::SqlError};
 
 /// Functions that need no parentheses.
 const NILADIC: [&str; 9] = [
-    "current_date",
-    "current_time",
-    "current_timestamp",
-    "current_user",
-    "localtime",
-    "localtimestamp",
-    "utc_date",
-    "utc_time",
-    "utc_timestamp",
+    "CURRENT_DATE",
+    "CURRENT_TIME",
+    "CURRENT_TIMESTAMP",
+    "CURRENT_USER",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+    "UTC_DATE",
+    "UTC_TIME",
+    "UTC_TIMESTAMP",
+];
+
+/// The reserved words that cannot name a column in an expression.
+const NO_OPERANDS: [&str; 7] = ["NOT", "AND", "OR", "XOR", "SELECT", "FROM", "WHERE"];
+
+/// The keywords of date and time literals, with their ODBC escapes.
+const TEMPORAL: [(&str, &str, DataType); 3] = [
+    ("DATE", "D", DataType::Date),
+    ("TIME", "T", DataType::Time(None, TimezoneInfo::None)),
+    ("TIMESTAMP", "TS", DataType::Timestamp(None, TimezoneInfo::None)),
 ];
 
 /// Whether the word names the character set of the literal after it, as `_utf8mb4` does.
@@ -31,218 +36,160 @@ pub(super) fn is_introducer(word: &[u8]) -> bool {
     word.strip_prefix(b"_").is_some_and(charset::exists)
 }
 
-/// Whether the token is a function call by itself, as `CURRENT_DATE` is.
-fn is_niladic(token: &Token) -> bool {
-    NILADIC.iter().any(|name| is_word(token, name))
-}
-
-/// Whether the token is a string in single or double quotes.
-fn is_string(token: &Token) -> bool {
-    matches!(token, Token::SingleQuotedString(_) | Token::DoubleQuotedString(_))
-}
-
-/// Reads one operand.
-pub(super) fn operand(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
-    let [first, second] = parser.peek_tokens_ref().map(|token| &token.token);
-    let word = match first {
-        Token::Word(word) => word,
-        Token::LParen => return parenthesized(parser),
-        Token::LBrace => return odbc_escape(parser),
-        _ => return literal(parser),
-    };
-    match word.keyword {
-        Keyword::NULL | Keyword::TRUE | Keyword::FALSE => parser.parse_value().map(Expr::Value),
-        Keyword::NOT
-        | Keyword::AND
-        | Keyword::OR
-        | Keyword::XOR
-        | Keyword::SELECT
-        | Keyword::FROM
-        | Keyword::WHERE => parser.expected("an expression", parser.peek_token()),
-        Keyword::CASE => {
-            parser.advance_token();
-            parser.parse_case_expr()
-        }
-        Keyword::DATE | Keyword::TIME | Keyword::TIMESTAMP if is_string(second) => {
-            let data_type = parser.parse_data_type()?;
-            temporal_literal(parser, data_type)
-        }
-        _ if *second == Token::LParen => function(parser),
-        _ if is_niladic(first) => {
-            let name = parser.parse_identifier()?;
-            parser.parse_time_functions(name.into())
-        }
-        _ if word.quote_style.is_none()
-            && is_introducer(word.value.as_bytes())
-            && (is_string(second)
-                || matches!(
-                    second,
-                    Token::HexStringLiteral(_) | Token::SingleQuotedByteStringLiteral(_)
-                )) =>
-        {
-            Ok(Expr::Prefixed { prefix: parser.parse_identifier()?, value: Box::new(literal(parser)?) })
-        }
-        _ => name(parser),
-    }
-}
-
-/// A number, placeholder or string. Adjacent strings are one.
-fn literal(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
-    let token = parser.next_token();
-    let mut joined = |mut text: String| {
-        while let Token::SingleQuotedString(more) | Token::DoubleQuotedString(more) =
-            &parser.peek_token_ref().token
-        {
-            text.push_str(more);
-            parser.advance_token();
-        }
-        text
-    };
-    let value = match token.token {
-        Token::Number(text, long) => Value::Number(text, long),
-        Token::Placeholder(text) => Value::Placeholder(text),
-        Token::SingleQuotedByteStringLiteral(digits) => Value::SingleQuotedByteStringLiteral(digits),
-        Token::HexStringLiteral(digits) => Value::HexStringLiteral(digits),
-        Token::SingleQuotedString(text) => Value::SingleQuotedString(joined(text)),
-        Token::DoubleQuotedString(text) => Value::DoubleQuotedString(joined(text)),
-        Token::NationalStringLiteral(text) => Value::NationalStringLiteral(joined(text)),
-        _ => return parser.expected("an expression", token),
-    };
-    Ok(Expr::Value(value.with_span(token.span)))
-}
-
-fn temporal_literal(parser: &mut Parser<'_>, data_type: DataType) -> Result<Expr, ParserError> {
-    Ok(Expr::TypedString(ast::TypedString {
-        data_type,
-        value: parser.parse_value()?,
-        uses_odbc_syntax: false,
-    }))
-}
-
-/// A column or variable, and a JSON path after it.
-fn name(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
-    let mut parts = vec![parser.parse_identifier()?];
-    while parser.consume_token(&Token::Period) {
-        parts.push(parser.parse_identifier()?);
-    }
-    if let [scope, name] = &parts[..]
-        && scope.quote_style.is_none()
-        && scope.value.starts_with("@@")
-    {
-        return Ok(Expr::Identifier(Ident::new(format!("{}.{}", scope.value, name.value))));
-    }
-    if parser.peek_token_ref().token == Token::LParen {
-        return parser.parse_function(parts.into());
-    }
-    let name =
-        if parts.len() == 1 { Expr::Identifier(parts.remove(0)) } else { Expr::CompoundIdentifier(parts) };
-    let op = match parser.peek_token_ref().token {
-        Token::Arrow => BinaryOperator::Arrow,
-        Token::LongArrow => BinaryOperator::LongArrow,
-        _ => return Ok(name),
-    };
-    parser.advance_token();
-    Ok(Expr::BinaryOp { left: Box::new(name), op, right: Box::new(literal(parser)?) })
-}
-
-/// A word with a parenthesis after it.
-fn function(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
-    let word = keyword(&parser.peek_token_ref().token);
-    if matches!(word, Keyword::SUBSTR | Keyword::SUBSTRING) {
-        return parser.parse_substring();
-    }
-    let name = parser.parse_identifier()?;
-    match word {
-        Keyword::CAST => special::cast(parser),
-        Keyword::CHAR => special::char(parser),
-        _ if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("json_value") => {
-            special::json_value(parser)
-        }
-        Keyword::CONVERT => parser.parse_convert_expr(false),
-        Keyword::EXISTS => parser.parse_exists_expr(false),
-        Keyword::EXTRACT => parser.parse_extract_expr(),
-        Keyword::CEIL | Keyword::FLOOR => parser.parse_ceil_floor_expr(word == Keyword::CEIL),
-        Keyword::MATCH => parser.parse_match_against(),
-        Keyword::TRIM => trim(parser),
-        Keyword::ROW => match parenthesized(parser)? {
-            row @ Expr::Tuple(_) => Ok(row),
-            _ => parser.expected_ref("two or more values in ROW()", parser.get_current_token()),
-        },
-        _ => parser.parse_function(name.into()),
-    }
-}
-
-/// `sqlparser` lacks the form `TRIM(LEADING FROM text)`.
-fn trim(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
-    let [_, side, from] = parser.peek_tokens_ref().map(|token| keyword(&token.token));
-    if !matches!((side, from), (Keyword::BOTH | Keyword::LEADING | Keyword::TRAILING, Keyword::FROM)) {
-        return parser.parse_trim_expr();
-    }
-    parser.expect_token(&Token::LParen)?;
-    let trim_where = Some(parser.parse_trim_where()?);
-    parser.expect_keyword_is(Keyword::FROM)?;
-    let expr = Box::new(parser.parse_expr()?);
-    parser.expect_token(&Token::RParen)?;
-    Ok(Expr::Trim { expr, trim_where, trim_what: None, trim_characters: None })
-}
-
-/// A subquery, a row, or one expression.
-fn parenthesized(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
-    parser.expect_token(&Token::LParen)?;
-    let expr = if at_query(parser) {
-        Expr::Subquery(parser.parse_query()?)
-    } else {
-        let mut list = parser.parse_comma_separated(Parser::parse_expr)?;
-        if list.len() == 1 { Expr::Nested(Box::new(list.remove(0))) } else { Expr::Tuple(list) }
-    };
-    parser.expect_token(&Token::RParen)?;
-    Ok(expr)
-}
-
-/// Whether a query comes next. One that starts with a parenthesis is recognized by the word after the matching one.
-fn at_query(parser: &Parser<'_>) -> bool {
-    use Keyword::{EXCEPT, INTERSECT, LIMIT, ORDER, SELECT, UNION, WITH};
-    let mut tokens = (parser.index()..).map(|index| &parser.token_at(index).token);
-    let mut open = 0;
-    for token in tokens.by_ref() {
-        match token {
-            Token::LParen => open += 1,
-            _ if open == 0 => return matches!(keyword(token), SELECT | WITH),
-            Token::RParen if open == 1 => break,
-            Token::RParen => open -= 1,
-            Token::EOF => return false,
-            _ => {}
+impl Parser<'_> {
+    pub(super) fn operand(&mut self) -> Parse<Expr> {
+        let kind = self.kind;
+        match kind {
+            Kind::Word if self.is_any(&["NULL", "TRUE", "FALSE"]) => self.literal().map(Expr::Value),
+            Kind::Word if self.is_any(&NO_OPERANDS) => Err(self.wanted("an expression")),
+            Kind::Word if self.take("CASE") => self.case(),
+            Kind::Word | Kind::Qualified | Kind::QuotedName => self.named_operand(),
+            Kind::UserVariable => {
+                self.user_variable().and_then(|name| self.json_path(Expr::Identifier(name)))
+            }
+            Kind::SystemVariable => {
+                let (span, mut name) = (self.span(), format!("@@{}", self.take_value()));
+                while self.take(".") {
+                    name.extend([".", &self.name_or_string()?]);
+                }
+                Ok(Expr::Identifier(Ident::with_span(span, name)))
+            }
+            Kind::Sign if self.take("{") => self.odbc_escape(),
+            _ => self.literal().map(Expr::Value),
         }
     }
-    tokens.next().is_some_and(|next| matches!(keyword(next), UNION | EXCEPT | INTERSECT | ORDER | LIMIT))
-}
 
-/// `{d '2024-01-01'}` is a date literal; `{fn f(x)}` is the expression inside.
-fn odbc_escape(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
-    parser.expect_token(&Token::LBrace)?;
-    let kind = parser.parse_identifier()?;
-    let expr = match (kind.value.as_str(), is_string(&parser.peek_token_ref().token)) {
-        ("d", true) => temporal_literal(parser, DataType::Date),
-        ("t", true) => temporal_literal(parser, DataType::Time(None, TimezoneInfo::None)),
-        ("ts", true) => temporal_literal(parser, DataType::Timestamp(None, TimezoneInfo::None)),
-        _ => parser.parse_expr(),
-    }?;
-    parser.expect_token(&Token::RBrace)?;
-    Ok(expr)
-}
+    /// A number, string, placeholder, NULL, TRUE or FALSE. Adjacent strings are one.
+    pub(super) fn literal(&mut self) -> Parse<ValueWithSpan> {
+        let (kind, mut span) = (self.kind, self.span());
+        let value = match kind {
+            Kind::Number => Value::Number(self.take_value(), false),
+            Kind::Hex => Value::HexStringLiteral(self.take_value()),
+            // A bit literal carries hexadecimal digits too.
+            Kind::Bits => Value::SingleQuotedByteStringLiteral(self.take_value()),
+            Kind::String | Kind::NationalString => {
+                let (first, mut text) = (self.token()[0], self.take_value());
+                while self.is_string() {
+                    span.end = self.span().end;
+                    text += &self.take_value();
+                }
+                match first {
+                    b'\'' => Value::SingleQuotedString(text),
+                    b'"' => Value::DoubleQuotedString(text),
+                    _ => Value::NationalStringLiteral(text),
+                }
+            }
+            _ if self.take("?") => {
+                self.parsed.placeholders.push(span.start);
+                Value::Placeholder("?".to_owned())
+            }
+            _ if self.take("NULL") => Value::Null,
+            _ if self.take("TRUE") => Value::Boolean(true),
+            _ if self.take("FALSE") => Value::Boolean(false),
+            _ => return Err(self.wanted("an expression")),
+        };
+        Ok(value.with_span(span))
+    }
 
-/// A call of the named function.
-pub(super) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
-    let args = arguments.into_iter().map(|argument| ast::FunctionArg::Unnamed(argument.into())).collect();
-    let list = ast::FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() };
-    Expr::Function(ast::Function {
-        name: Ident::new(name).into(),
-        uses_odbc_syntax: false,
-        parameters: ast::FunctionArguments::None,
-        args: ast::FunctionArguments::List(list),
-        filter: None,
-        null_treatment: None,
-        over: None,
-        within_group: Vec::new(),
-    })
+    /// `@name`, as a name that includes the sign.
+    pub(super) fn user_variable(&mut self) -> Parse<Ident> {
+        if self.kind != Kind::UserVariable {
+            return Err(self.wanted("a user variable"));
+        }
+        let (span, name) = (self.span(), self.take_value());
+        if name.is_empty() || name.starts_with('@') {
+            return Err(SqlError::not_supported("a user variable whose name is empty or starts with @"));
+        }
+        let is_field =
+            !self.field_variables.is_empty() && self.field_variables.contains(&name.to_lowercase());
+        Ok(Ident { value: format!("@{name}"), quote_style: is_field.then_some('`'), span })
+    }
+
+    /// A column, a call, or a literal that begins with a word.
+    fn named_operand(&mut self) -> Parse<Expr> {
+        let (word, name) = (self.scanner, self.ident()?);
+        match self.kind {
+            Kind::Sign if self.is("(") => self.call(word, name),
+            Kind::Sign if self.is(".") => {
+                let mut parts = vec![name];
+                parts.extend(
+                    std::iter::from_fn(|| self.take(".").then(|| self.ident())).collect::<Parse<Vec<_>>>()?,
+                );
+                match self.is("(") {
+                    true => self.ordinary_call(parts.into()),
+                    false => self.json_path(Expr::CompoundIdentifier(parts)),
+                }
+            }
+            Kind::String
+                if let Some((.., data_type)) = TEMPORAL.iter().find(|(keyword, ..)| word.is(keyword)) =>
+            {
+                self.temporal_literal(data_type.clone())
+            }
+            Kind::String | Kind::Hex | Kind::Bits
+                if word.kind == Kind::Word && is_introducer(word.token()) =>
+            {
+                Ok(Expr::Prefixed { prefix: name, value: Box::new(Expr::Value(self.literal()?)) })
+            }
+            _ if word.is_any(&NILADIC) => {
+                Ok(Expr::Function(function(name.into(), ast::FunctionArguments::None)))
+            }
+            Kind::Word | Kind::Qualified | Kind::QuotedName if word.is("MATCH") && self.has_against() => {
+                Err(SqlError::not_supported("MATCH … AGAINST"))
+            }
+            _ => self.json_path(Expr::Identifier(name)),
+        }
+    }
+
+    /// Whether AGAINST follows a list of columns.
+    fn has_against(&self) -> bool {
+        let mut list = self.tokens().take_while(|token| token.is_name() || token.is_any(&[",", "."]));
+        list.any(|token| token.is("AGAINST ("))
+    }
+
+    /// `[-> path | ->> path]` after a column.
+    fn json_path(&mut self, column: Expr) -> Parse<Expr> {
+        match self.choose(&[("->", BinaryOperator::Arrow), ("->>", BinaryOperator::LongArrow)]) {
+            Some(op) => Ok(Expr::BinaryOp {
+                left: Box::new(column),
+                op,
+                right: Box::new(Expr::Value(self.literal()?)),
+            }),
+            None => Ok(column),
+        }
+    }
+
+    fn temporal_literal(&mut self, data_type: DataType) -> Parse<Expr> {
+        let value = ValueWithSpan { span: self.span(), value: Value::SingleQuotedString(self.string()?) };
+        Ok(Expr::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }))
+    }
+
+    /// The rest of `{word expression}`, which ODBC and JDBC drivers pass on. The word matters only before a date or time.
+    fn odbc_escape(&mut self) -> Parse<Expr> {
+        let word = self.scanner;
+        self.name()?;
+        let inner = match TEMPORAL.iter().find(|(_, escape, _)| word.is(escape) && self.is_string()) {
+            Some((.., data_type)) => {
+                let literal = self.temporal_literal(data_type.clone())?;
+                self.expr_after(literal)?
+            }
+            None => self.expr_or_query()?,
+        };
+        self.expect("}").map(|()| Expr::Nested(Box::new(inner)))
+    }
+
+    /// The rest of `CASE [value] WHEN … THEN … [ELSE …] END`.
+    fn case(&mut self) -> Parse<Expr> {
+        let operand = if self.is("WHEN") { None } else { Some(self.boxed_expr()?) };
+        let mut conditions = Vec::new();
+        self.expect("WHEN")?;
+        while conditions.is_empty() || self.take("WHEN") {
+            let condition = self.expr()?;
+            self.expect("THEN")?;
+            conditions.push(ast::CaseWhen { condition, result: self.expr()? });
+        }
+        let else_result = self.after("ELSE", Self::boxed_expr)?;
+        self.expect("END")?;
+        let (case_token, end_token) = (AttachedToken::empty(), AttachedToken::empty());
+        Ok(Expr::Case { case_token, end_token, operand, conditions, else_result })
+    }
 }

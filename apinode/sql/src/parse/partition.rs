@@ -1,8 +1,6 @@
-//! The PARTITION BY clause of a table, which `sqlparser` lacks.
+//! The PARTITION BY clause of a table.
 
-use sqlparser::tokenizer::{Token, TokenWithSpan};
-
-use super::{lexer::is_word, syntax_error};
+use super::{Parse, Parser};
 use crate::error::SqlError;
 
 /// PARTITION BY KEY or HASH.
@@ -14,52 +12,24 @@ pub struct Partitioning {
     pub is_hash: bool,
 }
 
-/// Removes the clause from the end of a statement. The number after PARTITIONS is dropped: the cluster decides it.
-pub(super) fn take_partitioning(tokens: &mut Vec<TokenWithSpan>) -> Result<Option<Partitioning>, SqlError> {
-    let mut depth = 0usize;
-    let start = tokens.windows(2).position(|pair| {
-        match pair[0].token {
-            Token::LParen => depth += 1,
-            Token::RParen => depth = depth.saturating_sub(1),
-            _ => {}
+impl Parser<'_> {
+    /// `[PARTITION BY {KEY ([column, …]) | HASH (column)} [PARTITIONS count]]`. The cluster decides the count.
+    pub(super) fn partition_by(&mut self) -> Parse<()> {
+        if !self.take("PARTITION BY") {
+            return Ok(());
         }
-        depth == 0 && is_word(&pair[0].token, "partition") && is_word(&pair[1].token, "by")
-    });
-    let Some(start) = start else { return Ok(None) };
-    let clause: Vec<Token> = tokens.drain(start..).skip(2).map(|token| token.token).collect();
-    let (method, list, rest) = match &clause[..] {
-        [method, ..] if !is_word(method, "key") && !is_word(method, "hash") => {
-            return Err(SqlError::not_supported(format_args!(
-                "PARTITION BY {}",
-                method.to_string().to_uppercase()
-            )));
+        self.refuse_named("PARTITION BY ", &["LINEAR", "RANGE", "LIST", "KEY ALGORITHM"])?;
+        let is_hash = self.expect_one(&["KEY", "HASH"])? == "HASH";
+        if is_hash && self.is("(") && !(self.advanced().is_name() && self.advanced().advanced().is(")")) {
+            return Err(SqlError::not_supported("PARTITION BY HASH of anything but one column"));
         }
-        [method, Token::LParen, rest @ ..]
-            if let Some(end) = rest.iter().position(|token| *token == Token::RParen) =>
-        {
-            (method, &rest[..end], &rest[end + 1..])
-        }
-        _ => return Err(syntax_error("Expected: KEY (columns) or HASH (column) after PARTITION BY")),
-    };
-    let name = |item: &[Token]| if let [Token::Word(word)] = item { Some(word.value.clone()) } else { None };
-    let items = list.split(|token| *token == Token::Comma).filter(|_| !list.is_empty());
-    let is_hash = is_word(method, "hash");
-    let columns = match items.map(name).collect::<Option<Vec<_>>>() {
-        Some(columns) if !is_hash || columns.len() == 1 => columns,
-        _ if is_hash => return Err(SqlError::not_supported("PARTITION BY HASH of anything but one column")),
-        _ => return Err(syntax_error("Expected: a list of columns after PARTITION BY KEY")),
-    };
-    match rest {
-        [] => {}
-        [word, Token::Number(..)] if is_word(word, "partitions") => {}
-        [.., last] => {
-            return Err(SqlError::not_supported(format_args!(
-                "{} … {last} after PARTITION BY {method}",
-                rest[0]
-            )));
-        }
+        let columns = self.parenthesized_items(|parser| parser.name())?;
+        self.after("PARTITIONS", Self::literal)?;
+        self.refuse(&["SUBPARTITION"], "SUBPARTITION BY")?;
+        self.refuse(&["( PARTITION"], "definitions of single partitions")?;
+        self.parsed.partition_by = Some(Partitioning { columns, is_hash });
+        Ok(())
     }
-    Ok(Some(Partitioning { columns, is_hash }))
 }
 
 #[cfg(test)]
@@ -67,7 +37,7 @@ mod tests {
     use crate::parse::parse;
 
     #[test]
-    fn the_clause_is_taken_out() {
+    fn the_clause_names_columns_of_a_key_or_hash() {
         let by = |clause: &str| {
             let parsed = parse(&format!("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b)) {clause}"));
             let found = parsed.map_err(|error| error.number())?.partition_by;

@@ -25,6 +25,25 @@ impl From<SqlMode> for Quoting {
 }
 
 impl Quoting {
+    /// Whether this quote delimits a name instead of a string.
+    pub(super) fn quotes_name(self, quote: u8) -> bool {
+        quote == b'`' || quote == b'"' && self.ansi_quotes
+    }
+
+    /// The length of the string or quoted name at the start of `text`; `None` if it is not closed.
+    pub(super) fn length(self, text: &[u8]) -> Option<usize> {
+        if self == Quoting::default() { quoted_length(text) } else { self.copy(text, &mut Vec::new()) }
+    }
+
+    /// The value of a whole string or quoted name.
+    pub(super) fn value(self, text: &[u8]) -> Vec<u8> {
+        if self == Quoting::default() {
+            return unquote(text);
+        }
+        let mut plain = Vec::new();
+        self.copy(text, &mut plain).map(|_| unquote(&plain)).unwrap_or_default()
+    }
+
     /// Appends the string or quoted name at the start of `text`, written by the default rules. Returns its length in `text`, or `None`
     /// if it is not closed.
     pub(super) fn copy(self, text: &[u8], out: &mut Vec<u8>) -> Option<usize> {

@@ -3,7 +3,11 @@
 
 use std::sync::Arc;
 
-use super::lexer;
+use super::{
+    Scanner,
+    lexer::{self, Kind},
+    scanner::string,
+};
 use crate::{
     bind::{checked_number, number},
     charset::Charset,
@@ -38,9 +42,9 @@ enum Literal<'t> {
     Now(u8),
     Number(&'t str),
     /// A string with its quotes.
-    Text(&'t str),
+    Text(&'t [u8]),
     /// The same after `_binary`.
-    Bytes(&'t str),
+    Bytes(&'t [u8]),
     /// Hexadecimal digits.
     Digits(String),
     /// The same after `_binary`, which are never a number.
@@ -49,34 +53,18 @@ enum Literal<'t> {
 
 /// Takes the rows behind the first one out of an INSERT or REPLACE; `None` if there are none, or not of literals alone.
 pub fn cut(text: &str) -> Option<(String, PlainRows)> {
-    let mut scanner = Scanner { text, at: 0 };
-    scanner.find_values()?;
-    scanner.skip_group()?;
-    let first = scanner.at;
-    let (mut count, mut reads_clock) = (0, false);
-    while scanner.takes(b',') {
-        scanner.row(&mut |literal| reads_clock |= matches!(literal, Literal::Now(_)))?;
-        count += 1;
-    }
-    if count == 0 {
-        return None;
-    }
-    let rest = format!("{} {}", &text[..first], &text[scanner.at..]);
-    Some((
-        rest,
-        PlainRows { text: text[first..scanner.at].into(), count, reads_clock, ..PlainRows::default() },
-    ))
+    let mut scanner = Scanner::of(text);
+    (scanner.skip_past_values() && scanner.take("(") && scanner.skip_past_closing()).then_some(())?;
+    let (first, rows) = (scanner.passed, PlainRows::take(&mut scanner)?);
+    Some((format!("{} {}", &text[..first], &text[scanner.start..]), rows))
 }
 
 /// An INSERT or REPLACE of one row of literals with placeholders in their place, and what they were. Who writes values into the text
 /// sends another one each time; this stays the same, so it is parsed once.
 pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
-    let mut scanner = Scanner { text, at: 0 };
-    scanner.while_is(|byte| byte.is_ascii_whitespace());
-    let first = scanner.word();
-    (first.eq_ignore_ascii_case("insert") || first.eq_ignore_ascii_case("replace")).then_some(())?;
-    scanner.find_values()?;
-    let (mut template, mut values) = (format!("{} (", &text[..scanner.at]), Vec::new());
+    let mut scanner = Scanner::of(text);
+    (scanner.take_any(&["INSERT", "REPLACE"]) && scanner.skip_past_values()).then_some(())?;
+    let (mut template, mut values) = (format!("{} (", &text[..scanner.passed]), Vec::new());
     scanner.row(&mut |literal| match literal.datum() {
         // The binder decides whether a short hexadecimal literal is a number.
         _ if let Literal::Digits(digits) = &literal
@@ -92,9 +80,9 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
         None => template.push_str("DEFAULT,"),
     })?;
     template.pop();
-    let rest = &text[scanner.at..];
+    let rest = &text[scanner.passed..];
     let has_other_placeholders = || template.matches('?').count() > values.len() || rest.contains('?');
-    if scanner.takes(b',') || has_other_placeholders() {
+    if scanner.is(",") || has_other_placeholders() {
         return None;
     }
     template.push(')');
@@ -103,6 +91,20 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
 }
 
 impl PlainRows {
+    /// Passes `, (…), …` if all of those rows have only literals. They do not count against the limit on tokens.
+    pub(super) fn take(scanner: &mut Scanner<'_>) -> Option<PlainRows> {
+        let (mut ahead, mut count, mut reads_clock) = (*scanner, 0, false);
+        ahead.remaining = usize::MAX;
+        while ahead.take(",") {
+            ahead.row(&mut |literal| reads_clock |= matches!(literal, Literal::Now(_)))?;
+            count += 1;
+        }
+        let text = str::from_utf8(ahead.since(scanner.start)).ok().filter(|_| count > 0)?.into();
+        ahead.remaining = scanner.remaining;
+        *scanner = ahead;
+        Some(PlainRows { text, count, reads_clock, ..PlainRows::default() })
+    }
+
     /// Sets the types of the receiving columns, which decide whether a hexadecimal literal is a number, and the local time.
     pub(crate) fn bind(&mut self, types: Vec<SqlType>, charset: Charset, now: i64) {
         (self.types, self.charset, self.now) = (types, charset, now);
@@ -139,10 +141,10 @@ impl PlainRows {
 
     /// Their values, one row after the other; `None` is the column's default.
     pub fn iter(&self) -> impl Iterator<Item = Vec<Option<Datum>>> + '_ {
-        let mut scanner = Scanner { text: &self.text, at: 0 };
+        let mut scanner = Scanner::of(&self.text);
         std::iter::from_fn(move || {
             let mut row = Vec::new();
-            scanner.takes(b',').then_some(())?;
+            scanner.take(",").then_some(())?;
             scanner.row(&mut |literal| row.push(self.value(&literal, row.len())))?;
             Some(row)
         })
@@ -158,138 +160,72 @@ impl Literal<'_> {
             Literal::Digits(text) | Literal::BinaryDigits(text) => {
                 Datum::Binary(unhex(text).unwrap_or_default())
             }
-            Literal::Bytes(text) => Datum::Binary(lexer::unquote(text.as_bytes())),
-            Literal::Text(text) => {
-                Datum::Text(String::from_utf8(lexer::unquote(text.as_bytes())).unwrap_or_default())
-            }
+            Literal::Bytes(text) => Datum::Binary(lexer::unquote(text)),
+            Literal::Text(text) => Datum::Text(String::from_utf8(lexer::unquote(text)).unwrap_or_default()),
         })
     }
 }
 
-struct Scanner<'t> {
-    text: &'t str,
-    at: usize,
-}
-
 impl<'t> Scanner<'t> {
-    fn byte(&self, ahead: usize) -> Option<u8> {
-        self.text.as_bytes().get(self.at + ahead).copied()
-    }
-
-    fn while_is(&mut self, is: impl Fn(u8) -> bool) -> &'t str {
-        let rest = &self.text[self.at..];
-        let length = rest.bytes().position(|byte| !is(byte)).unwrap_or(rest.len());
-        self.at += length;
-        &rest[..length]
-    }
-
-    /// Steps over this sign, if it is the next one.
-    fn takes(&mut self, sign: u8) -> bool {
-        self.while_is(|byte| byte.is_ascii_whitespace());
-        let is = self.byte(0) == Some(sign);
-        self.at += usize::from(is);
-        is
-    }
-
-    /// Steps over what stands in quotes, of which the first one is next.
-    fn quoted(&mut self) -> Option<&'t str> {
-        let start = self.at;
-        self.at += lexer::quoted_length(&self.text.as_bytes()[start..])?;
-        Some(&self.text[start..self.at])
-    }
-
-    fn word(&mut self) -> &'t str {
-        self.while_is(lexer::is_name_byte)
-    }
-
-    /// Goes behind the word VALUES.
-    fn find_values(&mut self) -> Option<()> {
-        loop {
-            let word = self.word();
-            match word.to_ascii_lowercase().as_str() {
-                "values" | "value" => return Some(()),
-                "select" | "set" => return None,
-                "" => match self.byte(0)? {
-                    b'(' => self.skip_group()?,
-                    b'`' | b'\'' | b'"' => drop(self.quoted()?),
-                    _ => self.at += 1,
-                },
-                _ => {}
+    /// Passes the tokens up to the keyword VALUES of an INSERT, and that too. False if there is none.
+    fn skip_past_values(&mut self) -> bool {
+        while !self.take_any(&["VALUES", "VALUE"]) {
+            if self.is_at_end() || self.is_any(&["SELECT", "SET"]) {
+                return false;
+            }
+            if self.take("(") {
+                self.skip_past_closing();
+            } else {
+                self.advance();
             }
         }
-    }
-
-    /// Steps over what stands in parentheses.
-    fn skip_group(&mut self) -> Option<()> {
-        self.takes(b'(').then_some(())?;
-        let mut depth = 1;
-        while depth > 0 {
-            self.while_is(|byte| !matches!(byte, b'(' | b')' | b'\'' | b'"' | b'`'));
-            match self.byte(0)? {
-                b'(' => depth += 1,
-                b')' => depth -= 1,
-                _ => {
-                    self.quoted()?;
-                    continue;
-                }
-            }
-            self.at += 1;
-        }
-        Some(())
+        true
     }
 
     /// Reads a row of literals; `None` if it is none.
     fn row(&mut self, take: &mut dyn FnMut(Literal<'t>)) -> Option<()> {
-        self.takes(b'(').then_some(())?;
+        self.take("(").then_some(())?;
         loop {
-            take(self.literal()?);
-            if !self.takes(b',') {
-                return self.takes(b')').then_some(());
+            take(self.plain_literal()?);
+            if !self.take(",") {
+                return self.take(")").then_some(());
             }
         }
     }
 
-    fn literal(&mut self) -> Option<Literal<'t>> {
-        self.while_is(|byte| byte.is_ascii_whitespace());
-        let rest = &self.text[self.at..];
-        let sign = usize::from(rest.starts_with('-'));
-        if let Some(number) = lexer::number(&rest[sign..]) {
-            self.at += sign + number.len();
-            // The binder reports a number that is too large.
-            let fits = number.len() < 20 && !number.contains(['e', 'E']) || checked_number(number).is_some();
-            return fits.then(|| Literal::Number(&rest[..sign + number.len()]));
+    fn plain_literal(&mut self) -> Option<Literal<'t>> {
+        let start = self.start;
+        if self.take("-") && (self.kind != Kind::Number || self.start != self.passed) {
+            return None;
         }
-        if let Some(string) = self.string() {
-            return Some(string);
-        }
-        match self.word().to_ascii_lowercase().as_str() {
-            "null" => Some(Literal::Null),
-            "default" => Some(Literal::Default),
-            "now" | "current_timestamp" if self.takes(b'(') => {
-                let digits = self.while_is(|byte| byte.is_ascii_digit());
+        let kind = self.kind;
+        let literal = match kind {
+            Kind::Number => {
+                let number = str::from_utf8(&self.text()[start..self.end]).ok()?;
+                // The binder reports a number that is too large.
+                let is_small = self.token().len() < 20 && !self.token().iter().any(u8::is_ascii_alphabetic);
+                (is_small || checked_number(&string(self.token())).is_some())
+                    .then_some(Literal::Number(number))?
+            }
+            Kind::String => Literal::Text(self.token()),
+            Kind::Hex | Kind::Bits => Literal::Digits(self.value()),
+            _ if self.is("NULL") => Literal::Null,
+            _ if self.is("DEFAULT") => Literal::Default,
+            _ if self.take_any(&["NOW (", "CURRENT_TIMESTAMP ("]) => {
                 let digits =
-                    if digits.is_empty() { 0 } else { digits.parse().ok().filter(|digits| *digits <= 6)? };
-                self.takes(b')').then_some(Literal::Now(digits))
+                    if self.is(")") { 0 } else { self.integer().ok().filter(|digits| *digits <= 6)? };
+                self.is(")").then_some(Literal::Now(digits))?
             }
-            "current_timestamp" => Some(Literal::Now(0)),
-            "_binary" => match self.string()? {
-                Literal::Text(text) => Some(Literal::Bytes(text)),
-                Literal::Digits(digits) => Some(Literal::BinaryDigits(digits)),
-                _ => None,
+            _ if self.is("CURRENT_TIMESTAMP") => Literal::Now(0),
+            _ if self.take("_BINARY") => match self.kind {
+                Kind::String => Literal::Bytes(self.token()),
+                Kind::Hex | Kind::Bits => Literal::BinaryDigits(self.value()),
+                _ => return None,
             },
-            _ => None,
-        }
-    }
-
-    /// A quoted, hexadecimal or bit string.
-    fn string(&mut self) -> Option<Literal<'t>> {
-        self.while_is(|byte| byte.is_ascii_whitespace());
-        if matches!(self.byte(0)?, b'\'' | b'"') {
-            return self.quoted().map(Literal::Text);
-        }
-        let (digits, length) = lexer::bit_string(&self.text[self.at..])?;
-        self.at += length;
-        Some(Literal::Digits(digits))
+            _ => return None,
+        };
+        self.advance();
+        Some(literal)
     }
 }
 

@@ -1,13 +1,9 @@
-//! The forms of SHOW and DESCRIBE that list objects, with their LIKE or WHERE clause.
+//! SHOW, DESCRIBE, CHECK TABLE and REPAIR TABLE, after their first word.
 
-use sqlparser::{
-    ast::{Expr, Ident, ObjectName},
-    keywords::Keyword,
-    parser::{Parser, ParserError},
-    tokenizer::Token,
-};
+use sqlparser::ast::{Expr, ObjectName, ShowCreateObject, Statement};
 
-use super::lexer::{is_word, keyword};
+use super::{Parse, Parser, Syntax, program::ProgramSyntax, statement::tree};
+use crate::error::SqlError;
 
 /// What a statement lists.
 #[derive(Clone, PartialEq, Debug)]
@@ -71,124 +67,133 @@ pub struct Listing {
     pub condition: Option<Expr>,
 }
 
-type Parse<T> = Result<T, ParserError>;
-
-/// Reads a listing. Returns `None`, and consumes nothing, if the statement is another SHOW, or an EXPLAIN of a statement.
-pub(super) fn listing(parser: &mut Parser<'_>) -> Parse<Option<Listing>> {
-    let listing = if take(parser, &["show"]) { show(parser)? } else { describe(parser)? };
-    while listing.is_none() && parser.index() > 0 {
-        parser.prev_token();
-    }
-    Ok(listing)
+fn unfiltered(subject: Subject) -> Syntax {
+    Syntax::Listing(Box::new(Listing { subject, like: None, condition: None }))
 }
 
-/// Reads CHECK TABLE or REPAIR TABLE.
-pub(super) fn maintenance(parser: &mut Parser<'_>) -> Parse<Listing> {
-    let (operation, options): (_, &[&str]) = if is_word(&parser.next_token().token, "check") {
-        ("check", &["for", "upgrade", "quick", "fast", "medium", "extended", "changed"])
-    } else {
-        take(parser, &["no_write_to_binlog", "local"]);
-        ("repair", &["quick", "extended", "use_frm"])
-    };
-    parser.expect_one_of_keywords(&[Keyword::TABLE, Keyword::TABLES])?;
-    let tables = parser.parse_comma_separated(|parser| parser.parse_object_name(false))?;
-    while take(parser, options) {}
-    Ok(Listing { subject: Subject::Maintenance { operation, tables }, like: None, condition: None })
-}
-
-fn show(parser: &mut Parser<'_>) -> Parse<Option<Listing>> {
-    let full = take(parser, &["full"]);
-    let global = take(parser, &["global"]);
-    let is_scoped = global || take(parser, &["session", "local"]);
-    let subject = if !full && take(parser, &["variables"]) {
-        Subject::Variables { global }
-    } else if !full && take(parser, &["status"]) {
-        Subject::Status
-    } else if is_scoped {
-        return Ok(None);
-    } else if take(parser, &["tables"]) {
-        Subject::Tables { database: database(parser)?.map(|name| name.value), full }
-    } else if take(parser, &["columns", "fields"]) {
-        Subject::Columns { table: table(parser)?, full }
-    } else if full {
-        return Ok(None);
-    } else if take(parser, &["databases", "schemas"]) {
-        Subject::Databases
-    } else if take(parser, &["index", "indexes", "keys"]) {
-        Subject::Index(table(parser)?)
-    } else {
-        return Ok(unfiltered(parser)?.map(|subject| Listing { subject, like: None, condition: None }));
-    };
-    let has_pattern = !matches!(subject, Subject::Index(_)) && take(parser, &["like"]);
-    let like = has_pattern.then(|| pattern(parser)).transpose()?;
-    let condition = (!has_pattern && take(parser, &["where"])).then(|| parser.parse_expr()).transpose()?;
-    Ok(Some(Listing { subject, like, condition }))
-}
-
-/// The subjects that take neither LIKE nor WHERE.
-fn unfiltered(parser: &mut Parser<'_>) -> Parse<Option<Subject>> {
-    let errors_only = take(parser, &["errors"]);
-    if errors_only || take(parser, &["warnings"]) {
-        let mut range = 0..u64::MAX;
-        if take(parser, &["limit"]) {
-            let first = parser.parse_literal_uint()?;
-            range = match parser.consume_token(&Token::Comma) {
-                true => first..first.saturating_add(parser.parse_literal_uint()?),
-                false => 0..first,
-            };
+impl Parser<'_> {
+    pub(super) fn show(&mut self) -> Parse<Syntax> {
+        if self.take("CREATE") {
+            return self.show_create();
         }
-        return Ok(Some(Subject::Diagnostics { errors_only, range }));
+        if self.take("GRANTS") {
+            return self.show_grants();
+        }
+        if let Some(errors_only) = self.choose(&[("WARNINGS", false), ("ERRORS", true)]) {
+            let range = self.after("LIMIT", Self::shown_range)?.unwrap_or(0..u64::MAX);
+            return Ok(unfiltered(Subject::Diagnostics { errors_only, range }));
+        }
+        self.refuse(&["EXTENDED"], "SHOW EXTENDED")?;
+        let full = self.take("FULL");
+        if self.take("PROCESSLIST") {
+            return Ok(tree(Statement::ShowProcessList { full }));
+        }
+        if let Some(query) = self.show_as_query()? {
+            return Ok(query);
+        }
+        let subject = self.shown_subject(full)?;
+        let has_pattern = !matches!(subject, Subject::Index(_)) && self.take("LIKE");
+        let like = has_pattern.then(|| self.pattern()).transpose()?;
+        let condition = if has_pattern { None } else { self.after("WHERE", Self::expr)? };
+        Ok(Syntax::Listing(Box::new(Listing { subject, like, condition })))
     }
-    if take(parser, &["create"]) && take(parser, &["database", "schema"]) {
-        let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
-        return Ok(Some(Subject::CreateDatabase { name: parser.parse_identifier()?.value, if_not_exists }));
-    }
-    Ok(None)
-}
 
-/// `DESCRIBE table [column]`.
-fn describe(parser: &mut Parser<'_>) -> Parse<Option<Listing>> {
-    use Keyword::{ANALYZE, DELETE, FOR, INSERT, REPLACE, SELECT, TABLE, UPDATE, WITH};
-    parser.advance_token();
-    let [first, second] = parser.peek_tokens_ref().map(|token| &token.token);
-    let begins_statement =
-        matches!(keyword(first), ANALYZE | DELETE | FOR | INSERT | REPLACE | SELECT | TABLE | UPDATE | WITH);
-    if begins_statement || !matches!(first, Token::Word(_)) || *second == Token::Eq {
-        return Ok(None);
+    fn shown_subject(&mut self, full: bool) -> Parse<Subject> {
+        Ok(if self.take("TABLES") {
+            Subject::Tables { database: self.shown_database()?, full }
+        } else if self.take_any(&["COLUMNS", "FIELDS"]) {
+            Subject::Columns { table: self.shown_table()?, full }
+        } else if full {
+            return Err(self.wanted("TABLES, COLUMNS, TRIGGERS or PROCESSLIST"));
+        } else if self.take_any(&["DATABASES", "SCHEMAS"]) {
+            Subject::Databases
+        } else if self.take_any(&["INDEX", "INDEXES", "KEYS"]) {
+            Subject::Index(self.shown_table()?)
+        } else {
+            let global = self.take_one(&["GLOBAL", "SESSION", "LOCAL"]) == Some("GLOBAL");
+            match self.take_one(&["VARIABLES", "STATUS"]) {
+                Some("STATUS") => Subject::Status,
+                Some(_) => Subject::Variables { global },
+                None if self.is_name() => {
+                    let words = self.tokens().take(4).take_while(|token| token.is_name());
+                    let words: Vec<String> = words.map(|word| word.value().to_uppercase()).collect();
+                    return Err(SqlError::not_supported(format_args!("SHOW {}", words.join(" "))));
+                }
+                None => return Err(self.wanted("what to show")),
+            }
+        })
     }
-    let subject = Subject::Columns { table: parser.parse_object_name(false)?, full: false };
-    let like =
-        (parser.peek_token_ref().token != Token::EOF).then(|| parser.parse_identifier()).transpose()?;
-    Ok(Some(Listing { subject, like: like.map(|name| name.value), condition: None }))
-}
 
-/// Consumes the next token if it is one of these words.
-pub(super) fn take(parser: &mut Parser<'_>, words: &[&str]) -> bool {
-    let comes = words.iter().any(|word| is_word(&parser.peek_token_ref().token, word));
-    if comes {
-        parser.advance_token();
+    fn show_create(&mut self) -> Parse<Syntax> {
+        if self.take("USER") {
+            return self.show_create_user();
+        }
+        if let Some(kind) = self.program_kind()? {
+            return Ok(ProgramSyntax::ShowCreate(kind, self.program_name()?).into_syntax());
+        }
+        if self.take_any(&["DATABASE", "SCHEMA"]) {
+            let if_not_exists = self.take("IF NOT EXISTS");
+            return Ok(unfiltered(Subject::CreateDatabase { name: self.name_or_string()?, if_not_exists }));
+        }
+        let obj_type =
+            self.expect_choice(&[("TABLE", ShowCreateObject::Table), ("VIEW", ShowCreateObject::View)])?;
+        Ok(tree(Statement::ShowCreate { obj_type, obj_name: self.object_name()? }))
     }
-    comes
-}
 
-fn pattern(parser: &mut Parser<'_>) -> Parse<String> {
-    let token = parser.next_token();
-    match token.token {
-        Token::SingleQuotedString(text) | Token::DoubleQuotedString(text) => Ok(text),
-        _ => parser.expected("a string after LIKE", token),
+    /// `[offset,] count` or `count OFFSET offset`
+    fn shown_range(&mut self) -> Parse<std::ops::Range<u64>> {
+        let first = self.integer()?;
+        let (offset, count): (u64, u64) = match self.take_one(&[",", "OFFSET"]) {
+            Some(",") => (first, self.integer()?),
+            Some(_) => (self.integer()?, first),
+            None => (0, first),
+        };
+        Ok(offset..offset.saturating_add(count))
     }
-}
 
-fn database(parser: &mut Parser<'_>) -> Parse<Option<Ident>> {
-    take(parser, &["from", "in"]).then(|| parser.parse_identifier()).transpose()
-}
-
-/// `FROM table [FROM database]`.
-fn table(parser: &mut Parser<'_>) -> Parse<ObjectName> {
-    parser.expect_one_of_keywords(&[Keyword::FROM, Keyword::IN])?;
-    let mut name = parser.parse_object_name(false)?;
-    if let Some(database) = database(parser)? {
-        name.0.splice(..name.0.len() - 1, ObjectName::from(database).0);
+    /// The string after LIKE.
+    fn pattern(&mut self) -> Parse<String> {
+        self.take_any(&["_UTF8MB4", "_UTF8MB3", "_UTF8"]);
+        self.string()
     }
-    Ok(name)
+
+    /// `[{FROM | IN} database]`
+    pub(super) fn shown_database(&mut self) -> Parse<Option<String>> {
+        self.take_any(&["FROM", "IN"]).then(|| self.name_or_string()).transpose()
+    }
+
+    /// `FROM table [FROM database]`
+    fn shown_table(&mut self) -> Parse<ObjectName> {
+        self.expect_one(&["FROM", "IN"])?;
+        let mut name = self.object_name()?;
+        if self.take_any(&["FROM", "IN"]) {
+            name.0.splice(..name.0.len() - 1, ObjectName::from(self.ident()?).0);
+        }
+        Ok(name)
+    }
+
+    /// `table [column]`
+    pub(super) fn describe(&mut self) -> Parse<Syntax> {
+        let subject = Subject::Columns { table: self.object_name()?, full: false };
+        if matches!(self.kind, super::lexer::Kind::Hex | super::lexer::Kind::Bits) {
+            return Err(SqlError::not_supported("a binary pattern in DESCRIBE"));
+        }
+        let like = (!self.is_at_end()).then(|| self.name_or_string()).transpose()?;
+        Ok(Syntax::Listing(Box::new(Listing { subject, like, condition: None })))
+    }
+
+    pub(super) fn check_tables(&mut self) -> Parse<Syntax> {
+        self.maintenance("check", &["FOR", "UPGRADE", "QUICK", "FAST", "MEDIUM", "EXTENDED", "CHANGED"])
+    }
+
+    pub(super) fn repair_tables(&mut self) -> Parse<Syntax> {
+        self.no_binlog();
+        self.maintenance("repair", &["QUICK", "EXTENDED", "USE_FRM"])
+    }
+
+    fn maintenance(&mut self, operation: &'static str, options: &[&str]) -> Parse<Syntax> {
+        let tables = self.table_list()?;
+        while self.take_any(options) {}
+        Ok(unfiltered(Subject::Maintenance { operation, tables }))
+    }
 }

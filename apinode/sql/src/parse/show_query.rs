@@ -1,8 +1,13 @@
 //! SHOW of what `information_schema` has, too: written as a query of it.
 
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::ast::{Expr, Ident, SetExpr, Statement};
 
-use super::offsets;
+use super::{Parse, Parser, Syntax, grant::privileges_query, parse, show_replication, syntax_error};
+use crate::error::{SqlError, codes};
+
+/// The text of SHOW ENGINE INNODB STATUS.
+const ENGINE_STATUS: &str =
+    "Twofold has no InnoDB monitor. See the tables twofold.transactions and twofold.locks.";
 
 /// What SHOW tells by a query.
 struct Shown {
@@ -19,9 +24,18 @@ struct Shown {
     like: &'static str,
 }
 
-const SHOWN: [Shown; 9] = [
+const SHOWN: [Shown; 10] = [
+    // There is no cache of open tables.
     Shown {
-        words: &["plugins"],
+        words: &["OPEN TABLES"],
+        view: "TABLES",
+        columns: "TABLE_SCHEMA AS `Database`, TABLE_NAME AS `Table`, 0 AS In_use, 0 AS Name_locked",
+        filter: "0",
+        database: Some("TABLE_SCHEMA"),
+        like: "Table",
+    },
+    Shown {
+        words: &["PLUGINS"],
         view: "PLUGINS",
         columns: "PLUGIN_NAME AS Name, PLUGIN_STATUS AS Status, PLUGIN_TYPE AS Type, PLUGIN_LIBRARY AS Library, \
                   PLUGIN_LICENSE AS License",
@@ -30,7 +44,7 @@ const SHOWN: [Shown; 9] = [
         like: "Name",
     },
     Shown {
-        words: &["engines", "storage engines"],
+        words: &["ENGINES", "STORAGE ENGINES"],
         view: "ENGINES",
         columns: "ENGINE AS Engine, SUPPORT AS Support, COMMENT AS Comment, TRANSACTIONS AS Transactions, XA, \
                   SAVEPOINTS AS Savepoints",
@@ -39,7 +53,7 @@ const SHOWN: [Shown; 9] = [
         like: "Engine",
     },
     Shown {
-        words: &["charset", "character set"],
+        words: &["CHARSET", "CHARACTER SET", "CHAR SET"],
         view: "CHARACTER_SETS",
         columns: "CHARACTER_SET_NAME AS Charset, DESCRIPTION AS Description, \
                   DEFAULT_COLLATE_NAME AS `Default collation`, MAXLEN AS Maxlen",
@@ -48,16 +62,16 @@ const SHOWN: [Shown; 9] = [
         like: "Charset",
     },
     Shown {
-        words: &["collation"],
+        words: &["COLLATION"],
         view: "COLLATIONS",
         columns: "COLLATION_NAME AS `Collation`, CHARACTER_SET_NAME AS Charset, ID AS Id, IS_DEFAULT AS `Default`, \
                   IS_COMPILED AS Compiled, SORTLEN AS Sortlen, PAD_ATTRIBUTE AS Pad_attribute",
         filter: "1",
         database: None,
-        like: "`Collation`",
+        like: "Collation",
     },
     Shown {
-        words: &["table status"],
+        words: &["TABLE STATUS"],
         view: "TABLES",
         columns: "TABLE_NAME AS Name, ENGINE AS Engine, VERSION AS Version, ROW_FORMAT AS Row_format, TABLE_ROWS AS Rows, \
                   AVG_ROW_LENGTH AS Avg_row_length, DATA_LENGTH AS Data_length, MAX_DATA_LENGTH AS Max_data_length, \
@@ -70,7 +84,7 @@ const SHOWN: [Shown; 9] = [
         like: "Name",
     },
     Shown {
-        words: &["triggers"],
+        words: &["TRIGGERS"],
         view: "TRIGGERS",
         columns: "TRIGGER_NAME AS `Trigger`, EVENT_MANIPULATION AS Event, EVENT_OBJECT_TABLE AS `Table`, \
                   ACTION_STATEMENT AS Statement, ACTION_TIMING AS Timing, CREATED AS Created, SQL_MODE AS sql_mode, \
@@ -78,10 +92,10 @@ const SHOWN: [Shown; 9] = [
                   COLLATION_CONNECTION AS collation_connection, DATABASE_COLLATION AS `Database Collation`",
         filter: "1",
         database: Some("TRIGGER_SCHEMA"),
-        like: "`Table`",
+        like: "Table",
     },
     Shown {
-        words: &["events"],
+        words: &["EVENTS"],
         view: "EVENTS",
         columns: "EVENT_SCHEMA AS Db, EVENT_NAME AS Name, DEFINER AS Definer, TIME_ZONE AS `Time zone`, \
                   EVENT_TYPE AS Type, EXECUTE_AT AS `Execute at`, INTERVAL_VALUE AS `Interval value`, \
@@ -93,7 +107,7 @@ const SHOWN: [Shown; 9] = [
         like: "Name",
     },
     Shown {
-        words: &["function status"],
+        words: &["FUNCTION STATUS"],
         view: "ROUTINES",
         columns: ROUTINES,
         filter: "ROUTINE_TYPE = 'FUNCTION'",
@@ -101,7 +115,7 @@ const SHOWN: [Shown; 9] = [
         like: "Name",
     },
     Shown {
-        words: &["procedure status"],
+        words: &["PROCEDURE STATUS"],
         view: "ROUTINES",
         columns: ROUTINES,
         filter: "ROUTINE_TYPE = 'PROCEDURE'",
@@ -116,46 +130,74 @@ const ROUTINES: &str = "ROUTINE_SCHEMA AS Db, ROUTINE_NAME AS Name, ROUTINE_TYPE
                         ROUTINE_COMMENT AS Comment, CHARACTER_SET_CLIENT AS character_set_client, \
                         COLLATION_CONNECTION AS collation_connection, DATABASE_COLLATION AS `Database Collation`";
 
-/// The query that a SHOW is; `None` if it is another one, which has words of its own.
-pub(super) fn as_query(text: &str, tokens: &[TokenWithSpan]) -> Option<String> {
-    let visible = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
-    let visible: Vec<(String, &TokenWithSpan)> =
-        visible.map(|token| (token.token.to_string().to_lowercase(), token)).collect();
-    let word = |place: usize| visible.get(place).map_or("", |(word, _)| word.as_str());
-    if let ["count", "(", "*", ")", kind @ ("warnings" | "errors"), ""] = [1, 2, 3, 4, 5, 6].map(word) {
-        return Some(format!("SELECT @@session.{}_count", kind.trim_end_matches('s')));
+impl Parser<'_> {
+    /// The query that a SHOW stands for; `None` if it has a result of its own.
+    pub(super) fn show_as_query(&mut self) -> Parse<Option<Syntax>> {
+        let text = if let Some(shown) = SHOWN.iter().find(|shown| self.take_any(shown.words)) {
+            return self.show_view(shown).map(Some);
+        } else if let Some(kind) =
+            self.choose(&[("COUNT ( * ) WARNINGS", "warning"), ("COUNT ( * ) ERRORS", "error")])
+        {
+            format!("SELECT @@session.{kind}_count")
+        } else if self.take("PRIVILEGES") {
+            privileges_query()
+        } else if self.take("ENGINE") {
+            self.engine_query()?
+        } else if let Some(query) = show_replication::query(self) {
+            self.refuse(&["FOR CHANNEL"], "replication channels")?;
+            query
+        } else {
+            return Ok(None);
+        };
+        self.parsed = parse(&text)?;
+        Ok(Some(self.parsed.statement.clone()))
     }
-    let words: Vec<&str> = (1..visible.len()).map(word).collect();
-    if words == ["privileges"] {
-        return Some(super::grant::privileges_query());
+
+    /// `{name | ALL} {STATUS | MUTEX | LOGS}`
+    fn engine_query(&mut self) -> Parse<String> {
+        const ENGINES: [&str; 10] = [
+            "all",
+            "innodb",
+            "ndb",
+            "ndbcluster",
+            "twofold",
+            "myisam",
+            "memory",
+            "csv",
+            "archive",
+            "performance_schema",
+        ];
+        let name = self.name_or_string()?;
+        let is_status = self.expect_one(&["STATUS", "MUTEX", "LOGS"])? == "STATUS";
+        let Some(engine) = ENGINES.iter().position(|known| known.eq_ignore_ascii_case(&name)) else {
+            return Err(SqlError::new(codes::UNKNOWN_ENGINE, format!("Unknown storage engine '{name:.64}'")));
+        };
+        let rows = usize::from(is_status && engine < 2);
+        Ok(format!("SELECT 'InnoDB' AS Type, '' AS Name, '{ENGINE_STATUS}' AS Status LIMIT {rows}"))
     }
-    if let Some(query) = super::show_replication::as_query(&words) {
-        return Some(query);
-    }
-    let mut at = 1 + usize::from(word(1) == "full");
-    let comes =
-        |words: &str| words.split(' ').enumerate().all(|(index, expected)| word(at + index) == expected);
-    let said = |shown: &'static Shown| Some((shown, shown.words.iter().find(|words| comes(words))?));
-    let (shown, words) = SHOWN.iter().find_map(said)?;
-    at += words.split(' ').count();
-    let Shown { view, columns, filter, like, .. } = shown;
-    let database = match (shown.database, word(at)) {
-        (Some(column), "from" | "in") => {
-            let Token::Word(name) = &visible.get(at + 1)?.1.token else { return None };
-            at += 2;
-            format!("{column} = '{}'", name.value.replace('\\', "\\\\").replace('\'', "''"))
+
+    /// `[FROM database] [LIKE pattern | WHERE condition]`. Unlike in MySQL, ORDER BY and LIMIT can follow.
+    fn show_view(&mut self, shown: &Shown) -> Parse<Syntax> {
+        let Shown { view, columns, filter, like, .. } = shown;
+        let database = match shown.database {
+            Some(column) => match self.shown_database()? {
+                Some(name) => format!("{column} = '{}'", name.replace('\\', "\\\\").replace('\'', "''")),
+                None => format!("{column} = DATABASE()"),
+            },
+            None => "1".to_owned(),
+        };
+        let rows = format!("SELECT {columns} FROM information_schema.{view} WHERE {filter} AND {database}");
+        let mut statement = parse(&format!("SELECT * FROM ({rows}) AS shown"))?.statement;
+        if let Syntax::Tree(tree) = &mut statement
+            && let Statement::Query(query) = &mut **tree
+            && let SetExpr::Select(select) = &mut *query.body
+        {
+            select.selection = match self.is("LIKE") {
+                true => Some(self.expr_after(Expr::Identifier(Ident::new(*like)))?),
+                false => self.after("WHERE", Self::expr)?,
+            };
+            return self.query_clauses(query).map(|()| statement);
         }
-        (Some(column), _) => format!("{column} = DATABASE()"),
-        (None, _) => "1".to_owned(),
-    };
-    let mut offset = offsets(text);
-    let rest = visible.get(at).map_or("", |(_, token)| &text[offset(token.span.start)..]);
-    let rest = match word(at) {
-        "" | "where" => rest.to_owned(),
-        "like" => format!("WHERE {like} {rest}"),
-        _ => return None,
-    };
-    Some(format!(
-        "SELECT * FROM (SELECT {columns} FROM information_schema.{view} WHERE {filter} AND {database}) AS shown {rest}"
-    ))
+        Err(syntax_error("this SHOW is not a query"))
+    }
 }

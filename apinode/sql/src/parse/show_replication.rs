@@ -1,6 +1,8 @@
 //! SHOW statements about replication, which proxies and monitors poll. They answer as a MySQL server that has no binary log and
 //! is not a replica: with the usual columns and no rows.
 
+use super::Scanner;
+
 // In these lists of columns, `#` marks an integer.
 const REPLICA_STATUS: &str = "\
     Replica_IO_State Source_Host Source_User #Source_Port #Connect_Retry Source_Log_File #Read_Source_Log_Pos \
@@ -18,15 +20,16 @@ const LOG_STATUS: &str = "File #Position Binlog_Do_DB Binlog_Ignore_DB Executed_
 const REPLICAS: &str = "#Server_Id Host #Port #Source_Id Replica_UUID";
 const SLAVE_HOSTS: &str = "#Server_id Host #Port #Master_id Slave_UUID";
 
-/// The query that the lower-case words after SHOW stand for.
-pub(super) fn as_query(words: &[&str]) -> Option<String> {
-    let columns = match words {
-        ["replica", "status"] => REPLICA_STATUS,
-        ["slave", "status"] => &REPLICA_STATUS.replace("Replica_", "Slave_").replace("Source", "Master"),
-        ["master", "status"] | ["binary", "log", "status"] => LOG_STATUS,
-        ["replicas"] => REPLICAS,
-        ["slave", "hosts"] => SLAVE_HOSTS,
-        _ => return None,
+/// Passes the words after SHOW if they are about replication, and returns the query that they stand for.
+pub(super) fn query(scanner: &mut Scanner<'_>) -> Option<String> {
+    let subjects =
+        ["REPLICA STATUS", "SLAVE STATUS", "MASTER STATUS", "BINARY LOG STATUS", "REPLICAS", "SLAVE HOSTS"];
+    let columns = match scanner.take_one(&subjects)? {
+        "REPLICA STATUS" => REPLICA_STATUS,
+        "SLAVE STATUS" => &REPLICA_STATUS.replace("Replica_", "Slave_").replace("Source", "Master"),
+        "REPLICAS" => REPLICAS,
+        "SLAVE HOSTS" => SLAVE_HOSTS,
+        _ => LOG_STATUS,
     };
     let item = |name: &str| match name.strip_prefix('#') {
         Some(name) => format!("0 AS `{name}`"),

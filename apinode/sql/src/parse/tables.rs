@@ -1,79 +1,293 @@
-//! Lists of tables where `sqlparser` expects a single one: `UPDATE a, b SET …`, `JOIN (a, b)` and `ANALYZE TABLE a, b`.
+//! Table references: joins, derived tables, index hints and JSON_TABLE.
 
-use sqlparser::{
-    ast::ObjectName,
-    keywords::Keyword,
-    parser::{Parser, ParserError},
-    tokenizer::{Token, TokenWithSpan},
+use sqlparser::ast::{
+    self, Ident, Join, JoinConstraint, JoinOperator, JsonTableColumn, JsonTableColumnErrorHandling,
+    ObjectName, TableAlias, TableFactor, TableIndexHintForClause, TableIndexHintType, TableIndexType,
+    TableWithJoins,
 };
 
-use super::{
-    lexer::{is_word, keyword},
-    syntax_error,
-};
+use super::{Parse, Parser, Scanner, lexer::Kind};
 use crate::error::SqlError;
 
-/// The statement, or one pair of parentheses in it.
-#[derive(Clone, Copy, Default)]
-struct Level {
-    /// Whether the current token is among table references.
-    in_tables: bool,
-    /// Whether `sqlparser` would reject a comma between them.
-    marks_commas: bool,
+type Operator = fn(JoinConstraint) -> JoinOperator;
+
+const JOINS: [(&str, Operator); 8] = [
+    ("JOIN", JoinOperator::Join),
+    ("INNER JOIN", JoinOperator::Inner),
+    ("CROSS JOIN", JoinOperator::CrossJoin),
+    ("STRAIGHT_JOIN", JoinOperator::StraightJoin),
+    ("LEFT JOIN", JoinOperator::Left),
+    ("LEFT OUTER JOIN", JoinOperator::LeftOuter),
+    ("RIGHT JOIN", JoinOperator::Right),
+    ("RIGHT OUTER JOIN", JoinOperator::RightOuter),
+];
+
+/// MySQL would read FULL as an alias, and silently make an inner join.
+const FULL_JOINS: [&str; 2] = ["FULL JOIN", "FULL OUTER JOIN"];
+
+const SAMPLES: [&str; 2] = ["TABLESAMPLE SYSTEM", "TABLESAMPLE BERNOULLI"];
+
+/// The words that are no alias of a table without AS, besides those that begin a clause.
+const NO_ALIASES: [&str; 15] = [
+    "CROSS",
+    "FORCE",
+    "IGNORE",
+    "INNER",
+    "JOIN",
+    "LEFT",
+    "NATURAL",
+    "OUTER",
+    "PARTITION",
+    "RIGHT",
+    "SET",
+    "STRAIGHT_JOIN",
+    "USE",
+    "USING",
+    "WINDOW",
+];
+
+pub(super) fn plain_table(
+    name: ObjectName,
+    alias: Option<TableAlias>,
+    index_hints: Vec<ast::TableIndexHints>,
+) -> TableFactor {
+    TableFactor::Table {
+        name,
+        alias,
+        args: None,
+        with_hints: Vec::new(),
+        version: None,
+        with_ordinality: false,
+        partitions: Vec::new(),
+        json_path: None,
+        sample: None,
+        index_hints,
+    }
 }
 
-/// Spells the commas that `sqlparser` would reject as CROSS APPLY, which MySQL does not have. The binder reads it as a comma
-/// again. Also drops the `.*` after the targets of a DELETE.
-pub(super) fn mark_lists(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
-    use Keyword::*;
-    let (mut level, mut outer, mut is_delete) = (Level::default(), Vec::new(), false);
-    for token in std::mem::replace(tokens, Vec::with_capacity(tokens.len())) {
-        let last = tokens.last().map_or(&Token::EOF, |last| &last.token);
-        let before = keyword(last);
-        match (&token.token, keyword(&token.token)) {
-            (Token::LParen, _) => {
-                let in_tables = level.in_tables
-                    && (matches!(last, Token::Comma | Token::LParen)
-                        || matches!(before, FROM | JOIN | STRAIGHT_JOIN | UPDATE | APPLY))
-                    && tokens.iter().nth_back(1).is_none_or(|token| keyword(&token.token) != FOR);
-                outer.push(std::mem::replace(&mut level, Level { in_tables, marks_commas: in_tables }));
-            }
-            (Token::RParen, _) => level = outer.pop().unwrap_or_default(),
-            (Token::Comma, _) if level.marks_commas => {
-                let words = ["CROSS", "APPLY"].map(Token::make_keyword);
-                tokens.extend(words.map(|word| TokenWithSpan::new(word, token.span)));
-                continue;
-            }
-            (Token::Mul, _) if is_delete && outer.is_empty() && *last == Token::Period => {
-                tokens.pop();
-                continue;
-            }
-            (_, APPLY) if before == CROSS => return Err(syntax_error("Expected: JOIN after CROSS")),
-            // An index hint or a locking clause.
-            _ if before == FOR => {}
-            (_, DELETE) => is_delete = true,
-            (_, FROM) => level = Level { in_tables: true, marks_commas: false },
-            (_, UPDATE) if outer.is_empty() && !matches!(before, KEY | ON) => {
-                level = Level { in_tables: true, marks_commas: true };
-            }
-            (_, SELECT | WITH | VALUES | SET | WHERE | GROUP | HAVING | WINDOW | ORDER | LIMIT) => {
-                level = Level::default();
-            }
-            (_, KEY) if before == DUPLICATE => level = Level::default(),
-            _ => {}
+/// Joined tables as one operand of a join.
+fn operand(relation: TableFactor, joins: Vec<Join>) -> TableFactor {
+    if joins.is_empty() {
+        return relation;
+    }
+    TableFactor::NestedJoin { table_with_joins: Box::new(TableWithJoins { relation, joins }), alias: None }
+}
+
+impl Parser<'_> {
+    /// `tables, …` where the tree has no list. A comma is a cross join that binds less tightly than any JOIN.
+    pub(super) fn table_references(&mut self) -> Parse<TableWithJoins> {
+        let mut all = self.joined_table()?;
+        while self.take(",") {
+            let TableWithJoins { relation, joins } = self.joined_table()?;
+            let join_operator = JoinOperator::CrossJoin(JoinConstraint::None);
+            all.joins.push(Join { relation: operand(relation, joins), global: false, join_operator });
         }
-        tokens.push(token);
+        Ok(all)
     }
-    Ok(())
-}
 
-/// Reads the tables of `ANALYZE [NO_WRITE_TO_BINLOG | LOCAL] TABLE a, b`.
-pub(super) fn analyzed(parser: &mut Parser<'_>) -> Result<Vec<ObjectName>, ParserError> {
-    parser.expect_keyword_is(Keyword::ANALYZE)?;
-    // There is no binary log to skip.
-    if ["no_write_to_binlog", "local"].iter().any(|word| is_word(&parser.peek_token_ref().token, word)) {
-        parser.advance_token();
+    /// A table and its joins. A condition belongs to the last join that has none, and the joins after that one become its right
+    /// side: `a JOIN b JOIN c ON x ON y` is `a JOIN (b JOIN c ON x) ON y`.
+    pub(super) fn joined_table(&mut self) -> Parse<TableWithJoins> {
+        let (relation, mut joins) = (self.table_factor()?, Vec::new());
+        // The positions of the joins without a condition.
+        let mut open: Vec<(usize, Operator)> = Vec::new();
+        loop {
+            if let Some(&(at, operator)) = open.last()
+                && let Some(constraint) = self.join_constraint()?
+            {
+                let later = joins.split_off(at + 1);
+                let Join { relation, .. } = joins.remove(at);
+                joins.push(Join {
+                    relation: operand(relation, later),
+                    global: false,
+                    join_operator: operator(constraint),
+                });
+                open.pop();
+                continue;
+            }
+            let is_natural = self.take("NATURAL");
+            self.refuse(&FULL_JOINS, "FULL JOIN")?;
+            let Some(operator) = self.choose(&JOINS) else {
+                return if is_natural {
+                    Err(self.wanted("JOIN"))
+                } else {
+                    Ok(TableWithJoins { relation, joins })
+                };
+            };
+            self.counts.joins += 1;
+            self.counts.check()?;
+            open.extend((!is_natural).then_some((joins.len(), operator)));
+            let join_operator =
+                operator(if is_natural { JoinConstraint::Natural } else { JoinConstraint::None });
+            joins.push(Join { relation: self.table_factor()?, global: false, join_operator });
+        }
     }
-    parser.expect_one_of_keywords(&[Keyword::TABLE, Keyword::TABLES])?;
-    parser.parse_comma_separated(|parser| parser.parse_object_name(false))
+
+    fn join_constraint(&mut self) -> Parse<Option<JoinConstraint>> {
+        if !self.is("ON DUPLICATE KEY") && self.take("ON") {
+            return Ok(Some(JoinConstraint::On(self.expr()?)));
+        }
+        self.after("USING", |parser| parser.parenthesized_list(Self::object_name).map(JoinConstraint::Using))
+    }
+
+    fn table_factor(&mut self) -> Parse<TableFactor> {
+        self.parsed.uses_rows |= !self.is("DUAL");
+        let lateral = self.take("LATERAL");
+        if lateral || self.at_subquery() {
+            let (subquery, alias) = (self.subquery()?, self.table_alias()?);
+            return Ok(TableFactor::Derived { lateral, subquery, alias, sample: None });
+        }
+        // The braces are ODBC's escape for outer joins.
+        if let Some(closing) = self.choose(&[("(", ")"), ("{ OJ", "}")]) {
+            let TableWithJoins { relation, joins } = self.nested(Self::table_references)?;
+            self.expect(closing)?;
+            return self.with_outer_alias(operand(relation, joins));
+        }
+        if self.take("JSON_TABLE (") {
+            return self.json_table();
+        }
+        let name = self.object_name()?;
+        self.refuse(&["PARTITION"], "PARTITION")?;
+        let alias = self.table_alias()?;
+        self.refuse(&["PARTITION"], "PARTITION")?;
+        let hints = std::iter::from_fn(|| self.index_hint().transpose()).collect::<Parse<_>>()?;
+        self.refuse(&SAMPLES, "TABLESAMPLE")?;
+        Ok(plain_table(name, alias, hints))
+    }
+
+    /// Unlike in MySQL, the alias of a single table can follow parentheses around it.
+    fn with_outer_alias(&mut self, mut table: TableFactor) -> Parse<TableFactor> {
+        if let TableFactor::Table { alias: alias @ None, .. }
+        | TableFactor::Derived { alias: alias @ None, .. }
+        | TableFactor::JsonTable { alias: alias @ None, .. } = &mut table
+        {
+            *alias = self.table_alias()?;
+        }
+        Ok(table)
+    }
+
+    /// `[[AS] alias [(column, …)]]`
+    fn table_alias(&mut self) -> Parse<Option<TableAlias>> {
+        let explicit = self.take("AS");
+        let is_keyword = || {
+            self.at_clause()
+                || self.is_any(&NO_ALIASES)
+                || self.is_any(&FULL_JOINS)
+                || self.is_any(&SAMPLES)
+                || self.at_qualify()
+        };
+        if !explicit && !self.is_string() && (!self.is_name() || is_keyword()) {
+            return Ok(None);
+        }
+        let name = self.ident()?;
+        self.alias_with_columns(name, explicit).map(Some)
+    }
+
+    /// Whether QUALIFY and a condition come next. The word can also be an alias.
+    fn at_qualify(&self) -> bool {
+        let is_operand = |next: Scanner<'_>| {
+            next.kind != Kind::Sign
+                && !next.is_at_end()
+                && !next.at_clause()
+                && !next.is_any(&NO_ALIASES)
+                && !next.is("FULL")
+        };
+        self.is("QUALIFY") && is_operand(self.advanced())
+    }
+
+    /// `[(column, …)]` after an alias.
+    pub(super) fn alias_with_columns(&mut self, name: Ident, explicit: bool) -> Parse<TableAlias> {
+        let column = |name| ast::TableAliasColumnDef { name, data_type: None };
+        Ok(TableAlias {
+            explicit,
+            name,
+            columns: self.optional_names()?.into_iter().map(column).collect(),
+            at: None,
+        })
+    }
+
+    /// `[{USE | IGNORE | FORCE} {INDEX | KEY} [FOR {JOIN | ORDER BY | GROUP BY}] ([index, …])]`
+    fn index_hint(&mut self) -> Parse<Option<ast::TableIndexHints>> {
+        use TableIndexHintForClause::{GroupBy, Join, OrderBy};
+        use TableIndexHintType::{Force, Ignore, Use};
+        let Some(hint_type) = self.choose(&[("USE", Use), ("IGNORE", Ignore), ("FORCE", Force)]) else {
+            return Ok(None);
+        };
+        Ok(Some(ast::TableIndexHints {
+            hint_type,
+            index_type: self
+                .expect_choice(&[("INDEX", TableIndexType::Index), ("KEY", TableIndexType::Key)])?,
+            for_clause: self.choose(&[
+                ("FOR JOIN", Join),
+                ("FOR ORDER BY", OrderBy),
+                ("FOR GROUP BY", GroupBy),
+            ]),
+            index_names: self.parenthesized_items(Self::ident)?,
+        }))
+    }
+
+    /// The rest of `JSON_TABLE(document, path COLUMNS (…)) alias`.
+    fn json_table(&mut self) -> Parse<TableFactor> {
+        let json_expr = self.expr()?;
+        self.expect(",")?;
+        let (json_path, columns) = (self.json_text()?, self.json_columns()?);
+        self.expect(")")?;
+        Ok(TableFactor::JsonTable { json_expr, json_path, columns, alias: self.table_alias()? })
+    }
+
+    /// A path or a default of JSON_TABLE.
+    fn json_text(&mut self) -> Parse<ast::ValueWithSpan> {
+        if self.is_name() && self.advanced().is_string() {
+            let is_unicode = self.take_any(&["_UTF8MB4", "_UTF8MB3", "_UTF8"]);
+            if !is_unicode {
+                return Err(SqlError::not_supported("this kind of literal in JSON_TABLE"));
+            }
+        }
+        self.literal()
+    }
+
+    fn json_columns(&mut self) -> Parse<Vec<JsonTableColumn>> {
+        self.expect("COLUMNS")?;
+        self.nested(|parser| parser.parenthesized_list(Self::json_column))
+    }
+
+    fn json_column(&mut self) -> Parse<JsonTableColumn> {
+        if self.take("NESTED PATH") || self.advanced().is_string() && self.take("NESTED") {
+            let (path, columns) = (self.json_text()?, self.json_columns()?);
+            return Ok(JsonTableColumn::Nested(ast::JsonTableNestedColumn { path, columns }));
+        }
+        let name = self.ident()?;
+        if self.take("FOR ORDINALITY") {
+            return Ok(JsonTableColumn::ForOrdinality(name));
+        }
+        let r#type = self.data_type()?;
+        if self.type_charset()?.is_some() || self.is_any(&["COLLATE", "BINARY"]) {
+            return Err(SqlError::not_supported("character sets and collations in JSON_TABLE"));
+        }
+        let exists = self.take("EXISTS");
+        self.expect("PATH")?;
+        let (path, mut on_empty, mut on_error) = (self.json_text()?, None, None);
+        while let Some(action) = self.take_one(&["NULL", "ERROR", "DEFAULT"]) {
+            let handling = Some(match action {
+                "NULL" => JsonTableColumnErrorHandling::Null,
+                "ERROR" => JsonTableColumnErrorHandling::Error,
+                _ => {
+                    self.refuse(&["-", "+"], "a default that is not a string in JSON_TABLE")?;
+                    JsonTableColumnErrorHandling::Default(self.json_text()?)
+                }
+            });
+            match self.expect_one(&["ON EMPTY", "ON ERROR"])? {
+                "ON EMPTY" => on_empty = handling,
+                _ => on_error = handling,
+            }
+        }
+        Ok(JsonTableColumn::Named(ast::JsonTableNamedColumn {
+            name,
+            r#type,
+            path,
+            exists,
+            on_empty,
+            on_error,
+        }))
+    }
 }

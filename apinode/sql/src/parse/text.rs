@@ -3,8 +3,8 @@
 use std::{borrow::Cow, vec};
 
 use super::{
-    hint,
-    lexer::{self, is_name_byte, quoted_length, starts_line_comment},
+    Scanner, hint,
+    lexer::{self, Kind, is_name_byte, quoted_length, starts_line_comment},
     operand::is_introducer,
     program,
     quoting::Quoting,
@@ -16,7 +16,7 @@ use crate::{
     sql_mode::SqlMode,
 };
 
-/// Words, literals and signs of a statement. The parser's tokens take many times the memory of their text.
+/// Words, literals and signs of a statement. Their syntax tree takes many times the memory of their text.
 pub const TOKENS_MAX: usize = 262_144;
 /// Each change of `ANSI_QUOTES` or `NO_BACKSLASH_ESCAPES` costs a pass over the rest of the query.
 const QUOTING_CHANGES_MAX: usize = 64;
@@ -194,7 +194,10 @@ pub fn quoted(name: &str) -> String {
 /// 1235 for more than [`TOKENS_MAX`].
 pub fn check_tokens(statement: &str) -> Result<(), SqlError> {
     // No token is shorter than a byte.
-    if statement.len() <= TOKENS_MAX { Ok(()) } else { lexer::tokenize(statement).map(drop) }
+    let last = (statement.len() > TOKENS_MAX).then(|| Scanner::of(statement).limited().tokens().last());
+    last.flatten()
+        .filter(|last| last.kind == Kind::Excess)
+        .map_or(Ok(()), |excess| Err(excess.wanted("end of statement")))
 }
 
 fn is_quote(byte: u8) -> bool {

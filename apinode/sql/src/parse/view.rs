@@ -2,17 +2,45 @@
 
 use std::collections::BTreeMap;
 
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use sqlparser::{ast::Statement, tokenizer::Location};
 
-use super::{
-    account::Words,
-    lexer::{is_word, tokenize},
-    offsets,
-};
+use super::{Parse, Parsed, Parser, Scanner, Syntax, scanner::string, statement::tree};
 use crate::{
     account::Who,
     error::{SqlError, codes},
+    sql_mode::SqlMode,
 };
+
+/// The conditions that a row must satisfy when it is written through a view.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum CheckOption {
+    /// That of the view, and those of the views below it that have a check option.
+    Local,
+    /// Those of the view and of all views below it.
+    Cascaded,
+}
+
+impl CheckOption {
+    /// The clause as it ends the stored text of a view.
+    pub fn clause(self) -> &'static str {
+        match self {
+            CheckOption::Local => " WITH LOCAL CHECK OPTION",
+            CheckOption::Cascaded => " WITH CASCADED CHECK OPTION",
+        }
+    }
+
+    /// Splits the stored text of a view into its query and its check option.
+    pub fn split(text: &str) -> (&str, Option<CheckOption>) {
+        let split = |option: CheckOption| Some((text.strip_suffix(option.clause())?, Some(option)));
+        split(CheckOption::Local).or_else(|| split(CheckOption::Cascaded)).unwrap_or((text, None))
+    }
+}
+
+const CHECK_OPTIONS: [(&str, CheckOption); 3] = [
+    ("WITH CHECK OPTION", CheckOption::Cascaded),
+    ("WITH CASCADED CHECK OPTION", CheckOption::Cascaded),
+    ("WITH LOCAL CHECK OPTION", CheckOption::Local),
+];
 
 /// What a definition does if the view exists, or does not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,88 +70,74 @@ pub struct ViewDefinition {
     pub name: String,
     /// The column list, or empty.
     pub columns: Vec<String>,
-    /// The text after AS.
+    /// The text after AS, including any WITH CHECK OPTION.
     pub query: String,
 }
 
-/// Parses a statement that starts with CREATE or ALTER; `None` if it is not about a view.
-pub(super) fn parse(text: &str, tokens: &[TokenWithSpan]) -> Result<Option<ViewDefinition>, SqlError> {
-    let mut words = Words { tokens: tokens.iter().map(|token| &token.token).collect(), at: 0 };
-    let modes =
-        [("create or replace", ViewMode::Replace), ("create", ViewMode::Create), ("alter", ViewMode::Alter)];
-    let Some((_, mode)) = modes.into_iter().find(|(start, _)| words.take(start)) else { return Ok(None) };
-    let algorithm =
-        words.assigned("algorithm", |words| words.one_of(&["UNDEFINED", "MERGE", "TEMPTABLE"]))?;
-    let definer = words.assigned("definer", Words::who)?;
-    let security = words.take("sql security").then(|| words.one_of(&["DEFINER", "INVOKER"])).transpose()?;
-    if !words.take("view") {
-        return Ok(None);
-    }
-    if words.take("if not exists") {
-        return Err(SqlError::not_supported("CREATE VIEW IF NOT EXISTS"));
-    }
-    let first = words.name()?;
-    let (database, name) =
-        if words.take_sign(&Token::Period) { (Some(first), words.name()?) } else { (None, first) };
-    let mut columns = Vec::new();
-    if words.take_sign(&Token::LParen) {
-        columns = words.list(Words::name)?;
-        if !words.take_sign(&Token::RParen) {
-            return Err(words.wanted(")"));
-        }
-    }
-    words.expect("AS")?;
-    let query @ [start, ..] = &tokens[words.at..] else { return Err(words.wanted("a query")) };
-    check_query(query)?;
-    let query = text[offsets(text)(start.span.start)..].to_owned();
-    let invoker = security.map(|security| security == "INVOKER");
-    Ok(Some(ViewDefinition { mode, algorithm, definer, invoker, database, name, columns, query }))
+/// Parses the stored query of a view.
+pub(crate) fn parse_query(text: &str) -> Result<Parsed, SqlError> {
+    Parser::whole(CheckOption::split(text).0, SqlMode::default(), Parser::view_query)
 }
 
-fn check_query(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
-    if matches!(tokens, [.., check, option] if is_word(&check.token, "check") && is_word(&option.token, "option"))
-    {
-        return Err(SqlError::not_supported("WITH CHECK OPTION"));
-    }
-    let is_variable = |token: &TokenWithSpan| match &token.token {
-        Token::Word(word) => word.quote_style.is_none() && word.value.starts_with('@'),
-        other => matches!(other, Token::Placeholder(_)),
-    };
-    if tokens.iter().any(is_variable) {
-        return Err(SqlError::new(codes::VIEW_VARIABLE, "View's SELECT contains a variable or parameter"));
-    }
-    Ok(())
-}
-
-impl Words<'_> {
-    /// `keyword = value`, if that comes next.
-    fn assigned<T>(
-        &mut self,
-        keyword: &str,
-        value: impl FnOnce(&mut Self) -> Result<T, SqlError>,
-    ) -> Result<Option<T>, SqlError> {
-        if !self.take(keyword) {
-            return Ok(None);
-        }
-        if !self.take_sign(&Token::Eq) {
-            return Err(self.wanted("="));
-        }
-        value(self).map(Some)
+impl Parser<'_> {
+    /// The rest of CREATE, for a view.
+    pub(super) fn create_view(&mut self) -> Parse<Syntax> {
+        let mode = if self.take("OR REPLACE") { ViewMode::Replace } else { ViewMode::Create };
+        self.view_definition(mode)
     }
 
-    fn one_of(&mut self, choices: &[&'static str]) -> Result<&'static str, SqlError> {
-        let found = choices.iter().copied().find(|choice| self.take(choice));
-        found.ok_or_else(|| self.wanted(&choices.join(" or ")))
+    /// The rest of ALTER, for a view.
+    pub(super) fn alter_view(&mut self) -> Parse<Syntax> {
+        self.view_definition(ViewMode::Alter)
     }
 
-    fn name(&mut self) -> Result<String, SqlError> {
-        match self.peek() {
-            Some(Token::Word(word)) if word.quote_style.is_some() || !word.value.starts_with('@') => {
-                self.at += 1;
-                Ok(word.value.clone())
-            }
-            _ => Err(self.wanted("a name")),
+    fn view_definition(&mut self, mode: ViewMode) -> Parse<Syntax> {
+        let algorithm =
+            self.after("ALGORITHM =", |parser| parser.expect_one(&["UNDEFINED", "MERGE", "TEMPTABLE"]))?;
+        let definer = self.after("DEFINER =", |parser| parser.who())?;
+        let invoker = self.sql_security()?;
+        self.refuse(&["EVENT"], "events")?;
+        if !self.take("VIEW") {
+            return Err(self.wanted("a kind of object, such as TABLE or VIEW"));
         }
+        self.refuse(&["IF NOT EXISTS"], "CREATE VIEW IF NOT EXISTS")?;
+        let super::program::ProgramName { database, name } = self.program_name()?;
+        let columns =
+            if self.is("(") { self.parenthesized_list(|parser| parser.name())? } else { Vec::new() };
+        self.expect("AS")?;
+        if self.has_variable() || self.tokens().any(|token| token.is("?")) {
+            return Err(SqlError::new(
+                codes::VIEW_VARIABLE,
+                "View's SELECT contains a variable or parameter",
+            ));
+        }
+        let (start, query) = (self.start, self.view_query()?);
+        self.finish_part(query);
+        // A view is stored as text, and read in the default mode.
+        if self.counts.concatenations > 0 {
+            return Err(SqlError::not_supported("|| in a view under PIPES_AS_CONCAT: use CONCAT()"));
+        }
+        let query = string(self.since(start)) + self.choose(&CHECK_OPTIONS).map_or("", CheckOption::clause);
+        Ok(Syntax::View(Box::new(ViewDefinition {
+            mode,
+            algorithm,
+            definer,
+            invoker,
+            database,
+            name,
+            columns,
+            query,
+        })))
+    }
+
+    fn view_query(&mut self) -> Parse<Syntax> {
+        let with = self.with()?;
+        self.outermost_query(with).map(|query| tree(Statement::Query(query)))
+    }
+
+    /// `[SQL SECURITY {DEFINER | INVOKER}]`, as whether it is INVOKER.
+    pub(super) fn sql_security(&mut self) -> Parse<Option<bool>> {
+        self.after("SQL SECURITY", |parser| parser.expect_choice(&[("DEFINER", false), ("INVOKER", true)]))
     }
 }
 
@@ -131,27 +145,28 @@ impl Words<'_> {
 pub(crate) type Edits = BTreeMap<Location, (Location, String)>;
 
 /// A query on one line, without comments and with `edits` applied. Dump tools put it inside a comment of their own.
-pub(crate) fn rewrite(query: &str, edits: &Edits) -> Result<String, SqlError> {
-    let mut offset = offsets(query);
+pub(crate) fn rewrite(query: &str, edits: &Edits) -> String {
+    let mut parser = Parser::new(Scanner::of(query), SqlMode::default());
     let (mut text, mut end) = (String::with_capacity(query.len()), Location::new(1, 1));
-    for TokenWithSpan { token, span } in tokenize(query)? {
-        if span.start < end {
-            continue;
-        }
-        // `--` before a space would start a comment.
-        if span.start > end || token == Token::Minus && text.ends_with('-') {
-            text.push(' ');
-        }
-        if let Some((until, replacement)) = edits.get(&span.start) {
-            text += replacement;
-            end = *until;
+    while !parser.is_at_end() {
+        let span = parser.span();
+        if span.start >= end {
+            // `--` before a space would start a comment.
+            if span.start > end || parser.is("-") && text.ends_with('-') {
+                text.push(' ');
+            }
+            if let Some((until, replacement)) = edits.get(&span.start) {
+                text += replacement;
+                end = *until;
+            }
         }
         if span.start >= end {
-            text += &query[offset(span.start)..offset(span.end)];
+            text += &query[parser.start..parser.end];
             end = span.end;
         }
+        parser.advance();
     }
-    Ok(text)
+    text
 }
 
 #[cfg(test)]
@@ -186,7 +201,7 @@ mod tests {
             ("CREATE ALGORITHM = FAST VIEW v AS SELECT 1", 1064),
             ("CREATE VIEW v AS SELECT ?", 1351),
             ("ALTER VIEW v AS SELECT @@version", 1351),
-            ("CREATE VIEW v AS SELECT 1 WITH LOCAL CHECK OPTION", 1235),
+            ("CREATE VIEW v AS SELECT 1 WITH LOCAL CHECK", 1064),
         ] {
             assert_eq!(definition(text), Err(number), "{text}");
         }
@@ -197,6 +212,6 @@ mod tests {
         let at = |column| Location::new(1, column);
         let edits = Edits::from([(at(8), (at(11), "a, b".into())), (at(17), (at(17), "d.".into()))]);
         let rewritten = rewrite("SELECT t.* FROM t\n\tWHERE 1--/**/1 /*+ x */ = ' ä  '", &edits);
-        assert_eq!(rewritten.unwrap(), "SELECT a, b FROM d.t WHERE 1- - 1 = ' ä  '");
+        assert_eq!(rewritten, "SELECT a, b FROM d.t WHERE 1- - 1 = ' ä  '");
     }
 }

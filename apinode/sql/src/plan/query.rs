@@ -58,6 +58,10 @@ pub struct Query {
     sequence_keys: SequenceKeys,
     /// Those of `subqueries` that are derived tables.
     pub(crate) spooled: Vec<Spooled>,
+    /// The position in `subqueries` from which on they run for each row that ON DUPLICATE KEY UPDATE changes.
+    pub(crate) upsert_subqueries: usize,
+    /// The slots that those read, each with its column in the row of the assignments.
+    pub(crate) upsert_inputs: Vec<(usize, usize)>,
 }
 
 /// The properties of a plan that decide on its snapshot and its locks.
@@ -120,11 +124,12 @@ impl Query {
             spooled: Vec::new(),
         };
         let (mut targets, mut immediate_targets) = (Vec::new(), 0);
+        let mut upsert_inputs = Vec::new();
         let Lowered { plan, output, sequence } = match statement {
             Statement::Select(select) => lowering.select(select, Vec::new(), Purpose::Visible)?,
             Statement::Insert(insert) => {
                 let mut scope = lowering.statement_scope(&insert.given, 0, &[]);
-                lowering.all_given(&mut scope)?;
+                lowering.all_given(&mut scope, false)?;
                 match &insert.source {
                     NewRows::Select(select) if inserts_in_order(insert, select) => {
                         lowering.select(select, Vec::new(), Purpose::Sequence)?
@@ -154,6 +159,10 @@ impl Query {
             _ => return Err(SqlError::not_supported("EXPLAIN for this type of statement")),
         };
         let (root, columns) = lowering.project(in_order(plan, &sequence), output)?;
+        let upsert_subqueries = lowering.subqueries.len();
+        if let Statement::Insert(insert) = statement {
+            upsert_inputs = lowering.upsert_subqueries(&insert.given)?;
+        }
         let mut scans = 0;
         root.each_node(&mut |plan| scans += usize::from(matches!(plan.node, Node::Scan(_))));
         let Lowering { subqueries, slots, sequence_keys, spooled, .. } = lowering;
@@ -173,6 +182,8 @@ impl Query {
             immediate_targets,
             sequence_keys,
             spooled,
+            upsert_subqueries,
+            upsert_inputs,
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
             let text = format!(
@@ -279,6 +290,13 @@ fn source_lock(statement: &Statement) -> LockMode {
     if locks { LockMode::Shared } else { LockMode::None }
 }
 
+fn each_typed_column(expr: &Expr, columns: &mut BTreeMap<usize, SqlType>) {
+    if let Expr::Column(column, sql_type) = expr {
+        columns.insert(*column, *sql_type);
+    }
+    expr.each_child(&mut |child| each_typed_column(child, columns));
+}
+
 /// The most levels that a plan can have once its blocks are chains of joins.
 fn depth(plan: &Plan) -> usize {
     let own = if let Node::Block(block) = &plan.node { block.items.len() } else { 1 };
@@ -290,6 +308,22 @@ impl Lowering<'_> {
     fn statement_scope<'s>(&mut self, given: &'s [Given], width: usize, applied: &'s [Apply]) -> Scope<'s> {
         self.slots = given.len();
         Scope { keeps_slots: true, ..Scope::new(given, Vec::new(), width, applied) }
+    }
+
+    /// Translates the correlated subqueries of ON DUPLICATE KEY UPDATE. Returns their [`Query::upsert_inputs`].
+    fn upsert_subqueries(&mut self, given: &[Given]) -> Result<Vec<(usize, usize)>, SqlError> {
+        let (mut scope, mut inputs) =
+            (Scope { keeps_slots: true, ..Scope::new(given, Vec::new(), 0, &[]) }, Vec::new());
+        let mut columns = BTreeMap::new();
+        for value in given.iter().flat_map(Given::row_inputs) {
+            each_typed_column(value, &mut columns);
+        }
+        for (column, sql_type) in columns {
+            let slot = self.new_slot();
+            scope.extra.insert(column, Expr::Given(slot, sql_type));
+            inputs.push((slot, column));
+        }
+        self.all_given(&mut scope, true).map(|()| inputs)
     }
 
     /// An UPDATE or DELETE of one table.

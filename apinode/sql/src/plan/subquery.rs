@@ -297,10 +297,12 @@ impl Lowering<'_> {
         self.answer(reference, lowered, comparison, sql_type, scope, block)
     }
 
-    /// Translates the subqueries of `scope.given` that no translated expression reads.
-    pub(super) fn all_given(&mut self, scope: &mut Scope<'_>) -> Result<(), SqlError> {
+    /// Translates the subqueries of `scope.given` that no translated expression reads: either those that read the row, or the others.
+    pub(super) fn all_given(&mut self, scope: &mut Scope<'_>, read_row: bool) -> Result<(), SqlError> {
         for (position, given) in scope.given.iter().enumerate() {
-            if let Given::Subquery(subquery) = given {
+            if let Given::Subquery(subquery) = given
+                && given.row_inputs().next().is_some() == read_row
+            {
                 let reference = Reference { subquery, comparison: None, given: Some(position) };
                 self.subquery(&reference, SqlType::Null, scope, &mut Block::default())?;
             }

@@ -16,9 +16,12 @@ use crate::{
     charset::Encoding,
     collation,
     error::{Code, SqlError},
-    parse::program::{
-        ConditionName, Purpose, Scanner,
-        body::{Arm, Declaration, Node, Text},
+    parse::{
+        Parser,
+        program::{
+            ConditionName, Purpose,
+            body::{Arm, Declaration, Node, Text},
+        },
     },
     sql_mode::SqlMode,
     types::SqlType,
@@ -43,6 +46,8 @@ type Cursor = (String, usize, Result<usize, SqlError>);
 pub(super) struct Compiler {
     pub program: Program,
     pub locals: Locals,
+    /// Whether the program is in the catalog already.
+    pub is_stored: bool,
     labels: Vec<Label>,
     conditions: Vec<(String, Matches)>,
     cursors: Vec<Cursor>,
@@ -61,10 +66,28 @@ impl Program {
     /// # Errors
     /// Those that CREATE reports for the text of a program.
     pub fn compile(stored: Arc<StoredProgram>, table: Option<Arc<Schema>>) -> Result<Program, SqlError> {
-        let mut compiler = Compiler::new(stored.clone(), table)?;
-        let mut scanner = Scanner::new(stored.body.as_bytes(), compiler.program.environment.sql_mode.into());
-        let body = scanner.statement(0)?;
-        scanner.expect_end()?;
+        Program::compiled(stored, table, false)
+    }
+
+    /// Compiles a program of the catalog. A statement with a syntax error fails only when it runs, because the release that stored
+    /// it may have refused it only then.
+    ///
+    /// # Errors
+    /// As [`Program::compile`].
+    #[doc(hidden)]
+    pub fn load(stored: Arc<StoredProgram>, table: Option<Arc<Schema>>) -> Result<Program, SqlError> {
+        Program::compiled(stored, table, true)
+    }
+
+    fn compiled(
+        stored: Arc<StoredProgram>,
+        table: Option<Arc<Schema>>,
+        is_stored: bool,
+    ) -> Result<Program, SqlError> {
+        let mut compiler = Compiler { is_stored, ..Compiler::new(stored.clone(), table)? };
+        let mut parser = Parser::of_program(stored.body.as_bytes(), compiler.program.environment.sql_mode);
+        let body = parser.body_statement(0)?;
+        parser.expect_end()?;
         compiler.node(&body)?;
         if stored.kind == ProgramKind::Function && !compiler.has_return {
             let text = format!("No RETURN found in FUNCTION {}.{}", stored.database, stored.name);
@@ -115,6 +138,7 @@ impl Compiler {
         let mut compiler = Compiler {
             program,
             locals: Locals { innermost: None, is_trigger: stored.kind == ProgramKind::Trigger },
+            is_stored: false,
             labels: Vec::new(),
             conditions: Vec::new(),
             cursors: Vec::new(),
@@ -144,8 +168,10 @@ impl Compiler {
 
     fn declare_signature(&mut self, stored: &StoredProgram) -> Result<(), SqlError> {
         let environment = self.program.environment;
-        let mut scanner = Scanner::new(stored.parameters.as_bytes(), environment.sql_mode.into());
-        for (mode, name, data_type) in scanner.parameters(stored.kind == ProgramKind::Procedure)? {
+        let mut parser = Parser::of_program(stored.parameters.as_bytes(), environment.sql_mode);
+        let parameters = parser.parameters(stored.kind == ProgramKind::Procedure)?;
+        parser.expect_end()?;
+        for (mode, name, data_type) in parameters {
             if self.locals.declared(&name).is_ok() {
                 return Err(duplicate(codes::DUPLICATE_PARAMETER, "parameter", &name));
             }

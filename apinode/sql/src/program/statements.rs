@@ -10,9 +10,8 @@ use super::{
 use crate::{
     error::{SqlError, codes as common},
     parse::{
-        Parsed, Syntax, VariableName, named, parse_in,
-        program::{ConditionName, ProgramSyntax, Purpose, Scanner, body::Text, with_expressions},
-        quoting::Quoting,
+        Parsed, Parser, Scanner, Syntax, VariableName, named, parse_in,
+        program::{ConditionName, ProgramSyntax, Purpose, body::Text, parse_value},
         syntax_error, text,
     },
     session::{Identity, Session},
@@ -34,10 +33,6 @@ const NOT_COMMITTING: [&str; 4] = ["ROLLBACK TO", "ROLLBACK WORK TO", "CREATE TE
 /// The first words of statements, other than queries, that return rows.
 const LISTING: [&str; 7] = ["SHOW", "EXPLAIN", "DESCRIBE", "DESC", "ANALYZE", "OPTIMIZE", "CHECK"];
 
-fn scan(text: &str) -> Scanner<'_> {
-    Scanner::new(text.as_bytes(), Quoting::default())
-}
-
 fn is_query(parsed: &Parsed) -> bool {
     matches!(&parsed.statement, Syntax::Tree(tree) if matches!(&**tree, ast::Statement::Query(query)
         if !matches!(*query.body, ast::SetExpr::Update(_) | ast::SetExpr::Delete(_) | ast::SetExpr::Insert(_))))
@@ -48,7 +43,7 @@ impl Compiler {
     fn normalized(&mut self, text: Text<'_>) -> Result<String, SqlError> {
         let text = text::split_in(text, self.program.environment.sql_mode)?.concat();
         let Some(on) = self.program.stored.activation.clone() else { return Ok(text) };
-        let mut scanner = scan(&text);
+        let mut scanner = Scanner::of(&text);
         while !scanner.is_at_end() {
             let mut ahead = scanner;
             if let Some(row) = ahead.name_if_any().and_then(|name| Row::named(&name))
@@ -68,7 +63,7 @@ impl Compiler {
                     self.locals.find(&[row.keyword()], &column)?.is_some_and(|found| found.is_writable);
                 self.program.reads_rows = true;
                 // It may be the argument for an OUT parameter.
-                self.program.writes_row |= is_writable && scan(&text).is("CALL");
+                self.program.writes_row |= is_writable && Scanner::of(&text).is("CALL");
             }
             scanner.advance();
         }
@@ -78,7 +73,7 @@ impl Compiler {
     /// Adds a statement and returns its number. As with all that only binding finds, a refusal is raised when it runs.
     fn add(&mut self, parsed: Result<Parsed, SqlError>) -> Result<Result<usize, SqlError>, SqlError> {
         let mut parsed = match parsed {
-            Err(error) if error.code == common::NOT_SUPPORTED => return Ok(Err(error)),
+            Err(error) if error.code == common::NOT_SUPPORTED || self.is_stored => return Ok(Err(error)),
             other => other?,
         };
         if parsed.placeholders() > 0 {
@@ -126,9 +121,7 @@ impl Compiler {
         purpose: Purpose,
         action: impl FnOnce(usize) -> Action,
     ) -> Result<usize, SqlError> {
-        let build = |mut exprs: Vec<ast::Expr>| ProgramSyntax::Value(Box::new(exprs.remove(0)), purpose);
-        let text = self.normalized(text)?;
-        let parsed = with_expressions(&[text.as_bytes()], self.program.environment.sql_mode, build);
+        let parsed = parse_value(&self.normalized(text)?, self.program.environment.sql_mode, purpose);
         let action = self.add(parsed)?.map_or_else(Action::Fail, action);
         Ok(self.emit(action))
     }
@@ -146,16 +139,19 @@ impl Compiler {
 
     /// Emits a statement that is not a part of the compound statement syntax.
     pub(super) fn sql(&mut self, written: Text<'_>) -> Result<(), SqlError> {
-        let mut scanner = Scanner::new(written, self.program.environment.sql_mode.into());
-        let is_list = scanner.take("SET")
-            && !["TRANSACTION", "SESSION TRANSACTION", "GLOBAL TRANSACTION", "LOCAL TRANSACTION"]
-                .iter()
-                .any(|words| scanner.is(words));
+        let mut parser = Parser::of_program(written, self.program.environment.sql_mode);
+        let is_list = parser.take("SET")
+            && !parser.is_any(&[
+                "TRANSACTION",
+                "SESSION TRANSACTION",
+                "GLOBAL TRANSACTION",
+                "LOCAL TRANSACTION",
+            ]);
         if !is_list {
             return self.plain_statement(written);
         }
         // Each assignment sees those before it.
-        for assignment in scanner.list(|scanner| scanner.until(&[","], "an assignment"))? {
+        for assignment in parser.list(|parser| parser.until(&[","], "an assignment"))? {
             self.assignment(assignment)?;
         }
         Ok(())
@@ -197,7 +193,7 @@ impl Compiler {
 
     fn plain_statement(&mut self, written: Text<'_>) -> Result<(), SqlError> {
         let (text, kind) = (self.normalized(written)?, self.program.stored.kind);
-        let begins = |words: &&str| scan(&text).is(words);
+        let begins = |words: &&str| Scanner::of(&text).is(words);
         if let Some((_, name)) = FORBIDDEN.iter().find(|(words, _)| begins(words)) {
             return Err(SqlError::new(
                 codes::FORBIDDEN_STATEMENT,

@@ -62,6 +62,8 @@ pub(super) const GROUP_CONCAT_BYTES: u64 = 1024;
 pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("auto_increment_increment", Number(1), Same),
     ("auto_increment_offset", Number(1), Same),
+    // The paths of a MySQL installation are empty.
+    ("basedir", Text(""), No),
     // Rows go to temporary files when they exceed `query_memory`.
     ("big_tables", Flag(false), Switch),
     ("binlog_format", Text("ROW"), Same),
@@ -77,6 +79,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("completion_type", Text("NO_CHAIN"), Same),
     ("connect_timeout", Number(10), No),
     ("cte_max_recursion_depth", Number(RECURSION_DEPTH as i64), Range(0, u32::MAX as u64)),
+    ("datadir", Text(""), No),
     ("default_collation_for_utf8mb4", Text("utf8mb4_0900_ai_ci"), Same),
     ("default_storage_engine", Text(crate::information::ENGINE), Inert),
     ("default_tmp_storage_engine", Text(crate::information::ENGINE), Inert),
@@ -101,9 +104,12 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("init_connect", Text(""), Same),
     // Concurrent statements can interleave their AUTO_INCREMENT values.
     ("innodb_autoinc_lock_mode", Number(2), No),
+    // MySQL's default, by which applications size their batches.
+    ("innodb_buffer_pool_size", Number(134_217_728), No),
     ("innodb_default_row_format", Text("dynamic"), No),
     ("innodb_file_per_table", Flag(true), No),
     ("innodb_lock_wait_timeout", Number(50), Same),
+    ("innodb_page_size", Number(16_384), No),
     ("innodb_read_only", Flag(false), No),
     ("innodb_stats_auto_recalc", Flag(false), No),
     ("innodb_stats_persistent", Flag(false), No),
@@ -113,6 +119,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     // As in MySQL, only the global value matters: it is an interactive client's first `wait_timeout`.
     ("interactive_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
     ("join_buffer_size", Number(262144), Inert),
+    ("key_buffer_size", Number(0), No),
     ("lc_messages", Text("en_US"), Same),
     ("lc_time_names", Text("en_US"), Same),
     ("license", Text("Apache-2.0"), No),
@@ -122,6 +129,10 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("log_bin", Flag(false), No),
     // Without a binary log, it restricts nothing.
     ("log_bin_trust_function_creators", Flag(true), Inert),
+    ("log_error", Text(""), No),
+    ("log_output", Text("NONE"), No),
+    ("log_replica_updates", Flag(false), No),
+    ("log_slave_updates", Flag(false), No),
     ("long_query_time", Number(10), Inert),
     ("low_priority_updates", Flag(false), Same),
     ("lower_case_file_system", Flag(false), No),
@@ -145,6 +156,8 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("optimizer_switch", Text(""), Inert),
     ("optimizer_trace", Text("enabled=off,one_line=off"), Same),
     ("performance_schema", Flag(false), No),
+    ("pid_file", Text(""), No),
+    ("plugin_dir", Text(""), No),
     ("profiling", Flag(false), Same),
     ("protocol_version", Number(10), No),
     ("query_cache_size", Number(0), Same),
@@ -167,6 +180,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("skip_name_resolve", Flag(true), No),
     ("skip_networking", Flag(false), No),
     ("slow_query_log", Flag(false), No),
+    ("socket", Text(""), No),
     ("sort_buffer_size", Number(262144), Inert),
     ("sql_auto_is_null", Flag(false), Same),
     ("sql_big_selects", Flag(true), Same),
@@ -188,7 +202,9 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     // It renames terms of replication, which no result contains.
     ("terminology_use_previous", Text("NONE"), Words(&["none", "before_8_0_26", "before_8_2_0"])),
     ("time_zone", Text("SYSTEM"), Same),
+    ("timestamp", Number(0), Same),
     ("tmp_table_size", Number(16777216), Inert),
+    ("tmpdir", Text(""), No),
     // These two permit a shortcut and do not require it.
     ("transaction_allow_batching", Flag(false), Switch),
     ("unique_checks", Flag(true), Switch),

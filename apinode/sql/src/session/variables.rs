@@ -6,7 +6,7 @@ use twofold_cluster_client::request::Durability;
 use twofold_proto::replication::SITES_MAX;
 
 use super::{
-    Charsets, Isolation, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
+    Charsets, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
     registry::{
         Initial,
         Settable::{Inert, No, Range, Same, Switch, Words},
@@ -19,7 +19,6 @@ use crate::{
     collation,
     error::{Code, SqlError, codes},
     expression::{Context, Level},
-    parse::rewrite,
     privilege::Privilege,
     sql_mode::SqlMode,
     value::Datum,
@@ -30,6 +29,9 @@ const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
 const TABLE_LOCK_TIMEOUT: &str = "lock_wait_timeout";
 /// The highest `innodb_lock_wait_timeout` in seconds, which is 49 days.
 const LOCK_WAIT_TIMEOUT_MAX: u64 = u32::MAX as u64 / 1000;
+
+/// The variable that `SET CHARACTER SET x` assigns. No statement can name it without quotes.
+pub(crate) const CHARACTER_SET: &str = "set character set";
 
 impl Session {
     /// The value of a variable of the system.
@@ -83,6 +85,8 @@ impl Session {
                 self.warnings.kept.iter().filter(|(level, _)| *level == Level::Error).count() as u64,
             ),
             "sql_mode" => Datum::Text(self.sql_mode.to_string()),
+            "timestamp" if let Some(time) = self.fixed_time => Datum::Double(time as f64 / 1e6),
+            "lc_time_names" if let Some(locale) = self.locale => locale.name().into(),
             _ if let Some((_, value)) = self.node_variables.iter().find(|(known, _)| *known == name) => {
                 value.clone()
             }
@@ -183,10 +187,26 @@ impl Session {
                 self.charsets.results = None
             }
             "character_set_results" => self.charsets.results = Some(encoding(self)?),
-            rewrite::CHARACTER_SET => {
+            CHARACTER_SET => {
                 self.charsets = Charsets { connection: Encoding::default(), ..encoding(self)?.into() }
             }
             "sql_mode" => self.set_sql_mode(value, context)?,
+            "timestamp" => match value.map(|value| (value, value.to_f64())) {
+                Some((value, _)) if value.is_string() || value.is_null() => {
+                    return Err(SqlError::new(
+                        codes::WRONG_VARIABLE_TYPE,
+                        "Incorrect argument type to variable 'timestamp'",
+                    ));
+                }
+                None | Some((_, ..=0.0)) => self.fixed_time = None,
+                Some((_, seconds @ 1.0..=2_147_483_647.0)) => {
+                    self.fixed_time = Some((seconds * 1e6).round() as i64)
+                }
+                Some((value, _)) => return Err(wrong(value)),
+            },
+            "lc_time_names" => {
+                self.locale = value.map(Locale::find).transpose()?.filter(|locale| !locale.is_default())
+            }
             _ if self.node_variables.iter().any(|(known, _)| *known == name) => {
                 let text =
                     format!("Variable '{name}' is a GLOBAL variable, which is set when the API node starts");

@@ -73,7 +73,7 @@ impl ProgramCache {
         if let Some(loaded) = programs.get(&key).filter(|loaded| loaded.is_of(stored, table)) {
             return Ok(loaded.clone());
         }
-        let program = Rc::new(Program::compile(stored.clone(), table.cloned())?);
+        let program = Rc::new(Program::load(stored.clone(), table.cloned())?);
         let bindings = vec![RefCell::new(None); program.statements.len()];
         let loaded =
             Rc::new(Loaded { program, bindings, sources: RefCell::new((stored.clone(), table.cloned())) });
@@ -115,7 +115,7 @@ impl<'l> Lookup<'l> {
 
     /// See [`Compiled::program_tables`].
     pub fn program_tables(&self) -> Option<Rc<[String]>> {
-        self.tables.as_ref().filter(|_| self.is_used.get()).map(|tables| tables.take().into())
+        self.is_used.get().then(|| self.tables.as_ref().map(RefCell::take).unwrap_or_default().into())
     }
 }
 

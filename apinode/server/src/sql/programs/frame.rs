@@ -227,7 +227,7 @@ impl Runner {
 
     /// The time that statements see, in microseconds since 1970.
     pub(in crate::sql) fn statement_time(&self) -> i64 {
-        self.programs.frozen_now.unwrap_or_else(Runner::now)
+        self.programs.frozen_now.or(self.session.fixed_time()).unwrap_or_else(Runner::now)
     }
 
     /// The time that a running statement shares with its expressions, functions and triggers.

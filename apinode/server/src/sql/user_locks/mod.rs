@@ -88,8 +88,7 @@ impl Runner {
             output.rewind();
             context.warnings.take();
             context.assign_id(None);
-            self.programs.side_effects += u64::from(!matches!(request, Request::Sleep(_)));
-            calls.answer(self.perform(request).await?);
+            calls.answer(self.perform_lock_call(request).await?);
             result = self.dispatch(statement, context, output).await;
         }
         result
@@ -108,7 +107,8 @@ impl Runner {
         count
     }
 
-    async fn perform(&mut self, request: Request) -> Result<Datum, SqlError> {
+    pub(super) async fn perform_lock_call(&mut self, request: Request) -> Result<Datum, SqlError> {
+        self.programs.side_effects += u64::from(!matches!(request, Request::Sleep(_)));
         self.user_locks.check()?;
         match request {
             Request::ReleaseAll => return Ok(Datum::UInt(self.release_user_locks().await)),

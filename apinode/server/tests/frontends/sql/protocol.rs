@@ -250,3 +250,17 @@ fn a_revocation_closes_cursors_and_lets_rollback_succeed() {
     assert_eq!(fetch()[..3], [0xff, 0x14, 0x04], "error 1044");
     ann.done("ROLLBACK");
 }
+
+#[test]
+fn release_ends_the_transaction_and_the_connection() {
+    for (ending, kept) in [("COMMIT RELEASE", "7"), ("ROLLBACK AND NO CHAIN RELEASE", "")] {
+        let address = serve(Fake::new(), 10);
+        let mut client = client_of(address);
+        client.done("COMMIT NO RELEASE");
+        client.done("BEGIN");
+        client.done("INSERT INTO t VALUES (7, '', 0)");
+        client.done(ending);
+        assert_eq!(client.payload(), b"", "{ending}");
+        assert_eq!(rows(&mut Client::connect(address), "SELECT id FROM d.t WHERE id = 7"), kept);
+    }
+}

@@ -1,8 +1,8 @@
 //! The structure of a stored program's body. Its SQL statements, expressions and types stay text.
 
-use super::Scanner;
 use crate::{
     error::{SqlError, codes as common},
+    parse::{Parser, Scanner, lexer::Kind},
     program::{codes, condition::Matches},
 };
 
@@ -62,8 +62,42 @@ pub enum ConditionName {
 }
 
 impl<'t> Scanner<'t> {
+    /// Passes tokens up to one of `ends` outside parentheses and CASE expressions, or to the end of the statement.
+    fn skip_to(&mut self, ends: &[&str]) {
+        const BEFORE_OPERANDS: [&str; 14] = [
+            "CASE", "WHEN", "THEN", "ELSE", "AND", "OR", "XOR", "NOT", "DIV", "MOD", "LIKE", "REGEXP",
+            "RLIKE", "BETWEEN",
+        ];
+        let (mut cases, mut wants_operand) = (0usize, true);
+        while !self.ends_statement() {
+            // DO and END are not reserved.
+            if !(wants_operand && self.is_any(&["DO", "END"])) {
+                if cases == 0 && self.is_any(ends) {
+                    break;
+                }
+                cases = (cases + usize::from(self.is("CASE"))).saturating_sub(self.is("END").into());
+            }
+            wants_operand =
+                self.is_any(&BEFORE_OPERANDS) || self.kind == Kind::Sign && !self.is_any(&["(", "}", "?"]);
+            if self.take("(") {
+                self.skip_past_closing();
+            } else {
+                self.advance();
+            }
+        }
+    }
+
+    /// Passes and returns the text that [`Scanner::skip_to`] skips, which must not be empty.
+    pub fn until(&mut self, ends: &[&str], what: &str) -> Result<Text<'t>, SqlError> {
+        let start = self.start;
+        self.skip_to(ends);
+        if self.start == start { Err(self.wanted(what)) } else { Ok(self.since(start)) }
+    }
+}
+
+impl<'t> Parser<'t> {
     /// One statement, without its semicolon. `depth` is the number of compound statements around it.
-    pub fn statement(&mut self, depth: usize) -> Result<Node<'t>, SqlError> {
+    pub fn body_statement(&mut self, depth: usize) -> Result<Node<'t>, SqlError> {
         if depth > DEPTH_MAX {
             let text = format!("Thread stack overrun: compound statements nested deeper than {DEPTH_MAX}");
             return Err(SqlError::new(common::STACK_OVERRUN, text));
@@ -86,35 +120,36 @@ impl<'t> Scanner<'t> {
             Some(keyword @ ("IF" | "CASE")) => self.choice(keyword == "CASE", depth + 1)?,
             Some("LEAVE") => Node::Leave(self.name()?),
             Some("ITERATE") => Node::Iterate(self.name()?),
-            Some("RETURN") => Node::Return(self.expression(&[])?),
+            Some("RETURN") => Node::Return(self.body_expression(&[])?),
             Some("OPEN") => Node::Open(self.name()?),
             Some("FETCH") => {
                 self.take_one(&["NEXT FROM", "FROM"]);
                 let cursor = self.name()?;
                 self.expect("INTO")?;
-                Node::Fetch(cursor, self.list(Self::name)?)
+                Node::Fetch(cursor, self.list(|parser| parser.name())?)
             }
             Some(_) => Node::Close(self.name()?),
-            None if ["END", "ELSE", "ELSEIF", "WHEN", "UNTIL", "DECLARE"]
-                .iter()
-                .any(|word| self.is(word)) =>
-            {
+            None if self.is_any(&["END", "ELSE", "ELSEIF", "WHEN", "UNTIL", "DECLARE"]) => {
                 return Err(self.wanted("a statement"));
             }
             None => Node::Sql(self.until(&[], "a statement")?),
         })
     }
 
-    fn expression(&mut self, ends: &[&str]) -> Result<Text<'t>, SqlError> {
+    fn body_expression(&mut self, ends: &[&str]) -> Result<Text<'t>, SqlError> {
         self.until(ends, "an expression")
+    }
+
+    /// Whether the keyword that ends a list of statements comes next. END and UNTIL can also be labels.
+    fn at_list_end(&self) -> bool {
+        self.is_any(&["END", "ELSE", "ELSEIF", "WHEN", "UNTIL"]) && !self.advanced().is(":")
     }
 
     /// One or more statements, up to the keyword that ends their list.
     fn statements(&mut self, depth: usize) -> Result<Vec<Node<'t>>, SqlError> {
         let mut list = Vec::new();
-        while list.is_empty() || !["END", "ELSE", "ELSEIF", "WHEN", "UNTIL"].iter().any(|word| self.is(word))
-        {
-            list.push(self.statement(depth)?);
+        while list.is_empty() || !self.at_list_end() {
+            list.push(self.body_statement(depth)?);
             self.expect(";")?;
         }
         Ok(list)
@@ -128,19 +163,19 @@ impl<'t> Scanner<'t> {
                 declarations.push(self.declaration(depth)?);
                 self.expect(";")?;
             }
-            let body = if self.is("END") { Vec::new() } else { self.statements(depth)? };
+            let body = if self.at_list_end() { Vec::new() } else { self.statements(depth)? };
             self.expect("END")?;
             Node::Block { label: label.clone(), declarations, body }
         } else {
             let (mut condition, mut until) = (None, None);
             if keyword == "WHILE" {
-                condition = Some(self.expression(&["DO"])?);
+                condition = Some(self.body_expression(&["DO"])?);
                 self.expect("DO")?;
             }
             let body = self.statements(depth)?;
             if keyword == "REPEAT" {
                 self.expect("UNTIL")?;
-                until = Some(self.expression(&["END"])?);
+                until = Some(self.body_expression(&["END"])?);
             }
             self.expect(&format!("END {keyword}"))?;
             Node::Loop { label: label.clone(), condition, until, body }
@@ -155,13 +190,13 @@ impl<'t> Scanner<'t> {
     }
 
     fn choice(&mut self, is_case: bool, depth: usize) -> Result<Node<'t>, SqlError> {
-        let operand = if is_case && !self.is("WHEN") { Some(self.expression(&["WHEN"])?) } else { None };
+        let operand = if is_case && !self.is("WHEN") { Some(self.body_expression(&["WHEN"])?) } else { None };
         if is_case {
             self.expect("WHEN")?;
         }
         let mut arms = Vec::new();
         while arms.is_empty() || self.take(if is_case { "WHEN" } else { "ELSEIF" }) {
-            let condition = self.expression(&["THEN"])?;
+            let condition = self.body_expression(&["THEN"])?;
             self.expect("THEN")?;
             arms.push((condition, self.statements(depth)?));
         }
@@ -173,12 +208,12 @@ impl<'t> Scanner<'t> {
     fn declaration(&mut self, depth: usize) -> Result<Declaration<'t>, SqlError> {
         if let Some(action) = self.take_one(&["EXIT HANDLER FOR", "CONTINUE HANDLER FOR"]) {
             let conditions = self.list(Self::condition)?;
-            let body = Box::new(self.statement(depth + 1)?);
+            let body = Box::new(self.body_statement(depth + 1)?);
             return Ok(Declaration::Handler { exits: action.starts_with("EXIT"), conditions, body });
         }
-        let mut names = self.list(Self::name)?;
+        let mut names = self.list(|parser| parser.name())?;
         if names.len() == 1 && self.take("CONDITION FOR") {
-            let start = *self;
+            let start = self.scanner;
             let ConditionName::Value(value @ (Matches::Number(_) | Matches::State(_))) = self.condition()?
             else {
                 return Err(start.wanted("an error number or SQLSTATE"));
@@ -188,8 +223,8 @@ impl<'t> Scanner<'t> {
         if names.len() == 1 && self.take("CURSOR FOR") {
             return Ok(Declaration::Cursor(names.remove(0), self.until(&[], "a query")?));
         }
-        let data_type = self.data_type()?;
-        let default = if self.take("DEFAULT") { Some(self.expression(&[])?) } else { None };
+        let data_type = self.variable_type()?;
+        let default = if self.take("DEFAULT") { Some(self.body_expression(&[])?) } else { None };
         Ok(Declaration::Variables { names, data_type, default })
     }
 

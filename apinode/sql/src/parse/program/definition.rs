@@ -2,17 +2,14 @@
 
 use twofold_proto::stored_program::{ProgramKind, TriggerEvent};
 
-use super::{ProgramName, Scanner, body::Text, string};
+use super::{ProgramName, ProgramSyntax, body::Text};
 use crate::{
     account::Who,
     error::SqlError,
-    parse::{account::Words, lexer::tokenize, quoting::Quoting, text},
+    parse::{Parser, Scanner, Syntax, quoting::Quoting, scanner::string, text},
     program::Mode,
     sql_mode::SqlMode,
 };
-
-/// The most tokens of an account after DEFINER. An unquoted IP address has the most.
-const DEFINER_TOKENS_MAX: usize = 12;
 
 /// The characteristics of a routine. Omitted ones are `None`.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -65,34 +62,24 @@ pub struct Definition {
     pub body: String,
 }
 
-impl<'t> Scanner<'t> {
-    /// Passes `CREATE [DEFINER = account]` and the kind of program or event. Returns the account's text and the kind.
-    fn definition_head(&mut self) -> Option<(Text<'t>, &'static str)> {
-        const KINDS: [&str; 4] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
+impl Scanner<'_> {
+    /// Passes `CREATE [DEFINER = account]` and the kind of program or event, and returns those two.
+    fn definition_head(&mut self) -> Option<(Option<Who>, &'static str)> {
         self.take("CREATE").then_some(())?;
-        let (has_definer, start) = (self.take("DEFINER ="), self.start);
-        for passed in 0..if has_definer { DEFINER_TOKENS_MAX } else { 0 } {
-            if passed > 0 && KINDS.iter().chain(&["SQL", "VIEW"]).any(|word| self.is(word)) {
-                break;
-            }
-            self.advance();
-        }
-        Some((self.since(start), self.take_one(&KINDS)?))
+        let definer = if self.take("DEFINER =") { Some(self.who().ok()?) } else { None };
+        Some((definer, self.take_one(&["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"])?))
     }
 
     /// The kind of program or event whose definition begins here.
     pub fn definition_kind(mut self) -> Option<&'static str> {
         self.definition_head().map(|(_, kind)| kind)
     }
+}
 
-    /// A whole definition. Decoding and parsing its account is left to `account`.
-    fn definition(
-        &mut self,
-        account: impl FnOnce(Text<'t>) -> Result<Option<Who>, SqlError>,
-    ) -> Result<Definition, SqlError> {
+impl<'t> Parser<'t> {
+    fn definition(&mut self) -> Result<Definition, SqlError> {
         let (definer, kind) = self.definition_head().ok_or_else(|| self.wanted("CREATE"))?;
         let kind = super::kind_of(kind).ok_or_else(|| SqlError::not_supported("CREATE EVENT"))?;
-        let definer = if definer.is_empty() { None } else { account(definer)? };
         let (if_not_exists, name) = (self.take("IF NOT EXISTS"), self.program_name()?);
         let (mut parameters, mut returns) = (String::new(), String::new());
         let (mut characteristics, mut trigger) = (Characteristics::default(), None);
@@ -102,15 +89,19 @@ impl<'t> Scanner<'t> {
             if self.is("RETURNS") {
                 return Err(SqlError::not_supported("loadable functions"));
             }
-            parameters = string(self.parenthesized()?);
+            self.expect("(")?;
+            let start = self.passed;
+            self.parameters(kind == ProgramKind::Procedure)?;
+            parameters = string(&self.text()[start..self.start]);
+            self.expect(")")?;
             if kind == ProgramKind::Function {
                 self.expect("RETURNS")?;
-                returns = string(self.data_type()?);
+                returns = string(self.variable_type()?);
             }
             characteristics = self.characteristics(true)?;
         }
         let start = self.start;
-        self.statement(0)?;
+        self.body_statement(0)?;
         let body = string(self.since(start));
         Ok(Definition {
             kind,
@@ -134,7 +125,7 @@ impl<'t> Scanner<'t> {
         let table = self.program_name()?;
         self.expect("FOR EACH ROW")?;
         let order = self.take_one(&["FOLLOWS", "PRECEDES"]);
-        let neighbour = order.map(|_| self.name().or_else(|_| self.string())).transpose()?;
+        let neighbour = order.map(|_| self.name_or_string()).transpose()?;
         Ok(TriggerClauses {
             after: timing == "AFTER",
             event,
@@ -155,11 +146,8 @@ impl<'t> Scanner<'t> {
                 self.take_one(&["CONTAINS SQL", "NO SQL", "READS SQL DATA", "MODIFIES SQL DATA"])
             {
                 all.data_access = Some(access);
-            } else if self.take("SQL SECURITY") {
-                let security = self
-                    .take_one(&["DEFINER", "INVOKER"])
-                    .ok_or_else(|| self.wanted("DEFINER or INVOKER"))?;
-                all.invoker = Some(security == "INVOKER");
+            } else if let Some(invoker) = self.sql_security()? {
+                all.invoker = Some(invoker);
             } else if is_create && let Some(words) = self.take_one(&["DETERMINISTIC", "NOT DETERMINISTIC"]) {
                 all.deterministic = Some(words == "DETERMINISTIC");
             } else if !self.take("LANGUAGE") {
@@ -173,35 +161,25 @@ impl<'t> Scanner<'t> {
 
     /// A routine's parameters: the mode, name and type of each. Only a procedure's can have modes.
     pub fn parameters(&mut self, has_modes: bool) -> Result<Vec<(Mode, String, Text<'t>)>, SqlError> {
-        if self.is_at_end() {
+        if self.is_at_end() || self.is(")") {
             return Ok(Vec::new());
         }
-        let list = self.list(|scanner| {
-            let mode = match scanner.take_one(if has_modes { &["IN", "OUT", "INOUT"] } else { &[] }) {
-                Some("OUT") => Mode::Out,
-                Some("INOUT") => Mode::InOut,
-                _ => Mode::In,
-            };
-            Ok((mode, scanner.name()?, scanner.data_type()?))
-        })?;
-        self.expect_end().map(|()| list)
+        let modes = [("IN", Mode::In), ("OUT", Mode::Out), ("INOUT", Mode::InOut)];
+        self.list(|parser| {
+            let mode = parser.choose(if has_modes { &modes } else { &[] }).unwrap_or(Mode::In);
+            Ok((mode, parser.name()?, parser.variable_type()?))
+        })
     }
 }
 
-/// Parses a statement for which [`Scanner::definition_kind`] is present. Unlike other statements, it is still in the quoting of `mode`.
-pub(super) fn parse(text: &str, mode: SqlMode) -> Result<Definition, SqlError> {
-    let mut scanner = Scanner::new(text.as_bytes(), mode.into());
-    let definition = scanner.definition(|account| {
-        let tokens = tokenize(&text::split_in(account, mode)?.concat())?;
-        let mut words = Words { tokens: tokens.iter().map(|token| &token.token).collect(), at: 0 };
-        let who = words.who()?;
-        if words.peek().is_some() {
-            Err(words.wanted("PROCEDURE, FUNCTION or TRIGGER"))
-        } else {
-            Ok(Some(who))
-        }
-    })?;
-    scanner.expect_end().map(|()| definition)
+/// Parses a statement if it defines a stored program. Unlike other statements, that is still in the quoting of `mode`.
+pub(in crate::parse) fn definition(text: &str, mode: SqlMode) -> Result<Option<Syntax>, SqlError> {
+    if Scanner::new(text.as_bytes(), mode.into()).definition_kind().is_none() {
+        return Ok(None);
+    }
+    let mut parser = Parser::of_program(text.as_bytes(), mode);
+    let definition = Box::new(parser.definition()?);
+    parser.expect_end().map(|()| Some(ProgramSyntax::Create(definition).into_syntax()))
 }
 
 /// If a definition begins `query`, copies it to `out` and returns its length. Its quotes and comments stay as they were written;
@@ -214,8 +192,8 @@ pub(in crate::parse) fn cut(
 ) -> Option<usize> {
     let mut scanner = Scanner::within(query, quoting, *executable);
     scanner.definition_kind()?;
-    let mut end = scanner;
-    let is_valid = end.definition(|_| Ok(None)).is_ok() && end.ends_statement();
+    let mut end = Parser::new(scanner, SqlMode::default());
+    let is_valid = end.definition().is_ok() && end.ends_statement();
     let end = if is_valid { end.passed } else { query.len() };
     while !scanner.is_at_end() && scanner.start < end {
         let mut gap = &query[scanner.passed..scanner.start];

@@ -2,18 +2,16 @@
 
 pub(crate) mod body;
 mod definition;
-mod scanner;
 
 use sqlparser::ast;
 use twofold_proto::stored_program::ProgramKind;
 
-pub(super) use self::definition::cut;
-pub(crate) use self::scanner::Scanner;
+pub(super) use self::definition::{cut, definition};
 pub use self::{
     body::ConditionName,
     definition::{Characteristics, Definition, TriggerClauses},
 };
-use super::{Parsed, Syntax, VariableName, parse_in, quoting::Quoting, syntax_error};
+use super::{Parse, Parsed, Parser, Scanner, Syntax, VariableName, quoting::Quoting, syntax_error};
 use crate::{
     error::SqlError,
     program::{
@@ -77,8 +75,10 @@ pub enum ProgramSyntax {
     Value(Box<ast::Expr>, Purpose),
 }
 
-pub(crate) fn string(text: &[u8]) -> String {
-    String::from_utf8_lossy(text).into_owned()
+impl ProgramSyntax {
+    pub(super) fn into_syntax(self) -> Syntax {
+        Syntax::Program(Box::new(self))
+    }
 }
 
 fn kind_of(keyword: &str) -> Option<ProgramKind> {
@@ -92,46 +92,22 @@ pub(super) fn is_definition(statement: &[u8]) -> bool {
     Scanner::new(statement, Quoting::default()).definition_kind().is_some()
 }
 
-/// Parses a statement whose first word is `first`; `None` if it is of another kind.
-pub(super) fn parse(first: &str, text: &str, mode: SqlMode) -> Result<Option<Parsed>, SqlError> {
-    let start = || Scanner::new(text.as_bytes(), Quoting::default()).advanced();
-    match first {
-        "create" if Scanner::new(text.as_bytes(), mode.into()).definition_kind().is_some() => {
-            let definition = Box::new(definition::parse(text, mode)?);
-            with_expressions(&[], mode, |_| ProgramSyntax::Create(definition)).map(Some)
-        }
-        "alter" | "drop" | "show" => {
-            about_program(first, start())?.map(|syntax| with_expressions(&[], mode, |_| syntax)).transpose()
-        }
-        "call" => call(start(), mode).map(Some),
-        "signal" | "resignal" => signal(start(), first == "resignal", mode).map(Some),
-        "get" => diagnostics(start(), mode).map(Some),
-        _ => Ok(None),
+/// Parses an expression of a program's body, which is in the default quoting.
+pub(crate) fn parse_value(text: &str, mode: SqlMode, purpose: Purpose) -> Result<Parsed, SqlError> {
+    Parser::whole(text, mode, |parser| {
+        Ok(ProgramSyntax::Value(Box::new(parser.expr_or_query()?), purpose).into_syntax())
+    })
+}
+
+impl Parser<'_> {
+    /// Passes PROCEDURE, FUNCTION or TRIGGER.
+    pub(super) fn program_kind(&mut self) -> Parse<Option<ProgramKind>> {
+        self.refuse(&["EVENT"], "events")?;
+        Ok(self.take_one(&["PROCEDURE", "FUNCTION", "TRIGGER"]).and_then(kind_of))
     }
-}
 
-/// Parses expressions, which are in the default quoting, and returns the statement that `build` makes of them.
-pub(crate) fn with_expressions(
-    texts: &[&[u8]],
-    mode: SqlMode,
-    build: impl FnOnce(Vec<ast::Expr>) -> ProgramSyntax,
-) -> Result<Parsed, SqlError> {
-    let list: Vec<String> = texts.iter().map(|text| format!("({})", string(text))).collect();
-    let mut parsed = if list.is_empty() {
-        Parsed::plain(Syntax::Do(Vec::new()))
-    } else {
-        parse_in(&format!("DO {}", list.join(", ")), mode)?
-    };
-    let exprs = match &mut parsed.statement {
-        Syntax::Do(exprs) if exprs.len() == texts.len() => std::mem::take(exprs),
-        _ => return Err(syntax_error("unbalanced parentheses in an expression")),
-    };
-    parsed.statement = Syntax::Program(Box::new(build(exprs)));
-    Ok(parsed)
-}
-
-impl Scanner<'_> {
-    fn program_name(&mut self) -> Result<ProgramName, SqlError> {
+    /// `[database.]name`
+    pub(super) fn program_name(&mut self) -> Parse<ProgramName> {
         let first = self.name()?;
         Ok(match self.take(".") {
             true => ProgramName { database: Some(first), name: self.name()? },
@@ -139,101 +115,60 @@ impl Scanner<'_> {
         })
     }
 
-    /// A user variable or a local one.
-    fn variable_name(&mut self) -> Result<VariableName, SqlError> {
-        match self.token() {
-            b"@" => {
-                self.advance();
-                self.string().or_else(|_| self.name()).map(VariableName::User)
-            }
-            [b'@', name @ ..] if !name.starts_with(b"@") => {
-                self.advance();
-                Ok(VariableName::User(string(name)))
-            }
-            _ => self.name().map(VariableName::Local),
+    /// `name [characteristics]`
+    pub(super) fn alter_program(&mut self, kind: ProgramKind) -> Parse<Syntax> {
+        if kind == ProgramKind::Trigger {
+            return Err(syntax_error("a trigger cannot be altered"));
         }
+        Ok(ProgramSyntax::Alter(kind, self.program_name()?, self.characteristics(false)?).into_syntax())
     }
-}
 
-/// ALTER, DROP and SHOW CREATE, after their first word.
-fn about_program(verb: &str, mut scanner: Scanner<'_>) -> Result<Option<ProgramSyntax>, SqlError> {
-    if verb == "show" && !scanner.take("CREATE") {
-        return Ok(None);
+    /// `name [([argument, …])]`
+    pub(super) fn call_procedure(&mut self) -> Parse<Syntax> {
+        let name = self.program_name()?;
+        let arguments =
+            if self.is("(") { self.parenthesized_items(Self::expr_or_query)? } else { Vec::new() };
+        Ok(ProgramSyntax::Call(name, arguments).into_syntax())
     }
-    let Some(keyword) = scanner.take_one(&["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"]) else {
-        return Ok(None);
-    };
-    let kind = kind_of(keyword).ok_or_else(|| SqlError::not_supported("events"))?;
-    let if_exists = verb == "drop" && scanner.take("IF EXISTS");
-    let name = scanner.program_name()?;
-    let syntax = match verb {
-        "drop" => ProgramSyntax::Drop(kind, name, if_exists),
-        "show" => ProgramSyntax::ShowCreate(kind, name),
-        _ if kind == ProgramKind::Trigger => return Err(syntax_error("a trigger cannot be altered")),
-        _ => ProgramSyntax::Alter(kind, name, scanner.characteristics(false)?),
-    };
-    scanner.expect_end().map(|()| Some(syntax))
-}
 
-fn call(mut scanner: Scanner<'_>, mode: SqlMode) -> Result<Parsed, SqlError> {
-    let (name, mut arguments) = (scanner.program_name()?, Vec::new());
-    if scanner.take("(") && !scanner.take(")") {
-        arguments = scanner.list(|scanner| scanner.until(&[",", ")"], "an argument"))?;
-        scanner.expect(")")?;
-    }
-    scanner.expect_end()?;
-    with_expressions(&arguments, mode, |arguments| ProgramSyntax::Call(name, arguments))
-}
-
-fn signal(mut scanner: Scanner<'_>, resignals: bool, mode: SqlMode) -> Result<Parsed, SqlError> {
-    let (start, mut names, mut values) = (scanner, Vec::new(), Vec::new());
-    let is_omitted = resignals && (scanner.is_at_end() || scanner.is("SET"));
-    let condition = if is_omitted { None } else { Some(scanner.condition()?) };
-    if matches!(&condition, Some(ConditionName::Value(value)) if !matches!(value, Matches::State(_))) {
-        return Err(start.wanted("SQLSTATE or the name of a condition"));
-    }
-    while scanner.take(if names.is_empty() { "SET" } else { "," }) {
-        let name = scanner.take_one(&CONDITION_ITEMS).ok_or_else(|| scanner.wanted("a condition item"))?;
-        if names.contains(&name) {
-            let text = format!("Duplicate condition information item '{name}'");
-            return Err(SqlError::new(codes::DUPLICATE_ITEM, text));
+    /// `condition [SET item = value, …]`
+    pub(super) fn signal(&mut self, resignals: bool) -> Parse<Syntax> {
+        let (start, mut items) = (self.scanner, Vec::new());
+        let is_omitted = resignals && (self.is_at_end() || self.is("SET"));
+        let condition = if is_omitted { None } else { Some(self.condition()?) };
+        if matches!(&condition, Some(ConditionName::Value(value)) if !matches!(value, Matches::State(_))) {
+            return Err(start.wanted("SQLSTATE or the name of a condition"));
         }
-        scanner.expect("=")?;
-        names.push(name);
-        values.push(scanner.until(&[","], "a value")?);
+        while self.take(if items.is_empty() { "SET" } else { "," }) {
+            let name = self.take_one(&CONDITION_ITEMS).ok_or_else(|| self.wanted("a condition item"))?;
+            if items.iter().any(|(known, _)| *known == name) {
+                let text = format!("Duplicate condition information item '{name}'");
+                return Err(SqlError::new(codes::DUPLICATE_ITEM, text));
+            }
+            self.expect("=")?;
+            items.push((name, self.expr_or_query()?));
+        }
+        Ok(ProgramSyntax::Signal { resignals, condition, items }.into_syntax())
     }
-    scanner.expect_end()?;
-    with_expressions(&values, mode, |values| ProgramSyntax::Signal {
-        resignals,
-        condition,
-        items: names.into_iter().zip(values).collect(),
-    })
-}
 
-fn diagnostics(mut scanner: Scanner<'_>, mode: SqlMode) -> Result<Parsed, SqlError> {
-    let stacked = scanner.take_one(&["CURRENT", "STACKED"]) == Some("STACKED");
-    scanner.expect("DIAGNOSTICS")?;
-    let mut number = Vec::new();
-    if scanner.take("CONDITION") {
-        let start = scanner.start;
-        scanner.advance();
-        number.push(scanner.since(start));
+    /// `[CURRENT | STACKED] DIAGNOSTICS [CONDITION number] variable = item, …`
+    pub(super) fn get_diagnostics(&mut self) -> Parse<Syntax> {
+        let stacked = self.take_one(&["CURRENT", "STACKED"]) == Some("STACKED");
+        self.expect("DIAGNOSTICS")?;
+        let condition = self.after("CONDITION", |parser| parser.operand().map(Box::new))?;
+        let items = self.list(|parser| {
+            let variable = parser.variable_name()?;
+            parser.expect("=")?;
+            let item = match condition {
+                None => parser.take_one(&["NUMBER", "ROW_COUNT"]),
+                Some(_) => {
+                    parser.take_one(&CONDITION_ITEMS).or_else(|| parser.take_one(&["RETURNED_SQLSTATE"]))
+                }
+            };
+            Ok((variable, item.ok_or_else(|| parser.wanted("an information item"))?))
+        })?;
+        Ok(ProgramSyntax::Diagnostics { stacked, condition, items }.into_syntax())
     }
-    let items = scanner.list(|scanner| {
-        let variable = scanner.variable_name()?;
-        scanner.expect("=")?;
-        let item = match number.is_empty() {
-            true => scanner.take_one(&["NUMBER", "ROW_COUNT"]),
-            false => scanner.take_one(&CONDITION_ITEMS).or_else(|| scanner.take_one(&["RETURNED_SQLSTATE"])),
-        };
-        Ok((variable, item.ok_or_else(|| scanner.wanted("an information item"))?))
-    })?;
-    scanner.expect_end()?;
-    with_expressions(&number, mode, |mut number| ProgramSyntax::Diagnostics {
-        stacked,
-        condition: number.pop().map(Box::new),
-        items,
-    })
 }
 
 #[cfg(test)]

@@ -1,0 +1,274 @@
+//! The state that the rules of the grammar share, its limits, and the rules for lists and names.
+
+use std::{
+    collections::BTreeSet,
+    ops::{Deref, DerefMut},
+};
+
+use sqlparser::{
+    ast::{Ident, ObjectName, ObjectNamePart},
+    tokenizer::{Location, Span},
+};
+
+use super::{Parse, Parsed, Scanner, Syntax, expression::Nesting, lexer::Kind};
+use crate::{
+    error::{SqlError, codes},
+    sql_mode::SqlMode,
+};
+
+/// How deep expressions, queries and joins may stand in each other.
+pub(super) const DEPTH_MAX: usize = 48;
+/// How deep queries may stand in each other: each takes more of the stack than an expression does.
+const QUERIES_MAX: usize = 8;
+/// Queries of a statement, where a chain of UNIONs counts as one. Each can add a level to the plan.
+const QUERIES_IN_ALL_MAX: usize = 64;
+/// UNIONs of a statement. A chain is flat in the plan, but each link is a level of the syntax tree.
+const UNIONS_MAX: usize = 1024;
+/// Joins of a statement, in all of its queries. Each one whose condition comes later is a level of the syntax tree.
+const JOINS_MAX: usize = 256;
+/// Placeholders of a statement: the protocol counts them with 16 bits.
+const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
+
+/// A recursive-descent parser. Each rule is a method that starts at the current token and stops after its last one.
+/// No rule goes back; a copy of the [`Scanner`] decides between alternatives.
+pub(crate) struct Parser<'t> {
+    pub scanner: Scanner<'t>,
+    pub(super) mode: SqlMode,
+    /// Collects what the syntax tree cannot hold.
+    pub(super) parsed: Parsed,
+    pub(super) nesting: Nesting,
+    pub(super) counts: Counts,
+    /// Whether the current query can have INTO.
+    pub(super) allows_into: bool,
+    /// The variables of LOAD DATA that receive fields, in lower case.
+    pub(super) field_variables: BTreeSet<String>,
+    depth: usize,
+    query_depth: usize,
+    /// The latest offset whose location is known.
+    located: (usize, Location),
+}
+
+/// How often a statement has some constructs.
+#[derive(Default)]
+pub(super) struct Counts {
+    pub selects: usize,
+    pub unions: usize,
+    /// INTERSECT and EXCEPT.
+    pub other_set_operations: usize,
+    pub joins: usize,
+    /// `||` under `PIPES_AS_CONCAT`.
+    pub concatenations: usize,
+}
+
+impl Counts {
+    pub fn check(&self) -> Parse<()> {
+        if self.joins > JOINS_MAX {
+            let text = format!("Too many tables; a statement can have at most {JOINS_MAX} joins");
+            return Err(SqlError::new(codes::TOO_MANY_TABLES, text));
+        }
+        if self.unions > UNIONS_MAX {
+            return Err(SqlError::not_supported(format_args!(
+                "a statement of more than {UNIONS_MAX} UNIONs"
+            )));
+        }
+        if self.selects > QUERIES_IN_ALL_MAX + self.unions || self.other_set_operations > QUERIES_IN_ALL_MAX {
+            let what = format!("a statement of more than {QUERIES_IN_ALL_MAX} queries");
+            return Err(SqlError::not_supported(what));
+        }
+        Ok(())
+    }
+}
+
+impl<'t> Deref for Parser<'t> {
+    type Target = Scanner<'t>;
+
+    fn deref(&self) -> &Scanner<'t> {
+        &self.scanner
+    }
+}
+
+impl DerefMut for Parser<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.scanner
+    }
+}
+
+impl<'t> Parser<'t> {
+    pub fn new(scanner: Scanner<'t>, mode: SqlMode) -> Parser<'t> {
+        Parser {
+            scanner,
+            mode,
+            parsed: Parsed::plain(Syntax::Do(Vec::new())),
+            nesting: Nesting::default(),
+            counts: Counts::default(),
+            allows_into: false,
+            field_variables: BTreeSet::new(),
+            depth: 0,
+            query_depth: 0,
+            located: (0, Location::new(1, 1)),
+        }
+    }
+
+    /// For text of a stored program, which keeps the quoting of its `sql_mode`.
+    pub fn of_program(text: &'t [u8], mode: SqlMode) -> Parser<'t> {
+        Parser::new(Scanner::new(text, mode.into()), mode)
+    }
+
+    /// Applies a rule to a whole text in the default quoting.
+    pub(super) fn whole(
+        text: &'t str,
+        mode: SqlMode,
+        rule: impl FnOnce(&mut Self) -> Parse<Syntax>,
+    ) -> Parse<Parsed> {
+        let mut parser = Parser::new(Scanner::of(text).limited(), mode);
+        let statement = rule(&mut parser)?;
+        parser.expect_end()?;
+        if parser.parsed.placeholders.len() > PLACEHOLDERS_MAX {
+            let text = "Prepared statement contains too many placeholders";
+            return Err(SqlError::new(codes::TOO_MANY_PLACEHOLDERS, text));
+        }
+        Ok(Parsed { statement, ..parser.parsed })
+    }
+
+    /// Ends a statement that is a part of another.
+    pub(super) fn finish_part(&mut self, statement: Syntax) -> Parsed {
+        Parsed { statement, ..std::mem::replace(&mut self.parsed, Parsed::plain(Syntax::Do(Vec::new()))) }
+    }
+
+    /// The lines and characters of the current token, which count from 1.
+    pub(super) fn span(&mut self) -> Span {
+        let after = |mut at: Location, text: &[u8]| {
+            for &byte in text {
+                match byte {
+                    b'\n' => at = Location::new(at.line + 1, 1),
+                    _ => at.column += u64::from(byte & 0xc0 != 0x80),
+                }
+            }
+            at
+        };
+        self.located = (self.start, after(self.located.1, &self.text()[self.located.0..self.start]));
+        Span::new(self.located.1, after(self.located.1, self.token()))
+    }
+
+    /// Applies a rule that can lead to itself.
+    pub(super) fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parse<T>) -> Parse<T> {
+        if self.depth == DEPTH_MAX {
+            return Err(overrun(format_args!("expressions or joins nested deeper than {DEPTH_MAX}")));
+        }
+        self.depth += 1;
+        let result = rule(self);
+        self.depth -= 1;
+        result
+    }
+
+    /// Applies the rule for a query in parentheses.
+    pub(super) fn nested_query<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parse<T>) -> Parse<T> {
+        if self.query_depth == QUERIES_MAX {
+            return Err(overrun(format_args!("queries nested deeper than {QUERIES_MAX}")));
+        }
+        self.query_depth += 1;
+        let result = self.parenthesized(rule);
+        self.query_depth -= 1;
+        result
+    }
+
+    /// `item, …`
+    pub fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Parse<T>) -> Parse<Vec<T>> {
+        let mut items = Vec::new();
+        loop {
+            items.push(item(self)?);
+            if !self.take(",") {
+                return Ok(items);
+            }
+        }
+    }
+
+    /// `(rule)`
+    pub(super) fn parenthesized<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parse<T>) -> Parse<T> {
+        self.expect("(")?;
+        let inner = rule(self)?;
+        self.expect(")").map(|()| inner)
+    }
+
+    /// `(item, …)`
+    pub(super) fn parenthesized_list<T>(&mut self, item: impl FnMut(&mut Self) -> Parse<T>) -> Parse<Vec<T>> {
+        self.parenthesized(|parser| parser.list(item))
+    }
+
+    /// `([item, …])`
+    pub(super) fn parenthesized_items<T>(
+        &mut self,
+        item: impl FnMut(&mut Self) -> Parse<T>,
+    ) -> Parse<Vec<T>> {
+        self.parenthesized(|parser| if parser.is(")") { Ok(Vec::new()) } else { parser.list(item) })
+    }
+
+    /// `[words rule]`
+    pub(super) fn after<T>(
+        &mut self,
+        words: &str,
+        rule: impl FnOnce(&mut Self) -> Parse<T>,
+    ) -> Parse<Option<T>> {
+        if self.take(words) { rule(self).map(Some) } else { Ok(None) }
+    }
+
+    /// `[words item, …]`
+    pub(super) fn list_after<T>(
+        &mut self,
+        words: &str,
+        item: impl FnMut(&mut Self) -> Parse<T>,
+    ) -> Parse<Vec<T>> {
+        if self.take(words) { self.list(item) } else { Ok(Vec::new()) }
+    }
+
+    /// A name. Unlike in MySQL, a string can stand for any name outside expressions.
+    pub(super) fn ident(&mut self) -> Parse<Ident> {
+        let quote_style = match self.kind {
+            Kind::Word | Kind::Qualified => None,
+            Kind::QuotedName | Kind::String => Some(char::from(self.token()[0])),
+            _ => return Err(self.wanted("a name")),
+        };
+        Ok(Ident { quote_style, span: self.span(), value: self.take_value() })
+    }
+
+    /// `[(name, …)]`
+    pub(super) fn optional_names(&mut self) -> Parse<Vec<Ident>> {
+        if self.is("(") { self.parenthesized_list(Self::ident) } else { Ok(Vec::new()) }
+    }
+
+    /// `name[.name…]`. It stops before `.*`.
+    pub(super) fn object_name(&mut self) -> Parse<ObjectName> {
+        let mut parts = vec![ObjectNamePart::Identifier(self.ident()?)];
+        while self.is(".") && !self.is(". *") {
+            self.advance();
+            parts.push(ObjectNamePart::Identifier(self.ident()?));
+        }
+        Ok(ObjectName(parts))
+    }
+
+    /// `{TABLE | TABLES} name, …`
+    pub(super) fn table_list(&mut self) -> Parse<Vec<ObjectName>> {
+        self.expect_one(&["TABLE", "TABLES"])?;
+        self.list(Self::object_name)
+    }
+
+    /// Passes `NO_WRITE_TO_BINLOG` or `LOCAL`. There is no binary log to skip.
+    pub(super) fn no_binlog(&mut self) {
+        self.take_any(&["NO_WRITE_TO_BINLOG", "LOCAL"]);
+    }
+
+    /// Passes `CHARACTER SET` or a synonym.
+    pub(super) fn take_charset(&mut self) -> bool {
+        self.take_any(&["CHARACTER SET", "CHAR SET", "CHARSET"])
+    }
+
+    /// The name of a character set or collation, without quotes.
+    pub(super) fn charset_name(&mut self) -> Parse<ObjectName> {
+        Ok(Ident::new(self.name_or_string()?).into())
+    }
+}
+
+/// Error 1436.
+pub(super) fn overrun(what: std::fmt::Arguments<'_>) -> SqlError {
+    SqlError::new(codes::STACK_OVERRUN, format!("Thread stack overrun: {what}"))
+}

@@ -1,0 +1,210 @@
+//! Chooses the rule for a statement by its first words.
+
+use sqlparser::ast::{self, Statement};
+
+use super::{Parse, Parser, Syntax, program::ProgramSyntax};
+use crate::error::{SqlError, codes};
+
+/// The first words of MySQL's statements that Twofold does not have.
+const REFUSED: [&str; 21] = [
+    "BINLOG",
+    "CACHE INDEX",
+    "CHANGE",
+    "CHECKSUM",
+    "CLONE",
+    "HANDLER",
+    "HELP",
+    "IMPORT TABLE",
+    "INSTALL",
+    "LOCK INSTANCE",
+    "PURGE",
+    "RENAME USER",
+    "RESET",
+    "RESTART",
+    "SHUTDOWN",
+    "START GROUP_REPLICATION",
+    "START REPLICA",
+    "STOP",
+    "UNINSTALL",
+    "UNLOCK INSTANCE",
+    "XA",
+];
+
+/// The kinds of object that Twofold cannot create, alter or drop.
+const REFUSED_OBJECTS: [&str; 9] = [
+    "AGGREGATE FUNCTION",
+    "LOGFILE GROUP",
+    "OR REPLACE SPATIAL REFERENCE SYSTEM",
+    "RESOURCE GROUP",
+    "ROLE",
+    "SERVER",
+    "SPATIAL REFERENCE SYSTEM",
+    "TABLESPACE",
+    "UNDO TABLESPACE",
+];
+
+type Rule = fn(&mut Parser<'_>) -> Parse<Syntax>;
+
+/// The first words of each other statement, and the rule for the rest of it. The first match counts.
+const STATEMENTS: &[(&str, Rule)] = &[
+    ("ALTER DATABASE", |parser| parser.alter_database()),
+    ("ALTER INSTANCE", |parser| parser.alter_instance()),
+    ("ALTER SCHEMA", |parser| parser.alter_database()),
+    ("ALTER TABLE", |parser| parser.alter_table()),
+    ("ALTER USER", |parser| parser.alter_user()),
+    ("ALTER", |parser| parser.alter_other()),
+    ("ANALYZE", |parser| parser.analyze()),
+    ("BEGIN", |parser| parser.begin(true)),
+    ("CALL", |parser| parser.call_procedure()),
+    ("CHECK", |parser| parser.check_tables()),
+    ("COMMIT", |parser| parser.commit()),
+    ("CREATE DATABASE", |parser| parser.create_database()),
+    ("CREATE INDEX", |parser| parser.create_index(false)),
+    ("CREATE SCHEMA", |parser| parser.create_database()),
+    ("CREATE TABLE", |parser| parser.create_table(false)),
+    ("CREATE TEMP TABLE", |parser| parser.create_table(true)),
+    ("CREATE TEMPORARY TABLE", |parser| parser.create_table(true)),
+    ("CREATE UNIQUE INDEX", |parser| parser.create_index(true)),
+    ("CREATE USER", |parser| parser.create_user()),
+    ("CREATE", |parser| parser.create_other()),
+    ("DEALLOCATE", |_| Err(not_preparable())),
+    ("DESC", |parser| parser.explain(ast::DescribeAlias::Desc)),
+    ("DESCRIBE", |parser| parser.explain(ast::DescribeAlias::Describe)),
+    ("DO", |parser| parser.do_expressions()),
+    ("DROP INDEX", |parser| parser.drop_index()),
+    ("DROP PREPARE", |_| Err(not_preparable())),
+    ("DROP USER", |parser| parser.drop_user()),
+    ("DROP", |parser| parser.drop_other()),
+    ("EXECUTE", |_| Err(not_preparable())),
+    ("EXPLAIN", |parser| parser.explain(ast::DescribeAlias::Explain)),
+    ("FLUSH", |parser| parser.flush()),
+    ("GET", |parser| parser.get_diagnostics()),
+    ("GRANT", |parser| parser.grant()),
+    ("KILL", |parser| parser.kill()),
+    ("LOAD", |parser| parser.load_data()),
+    ("LOCK", |parser| parser.lock_tables()),
+    ("OPTIMIZE", |parser| parser.optimize()),
+    ("PREPARE", |_| Err(not_preparable())),
+    ("RELEASE", |parser| parser.release_savepoint()),
+    ("RENAME", |parser| parser.rename_tables()),
+    ("REPAIR", |parser| parser.repair_tables()),
+    ("RESIGNAL", |parser| parser.signal(true)),
+    ("REVOKE", |parser| parser.revoke()),
+    ("ROLLBACK", |parser| parser.rollback()),
+    ("SAVEPOINT", |parser| parser.savepoint()),
+    ("SET PASSWORD", |parser| parser.set_password()),
+    ("SET", |parser| parser.set()),
+    ("SHOW", |parser| parser.show()),
+    ("SIGNAL", |parser| parser.signal(false)),
+    ("START TRANSACTION", |parser| parser.begin(false)),
+    ("TRUNCATE", |parser| parser.truncate()),
+    ("UNLOCK", |parser| parser.unlock_tables()),
+    ("USE", |parser| parser.use_database()),
+];
+
+fn not_preparable() -> SqlError {
+    SqlError::new(
+        codes::NOT_PREPARABLE,
+        "This command is not supported in the prepared statement protocol yet",
+    )
+}
+
+pub(super) fn tree(statement: Statement) -> Syntax {
+    Syntax::Tree(Box::new(statement))
+}
+
+impl Parser<'_> {
+    pub(super) fn statement(&mut self) -> Parse<Syntax> {
+        if self.starts_data_statement() {
+            return self.data_statement().map(tree);
+        }
+        self.refuse_named("", &REFUSED)?;
+        match self.choose(STATEMENTS) {
+            Some(rule) => rule(self),
+            None => Err(self.wanted("a statement")),
+        }
+    }
+
+    fn starts_data_statement(&self) -> bool {
+        self.is_any(&["SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "(", "TABLE", "VALUES"])
+    }
+
+    /// A query or a write.
+    fn data_statement(&mut self) -> Parse<Statement> {
+        if let Some(verb) = self.take_one(&["INSERT", "REPLACE"]) {
+            return self.insert(verb == "REPLACE");
+        }
+        let with = self.with()?;
+        let (write, body): (_, fn(_) -> _) = match self.take_one(&["UPDATE", "DELETE"]) {
+            Some("UPDATE") => (self.update()?, ast::SetExpr::Update),
+            Some(_) => (self.delete()?, ast::SetExpr::Delete),
+            None => return self.outermost_query(with).map(Statement::Query),
+        };
+        Ok(match with {
+            Some(_) => Statement::Query(super::query::query_of(with, body(write))),
+            None => write,
+        })
+    }
+
+    /// EXPLAIN of a statement, or DESCRIBE of a table.
+    fn explain(&mut self, describe_alias: ast::DescribeAlias) -> Parse<Syntax> {
+        let analyze = self.take("ANALYZE");
+        let format =
+            self.after("FORMAT =", |parser| match parser.name_or_string()?.to_uppercase().as_str() {
+                "TRADITIONAL" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::TRADITIONAL)),
+                "TREE" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::TREE)),
+                other => Err(SqlError::not_supported(format_args!("EXPLAIN FORMAT={other}"))),
+            })?;
+        self.refuse_named("EXPLAIN ", &["INTO", "FOR CONNECTION", "FOR DATABASE", "FOR SCHEMA"])?;
+        if !analyze && format.is_none() && (!self.starts_data_statement() || self.advanced().is_at_end()) {
+            return self.describe();
+        }
+        let statement = Box::new(self.data_statement()?);
+        if !self.parsed.into.is_empty() {
+            return Err(SqlError::not_supported("EXPLAIN of SELECT INTO"));
+        }
+        self.parsed.items.clear();
+        let (verbose, query_plan, estimate, options) = (false, false, false, None);
+        Ok(tree(Statement::Explain {
+            describe_alias,
+            analyze,
+            verbose,
+            query_plan,
+            estimate,
+            statement,
+            format,
+            options,
+        }))
+    }
+
+    /// As in MySQL, the expressions of DO may have aliases.
+    fn do_expressions(&mut self) -> Parse<Syntax> {
+        let item = |parser: &mut Self| {
+            let expr = parser.expr()?;
+            parser.column_alias().map(|_| expr)
+        };
+        self.list(item).map(Syntax::Do)
+    }
+
+    fn create_other(&mut self) -> Parse<Syntax> {
+        self.refuse_named("CREATE ", &REFUSED_OBJECTS)?;
+        self.refuse(&["OR REPLACE TABLE"], "CREATE OR REPLACE")?;
+        self.refuse_special_index()?;
+        self.create_view()
+    }
+
+    fn alter_other(&mut self) -> Parse<Syntax> {
+        self.refuse_named("ALTER ", &REFUSED_OBJECTS)?;
+        match self.program_kind()? {
+            Some(kind) => self.alter_program(kind),
+            None => self.alter_view(),
+        }
+    }
+
+    fn drop_other(&mut self) -> Parse<Syntax> {
+        self.refuse_named("DROP ", &REFUSED_OBJECTS)?;
+        let Some(kind) = self.program_kind()? else { return self.drop_objects() };
+        let if_exists = self.take("IF EXISTS");
+        Ok(ProgramSyntax::Drop(kind, self.program_name()?, if_exists).into_syntax())
+    }
+}
