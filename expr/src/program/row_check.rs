@@ -21,7 +21,7 @@ use crate::{
     value::Datum,
 };
 
-/// Levels of a condition from cluster version 14 on: the longest chain of operators in SQL, and conversions below it.
+/// Levels of a condition from cluster version 15 on: the longest chain of operators in SQL, and conversions below it.
 const LEVELS_MAX: usize = 256 + DEPTH_MAX;
 
 /// The first of the columns that [`without_null_tests`] adds. No table has as many.
@@ -52,7 +52,7 @@ impl RowCheck {
     /// Like [`RowCheck::encode`], within the wider limits of the workers of this cluster version.
     #[doc(hidden)]
     pub fn encode_at(condition: &Expr, version: ClusterVersion) -> Option<Vec<u8>> {
-        if version < ClusterVersion::V14 {
+        if version < ClusterVersion::V15 {
             return RowCheck::encode(condition);
         }
         let mut bytes = Vec::new();

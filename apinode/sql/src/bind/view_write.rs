@@ -133,8 +133,8 @@ impl Binder<'_> {
         algorithm: &str,
     ) -> Result<(), SqlError> {
         let version = self.session.cluster_version;
-        if version < ClusterVersion::V14 {
-            return Err(version.unsupported("WITH CHECK OPTION", ClusterVersion::V14).into());
+        if version < ClusterVersion::V15 {
+            return Err(version.unsupported("WITH CHECK OPTION", ClusterVersion::V15).into());
         }
         let has_rows = |select: &Select| select.is_mergeable() && !select.from.sources.is_empty();
         if algorithm != "TEMPTABLE" && matches!(&made.what, What::Parts(parts) if has_rows(&parts[0].select))
