@@ -148,8 +148,15 @@ impl Handle {
     }
 
     /// A number that no other transaction or query scan of this thread's client has.
-    pub(crate) fn new_id(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn new_id(&self) -> u64 {
         self.transactions.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Gives up the transaction or snapshot with such a number, as dropping a [`Transaction`] does.
+    #[doc(hidden)]
+    pub fn abandon(&self, handle: u64) {
+        drop(Transaction { handle, submissions: self.submissions.clone(), ended: false });
     }
 
     /// A name for an interactive transaction that no other one of this thread's client has.

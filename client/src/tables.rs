@@ -10,7 +10,7 @@ use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     ids::TableId,
-    message::{Catalog, FailedBuild},
+    message::Catalog,
     schema::Schema,
     sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
     sql_view::SqlView,
@@ -261,9 +261,8 @@ impl SharedTables {
             if is_losing_index(newest) {
                 return Ok(false);
             }
-            let is_meant = |failed: &&FailedBuild| failed.table == newest.id && failed.index == index;
-            Err(match tables.definitions.failed_builds.iter().rfind(is_meant) {
-                Some(failed) => failed.error.clone(),
+            Err(match tables.definitions.failed_build(newest.id, index) {
+                Some(error) => error.clone(),
                 None => {
                     let text = format!("index `{index}` of table `{}` was dropped concurrently", table.name);
                     Error::new(ErrorCode::StaleSchema, text)

@@ -2,7 +2,7 @@
 //!
 //! A statement passes through [`parse`], [`bind`] (names and types), [`plan`] (an optimized tree of operators) and [`exec`], which
 //! reaches the cluster through a [`exec::Backend`]. [`wire`] encodes packets, and [`session`] holds a connection's state.
-//! [`program`] compiles and interprets stored programs.
+//! [`program`] compiles and interprets stored programs, and `runner` drives all of these for a session.
 //! [`information`] and [`system`] present the catalog and the cluster as tables. Values and expressions come from [`twofold_expr`].
 
 pub mod account;
@@ -22,6 +22,8 @@ pub mod plan;
 pub mod privilege;
 pub mod program;
 pub mod redis;
+#[doc(hidden)]
+pub mod runner;
 pub mod session;
 pub mod system;
 pub mod wire;

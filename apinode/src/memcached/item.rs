@@ -21,7 +21,7 @@ use super::{
 use crate::sql::privilege::Privileges;
 
 /// Name of the table that holds items whose keys have no prefix of the config.
-pub const TABLE: &str = "memcached";
+pub const TABLE: &str = twofold_sql::runner::MEMCACHED_TABLE;
 /// What stands between the columns of a value.
 const SEPARATOR: u8 = b'|';
 /// An exptime above this, in seconds, is a date: 30 days.

@@ -34,6 +34,7 @@ use self::{
 use crate::{
     catalog_delta::TableEntry,
     constraint::Constraints,
+    error::Error,
     ids::TableId,
     message::{Catalog, FailedBuild},
     replication::Replication,
@@ -191,6 +192,12 @@ impl Definitions {
     /// The tables whose new columns or indexes are not final yet, by ascending ID.
     pub fn changing_tables(&self) -> impl Iterator<Item = &TableDef> {
         self.changing.iter().map(|id| &*self.tables[id])
+    }
+
+    /// Why the latest failed build of an index with this name failed.
+    pub fn failed_build(&self, table: TableId, index: &str) -> Option<&Error> {
+        let is_meant = |failed: &&FailedBuild| failed.table == table && failed.index == index;
+        self.failed_builds.iter().rfind(is_meant).map(|failed| &failed.error)
     }
 
     fn tables_in<'a>(&'a self, ids: &'a [TableId]) -> impl Iterator<Item = &'a TableDef> {

@@ -153,7 +153,7 @@ impl Share {
     ///
     /// # Errors
     /// [`ErrorCode::Overloaded`] if that is too long.
-    fn wait(&self) -> Result<Duration, Error> {
+    pub(crate) fn wait(&self) -> Result<Duration, Error> {
         let Some((taken, most)) = self.limited() else { return Ok(Duration::ZERO) };
         let through = *taken.through.lock().unwrap_or_else(PoisonError::into_inner);
         let left =

@@ -14,14 +14,13 @@ use std::{
 };
 
 use tokio::{sync::Notify, time::sleep};
-use twofold_apinode::sql::{account::Account, session::Identity, wire::password::StoredPassword};
+use twofold_apinode::sql::{
+    account::Account, runner::accounts::user::User, session::Identity, wire::password::StoredPassword,
+};
 use twofold_client::handle::Handle;
 use twofold_proto::error::{Error, ErrorCode};
 
-use super::{
-    Authenticator, lock,
-    users::{User, read_users},
-};
+use super::{Authenticator, lock, users::read_users};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a statement that takes access away waits for other API nodes to poll.
@@ -316,14 +315,6 @@ impl Drop for KeepOpen<'_> {
             login.close_if_due(&state);
         }
     }
-}
-
-/// The error for work begun before a revocation. It is temporary: a retry succeeds if the remaining grants suffice.
-pub(crate) fn revoked() -> Error {
-    Error::new(
-        ErrorCode::TransactionFailed,
-        "the transaction was rolled back because a privilege of its user was revoked",
-    )
 }
 
 #[cfg(test)]

@@ -12,12 +12,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+pub(crate) use twofold_apinode::sql::runner::SYSTEM_DATABASE;
 use twofold_apinode::sql::{account::LOCALHOST, wire::password::StoredPassword};
 
 use self::{certificate::Certificate, limits::Usage, logins::Logins, tokens::TokenKey};
-
-/// The database of our own tables.
-pub(crate) const SYSTEM_DATABASE: &str = "mysql";
 
 /// Who may come, and how.
 #[derive(Debug, Default)]

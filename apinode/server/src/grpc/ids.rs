@@ -11,6 +11,7 @@ use twofold_apinode::{
         auto_increment::{StatementIds, exhausted},
         bind::auto_increment_column,
         error::SqlError,
+        runner::counters::id_max,
     },
 };
 use twofold_client::handle::Handle;
@@ -25,7 +26,7 @@ use twofold_proto::{
 };
 
 use super::status::sql_failure;
-use crate::sql::{Counters, id_max, largest_id};
+use crate::sql::{Counters, largest_id};
 
 /// How often an operation gets another id because a row has its id already.
 pub(super) const RETRIES_MAX: u32 = 11;

@@ -1,13 +1,6 @@
 //! SQL: a session for each call.
 
-use std::{
-    io,
-    net::SocketAddr,
-    pin::Pin,
-    rc::Rc,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{io, net::SocketAddr, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
 use prost::bytes::Bytes;
 use tokio::{sync::mpsc, task::spawn_local, time::timeout};
@@ -18,6 +11,7 @@ use twofold_apinode::sql::{
     error::{SqlError, codes},
     expression::{Level, Warnings},
     parse::{quoting::Quoting, text},
+    runner::{Outcome, Output, Runner, Source, Stop, Writer, shares},
     session::idle_timeout,
     types::SqlType,
     value::Datum,
@@ -29,6 +23,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     value::ValueRef,
 };
+use twofold_runtime::clock::Clock;
 
 use super::{
     convert,
@@ -36,8 +31,11 @@ use super::{
     token_bytes,
     unwritten::{Item, Unwritten},
 };
-use crate::sql::{self, Outcome, Output, Runner, Source, Stop, Thread, Writer};
-use crate::{access::Principal, tokens::Signer};
+use crate::{
+    access::Principal,
+    sql::{self, Presence, Thread},
+    tokens::Signer,
+};
 
 /// Bytes of rows that are sent together, about.
 const RESPONSE_BYTES: usize = 64 << 10;
@@ -131,14 +129,21 @@ impl Call {
     async fn serve(self, thread: Rc<Thread>, responses: Responses) {
         let server = thread.server.clone();
         let place = server.connections.enter(self.peer);
-        let mut runner = Runner::new(thread, place.presence.clone());
-        runner.deadline = self.limits.map(|(statements, _)| Instant::now() + statements);
+        let mut runner = thread.runner(place.presence.clone());
+        runner.deadline = self.limits.map(|(statements, _)| Clock.now() + statements);
         runner.session.identity = self.known.identity.clone();
-        runner.watch = self.known.watch.clone();
+        runner.watch = Some(Box::new(self.known.watch.clone()));
         runner.session.unicode_only = true;
-        runner.charge_to(self.known.share.clone());
+        thread.charge(&mut runner, Rc::new(self.known.share.clone()));
         place.presence.is_of(&self.known.identity.account);
-        let session = Session { runner, responses: &responses, signer: &self.known.signer, statement: 0 };
+        let session = Session {
+            runner,
+            handle: &thread.handle,
+            presence: &place.presence,
+            responses: &responses,
+            signer: &self.known.signer,
+            statement: 0,
+        };
         let live = async {
             let whole = session.serve(self.requests, self.goes_on);
             match self.limits {
@@ -170,6 +175,8 @@ impl Call {
 /// A client's session.
 struct Session<'r> {
     runner: Runner,
+    handle: &'r Handle,
+    presence: &'r Presence,
     signer: &'r Signer,
     responses: &'r Responses,
     /// The place in its request of the statement that runs.
@@ -208,7 +215,7 @@ impl Session<'_> {
                     return Err(sql_status(&error, self.statement));
                 }
             }
-            self.runner.presence.rests(&self.runner.session.database);
+            self.presence.rests(&self.runner.session.database);
         }
         // Who hears that it is over finds nothing locked.
         self.runner.reset().await;
@@ -226,7 +233,7 @@ impl Session<'_> {
         }
         let values = request.values?;
         let mut rest = &values[..];
-        for (text, count) in statements.iter().zip(sql::shares(&statements, values.len())?) {
+        for (text, count) in statements.iter().zip(shares(&statements, values.len())?) {
             // The values were divided among the statements as they read in the first mode.
             if Quoting::from(self.runner.session.sql_mode) != mode.into() {
                 return Err(SqlError::not_supported(
@@ -242,7 +249,7 @@ impl Session<'_> {
     }
 
     async fn run(&mut self, text: &str, values: &[Datum]) -> Result<(), Stop> {
-        let handle = self.runner.handle().clone();
+        let handle = self.handle.clone();
         let mut writer = ResponseWriter {
             responses: self.responses,
             handle,
@@ -272,7 +279,7 @@ impl Session<'_> {
     /// How the session is now.
     fn outcome(&self) -> pb::SqlOutcome {
         pb::SqlOutcome {
-            in_transaction: self.runner.open.is_some(),
+            in_transaction: self.runner.in_transaction(),
             database: self.runner.session.database.clone().unwrap_or_default(),
             ..pb::SqlOutcome::default()
         }

@@ -15,7 +15,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use twofold_apinode::{
     request::{Answer, Begin, End, Failure, Request, Statement},
-    sql::session::Identity,
+    sql::{runner::accounts::revoked, session::Identity},
+};
+use twofold_client::{
+    assemble::{Assembled, Shape},
+    handle::{Handle, Held, Transaction},
 };
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
@@ -35,13 +39,9 @@ use super::{
 };
 use crate::{
     access::{Permitted, Principal},
-    auth::logins::{AccountWatch, revoked},
+    auth::logins::AccountWatch,
     durations::{self, Slow},
     sql,
-};
-use twofold_client::{
-    assemble::{Assembled, Shape},
-    handle::{Handle, Held, Transaction},
 };
 
 /// Requests of a session that have not been answered; more wait in the client.

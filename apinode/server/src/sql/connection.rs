@@ -14,7 +14,10 @@ use twofold_apinode::sql::{
     charset::Encoding,
     error::{SqlError, codes},
     parse::{parse, text},
-    session::{PACKET_MAX, Timeouts, VERSION, idle_timeout},
+    runner::{
+        Cursor, Outcome, Output, PreparedStatements, Runner, Source, Stop, accounts::user::User, is_like,
+    },
+    session::{Identity, PACKET_MAX, Timeouts, VERSION, idle_timeout},
     value::Datum,
     wire::{
         capability,
@@ -26,25 +29,19 @@ use twofold_apinode::sql::{
         status,
     },
 };
-
 use twofold_proto::error::Error;
 use twofold_runtime::panics::{Panicked, contain};
 
-use crate::{
-    auth::{host, limits::Seat, users::User},
-    memory,
-};
-
 use super::{
-    Stop, Thread,
-    cursor::Cursor,
-    output::{Output, PacketWriter, WRITE_BYTES, flush},
-    prepared::PreparedStatements,
-    run::{Outcome, Runner},
-    show::is_like,
-    statement::Source,
+    Presence, Thread,
+    packets::{PacketWriter, WRITE_BYTES, flush},
     tls::{self, Tls},
 };
+use crate::auth::{
+    host,
+    limits::{Seat, Share},
+};
+use crate::memory;
 
 /// How long a client may take to say who it is.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
@@ -66,6 +63,8 @@ struct Connection {
     tls: Tls,
     packets: Packets,
     runner: Runner,
+    thread: Rc<Thread>,
+    presence: Arc<Presence>,
     seat: Seat,
     prepared: PreparedStatements,
     capabilities: u32,
@@ -76,6 +75,7 @@ struct Connection {
     /// The budget that all its cursors share.
     cursor_memory: Kept,
     memory: Arc<memory::Connection>,
+    share: Rc<Share>,
 }
 
 /// Serves a connection until it ends.
@@ -90,7 +90,9 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         stream,
         tls: None,
         packets: Packets::new(handshake::PAYLOAD_MAX),
-        runner: Runner::new(thread, presence.clone()),
+        runner: thread.runner(presence.clone()),
+        thread,
+        presence: presence.clone(),
         seat: Seat::default(),
         prepared: PreparedStatements::default(),
         capabilities: 0,
@@ -98,6 +100,7 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         nonce: random_nonce(),
         encoding: Encoding::default(),
         cursor_memory: Kept::default(),
+        share: Rc::default(),
         memory: memory::connect("SQL", Some(presence.number.into()), peer),
     };
     // Dropped before the socket, so a client that sees it close no longer finds the connection in the process list.
@@ -160,7 +163,7 @@ impl Connection {
             }
             let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
             let read = tls::read(&self.stream, &mut self.tls, self.packets.input());
-            let read = self.runner.share.account().await_command(read);
+            let read = self.share.account().await_command(read);
             match time::timeout(if is_idle { timeouts.idle } else { timeouts.read }, read).await {
                 Ok(Ok(0)) => return Ok(None),
                 Ok(Ok(_)) => {}
@@ -181,10 +184,10 @@ impl Connection {
     async fn greet(&mut self, peer: SocketAddr) -> bool {
         let greeting = Greeting {
             version: VERSION,
-            connection: self.runner.presence.number,
+            connection: self.presence.number,
             nonce: &self.nonce,
             status: status::AUTOCOMMIT,
-            tls: self.runner.thread.server.auth.settings.certificate.is_some(),
+            tls: self.thread.server.auth.settings.certificate.is_some(),
         };
         greeting.put(&mut self.packets);
         match self.log_in(peer).await {
@@ -205,7 +208,7 @@ impl Connection {
     async fn log_in(&mut self, peer: SocketAddr) -> Result<(), Stop> {
         self.flush().await?;
         let mut payload = self.answer().await?;
-        let settings = &self.runner.thread.server.auth.settings;
+        let settings = &self.thread.server.auth.settings;
         if handshake::asks_for_tls(&payload) {
             let Some(certificate) = &settings.certificate else {
                 let text = "Bad handshake: TLS is not configured on this API node; connect without TLS";
@@ -239,7 +242,7 @@ impl Connection {
         }
         self.runner.session.charsets = self.encoding.into();
         self.packets.encoding = Some(self.encoding);
-        let user = self.runner.thread.server.auth.find_user(self.runner.handle(), &login.user, peer).await?;
+        let user = self.thread.server.auth.find_user(&self.thread.handle, &login.user, peer).await?;
         let password = user.as_ref().map(|user| user.password.as_ref());
         // Who is not known is asked as if he were.
         let is_known = |method: &Method| password.flatten().is_none_or(|password| password.knows(*method));
@@ -261,11 +264,10 @@ impl Connection {
             return Err(SqlError::new(codes::ACCESS_DENIED, text).into());
         };
         let most = user.limits.connections;
-        self.runner.is_of(user, &login.user, peer, has_tls);
-        self.runner.charge_to(self.runner.share.on(&self.memory));
+        self.become_user(user, &login.user, peer);
         // It gives up the one that it had as another user.
         self.seat = Seat::default();
-        self.seat = self.runner.share.connect().map_err(|_| {
+        self.seat = self.share.connect().map_err(|_| {
             let name = &login.user;
             let text = format!(
                 "User '{name}' has exceeded the 'max_user_connections' resource (current value: {most})"
@@ -285,11 +287,23 @@ impl Connection {
         Ok(self.flush().await?)
     }
 
+    /// Makes the connection this user's.
+    fn become_user(&mut self, user: User, said: &str, peer: SocketAddr) {
+        let auth = &self.thread.server.auth;
+        self.runner.watch =
+            Some(Box::new(auth.watch(&user, self.tls.is_some(), Some(self.presence.clone()))));
+        self.presence.is_of(&user.account);
+        self.share = Rc::new(auth.usage.share(&user.account, user.limits).on(&self.memory));
+        self.thread.charge(&mut self.runner, self.share.clone());
+        let said = Account::new(said, host(peer));
+        self.runner.session.identity = Identity { said, account: user.account, grants: user.grants };
+    }
+
     async fn serve(&mut self, peer: SocketAddr) -> io::Result<()> {
         loop {
             self.packets.begin();
             self.packets.encoding = self.runner.session.charsets.results;
-            self.runner.presence.rests(&self.runner.session.database);
+            self.presence.rests(&self.runner.session.database);
             let payload = match self.payload().await {
                 Ok(Some(payload)) => payload,
                 Ok(None) => return Ok(()),
@@ -363,7 +377,7 @@ impl Connection {
             Command::Kill(number) => {
                 self.runner.update_grants()?;
                 let identity = &self.runner.session.identity;
-                self.runner.thread.server.connections.kill(number.into(), false, identity)?;
+                self.thread.server.connections.kill(number.into(), false, identity)?;
                 self.put_ok();
             }
             Command::Ping => self.put_ok(),
@@ -373,7 +387,7 @@ impl Connection {
                 self.put_ok();
             }
             Command::Statistics => {
-                let text = format!("Connections: {}", self.runner.thread.server.seats.taken());
+                let text = format!("Connections: {}", self.thread.server.seats.taken());
                 self.packets.put(|out| out.extend_from_slice(text.as_bytes()));
             }
             Command::SetOption(option @ 2..) => {

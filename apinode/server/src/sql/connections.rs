@@ -7,7 +7,6 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
-    time::Instant,
 };
 
 use tokio::sync::Notify;
@@ -18,6 +17,8 @@ use twofold_apinode::sql::{
     session::Identity,
     value::Datum,
 };
+use twofold_proto::time::Time;
+use twofold_runtime::clock::Clock;
 
 use crate::{
     auth::{host, lock, logins::Disconnect},
@@ -50,7 +51,7 @@ struct Doing {
     account: Option<Account>,
     database: Option<String>,
     command: &'static str,
-    since: Instant,
+    since: Time,
     text: String,
     /// The progress of a long schema change.
     state: String,
@@ -96,7 +97,7 @@ impl Connections {
                 break number;
             }
         };
-        let presence = Arc::new(Presence { number, peer, ..Presence::of_ours() });
+        let presence = Arc::new(Presence::new(number, peer));
         open.insert(number, presence.clone());
         Place { among: self, presence }
     }
@@ -135,7 +136,7 @@ impl Connections {
                         .map_or(Datum::Null, |peer| Datum::Text(format!("{}:{}", host(peer), peer.port()))),
                     doing.database.as_deref().map_or(Datum::Null, Datum::from),
                     doing.command.into(),
-                    Datum::Int(doing.since.elapsed().as_secs() as i64),
+                    Datum::Int(Clock.now().since(doing.since).as_secs() as i64),
                     doing.state.as_str().into(),
                     if doing.text.is_empty() { Datum::Null } else { text(&doing.text) },
                 ]
@@ -152,19 +153,18 @@ impl Disconnect for Presence {
 }
 
 impl Presence {
-    /// One of our own, which nobody sees.
-    pub fn of_ours() -> Presence {
+    fn new(number: u32, peer: Option<SocketAddr>) -> Presence {
         let doing = Doing {
             account: None,
             database: None,
             command: "Connect",
-            since: Instant::now(),
+            since: Clock.now(),
             text: String::new(),
             state: String::new(),
         };
         Presence {
-            number: 0,
-            peer: None,
+            number,
+            peer,
             ended: Notify::new(),
             interrupted: AtomicBool::new(false),
             doing: Mutex::new(doing),
@@ -177,7 +177,7 @@ impl Presence {
     }
 
     /// It runs a statement, since then.
-    pub fn begins(&self, since: Instant, command: &'static str, database: &Option<String>, text: &str) {
+    pub fn begins(&self, since: Time, command: &'static str, database: &Option<String>, text: &str) {
         self.interrupted.store(false, Ordering::Relaxed);
         let mut doing = lock(&self.doing);
         (doing.command, doing.since) = (command, since);
@@ -202,7 +202,7 @@ impl Presence {
     /// It waits for its client.
     pub fn rests(&self, database: &Option<String>) {
         let mut doing = lock(&self.doing);
-        (doing.command, doing.since) = ("Sleep", Instant::now());
+        (doing.command, doing.since) = ("Sleep", Clock.now());
         if doing.database != *database {
             doing.database.clone_from(database);
         }

@@ -4,51 +4,27 @@
 //! statements hold a [`Digest`], which remembers its position in that table.
 
 use std::{
-    cell::Cell,
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
-    rc::Rc,
     sync::{Arc, Mutex},
-    time::Instant,
 };
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use twofold_apinode::sql::{
-    parse::{Parsed, digest::digest_text},
+    runner::{Digest, DigestKey},
     value::Datum,
 };
+use twofold_proto::time::Time;
+use twofold_runtime::clock::Clock;
 
-use super::Runner;
+use super::host;
 use crate::auth::lock;
 
 /// The digests in one thread's table, and in a summary.
 const DIGESTS_MAX: usize = 1000;
 /// A full table keeps this many, so that new statements can still accumulate time.
 const DIGESTS_KEPT: usize = DIGESTS_MAX * 3 / 4;
-
-#[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-struct Key {
-    database: Option<String>,
-    text: String,
-}
-
-/// Identifies a statement in the table of one thread.
-#[derive(Debug)]
-pub(crate) struct Digest {
-    key: Arc<Key>,
-    /// A generation of the table, and the position in it.
-    slot: Cell<Option<(u64, usize)>>,
-}
-
-impl Digest {
-    pub fn new(database: Option<String>, text: &str, parsed: &Parsed) -> Rc<Digest> {
-        Rc::new(Digest {
-            key: Arc::new(Key { database, text: digest_text(text, parsed) }),
-            slot: Cell::new(None),
-        })
-    }
-}
 
 /// The statistics of one or more executions.
 #[derive(Clone, Copy, Debug)]
@@ -60,13 +36,13 @@ pub(super) struct Totals {
     pub errors: u64,
     pub rows_affected: u64,
     pub rows_sent: u64,
-    first: Instant,
-    last: Instant,
+    first: Time,
+    last: Time,
 }
 
 impl Totals {
     /// One successful execution without rows.
-    pub fn one(began: Instant, ns: u64) -> Totals {
+    pub fn one(began: Time, ns: u64) -> Totals {
         Totals {
             count: 1,
             total_ns: ns,
@@ -97,7 +73,7 @@ impl Totals {
 
 #[derive(Clone, Debug, Default)]
 struct Summary {
-    entries: Vec<(Arc<Key>, Totals)>,
+    entries: Vec<(Arc<DigestKey>, Totals)>,
     /// Statements that were evicted, or that ended before they were parsed.
     other: Option<Totals>,
 }
@@ -114,7 +90,7 @@ impl Summary {
         self.other = Some(self.other.map_or(totals, |other| other.plus(totals)));
     }
 
-    fn iter(&self) -> impl Iterator<Item = (Option<&Key>, Totals)> {
+    fn iter(&self) -> impl Iterator<Item = (Option<&DigestKey>, Totals)> {
         let entries = self.entries.iter().map(|(key, totals)| (Some(&**key), *totals));
         entries.chain(self.other.map(|other| (None, other)))
     }
@@ -124,7 +100,7 @@ impl Summary {
 #[derive(Debug, Default)]
 pub(super) struct DigestTable {
     summary: Summary,
-    positions: HashMap<Arc<Key>, usize>,
+    positions: HashMap<Arc<DigestKey>, usize>,
     /// Incremented when positions change.
     generation: u64,
 }
@@ -144,7 +120,7 @@ impl DigestTable {
         *totals = totals.plus(execution);
     }
 
-    fn insert(&mut self, key: &Arc<Key>, execution: Totals) {
+    fn insert(&mut self, key: &Arc<DigestKey>, execution: Totals) {
         if self.summary.entries.len() == DIGESTS_MAX {
             self.summary.shrink_to(DIGESTS_KEPT);
             self.positions = self.summary.entries.iter().map(|(key, _)| key.clone()).zip(0..).collect();
@@ -159,14 +135,14 @@ impl DigestTable {
 #[derive(Debug)]
 pub(crate) struct Digests {
     tables: Mutex<Vec<Arc<Mutex<DigestTable>>>>,
-    started: Instant,
+    started: Time,
     /// The same moment in microseconds since 1970.
     started_us: i64,
 }
 
 impl Digests {
     pub(super) fn new() -> Digests {
-        Digests { tables: Mutex::default(), started: Instant::now(), started_us: Runner::now() }
+        Digests { tables: Mutex::default(), started: Clock.now(), started_us: host::now() }
     }
 
     pub(super) fn add_table(&self) -> Arc<Mutex<DigestTable>> {
@@ -195,11 +171,11 @@ impl Digests {
     /// The rows of `performance_schema.events_statements_summary_by_digest`.
     pub(super) fn rows(&self) -> Vec<Vec<Datum>> {
         let picoseconds = |ns: u64| Datum::UInt(ns.saturating_mul(1000));
-        let time = |at: Instant| Datum::DateTime(self.started_us + (at - self.started).as_micros() as i64);
+        let time = |at: Time| Datum::DateTime(self.started_us + at.since(self.started).as_micros() as i64);
         let hash = |text: &str| {
             digest(&SHA256, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
         };
-        let row = |(key, totals): (Option<&Key>, Totals)| {
+        let row = |(key, totals): (Option<&DigestKey>, Totals)| {
             vec![
                 key.and_then(|key| key.database.clone()).map_or(Datum::Null, Datum::Text),
                 key.map_or(Datum::Null, |key| Datum::Text(hash(&key.text))),
@@ -221,7 +197,7 @@ impl Digests {
 
     /// The same rows for the web console.
     pub fn json(&self) -> Value {
-        let row = |(key, totals): (Option<&Key>, Totals)| {
+        let row = |(key, totals): (Option<&DigestKey>, Totals)| {
             json!({
                 "database": key.map(|key| &key.database),
                 "text": key.map(|key| &key.text),

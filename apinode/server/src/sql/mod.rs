@@ -1,97 +1,48 @@
-//! SQL: the requests that statements make of the cluster, and the sockets of the MySQL protocol. gRPC's `Query` runs statements, too.
+//! The I/O of SQL: the sockets of the MySQL protocol, spill files, and the host of the sessions in [`runner`]. gRPC's `Query` runs
+//! statements, too.
 
-mod alter;
-mod backend;
-mod change_locks;
 mod connection;
 mod connections;
-mod constraints;
-mod counters;
-mod cursor;
-mod define;
-mod delivery;
 mod digests;
-mod grants;
-mod hidden;
 pub(crate) mod host;
-mod information;
-mod load;
-mod metadata_locks;
-mod named;
-mod output;
-mod prepared;
-mod programs;
-mod rebuild;
-mod run;
-mod serializable;
-mod settings;
-mod show;
-mod sizes;
-mod snapshot;
+mod id_caches;
+mod packets;
 mod spill;
-mod standby;
-mod statement;
 mod statistics;
-mod system;
-mod table_locks;
-mod temporary;
-mod time_limit;
 mod tls;
-mod transaction;
-mod user_locks;
-mod users;
-mod views;
 
 use std::{
-    cell::{Cell, RefCell},
-    collections::{BTreeMap, VecDeque},
     io,
     rc::Rc,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
 };
 
 use tokio::net::{TcpListener, TcpStream};
-use twofold_apinode::{
-    request::{CatalogVersion, Failure},
-    sql::{
-        bind::PlaceholderTypes,
-        budget::STATEMENT_MAX,
-        error::{SqlError, codes},
-        exec::Compiled,
-        plan::query::Query,
-        session::{ClusterSettings, PlanScope, ReplicationRole},
-        value::Datum,
-        wire::{packet::Packets, result},
-    },
+use twofold_apinode::sql::{
+    budget::STATEMENT_MAX,
+    error::{SqlError, codes},
+    runner::{self, NodeSettings, Runner, Sizes},
+    value::Datum,
+    wire::{packet::Packets, result},
 };
 use twofold_client::handle::Handle;
-use twofold_proto::{
-    error::Error,
-    figure::{Figure, FigureKind},
-};
+use twofold_proto::figure::{Figure, FigureKind};
 
 pub use self::host::set_node_id;
 pub use crate::auth::Settings;
 use crate::{
-    auth::{Authenticator, HasAuthenticator},
+    auth::{Authenticator, HasAuthenticator, logins::PROPAGATION_TIME},
     seats::{Frontend, Seats},
     tokens::TokenKey,
 };
 use connections::Connections;
-pub(crate) use counters::{Counters, id_max, largest_id};
-use digests::{Digest, DigestTable, Digests};
-pub(crate) use output::{Output, Writer};
-pub(crate) use run::{Outcome, Runner};
+pub(crate) use connections::Presence;
+use digests::{DigestTable, Digests};
+pub(crate) use id_caches::{Counters, largest_id};
 pub use spill::{Spill, SpillFile};
-pub(crate) use statement::{Source, shares};
-
-/// Plans that a thread keeps, and bytes of their statements' texts.
-const PLANS_MAX: usize = 1024;
-const PLAN_TEXT_MAX: usize = 4096;
 
 /// The memory and disk space that statements may use.
 #[derive(Debug)]
@@ -116,15 +67,12 @@ pub struct Server {
     pub(crate) connections: Connections,
     pub(crate) counters: Counters,
     pub(crate) digests: Digests,
-    /// Distinguishes this process from other API nodes in the rows of user locks.
-    process: u64,
+
     /// Whether a thread has taken on the sweep of hidden tables.
     is_sweeping: AtomicBool,
     statistics: statistics::Statistics,
-    sizes: sizes::SizeCache,
-    query_memory: usize,
-    /// The system variables that describe this node.
-    variables: Arc<[(&'static str, Datum)]>,
+    sizes: Mutex<Arc<Sizes>>,
+    node: NodeSettings,
     pub(crate) spill: Spill,
     statements: AtomicU64,
     errors: AtomicU64,
@@ -156,18 +104,22 @@ impl Server {
             ("server_uuid", Datum::Text(uuid)),
         ];
         Arc::new(Server {
-            query_memory: resources.query_memory,
-            variables: variables.into(),
+            node: NodeSettings {
+                query_memory: resources.query_memory,
+                variables: variables.into(),
+                process: twofold_runtime::clock::random_seed(),
+                has_root_password: auth.settings.password.is_some(),
+                account_propagation: PROPAGATION_TIME,
+            },
             spill: resources.spill,
             seats: Seats::new(threads, connections_max),
             auth,
             connections: Connections::default(),
-            counters: Counters::new(),
+            counters: Counters::default(),
             digests: Digests::new(),
-            process: twofold_runtime::clock::random_seed(),
             is_sweeping: AtomicBool::new(false),
             statistics: statistics::Statistics::default(),
-            sizes: sizes::SizeCache::default(),
+            sizes: Mutex::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         })
@@ -187,20 +139,13 @@ impl Server {
     /// What sessions of one thread share.
     pub(crate) fn thread(self: Arc<Server>, handle: Handle) -> Rc<Thread> {
         tokio::task::spawn_local(self.auth.clone().poll_accounts(handle.clone()));
-        let thread = Rc::new(Thread {
-            digests: self.digests.add_table(),
-            server: self,
-            handle,
-            plans: RefCell::default(),
-            retained_plans: RefCell::default(),
-            settings: Cell::new(None),
-            programs: programs::ProgramCache::default(),
-            stack_start: programs::stack_position(),
-        });
-        if !thread.server.is_sweeping.swap(true, Ordering::Relaxed) {
-            tokio::task::spawn_local(hidden::sweep_hidden_tables(thread.clone()));
+        let tables = host::LatestTables::new(&handle);
+        let sessions =
+            runner::Thread::new(host::new(self.clone(), handle.clone(), tables.clone()), self.node.clone());
+        if !self.is_sweeping.swap(true, Ordering::Relaxed) {
+            tokio::task::spawn_local(sessions.clone().sweeper());
         }
-        thread
+        Rc::new(Thread { digests: self.digests.add_table(), server: self, handle, tables, sessions })
     }
 
     /// What all connections together have counted.
@@ -223,30 +168,29 @@ impl HasAuthenticator for Server {
     }
 }
 
-/// A bound statement, and the catalog's version that it was bound by.
-#[derive(Clone, Debug)]
-struct Plan {
-    version: CatalogVersion,
-    placeholders: usize,
-    types: Rc<PlaceholderTypes>,
-    statement: Rc<Compiled>,
-    digest: Rc<Digest>,
-}
-
 /// What the connections of one thread share.
 pub(crate) struct Thread {
     pub(crate) server: Arc<Server>,
-    handle: Handle,
-    /// By what they hold for and their text.
-    plans: RefCell<BTreeMap<(PlanScope, String), Plan>>,
-    /// Plans that were made with statistics, in the order in which they expire.
-    retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
-    /// The cluster settings, and when they were read.
-    settings: Cell<Option<(Instant, ClusterSettings, ReplicationRole)>>,
-    programs: programs::ProgramCache,
+    pub(crate) handle: Handle,
+    tables: host::LatestTables,
+    sessions: Rc<runner::Thread>,
     digests: Arc<Mutex<DigestTable>>,
-    /// An address near the start of the thread's stack.
-    stack_start: usize,
+}
+
+impl Thread {
+    /// Charges a session's statements and their results to a user's share.
+    pub(crate) fn charge(&self, runner: &mut Runner, share: Rc<crate::auth::limits::Share>) {
+        let handle = self.handle.charged_to(share.account().clone());
+        runner.charge_to(share, host::new(self.server.clone(), handle, self.tables.clone()));
+    }
+
+    /// A new session of this connection.
+    pub(crate) fn runner(&self, presence: Arc<Presence>) -> Runner {
+        Runner::new(
+            self.sessions.clone(),
+            Rc::new(host::Connected { presence, digests: self.digests.clone() }),
+        )
+    }
 }
 
 impl Frontend for Thread {
@@ -260,65 +204,5 @@ impl Frontend for Thread {
         let mut packets = Packets::new(0);
         result::put_error(&mut packets, &SqlError::new(codes::TOO_MANY_CONNECTIONS, "Too many connections"));
         packets.output().to_vec()
-    }
-}
-
-impl Thread {
-    /// The plan of this text, if it is known and still good.
-    fn plan(&self, scope: PlanScope, text: &str, version: CatalogVersion) -> Option<Plan> {
-        let key = (scope, text.to_owned());
-        let plans = self.plans.borrow();
-        plans.get(&key).filter(|plan| plan.version == version).cloned()
-    }
-
-    fn keep_plan(&self, scope: PlanScope, text: &str, plan: Plan) {
-        if text.len() > PLAN_TEXT_MAX {
-            return;
-        }
-        let mut plans = self.plans.borrow_mut();
-        if plans.len() >= PLANS_MAX {
-            // Who has so many different texts gains nothing from keeping them.
-            plans.clear();
-        }
-        plans.insert((scope, text.to_owned()), plan);
-    }
-}
-
-/// Why a statement has come to an end early.
-#[derive(Debug)]
-pub(crate) enum Stop {
-    /// It has failed; the connection goes on.
-    Failed(SqlError),
-    /// The client is gone.
-    Gone(io::Error),
-}
-
-impl From<SqlError> for Stop {
-    fn from(error: SqlError) -> Stop {
-        Stop::Failed(error)
-    }
-}
-
-impl From<io::Error> for Stop {
-    fn from(error: io::Error) -> Stop {
-        Stop::Gone(error)
-    }
-}
-
-impl From<Error> for Stop {
-    fn from(error: Error) -> Stop {
-        Stop::Failed(error.into())
-    }
-}
-
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Stop {
-        Stop::Failed(failure.into())
-    }
-}
-
-impl From<&Failure> for Stop {
-    fn from(failure: &Failure) -> Stop {
-        Stop::Failed(failure.into())
     }
 }

@@ -17,7 +17,10 @@ use std::{
 
 use rustix::{fs::OFlags, io::Errno};
 use tokio::{runtime, task::spawn_blocking};
-use twofold_apinode::sql::error::{Code, SqlError, codes};
+use twofold_apinode::sql::{
+    error::{Code, SqlError, codes},
+    exec::{Pending, TempFile},
+};
 use twofold_proto::figure::{Figure, FigureKind};
 
 /// Unlike `/tmp`, this is on disk almost everywhere. It is writable in containers and under systemd's `PrivateTmp`.
@@ -163,6 +166,16 @@ impl SpillFile {
         done.map_err(|error| {
             SqlError::new(codes::INTERNAL, format!("Temporary file I/O was aborted: {error}"))
         })?
+    }
+}
+
+impl TempFile for SpillFile {
+    fn append(&mut self, bytes: Vec<u8>) -> Pending<'_, Result<u64, SqlError>> {
+        Box::pin(SpillFile::append(self, bytes))
+    }
+
+    fn read(&mut self, offset: u64, length: usize) -> Pending<'_, Result<Vec<u8>, SqlError>> {
+        Box::pin(SpillFile::read(self, offset, length))
     }
 }
 

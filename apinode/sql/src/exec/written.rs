@@ -83,6 +83,20 @@ impl Written {
         }
     }
 
+    /// A deliberate fault: moves the keys of this request before all others, as if they had been written before any scan began.
+    #[cfg(feature = "mutations")]
+    pub(crate) fn put_first(&mut self, request: u32) {
+        let earlier = self.log.partition_point(|(of, ..)| *of < request);
+        if earlier == self.log.len() {
+            return;
+        }
+        self.log.rotate_left(earlier);
+        for (position, (of, table, key)) in self.log.iter_mut().enumerate() {
+            *of = request;
+            self.keys.entry(*table).or_default().insert(key.clone(), position);
+        }
+    }
+
     /// Fails with 1197 unless all written keys of the table are known.
     pub(super) fn check_complete(&self, table: &Schema) -> Result<(), SqlError> {
         if !self.incomplete.contains_key(&table.id) {

@@ -1,0 +1,164 @@
+//! The runner's requests and scans, through the thread's cluster client.
+
+use std::{
+    cell::RefCell,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use twofold_apinode::{
+    query::Query,
+    request::{Answer, CatalogVersion, Failure, Request, Results, Scope},
+    sql::{
+        exec::{IndexScan, Pending, Replies},
+        runner::{Admission, Cluster, Name, Tables, Ticket},
+        value::Datum,
+    },
+};
+use twofold_client::{handle::Handle, query::QueryScan, scan::Steps};
+use twofold_proto::{error::Error, format::ClusterVersion, time::ClusterTime};
+
+use super::{KnownTables, ThreadHost};
+use crate::monitor;
+
+pub(super) async fn answer(handle: Rc<Handle>, request: Request, admission: Admission) -> Answer {
+    match admission {
+        Admission::Wait => handle.begin(request).await,
+        Admission::Bypass => handle.begin_admitted(request, Ok(None)).await,
+    }
+    .answer()
+    .await
+}
+
+/// The futures of the requests in flight. Their boxes are reused, so a request allocates none.
+pub(super) struct Requests<F> {
+    make: fn(Rc<Handle>, Request, Admission) -> F,
+    /// By ticket.
+    slots: RefCell<Vec<Pin<Box<Option<F>>>>>,
+    free: RefCell<Vec<Ticket>>,
+}
+
+impl<F> Requests<F> {
+    pub fn new(make: fn(Rc<Handle>, Request, Admission) -> F) -> Requests<F> {
+        Requests { make, slots: RefCell::default(), free: RefCell::default() }
+    }
+}
+
+impl<F> ThreadHost<F> {
+    fn in_snapshot<T>(&self, snapshot: Option<&Name>, start: impl FnOnce(&Handle) -> T) -> T {
+        match snapshot {
+            Some(name) => start(&self.handle.within(Scope::Snapshot(name.handle()))),
+            None => start(&self.handle),
+        }
+    }
+}
+
+impl<F: Future<Output = Answer>> Cluster for ThreadHost<F> {
+    fn start(&self, request: Request, admission: Admission) -> Ticket {
+        let mut slots = self.requests.slots.borrow_mut();
+        let ticket = self.requests.free.borrow_mut().pop().unwrap_or_else(|| {
+            slots.push(Box::pin(None));
+            Ticket(slots.len() as u64 - 1)
+        });
+        slots[ticket.0 as usize].set(Some((self.requests.make)(self.handle.clone(), request, admission)));
+        ticket
+    }
+
+    fn poll(&self, ticket: Ticket, task: &mut Context<'_>) -> Poll<Answer> {
+        let mut slots = self.requests.slots.borrow_mut();
+        let future = slots[ticket.0 as usize].as_mut().as_pin_mut().expect("the ticket has not ended");
+        let answer = ready!(future.poll(task));
+        drop(slots);
+        self.forget(ticket);
+        Poll::Ready(answer)
+    }
+
+    fn forget(&self, ticket: Ticket) {
+        self.requests.slots.borrow_mut()[ticket.0 as usize].set(None);
+        self.requests.free.borrow_mut().push(ticket);
+    }
+
+    fn new_handle(&self) -> u64 {
+        self.handle.new_id()
+    }
+
+    fn abandon(&self, handle: u64) {
+        self.handle.abandon(handle);
+    }
+
+    fn scan(&self, scan: IndexScan, snapshot: Option<Rc<Name>>) -> Box<dyn Replies<Results>> {
+        let steps = self
+            .in_snapshot(snapshot.as_deref(), |handle| Steps::new(handle, &scan.schema, scan.program, 0, 0));
+        let steps = match scan.ranges {
+            Some(ranges) => steps.by_index(ranges),
+            None => steps,
+        };
+        Box::new(Scan { steps, _snapshot: snapshot })
+    }
+
+    fn query(&self, query: Query, snapshot: Option<Rc<Name>>) -> Box<dyn Replies<Vec<u8>>> {
+        let steps = self.in_snapshot(snapshot.as_deref(), |handle| QueryScan::new(handle, query));
+        Box::new(Scan { steps, _snapshot: snapshot })
+    }
+
+    fn has_query_scans(&self) -> bool {
+        QueryScan::is_available(&self.handle)
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.handle.cluster_version()
+    }
+
+    fn cluster_time(&self) -> ClusterTime {
+        self.handle.cluster_time()
+    }
+
+    fn tables(&self) -> Rc<dyn Tables> {
+        let (newest, mut known) = (self.handle.tables().newest(), self.tables.0.borrow_mut());
+        if !Arc::ptr_eq(&newest, &known.0) {
+            *known = Rc::new(KnownTables(newest));
+        }
+        known.clone()
+    }
+
+    fn wait_for(&self, version: CatalogVersion) -> Pending<'_, ()> {
+        Box::pin(async move { drop(self.handle.tables().wait_for(version).await) })
+    }
+
+    fn backup_rows(&self) -> Pending<'_, Result<Vec<Vec<Datum>>, Error>> {
+        Box::pin(monitor::backup_rows(&self.handle))
+    }
+
+    fn link_rows(&self) -> Pending<'_, Result<Vec<Vec<Datum>>, Error>> {
+        Box::pin(monitor::link_rows(&self.handle))
+    }
+}
+
+/// A scan, which keeps its snapshot open.
+struct Scan<S> {
+    steps: S,
+    _snapshot: Option<Rc<Name>>,
+}
+
+impl Replies<Results> for Scan<Steps> {
+    fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<Results>, Failure>> {
+        self.steps.set_batch(rows);
+        Box::pin(async move { Ok(self.steps.next().await?.map(|step| step.rows)) })
+    }
+
+    fn is_finished(&self) -> bool {
+        self.steps.is_finished()
+    }
+}
+
+impl Replies<Vec<u8>> for Scan<QueryScan> {
+    fn next(&mut self, _rows: u32) -> Pending<'_, Result<Option<Vec<u8>>, Failure>> {
+        Box::pin(self.steps.next())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.steps.is_finished()
+    }
+}

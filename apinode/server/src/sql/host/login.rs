@@ -1,0 +1,100 @@
+//! Presents a connection, its account and its quota to the runner.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use twofold_apinode::sql::{
+    error::SqlError,
+    runner::{self, Executed, Guard, Quota, Watch, accounts::user::User},
+    session::Identity,
+};
+use twofold_proto::{error::Error, time::Time};
+use twofold_runtime::clock::Clock;
+
+use crate::{
+    auth::{limits::Share, lock, logins::AccountWatch},
+    durations::{self, Slow},
+    sql::{
+        connections::Presence,
+        digests::{DigestTable, Totals},
+    },
+};
+
+/// A connection, and the statement statistics of its thread.
+pub(in crate::sql) struct Connected {
+    pub presence: Arc<Presence>,
+    pub digests: Arc<Mutex<DigestTable>>,
+}
+
+impl runner::Presence for Connected {
+    fn number(&self) -> u32 {
+        self.presence.number
+    }
+
+    fn begins(&self, since: Time, command: &'static str, database: &Option<String>, text: &str) {
+        self.presence.begins(since, command, database, text);
+    }
+
+    fn set_state(&self, state: String) {
+        self.presence.set_state(state);
+    }
+
+    fn check(&self) -> Result<(), SqlError> {
+        self.presence.check()
+    }
+
+    fn end(&self) {
+        self.presence.end();
+    }
+
+    fn record(&self, executed: &Executed) {
+        let ns = Clock.now().since(executed.began).as_nanos() as u64;
+        if !executed.is_nested {
+            let mut execution = Totals::one(executed.began, ns);
+            match executed.end {
+                Some(Ok(rows)) if executed.sent_rows => execution.rows_sent = rows,
+                Some(Ok(rows)) => execution.rows_affected = rows,
+                _ => execution.errors = 1,
+            }
+            lock(&self.digests).record(executed.digest.as_deref(), execution);
+        }
+        durations::SQL.record(ns, || {
+            let error = match &executed.end {
+                Some(end) => end.as_ref().err().map(ToString::to_string),
+                None => Some("cancelled: the client disconnected or the statement was killed".into()),
+            };
+            let rows = executed.end.as_ref().and_then(|end| end.as_ref().ok().copied());
+            Slow { rows, error, ..self.presence.slow() }
+        });
+    }
+}
+
+impl Quota for Share {
+    fn reserve_operation(&self) -> Result<Duration, Error> {
+        self.wait().inspect(|_| self.spend(1))
+    }
+
+    fn spend_operation(&self) {
+        self.spend(1);
+    }
+}
+
+impl Watch for AccountWatch {
+    fn update(&mut self, identity: &mut Identity) -> Result<bool, Error> {
+        AccountWatch::update(self, identity)
+    }
+
+    fn user(&self) -> Option<User> {
+        AccountWatch::user(self)
+    }
+
+    fn announce(&self, before: &User, after: &User) -> Result<(), Error> {
+        AccountWatch::announce(self, before, after)
+    }
+
+    fn keep_open(&self) -> Box<dyn Guard + '_> {
+        Box::new(AccountWatch::keep_open(self))
+    }
+}

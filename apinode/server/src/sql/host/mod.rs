@@ -1,0 +1,217 @@
+//! The SQL runner's [host](runner::Host) on Tokio, a thread's cluster client and the process's shared state.
+
+mod cluster;
+mod login;
+mod process;
+mod tables;
+
+use std::{
+    cell::RefCell,
+    fmt,
+    pin::pin,
+    rc::Rc,
+    sync::{Arc, atomic::Ordering},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use twofold_apinode::sql::{
+    account::Account,
+    auto_increment::IdCache,
+    error::SqlError,
+    exec::{Pending, TempFile},
+    expression::function,
+    plan::statistics::TableStatistics,
+    runner::{
+        self, Accounts, Guard, Node, NodeStatus, Quota, Scheduler, Severity, Sizes, accounts::user::User,
+        counters::CounterKey,
+    },
+    session::Identity,
+    value::Datum,
+};
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    ids::{NodeId, TableId},
+    time::Time,
+};
+use twofold_runtime::clock::Clock;
+
+pub(super) use self::login::Connected;
+pub use self::process::set_node_id;
+pub(crate) use self::process::{Process, now};
+use self::{cluster::Requests, tables::KnownTables};
+use super::Server;
+use crate::auth::{limits::Share, lock, users::read_users};
+
+/// The host of one thread, or of one of its sessions. `F` is the future of a request, whose type has no name.
+struct ThreadHost<F> {
+    server: Arc<Server>,
+    handle: Rc<Handle>,
+    requests: Requests<F>,
+    tables: LatestTables,
+}
+
+/// The tables that a thread's sessions were last given. Its hosts share them, so that an idle session keeps no old version alive.
+#[derive(Clone)]
+pub(super) struct LatestTables(Rc<RefCell<Rc<KnownTables>>>);
+
+impl LatestTables {
+    pub fn new(handle: &Handle) -> LatestTables {
+        LatestTables(Rc::new(RefCell::new(Rc::new(KnownTables(handle.tables().newest())))))
+    }
+}
+
+/// A host whose requests go through `handle`.
+pub(super) fn new(server: Arc<Server>, handle: Handle, tables: LatestTables) -> Rc<dyn runner::Host> {
+    Rc::new(ThreadHost { server, handle: Rc::new(handle), requests: Requests::new(cluster::answer), tables })
+}
+
+impl<F> fmt::Debug for ThreadHost<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ThreadHost").finish_non_exhaustive()
+    }
+}
+
+impl<F> function::Host for ThreadHost<F> {
+    fn entropy(&self) -> u64 {
+        Process.entropy()
+    }
+
+    fn uuid_time(&self) -> u64 {
+        Process.uuid_time()
+    }
+
+    fn uuid_node(&self) -> u64 {
+        Process.uuid_node()
+    }
+
+    fn node_id(&self) -> u16 {
+        Process.node_id()
+    }
+}
+
+impl<F> Scheduler for ThreadHost<F> {
+    fn now(&self) -> Time {
+        Clock.now()
+    }
+
+    fn wall_clock(&self) -> i64 {
+        now()
+    }
+
+    fn sleep(&self, duration: Duration) -> Pending<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn poll_turn(&self, task: &mut Context<'_>) -> Poll<()> {
+        // This future has no state to lose between two polls.
+        pin!(tokio::task::consume_budget()).poll(task)
+    }
+
+    fn yield_now(&self) -> Pending<'static, ()> {
+        Box::pin(tokio::task::yield_now())
+    }
+
+    fn spawn(&self, task: Pending<'static, ()>) {
+        tokio::task::spawn_local(task);
+    }
+}
+
+impl<F> Node for ThreadHost<F> {
+    fn uptime(&self) -> Duration {
+        self.server.statistics.clock()
+    }
+
+    fn statistics(&self, table: TableId) -> Option<Arc<TableStatistics>> {
+        self.server.statistics.get(table)
+    }
+
+    fn store_statistics(&self, statistics: Arc<TableStatistics>) {
+        self.server.statistics.store(statistics);
+    }
+
+    fn sizes(&self) -> Arc<Sizes> {
+        lock(&self.server.sizes).clone()
+    }
+
+    fn store_sizes(&self, sizes: Arc<Sizes>) {
+        *lock(&self.server.sizes) = sizes;
+    }
+
+    fn with_id_cache(&self, key: CounterKey, change: &mut dyn FnMut(&mut IdCache)) {
+        self.server.counters.with_cache(key, change);
+    }
+
+    fn lock_id_cache(&self, key: CounterKey) -> Pending<'_, Box<dyn Guard>> {
+        Box::pin(async move { Box::new(self.server.counters.lock_refill(key).await) as Box<dyn Guard> })
+    }
+
+    fn forget_id_cache(&self, key: CounterKey) {
+        self.server.counters.forget(key);
+    }
+
+    fn temp_file(&self) -> Result<Box<dyn TempFile>, SqlError> {
+        Ok(Box::new(self.server.spill.create()?))
+    }
+
+    fn node_quota(&self) -> Rc<dyn Quota> {
+        Rc::new(Share::default())
+    }
+
+    fn count_statement(&self) {
+        self.server.statements.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn count_error(&self) {
+        self.server.errors.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn status(&self) -> NodeStatus {
+        NodeStatus {
+            statements: self.server.statements.load(Ordering::Relaxed),
+            connected: self.server.seats.taken(),
+            running: self.server.connections.running(),
+        }
+    }
+
+    fn processes(&self, viewer: &Identity, full: bool) -> Vec<Vec<Datum>> {
+        self.server.connections.told(viewer, full)
+    }
+
+    fn memory_rows(&self, own: NodeId, viewer: &Identity) -> Vec<Vec<Datum>> {
+        crate::memory::rows(own, viewer)
+    }
+
+    fn kill(&self, connection: u64, statement_alone: bool, by: &Identity) -> Result<(), SqlError> {
+        self.server.connections.kill(connection, statement_alone, by)
+    }
+
+    fn digest_rows(&self) -> Vec<Vec<Datum>> {
+        self.server.digests.rows()
+    }
+
+    fn log(&self, severity: Severity, text: fmt::Arguments<'_>) {
+        match severity {
+            Severity::Debug => tracing::debug!("SQL: {text}"),
+            Severity::Info => tracing::info!("SQL: {text}"),
+            Severity::Warning => tracing::warn!("SQL: {text}"),
+        }
+    }
+}
+
+impl<F> Accounts for ThreadHost<F> {
+    fn read_user<'a>(&'a self, account: &'a Account) -> Pending<'a, Result<Option<User>, SqlError>> {
+        Box::pin(async move {
+            let mut users = read_users(&self.handle, std::slice::from_ref(account)).await?;
+            users.pop().unwrap_or(Ok(None))
+        })
+    }
+
+    fn refresh_accounts(&self) -> Pending<'_, ()> {
+        Box::pin(self.server.auth.refresh_accounts(&self.handle))
+    }
+
+    fn reload_tls(&self) -> Option<Result<(), String>> {
+        Some(self.server.auth.settings.certificate.as_ref()?.reload().map(drop))
+    }
+}

@@ -1,0 +1,221 @@
+//! GRANT and REVOKE.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use twofold_proto::{
+    format::ClusterVersion,
+    stored_program::{ProgramKey, ProgramKind},
+};
+
+use super::{
+    user::{GRANTS_MAX, TABLE, User},
+    users::check_manageable,
+};
+use crate::{
+    account::{Account, Grants, LOCALHOST, Privilege as Clause, ROOT},
+    bind::TableName,
+    error::{SqlError, codes},
+    information,
+    privilege::{Level, Object, Privilege, Privileges, privilege_needed},
+    program,
+    runner::{
+        SYSTEM_DATABASE, Stop,
+        run::{Runner, is_own},
+    },
+    session::Identity,
+    system::System,
+};
+
+/// A GRANT or REVOKE that its user may run.
+pub(crate) struct GrantChange {
+    is_grant: bool,
+    /// `None` for REVOKE ALL PRIVILEGES, GRANT OPTION.
+    target: Option<(Object, Privileges)>,
+    accounts: Vec<Account>,
+}
+
+impl GrantChange {
+    fn apply(&self, grants: &mut Grants, account: &Account) -> Result<(), SqlError> {
+        let Some((object, privileges)) = &self.target else {
+            *grants = Grants::default();
+            return Ok(());
+        };
+        let before = grants.granted(object);
+        if self.is_grant {
+            grants.set(object, before | *privileges);
+            return Ok(());
+        }
+        let is_all = *privileges == object.level.all();
+        match object.level {
+            // As in MySQL, this extends to all levels.
+            Level::Global if is_all => {
+                *grants = Grants { grant_option: grants.grant_option, ..Grants::default() }
+            }
+            Level::Global => grants.set(object, before - *privileges),
+            _ if before.is_empty() || !is_all && !before.contains(*privileges) => {
+                return Err(self.not_granted(account));
+            }
+            _ => grants.set(object, before - *privileges),
+        }
+        Ok(())
+    }
+
+    /// The error of a REVOKE that finds nothing to revoke.
+    fn not_granted(&self, account: &Account) -> SqlError {
+        let (code, kind, name) = match &self.target {
+            Some((Object { level: Level::Table, name, .. }, _)) => {
+                (codes::NO_SUCH_TABLE_GRANT, "table", name)
+            }
+            Some((Object { level: Level::Procedure | Level::Function, name, .. }, _)) => {
+                (codes::NO_SUCH_ROUTINE_GRANT, "routine", name)
+            }
+            _ => return no_grant(account),
+        };
+        SqlError::new(code, format!("{} on {kind} '{name}'", no_grant(account).text))
+    }
+}
+
+/// Error 1141.
+pub(crate) fn no_grant(account: &Account) -> SqlError {
+    let text =
+        format!("There is no such grant defined for user '{}' on host '{}'", account.user, account.host);
+    SqlError::new(codes::NO_SUCH_GRANT, text)
+}
+
+/// Checks that an account's grants fit their columns and the cluster version.
+fn check_storable(user: &User, version: ClusterVersion) -> Result<(), SqlError> {
+    let Grants { databases, partial, .. } = &*user.grants;
+    if !partial.is_empty() && version < ClusterVersion::V9 {
+        let feature = "a grant other than ALL on *.* or on a database";
+        return Err(version.unsupported(feature, ClusterVersion::V9).into());
+    }
+    let names: usize = databases.iter().map(|name| name.chars().count() + 1).sum();
+    if names.max(partial.stored().chars().count()) > GRANTS_MAX as usize {
+        let what = format!(
+            "more than {GRANTS_MAX} characters of grants for {}; grant on the database",
+            user.account
+        );
+        return Err(SqlError::not_supported(what));
+    }
+    Ok(())
+}
+
+impl Runner {
+    /// Resolves the object of a GRANT or REVOKE, and checks that the user may run it.
+    pub(crate) fn grant_change(
+        &self,
+        is_grant: bool,
+        clauses: &[Clause],
+        accounts: Vec<Account>,
+    ) -> Result<GrantChange, SqlError> {
+        let mut target = Clause::merge(clauses);
+        match &mut target {
+            None => {
+                self.session.require(Privilege::CreateUser)?;
+                self.session.require(Privilege::GrantOption)?;
+            }
+            Some((object, privileges)) => {
+                if object.level != Level::Global && object.database.is_empty() {
+                    let none = || SqlError::new(codes::NO_DATABASE, "No database selected");
+                    object.database = self.session.database.clone().ok_or_else(none)?;
+                }
+                self.check_grantor(object, *privileges)?;
+                if is_grant {
+                    self.check_object_exists(object, *privileges)?;
+                }
+            }
+        }
+        Ok(GrantChange { is_grant, target, accounts })
+    }
+
+    /// A user can grant and revoke the privileges that it holds together with GRANT OPTION.
+    fn check_grantor(&self, object: &Object, privileges: Privileges) -> Result<(), SqlError> {
+        let Object { level, database, name } = object;
+        let missing = (privileges | Privilege::GrantOption) - self.session.identity.grants.on(object);
+        let Some(first) = missing.iter().next() else {
+            // Everybody may read it, and nobody may change it.
+            let is_fixed =
+                database.eq_ignore_ascii_case(information::DATABASE) && privileges != Privileges::DATABASE;
+            return if is_fixed { Err(self.session.denied(database)) } else { Ok(()) };
+        };
+        match level {
+            Level::Global if missing.contains(Privilege::GrantOption) => {
+                Err(privilege_needed("GRANT OPTION"))
+            }
+            Level::Global => Err(privilege_needed(first.name())),
+            Level::Database => Err(self.session.denied(database)),
+            Level::Table => Err(self.session.table_denied(missing.to_string().replace(" OPTION", ""), name)),
+            Level::Procedure | Level::Function => {
+                self.session.require_on_routine(first, *level == Level::Function, database, name)
+            }
+        }
+    }
+
+    /// As in MySQL, a routine must exist, and so must a table unless the grant allows creating it.
+    fn check_object_exists(&self, object: &Object, privileges: Privileges) -> Result<(), SqlError> {
+        if matches!(object.level, Level::Procedure | Level::Function) {
+            let kind =
+                if object.level == Level::Function { ProgramKind::Function } else { ProgramKind::Procedure };
+            let key = ProgramKey::new(kind, &object.database, &object.name);
+            let exists = self.handle().tables().program(&key).is_some();
+            return if exists { Ok(()) } else { Err(program::missing(kind, &object.name)) };
+        }
+        if object.level != Level::Table || privileges.contains(Privilege::Create) {
+            return Ok(());
+        }
+        let name = TableName { database: object.database.clone(), table: object.name.clone() };
+        let (tables, stored) = (self.handle().tables(), name.catalog());
+        let is_system = is_own(&name.database) && System::from_name(&name.table).is_some();
+        match tables.table(&stored).is_ok() || tables.view(&stored).is_some() || is_system {
+            true => Ok(()),
+            false => Err(SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"))),
+        }
+    }
+
+    /// Stores the change, in the open transaction of an internal runner.
+    pub(crate) async fn change_grants(&mut self, change: &GrantChange, by: &Identity) -> Result<(), Stop> {
+        for account in &change.accounts {
+            let missing = || match change.is_grant {
+                true => {
+                    SqlError::new(codes::GRANT_TO_NOBODY, "You are not allowed to create a user with GRANT")
+                }
+                false => change.not_granted(account),
+            };
+            let mut user = self.user(account).await?.ok_or_else(missing)?;
+            if !change.is_grant && *account == Account::new(ROOT, LOCALHOST) {
+                return Err(SqlError::not_supported("revoking privileges from root@localhost").into());
+            }
+            check_manageable(&user, by)?;
+            change.apply(Arc::make_mut(&mut user.grants), account)?;
+            check_storable(&user, self.handle().cluster_version())?;
+            self.put_user(&user).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the user may read the table of accounts.
+    pub(crate) fn reads_accounts(&self) -> bool {
+        self.session.identity.grants.on_table(SYSTEM_DATABASE, "user").contains(Privilege::Select)
+    }
+
+    /// The grants that the user may see: those of all accounts with SELECT on `mysql.user`, or else its own.
+    pub(crate) async fn visible_grants(&mut self) -> Result<BTreeMap<Account, Arc<Grants>>, SqlError> {
+        self.learn_grants().await?;
+        let mut all = BTreeMap::new();
+        if self.reads_accounts() {
+            all.insert(Account::new(ROOT, LOCALHOST), Grants::everything());
+        }
+        if self.reads_accounts() && self.handle().tables().table(TABLE).is_ok() {
+            let mut ours = Runner::of_ours(self.thread.clone());
+            let rows = ours.on_ours("SELECT * FROM mysql.user", &[]).await.map_err(|stop| match stop {
+                Stop::Failed(error) => error,
+                Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
+            })?;
+            let users = rows.iter().filter_map(|row| User::from_row(&row[0].text(), row));
+            all.extend(users.map(|user| (user.account, user.grants)));
+        }
+        let identity = &self.session.identity;
+        all.insert(identity.account.clone(), identity.grants.clone());
+        Ok(all)
+    }
+}

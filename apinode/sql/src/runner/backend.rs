@@ -1,0 +1,330 @@
+//! Connects the executor to a session's transaction, its programs and its host.
+
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use twofold_cluster_client::{
+    query::Query,
+    request::{Failure, Results},
+};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{TableId, TableSet},
+    limits::LARGE_ROW_BYTES_MAX,
+    metadata_lock::Binding,
+    operation::{LARGE_OPERATION_BODY_MAX, Operation},
+    schema::Schema,
+};
+
+use super::{
+    Stop, counters,
+    output::Output,
+    run::{Outcome, Runner, uses_tables},
+    transaction::metadata_locks::is_refusal,
+};
+use crate::{
+    bind::Statement,
+    budget::KeptRows,
+    error::SqlError,
+    exec::{
+        self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, LockUse,
+        Locked, Pending, Replies, Route, Snapshot, TempFile, Transaction,
+    },
+    expression::{
+        Context, Expr,
+        stored_call::{CallingView, Request},
+    },
+    plan::{query::Query as Plan, statistics::TableStatistics, tree::SystemSource},
+    value::Datum,
+};
+
+/// How long a statement runs before it lets the other connections of its thread have a turn.
+const TIME_SLICE: Duration = Duration::from_micros(500);
+/// The plans that a thread keeps for statements that are repeated.
+const RETAINED_PLANS_MAX: usize = 256;
+/// The pause before each repetition of a statement; see [`Runner::can_repeat`].
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
+
+impl Runner {
+    /// Runs a statement through the executor. A query without LIMIT returns at most `select_limit` rows.
+    pub(super) async fn run_query(
+        &mut self,
+        statement: &Compiled,
+        select_limit: Option<u64>,
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        if uses_tables(statement) {
+            self.check_standby(statement)?;
+            self.check_table_locks(statement)?;
+            self.touch(!matches!(**statement, Statement::Select(_)))?;
+            self.check_names(statement)?;
+            if self.must_hold_tables(statement, context) {
+                Box::pin(self.hold_tables(statement)).await?;
+            }
+        }
+        let execution = Execution {
+            now: self.time_of(statement),
+            literals: self.session.collation(),
+            found_rows: self.found_rows,
+            select_limit,
+            safe_updates: self.session.has_safe_updates(),
+        };
+        let (in_transaction, mut delays) = (self.transaction.is_open(), RETRY_DELAYS.into_iter());
+        let result = loop {
+            let result = exec::execute(statement, execution, context, self, output).await;
+            let is_repeatable =
+                matches!(&result, Err(Halt::Failed(error)) if self.can_repeat(error, in_transaction));
+            let Some(delay) = delays.next().filter(|_| is_repeatable && output.rewind()) else {
+                break result;
+            };
+            context.warnings.take();
+            context.variables.map(std::cell::RefCell::take);
+            self.handle().sleep(delay).await;
+        };
+        match result {
+            Ok(done) => Ok(done.map_or(Outcome::Rows, Outcome::Done)),
+            Err(Halt::Failed(error)) => Err(Stop::Failed(self.wait_failed(error))),
+            Err(Halt::Disconnected(error)) => Err(Stop::Gone(error)),
+            Err(Halt::Enough) => Err(Error::new(ErrorCode::Internal, "the statement stopped early").into()),
+        }
+    }
+
+    /// Whether a failed statement has left no trace and could succeed if it ran again. `in_transaction` is the state before it.
+    fn can_repeat(&self, error: &SqlError, in_transaction: bool) -> bool {
+        let Some(failure) = error.failure.as_ref().filter(|_| self.has_snapshots()) else { return false };
+        Backend::transaction(self).is_some() == in_transaction
+            && !self.runs_programs()
+            && !self.metadata.is_stale
+            && match failure.error.code {
+                // It would open a newer snapshot.
+                ErrorCode::SnapshotTooOld | ErrorCode::TableChanged => {
+                    self.read_consistency() != Consistency::Transaction
+                }
+                // Only its own transaction was rolled back. It may have met a LOCK TABLES, whatever the order of its rows.
+                ErrorCode::Deadlock => !in_transaction,
+                _ => false,
+            }
+    }
+}
+
+impl Backend for Runner {
+    fn cluster(&self) -> ClusterState {
+        let partitions = self.handle().tables().partitions();
+        ClusterState {
+            partitions,
+            has_query_scans: self.handle().has_query_scans(),
+            version: self.handle().cluster_version(),
+        }
+    }
+
+    fn transaction(&self) -> Option<Transaction<'_>> {
+        self.transaction.for_executor()
+    }
+
+    fn parent_table(&self, table: TableId) -> Option<Arc<Schema>> {
+        self.handle().tables().with_id(table).filter(|_| self.session.checks_foreign_keys()).cloned()
+    }
+
+    fn transaction_handle(&self) -> Option<u64> {
+        self.transaction.handle()
+    }
+
+    fn next_request(&self) -> Option<u32> {
+        self.transaction.next_request()
+    }
+
+    fn locked(&mut self) -> Option<Locked<'_>> {
+        // A commit does not name the session's table locks, so an update that it carried would wait for them.
+        let may_defer = self.transaction.is_open() && self.table_locks.is_none() && self.has_snapshots();
+        if may_defer { self.transaction.locked() } else { None }
+    }
+
+    fn consistency(&self) -> Consistency {
+        self.read_consistency()
+    }
+
+    fn snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
+        Box::pin(async move { Ok(self.open_snapshot(tables).await? as Rc<dyn Snapshot>) })
+    }
+
+    fn enter(&mut self) -> Entered {
+        self.transaction.discard_if_ended();
+        // Data nodes would not know that the holder waits for this transaction's locks.
+        self.metadata.holder = None;
+        self.enter_statement()
+    }
+
+    fn leave(&mut self, entered: Entered, succeeded: bool) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(self.end_statement(entered, succeeded))
+    }
+
+    fn execute<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+    ) -> Pending<'a, Result<Results, Failure>> {
+        self.execute_for(operations, route, LockUse::default())
+    }
+
+    fn execute_for<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+        purpose: LockUse,
+    ) -> Pending<'a, Result<Results, Failure>> {
+        Box::pin(async move {
+            if operations
+                .iter()
+                .any(|operation| operation.body_bytes() + Binding::BYTES > LARGE_OPERATION_BODY_MAX)
+            {
+                let text = format!("the values of a row exceed {LARGE_ROW_BYTES_MAX} bytes");
+                return Err(Error::new(ErrorCode::RowTooLarge, text).into());
+            }
+            loop {
+                let result = self.send(operations, route, purpose).await;
+                let is_refused = self.metadata.binding.is_some()
+                    && match &result {
+                        Err(failure) => is_refusal(failure),
+                        // Independent operations fail singly, and only reads are sent together.
+                        Ok(results) => results.iter().any(|result| result.is_err_and(is_refusal)),
+                    };
+                if !is_refused {
+                    return result;
+                }
+                Box::pin(self.await_tables(operations)).await?;
+            }
+        })
+    }
+
+    fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        self.handle().scan(scan)
+    }
+
+    fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        self.handle().query(query)
+    }
+
+    fn temp_file(&mut self) -> Result<Box<dyn TempFile>, SqlError> {
+        self.handle().temp_file()
+    }
+
+    fn pause(&mut self) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            if self.handle().elapsed(self.yielded) >= TIME_SLICE {
+                self.handle().yield_now().await;
+                self.yielded = self.handle().now();
+            }
+            self.breathe().await
+        })
+    }
+
+    fn clock(&self) -> Duration {
+        self.handle().uptime()
+    }
+
+    fn statistics(&self, table: TableId) -> Option<Arc<TableStatistics>> {
+        self.handle().statistics(table)
+    }
+
+    fn store_statistics(&mut self, statistics: Arc<TableStatistics>) {
+        self.handle().store_statistics(statistics);
+    }
+
+    fn retain_plan(&mut self, plan: &Rc<Plan>) {
+        let (now, mut retained) = (self.clock(), self.thread.retained_plans.borrow_mut());
+        while retained.front().is_some_and(|(expires, _)| *expires <= now) {
+            retained.pop_front();
+        }
+        if retained.len() < RETAINED_PLANS_MAX {
+            retained.push_back((now + exec::PLAN_LIFETIME, plan.clone()));
+        }
+    }
+
+    fn site(&self) -> Option<u8> {
+        self.session.replication.site
+    }
+
+    fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>> {
+        Box::pin(counters::reserve(self.handle(), table, count))
+    }
+
+    fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>> {
+        Box::pin(counters::reserve_row_ids(self.handle(), count))
+    }
+
+    fn pass_id<'a>(&'a mut self, table: &'a Schema, id: u64) -> Pending<'a, Result<(), SqlError>> {
+        Box::pin(counters::pass(self.handle(), table, id))
+    }
+
+    fn largest_id<'a>(&'a mut self, table: &'a Arc<Schema>) -> Pending<'a, Result<u64, SqlError>> {
+        Box::pin(counters::largest_id(self.handle(), table))
+    }
+
+    fn runs_programs(&self) -> bool {
+        self.programs.tables.is_some()
+    }
+
+    fn call_function<'a>(
+        &'a mut self,
+        call: &'a Request,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<Datum, SqlError>> {
+        match crate::expression::user_lock::request_of(call, context) {
+            Some(request) => Box::pin(async move { self.perform_lock_call(request?).await }),
+            None => Box::pin(self.run_function(call, None, context)),
+        }
+    }
+
+    fn call_function_from<'a>(
+        &'a mut self,
+        view: &'a CallingView,
+        call: &'a Request,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<Datum, SqlError>> {
+        Box::pin(self.run_function_from(view, call, context))
+    }
+
+    fn fire_triggers<'a>(
+        &'a mut self,
+        firing: exec::Firing<'a>,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<Vec<Datum>, SqlError>> {
+        Box::pin(self.run_triggers(firing, context))
+    }
+
+    fn system_rows<'a>(
+        &'a mut self,
+        source: SystemSource,
+        filter: Option<&'a Expr>,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<KeptRows, SqlError>> {
+        Box::pin(async move {
+            let width = if let SystemSource::Information(view) = source { view.columns().len() } else { 0 };
+            self.system_columns(source, &vec![true; width], filter, context).await
+        })
+    }
+
+    fn system_columns<'a>(
+        &'a mut self,
+        source: SystemSource,
+        is_read: &'a [bool],
+        filter: Option<&'a Expr>,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<KeptRows, SqlError>> {
+        Box::pin(async move {
+            let view = match source {
+                SystemSource::Cluster(system) => {
+                    return self.system(system, is_read.len(), filter, context).await;
+                }
+                SystemSource::Information(view) => view,
+            };
+            let mut rows = KeptRows::new(context.keep());
+            for row in self.view_rows(view, is_read, filter, context).await? {
+                if filter.map_or(Ok(true), |filter| filter.holds(&row, context))? {
+                    rows.push(row)?;
+                }
+            }
+            Ok(rows)
+        })
+    }
+}

@@ -1,0 +1,328 @@
+//! Creates, validates and drops foreign keys and CHECK constraints.
+//!
+//! A constraint is added to a table with rows in four steps: data nodes begin to enforce it, the transactions that wrote before
+//! then end, a query validates the existing rows, and the constraint is published once those rows are durable.
+
+use std::sync::Arc;
+
+use twofold_cluster_client::{
+    request::{Answer, Isolation, Operations, Options, Request},
+    scan,
+};
+use twofold_proto::{
+    constraint::{Check, CheckState, Constraints, ForeignKey},
+    error::{Error, ErrorCode},
+    ids::{Epoch, TableSet},
+    message::{CatalogChange, Outcome, Status, WhenLocked},
+    operation::Operation,
+    schema::{Index, Schema, Table},
+};
+
+use super::define::changed;
+use crate::{
+    bind::{
+        TableName, added_indexes,
+        constraint::{self, Declaration, Scope, published},
+    },
+    error::{SqlError, codes},
+    parse::text::quoted,
+    runner::{Severity, Stop, handle::Handle, run::Runner, table_locks::is_stale, user_locks::OwnerLease},
+};
+
+/// How often the wait for earlier writers starts again after it has lost a deadlock or a node.
+const DRAIN_ATTEMPTS: u32 = 10;
+
+/// The catalog changes that take back an unfinished statement. They also run if its connection is closed.
+struct Undo {
+    handle: Handle,
+    changes: Vec<CatalogChange>,
+}
+
+impl Undo {
+    /// Keeps the statement's changes if it has succeeded.
+    async fn finish(mut self, result: Result<(), SqlError>) -> Result<(), SqlError> {
+        while let Some(change) = self.changes.pop().filter(|_| result.is_err()) {
+            // It fails if the change to take back was never made.
+            _ = changed(&self.handle, change).await;
+        }
+        self.changes.clear();
+        result
+    }
+}
+
+impl Drop for Undo {
+    fn drop(&mut self) {
+        if !self.changes.is_empty() {
+            let (handle, changes) = (self.handle.clone(), std::mem::take(&mut self.changes));
+            self.handle.spawn(Box::pin(async move {
+                for change in changes.into_iter().rev() {
+                    _ = changed(&handle, change).await;
+                }
+            }));
+        }
+    }
+}
+
+/// The catalog change that creates a table. Without constraints, it is one that every cluster version has.
+pub(crate) fn creation_with(table: Table, constraints: Constraints) -> CatalogChange {
+    match constraints.is_empty() {
+        true => CatalogChange::CreateTable(table),
+        false => CatalogChange::CreateConstrained { table, constraints: Box::new(constraints) },
+    }
+}
+
+fn sql_name(catalog_name: &str) -> String {
+    let name = TableName::from_catalog(catalog_name);
+    format!("{}.{}", quoted(&name.database), quoted(&name.table))
+}
+
+/// A query that finds a row that violates a foreign key.
+fn orphan_query(child: &str, key: &ForeignKey, has_parent: bool) -> String {
+    let mut conditions: Vec<String> =
+        key.columns.iter().map(|column| format!("c.{} IS NOT NULL", quoted(column))).collect();
+    if has_parent {
+        let equal = |(own, other): (&String, &String)| format!("p.{} = c.{}", quoted(other), quoted(own));
+        let matches: Vec<String> = key.columns.iter().zip(&key.parent_columns).map(equal).collect();
+        conditions.push(format!(
+            "NOT EXISTS (SELECT 1 FROM {} p WHERE {})",
+            sql_name(&key.parent),
+            matches.join(" AND ")
+        ));
+    }
+    format!("SELECT 1 FROM {} c WHERE {} LIMIT 1", sql_name(child), conditions.join(" AND "))
+}
+
+impl Runner {
+    /// Calls `bind` with the current tables.
+    pub(crate) fn in_constraint_scope<T>(&self, bind: impl FnOnce(Scope<'_>) -> T) -> T {
+        let tables: Vec<Arc<Schema>> = self.handle().tables().schemas().cloned().collect();
+        bind(Scope { session: &self.session, tables: &tables })
+    }
+
+    /// The catalog change that creates a table with these constraints.
+    pub(crate) fn creation(
+        &self,
+        mut table: Table,
+        declarations: &[Declaration],
+    ) -> Result<CatalogChange, SqlError> {
+        let constraints = self.in_constraint_scope(|scope| scope.declare(&mut table, declarations))?;
+        Ok(creation_with(table, constraints))
+    }
+
+    /// The catalog changes that drop those of these tables that exist.
+    pub(crate) fn removals(
+        &self,
+        names: impl Iterator<Item = String>,
+    ) -> Result<Vec<CatalogChange>, SqlError> {
+        let catalog = self.handle().tables();
+        let tables: Vec<&Arc<Schema>> = names.filter_map(|name| catalog.table(&name).ok()).collect();
+        if self.session.checks_foreign_keys() {
+            constraint::check_drop(&tables)?;
+        }
+        let removal = |table: &&Arc<Schema>| match table.constraints().is_referenced() {
+            true => CatalogChange::DropReferenced(table.name.clone()),
+            false => CatalogChange::DropTable(table.name.clone()),
+        };
+        Ok(tables.iter().map(removal).collect())
+    }
+
+    /// The catalog change that truncates a table.
+    pub(crate) fn truncation(&self, table: &Schema) -> Result<CatalogChange, SqlError> {
+        if table.constraints().is_referenced() && !self.session.checks_foreign_keys() {
+            return Ok(CatalogChange::TruncateReferenced(table.name.clone()));
+        }
+        constraint::check_truncate(table).map(|()| CatalogChange::TruncateTable(table.name.clone()))
+    }
+
+    /// Runs an ALTER TABLE that adds constraints, and changes nothing else but to add an index. A failure drops that index again.
+    pub(crate) async fn add_constraints(
+        &mut self,
+        old: &Schema,
+        new: Table,
+        wanted: Constraints,
+    ) -> Result<(), SqlError> {
+        let drop =
+            |index: &Index| CatalogChange::DropIndex { table: old.name.clone(), index: index.name.clone() };
+        let changes = added_indexes(&new).map(drop).collect();
+        self.alter_in_place(old, new, None).await?;
+        let undo = Undo { handle: self.handle().clone(), changes };
+        undo.finish(self.replace_constraints(old, wanted).await).await
+    }
+
+    /// Drops the indexes that were created for foreign keys, and that other indexes now replace.
+    pub(crate) async fn drop_redundant_indexes(&mut self, name: &TableName) -> Result<(), SqlError> {
+        loop {
+            let schema = self.handle().tables().table(&name.catalog())?.clone();
+            let Some(index) = constraint::redundant_index(&schema, &schema.constraints().declared) else {
+                return Ok(());
+            };
+            self.drop_index(name, index).await?;
+        }
+    }
+
+    /// Replaces a table's constraints atomically, after validating its rows against those that are new. The table must have the
+    /// indexes that they need. This also discards the pending constraints of a statement whose API node has failed.
+    async fn replace_constraints(&mut self, table: &Schema, wanted: Constraints) -> Result<(), SqlError> {
+        let (handle, old) = (self.handle().clone(), &table.constraints().declared);
+        let replace = |old: &Constraints, new: &Constraints| CatalogChange::ReplaceConstraints {
+            table: table.id,
+            old: old.clone(),
+            new: new.clone(),
+        };
+        let before = published(old);
+        let is_new =
+            |key: &&ForeignKey| self.session.checks_foreign_keys() && !before.foreign_keys.contains(key);
+        let keys: Vec<&ForeignKey> = wanted.foreign_keys.iter().filter(is_new).collect();
+        let is_new = |check: &&Check| check.state == CheckState::Enforced && !before.checks.contains(check);
+        let checks: Vec<&Check> = wanted.checks.iter().filter(is_new).collect();
+        if keys.is_empty() && checks.is_empty() {
+            return Ok(changed(&handle, replace(old, &wanted)).await?);
+        }
+        let _lease = OwnerLease::acquire_id(self, table.id.0.into()).await?;
+        let staged = stage(before.clone(), &keys, &checks);
+        let undo = Undo { handle: handle.clone(), changes: vec![replace(&staged, &before)] };
+        let replaced = async {
+            changed(&handle, replace(old, &staged)).await?;
+            self.validate(table, &keys, &checks).await?;
+            Ok(changed(&handle, replace(&staged, &wanted)).await?)
+        };
+        undo.finish(replaced.await).await
+    }
+
+    /// Checks the rows that were written before data nodes enforced these constraints.
+    async fn validate(
+        &mut self,
+        table: &Schema,
+        keys: &[&ForeignKey],
+        checks: &[&Check],
+    ) -> Result<(), SqlError> {
+        self.unlock_change().await;
+        let catalog = self.handle().tables();
+        let parents = keys.iter().filter_map(|key| catalog.table(&key.parent).ok()).map(|parent| &**parent);
+        let began = self.drain(table).await?;
+        for parent in parents {
+            self.drain(parent).await?;
+        }
+        for key in keys {
+            if self.finds_row(&orphan_query(&table.name, key, catalog.table(&key.parent).is_ok())).await? {
+                return Err(key.violation(&table.name, ErrorCode::NoParentRow).into());
+            }
+        }
+        for check in checks {
+            let query =
+                format!("SELECT 1 FROM {} WHERE ({}) IS FALSE LIMIT 1", sql_name(&table.name), check.text);
+            if self.finds_row(&query).await? {
+                return Err(check.violation().into());
+            }
+        }
+        // A system restart undoes rows but not the catalog, so it could bring back a row that was corrected a moment ago.
+        if !self.await_durability(began).await? {
+            return Err(SqlError::new(
+                codes::TEMPORARY,
+                "The validated rows did not reach the disks; try again",
+            ));
+        }
+        self.breathe().await
+    }
+
+    /// Waits for the end of the transactions that have written to a table, and returns an epoch after it.
+    async fn drain(&mut self, table: &Schema) -> Result<Epoch, SqlError> {
+        let handle = self.locking_handle(WhenLocked::Wait).unwrap_or_else(|| self.handle().clone());
+        let (mut attempts, mut stale_since) = (0, None);
+        loop {
+            self.breathe().await?;
+            match commit(&handle, &scan::locks(table, None)).await {
+                Err(error)
+                    if matches!(error.code, ErrorCode::Deadlock | ErrorCode::PrimaryChanged)
+                        && attempts < DRAIN_ATTEMPTS =>
+                {
+                    attempts += 1
+                }
+                Err(error) if is_stale(&error) => {
+                    self.await_catalogs([table], &mut stale_since, error).await?
+                }
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Waits until the committed rows are durable, and returns whether no system restart has come after this epoch.
+    async fn await_durability(&self, since: Epoch) -> Result<bool, SqlError> {
+        let (_, epoch) = self.handle().open_snapshot(TableSet::EMPTY, true).await?;
+        match self.handle().submit(Request::AwaitDurable(epoch)).await {
+            Answer::Status(Status::Decided(Outcome::Committed(_))) => Ok(epoch.restart() == since.restart()),
+            Answer::Failed(failure) => Err(failure.into()),
+            _ => Ok(false),
+        }
+    }
+
+    /// Runs a query with default settings. It can be killed like the session's own.
+    async fn finds_row(&self, query: &str) -> Result<bool, SqlError> {
+        let mut runner = Runner::new(self.thread.clone(), self.presence.clone());
+        match Box::pin(runner.on_ours(query, &[])).await {
+            Ok(rows) => Ok(!rows.is_empty()),
+            Err(Stop::Failed(error)) => Err(error),
+            Err(Stop::Gone(error)) => Err(SqlError::new(codes::INTERNAL, error.to_string())),
+        }
+    }
+}
+
+/// Removes the unpublished constraints of statements whose API node has failed. Sends no request while there are none.
+pub(crate) async fn sweep_constraints(handle: &Handle) {
+    let catalog = handle.tables();
+    for table in catalog.schemas() {
+        let staged = &table.constraints().declared;
+        if !constraint::has_unpublished(staged)
+            || OwnerLease::is_held(handle, table.id.0.into()).await != Ok(false)
+        {
+            continue;
+        }
+        // This fails if the statement has finished meanwhile.
+        let change = CatalogChange::ReplaceConstraints {
+            table: table.id,
+            old: staged.clone(),
+            new: published(staged),
+        };
+        if changed(handle, change).await.is_ok() {
+            handle.log(
+                Severity::Info,
+                format_args!("removed the unfinished constraints of table `{}`", table.name),
+            );
+        }
+    }
+}
+
+/// Adds constraints that are enforced but not published yet.
+fn stage(mut constraints: Constraints, keys: &[&ForeignKey], checks: &[&Check]) -> Constraints {
+    for &key in keys {
+        let mut pending = ForeignKey { is_pending: true, ..key.clone() };
+        // Data nodes identify a foreign key by its name, and this one may replace another.
+        while constraints.foreign_keys.iter().any(|other| other.name == pending.name) {
+            pending.name.push('#');
+        }
+        constraints.foreign_keys.push(pending);
+    }
+    for &check in checks {
+        let disabled = Check { state: CheckState::NotEnforced, ..check.clone() };
+        match constraints.checks.iter_mut().find(|other| **other == disabled) {
+            Some(other) => other.state = CheckState::Enabling,
+            None => constraints.checks.push(Check { state: CheckState::Adding, ..disabled }),
+        }
+    }
+    constraints
+}
+
+/// Runs operations as one transaction, and returns its epoch.
+async fn commit(handle: &Handle, operations: &[Operation]) -> Result<Epoch, Error> {
+    let (operations, options) = (Operations::encode(operations), Options::default());
+    match handle
+        .submit(Request::Transaction { operations, isolation: Isolation::ReadCommitted, options })
+        .await
+    {
+        Answer::Statement { epoch, .. } => Ok(epoch),
+        Answer::Failed(failure) => Err(failure.error),
+        other => {
+            Err(Error::new(ErrorCode::Internal, format!("unexpected response to a transaction: {other:?}")))
+        }
+    }
+}

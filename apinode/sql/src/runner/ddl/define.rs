@@ -1,0 +1,499 @@
+//! Databases and tables.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use twofold_cluster_client::{
+    request::{Answer, Durability, Operations, Options, Request},
+    scan,
+};
+use twofold_proto::{
+    collation::Collation,
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    key::encode_key,
+    message::CatalogChange,
+    operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
+    row::encode_row,
+    schema::{Column, ColumnType, Schema, Table},
+    value::ValueRef,
+    wire::Reader,
+};
+
+use crate::{
+    bind::{
+        BoundTable, Define, TableName, check_members, inherit_collation, settle_default_collation,
+        table_exists,
+    },
+    collation,
+    error::{SqlError, codes},
+    exec::{Compiled, IndexScan},
+    expression::{Context, Level},
+    information::DATABASE as INFORMATION,
+    plan::rows,
+    privilege::Privilege,
+    runner::{
+        Outcome, Output, SYSTEM_DATABASE, Stop, counters,
+        handle::Handle,
+        programs::check_body,
+        run::{Runner, is_own},
+    },
+    wire::result::Done,
+};
+
+/// The table of the databases that were created.
+const DATABASES: &str = "mysql.databases";
+const SELECT_DATABASES: &str = "SELECT name, `collation` FROM mysql.databases";
+/// How often a statement that waits for others looks whether it is still wanted.
+const BREATH: Duration = Duration::from_millis(100);
+/// How long it is waited for a management leader to say that a table is there which is known here.
+const KNOWN_PATIENCE: Duration = Duration::from_secs(1);
+
+fn databases_table() -> Table {
+    Table::new(
+        DATABASES,
+        vec![
+            Column::new("name", ColumnType::Text { max_chars: 64 }),
+            // By what text of its tables compares where nothing is said.
+            Column::new("collation", ColumnType::Text { max_chars: 64 }),
+        ],
+        vec![0],
+    )
+}
+
+/// The table of this definition, which is made if it is missing. One that an earlier version has made gets the columns that it lacks.
+pub(crate) async fn ensure(handle: &Handle, table: fn() -> Table) -> Result<Arc<Schema>, SqlError> {
+    let table = table();
+    let name = table.name.clone();
+    loop {
+        if let Ok(schema) = handle.tables().table(&name).cloned() {
+            let Some(missing @ [first, ..]) = table.columns.get(schema.columns.len()..) else {
+                return Ok(schema);
+            };
+            let change = CatalogChange::AddColumns { table: name, columns: missing.to_vec() };
+            match changed(handle, change).await {
+                // Another one was faster.
+                Err(error) if error.code == ErrorCode::ColumnExists => {}
+                other => other?,
+            }
+            return Ok(handle.wait_for_column(&schema, &first.name).await?);
+        }
+        match create(handle, table.clone()).await {
+            Ok(()) => {}
+            // Another one was faster; its catalog is on its way.
+            Err(error) if error.code == ErrorCode::TableExists => {
+                handle.sleep(Duration::from_millis(1)).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+async fn create(handle: &Handle, table: Table) -> Result<(), Error> {
+    changed(handle, CatalogChange::CreateTable(table)).await
+}
+
+/// Changes the catalog, and waits until all know of it here.
+pub(crate) async fn changed(handle: &Handle, change: CatalogChange) -> Result<(), Error> {
+    match handle.submit(Request::Change(change)).await {
+        Answer::Catalog(version) => {
+            handle.wait_for(version).await;
+            Ok(())
+        }
+        Answer::Failed(failure) => Err(failure.error),
+        other => Err(Error::new(
+            ErrorCode::Internal,
+            format!("unexpected response to a catalog change: {other:?}"),
+        )),
+    }
+}
+
+/// An operation on the row of a database, and the collation that it has; a new one has this one.
+async fn on_database(
+    handle: &Handle,
+    name: &str,
+    kind: OperationKind,
+    collation: Collation,
+) -> Result<(ResultCode, Collation), SqlError> {
+    let schema = ensure(handle, databases_table).await?;
+    let values = [ValueRef::from(name), ValueRef::from(collation::name(collation))];
+    let refused = |refusal: twofold_proto::operation::Refusal| refusal.error(&schema, None);
+    let mut key = Vec::new();
+    encode_key(&schema, &values[..1], &mut key).map_err(refused)?;
+    let mut operation = Operation::new(kind, &schema, key).map_err(Error::from)?;
+    if matches!(kind, OperationKind::Insert | OperationKind::Write) {
+        operation.row = Some(encode_row(&schema, &values).map_err(refused)?.1);
+    }
+    if kind == OperationKind::Read {
+        operation.before = Columns::List(vec![1]);
+    }
+    let operations = Operations { bytes: operation.to_bytes(), count: 1 };
+    // As with tables, what people are told of it is known after a restart.
+    let options = Options { durability: Durability::Disk, ..Options::default() };
+    let results = handle.execute(operations, options).await;
+    let result = results.get(0)?;
+    let result = ResultRef::parse(&mut Reader::new(result, "database")).map_err(Error::from)?;
+    let collation = match result.before.and_then(|row| row.values().next()) {
+        Some(Ok(ValueRef::Text(name))) => collation::by_name(&name)?,
+        _ => collation,
+    };
+    Ok((result.head.code, collation))
+}
+
+/// By what text of a database's tables compares where nothing is said.
+pub(crate) async fn database_collation(handle: &Handle, name: &str) -> Result<Collation, SqlError> {
+    // Without the table of databases none was created.
+    if handle.tables().table(DATABASES).is_err() {
+        return Ok(collation::DEFAULT);
+    }
+    Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.1)
+}
+
+/// The databases that tables, views or stored programs are in.
+pub(crate) fn databases_of_tables(handle: &Handle) -> BTreeSet<String> {
+    let tables = handle.tables();
+    let names = tables.names().chain(tables.views().map(|view| &*view.name));
+    let of_programs = tables.programs().map(|program| program.database.clone());
+    names.map(|name| TableName::from_catalog(name).database).chain(of_programs).collect()
+}
+
+/// Whether there is such a database: it was created, or there are tables in it.
+pub(crate) async fn database_exists(handle: &Handle, name: &str) -> Result<bool, SqlError> {
+    if is_own(name)
+        || name == SYSTEM_DATABASE
+        || name == INFORMATION
+        || databases_of_tables(handle).contains(name)
+    {
+        return Ok(true);
+    }
+    // Without the table of databases none was created.
+    if handle.tables().table(DATABASES).is_err() || name.chars().count() > 64 {
+        return Ok(false);
+    }
+    Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.0 == ResultCode::Ok)
+}
+
+/// Fails with 1049 unless the database exists.
+pub(crate) async fn check_database(handle: &Handle, name: &str) -> Result<(), SqlError> {
+    match database_exists(handle, name).await? {
+        true => Ok(()),
+        false => Err(SqlError::new(codes::UNKNOWN_DATABASE, format!("Unknown database '{name}'"))),
+    }
+}
+
+/// Reports the tables that DROP TABLE did not find, as a note under IF EXISTS.
+fn check_missing(missing: Vec<&TableName>, if_exists: bool, context: &Context<'_>) -> Result<(), SqlError> {
+    let list = missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let error = SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{list}'"));
+    match missing.is_empty() {
+        true => {}
+        false if if_exists => context.warnings.borrow_mut().push(Level::Note, error),
+        false => return Err(error),
+    }
+    Ok(())
+}
+
+impl Runner {
+    /// Runs a schema change as a statement.
+    pub(crate) async fn run_define(
+        &mut self,
+        statement: &Compiled,
+        define: &Define,
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        self.check_writable()?;
+        self.check_standby(statement)?;
+        self.check_table_locks(statement)?;
+        if let Define::Program(definition) = define
+            && self.transaction.is_open()
+        {
+            check_body(definition)?;
+        }
+        if define.commits() {
+            self.commit().await?;
+        }
+        for (level, warning) in &statement.warnings {
+            context.warnings.borrow_mut().push(*level, warning.clone());
+        }
+        let bound = statement.origin().map_or(self.version().number, |origin| origin.catalog);
+        self.lock_for_change(define, bound).await?;
+        let defined = self.apply_define(define, context, output).await;
+        self.update_table_locks();
+        defined
+    }
+
+    async fn apply_define(
+        &mut self,
+        define: &Define,
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        match define {
+            Define::Optimize(tables) => self.optimize(tables, context, output).await.map(|()| Outcome::Rows),
+            Define::CreateHidden(creation) => {
+                self.create_via_hidden(creation, context, output).await.map(Outcome::Done)
+            }
+            _ => {
+                let mut done = Done { affected: self.define(define, context).await?, ..Done::default() };
+                if matches!(define, Define::Alter(_) | Define::AlterTable { .. }) {
+                    let warnings = context.warnings.borrow().count;
+                    done.info = format!("Records: {}  Duplicates: 0  Warnings: {warnings}", done.affected);
+                }
+                Ok(Outcome::Done(done))
+            }
+        }
+    }
+
+    /// The names of all databases that may be used, ascending, and by what text of their tables compares where nothing is said.
+    pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collation)>, SqlError> {
+        let mut names = databases_of_tables(self.handle());
+        names.extend([crate::session::OWN_DATABASE.into(), INFORMATION.into()]);
+        let by_default = |name| (name, collation::DEFAULT);
+        let mut databases: BTreeMap<String, Collation> = names.into_iter().map(by_default).collect();
+        if self.handle().tables().table(DATABASES).is_ok() {
+            // The executor scans with one request per worker. A plain scan of this table takes one per partition.
+            let mut ours = Runner::of_ours(self.thread.clone());
+            let rows = Box::pin(ours.on_ours(SELECT_DATABASES, &[])).await.map_err(|stop| match stop {
+                Stop::Failed(error) => error,
+                Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
+            })?;
+            for row in rows {
+                databases.insert(row[0].text(), collation::by_name(&row[1].text())?);
+            }
+        }
+        let sees_all = self.session.identity.grants.has(Privilege::ShowDatabases);
+        Ok(databases.into_iter().filter(|(name, _)| sees_all || self.session.permit(name).is_ok()).collect())
+    }
+
+    /// The tables on which the user has a privilege.
+    pub(crate) fn permitted_tables(&self) -> Vec<(TableName, Arc<Schema>)> {
+        let newest = self.handle().tables();
+        let table = |name: &str| Some((TableName::from_catalog(name), newest.table(name).ok()?.clone()));
+        let tables = newest.names().filter_map(table);
+        tables
+            .filter(|(name, _)| self.session.identity.grants.shows_table(&name.database, &name.table))
+            .collect()
+    }
+
+    /// Changes the catalog; how many rows or tables that concerns.
+    pub(crate) async fn define(&mut self, define: &Define, context: &Context<'_>) -> Result<u64, Stop> {
+        let note = |error: SqlError| context.warnings.borrow_mut().push(Level::Note, error);
+        let handle = self.handle().clone();
+        match define {
+            Define::CreateDatabase { name, if_not_exists, collation } => {
+                let text = format!("Can't create database '{name}'; database exists");
+                let error = SqlError::new(codes::DATABASE_EXISTS, text);
+                let there = database_exists(&handle, name).await?
+                    || on_database(&handle, name, OperationKind::Insert, *collation).await?.0
+                        == ResultCode::AlreadyExists;
+                match there {
+                    false => {}
+                    true if *if_not_exists => note(error),
+                    true => return Err(error.into()),
+                }
+                Ok(1)
+            }
+            Define::DropDatabase { name, if_exists } => {
+                let error = SqlError::new(
+                    codes::NO_DATABASE_TO_DROP,
+                    format!("Can't drop database '{name}'; database doesn't exist"),
+                );
+                match database_exists(&handle, name).await? {
+                    true => {}
+                    false if *if_exists => {
+                        note(error);
+                        return Ok(0);
+                    }
+                    false => return Err(error.into()),
+                }
+                let tables: Vec<String> = handle
+                    .tables()
+                    .names()
+                    .filter(|table| TableName::from_catalog(table).database == *name)
+                    .map(str::to_owned)
+                    .collect();
+                let removals = self.removals(tables.into_iter())?;
+                let count = removals.len() as u64 + self.drop_views_in(name).await?;
+                self.drop_programs_in(name).await?;
+                for removal in removals {
+                    changed(&handle, removal).await?;
+                }
+                on_database(&handle, name, OperationKind::Delete, collation::DEFAULT).await?;
+                if self.session.database.as_ref() == Some(name) {
+                    self.session.database = None;
+                    self.session.database_collation = collation::DEFAULT;
+                }
+                Ok(count)
+            }
+            Define::CreateTable { table, if_not_exists, inherits, counts_from, constraints } => {
+                let name = TableName::from_catalog(&table.name);
+                check_database(&handle, &name.database).await?;
+                let mut new = table.clone();
+                let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
+                settle_default_collation(&mut new, of_database);
+                let known = || handle.tables().table(&table.name).ok().map(|schema| schema.id);
+                let before = known().filter(|_| *if_not_exists);
+                let creation = match self.creation(new, constraints) {
+                    Err(error) if known().is_none() => return Err(error.into()),
+                    // That the table exists is the error to report.
+                    creation => creation.map_err(|error| Error::new(ErrorCode::TableExists, error.text)),
+                };
+                let mut creating = pin!(async { changed(&handle, creation?).await });
+                let created = match handle.timeout(KNOWN_PATIENCE, &mut creating).await {
+                    Some(created) => created,
+                    // Where one is known here nobody waits long for a management leader to say so.
+                    None if before.is_some() && known() == before => Err(Error::new(
+                        ErrorCode::TableExists,
+                        format!("table `{}` already exists", table.name),
+                    )),
+                    // There was none, or it was dropped meanwhile.
+                    None => creating.await,
+                };
+                match created {
+                    Ok(()) => {
+                        if let Some(before) = counts_from.and_then(|first| first.checked_sub(1)) {
+                            let schema = handle.tables().table(&table.name)?.clone();
+                            counters::pass(&handle, &schema, before).await?;
+                        }
+                        Ok(0)
+                    }
+                    Err(error) if error.code == ErrorCode::TableExists => {
+                        let error = table_exists(&name);
+                        if !if_not_exists {
+                            return Err(error.into());
+                        }
+                        note(error);
+                        Ok(0)
+                    }
+                    Err(error) => Err(error.into()),
+                }
+            }
+            Define::DropTables { names, if_exists } => {
+                let tables = handle.tables();
+                let is_missing = |name: &&TableName| tables.table(&self.stored_name(name).catalog()).is_err();
+                let missing: Vec<&TableName> = names.iter().filter(is_missing).collect();
+                check_missing(missing.clone(), *if_exists, context)?;
+                let (temporary, stored): (Vec<_>, Vec<_>) =
+                    names.iter().partition(|name| self.stored_name(name) != **name);
+                let removals = self.removals(stored.into_iter().map(TableName::catalog))?;
+                temporary.into_iter().for_each(|name| self.drop_temporary(name));
+                for removal in removals {
+                    match changed(&handle, removal).await {
+                        // Another one was faster.
+                        Err(error) if error.code == ErrorCode::NoSuchTable => {}
+                        other => other?,
+                    }
+                }
+                Ok(0)
+            }
+            Define::DropTemporary { names, if_exists } => {
+                let missing = names.iter().filter(|name| self.stored_name(name) == **name);
+                check_missing(missing.collect(), *if_exists, context)?;
+                names.iter().for_each(|name| self.drop_temporary(name));
+                Ok(0)
+            }
+            Define::AlterDatabase { name, collation } => {
+                if !database_exists(&handle, name).await? {
+                    let text = format!("Database '{name}' doesn't exist");
+                    return Err(SqlError::new(codes::NO_DATABASE_TO_ALTER, text).into());
+                }
+                if let Some(collation) = *collation {
+                    on_database(&handle, name, OperationKind::Write, collation).await?;
+                    if self.session.database.as_ref() == Some(name) {
+                        self.session.database_collation = collation;
+                    }
+                }
+                Ok(1)
+            }
+            Define::Program(definition) => Ok(self.define_program(definition, context).await.map(|()| 0)?),
+            Define::Alter(alteration) => self.alter(alteration, context).await,
+            Define::AlterTable { name, changes } => {
+                Ok(self.alter_in_steps(&self.stored_name(name), changes, context).await.map(|()| 0)?)
+            }
+            Define::Rename { tables, views } => Ok(self.rename(tables, views).await.map(|()| 0)?),
+            Define::CreateHidden(_) | Define::Optimize(_) => unreachable!("`run_define` handles it"),
+            Define::Truncate(name) => self.truncate(&self.stored_name(name)).await,
+            Define::CreateView { view, replace } => Ok(self.create_view(view, *replace).await.map(|()| 0)?),
+            Define::DropViews { names, if_exists } => {
+                Ok(self.drop_views(names, *if_exists, context).await.map(|()| 0)?)
+            }
+        }
+    }
+
+    /// Has these of a table's new columns compare as the texts of its database do, and returns the database's collation.
+    pub(crate) async fn inherit(
+        &self,
+        database: &str,
+        columns: &mut [Column],
+        inherits: &[u16],
+    ) -> Result<Collation, SqlError> {
+        let collation = database_collation(self.handle(), database).await?;
+        inherit_collation(columns, inherits, collation);
+        check_members(columns)?;
+        Ok(collation)
+    }
+
+    /// Waits for something that others do. Meanwhile the statement can be killed.
+    pub(crate) async fn patiently<T>(&mut self, what: impl Future<Output = T>) -> Result<T, SqlError> {
+        let mut what = pin!(what);
+        loop {
+            match self.handle().timeout(BREATH, &mut what).await {
+                Some(done) => return Ok(done),
+                None => self.breathe().await?,
+            }
+        }
+    }
+
+    /// Replaces a table by an empty one. Its AUTO_INCREMENT counter starts again, because counters belong to table IDs.
+    async fn truncate(&mut self, name: &TableName) -> Result<u64, Stop> {
+        let missing = || SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
+        let schema = self.handle().tables().table(&name.catalog()).map_err(|_| missing())?.clone();
+        let truncation = self.truncation(&schema)?;
+        if self.handle().cluster_version() < ClusterVersion::V6 {
+            return self.delete_all(name, &schema).await;
+        }
+        match changed(self.handle(), truncation).await {
+            Err(error) if error.code == ErrorCode::NoSuchTable => return Err(missing().into()),
+            other => other?,
+        }
+        if let Ok(new) = self.handle().tables().table(&name.catalog()) {
+            self.move_table_lock(schema.id, new.id);
+        }
+        // The data nodes have passed the statement's lock on to the new table as well.
+        self.unlock_change().await;
+        counters::discard(self.handle(), &schema).await;
+        Ok(0)
+    }
+
+    /// TRUNCATE before cluster version 6: deletes each row on its own, and resets the AUTO_INCREMENT counter.
+    async fn delete_all(&mut self, name: &TableName, schema: &Arc<Schema>) -> Result<u64, Stop> {
+        let table = BoundTable::new(name.clone(), None, schema.clone());
+        let mut columns = schema.primary_key.clone();
+        columns.sort_unstable();
+        let program = scan::program(&columns, &twofold_proto::filter::FilterBuilder::new(), None);
+        let mut steps = self.handle().scan(IndexScan { schema: schema.clone(), program, ranges: None });
+        while let Some(found) = steps.next(0).await? {
+            let keys = found.iter().map(|result| rows::key(&table, &columns, result?));
+            let keys = keys.collect::<Result<Vec<_>, SqlError>>()?;
+            self.breathe().await?;
+            let delete =
+                |key: Vec<u8>| Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from);
+            let operations = keys.into_iter().map(delete).collect::<Result<Vec<_>, Error>>()?;
+            if operations.is_empty() {
+                continue;
+            }
+            let results = self.handle().execute(Operations::encode(&operations), self.options()).await;
+            // That someone else has deleted one meanwhile is a result, not a failure.
+            if let Some(failure) = results.iter().find_map(Result::err) {
+                return Err(failure.into());
+            }
+        }
+        self.reset_counter(name, 1).await?;
+        Ok(0)
+    }
+}

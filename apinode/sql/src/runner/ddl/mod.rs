@@ -1,0 +1,10 @@
+//! Schema changes: databases, tables, indexes, constraints and views.
+
+pub(super) mod alter;
+pub(super) mod change_locks;
+mod constraints;
+pub(super) mod define;
+pub(super) mod hidden;
+pub(super) mod rebuild;
+pub(super) mod temporary;
+pub(super) mod views;

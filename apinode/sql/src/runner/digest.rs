@@ -1,0 +1,29 @@
+//! Identifies a statement in the statistics that its host keeps.
+
+use std::{cell::Cell, rc::Rc, sync::Arc};
+
+use crate::parse::{Parsed, digest::digest_text};
+
+/// A default database and a normalized text.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct DigestKey {
+    pub database: Option<String>,
+    pub text: String,
+}
+
+/// Identifies a statement in the table of one thread.
+#[derive(Debug)]
+pub struct Digest {
+    pub key: Arc<DigestKey>,
+    /// A generation of the table, and the position in it.
+    pub slot: Cell<Option<(u64, usize)>>,
+}
+
+impl Digest {
+    pub(super) fn new(database: Option<String>, text: &str, parsed: &Parsed) -> Rc<Digest> {
+        Rc::new(Digest {
+            key: Arc::new(DigestKey { database, text: digest_text(text, parsed) }),
+            slot: Cell::new(None),
+        })
+    }
+}

@@ -1,0 +1,202 @@
+//! Requests and timers on top of a [`Host`].
+
+use std::{
+    fmt,
+    ops::Deref,
+    pin::{Pin, pin},
+    rc::Rc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use twofold_cluster_client::{
+    client::DEFAULT_DEADLINE,
+    query::Query,
+    request::{Answer, Durability, Failure, Operations, Options, Request, Results, Scope},
+};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{Epoch, TableSet},
+    time::Time,
+};
+
+use super::{
+    Admission, Host, Ticket,
+    tasks::{Either, first},
+};
+use crate::exec::{IndexScan, Pending, Replies};
+
+/// The name of a transaction or snapshot. Dropping it rolls the transaction back, unless its commit is in flight, or closes the snapshot.
+#[derive(Debug)]
+pub struct Name {
+    handle: u64,
+    /// `None` if there is nothing to abandon.
+    host: Option<Rc<dyn Host>>,
+}
+
+impl Name {
+    /// The number by which requests refer to it.
+    pub fn handle(&self) -> u64 {
+        self.handle
+    }
+
+    /// Drops the name of a transaction that has ended or never begun.
+    pub(super) fn ended(mut self) {
+        self.host = None;
+    }
+}
+
+impl Drop for Name {
+    fn drop(&mut self) {
+        if let Some(host) = &self.host {
+            host.abandon(self.handle);
+        }
+    }
+}
+
+/// A host, and the scope in which requests run.
+#[derive(Clone)]
+pub(crate) struct Handle {
+    host: Rc<dyn Host>,
+    scope: Option<Scope>,
+    /// The snapshot of that scope, which stays open while a handle or scan has it.
+    snapshot: Option<Rc<Name>>,
+}
+
+impl fmt::Debug for Handle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handle").field("scope", &self.scope).finish_non_exhaustive()
+    }
+}
+
+impl Deref for Handle {
+    type Target = dyn Host;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.host
+    }
+}
+
+impl Handle {
+    pub fn new(host: Rc<dyn Host>) -> Handle {
+        Handle { host, scope: None, snapshot: None }
+    }
+
+    pub fn host(&self) -> Rc<dyn Host> {
+        self.host.clone()
+    }
+
+    /// A handle whose requests run in this scope.
+    pub fn within(&self, scope: Scope) -> Handle {
+        Handle { scope: Some(scope), ..self.clone() }
+    }
+
+    pub fn new_transaction(&self) -> Name {
+        Name { handle: self.new_handle(), host: Some(self.host()) }
+    }
+
+    /// See [`Request::OpenSnapshot`]. Returns a handle whose reads and scans see the snapshot, and its epoch.
+    pub async fn open_snapshot(&self, tables: TableSet, is_exact: bool) -> Result<(Handle, Epoch), Failure> {
+        let name = self.new_transaction();
+        match self.submit(Request::OpenSnapshot { handle: name.handle, tables, is_exact }).await {
+            Answer::Snapshot(epoch) => {
+                let scope = Some(Scope::Snapshot(name.handle));
+                Ok((Handle { host: self.host(), scope, snapshot: Some(Rc::new(name)) }, epoch))
+            }
+            Answer::Failed(failure) => Err(failure),
+            other => {
+                let text = format!("unexpected response to a snapshot request: {other:?}");
+                Err(Error::new(ErrorCode::Internal, text).into())
+            }
+        }
+    }
+
+    /// Sends a request, which must be awaited.
+    pub fn submit(&self, request: Request) -> InFlight<'_> {
+        self.send(request, Admission::Wait)
+    }
+
+    /// Runs operations, each on its own.
+    pub async fn execute(&self, operations: Operations, options: Options) -> Results {
+        let count = operations.count;
+        results(count, self.submit(Request::Independent { operations, options }).await)
+    }
+
+    /// Likewise, without waiting for admission.
+    pub async fn execute_admitted(&self, operations: Operations, options: Options) -> Results {
+        let count = operations.count;
+        results(count, self.send(Request::Independent { operations, options }, Admission::Bypass).await)
+    }
+
+    fn send(&self, request: Request, admission: Admission) -> InFlight<'_> {
+        let request = match self.scope {
+            Some(scope) => Request::Within(scope, Box::new(request)),
+            None => request,
+        };
+        InFlight { host: &*self.host, ticket: Some(self.host.start(request, admission)) }
+    }
+
+    pub fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        self.host.scan(scan, self.snapshot.clone())
+    }
+
+    pub fn query(&self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        self.host.query(query, self.snapshot.clone())
+    }
+
+    /// The options of a request that must be answered by `deadline`.
+    pub fn options(&self, durability: Durability, deadline: Option<Time>) -> Options {
+        let left = deadline.map(|deadline| deadline.since(self.now()));
+        Options { durability, deadline: left.filter(|left| *left < DEFAULT_DEADLINE), ..Options::default() }
+    }
+
+    pub fn elapsed(&self, since: Time) -> Duration {
+        self.now().since(since)
+    }
+
+    pub fn sleep_until(&self, time: Time) -> Pending<'static, ()> {
+        self.sleep(time.since(self.now()))
+    }
+
+    /// Awaits `work`, or drops it and returns `None` after `limit`.
+    pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        match first(pin!(work), self.sleep(limit)).await {
+            Either::Left(result) => Some(result),
+            Either::Right(()) => None,
+        }
+    }
+}
+
+fn results(count: u16, answer: Answer) -> Results {
+    match answer {
+        Answer::Operations(results) => results,
+        Answer::Failed(failure) => Results::failed(count.into(), &failure),
+        other => panic!("unexpected response to independent operations: {other:?}"),
+    }
+}
+
+/// The future of a request's answer.
+#[must_use = "a request need not leave before it is awaited"]
+pub(crate) struct InFlight<'h> {
+    host: &'h dyn Host,
+    /// `None` once it has been answered.
+    ticket: Option<Ticket>,
+}
+
+impl Future for InFlight<'_> {
+    type Output = Answer;
+
+    fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Answer> {
+        let answer = ready!(self.host.poll(self.ticket.expect("a request is answered once"), task));
+        self.ticket = None;
+        Poll::Ready(answer)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            self.host.forget(ticket);
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! What the sessions of one thread need from their surroundings.
+
+use std::{
+    fmt,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use twofold_cluster_client::{
+    query::Query,
+    request::{Answer, CatalogVersion, Request, Results},
+};
+use twofold_proto::{
+    error::Error,
+    format::ClusterVersion,
+    ids::{NodeId, TableId},
+    time::{ClusterTime, Time},
+};
+
+use super::{Name, Quota, Sizes, Tables, accounts::user::User, counters::CounterKey};
+use crate::{
+    account::Account,
+    auto_increment::IdCache,
+    error::SqlError,
+    exec::{IndexScan, Pending, Replies, TempFile},
+    expression::function,
+    plan::statistics::TableStatistics,
+    session::Identity,
+    value::Datum,
+};
+
+/// All that is not a pure function of a thread's statements. Randomness comes from [`function::Host`].
+pub trait Host: Cluster + Scheduler + Node + Accounts + function::Host {}
+
+impl<H: Cluster + Scheduler + Node + Accounts + function::Host> Host for H {}
+
+/// A value whose only purpose is to be dropped.
+pub trait Guard {}
+
+impl<T> Guard for T {}
+
+/// Names a request until its answer has been taken.
+#[derive(Clone, Copy, Debug)]
+pub struct Ticket(pub u64);
+
+/// Whether a request is subject to the API node's admission control.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admission {
+    /// It waits for its turn, and fails if that takes too long.
+    Wait,
+    /// It goes ahead, because waiting requests may depend on it.
+    Bypass,
+}
+
+/// The thread's cluster client. Requests are polled by ticket, so that none needs a boxed future.
+pub trait Cluster {
+    /// Starts a request. It need not leave before the first [`Cluster::poll`].
+    fn start(&self, request: Request, admission: Admission) -> Ticket;
+
+    /// Takes the answer, which ends the ticket, or else wakes `task` when there is one.
+    fn poll(&self, ticket: Ticket, task: &mut Context<'_>) -> Poll<Answer>;
+
+    /// Ends a ticket whose answer nobody awaits. The request may still run.
+    fn forget(&self, ticket: Ticket);
+
+    /// An unused handle for a transaction or snapshot.
+    fn new_handle(&self) -> u64;
+
+    /// Rolls back the transaction, or closes the snapshot, with this handle.
+    fn abandon(&self, handle: u64);
+
+    /// Starts a scan of the latest committed rows or of a snapshot, whose name it keeps.
+    fn scan(&self, scan: IndexScan, snapshot: Option<Rc<Name>>) -> Box<dyn Replies<Results>>;
+
+    /// Likewise for a query scan.
+    fn query(&self, query: Query, snapshot: Option<Rc<Name>>) -> Box<dyn Replies<Vec<u8>>>;
+
+    /// Whether plans may use query scans.
+    fn has_query_scans(&self) -> bool;
+
+    /// The cluster version that the client has learned. It never decreases.
+    fn cluster_version(&self) -> ClusterVersion;
+
+    /// The time by which rows expire.
+    fn cluster_time(&self) -> ClusterTime;
+
+    /// The newest tables. Each statement calls this several times.
+    fn tables(&self) -> Rc<dyn Tables>;
+
+    /// Waits until [`Cluster::tables`] has this version or a newer one.
+    fn wait_for(&self, version: CatalogVersion) -> Pending<'_, ()>;
+
+    /// The rows of `twofold.backups`.
+    fn backup_rows(&self) -> Pending<'_, Result<Vec<Vec<Datum>>, Error>>;
+
+    /// The rows of `twofold.replication`.
+    fn link_rows(&self) -> Pending<'_, Result<Vec<Vec<Datum>>, Error>>;
+}
+
+/// The thread's clocks and tasks.
+pub trait Scheduler {
+    /// The time of a monotonic clock that all threads share.
+    fn now(&self) -> Time;
+
+    /// Microseconds since 1970, by the machine's clock.
+    fn wall_clock(&self) -> i64;
+
+    /// A timer that starts with this call.
+    fn sleep(&self, duration: Duration) -> Pending<'static, ()>;
+
+    /// Is ready unless the running task has used up its turn.
+    fn poll_turn(&self, task: &mut Context<'_>) -> Poll<()>;
+
+    /// Lets the thread's other tasks and its I/O run.
+    fn yield_now(&self) -> Pending<'static, ()>;
+
+    /// Runs a task on this thread, independently of any session.
+    fn spawn(&self, task: Pending<'static, ()>);
+}
+
+/// The level of a line in the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Severity {
+    Debug,
+    Info,
+    Warning,
+}
+
+/// The counters of SHOW STATUS.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeStatus {
+    pub statements: u64,
+    pub connected: usize,
+    /// The connections that are not idle.
+    pub running: usize,
+}
+
+/// The state that all threads of an API node share.
+pub trait Node {
+    /// The time since the node started, by which statistics age.
+    fn uptime(&self) -> Duration;
+
+    /// The statistics last stored for a table. The node may forget them.
+    fn statistics(&self, table: TableId) -> Option<Arc<TableStatistics>>;
+
+    /// Stores a table's statistics.
+    fn store_statistics(&self, statistics: Arc<TableStatistics>);
+
+    /// The table sizes last stored.
+    fn sizes(&self) -> Arc<Sizes>;
+
+    /// Stores the table sizes.
+    fn store_sizes(&self, sizes: Arc<Sizes>);
+
+    /// Calls `change` once with the cache of an AUTO_INCREMENT counter, which is empty at first.
+    fn with_id_cache(&self, key: CounterKey, change: &mut dyn FnMut(&mut IdCache));
+
+    /// Waits until no other statement refills that cache, and keeps others waiting until the result is dropped.
+    fn lock_id_cache(&self, key: CounterKey) -> Pending<'_, Box<dyn Guard>>;
+
+    /// Frees that cache.
+    fn forget_id_cache(&self, key: CounterKey);
+
+    /// Creates a file that disappears when it is dropped.
+    fn temp_file(&self) -> Result<Box<dyn TempFile>, SqlError>;
+
+    /// The quota of sessions without a user's limits.
+    fn node_quota(&self) -> Rc<dyn Quota>;
+
+    /// Counts a statement that starts, including those of stored programs.
+    fn count_statement(&self);
+
+    /// Counts one that has failed.
+    fn count_error(&self);
+
+    /// The node's counters.
+    fn status(&self) -> NodeStatus;
+
+    /// The rows of SHOW PROCESSLIST that a user may see.
+    fn processes(&self, viewer: &Identity, full: bool) -> Vec<Vec<Datum>>;
+
+    /// The rows of `twofold.api_memory` that a user may see. `own` is this node's ID.
+    fn memory_rows(&self, own: NodeId, viewer: &Identity) -> Vec<Vec<Datum>>;
+
+    /// Ends a connection, or only its statement.
+    fn kill(&self, connection: u64, statement_alone: bool, by: &Identity) -> Result<(), SqlError>;
+
+    /// The rows of `performance_schema.events_statements_summary_by_digest`.
+    fn digest_rows(&self) -> Vec<Vec<Datum>>;
+
+    /// Writes a line to the log.
+    fn log(&self, severity: Severity, text: fmt::Arguments<'_>);
+}
+
+/// The API node's authentication.
+pub trait Accounts {
+    /// Reads the committed row of an account, without locks.
+    fn read_user<'a>(&'a self, account: &'a Account) -> Pending<'a, Result<Option<User>, SqlError>>;
+
+    /// Applies all committed account changes to the node's connections.
+    fn refresh_accounts(&self) -> Pending<'_, ()>;
+
+    /// Reads the TLS certificate again; `None` if the node has none.
+    fn reload_tls(&self) -> Option<Result<(), String>>;
+}

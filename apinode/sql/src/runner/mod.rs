@@ -1,0 +1,107 @@
+//! Runs a session's statements: transactions, schema changes, locks, stored programs and SHOW.
+//!
+//! A [`Runner`] is one session, and the sessions of a [`Thread`] share their plans. They reach the cluster, the clock and the rest of
+//! their API node only through a [`Host`], and their connection through a [`Presence`] and a [`Writer`]. The API node and the
+//! simulator each implement those.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `statement`, `run` | Bind a statement, dispatch it, and repeat it after a schema change |
+//! | `backend` | Serves the executor |
+//! | `transaction` | Owns the open transaction, its snapshot and its metadata locks |
+//! | `ddl` | Schema changes |
+//! | `programs` | Procedures, functions and triggers |
+//! | `table_locks`, `user_locks` | LOCK TABLES and GET_LOCK |
+//! | `show`, [`accounts`] | Statements about the catalog, the cluster and its users |
+
+pub mod accounts;
+mod backend;
+pub mod counters;
+mod cursor;
+mod ddl;
+mod delivery;
+mod digest;
+mod handle;
+mod host;
+mod load;
+mod named;
+mod output;
+mod prepared;
+mod presence;
+mod programs;
+mod run;
+mod settings;
+mod show;
+mod standby;
+mod statement;
+mod table_locks;
+mod tables;
+mod tasks;
+mod thread;
+mod time_limit;
+mod transaction;
+mod user_locks;
+
+use std::io;
+
+use twofold_proto::{error::Error, failure::Failure};
+
+pub use self::{
+    cursor::Cursor,
+    digest::{Digest, DigestKey},
+    handle::Name,
+    host::{Accounts, Admission, Cluster, Guard, Host, Node, NodeStatus, Scheduler, Severity, Ticket},
+    output::{Output, Writer},
+    prepared::{Prepared, PreparedStatements},
+    presence::{Executed, Presence, Quota, Watch},
+    run::{Outcome, Runner},
+    show::{is_like, sizes::Sizes},
+    statement::{Source, shares},
+    tables::{Iter, Tables},
+    thread::{NodeSettings, Thread},
+};
+use crate::error::SqlError;
+
+/// The database of our own tables.
+pub const SYSTEM_DATABASE: &str = "mysql";
+/// The table of memcached's items, which every API node needs in order to start.
+pub const MEMCACHED_TABLE: &str = "memcached";
+
+/// Why a statement has come to an end early.
+#[derive(Debug)]
+pub enum Stop {
+    /// It has failed; the connection goes on.
+    Failed(SqlError),
+    /// The client is gone.
+    Gone(io::Error),
+}
+
+impl From<SqlError> for Stop {
+    fn from(error: SqlError) -> Stop {
+        Stop::Failed(error)
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Stop {
+        Stop::Gone(error)
+    }
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Stop {
+        Stop::Failed(error.into())
+    }
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        Stop::Failed(failure.into())
+    }
+}
+
+impl From<&Failure> for Stop {
+    fn from(failure: &Failure) -> Stop {
+        Stop::Failed(failure.into())
+    }
+}

@@ -1,0 +1,126 @@
+//! What a client is sent, no faster than it reads.
+
+use std::{io, pin::Pin};
+
+use super::Stop;
+use crate::{
+    exec::{Pending, ResultWriter},
+    value::Datum,
+    wire::result::ResultColumn,
+};
+
+/// Writes the result of a statement as the client's protocol has it.
+pub trait Writer {
+    /// Takes back all that it was given. `false` if some of it was sent.
+    fn rewind(&mut self) -> bool;
+    /// Begins a result.
+    fn begin(&mut self, columns: &[ResultColumn]);
+    /// A row of it. Whether so much waits now that it is to be sent.
+    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
+    /// Sends what waits, once there is room for it.
+    fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>>;
+    /// Prepares for the result sets of a stored procedure, after each of which more follows. Returns `false` if the client cannot read that.
+    fn begin_results(&mut self) -> bool {
+        false
+    }
+    /// Ends such a result set, with the session's status flags. It can no longer be taken back.
+    fn end_result(&mut self, _status: u16, _warnings: u16) -> Pending<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+    /// Asks the client for a file. Returns `false` if it does not send files.
+    fn request_file(&mut self, _name: &str) -> bool {
+        false
+    }
+    /// The next part of that file. The last part is empty.
+    fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+}
+
+/// Where the rows of a result go.
+pub struct Output<'c> {
+    pub writer: &'c mut dyn Writer,
+    /// How many warnings the statement has given.
+    pub warnings: u16,
+    /// How many rows.
+    pub rows: u64,
+    /// The most rows that [`Output::rows`] sends.
+    pub limit: u64,
+}
+
+impl<'c> Output<'c> {
+    /// Of a statement that has given nothing yet.
+    pub fn new(writer: &'c mut dyn Writer) -> Output<'c> {
+        Output { writer, warnings: 0, rows: 0, limit: u64::MAX }
+    }
+
+    /// Takes back all that it was given. `false` if some of it was sent.
+    pub fn rewind(&mut self) -> bool {
+        self.rows = 0;
+        self.writer.rewind()
+    }
+
+    /// Begins a result.
+    pub fn begin(&mut self, columns: &[ResultColumn]) {
+        self.writer.begin(columns);
+    }
+
+    /// A row of it.
+    pub async fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> Result<(), Stop> {
+        self.rows += 1;
+        if self.writer.row(columns, row) {
+            self.writer.send().await?;
+        }
+        Ok(())
+    }
+
+    /// A whole result; its end is the caller's.
+    pub async fn rows(
+        &mut self,
+        columns: &[ResultColumn],
+        rows: impl IntoIterator<Item = Vec<Datum>>,
+    ) -> Result<(), Stop> {
+        self.begin(columns);
+        for (row, _) in rows.into_iter().zip(0..self.limit) {
+            self.row(columns, &row).await?;
+        }
+        Ok(())
+    }
+}
+
+impl ResultWriter for Output<'_> {
+    fn begin(&mut self, columns: &[ResultColumn]) {
+        self.writer.begin(columns);
+    }
+
+    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
+        self.rows += 1;
+        self.writer.row(columns, row)
+    }
+
+    fn send(&mut self) -> Pending<'_, io::Result<()>> {
+        self.writer.send()
+    }
+}
+
+/// Keeps the rows of a statement that the server runs for itself.
+#[derive(Default)]
+pub(super) struct Collected(pub Vec<Vec<Datum>>);
+
+impl Writer for Collected {
+    fn rewind(&mut self) -> bool {
+        self.0.clear();
+        true
+    }
+
+    fn begin(&mut self, _: &[ResultColumn]) {}
+
+    fn row(&mut self, _: &[ResultColumn], row: &[Datum]) -> bool {
+        self.0.push(row.to_vec());
+        false
+    }
+
+    fn send(&mut self) -> Pending<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}

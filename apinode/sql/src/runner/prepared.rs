@@ -1,0 +1,134 @@
+//! Prepared statements of a connection.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use twofold_cluster_client::request::CatalogVersion;
+
+use super::{Digest, cursor::Cursor};
+use crate::{
+    bind::PlaceholderTypes,
+    error::{SqlError, codes},
+    exec::Compiled,
+    parse::{Parsed, Syntax, parse_in, text},
+    session::{PACKET_MAX, PlanScope, Session},
+    wire::command::Parameters,
+};
+
+/// Prepared statements of a connection, and bytes of their texts and of values that were sent ahead.
+const STATEMENTS_MAX: usize = 16_382;
+const BYTES_MAX: usize = PACKET_MAX;
+
+/// A prepared statement.
+#[derive(Debug)]
+pub struct Prepared {
+    pub parsed: Rc<Parsed>,
+    pub parameters: Parameters,
+    /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
+    pub bound: Option<(PlanScope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
+    pub text: String,
+    pub digest: Rc<Digest>,
+    /// The default database when it was prepared. A later USE does not redirect it.
+    pub database: Option<String>,
+    pub cursor: Option<Cursor>,
+    /// Why a value that was sent ahead is incomplete. COM_STMT_SEND_LONG_DATA has no reply, so the next execution reports it.
+    pub late_error: Option<SqlError>,
+}
+
+impl Prepared {
+    /// Closes the cursor and discards the values that were sent ahead.
+    pub fn reset(&mut self) {
+        (self.cursor, self.late_error) = (None, None);
+        self.parameters.reset();
+    }
+}
+
+/// All of a connection.
+#[derive(Debug, Default)]
+pub struct PreparedStatements {
+    by_number: BTreeMap<u32, Prepared>,
+    last: u32,
+    bytes: usize,
+}
+
+impl PreparedStatements {
+    /// Prepares a statement, and gives its number.
+    pub fn add(&mut self, query: &[u8], session: &Session) -> Result<u32, SqlError> {
+        let mut script = text::Script::new(query, session.sql_mode)?;
+        let first = script.next(session.sql_mode)?;
+        let statement = match &first {
+            Some(statement) if script.remaining() == 0 => text::decode(statement, session.charsets.client)?,
+            None => return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty")),
+            Some(_) => {
+                let text =
+                    "You have an error in your SQL syntax: only one statement can be prepared at a time";
+                return Err(SqlError::new(codes::SYNTAX, text));
+            }
+        };
+        if self.by_number.len() == STATEMENTS_MAX || self.bytes + statement.len() > BYTES_MAX {
+            let text = format!(
+                "Can't create more than {STATEMENTS_MAX} prepared statements, or {BYTES_MAX} bytes of them"
+            );
+            return Err(SqlError::new(codes::TOO_MANY_PREPARED, text));
+        }
+        let parsed = Rc::new(parse_in(&statement, session.sql_mode)?);
+        if matches!(parsed.statement, Syntax::Load(_)) {
+            let text = "This command is not supported in the prepared statement protocol yet";
+            return Err(SqlError::new(codes::NOT_PREPARABLE, text));
+        }
+        let parameters = Parameters::new(parsed.placeholders());
+        self.bytes += statement.len();
+        // Numbers that are in use are passed over when they come round again.
+        loop {
+            self.last = self.last.wrapping_add(1).max(1);
+            if !self.by_number.contains_key(&self.last) {
+                break;
+            }
+        }
+        let prepared = Prepared {
+            digest: Digest::new(session.database.clone(), &statement, &parsed),
+            parsed,
+            parameters,
+            bound: None,
+            text: statement.into_owned(),
+            database: session.database.clone(),
+            cursor: None,
+            late_error: None,
+        };
+        self.by_number.insert(self.last, prepared);
+        Ok(self.last)
+    }
+
+    /// The statement of this number.
+    pub fn get(&mut self, number: u32, what: &str) -> Result<&mut Prepared, SqlError> {
+        self.by_number.get_mut(&number).ok_or_else(|| {
+            let text = format!("Unknown prepared statement handler ({number}) given to {what}");
+            SqlError::new(codes::UNKNOWN_PREPARED, text)
+        })
+    }
+
+    /// Adds to a value of a statement.
+    pub fn append(&mut self, number: u32, parameter: u16, data: &[u8]) {
+        let others: usize = self.by_number.values().map(|prepared| prepared.parameters.bytes()).sum();
+        let room = BYTES_MAX.saturating_sub(others);
+        let Some(prepared) = self.by_number.get_mut(&number) else { return };
+        let own = prepared.parameters.bytes();
+        if let Err(error) =
+            prepared.parameters.append(parameter, data, room.saturating_add(own).min(PACKET_MAX))
+        {
+            prepared.late_error = Some(error);
+        }
+    }
+
+    /// Forgets a statement.
+    pub fn close(&mut self, number: u32) {
+        if let Some(prepared) = self.by_number.remove(&number) {
+            self.bytes -= prepared.text.len();
+        }
+    }
+
+    /// Forgets all.
+    pub fn clear(&mut self) {
+        self.by_number.clear();
+        self.bytes = 0;
+    }
+}

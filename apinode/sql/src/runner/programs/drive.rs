@@ -1,0 +1,312 @@
+//! Performs the tasks of a running program.
+
+use std::rc::Rc;
+
+use twofold_cluster_client::request::CatalogVersion;
+
+use super::{
+    cache::{Binding, Loaded},
+    cursor::Rows,
+};
+use crate::{
+    bind::{Setting, Statement},
+    budget::Kept,
+    error::{SqlError, codes as common},
+    exec::{Backend, Compiled},
+    expression::{Context, Expr, Function, Level, Warnings},
+    plan::conditions::contains,
+    program::{self, Machine, Task, Values, codes},
+    runner::{
+        Outcome, Output, Runner, Stop, Writer, accounts::revoked, output::Collected, run::error_warnings,
+        statement::Attempt,
+    },
+    session::PlanScope,
+    sql_mode::SqlMode,
+    value::Datum,
+};
+
+/// The instructions between two checks for KILL, for time limits and for the turn of other connections.
+const PAUSE_EVERY: u32 = 64;
+
+/// The state of one invocation beside its machine.
+struct Invocation<'i> {
+    loaded: &'i Loaded,
+    cursors: Vec<Option<Rows>>,
+    memory: Kept,
+    /// Whether the client can read result sets of a procedure.
+    accepts_results: bool,
+    /// What bound statements must have been bound for. Only statements change the scope.
+    scope: Rc<PlanScope>,
+    version: CatalogVersion,
+}
+
+/// Whether a statement is one expression that has no effects and needs no state of a running statement.
+fn is_plain(statement: &Statement) -> bool {
+    use Function::*;
+    let needs_statement = |part: &Expr| match part {
+        Expr::Call(
+            InsertId | SetInsertId | GetLock | ReleaseLock | ReleaseAllLocks | IsFreeLock | IsUsedLock
+            | Sleep,
+            _,
+        ) => true,
+        Expr::Call(function, _) => function.is_volatile(),
+        _ => false,
+    };
+    matches!(statement, Statement::Set(settings) if matches!(&settings[..], [Setting::Local(_, value)] if !contains(value, &needs_statement)))
+}
+
+fn closed() -> SqlError {
+    SqlError::new(codes::CURSOR_CLOSED, "Cursor is not open")
+}
+
+impl Runner {
+    /// A context for a program's expressions and assignments. They fail or warn as the values of an INSERT do.
+    pub(super) fn assigning<'c>(&self, values: &'c [Datum], memory: &Kept) -> Context<'c> {
+        let context = self.session.context(values, memory.another());
+        context.strict.set(true);
+        context.ignore.set(!self.session.sql_mode.has(SqlMode::STRICT));
+        context
+    }
+
+    /// Runs a program, whose frame has been pushed, to its end. Its result sets go to `writer`.
+    pub(super) async fn drive(
+        &mut self,
+        loaded: &Loaded,
+        machine: &mut Machine<'_>,
+        memory: Kept,
+        writer: &mut dyn Writer,
+    ) -> Result<(), Stop> {
+        let cursors = std::iter::repeat_with(|| None).take(loaded.program.cursors).collect();
+        let (scope, version) = (Rc::new(self.session.plan_scope()), self.version());
+        let mut invocation =
+            Invocation { loaded, cursors, memory, accepts_results: writer.begin_results(), scope, version };
+        let mut steps = 0u32;
+        while let Some(task) = machine.task() {
+            if steps.is_multiple_of(PAUSE_EVERY) {
+                Backend::pause(self).await?;
+            }
+            steps = steps.wrapping_add(1);
+            let error = match self.step(task, &mut invocation, machine, writer).await {
+                Ok(()) => continue,
+                Err(Stop::Failed(error)) => error,
+                Err(gone) => return Err(gone),
+            };
+            let area = &mut self.session.warnings;
+            if area.kept.last().is_none_or(|(level, last)| (*level, last.code) != (Level::Error, error.code))
+            {
+                *area = error_warnings(&error);
+            }
+            self.session.row_count = -1;
+            if self.is_fatal(&error) || !machine.handle(&error, &self.session.warnings) {
+                return Err(error.into());
+            }
+            // The statement may have failed within its result set.
+            if !writer.rewind() {
+                writer.end_result(self.status(), 0).await?;
+            }
+            // The error may have been a symptom of KILL or of a deadline.
+            steps = 0;
+        }
+        Ok(())
+    }
+
+    /// Whether no handler may take an error: the statement must stop, or a function or trigger has lost its transaction.
+    fn is_fatal(&self, error: &SqlError) -> bool {
+        [common::INTERRUPTED, common::QUERY_TIMEOUT, common::ACCESS_DENIED].contains(&error.code)
+            || error.failure.as_ref().is_some_and(|failure| failure.error == revoked())
+            || self.programs.frozen_now.is_some()
+                && self.programs.needs_transaction
+                && Backend::transaction(self).is_none()
+    }
+
+    async fn step(
+        &mut self,
+        task: Task<'_>,
+        invocation: &mut Invocation<'_>,
+        machine: &mut Machine<'_>,
+        writer: &mut dyn Writer,
+    ) -> Result<(), Stop> {
+        let (mut values, mut warnings) = (Values::new(), Warnings::default());
+        let is_statement = !matches!(task, Task::Nothing | Task::Release(_));
+        if is_statement {
+            machine.set_clock(self.session.time_zone().local(self.statement_time()));
+        }
+        match task {
+            Task::Nothing => {}
+            Task::Release(cursors) => invocation.cursors[cursors].fill_with(|| None),
+            Task::Evaluate(number) => {
+                let binding = self.binding(number, invocation, machine).await?;
+                if let ([Setting::Local(slot, value)], true) =
+                    (binding.statement.settings(), binding.is_plain)
+                {
+                    let context = self.assigning(machine.values(), &invocation.memory);
+                    // Only assignments are strict.
+                    context.strict.set(!machine.is_testing());
+                    self.session.warnings = Warnings::default();
+                    values.push((*slot, value.evaluate(&[], &context)?));
+                    warnings = context.warnings.take();
+                } else {
+                    let counts = (self.session.row_count, self.session.found_rows);
+                    let none = &mut Collected::default();
+                    Box::pin(self.run_step(number, binding, invocation, machine, none)).await?;
+                    values = std::mem::take(&mut self.programs.assigned);
+                    (self.session.row_count, self.session.found_rows) = counts;
+                    warnings = std::mem::take(&mut self.session.warnings);
+                }
+            }
+            Task::Run(number) => {
+                let binding = self.binding(number, invocation, machine).await?;
+                let is_diagnostic = binding.statement.is_diagnostic();
+                if binding.statement.returns_rows() {
+                    self.check_result(invocation)?;
+                }
+                let outcome = Box::pin(self.run_step(number, binding, invocation, machine, writer)).await?;
+                values = std::mem::take(&mut self.programs.assigned);
+                self.end_result(outcome, invocation, writer).await?;
+                if is_diagnostic {
+                    let context = self.assigning(&[], &invocation.memory);
+                    return Ok(machine.complete(&values, &context, &mut self.session.warnings, 0)?);
+                }
+                warnings = std::mem::take(&mut self.session.warnings);
+            }
+            Task::RunNamed(text) => {
+                if self.substatement().is_some() {
+                    return Err(program::dynamic_sql_forbidden().into());
+                }
+                self.programs.caught = None;
+                let result = Box::pin(self.run_named(text, &mut Output::new(writer))).await;
+                self.refresh(invocation);
+                self.end_result(result?, invocation, writer).await?;
+                warnings = std::mem::take(&mut self.session.warnings);
+            }
+            Task::Open(cursor, number) => {
+                if invocation.cursors[cursor].is_some() {
+                    return Err(SqlError::new(codes::CURSOR_OPEN, "Cursor is already open").into());
+                }
+                let binding = self.binding(number, invocation, machine).await?;
+                let mut rows = Rows::new(self.handle().clone(), invocation.memory.another());
+                let result = Box::pin(self.run_step(number, binding, invocation, machine, &mut rows)).await;
+                rows.failure.take().map_or(result, |failure| Err(failure.into()))?;
+                Box::pin(rows.finish()).await?;
+                invocation.cursors[cursor] = Some(rows);
+                warnings = std::mem::take(&mut self.session.warnings);
+            }
+            Task::Fetch(cursor, count) => {
+                self.session.warnings = Warnings::default();
+                let rows = invocation.cursors[cursor].as_mut().ok_or_else(closed)?;
+                if rows.width != count {
+                    return Err(
+                        SqlError::new(codes::FETCH_COUNT, "Incorrect number of FETCH variables").into()
+                    );
+                }
+                let no_data =
+                    || SqlError::new(common::NO_DATA, "No data - zero rows fetched, selected, or processed");
+                values.extend(
+                    rows.next().await?.ok_or_else(no_data)?.iter_mut().map(std::mem::take).enumerate(),
+                );
+            }
+            Task::Close(cursor) => drop(invocation.cursors[cursor].take().ok_or_else(closed)?),
+        }
+        if is_statement {
+            self.session.warnings = Warnings::default();
+        }
+        let context = self.assigning(&[], &invocation.memory);
+        context.warnings.replace(warnings);
+        Ok(machine.complete(&values, &context, &mut self.session.warnings, self.session.row_count)?)
+    }
+
+    /// Ends the result set of a statement, if it has returned one.
+    async fn end_result(
+        &self,
+        outcome: Outcome,
+        invocation: &Invocation<'_>,
+        writer: &mut dyn Writer,
+    ) -> Result<(), Stop> {
+        if let Outcome::Rows = outcome {
+            self.check_result(invocation).inspect_err(|_| _ = writer.rewind())?;
+            writer.end_result(self.status(), self.session.warnings.told()).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the running program may return a result set.
+    fn check_result(&self, invocation: &Invocation<'_>) -> Result<(), SqlError> {
+        if let Some(kind) = self.substatement() {
+            return Err(program::result_forbidden(kind));
+        }
+        if !invocation.accepts_results {
+            let stored = &invocation.loaded.program.stored;
+            let text = format!(
+                "PROCEDURE {}.{} can't return a result set in the given context",
+                stored.database, stored.name
+            );
+            return Err(SqlError::new(codes::RESULT_NOT_ACCEPTED, text));
+        }
+        Ok(())
+    }
+
+    /// Notes the changes of the catalog and of the session that a statement may have made.
+    fn refresh(&self, invocation: &mut Invocation<'_>) {
+        let scope = self.session.plan_scope();
+        if scope != *invocation.scope {
+            invocation.scope = Rc::new(scope);
+        }
+        invocation.version = self.version();
+    }
+
+    /// A statement of the program, bound for the present catalog and session.
+    async fn binding(
+        &mut self,
+        number: usize,
+        invocation: &Invocation<'_>,
+        machine: &Machine<'_>,
+    ) -> Result<Binding, SqlError> {
+        let cell = &invocation.loaded.bindings[number];
+        if let Some(known) = cell.borrow_mut().as_mut().filter(|known| known.version == invocation.version)
+            && (Rc::ptr_eq(&known.scope, &invocation.scope) || known.scope == invocation.scope)
+        {
+            known.scope = invocation.scope.clone();
+            return Ok(known.clone());
+        }
+        let parsed = &invocation.loaded.program.statements[number];
+        let (statement, keep) = Box::pin(self.bind_to_run(parsed, machine.values())).await?;
+        let (scope, version) = (Rc::new(self.session.plan_scope()), invocation.version);
+        let binding = Binding { scope, version, is_plain: is_plain(&statement), statement };
+        cell.replace(keep.map(|_| binding.clone()));
+        Ok(binding)
+    }
+
+    /// Runs a statement of the program, and binds it again if its tables change. It leaves its assignments in
+    /// [`super::Invocations::assigned`].
+    async fn run_step(
+        &mut self,
+        number: usize,
+        binding: Binding,
+        invocation: &mut Invocation<'_>,
+        machine: &Machine<'_>,
+        writer: &mut dyn Writer,
+    ) -> Result<Outcome, Stop> {
+        let (in_transaction, mut output) = (self.transaction.is_open(), Output::new(writer));
+        let (mut attempt, mut statement): (_, Rc<Compiled>) =
+            (Attempt::new(binding.version, in_transaction, self.programs.side_effects), binding.statement);
+        self.share.spend_operation();
+        self.user_locks.check()?;
+        loop {
+            self.check_substatement(&statement)?;
+            self.programs.caught = machine.caught().cloned();
+            self.programs.assigned.clear();
+            let result = self.run(&statement, machine.values(), &mut output).await;
+            let is_repeated =
+                result.is_err() && self.again(&mut attempt, &statement, &result, &mut output).await;
+            self.refresh(invocation);
+            match result {
+                _ if is_repeated => statement = self.binding(number, invocation, machine).await?.statement,
+                Ok(outcome) => return Ok(outcome),
+                Err(Stop::Failed(error)) if in_transaction && self.is_rolled_back_by(&statement, &error) => {
+                    return Err(self.explain_rollback(error).into());
+                }
+                Err(stop) => return Err(stop),
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Runs stored procedures, functions and triggers, and changes their definitions. See `docs/reference/sql-programs.md`.
+
+mod cache;
+mod call;
+mod cursor;
+mod define;
+mod diagnostics;
+mod drive;
+mod frame;
+
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+use self::frame::Frame;
+pub(crate) use self::{
+    cache::{Lookup, ProgramCache},
+    define::check_body,
+    frame::{no_such_definer, stack_position},
+};
+use crate::{
+    account::{Account, Grants},
+    budget::Kept,
+    program::{Values, condition::Caught},
+    session::Identity,
+    value::Datum,
+    wire::result::ResultColumn,
+};
+
+/// The state of a session's running programs.
+#[derive(Default)]
+pub(crate) struct Invocations {
+    /// The programs that are running, outermost first.
+    frames: Vec<Frame>,
+    /// The user's own identity, while the session has that of a definer.
+    pub user: Option<Identity>,
+    /// If the innermost running statement can run functions or triggers: the catalog names of the tables that it uses.
+    pub tables: Option<Rc<[String]>>,
+    /// Counts changes of user variables and user locks, which a rollback does not undo.
+    pub side_effects: u64,
+    /// The values that the last statement has assigned to variables of its program.
+    pub assigned: Values,
+    /// The values that the last CALL has left for its placeholders, each with the placeholder's position.
+    pub outputs: Vec<(usize, ResultColumn, Datum)>,
+    /// The condition of the handler that the running statement belongs to.
+    caught: Option<Rc<Caught>>,
+    /// The privileges of the definers that the client's statement has needed so far.
+    definers: BTreeMap<Account, Arc<Grants>>,
+    /// The budget that the variables and cursors of all running programs share.
+    memory: Option<Kept>,
+    /// The time of `NOW()`, which stands still while a function or trigger runs.
+    pub frozen_now: Option<i64>,
+    /// When the innermost statement that can run functions or triggers began.
+    began: i64,
+    /// Whether that statement has a transaction, without which its programs must not go on.
+    needs_transaction: bool,
+}
+
+impl Invocations {
+    /// Discards what was kept for the client's previous statement.
+    pub fn forget_statement(&mut self) {
+        if !self.definers.is_empty() || !self.outputs.is_empty() {
+            (self.definers, self.outputs) = Default::default();
+        }
+    }
+
+    /// How many programs are running.
+    pub fn depth(&self) -> usize {
+        self.frames.len()
+    }
+}

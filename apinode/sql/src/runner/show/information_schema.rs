@@ -1,0 +1,74 @@
+//! Gathers the rows of `information_schema`.
+
+use crate::{
+    bind::{TableName, with_local_defaults},
+    error::SqlError,
+    expression::{Context, Expr},
+    information::{Catalog, View, privileges, sizes},
+    runner::{counters, run::Runner},
+    session::OWN_DATABASE,
+    value::Datum,
+};
+
+impl Runner {
+    /// The rows of a view. It leaves out tables whose names fail `filter`; the caller applies the rest of it.
+    /// Columns that are costly to compute have values only if `is_read` is true for them.
+    pub(crate) async fn view_rows(
+        &mut self,
+        view: View,
+        is_read: &[bool],
+        filter: Option<&Expr>,
+        context: &Context<'_>,
+    ) -> Result<Vec<Vec<Datum>>, SqlError> {
+        let identity = &self.session.identity;
+        match view {
+            _ if view.is_empty() => return Ok(Vec::new()),
+            View::Performance(table) => return self.performance_rows(table),
+            View::Routines | View::Parameters | View::Triggers => {
+                return self.rows_about_programs(view).await;
+            }
+            View::Processlist => return Ok(self.handle().processes(identity, true)),
+            View::UserPrivileges | View::SchemaPrivileges | View::TablePrivileges | View::TablesPriv => {
+                let accounts = Box::pin(self.visible_grants()).await?;
+                return Ok(accounts
+                    .iter()
+                    .flat_map(|(account, grants)| privileges::rows(view, account, grants))
+                    .collect());
+            }
+            _ => {}
+        }
+        let is_wanted = view.name_filter(filter, context);
+        let mut catalog = Catalog { databases: Vec::new(), tables: self.permitted_tables() };
+        catalog.tables.retain(|(name, _)| is_wanted(name));
+        for (_, schema) in &mut catalog.tables {
+            *schema = with_local_defaults(schema.clone(), self.session.time_zone());
+        }
+        if sizes::reads_cardinality(view, is_read) {
+            let mut rows = Vec::new();
+            for (name, schema) in &catalog.tables {
+                rows.extend(self.index_rows(name, schema).await?);
+            }
+            return Ok(rows);
+        }
+        if matches!(view, View::Schemata | View::Tables) {
+            catalog.databases = self.databases().await?;
+        }
+        let tables = catalog.tables.iter().map(|(_, schema)| &**schema).filter(|_| view == View::Tables);
+        let counters = counters::next_ids(self.handle(), tables).await?;
+        let mut rows = view.rows_with_counters(&catalog, &counters);
+        if sizes::reads_sizes(view, is_read) {
+            sizes::add_sizes(view, &mut rows, &self.table_sizes(&catalog.tables).await);
+        }
+        let reads_definition = sizes::reads_any(view, &["VIEW_DEFINITION"], is_read);
+        rows.extend(self.rows_about_views(view, reads_definition, &is_wanted).await?);
+        if view == View::Columns {
+            let grants = &self.session.identity.grants;
+            privileges::restrict_columns(&mut rows, grants);
+            let is_shown = |name: &TableName| {
+                name.database != OWN_DATABASE || grants.shows_table(OWN_DATABASE, &name.table)
+            };
+            rows.extend(View::own_column_rows(|name| is_shown(name) && is_wanted(name)));
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,99 @@
+//! Gathers the row counts, sizes and cardinalities that `information_schema` reports.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use twofold_proto::{
+    ids::{PartitionId, TableId},
+    message::Subject,
+    schema::Schema,
+};
+
+use crate::{
+    bind::{BoundTable, TableName},
+    error::SqlError,
+    exec::{Backend, table_statistics},
+    information::sizes::{self, TableSize},
+    runner::run::Runner,
+    system::table_usage,
+    value::Datum,
+};
+
+/// Sizes are reused for this many times as long as it took to gather them, so small clusters report nearly current ones.
+const LIFETIME_FACTOR: u32 = 20;
+const LIFETIME_MAX: Duration = Duration::from_secs(60);
+
+/// The sizes of all tables. Times are by the clock of the statistics.
+#[derive(Debug, Default)]
+pub struct Sizes {
+    tables: BTreeMap<TableId, TableSize>,
+    asked_at: Duration,
+    expires: Duration,
+}
+
+impl Runner {
+    /// The sizes of these tables. If the workers do not respond, they are older or missing.
+    pub(crate) async fn table_sizes(
+        &self,
+        tables: &[(TableName, Arc<Schema>)],
+    ) -> BTreeMap<TableName, TableSize> {
+        let mut sizes = self.handle().sizes();
+        // ANALYZE TABLE takes a new sample.
+        let is_known = |(_, schema): &(TableName, Arc<Schema>)| {
+            self.clock() < sizes.expires
+                && sizes.tables.contains_key(&schema.id)
+                && self.statistics(schema.id).is_none_or(|sample| sample.sampled_at <= sizes.asked_at)
+        };
+        if !tables.iter().all(is_known)
+            && let Some(newer) = self.gather_sizes().await
+        {
+            sizes = Arc::new(newer);
+            self.handle().store_sizes(sizes.clone());
+        }
+        tables
+            .iter()
+            .filter_map(|(name, schema)| Some((name.clone(), *sizes.tables.get(&schema.id)?)))
+            .collect()
+    }
+
+    async fn gather_sizes(&self) -> Option<Sizes> {
+        let (catalog, asked_at) = (self.handle().tables(), self.clock());
+        let table = |name| Some((TableName::from_catalog(name), catalog.table(name).ok()?.clone()));
+        let all: Vec<_> = catalog.names().filter_map(table).collect();
+        let inspected = self.inspect(Some(Subject::Fragments(PartitionId(0)))).await.ok()?;
+        let mut on_disk = BTreeMap::<TableId, u64>::new();
+        if all.iter().any(|(_, schema)| schema.is_on_disk()) {
+            let reports = self.inspect(Some(Subject::DiskTables)).await.ok()?.reports;
+            for (table, cold) in reports.into_values().flatten().flat_map(|report| report.cold_rows) {
+                *on_disk.entry(table).or_default() += cold.bytes;
+            }
+        }
+        let size = |((_, schema), usage): (&(TableName, Arc<Schema>), _)| {
+            let disk_bytes =
+                [Some(schema.id), schema.parts()].iter().flatten().filter_map(|id| on_disk.get(id)).sum();
+            (schema.id, TableSize::new(schema, &usage, disk_bytes, inspected.config.replicas.into()))
+        };
+        let tables = all.iter().zip(table_usage(&inspected, &all)).map(size).collect();
+        let now = self.clock();
+        Some(Sizes {
+            tables,
+            asked_at,
+            expires: now + ((now - asked_at) * LIFETIME_FACTOR).min(LIFETIME_MAX),
+        })
+    }
+
+    /// A table's rows in `STATISTICS`, by the optimizer's sample. If that cannot be taken, the cardinalities are NULL.
+    pub(crate) async fn index_rows(
+        &mut self,
+        name: &TableName,
+        schema: &Schema,
+    ) -> Result<Vec<Vec<Datum>>, SqlError> {
+        // `schema` may have its defaults in the session's time zone, and would then not match the shared sample.
+        let stored = self.handle().tables().with_id(schema.id).cloned();
+        let statistics = match stored {
+            Some(stored) => table_statistics(&BoundTable::new(name.clone(), None, stored), self).await.ok(),
+            None => None,
+        };
+        self.breathe().await?;
+        Ok(sizes::index_rows(name, schema, statistics.as_deref()))
+    }
+}

@@ -1,0 +1,84 @@
+//! The rows of system tables: what the cluster's client and the data nodes tell, and this process's connections.
+
+use twofold_cluster_client::request::{Answer, Inspected, Request};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    message::Subject,
+};
+
+use crate::{
+    budget::KeptRows,
+    error::SqlError,
+    expression::{Context, Expr, Level},
+    privilege::Privilege,
+    runner::run::Runner,
+    system::System,
+    value::Datum,
+};
+
+impl Runner {
+    /// Asks all workers about a subject.
+    pub(crate) async fn inspect(&self, subject: Option<Subject>) -> Result<Box<Inspected>, SqlError> {
+        match self.handle().submit(Request::Inspect(subject)).await {
+            Answer::Inspected(inspected) => Ok(inspected),
+            Answer::Failed(failure) => Err(failure.into()),
+            other => {
+                let text = format!("unexpected response to a cluster status request: {other:?}");
+                Err(Error::new(ErrorCode::Internal, text).into())
+            }
+        }
+    }
+
+    /// The rows of a system table, but for those for which `own` does not hold: there may be far more than a statement keeps.
+    pub(crate) async fn system(
+        &mut self,
+        system: System,
+        width: usize,
+        own: Option<&Expr>,
+        context: &Context<'_>,
+    ) -> Result<KeptRows, SqlError> {
+        // What is shown goes by them, and nothing is refused by which they would be learned.
+        self.learn_grants().await?;
+        // Who knows a transaction's name can ask what became of it, which ends one that is open.
+        // Backup locations and link errors name other hosts.
+        if matches!(system, System::Transactions | System::Locks | System::Backups | System::Replication) {
+            self.session.require(Privilege::Process)?;
+        }
+        let inspected = self.inspect(system.subject()).await?;
+        for (worker, _) in inspected.reports.iter().filter(|(_, report)| report.is_none()) {
+            let text = format!("{worker} did not respond; results are incomplete");
+            let warning = Error::new(ErrorCode::NotServing, text).into();
+            context.warnings.borrow_mut().push(Level::Warning, warning);
+        }
+        let mut rows = KeptRows::new(context.keep());
+        let mut take = |row: Vec<Datum>| -> Result<(), SqlError> {
+            match own.map_or(Ok(true), |own| own.holds(&row, context))? {
+                true => rows.push(row),
+                false => Ok(()),
+            }
+        };
+        if system.is_api_memory(width) {
+            self.handle()
+                .memory_rows(inspected.own, &self.session.identity)
+                .into_iter()
+                .try_for_each(&mut take)?;
+        } else if system == System::Connections {
+            for mut row in self.handle().processes(&self.session.identity, true) {
+                row.insert(0, Datum::UInt(inspected.own.0.into()));
+                // A state, which none of them has.
+                row.remove(7);
+                take(row)?;
+            }
+        }
+        let handle = self.handle().clone();
+        let monitored = match system {
+            System::Backups => self.patiently(handle.backup_rows()).await??,
+            System::Replication => self.patiently(handle.link_rows()).await??,
+            _ => Vec::new(),
+        };
+        monitored.into_iter().try_for_each(&mut take)?;
+        let tables = self.permitted_tables();
+        system.rows(&inspected, &tables, self.handle().wall_clock(), &mut take)?;
+        Ok(rows)
+    }
+}

@@ -1,0 +1,429 @@
+//! A statement from its text to its end: bound, run, and bound anew where tables change under it.
+
+use std::{rc::Rc, time::Duration};
+
+use twofold_cluster_client::request::CatalogVersion;
+use twofold_proto::{
+    error::{ErrorCode, counted},
+    format::ClusterVersion,
+};
+
+use super::{
+    Digest, Executed, Presence, Stop,
+    accounts::revoked,
+    ddl::{alter::was_overtaken, views::Bound},
+    output::{Collected, Output},
+    prepared::Prepared,
+    run::{Outcome, Runner, error_warnings},
+    thread::Plan,
+};
+use crate::{
+    bind::{Binder, ImplicitCommit, Statement, TableName, Transaction},
+    charset::Charset,
+    error::{SqlError, codes},
+    exec::{Compiled, Pending},
+    parse::{Parsed, named::is_named, parse, parse_in, rows::take_literals},
+    value::Datum,
+};
+
+/// How often a statement is bound, while tables or primaries change under it.
+const BIND_ATTEMPTS: u32 = 32;
+/// How long a statement waits for a newer catalog before each repetition without one. Either this node or a data node
+/// is behind, and the error does not always say which.
+const CATALOG_WAITS: [Duration; 3] =
+    [Duration::from_millis(10), Duration::from_millis(100), Duration::from_secs(1)];
+
+type Rows = Vec<Vec<Datum>>;
+
+/// What a statement is made of.
+pub enum Source<'s> {
+    /// Its text.
+    Text(&'s str),
+    /// What was prepared.
+    Prepared(&'s mut Prepared),
+}
+
+/// A statement that may have to be bound anew.
+pub(super) struct Attempt {
+    /// How many there may be, this one included.
+    left: u32,
+    /// How many of [`CATALOG_WAITS`] have passed in vain.
+    waits: usize,
+    /// The catalog's version.
+    version: CatalogVersion,
+    in_transaction: bool,
+    /// The session's count of them before the statement.
+    side_effects: u64,
+}
+
+impl Attempt {
+    /// The first one.
+    pub fn new(version: CatalogVersion, in_transaction: bool, side_effects: u64) -> Attempt {
+        Attempt { left: BIND_ATTEMPTS, waits: 0, version, in_transaction, side_effects }
+    }
+}
+
+/// A statement that runs. To drop it tells how long it took, also if its client went away before the end.
+struct Running {
+    presence: Rc<dyn Presence>,
+    executed: Executed,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.presence.record(&self.executed);
+    }
+}
+
+impl Runner {
+    /// Runs a statement with these values of placeholders.
+    pub async fn statement(
+        &mut self,
+        mut source: Source<'_>,
+        parameters: &[Datum],
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        if let Source::Text(text) = source
+            && parameters.is_empty()
+            && is_named(text)
+        {
+            return Box::pin(self.run_named(text, output)).await;
+        }
+        let mut running = Running {
+            presence: self.presence.clone(),
+            executed: Executed {
+                began: self.handle().now(),
+                end: None,
+                sent_rows: false,
+                is_nested: self.programs.depth() > 0,
+                digest: None,
+            },
+        };
+        let running = &mut running.executed;
+        if self.transaction.is_open() {
+            self.share.spend_operation();
+        } else {
+            let wait = self.share.reserve_operation().map_err(SqlError::from)?;
+            if !wait.is_zero() {
+                self.handle().sleep(wait).await;
+            }
+        }
+        self.user_locks.check()?;
+        if let Err(error) = self.check_account(&mut source).await {
+            self.session.warnings = error_warnings(&error);
+            running.end = Some(Err(error.clone()));
+            return Err(error.into());
+        }
+        self.update_settings(running.began).await;
+        let (version, in_transaction) = (self.version(), self.transaction.is_open());
+        let mut attempt = Attempt::new(version, in_transaction, self.programs.side_effects);
+        let template = match &source {
+            Source::Text(text) if parameters.is_empty() => take_literals(text),
+            _ => None,
+        };
+        loop {
+            let digest = &mut running.digest;
+            let (planned, values) = match &template {
+                Some((text, values)) => {
+                    let planned =
+                        self.planned(&mut Source::Text(text), values, attempt.version, digest).await;
+                    // What is wrong is told of the statement as it was written.
+                    match planned {
+                        Ok(statement) => (Ok(statement), &values[..]),
+                        Err(_) => (self.planned(&mut source, &[], attempt.version, digest).await, parameters),
+                    }
+                }
+                None => (self.planned(&mut source, parameters, attempt.version, digest).await, parameters),
+            };
+            let statement = planned.inspect_err(|error| {
+                self.session.warnings = error_warnings(error);
+                self.session.row_count = -1;
+                running.end = Some(Err(error.clone()));
+            })?;
+            let (command, text) = match &source {
+                Source::Text(text) => ("Query", *text),
+                Source::Prepared(prepared) => ("Execute", &*prepared.text),
+            };
+            // Others need not see passwords.
+            let shown = if matches!(**statement, Statement::Account(_)) { "" } else { text };
+            // EXECUTE in a procedure is a part of its CALL.
+            if self.programs.depth() == 0 {
+                self.presence.begins(running.began, command, &self.session.database, shown);
+                self.yielded = running.began;
+                self.time_limit = self.time_allowed(&statement, text).map(|time| running.began + time);
+                self.programs.forget_statement();
+            }
+            let result = self.run(&statement, values, output).await;
+            self.time_limit = None;
+            if !self.again(&mut attempt, &statement, &result, output).await {
+                let result = match result {
+                    Err(Stop::Failed(error))
+                        if in_transaction && self.is_rolled_back_by(&statement, &error) =>
+                    {
+                        Err(self.explain_rollback(error).into())
+                    }
+                    Err(Stop::Failed(error))
+                        if error.code == codes::NO_SUCH_TABLE
+                            && uses_rows(&statement)
+                            && !is_of_program(&statement, &error) =>
+                    {
+                        Err(Box::pin(self.explain_missing(&mut source, parameters, error)).await.into())
+                    }
+                    other => other,
+                };
+                running.sent_rows = matches!(result, Ok(Outcome::Rows));
+                running.end = match &result {
+                    Ok(Outcome::Rows) => Some(Ok(output.rows)),
+                    Ok(Outcome::Done(done)) => Some(Ok(done.affected)),
+                    Err(Stop::Failed(error)) => Some(Err(error.clone())),
+                    Err(Stop::Gone(_)) => None,
+                };
+                return result;
+            }
+        }
+    }
+
+    /// Runs a statement without placeholders, and keeps all its rows in memory.
+    pub fn collect<'a>(&'a mut self, text: &'a str) -> Pending<'a, Result<(Outcome, Rows), Stop>> {
+        Box::pin(async move {
+            let mut rows = Collected::default();
+            let outcome = self.statement(Source::Text(text), &[], &mut Output::new(&mut rows)).await?;
+            Ok((outcome, rows.0))
+        })
+    }
+
+    /// Rolls back a transaction that began before a revocation. Any statement but ROLLBACK then fails, to tell the client.
+    async fn check_account(&mut self, source: &mut Source<'_>) -> Result<(), SqlError> {
+        if !self.take_revocation()? || !self.transaction.is_open() {
+            return Ok(());
+        }
+        self.transaction.discard();
+        let planned = self.planned(source, &[], self.version(), &mut None).await;
+        self.change_lock = None;
+        match planned.as_ref().map(|statement| &***statement) {
+            Ok(Statement::Transaction(Transaction::Rollback { .. })) => Ok(()),
+            _ => Err(revoked().into()),
+        }
+    }
+
+    /// The statement under this version of the catalog, for these values. Sets `digest` even if binding fails.
+    async fn planned(
+        &mut self,
+        source: &mut Source<'_>,
+        values: &[Datum],
+        version: CatalogVersion,
+        digest: &mut Option<Rc<Digest>>,
+    ) -> Result<Rc<Compiled>, SqlError> {
+        let scope = self.session.plan_scope();
+        // Plans are shared between character sets, but a latin1 string outside ASCII has bytes of its own.
+        let is_ascii = |text: &str| {
+            text.is_ascii()
+                && values.iter().all(|value| !matches!(value, Datum::Text(text) if !text.is_ascii()))
+        };
+        let is_latin1 = self.session.charsets.connection.charset == Charset::Latin1;
+        let is_shared = |text: &str| !is_latin1 || is_ascii(text);
+        match source {
+            Source::Text(text) => {
+                if let Some(plan) = self.thread.plan(scope, text, version)
+                    && plan.types.hold_for(values)
+                    && is_shared(text)
+                {
+                    *digest = Some(plan.digest);
+                    check_values(plan.placeholders, values.len())?;
+                    return Ok(plan.statement);
+                }
+                let parsed = parse_in(text, self.session.sql_mode)?;
+                let digest = digest.insert(Digest::new(self.session.database.clone(), text, &parsed)).clone();
+                let placeholders = parsed.placeholders();
+                check_values(placeholders, values.len())?;
+                let (statement, keep) = self.bind_to_run(&parsed, values).await?;
+                if let Some(types) = keep.filter(|_| is_shared(text)) {
+                    let plan = Plan {
+                        version,
+                        placeholders,
+                        types: types.into(),
+                        statement: statement.clone(),
+                        digest,
+                    };
+                    self.thread.keep_plan(self.session.plan_scope(), text, plan);
+                }
+                Ok(statement)
+            }
+            Source::Prepared(prepared) => {
+                *digest = Some(prepared.digest.clone());
+                let known = prepared
+                    .bound
+                    .as_ref()
+                    .filter(|(of, at, types, _)| *of == scope && *at == version && types.hold_for(values));
+                if let Some((.., statement)) = known.filter(|_| is_shared(&prepared.text)) {
+                    return Ok(statement.clone());
+                }
+                let current = std::mem::replace(&mut self.session.database, prepared.database.clone());
+                let bound = self.bind_to_run(&prepared.parsed, values).await;
+                self.session.database = current;
+                let (statement, keep) = bound?;
+                if let Some(types) = keep {
+                    prepared.bound = Some((self.session.plan_scope(), version, types, statement.clone()));
+                }
+                Ok(statement)
+            }
+        }
+    }
+
+    /// Binds a statement that is about to run. A schema change commits the open transaction even if that fails.
+    pub(super) async fn bind_to_run(&mut self, parsed: &Parsed, values: &[Datum]) -> Bound {
+        match self.bind(parsed, values).await {
+            // Functions and triggers cannot commit.
+            Err(error) if self.programs.frozen_now.is_none() => {
+                Box::pin(self.after_refusal(parsed, values, error)).await
+            }
+            bound => bound,
+        }
+    }
+
+    async fn after_refusal(&mut self, parsed: &Parsed, values: &[Datum], error: SqlError) -> Bound {
+        match ImplicitCommit::of(parsed, &error) {
+            ImplicitCommit::None => return Err(error),
+            ImplicitCommit::Commit => {
+                self.check_writable()?;
+                self.commit().await?;
+            }
+            ImplicitCommit::CommitAndUnlock => self.commit_and_unlock().await?,
+        }
+        let awaited = Binder::new(&|_| None, &self.session, 0, parsed).awaited_before(&error);
+        if awaited.is_empty() || self.session.cluster_version < ClusterVersion::V14 {
+            return Err(error);
+        }
+        let names: Vec<String> = awaited.iter().map(TableName::catalog).collect();
+        match self.lock_named(&names, self.version().number, false).await {
+            Err(error) if !was_overtaken(&error) => return Err(error),
+            _ => {}
+        }
+        let bound = self.bind(parsed, values).await;
+        if bound.is_err() {
+            self.unlock_change().await;
+        }
+        bound
+    }
+
+    /// Whether a failed statement is to be bound and run again: it has left and sent nothing, and either its tables have changed,
+    /// or it lost its own transaction when a partition changed its primary.
+    pub(super) async fn again(
+        &mut self,
+        attempt: &mut Attempt,
+        statement: &Compiled,
+        result: &Result<Outcome, Stop>,
+        output: &mut Output<'_>,
+    ) -> bool {
+        let Err(Stop::Failed(error)) = result else { return false };
+        let has_changed = [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code)
+            && !is_of_program(statement, error);
+        let is_over = attempt.in_transaction && !self.transaction.is_open();
+        let is_overtaken = match **statement {
+            Statement::Define(_) => was_overtaken(error),
+            Statement::Load(_) => self.metadata.is_stale && !is_of_program(statement, error) && !is_over,
+            _ => false,
+        };
+        attempt.left -= 1;
+        // A rollback does not undo changes of user variables and user locks.
+        if attempt.side_effects != self.programs.side_effects {
+            return false;
+        }
+        if error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::PrimaryChanged) {
+            let has_left_nothing =
+                self.session.autocommit && !attempt.in_transaction && !self.transaction.is_open();
+            return attempt.left > 0
+                && uses_rows(statement)
+                && has_left_nothing
+                && self.presence.check().is_ok()
+                && output.rewind();
+        }
+        if attempt.left == 0 || !(uses_rows(statement) && has_changed && !is_over || is_overtaken) {
+            return false;
+        }
+        let Some(&wait) = CATALOG_WAITS.get(attempt.waits) else { return false };
+        let newer = self.handle().timeout(wait, self.handle().wait_for(attempt.version.next())).await;
+        attempt.waits += usize::from(newer.is_none());
+        attempt.version = self.version();
+        // Binding again would forget a KILL QUERY that came meanwhile.
+        self.presence.check().is_ok() && output.rewind()
+    }
+
+    /// Whether a schema change has cost the session its transaction.
+    pub(super) fn is_rolled_back_by(&self, statement: &Statement, error: &SqlError) -> bool {
+        [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code)
+            && error.failure.is_some()
+            && (uses_rows(statement) || matches!(statement, Statement::Transaction(_)))
+            && !self.transaction.is_alive()
+    }
+
+    /// Applications expect to lose their transaction only with error 1213. After any other, they would go on without it.
+    pub(super) fn explain_rollback(&mut self, error: SqlError) -> SqlError {
+        let cause = error.failure.as_ref().map_or("", |failure| &failure.error.text);
+        let error = SqlError {
+            failure: error.failure.clone(),
+            ..SqlError::rolled_back(format_args!("The transaction was rolled back: {cause}"))
+        };
+        self.session.warnings = error_warnings(&error);
+        error
+    }
+
+    /// The error of a statement that cannot be repeated after a data node has refused one of its table IDs. If all its
+    /// tables still exist, one was truncated.
+    async fn explain_missing(
+        &mut self,
+        source: &mut Source<'_>,
+        values: &[Datum],
+        error: SqlError,
+    ) -> SqlError {
+        if self.planned(source, values, self.version(), &mut None).await.is_err() {
+            return error;
+        }
+        let error =
+            SqlError::new(codes::TABLE_CHANGED, "Table definition has changed, please retry transaction");
+        self.session.warnings = error_warnings(&error);
+        error
+    }
+}
+
+/// Whether a statement reads or writes rows of the tables that it was bound to.
+fn uses_rows(statement: &Statement) -> bool {
+    matches!(
+        statement,
+        Statement::Select(_)
+            | Statement::Insert(_)
+            | Statement::Update(_)
+            | Statement::Delete(_)
+            | Statement::Modify(_)
+    )
+}
+
+/// Whether an error about a table may come from binding a statement of a function or trigger, and not from a data node.
+fn is_of_program(statement: &Compiled, error: &SqlError) -> bool {
+    statement.program_tables.is_some() && error.failure.is_none()
+}
+
+/// Whether each placeholder has its value.
+fn check_values(placeholders: usize, values: usize) -> Result<(), SqlError> {
+    if placeholders == values {
+        return Ok(());
+    }
+    let (placeholders, values) = (counted(placeholders, "placeholder"), counted(values, "value"));
+    let text = format!("You have an error in your SQL syntax: {placeholders} (?), but {values} supplied");
+    Err(SqlError::new(codes::SYNTAX, text))
+}
+
+/// How many of the values that several statements are given each of them takes.
+///
+/// # Errors
+/// 1064 if they are more or fewer than the placeholders, or one of the statements is none.
+pub fn shares(statements: &[String], values: usize) -> Result<Vec<usize>, SqlError> {
+    // What is wrong with one alone is found when it runs.
+    if values == 0 || statements.len() == 1 {
+        return Ok(vec![values; statements.len()]);
+    }
+    let placeholders = |text: &String| Ok(parse(text)?.placeholders());
+    let shares = statements.iter().map(placeholders).collect::<Result<Vec<_>, SqlError>>()?;
+    check_values(shares.iter().sum(), values)?;
+    Ok(shares)
+}

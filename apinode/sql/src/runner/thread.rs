@@ -1,0 +1,104 @@
+//! What the sessions of one thread share.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, VecDeque},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use twofold_cluster_client::request::CatalogVersion;
+use twofold_proto::time::Time;
+
+use super::{Digest, Host, ddl::hidden::sweep_hidden_tables, handle::Handle, programs};
+use crate::{
+    bind::PlaceholderTypes,
+    exec::{Compiled, Pending},
+    plan::query::Query,
+    session::{ClusterSettings, PlanScope, ReplicationRole},
+    value::Datum,
+};
+
+/// Plans that a thread keeps, and bytes of their statements' texts.
+const PLANS_MAX: usize = 1024;
+const PLAN_TEXT_MAX: usize = 4096;
+
+/// The constants of an API node.
+#[derive(Clone, Debug)]
+pub struct NodeSettings {
+    /// The default memory limit of one statement, in bytes.
+    pub query_memory: usize,
+    /// The system variables that describe the node.
+    pub variables: Arc<[(&'static str, Datum)]>,
+    /// Distinguishes this process from other API nodes in the rows of user locks.
+    pub process: u64,
+    /// Whether root's password comes from a file instead of `mysql.user`.
+    pub has_root_password: bool,
+    /// How long other API nodes take to notice an account change.
+    pub account_propagation: Duration,
+}
+
+/// A bound statement, and the catalog's version that it was bound by.
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub version: CatalogVersion,
+    pub placeholders: usize,
+    pub types: Rc<PlaceholderTypes>,
+    pub statement: Rc<Compiled>,
+    pub digest: Rc<Digest>,
+}
+
+/// The host and the caches of one thread's sessions.
+pub struct Thread {
+    pub(super) handle: Handle,
+    pub(super) node: NodeSettings,
+    /// By what they hold for and their text.
+    plans: RefCell<BTreeMap<(PlanScope, String), Plan>>,
+    /// Plans that were made with statistics, in the order in which they expire.
+    pub(super) retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
+    /// The cluster settings, and when they were read.
+    pub(super) settings: Cell<Option<(Time, ClusterSettings, ReplicationRole)>>,
+    pub(super) programs: programs::ProgramCache,
+    /// An address near the start of the thread's stack.
+    pub(super) stack_start: usize,
+}
+
+impl Thread {
+    /// Must be called on the thread that runs the sessions, near the start of its stack.
+    pub fn new(host: Rc<dyn Host>, node: NodeSettings) -> Rc<Thread> {
+        Rc::new(Thread {
+            handle: Handle::new(host),
+            node,
+            plans: RefCell::default(),
+            retained_plans: RefCell::default(),
+            settings: Cell::new(None),
+            programs: programs::ProgramCache::default(),
+            stack_start: programs::stack_position(),
+        })
+    }
+
+    /// The endless task that removes the hidden tables and unfinished constraints of failed API nodes. One thread of each node runs it.
+    pub fn sweeper(self: Rc<Thread>) -> Pending<'static, ()> {
+        Box::pin(sweep_hidden_tables(self))
+    }
+
+    /// The plan of this text, if it is known and still good.
+    pub(super) fn plan(&self, scope: PlanScope, text: &str, version: CatalogVersion) -> Option<Plan> {
+        let key = (scope, text.to_owned());
+        let plans = self.plans.borrow();
+        plans.get(&key).filter(|plan| plan.version == version).cloned()
+    }
+
+    pub(super) fn keep_plan(&self, scope: PlanScope, text: &str, plan: Plan) {
+        if text.len() > PLAN_TEXT_MAX {
+            return;
+        }
+        let mut plans = self.plans.borrow_mut();
+        if plans.len() >= PLANS_MAX {
+            // Who has so many different texts gains nothing from keeping them.
+            plans.clear();
+        }
+        plans.insert((scope, text.to_owned()), plan);
+    }
+}

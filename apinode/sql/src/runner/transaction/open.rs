@@ -1,0 +1,480 @@
+//! A connection's transaction.
+
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use twofold_cluster_client::request::{
+    Answer, Begin, Durability, End, Failure, Isolation, Operations, Request, Results, Statement,
+};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TableId,
+    message::TransactionState,
+    metadata_lock::MetadataRequest,
+    operation::{LockMode, Operation},
+    placement::KeyHash,
+    schema::Schema,
+    time::Time,
+};
+
+use super::{metadata_locks::Encoder, snapshot::OpenSnapshot};
+use crate::{
+    error::{SqlError, codes},
+    exec::{Locked, LockedRows, Position, Refused, Written},
+    runner::handle::{Handle, Name},
+    session,
+};
+
+/// How often the cluster is told that a transaction is in use.
+const STAY_EVERY: Duration = Duration::from_millis(100);
+/// Savepoints of a transaction.
+const SAVEPOINTS_MAX: usize = 256;
+
+/// The state of a transaction at a savepoint.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Savepoint {
+    pub(super) position: Position,
+    /// How many tables its statements had named.
+    named: usize,
+    /// Whether it had neither used a table nor opened a snapshot.
+    is_first: bool,
+}
+
+/// An open transaction. To drop it rolls it back.
+#[derive(Debug)]
+pub(crate) struct Open {
+    name: Option<Name>,
+    begin: Option<Begin>,
+    /// The next statement's.
+    number: u32,
+    /// How the data nodes treat its reads.
+    pub(super) isolation: Isolation,
+    /// Its level in SQL, which AND CHAIN passes on.
+    pub(super) level: session::Isolation,
+    /// Whether its queries read one snapshot.
+    pub(super) reads_snapshot: bool,
+    /// That snapshot, once it is open.
+    pub(super) snapshot: Option<Rc<OpenSnapshot>>,
+    pub(super) read_only: bool,
+    /// Their names and positions, in their order.
+    pub(super) savepoints: Vec<(String, Savepoint)>,
+    pub(super) written: Written,
+    locked: LockedRows,
+    /// The tables whose schema changes wait for it.
+    held: Vec<TableId>,
+    /// The tables that its statements have named.
+    named: Vec<Arc<Schema>>,
+    /// Whether it began WITH CONSISTENT SNAPSHOT, even at a level that ignores this.
+    pub(super) began_eagerly: bool,
+    /// Whether the data nodes have done more for it than to hold tables.
+    has_work: bool,
+    /// When its last statement was answered.
+    heard: Time,
+    /// When its commit is answered.
+    pub(super) durability: Durability,
+    deadline: Option<Time>,
+}
+
+/// What clients are told when their transaction is gone. By some errors they would try the statement alone again, and go on without all that
+/// came before it.
+fn ended(failure: Failure) -> Failure {
+    use ErrorCode::*;
+    let error = match failure.error.code {
+        Timeout | LockWaitTimeout | NotServing | Overloaded | TooMany | NoLeader => {
+            Error::new(TransactionFailed, failure.error.to_string())
+        }
+        _ => failure.error,
+    };
+    Failure { error, ..failure }
+}
+
+/// Whether an operation that has failed had passed the gates of its table.
+fn has_used_table(operation: &Operation, failure: &Failure) -> bool {
+    use ErrorCode::*;
+    match failure.error.code {
+        NoSuchRow | ConditionFalse | BadValue | DuplicateKey | DuplicateEntry | NoParentRow
+        | RowIsReferenced => true,
+        LockWaitTimeout => !MetadataRequest::is_hold(operation),
+        _ => false,
+    }
+}
+
+impl Open {
+    /// Begins one; the cluster hears of it with the first statement. Each has to be answered by `deadline`.
+    pub(super) fn new(
+        handle: &Handle,
+        isolation: Isolation,
+        read_only: bool,
+        durability: Durability,
+        deadline: Option<Time>,
+    ) -> Open {
+        Open {
+            name: Some(handle.new_transaction()),
+            begin: Some(Begin { isolation, timestamp: None }),
+            number: 1,
+            isolation,
+            level: match isolation {
+                Isolation::ReadCommitted => session::Isolation::ReadCommitted,
+                Isolation::Serializable => session::Isolation::Serializable,
+            },
+            reads_snapshot: false,
+            snapshot: None,
+            read_only,
+            savepoints: Vec::new(),
+            written: Written::default(),
+            locked: LockedRows::default(),
+            held: Vec::new(),
+            named: Vec::new(),
+            began_eagerly: false,
+            has_work: false,
+            heard: handle.now(),
+            durability,
+            deadline,
+        }
+    }
+
+    /// Begins one that only takes locks on tables.
+    pub(crate) fn for_locks(handle: &Handle, deadline: Option<Time>) -> Open {
+        Open::new(handle, Isolation::ReadCommitted, true, Durability::Memory, deadline)
+    }
+
+    /// Makes a new transaction the victim of any deadlock that it is part of.
+    pub fn yielding(self) -> Open {
+        self.with_timestamp(Some(Begin::YIELDING))
+    }
+
+    /// Gives a new transaction the age of an earlier one.
+    pub(super) fn with_timestamp(mut self, timestamp: Option<u64>) -> Open {
+        self.begin = self.begin.map(|begin| Begin { timestamp, ..begin });
+        self
+    }
+
+    /// Whether it is over.
+    pub fn has_ended(&self) -> bool {
+        self.name.is_none()
+    }
+
+    /// Its name in the thread's client, until it ends.
+    pub fn handle(&self) -> Option<u64> {
+        self.name.as_ref().map(Name::handle)
+    }
+
+    /// The position behind all statements so far.
+    pub(super) fn position(&self) -> Position {
+        self.locked.position(self.number)
+    }
+
+    /// The rows that it has locked, until it ends.
+    pub(super) fn locked(&mut self) -> Option<Locked<'_>> {
+        self.name.as_ref()?;
+        Some(Locked { rows: &mut self.locked, written: &mut self.written, request: self.number })
+    }
+
+    /// Runs operations as one statement.
+    pub async fn run(
+        &mut self,
+        handle: &Handle,
+        operations: &[Operation],
+        end: End,
+    ) -> Result<Results, Failure> {
+        self.run_bound(handle, operations, end, Encoder::default()).await
+    }
+
+    /// Like [`Open::run`], for the operations of a SQL statement.
+    pub(super) async fn run_bound(
+        &mut self,
+        handle: &Handle,
+        operations: &[Operation],
+        end: End,
+        encoder: Encoder<'_>,
+    ) -> Result<Results, Failure> {
+        if self.locked.must_flush_before(operations) {
+            Box::pin(self.carry(handle, &[], End::Stay, encoder)).await?;
+        }
+        loop {
+            let had_tables = !self.held.is_empty();
+            match self.carry(handle, operations, end, encoder).await {
+                Err(failure) if had_tables && self.survives(handle, &failure) => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// The tables that it holds.
+    pub(super) fn held(&self) -> &[TableId] {
+        &self.held
+    }
+
+    /// Records the tables that a statement names. A schema change that has no lock can give a name to another table before the data
+    /// nodes have rolled back the holders of the first. The transaction then ends here.
+    pub(super) fn check_names(&mut self, tables: &[Arc<Schema>]) -> Result<(), Error> {
+        for table in tables {
+            if self.named.iter().any(|known| known.id == table.id && known.name == table.name) {
+                continue;
+            }
+            if self.named.iter().any(|known| known.name == table.name && self.held.contains(&known.id)) {
+                self.name = None;
+                let text = format!("table `{}`, which the transaction uses, was replaced", table.name);
+                return Err(Error::new(ErrorCode::StaleSchema, text));
+            }
+            self.named.push(table.clone());
+        }
+        Ok(())
+    }
+
+    /// Begins again if the data nodes have ended it before it did anything but hold tables. Returns whether it is open.
+    pub(super) fn restart_if_ended(&mut self, handle: &Handle) -> bool {
+        if self.has_ended() && !self.has_work {
+            self.name = Some(handle.new_transaction());
+            self.begin = Some(Begin { isolation: self.isolation, timestamp: None });
+            self.held.clear();
+        }
+        !self.has_ended()
+    }
+
+    /// A transaction that has only read its snapshot outlives a failover or a long pause, without its tables.
+    fn survives(&mut self, handle: &Handle, failure: &Failure) -> bool {
+        use ErrorCode::{NoSuchTransaction, PrimaryChanged, StaleSchema, TransactionFailed};
+        self.has_ended()
+            && matches!(
+                failure.error.code,
+                NoSuchTransaction | PrimaryChanged | StaleSchema | TransactionFailed
+            )
+            && self.restart_if_ended(handle)
+    }
+
+    /// Sends the deferred updates, followed by these operations.
+    async fn carry(
+        &mut self,
+        handle: &Handle,
+        operations: &[Operation],
+        end: End,
+        encoder: Encoder<'_>,
+    ) -> Result<Results, Failure> {
+        let (number, had_work) = (self.number, self.has_work);
+        let encoded = encoder.encode(self.locked.start(operations).iter().chain(operations), &self.held);
+        // This must stay set if the caller stops waiting for the answer.
+        self.has_work = had_work || !operations.iter().all(MetadataRequest::is_hold);
+        let answer = self.send(handle, encoded, end, None).await;
+        if answer.is_err() && self.has_ended() {
+            self.has_work = had_work;
+        }
+        let results = self.locked.finish(number, answer).map_err(|refused| match refused {
+            Refused::Request(failure) => {
+                let failed = failure.operation.and_then(|at| operations.get(usize::from(at)));
+                if let Some(operation) = failed.filter(|operation| has_used_table(operation, &failure)) {
+                    self.note_held(operation, encoder);
+                }
+                failure
+            }
+            Refused::Deferred(failure) => {
+                // Dropping its name rolls it back.
+                self.name = None;
+                failure
+            }
+        })?;
+        if end == End::Stay {
+            self.written.record(number, operations, &results);
+            operations.iter().for_each(|operation| self.note_held(operation, encoder));
+        }
+        Ok(results)
+    }
+
+    /// Records that the transaction holds the table of an operation that has run, if it does.
+    fn note_held(&mut self, operation: &Operation, encoder: Encoder<'_>) {
+        let is_locking = operation.lock != LockMode::None || self.isolation == Isolation::Serializable;
+        if is_locking
+            && encoder.binding.is_some()
+            && !MetadataRequest::is_for_change(operation)
+            && !self.held.contains(&operation.table)
+        {
+            self.held.push(operation.table);
+        }
+    }
+
+    /// Undoes all statements from this position on.
+    pub(super) async fn undo(&mut self, handle: &Handle, from: Position) -> Result<(), Failure> {
+        self.locked.undo(from, &mut self.written);
+        if from.request >= self.number || !self.has_work {
+            return Ok(());
+        }
+        self.send(handle, Operations::default(), End::Stay, Some(from.request)).await.map(drop)
+    }
+
+    /// After a rollback to a savepoint, releases what InnoDB releases: everything if the savepoint precedes all use of tables, and
+    /// otherwise the later tables, if no rows are locked. mysqldump relies on that to free each table that it has dumped.
+    pub(super) async fn release_after(
+        &mut self,
+        handle: &Handle,
+        savepoint: Savepoint,
+        encoder: Encoder<'_>,
+    ) {
+        if self.has_work && !savepoint.is_first || self.named.len() == savepoint.named {
+            return;
+        }
+        if savepoint.is_first {
+            if self.has_work {
+                // If this fails, the transaction has ended all the same.
+                _ = self.send(handle, Operations::default(), End::Rollback, None).await;
+            }
+            (self.snapshot, self.written, self.locked, self.has_work) = Default::default();
+        }
+        self.named.truncate(savepoint.named);
+        // The old transaction keeps the earlier tables until the new one holds them.
+        let (held, _old) = (std::mem::take(&mut self.held), self.name.take());
+        self.restart_if_ended(handle);
+        let kept = self.named.iter().filter(|table| held.contains(&table.id));
+        let holds: Vec<_> = kept.map(|table| self.hold_request(table.id, table.version, false)).collect();
+        if !holds.is_empty() {
+            self.held.extend(holds.iter().map(|hold| hold.table));
+            if self.run_bound(handle, &holds, End::Stay, encoder).await.is_err() {
+                self.restart_if_ended(handle);
+                self.held.clear();
+            }
+        }
+    }
+
+    /// The request that makes it hold a table.
+    pub(super) fn hold_request(&self, table: TableId, schema_version: u32, writes: bool) -> Operation {
+        // One partition per transaction adds at most one participant to its commit.
+        let hash = KeyHash::of(&self.handle().unwrap_or_default().to_le_bytes());
+        MetadataRequest::Hold { writes }.operation(table, schema_version, hash)
+    }
+
+    /// Keeps it from being taken for idle while it is in use without a statement of its own: scans are none.
+    pub async fn stay(&mut self, handle: &Handle) -> Result<(), Failure> {
+        if self.begin.is_some() || self.has_ended() || handle.elapsed(self.heard) < STAY_EVERY {
+            return Ok(());
+        }
+        self.renew(handle).await
+    }
+
+    /// Restarts its idle time, and fails if it has ended.
+    pub async fn renew(&mut self, handle: &Handle) -> Result<(), Failure> {
+        match self.send(handle, Operations::default(), End::Stay, None).await {
+            Err(failure) if !self.survives(handle, &failure) => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends it.
+    pub async fn end(mut self, handle: &Handle, end: End) -> Result<(), Failure> {
+        // The data nodes need not keep the versions that the commit replaces.
+        self.snapshot = None;
+        if self.begin.is_some() || self.has_ended() {
+            // The cluster has never heard of it.
+            if let Some(name) = self.name.take() {
+                name.ended();
+            }
+            return Ok(());
+        }
+        if !self.has_work {
+            // Dropping it releases its tables, and the client need not wait for that.
+            return Ok(());
+        }
+        // Whatever became of it, nobody can go on with it.
+        match end {
+            End::Rollback => self.send(handle, Operations::default(), end, None).await,
+            _ => self.carry(handle, &[], end, Encoder::default()).await,
+        }
+        .map(drop)
+        .map_err(ended)
+    }
+
+    async fn send(
+        &mut self,
+        handle: &Handle,
+        operations: Operations,
+        end: End,
+        undo: Option<u32>,
+    ) -> Result<Results, Failure> {
+        let Some(name) = &self.name else {
+            return Err(Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended").into());
+        };
+        let number = undo.unwrap_or(self.number);
+        self.number = number + 1;
+        let statement = Statement {
+            handle: name.handle(),
+            begin: self.begin.take(),
+            number,
+            undo: undo.is_some(),
+            operations,
+            end,
+            options: handle.options(self.durability, self.deadline),
+        };
+        let answer = handle.submit(Request::Statement(statement)).await;
+        self.heard = handle.now();
+        match answer {
+            Answer::Statement { state, results, .. } => {
+                self.now(state);
+                Ok(results)
+            }
+            Answer::Failed(failure) => {
+                self.now(failure.state);
+                Err(if self.has_ended() { ended(failure) } else { failure })
+            }
+            other => {
+                let text = format!("unexpected response to a statement: {other:?}");
+                Err(Error::new(ErrorCode::Internal, text).into())
+            }
+        }
+    }
+
+    fn now(&mut self, state: TransactionState) {
+        if state != TransactionState::Open
+            && let Some(name) = self.name.take()
+        {
+            name.ended();
+        }
+    }
+
+    /// Sets a savepoint behind all statements so far.
+    ///
+    /// # Errors
+    /// 1105 if there are too many.
+    pub(super) fn savepoint(&mut self, name: String) -> Result<(), SqlError> {
+        self.savepoints.retain(|(known, _)| !known.eq_ignore_ascii_case(&name));
+        if self.savepoints.len() == SAVEPOINTS_MAX {
+            let text = format!("A transaction can have at most {SAVEPOINTS_MAX} savepoints");
+            return Err(SqlError::new(codes::UNKNOWN_ERROR, text));
+        }
+        let is_first =
+            self.named.is_empty() && self.snapshot.is_none() && !self.has_work && !self.began_eagerly;
+        self.savepoints
+            .push((name, Savepoint { position: self.position(), named: self.named.len(), is_first }));
+        Ok(())
+    }
+
+    /// Forgets a savepoint and all later ones, the savepoint itself only if it is said so. Returns the savepoint.
+    ///
+    /// # Errors
+    /// 1305 if there is none of this name.
+    pub(super) fn take_savepoint(&mut self, name: &str, itself: bool) -> Result<Savepoint, SqlError> {
+        let place = self.savepoints.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
+        let Some(place) = place else { return Err(unknown_savepoint(name)) };
+        let savepoint = self.savepoints[place].1;
+        self.savepoints.truncate(place + usize::from(!itself));
+        Ok(savepoint)
+    }
+}
+
+/// There is none of this name.
+pub(super) fn unknown_savepoint(name: &str) -> SqlError {
+    SqlError::new(codes::UNKNOWN_SAVEPOINT, format!("SAVEPOINT {name} does not exist"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whose_transaction_is_gone_is_not_told_to_try_the_statement_again() {
+        let number = |code| {
+            let failure = ended(Error::new(code, "no luck").into());
+            SqlError::from(failure).number()
+        };
+        for code in [ErrorCode::Timeout, ErrorCode::Overloaded, ErrorCode::PrimaryChanged] {
+            assert_eq!(number(code), 1213, "{code:?}");
+        }
+        assert_eq!((number(ErrorCode::OutcomePending), number(ErrorCode::DuplicateKey)), (1180, 1062));
+    }
+}

@@ -1,0 +1,87 @@
+//! The snapshots of statements and transactions.
+
+use std::rc::Rc;
+
+use twofold_cluster_client::{
+    query::Query,
+    request::{Durability, Failure, Operations, Results},
+};
+use twofold_proto::{format::ClusterVersion, ids::TableSet, operation::Operation, time::Time};
+
+use crate::{
+    exec::{Consistency, IndexScan, Pending, Replies, Snapshot},
+    runner::{handle::Handle, run::Runner},
+    session::Isolation,
+};
+
+/// An open snapshot. It is closed when this and its scans are dropped.
+#[derive(Debug)]
+pub(crate) struct OpenSnapshot {
+    pub handle: Handle,
+    pub deadline: Option<Time>,
+    /// A transaction may hold locks, so its reads do not wait for admission.
+    pub is_admitted: bool,
+}
+
+impl Snapshot for OpenSnapshot {
+    fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results> {
+        Box::pin(async move {
+            let options = self.handle.options(Durability::Memory, self.deadline);
+            match self.is_admitted {
+                true => self.handle.execute_admitted(Operations::encode(reads), options).await,
+                false => self.handle.execute(Operations::encode(reads), options).await,
+            }
+        })
+    }
+
+    fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        self.handle.scan(scan)
+    }
+
+    fn query(&self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        self.handle.query(query)
+    }
+}
+
+impl Runner {
+    /// Whether the cluster version allows snapshots and lock options.
+    pub(crate) fn has_snapshots(&self) -> bool {
+        self.handle().cluster_version() >= ClusterVersion::V6
+    }
+
+    /// The level of the next transaction.
+    pub(crate) fn next_isolation(&self) -> Isolation {
+        self.session.next_isolation.unwrap_or(self.session.isolation)
+    }
+
+    pub(crate) fn read_consistency(&self) -> Consistency {
+        match &self.transaction.open {
+            _ if !self.has_snapshots() => Consistency::Latest,
+            Some(open) if open.reads_snapshot => Consistency::Transaction,
+            None if !self.next_isolation().is_read_committed() => Consistency::StrictStatement,
+            _ => Consistency::Statement,
+        }
+    }
+
+    /// The transaction's snapshot if it reads one, or else a new one of these tables.
+    pub(crate) async fn open_snapshot(&mut self, tables: TableSet) -> Result<Rc<OpenSnapshot>, Failure> {
+        if let Some(open) = &mut self.transaction.open {
+            open.stay(&self.handle).await?;
+            if let Some(snapshot) = &open.snapshot {
+                return Ok(snapshot.clone());
+            }
+        }
+        let consistency = self.read_consistency();
+        let tables = if consistency == Consistency::Transaction { TableSet::ALL } else { tables };
+        let (handle, _) = self.handle().open_snapshot(tables, consistency != Consistency::Statement).await?;
+        let snapshot = Rc::new(OpenSnapshot {
+            handle,
+            deadline: self.deadline,
+            is_admitted: self.transaction.open.is_some(),
+        });
+        if let Some(open) = self.transaction.open.as_mut().filter(|open| open.reads_snapshot) {
+            open.snapshot = Some(snapshot.clone());
+        }
+        Ok(snapshot)
+    }
+}
