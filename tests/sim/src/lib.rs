@@ -10,6 +10,7 @@
 //! | [`inquiry`] | who asks what became of commits, and hears it one way |
 //! | [`streams`] | change streams, and the clusters that consume them |
 //! | [`redis`] | Redis connections on the real engine |
+//! | [`sql`] | SQL sessions on the real runner |
 //! | [`run`] | one seed from start to verdict |
 //! | [`many`] | many seeds, on all cores |
 //! | [`history`], [`checkers`] | what clients saw, and the judges of it |
@@ -23,6 +24,7 @@ pub mod redis;
 mod resize;
 pub mod run;
 pub mod scenario;
+pub mod sql;
 pub mod streams;
 pub mod workload;
 pub mod world;

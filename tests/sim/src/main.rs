@@ -13,7 +13,7 @@ use clap::Parser;
 use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
-    scenario::{Profile, Scenario, has_moves, has_streams},
+    scenario::{Profile, Scenario, has_moves, has_streams, sql_style},
 };
 
 /// Simulates whole clusters.
@@ -47,6 +47,9 @@ struct Arguments {
     /// Skip the seeds without partition moves.
     #[arg(long, conflicts_with = "mutation")]
     moves: bool,
+    /// Skip the seeds without SQL schedules or an online table copy.
+    #[arg(long, conflicts_with = "mutation")]
+    schedules: bool,
     /// Number of threads.
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -125,6 +128,7 @@ fn main() -> ExitCode {
     let started = Instant::now();
     let seeds = (first..)
         .filter(|&seed| (!arguments.streams || has_streams(seed)) && (!arguments.moves || has_moves(seed)))
+        .filter(|&seed| !arguments.schedules || sql_style(seed).is_some())
         .zip(0u64..)
         .take_while(|&(_, done)| match arguments.soak {
             Some(minutes) => started.elapsed().as_secs() < minutes * 60,

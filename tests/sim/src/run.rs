@@ -28,6 +28,7 @@ use crate::{
     redis::{self, Redis},
     resize::Resizer,
     scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
+    sql::{self, Sql},
     streams::{self, Streams},
     workload::{Context, Step, WINDOW, Workload, expiry, rows},
     world::{
@@ -116,6 +117,7 @@ struct Run<'a> {
     client_marks: BTreeMap<String, u64>,
     streams: Option<Streams>,
     redis: Option<Redis>,
+    sql: Option<Sql>,
     resizer: Option<Resizer>,
 }
 
@@ -168,16 +170,20 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
         client_marks: BTreeMap::new(),
         streams: None,
         redis: None,
+        sql: None,
         resizer: None,
     };
     run.start();
+    run.start_sql();
     run.start_streams();
     run.resizer = scenario.moves.then(|| Resizer::new(scenario.seed, scenario.mutation.is_none()));
     let mix = scenario.mix.clone();
     run.redis = (!scenario.redis.is_empty()).then(|| Redis::start(scenario, &mut run.world));
     run.round(&mix)?;
     run.finish_redis()?;
+    run.end_sql()?;
     run.finish_streams()?;
+    run.finish_sql()?;
     run.finish()?;
     Ok(run.report())
 }
@@ -213,6 +219,42 @@ impl Run<'_> {
                 assert!(matches!(answer, Answer::Catalog(_)), "table {name} is not made: {answer:?}");
             }
         }
+    }
+
+    /// Creates the tables of the SQL sessions.
+    fn start_sql(&mut self) {
+        if !self.scenario.sql.is_empty() {
+            self.sql = Some(Sql::new(self.scenario, &mut self.world));
+            self.until("the SQL tables are created", PATIENCE, |run| run.is_sql_idle());
+        }
+    }
+
+    fn is_sql_idle(&self) -> bool {
+        self.sql.iter().all(|sql| sql.is_idle(&self.world))
+    }
+
+    /// Ends the work and the faults, and waits until the SQL sessions have ended and their hidden tables are gone.
+    fn end_sql(&mut self) -> Result<(), Violation> {
+        let Some(sql) = &mut self.sql else { return Ok(()) };
+        sql.verdict()?;
+        sql.end();
+        self.world.heal();
+        self.ending = true;
+        self.until("the SQL sessions end", PATIENCE, |run| run.is_sql_idle());
+        Ok(())
+    }
+
+    /// Checks the final state of the SQL tables, and stops the API nodes.
+    fn finish_sql(&mut self) -> Result<(), Violation> {
+        if self.sql.is_none() {
+            return Ok(());
+        }
+        self.settle();
+        self.sql.iter_mut().for_each(|sql| sql.check(&mut self.world));
+        self.until("the SQL tables are checked", PATIENCE, |run| run.is_settled());
+        let sql = self.sql.take().expect("it runs");
+        self.world.marks.extend(sql.marks());
+        sql.verdict()
     }
 
     fn start_streams(&mut self) {
@@ -317,6 +359,9 @@ impl Run<'_> {
         if let Some(streams) = &mut self.streams {
             streams.step(&mut self.world);
         }
+        if let Some(sql) = &mut self.sql {
+            sql.step(&mut self.world);
+        }
         if self.world.now() >= self.next_look {
             self.next_look = self.world.now() + LOOK_EVERY;
             self.world.check_primaries();
@@ -367,6 +412,7 @@ impl Run<'_> {
         self.world.trace.say(now, || format!("users learn of {restart:?}"));
         self.inquiry.begin_anew();
         self.redis.iter().for_each(Redis::restarted);
+        self.sql.iter().for_each(|sql| sql.restarted(restart));
         for workload in &mut self.workloads {
             workload.restarted(restart);
         }
@@ -400,6 +446,12 @@ impl Run<'_> {
                 if token & OWN == redis::TOKENS {
                     if let Some(redis) = &mut self.redis {
                         redis.answered(&mut self.world, process, token, answer);
+                    }
+                    return;
+                }
+                if token & OWN == sql::TOKENS {
+                    if let Some(sql) = &self.sql {
+                        sql.answered(process, token, answer);
                     }
                     return;
                 }
@@ -446,6 +498,8 @@ impl Run<'_> {
             Output::Wake(redis::TOKENS) => {
                 self.redis.iter_mut().for_each(|redis| redis.step(&mut self.world))
             }
+            // The API nodes run after every event.
+            Output::Wake(sql::TOKENS) => {}
             Output::Wake(QUESTION) => self.inquire(),
             Output::Wake(name) => {
                 let (place, serial) = ((name >> 32) as usize, name as u32);
@@ -615,12 +669,14 @@ impl Run<'_> {
             .iter()
             .map(|workload| workload.finished())
             .chain(self.redis.iter().map(Redis::finished))
+            .chain(self.sql.iter().map(Sql::finished))
             .sum()
     }
 
     /// Work and faults until there was enough of both.
     fn round(&mut self, mix: &[(crate::scenario::Mix, usize)]) -> Result<(), Violation> {
         self.employ(mix);
+        self.sql.iter_mut().for_each(|sql| sql.begin(self.scenario));
         self.begun = self.world.now();
         if self.scenario.faults > 0 {
             self.plan_fault();
@@ -639,6 +695,7 @@ impl Run<'_> {
                 run.resizer.as_ref().is_none_or(|resizer| is_shortened && resizer.changes >= CHANGES_MIN)
                     || run.world.now().since(run.begun) >= CHANGES_WITHIN;
             run.finished() >= TRANSACTIONS_MIN && enough && has_moved
+                || run.sql.iter().any(|sql| sql.verdict().is_err())
         });
         self.transactions += self.finished();
         self.fault_due = None;
@@ -753,6 +810,7 @@ impl Run<'_> {
             && self.is_idle()
             && self.inquiry.is_settled()
             && self.redis.iter().all(Redis::is_idle)
+            && self.is_sql_idle()
             && self.client_is_ready(self.world.places(Kind::Client)[0], &self.tables)
             && self.are_indexes_built()
     }

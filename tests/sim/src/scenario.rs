@@ -15,6 +15,7 @@ use twofold_proto::{
 use crate::{
     history::Isolation,
     redis::{CACHE_MEMORY, Style},
+    sql::{self, Flaw},
     streams::Consumer,
     workload::{
         Workload,
@@ -34,7 +35,6 @@ use crate::{
         scans::Scans,
         seals::Seals,
         snapshots::Snapshots,
-        sql::{Sql, rebuilds::Rebuilds},
         swaps::Swaps,
         uniques::Uniques,
         users::Users,
@@ -107,6 +107,18 @@ pub fn has_swaps(seed: u64) -> bool {
     seed >= FIRST_SWAP_SEED && seed % 10 == 8
 }
 
+/// The first seed that can run SQL schedules or an online table copy.
+pub const FIRST_SCHEDULE_SEED: u64 = 5_000_000;
+
+/// Which of these the scenario of a seed runs instead of most other workloads. Neither is combined with an upgrade.
+pub fn sql_style(seed: u64) -> Option<sql::Style> {
+    let styles = [sql::Style::Schedules, sql::Style::OnlineCopy];
+    styles
+        .get((seed % 17) as usize)
+        .copied()
+        .filter(|_| seed >= FIRST_SCHEDULE_SEED && seed % 8 != 5 && !has_redis(seed))
+}
+
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub enum Profile {
@@ -157,8 +169,7 @@ pub enum Mix {
     Uniques,
     /// [`Families`].
     Families,
-    /// [`Rebuilds`].
-    Rebuilds,
+
     /// [`Remade`].
     Remade,
     /// [`Swaps`].
@@ -167,8 +178,7 @@ pub enum Mix {
     Replies,
     /// [`Queries`].
     Queries,
-    /// [`Sql`].
-    Sql,
+
     /// [`Snapshots`].
     Snapshots,
     /// [`Seals`].
@@ -222,6 +232,10 @@ pub struct Scenario {
     pub moves: bool,
     /// The styles of its Redis connections.
     pub redis: Vec<Style>,
+    /// The styles of its SQL sessions, and how many each has.
+    pub sql: Vec<(sql::Style, usize)>,
+    /// A deliberate mistake in their statements.
+    pub flaw: Option<Flaw>,
     /// How it uses disk tables, if it does.
     pub disk: Option<DiskTables>,
 }
@@ -266,7 +280,8 @@ impl Scenario {
             self.mix.push((Mix::Replies, 6));
         }
         if has_queries(self.seed) {
-            self.mix.extend([(Mix::Queries, 5), (Mix::Sql, 4)]);
+            self.mix.push((Mix::Queries, 5));
+            self.sql.push((sql::Style::Transfers, 4));
         }
         if has_foreign_keys(self.seed) {
             self.mix.push((Mix::Families, 10));
@@ -275,7 +290,7 @@ impl Scenario {
             self.mix.push((Mix::Swaps, 8));
         }
         if has_rebuilds(self.seed) {
-            self.mix.push((Mix::Rebuilds, 6));
+            self.sql.push((sql::Style::Rebuilds, 6));
         }
         let mut random = Random::new(self.seed ^ 0x9ace);
         let is_bulk = has_isolation_checks(self.seed) && self.seed.is_multiple_of(10);
@@ -311,7 +326,9 @@ impl Scenario {
             self.config.transaction_memory = random.between(96, 256) << 10;
             self.config.snapshot_memory = random.between(2, 40) << 10;
         }
-        if has_streams(self.seed) {
+        if let Some(style) = sql_style(self.seed) {
+            self.use_sql(style);
+        } else if has_streams(self.seed) {
             self.add_streams(
                 *random.pick(&[Consumer::Restore, Consumer::Standby, Consumer::Active]),
                 &mut random,
@@ -331,8 +348,36 @@ impl Scenario {
     }
 
     fn use_redis(&mut self, styles: &[Style]) {
-        (self.mix, self.redis) = (Vec::new(), styles.to_vec());
+        (self.mix, self.sql, self.redis) = (Vec::new(), Vec::new(), styles.to_vec());
         self.config.redo_bytes = self.config.redo_bytes.max(8 << 20);
+    }
+
+    /// Runs one style of SQL sessions on at least two API nodes, beside one other workload.
+    fn use_sql(&mut self, style: sql::Style) {
+        (self.sql, self.mix) = (vec![(style, 8)], vec![(Mix::Registers(1000), 12)]);
+        self.rest = self.rest.min(Duration::from_millis(150));
+        if self.config.api_nodes.len() < 2 {
+            self.config.api_nodes = config(1, 1, 1, 2, 8).api_nodes;
+        }
+    }
+
+    /// Whether its SQL sessions have the InnoDB profile.
+    pub fn has_innodb_profile(&self) -> bool {
+        sql_style(self.seed).is_some() && self.seed % 4 < 2
+    }
+
+    /// A scenario without faults in which the checks of a workload must find a mistake in its statements.
+    pub fn for_flaw(seed: u64, flaw: Flaw) -> Scenario {
+        let mut scenario = Scenario::with(seed, Profile::Calm, &mut Random::new(seed));
+        (scenario.config, scenario.workers) = (config(2, 2, 1, 2, 8), vec![1; 2]);
+        scenario.use_sql(if flaw == Flaw::MissingUpdateTrigger {
+            sql::Style::OnlineCopy
+        } else {
+            sql::Style::Schedules
+        });
+        (scenario.mix, scenario.flaw, scenario.rest) = (Vec::new(), Some(flaw), Duration::from_millis(20));
+        scenario.config.flush_ms = 10;
+        scenario
     }
 
     fn use_cache(&mut self) {
@@ -381,9 +426,9 @@ impl Scenario {
         match random.below(7) {
             _ if consumer == Consumer::Active => {}
             0 => self.add_large_values(random.one_in(2)),
-            other => {
-                self.mix.push([(Mix::Rebuilds, 4), (Mix::Families, 6), (Mix::Remade, 3)][other as usize % 3])
-            }
+            3 | 6 => self.sql.push((sql::Style::Rebuilds, 4)),
+            1 | 4 => self.mix.push((Mix::Families, 6)),
+            _ => self.mix.push((Mix::Remade, 3)),
         }
     }
 
@@ -456,13 +501,13 @@ impl Scenario {
                 self.mix = vec![(Mix::Families, 16)];
             }
             Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::SwapWithoutLock => {
-                self.mix = vec![(Mix::Rebuilds, 12), (Mix::Registers(1000), 4)]
+                (self.sql, self.mix) = (vec![(sql::Style::Rebuilds, 12)], vec![(Mix::Registers(1000), 4)])
             }
             Mutation::AcceptStaleBindings | Mutation::KeepHolders => {
                 self.mix = vec![(Mix::Swaps, 12), (Mix::Registers(1000), 4)]
             }
             Mutation::SwapBeforeDurable => {
-                self.mix = vec![(Mix::Rebuilds, 6), (Mix::Ids, 4)];
+                (self.sql, self.mix) = (vec![(sql::Style::Rebuilds, 6)], vec![(Mix::Ids, 4)]);
                 self.rest = Duration::from_millis(20);
                 return;
             }
@@ -476,7 +521,9 @@ impl Scenario {
                 self.mix = vec![(Mix::Seals, 4), (Mix::Registers(1000), 8)];
                 self.config.epoch_ms = 50;
             }
-            Mutation::RevisitOwnWrites => self.mix = vec![(Mix::Sql, 4), (Mix::Registers(1000), 24)],
+            Mutation::RevisitOwnWrites => {
+                (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
+            }
             _ => return,
         }
         // Users that wait for the disk would leave the cluster idle.
@@ -746,6 +793,8 @@ impl Scenario {
             consumer: None,
             moves: false,
             redis: Vec::new(),
+            sql: Vec::new(),
+            flaw: None,
             disk: None,
         };
         if profile == Profile::Loss && random.one_in(4) {
@@ -813,10 +862,6 @@ impl Scenario {
             Mix::Families => {
                 Box::new(Users::new(users, patience(6, 2, 60), Families::new(self.seed.is_multiple_of(3))))
             }
-            Mix::Rebuilds => {
-                let fault = self.mutation.filter(|_| !self.control);
-                Box::new(Users::new(users, None, Rebuilds::new(self.config.partitions, fault)))
-            }
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
             Mix::Swaps => {
                 let is_orderly = self.profile == Profile::Calm && self.mutation.is_none() && !self.moves;
@@ -824,10 +869,6 @@ impl Scenario {
             }
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
-            Mix::Sql => {
-                let revisits = self.mutation == Some(Mutation::RevisitOwnWrites) && !self.control;
-                Box::new(Users::new(users, None, Sql::new(self.config.partitions, revisits)))
-            }
             Mix::Snapshots => Box::new(Users::new(users, None, Snapshots::new(&self.config))),
             Mix::Locks => {
                 let locks = Locks::new(!self.is_upgrade(), self.profile == Profile::Calm);

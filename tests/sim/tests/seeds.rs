@@ -19,10 +19,12 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        DISK_SEEDS, FAULTS_MIN, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_SWAP_SEED, Profile,
-        REDIS_SEEDS, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys, has_isolation_checks,
-        has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_streams, has_swaps,
+        DISK_SEEDS, FAULTS_MIN, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED,
+        Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys,
+        has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_streams,
+        has_swaps, sql_style,
     },
+    sql::{Flaw, Style},
 };
 
 /// The fixed set.
@@ -70,6 +72,8 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::FollowClockJumps, 2),
     (Mutation::ReadNewIndex, 2),
     (Mutation::HideSealedEpochs, 2),
+    (Mutation::SkipFirstChanges, 3),
+    (Mutation::WriteClosedTable, 3),
     (Mutation::SwapBeforeDurable, 76),
     (Mutation::SearchPastWriters, 2),
     (Mutation::KeepBatchesAtView, 11),
@@ -305,6 +309,60 @@ fn the_fixed_set_of_seeds_with_rebuilds() {
     check_feature(has_rebuilds, REBUILD_SEEDS, &rare);
 }
 
+/// Runs the seeds with one style of SQL sessions. Unless `SIM_ALL_SEEDS` is set, stops once every rare path is reached.
+fn check_sql(style: Style, rare: &[&str]) {
+    let least = FIRST_SCHEDULE_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 1000 } else { 60 };
+    let seeds =
+        (FIRST_SCHEDULE_SEED..FIRST_SCHEDULE_SEED + 1000).filter(|&seed| sql_style(seed) == Some(style));
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(rare).is_empty())
+        .assert_passed_through(rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_sql_schedules() {
+    let rare = [
+        "a procedure committed a transfer",
+        "an SQL transaction returned to a savepoint",
+        "a table was altered beside transfers",
+        "a locking sum was checked",
+        "a new trigger was checked",
+        "an SQL statement inserted a child",
+        "a child table was dropped and created again",
+        "a job was claimed",
+        "two queues were exchanged",
+        "an SQL statement waited for a metadata lock",
+        "an SQL statement lost its connection",
+    ];
+    check_sql(Style::Schedules, &rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_online_copies() {
+    check_sql(
+        Style::OnlineCopy,
+        &["a table was replaced by its online copy", "an SQL statement waited for a metadata lock"],
+    );
+}
+
+#[test]
+fn every_flaw_in_an_sql_workload_is_found() {
+    for (flaw, anomaly) in [
+        (Flaw::UnlockedTransfer, "wrong total"),
+        (Flaw::UnlockedSum, "a locking sum missed a row"),
+        (Flaw::PartialTrigger, "a write missed a trigger"),
+        (Flaw::UncheckedForeignKeys, "orphan row"),
+        (Flaw::UnlockedClaim, "a job was claimed twice"),
+        (Flaw::MissingUpdateTrigger, "acknowledged row lost"),
+    ] {
+        let problem = (1..=10).find_map(|seed| try_run(&Scenario::for_flaw(seed, flaw), None).err());
+        println!("{flaw:?}: {problem:?}");
+        assert!(
+            problem.is_some_and(|problem| problem.contains(anomaly)),
+            "{flaw:?} is not found as {anomaly}"
+        );
+    }
+}
+
 #[test]
 fn the_fixed_set_of_seeds_with_metadata_locks() {
     let rare = [
@@ -473,11 +531,12 @@ fn a_system_restart_is_survived_in_every_phase_of_a_move() {
 fn workloads(scenario: &Scenario) -> Vec<String> {
     let mixes = scenario.mix.iter().map(|(mix, _)| format!("{mix:?}").split('(').take(1).collect());
     let styles = scenario.redis.iter().map(|style| format!("Redis {style:?}"));
+    let sessions = scenario.sql.iter().map(|(style, _)| format!("SQL {style:?}"));
     let consumer = scenario.consumer.map(|consumer| format!("stream {consumer:?}"));
     let features =
         [("moves", scenario.moves), ("disk", scenario.disk.is_some()), ("upgrade", scenario.is_upgrade())];
     let features = features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.into());
-    mixes.chain(styles).chain(consumer).chain(features).collect()
+    mixes.chain(styles).chain(sessions).chain(consumer).chain(features).collect()
 }
 
 /// Runs `SIM_SEEDS` consecutive seeds, and then the next seed of each workload that they lack.
@@ -494,7 +553,7 @@ fn fresh_seeds() {
     };
     let seeds: Vec<u64> = (first..first + count + FRESH_CANDIDATES).filter(is_wanted).collect();
     println!("seeds {seeds:?} cover {covered:?}");
-    let fixed = [1, REDIS_SEEDS.start, REDIS_SEEDS.end, FIRST_SWAP_SEED]
+    let fixed = [1, REDIS_SEEDS.start, REDIS_SEEDS.end, FIRST_SWAP_SEED, FIRST_SCHEDULE_SEED]
         .into_iter()
         .flat_map(|first| first..first + 1000);
     let missed: BTreeSet<String> = fixed

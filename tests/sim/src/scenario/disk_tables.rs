@@ -45,7 +45,11 @@ impl Scenario {
     pub(super) fn with_disk_tables(mut self) -> Scenario {
         if has_disk_tables(self.seed) || self.profile == Profile::Damage {
             self.disk = Some(self.choose_disk_tables());
-            if has_large_values(self.seed) && self.seed % 2 == 1 && self.redis.is_empty() {
+            if has_large_values(self.seed)
+                && self.seed % 2 == 1
+                && self.redis.is_empty()
+                && self.sql.is_empty()
+            {
                 self.exceed_memory();
             }
         }

@@ -9,8 +9,6 @@
 //! | [`ids`] | draw ids from a counter and store them | uniqueness |
 //! | [`scans`] | insert and delete rows that others scan | each row once |
 //! | [`queries`] | run query scans in tiny steps, while rows change | each row once; acknowledged writes are seen |
-//! | [`sql`] | run SQL queries and transfers | known results; the total |
-//! | [`sql::rebuilds`] | rebuild a table while its rows are written and read | each row's last acknowledged write |
 //! | [`remade`] | drop a table, and make it anew | no row of the dropped one |
 //! | [`swaps`] | write to a name whose table is exchanged under metadata locks | no write misses a swap or spans one |
 //! | [`duties`] | look at ranges under locks, change them, and look again | how many there are |
@@ -42,7 +40,6 @@ pub mod rows;
 pub mod scans;
 pub mod seals;
 pub mod snapshots;
-pub mod sql;
 pub mod swaps;
 pub mod uniques;
 pub mod users;

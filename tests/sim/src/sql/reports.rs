@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::random::Random;
 
-use super::connection::Rows;
+use super::session::Rows;
 
 /// Enough for the pairs of customers to exceed the memory of a statement.
 const CUSTOMERS: i64 = 60;

@@ -1,0 +1,53 @@
+//! Concurrent transactions beside schema changes. Each module has its own tables and invariant.
+
+mod books;
+mod families;
+mod jobs;
+mod totals;
+mod triggers;
+
+use twofold_apinode::sql::exec::Pending;
+
+use super::{Outcome, Work, session::Session};
+use crate::history::SystemRestart;
+
+/// One script in so many changes a schema.
+const CHANGE_ODDS: u64 = 10;
+
+/// The workload.
+pub struct Schedules([Box<dyn Work>; 5]);
+
+impl Default for Schedules {
+    fn default() -> Schedules {
+        Schedules([
+            Box::new(totals::Totals),
+            Box::<books::Books>::default(),
+            Box::<triggers::Triggers>::default(),
+            Box::new(families::Families),
+            Box::<jobs::Jobs>::default(),
+        ])
+    }
+}
+
+impl Work for Schedules {
+    fn definitions(&self) -> Vec<String> {
+        self.0.iter().flat_map(|work| work.definitions()).collect()
+    }
+
+    fn script<'a>(&'a self, session: &'a mut Session) -> Pending<'a, Outcome> {
+        session.random.pick(&self.0).script(session)
+    }
+
+    fn verdict<'a>(&'a self, session: &'a mut Session) -> Pending<'a, Outcome> {
+        Box::pin(async move {
+            for work in &self.0 {
+                work.verdict(session).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn restarted(&self, restart: SystemRestart) {
+        self.0.iter().for_each(|work| work.restarted(restart));
+    }
+}
