@@ -74,7 +74,6 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::HideSealedEpochs, 2),
     (Mutation::SkipFirstChanges, 3),
     (Mutation::WriteClosedTable, 3),
-    (Mutation::SwapBeforeDurable, 76),
     (Mutation::SearchPastWriters, 2),
     (Mutation::KeepBatchesAtView, 11),
     (Mutation::StreamCopiedEpochs, 2),

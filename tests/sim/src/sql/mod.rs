@@ -112,6 +112,8 @@ struct Shared {
     last_number: Cell<u64>,
     /// The scripts that have succeeded.
     finished: Cell<u64>,
+    /// Lines for the trace, if somebody reads it.
+    lines: Option<RefCell<Vec<String>>>,
     marks: RefCell<BTreeMap<&'static str, u64>>,
     violation: RefCell<Option<Violation>>,
 }
@@ -121,6 +123,12 @@ impl Shared {
     fn fresh(&self) -> u64 {
         self.last_number.update(|last| last + 1);
         self.last_number.get()
+    }
+
+    fn say(&self, line: impl FnOnce() -> String) {
+        if let Some(lines) = &self.lines {
+            lines.borrow_mut().push(line());
+        }
     }
 
     /// Counts a rare path.
@@ -157,6 +165,7 @@ impl Sql {
             is_calm: scenario.profile == Profile::Calm,
             has_innodb_profile: scenario.has_innodb_profile(),
             rest: scenario.rest,
+            lines: world.trace.is_read().then(RefCell::default),
             ..Shared::default()
         });
         let work = |&(style, _): &(Style, usize)| -> Rc<dyn Work> {
@@ -224,6 +233,9 @@ impl Sql {
             }
         }
         self.nodes.iter_mut().flat_map(|(_, node)| node).for_each(|node| node.run(world));
+        for line in self.shared.lines.iter().flat_map(RefCell::take) {
+            world.trace.say(world.now(), || line);
+        }
     }
 
     pub fn restarted(&self, restart: SystemRestart) {

@@ -106,7 +106,9 @@ impl Session {
     pub async fn run(&mut self, text: &str) -> Outcome<Rows> {
         let integer =
             |value: &Datum| value.text().parse().unwrap_or_else(|_| panic!("{value:?} from `{text}`"));
-        match self.runner.collect(text).await {
+        let number = self.runner.session.connection;
+        self.port.shared.say(|| format!("SQL session {number} runs {text}"));
+        let result = match self.runner.collect(text).await {
             Ok((runner::Outcome::Done(done), _)) => Ok(vec![vec![done.affected as i64]]),
             Ok((runner::Outcome::Rows, rows)) => {
                 Ok(rows.iter().map(|row| row.iter().map(integer).collect()).collect())
@@ -115,7 +117,12 @@ impl Session {
                 Err(SqlError { text: format!("{text}: {}", error.text), ..error }.into())
             }
             Err(Stop::Gone(error)) => panic!("{text}: {error}"),
-        }
+        };
+        self.port.shared.say(|| match &result {
+            Err(Problem::Failed(error)) => format!("SQL session {number} fails: {error}"),
+            result => format!("SQL session {number} gets {result:?}"),
+        });
+        result
     }
 
     /// Runs a query of one value.
