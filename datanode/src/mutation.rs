@@ -111,7 +111,7 @@ pub enum Mutation {
     HideSealedEpochs,
     /// The decision of a large transaction waits until the redo has room.
     WaitForCongestion,
-    /// An SQL scan takes its own statement's writes for those of earlier statements. The simulator's backend has this fault.
+    /// An SQL scan takes its own statement's writes for those of earlier statements. The SQL runner has this fault.
     RevisitOwnWrites,
     /// A rebuild's catch-up omits the changes of the first epoch after its snapshot.
     SkipFirstChanges,

@@ -27,7 +27,10 @@ impl Definitions {
             affected.extend(parents.chain(self.children_of(&table.name)).map(|neighbor| neighbor.id));
         }
         let closed = self.closed.keys().chain(other.closed.keys());
-        affected.extend(closed.filter(|id| self.closed.get(id) != other.closed.get(id)));
+        for id in closed.filter(|id| self.closed.get(id) != other.closed.get(id)) {
+            let shadows = [self, other].into_iter().filter_map(|catalog| *catalog.closed.get(id)?);
+            affected.extend(shadows.chain([*id]));
+        }
         if self.programs != other.programs {
             let names = self.programs.triggers.keys().chain(other.programs.triggers.keys());
             let names = names.filter(|name| self.triggers(name) != other.triggers(name));
@@ -77,6 +80,11 @@ impl Definitions {
         self.owner_of(id).is_some_and(|owner| {
             version <= if owner.id == id || owner.copies == Some(id) { owner.version } else { 1 }
         })
+    }
+
+    /// Whether a table is the rebuilt copy of one that is closed.
+    pub fn is_closing_shadow(&self, table: TableId) -> bool {
+        self.closed.values().any(|shadow| *shadow == Some(table))
     }
 
     /// Whether only replication may change a table.

@@ -1,4 +1,4 @@
-//! What the executor needs from its surroundings. The API node and the simulator each implement it.
+//! What the executor needs from its surroundings. The runner implements it.
 
 use std::{io, rc::Rc, sync::Arc, time::Duration};
 

@@ -42,7 +42,7 @@ const PASSES_MAX: u32 = 8;
 /// A snapshot and its epoch.
 pub type DatedSnapshot = (Rc<dyn Snapshot>, Epoch);
 
-/// What a rebuild needs from its surroundings. The API node and the simulator each implement it.
+/// What a rebuild needs from its surroundings. The runner implements it.
 pub trait RebuildHost {
     /// Sends a request to the cluster. The client knows a catalog change by the time that it is answered.
     fn submit(&mut self, request: Request) -> Pending<'_, Answer>;

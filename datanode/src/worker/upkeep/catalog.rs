@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use twofold_proto::{
     catalog::{Definitions, TableDef},
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::{PartitionId, TableId},
     schema::Schema,
 };
@@ -72,6 +73,11 @@ impl Worker {
 
     /// Installs the schema of `owner` or of one of its internal tables, unless it is unchanged.
     fn install(&mut self, schema: Schema, owner: &TableDef) {
+        // A shadow closes with its table: a client may learn of the swap first, and the shadow lacks the table's children. API nodes
+        // of earlier releases still lock it then.
+        let is_shadow =
+            self.cx.version >= ClusterVersion::V14 && self.cx.tables.catalog.is_closing_shadow(schema.id);
+        let schema = if is_shadow { schema.with_closed(true) } else { schema };
         #[cfg(feature = "mutations")]
         let schema = match self.cx.mutated(crate::mutation::Mutation::WriteClosedTable) {
             true => schema.with_closed(false),
@@ -101,6 +107,11 @@ impl Worker {
         assert_eq!(expected.len(), self.cx.tables.plans.len());
         for schema in expected {
             let known = &self.cx.tables[schema.id];
+            let schema = if whole.is_closing_shadow(schema.id) {
+                schema.with_closed(known.is_closed())
+            } else {
+                schema
+            };
             let is_current = **known == schema || schema.next() == Some(known);
             assert!(is_current || self.cx.mutated(crate::mutation::Mutation::WriteClosedTable), "{known:?}");
         }

@@ -34,8 +34,19 @@ async fn rebuild(session: &mut Session) -> Outcome {
     ] {
         text += if applies { clause } else { "" };
     }
+    let holds_table = session.random.one_in(6);
+    if holds_table {
+        session.run(&format!("LOCK TABLES {TABLE} WRITE")).await?;
+    }
     // Another rebuild may have added or dropped the column or the index since.
-    let rebuilt = session.define(&text, &[1060, 1061, 1091]).await;
+    let mut rebuilt = session.define(&text, &[1060, 1061, 1091]).await;
+    if holds_table {
+        let unlocked = session.run("UNLOCK TABLES").await;
+        rebuilt = rebuilt.and_then(|rebuilt| unlocked.map(|_| rebuilt));
+        if matches!(rebuilt, Ok(true)) {
+            session.mark("a table was rebuilt under LOCK TABLES");
+        }
+    }
     session.mark(if matches!(rebuilt, Ok(true)) { "a table was rebuilt" } else { "a rebuild failed" });
     rebuilt.map(drop)
 }

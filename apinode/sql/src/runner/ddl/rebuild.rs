@@ -253,7 +253,6 @@ impl RebuildHost for Host<'_> {
 
     fn unlock(&mut self) -> Pending<'_, Result<(), SqlError>> {
         Box::pin(async move {
-            self.runner.lock_copy(self.old.id, self.shadow).await?;
             if self.runner.transaction.is_open() { self.runner.commit().await } else { Err(lost_lock()) }
         })
     }
@@ -277,6 +276,10 @@ impl RebuildHost for Host<'_> {
     fn pause(&mut self, progress: Progress) -> Pending<'_, Result<(), SqlError>> {
         Box::pin(async move {
             self.adjust_lock(progress).await?;
+            // The shadow refuses locks once its table is closed.
+            if progress == Progress::Swapping {
+                self.runner.lock_copy(self.old.id, self.shadow).await?;
+            }
             // A real wait for the lock sets its own state.
             if progress != Progress::Locking {
                 self.runner.presence.set_state(progress.to_string());
