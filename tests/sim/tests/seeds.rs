@@ -72,7 +72,7 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::FollowClockJumps, 2),
     (Mutation::ReadNewIndex, 2),
     (Mutation::HideSealedEpochs, 2),
-    (Mutation::SkipFirstChanges, 3),
+    (Mutation::SkipFirstChanges, 2),
     (Mutation::WriteClosedTable, 3),
     (Mutation::SearchPastWriters, 2),
     (Mutation::KeepBatchesAtView, 11),
@@ -302,6 +302,7 @@ fn the_fixed_set_of_seeds_with_rebuilds() {
     let rare = [
         "a table was rebuilt",
         "a rebuild caught up with concurrent writes",
+        "a table was rebuilt under LOCK TABLES",
         "a rebuild failed",
         "a rebuild stopped with its table closed",
     ];

@@ -26,7 +26,10 @@ use std::{
 };
 
 pub(crate) use host::TOKENS;
-use twofold_apinode::{request::Answer, sql::exec::Pending};
+use twofold_apinode::{
+    request::{Answer, CatalogVersion},
+    sql::exec::Pending,
+};
 use twofold_datanode::mutation::Mutation;
 use twofold_proto::{hidden::is_hidden, random::Random, time::Duration};
 
@@ -105,6 +108,8 @@ struct Shared {
     has_innodb_profile: bool,
     /// The longest pause between two scripts.
     rest: Duration,
+    /// The first version of the catalog with all tables.
+    created: Cell<CatalogVersion>,
     is_ending: Cell<bool>,
     /// The number of system restarts.
     restarts: Cell<u64>,

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use twofold_apinode::sql::{
     error::{SqlError, codes},
-    runner::{self, Runner, Scheduler, Stop},
+    runner::{self, Cluster, Runner, Scheduler, Stop},
     session::OWN_DATABASE,
     value::Datum,
 };
@@ -193,11 +193,13 @@ impl Session {
         for text in definitions {
             self.run(&text).await.expect("the definition is valid");
         }
+        self.port.shared.created.set(self.port.tables().version());
     }
 
     /// Runs scripts until the work ends.
     pub(super) async fn serve(mut self, work: &dyn Work) {
         let shared = self.port.shared.clone();
+        self.port.wait_for(shared.created.get()).await;
         while !shared.is_ending.get() {
             if !shared.is_calm && self.random.one_in(200) {
                 let closes_at = self.port.now() + Duration::from_micros(self.random.below(10_000));
