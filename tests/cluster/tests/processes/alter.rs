@@ -87,3 +87,21 @@ fn concurrent_changes_of_a_table_all_take_effect() {
         assert_eq!(first.query("SELECT id FROM t").await, Err(1146));
     });
 }
+
+/// A system restart rolls rows back to the last durable epoch, and keeps the catalog.
+#[test]
+fn a_table_that_replaces_another_keeps_its_rows_in_a_system_restart() {
+    let cluster = Cluster::start(&[]);
+    crate::block_on(async {
+        let mut session = Session::open(&cluster, "api1").await;
+        session.done("CREATE TABLE t (id INT PRIMARY KEY)").await;
+        session.done("CREATE TABLE copy LIKE t").await;
+        session.done("INSERT INTO t VALUES (7)").await;
+        session.done("INSERT INTO copy SELECT * FROM t").await;
+        session.done("RENAME TABLE t TO old, copy TO t").await;
+        ["data1", "data2"].iter().for_each(|node| cluster.done(&["kill", node, "--host"]));
+        ["mgm1", "api1"].iter().for_each(|node| cluster.done(&["kill", node]));
+        cluster.done(&["start"]);
+        assert_eq!(Session::open(&cluster, "api1").await.done("SELECT id FROM t").await, "7");
+    });
+}

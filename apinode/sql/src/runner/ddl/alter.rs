@@ -233,6 +233,12 @@ impl Runner {
         for database in tables.iter().map(database).collect::<BTreeSet<_>>() {
             check_database(self.handle(), &database).await?;
         }
+        // A system restart rolls back rows but not the catalog, so a table that replaces another could lose rows that were durable there.
+        let replaces =
+            tables.iter().any(|change| tables.iter().any(|other| other.old.name == change.new.name));
+        if replaces && self.await_durability().await?.is_none() {
+            return Err(Error::new(ErrorCode::Timeout, "the renamed tables did not reach the disks").into());
+        }
         self.redefine(tables.to_vec(), views.to_vec()).await
     }
 

@@ -3,7 +3,7 @@
 //! A constraint is added to a table with rows in four steps: data nodes begin to enforce it, the transactions that wrote before
 //! then end, a query validates the existing rows, and the constraint is published once those rows are durable.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_cluster_client::{
     request::{Answer, Isolation, Operations, Options, Request},
@@ -105,8 +105,45 @@ impl Runner {
         mut table: Table,
         declarations: &[Declaration],
     ) -> Result<CatalogChange, SqlError> {
+        if let Some(change) = self.creation_among_neighbors(table.clone(), declarations) {
+            return Ok(change);
+        }
         let constraints = self.in_constraint_scope(|scope| scope.declare(&mut table, declarations))?;
         Ok(creation_with(table, constraints))
+    }
+
+    /// The same, looking only at the table's parents and children. Returns `None` if the constraints may be invalid; all tables then
+    /// decide which error comes first.
+    fn creation_among_neighbors(
+        &self,
+        mut table: Table,
+        declarations: &[Declaration],
+    ) -> Option<CatalogChange> {
+        let tables = self.handle().tables();
+        let parents = declarations.iter().filter_map(|declaration| match declaration {
+            Declaration::ForeignKey { key, .. } => Some(&key.parent),
+            Declaration::Check { .. } => None,
+        });
+        let children = tables.definitions().children_of(&table.name).map(|child| &child.name);
+        let names: BTreeSet<&String> = parents.chain(children).collect();
+        let neighbors: Vec<Arc<Schema>> = names
+            .into_iter()
+            .flat_map(|name| tables.table(name))
+            .filter(|it| !it.is_hidden())
+            .cloned()
+            .collect();
+        let scope = Scope { session: &self.session, tables: &neighbors };
+        let constraints = scope.declare(&mut table, declarations).ok()?;
+        let database = TableName::from_catalog(&table.name).database;
+        let is_taken = |name: &String| {
+            tables
+                .definitions()
+                .with_constraint(name)
+                .any(|other| TableName::from_catalog(&other.name).database == database)
+        };
+        let is_any_taken = constraints.checks.iter().any(|check| is_taken(&check.name))
+            || constraints.foreign_keys.iter().any(|key| is_taken(&key.name));
+        (!is_any_taken).then(|| creation_with(table, constraints))
     }
 
     /// The catalog changes that drop those of these tables that exist.
@@ -216,7 +253,7 @@ impl Runner {
             }
         }
         // A system restart undoes rows but not the catalog, so it could bring back a row that was corrected a moment ago.
-        if !self.await_durability(began).await? {
+        if self.await_durability().await?.is_none_or(|epoch| epoch.restart() != began.restart()) {
             return Err(SqlError::new(
                 codes::TEMPORARY,
                 "The validated rows did not reach the disks; try again",
@@ -246,13 +283,13 @@ impl Runner {
         }
     }
 
-    /// Waits until the committed rows are durable, and returns whether no system restart has come after this epoch.
-    async fn await_durability(&self, since: Epoch) -> Result<bool, SqlError> {
+    /// Waits until the committed rows are durable, and returns their epoch. `None` means that a system restart rolled it back.
+    pub(super) async fn await_durability(&self) -> Result<Option<Epoch>, SqlError> {
         let (_, epoch) = self.handle().open_snapshot(TableSet::EMPTY, true).await?;
         match self.handle().submit(Request::AwaitDurable(epoch)).await {
-            Answer::Status(Status::Decided(Outcome::Committed(_))) => Ok(epoch.restart() == since.restart()),
+            Answer::Status(Status::Decided(Outcome::Committed(_))) => Ok(Some(epoch)),
             Answer::Failed(failure) => Err(failure.into()),
-            _ => Ok(false),
+            _ => Ok(None),
         }
     }
 
