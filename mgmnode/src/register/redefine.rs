@@ -104,7 +104,6 @@ mod tests {
     };
 
     use super::*;
-    use twofold_proto::message::CatalogChange;
 
     fn register() -> Register {
         let mut register = Register { version: ClusterVersion::V8, ..Register::default() };

@@ -53,7 +53,6 @@ mod tests {
 
     use super::*;
     use crate::{register::CATALOG_BYTES_MAX, testing::table};
-    use twofold_proto::message::CatalogChange;
 
     fn view(name: &str, bytes: usize) -> SqlView {
         SqlView { name: name.into(), query: "x".repeat(bytes), ..SqlView::default() }

@@ -54,7 +54,7 @@ impl dyn Tables + '_ {
     }
 
     /// All tables that are not hidden, by ascending name.
-    pub(super) fn schemas(&self) -> Iter<'_, Arc<Schema>> {
+    pub fn schemas(&self) -> Iter<'_, Arc<Schema>> {
         self.schemas_with_prefix("")
     }
 
@@ -81,7 +81,7 @@ impl dyn Tables + '_ {
     }
 
     /// The triggers of the table with this name, in the order in which they fire.
-    pub(super) fn triggers(&self, table: &str) -> &[Arc<StoredProgram>] {
+    pub fn triggers(&self, table: &str) -> &[Arc<StoredProgram>] {
         self.definitions().triggers(table)
     }
 

@@ -142,7 +142,7 @@ impl Port {
         let version =
             CatalogVersion { begun: client.view().number.begun(), number: client.catalog().version };
         if version > self.tables.borrow().version() {
-            self.tables.replace_with(|known| Rc::new(known.updated(version, client.catalog().clone())));
+            self.tables.replace_with(|known| Rc::new(known.updated(version, client.catalog())));
             self.catalog_waiters.take().into_iter().for_each(Waker::wake);
         }
     }
@@ -447,6 +447,10 @@ impl Node for Port {
     }
 
     fn processes(&self, _: &Identity, _: bool) -> Vec<Vec<Datum>> {
+        unreachable!("the workloads read no system tables")
+    }
+
+    fn memory_rows(&self, _: twofold_proto::ids::NodeId, _: &Identity) -> Vec<Vec<Datum>> {
         unreachable!("the workloads read no system tables")
     }
 

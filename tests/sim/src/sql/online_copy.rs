@@ -147,7 +147,7 @@ async fn copy_chunk(text: &str, session: &mut Session) -> Outcome {
     session.run(text).await.map(drop)
 }
 
-/// Waits until all commits so far are on disk. A system restart would otherwise keep the RENAME and undo the last chunks.
+/// Waits until all commits so far are on disk. RENAME waits too, but cannot tell whether a system restart undid chunks before it.
 async fn await_durability(session: &Session) -> Outcome {
     let (port, handle) = (&session.port, session.port.new_handle());
     let open = port.ask(Request::OpenSnapshot { handle, tables: TableSet::EMPTY, is_exact: true });

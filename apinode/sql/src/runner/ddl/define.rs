@@ -161,13 +161,18 @@ pub(crate) fn databases_of_tables(handle: &Handle) -> BTreeSet<String> {
     names.map(|name| TableName::from_catalog(name).database).chain(of_programs).collect()
 }
 
+/// Whether a database other than the default one is among [`databases_of_tables`].
+fn has_objects(handle: &Handle, database: &str) -> bool {
+    let (tables, prefix) = (handle.tables(), format!("{database}."));
+    !database.contains('.')
+        && (tables.schemas_with_prefix(&prefix).next().is_some()
+            || tables.views().any(|view| view.name.starts_with(&prefix)))
+        || tables.programs().any(|program| program.database == database)
+}
+
 /// Whether there is such a database: it was created, or there are tables in it.
 pub(crate) async fn database_exists(handle: &Handle, name: &str) -> Result<bool, SqlError> {
-    if is_own(name)
-        || name == SYSTEM_DATABASE
-        || name == INFORMATION
-        || databases_of_tables(handle).contains(name)
-    {
+    if is_own(name) || name == SYSTEM_DATABASE || name == INFORMATION || has_objects(handle, name) {
         return Ok(true);
     }
     // Without the table of databases none was created.

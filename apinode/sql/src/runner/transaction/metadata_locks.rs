@@ -6,7 +6,6 @@ use twofold_cluster_client::request::{End, Failure, Locking, Operations};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    hidden::is_hidden,
     ids::TableId,
     message::WhenLocked,
     metadata_lock::{Binding, MetadataRequest},
@@ -248,7 +247,7 @@ impl Runner {
             _ => changed.iter().any(|name| name.catalog() == table.name),
         };
         // No other session can use a hidden table.
-        let tables = origin.tables.iter().filter(|schema| !is_hidden(&schema.name));
+        let tables = origin.tables.iter().filter(|schema| !schema.is_hidden());
         let is_new = |table| !self.transaction.open.as_ref().is_some_and(|open| open.held().contains(&table));
         let tables = tables.filter(|schema| is_new(schema.id));
         let held =
