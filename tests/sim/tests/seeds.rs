@@ -74,6 +74,7 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::HideSealedEpochs, 2),
     (Mutation::SkipFirstChanges, 2),
     (Mutation::WriteClosedTable, 3),
+    (Mutation::SwapBeforeDurable, 9),
     (Mutation::SearchPastWriters, 2),
     (Mutation::KeepBatchesAtView, 11),
     (Mutation::StreamCopiedEpochs, 2),
