@@ -15,14 +15,13 @@ import struct
 import sys
 import urllib.request
 
+import grpc
 import pymysql
 import suite
 import twofold_pb2 as tf
 import twofold_pb2_grpc
 from pymysql.constants import COMMAND
 from redis_connection import PATIENCE, Connection, encode, sql, until, user
-
-import grpc
 
 MIB = 1 << 20
 VALUE = "x" * 1_000_000
