@@ -10,8 +10,8 @@ use std::{
 
 use serde_json::Value;
 use twofold_cluster_tests::{Cluster, binary, eventually, run};
-use twofold_proto::format::ClusterVersion;
-use twofold_storage::disk::manifest::Manifest;
+use twofold_proto::{catalog::Definitions, format::ClusterVersion};
+use twofold_storage::disk::{catalog_log::Base, manifest::Manifest};
 
 use crate::{
     backup_commands::{Backups, ONE_NODE},
@@ -301,6 +301,25 @@ fn the_profile_of_cluster_version_14_is_kept() {
     let query = "SELECT @@sql_profile AS profile, @@transaction_isolation AS level, d FROM twofold.docs";
     assert_eq!(sql(&cluster, query), "profile\tlevel\td\ninnodb\tREPEATABLE-READ\t[1, 2.5]\n");
     check(&cluster, "version-14");
+}
+
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_catalog_log_of_cluster_version_15_is_kept() {
+    let cluster = open("version-15");
+    assert_eq!(versions(&cluster), [15, NEWEST]);
+    assert_eq!(sql(&cluster, "SELECT id FROM twofold.appended"), "id\n15\n");
+    check(&cluster, "version-15");
+
+    // Only a rebuild of the metadata store depends on the data nodes' catalogs, so this reads them directly.
+    let stored = tempfile::tempdir().unwrap();
+    let archive = fixture("version-15", "data.tar.gz");
+    assert!(run(Command::new("tar").arg("-xzf").arg(archive).current_dir(stored.path())).status.success());
+    let read = |name: &str| fs::read(stored.path().join("data1").join(name)).unwrap();
+    let mut catalog = Definitions::from(&Manifest::decode(&read("manifest")).unwrap().catalog);
+    assert!(catalog.table("appended").is_none());
+    Base::of(&read("manifest")).replay(&read("catalog-log"), &mut catalog).unwrap();
+    assert!(catalog.table("appended").is_some());
 }
 
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
