@@ -101,6 +101,10 @@ impl Worker {
     /// For the simulator: panics unless the worker has the schemas that loading the whole catalog would give it.
     #[cfg(feature = "mutations")]
     fn check_schemas(&self, catalog: &Definitions) {
+        // The servers of a test build have this feature too, and their catalogs can be large.
+        if self.cx.tables.plans.len() > 200 {
+            return;
+        }
         let whole = Definitions::from(&catalog.to_catalog());
         let expected: Vec<Schema> =
             whole.tables().flat_map(|table| whole.stored_schemas(table)).flatten().collect();
