@@ -191,11 +191,11 @@ fn damaged_redo_is_named_and_made_good_by_the_buddy() {
 #[ignore = "needs permission to mount a file system"]
 fn a_full_disk_stops_nobody() {
     let cluster = Cluster::prepare();
-    let _small = Small::mount(&cluster, "data1", 80).expect("cannot mount a tmpfs");
+    let _small = Small::mount(&cluster, "data1", 160).expect("cannot mount a tmpfs");
     let output = cluster.try_start(&[]);
     assert!(output.status.success(), "{}", text(&output));
     let mut journal = Journal::with_load(&cluster, "full", Load { seconds: 20, ..Load::default() });
-    fs::write(cluster.file("data1").join("fill"), vec![1; 70 << 20]).unwrap_err();
+    fs::write(cluster.file("data1").join("fill"), vec![1; 150 << 20]).unwrap_err();
     // Its redo needs the next segment before long.
     let load = ["table", "create", "big", "id:int32", "value:text:30000", "--key", "id"];
     assert!(cluster.twofold(&load).status.success());
