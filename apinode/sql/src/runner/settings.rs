@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twofold_cluster_client::request::{Answer, Request};
-use twofold_proto::{format::ClusterVersion, sql_profile::SqlSettings, time::Time};
+use twofold_proto::{sql_profile::SqlSettings, time::Time};
 
 use super::run::Runner;
 use crate::session::{ClusterSettings, ReplicationRole};
@@ -41,12 +41,7 @@ impl Runner {
                 idle_transaction: Duration::from_millis(inspected.config.idle_transaction_ms.into()),
                 snapshot_repeatable_read: inspected.config.snapshot_repeatable_read,
             };
-            let mut replication = self.session.replication;
-            if self.handle().cluster_version() >= ClusterVersion::V10
-                && let Answer::Schema(catalog) = self.handle().submit(Request::Schema).await
-            {
-                replication = ReplicationRole::of(&catalog.replication);
-            }
+            let replication = ReplicationRole::of(&self.handle().tables().definitions().replication);
             self.thread.settings.set(Some((now, settings, replication)));
         }
     }
