@@ -289,13 +289,10 @@ impl Scope<'_> {
             neighbors.map(|other| &other.constraints().declared).chain([constraints]).collect();
         let keys = all.iter().flat_map(|constraints| &constraints.foreign_keys).map(|key| &key.name);
         if let Some(name) = first_duplicate(keys, constraints.foreign_keys.len()) {
-            let text = format!("Duplicate foreign key constraint name '{name}'");
-            return Err(SqlError::new(codes::DUPLICATE_FOREIGN_KEY, text));
+            return Err(name_taken(false, name));
         }
         let checks = all.iter().flat_map(|constraints| &constraints.checks).map(|check| &check.name);
-        first_duplicate(checks, constraints.checks.len()).map_or(Ok(()), |name| {
-            Err(SqlError::new(codes::DUPLICATE_CHECK, format!("Duplicate check constraint name '{name}'.")))
-        })
+        first_duplicate(checks, constraints.checks.len()).map_or(Ok(()), |name| Err(name_taken(true, name)))
     }
 
     fn check(
@@ -397,6 +394,17 @@ fn first_duplicate<'n>(names: impl Iterator<Item = &'n String> + Clone, own: usi
         .enumerate()
         .find(|(at, name)| !seen.insert(name.to_lowercase()) && *at >= others)
         .map(|(_, name)| name)
+}
+
+/// The error for a second CHECK constraint or foreign key of this name in a database.
+pub(crate) fn name_taken(is_check: bool, name: &str) -> SqlError {
+    match is_check {
+        true => SqlError::new(codes::DUPLICATE_CHECK, format!("Duplicate check constraint name '{name}'.")),
+        false => SqlError::new(
+            codes::DUPLICATE_FOREIGN_KEY,
+            format!("Duplicate foreign key constraint name '{name}'"),
+        ),
+    }
 }
 
 fn names_at(table: &Table, columns: &[u16]) -> Vec<String> {

@@ -244,6 +244,7 @@ impl Runner {
 
     async fn redefine(&self, tables: Vec<Redefinition>, views: Vec<ViewRename>) -> Result<(), SqlError> {
         tables.iter().try_for_each(|change| self.check_trigger_move(&change.old.name, &change.new.name))?;
+        self.check_renamed_constraints(&tables)?;
         let names = tables.iter().map(|change| &change.new.name).chain(views.iter().map(|view| &view.name));
         let names: Vec<String> = names.cloned().collect();
         changed(self.handle(), CatalogChange::Redefine { tables, views }).await.map_err(|error| {

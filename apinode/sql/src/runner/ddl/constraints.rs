@@ -15,6 +15,7 @@ use twofold_proto::{
     ids::{Epoch, TableSet},
     message::{CatalogChange, Outcome, Status, WhenLocked},
     operation::Operation,
+    redefine::Redefinition,
     schema::{Index, Schema, Table},
 };
 
@@ -28,6 +29,12 @@ use crate::{
     parse::text::quoted,
     runner::{Severity, Stop, handle::Handle, run::Runner, table_locks::is_stale, user_locks::OwnerLease},
 };
+
+/// The name of each constraint, and whether it is a CHECK.
+fn constraint_names(constraints: &Constraints) -> impl Iterator<Item = (bool, &str)> {
+    let keys = constraints.foreign_keys.iter().map(|key| (false, key.name.as_str()));
+    keys.chain(constraints.checks.iter().map(|check| (true, check.name.as_str())))
+}
 
 /// How often the wait for earlier writers starts again after it has lost a deadlock or a node.
 const DRAIN_ATTEMPTS: u32 = 10;
@@ -144,6 +151,33 @@ impl Runner {
         let is_any_taken = constraints.checks.iter().any(|check| is_taken(&check.name))
             || constraints.foreign_keys.iter().any(|key| is_taken(&key.name));
         (!is_any_taken).then(|| creation_with(table, constraints))
+    }
+
+    /// Refuses renames that would give two constraints of one kind in a database the same name.
+    pub(super) fn check_renamed_constraints(&self, changes: &[Redefinition]) -> Result<(), SqlError> {
+        let tables = self.handle().tables();
+        let catalog = tables.definitions();
+        let database = |name: &str| TableName::from_catalog(name).database;
+        let mut claimed = BTreeSet::new();
+        for Redefinition { old, new, constraints } in changes.iter().filter(|it| it.old.name != it.new.name) {
+            let Some(stored) = catalog.table_by_id(old.id) else { continue };
+            let mut renamed = constraints.as_ref().map_or(&stored.constraints, |it| &it.new).clone();
+            renamed.rename_table(&old.name, &new.name);
+            for (is_check, name) in constraint_names(&renamed) {
+                let folded = name.to_lowercase();
+                let is_taken = catalog.with_constraint(name).any(|other| {
+                    changes.iter().all(|change| change.old.id != other.id)
+                        && !other.attributes.purpose.is_hidden()
+                        && database(&other.name) == database(&new.name)
+                        && constraint_names(&other.constraints)
+                            .any(|(kind, name)| kind == is_check && name.to_lowercase() == folded)
+                });
+                if is_taken || !claimed.insert((database(&new.name), is_check, folded)) {
+                    return Err(constraint::name_taken(is_check, name));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The catalog changes that drop those of these tables that exist.

@@ -12,6 +12,7 @@ use twofold_proto::{
     message::{Report, Subject, Swap},
     metadata_lock::{Barred, MetadataRequest},
     operation::LockMode,
+    redefine::Redefinition,
     schema::{Schema, Table},
 };
 
@@ -58,6 +59,11 @@ impl Runner {
             return Err(version.unsupported("rebuilding a table", ClusterVersion::V8).into());
         }
         self.check_trigger_move(&rebuild.old.name, &rebuild.new.name)?;
+        let rename = Redefinition::rename(rebuild.old.table(), rebuild.new.name.clone());
+        self.check_renamed_constraints(&[Redefinition {
+            constraints: Some(rebuild.revision.clone()),
+            ..rename
+        }])?;
         if rebuild.old.is_on_disk() && !rebuild.new.is_on_disk() {
             self.check_memory(&rebuild).await?;
         }
