@@ -197,11 +197,10 @@ fn a_full_disk_stops_nobody() {
     let mut journal = Journal::with_load(&cluster, "full", Load { seconds: 20, ..Load::default() });
     fs::write(cluster.file("data1").join("fill"), vec![1; 150 << 20]).unwrap_err();
     // Its redo needs the next segment before long.
-    let load = ["table", "create", "big", "id:int32", "value:text:30000", "--key", "id"];
-    assert!(cluster.twofold(&load).status.success());
-    let value = "x".repeat(29_000);
-    let is_noticed = (0..3000).any(|id| {
-        cluster.twofold(&["set", "big", &format!("id={id}"), &format!("value={value}")]);
+    let sql = |statement: &str| cluster.twofold(&["sql", "-e", statement]);
+    assert!(sql("CREATE TABLE twofold.big (id INT PRIMARY KEY, value MEDIUMBLOB)").status.success());
+    let is_noticed = (0..60).any(|id| {
+        sql(&format!("INSERT INTO twofold.big VALUES ({id}, REPEAT('x', 1000000))"));
         let log = fs::read_to_string(cluster.file("data1.log")).unwrap_or_default();
         log.contains("No space left on device")
     });
