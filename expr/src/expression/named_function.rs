@@ -1,4 +1,4 @@
-//! Built-in functions that an expression calls by name, because the released enum [`Function`] cannot grow.
+//! Built-in functions that an expression calls by name, because the released enum `Function` cannot grow.
 //!
 //! Such a call has the form of a [stored one](super::stored_call) without a database. Only API nodes evaluate it.
 
