@@ -77,6 +77,8 @@ pub struct Faults {
     pub lost_at: Option<Time>,
     /// How often that was.
     pub losses: u64,
+    /// Whether a node that was asked to stop became the last of its group, because a fault cut its buddy off.
+    pub stopped_the_last: bool,
     /// The cluster was asked to end as a whole, in order, and is not back.
     pub stopped: bool,
 }
@@ -131,6 +133,7 @@ impl Faults {
             last: None,
             lost_at: None,
             losses: 0,
+            stopped_the_last: false,
             stopped: false,
         }
     }
@@ -816,6 +819,18 @@ impl Faults {
             // With their hosts, so that nothing is on its way that they have told.
             world.places(Kind::Management).into_iter().for_each(|place| world.kill(place, true));
             world.lose_register();
+        }
+    }
+
+    /// Without a management leader, a stop can outlast the peace of the node's buddies.
+    pub fn watch_stops(&mut self, world: &World) {
+        for process in world.processes().iter().filter(|process| process.stopping) {
+            let Some(view) = process.node_machine().map(|node| node.view()) else { continue };
+            let buddies = || view.buddies(world.config(), process.node);
+            let is_unwell = |node| self.unwell.get(&Faults::place_of(world, node)) > Some(&world.now());
+            self.stopped_the_last |= view.is_up(process.node)
+                && !buddies().any(|node| view.is_up(node))
+                && buddies().any(is_unwell);
         }
     }
 

@@ -351,6 +351,7 @@ impl Run<'_> {
         self.faults.watch(&mut self.world);
         // Only a step can change a node's view.
         if self.world.trace.steps != steps {
+            self.faults.watch_stops(&self.world);
             self.note_restart();
         }
         if !outputs.is_empty() {
@@ -749,7 +750,7 @@ impl Run<'_> {
         self.world.heal();
         self.until("everything heals", PATIENCE, |run| run.is_settled());
         assert!(
-            self.restart == 1 || self.faults.losses > 0,
+            self.restart == 1 || self.faults.losses > 0 || self.faults.stopped_the_last,
             "the cluster restarted though no node group was killed"
         );
     }

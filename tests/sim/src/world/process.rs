@@ -86,7 +86,7 @@ pub struct Process {
     /// It has asked to end.
     pub(super) exit: Option<bool>,
     /// What it was asked to end for.
-    stopping: bool,
+    pub(crate) stopping: bool,
     dying: bool,
     armed: Option<Armed>,
     pause_in_turn: Option<Duration>,
