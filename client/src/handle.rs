@@ -19,6 +19,7 @@ use tokio::{
     },
 };
 use twofold_cluster_client::request::{Answer, Failure, Operations, Options, Request, Results, Scope};
+pub use twofold_cluster_client::tables::{TOKEN_KEY_TABLE, Tables};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -28,7 +29,7 @@ use twofold_proto::{
 use twofold_runtime::{clock::Clock, panics};
 
 pub use crate::held::{HandedOut, Held, Holder};
-pub use crate::tables::{SharedTables, Tables};
+pub use crate::tables::SharedTables;
 use crate::{
     admission::{self, Admission, Places},
     clock::SharedClock,
@@ -36,9 +37,6 @@ use crate::{
 
 /// Requests that wait for the client's thread to take them; past these their senders wait.
 const WAITING_MAX: usize = 1024;
-
-/// The catalog entry that holds the key for signing transaction tokens. [`Tables`] hides it from all frontends.
-pub const TOKEN_KEY_TABLE: &str = "mysql.token_key";
 
 /// What frontends hand to a thread's client.
 #[derive(Debug)]

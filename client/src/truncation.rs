@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
-use twofold_cluster_client::request::{Failure, Operations, Options, Results};
+use twofold_cluster_client::{
+    request::{Failure, Operations, Options, Results},
+    tables::table_replaced,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
     operation::OperationRef,
-    redefine::keeps_values,
     schema::Schema,
     wire::Reader,
 };
@@ -23,38 +25,6 @@ use crate::{
 
 /// How often one request follows a truncation before it fails with [`ErrorCode::StaleSchema`].
 const ATTEMPTS: usize = 32;
-
-impl Tables {
-    /// The present table, if `old` has been truncated. A table that was dropped and created again is no successor.
-    pub fn successor(&self, old: &Schema) -> Option<&Arc<Schema>> {
-        let present = self.table(&old.name).ok()?;
-        // IDs ascend. If the table got its name by a rename, an ID in this range can be that of an earlier table with the
-        // name, whose operations may not fit.
-        let first = self.definitions().table_by_id(present.id)?.first_id?;
-        let fits = || {
-            (&old.primary_key, &old.distribution_key) == (&present.primary_key, &present.distribution_key)
-                && old.columns.len() <= present.columns.len()
-                && old.columns.iter().zip(&present.columns).all(|(old, new)| keeps_values(old, new))
-        };
-        ((first..present.id).contains(&old.id) && fits()).then_some(present)
-    }
-
-    /// Makes a data node's refusal of an old table ID a temporary error, unless one of the tables that the request
-    /// `used` is known to have been dropped.
-    pub fn explain<'s>(&self, failure: Failure, used: impl IntoIterator<Item = &'s Arc<Schema>>) -> Failure {
-        let exists = |old: &Arc<Schema>| {
-            self.successor(old).is_some() || self.table(&old.name).is_ok_and(|present| present.id == old.id)
-        };
-        if failure.error.code != ErrorCode::NoSuchTable || !used.into_iter().all(exists) {
-            return failure;
-        }
-        Failure { error: replaced(), ..failure }
-    }
-}
-
-fn replaced() -> Error {
-    Error::new(ErrorCode::StaleSchema, "a table was truncated or dropped during the request")
-}
 
 /// Whether a truncation may have caused this failure. Nothing was applied then.
 pub(crate) fn is_stale(failure: &Failure) -> bool {
@@ -69,7 +39,9 @@ fn parse(operations: &Operations) -> impl Iterator<Item = OperationRef<'_>> {
 
 /// Addresses operations to the successors of truncated tables. Returns whether that changed any.
 pub(crate) fn redirect(operations: &mut Operations, shapes: &[Shape], tables: &Tables) -> bool {
-    if shapes.iter().all(|shape| tables.successor(&shape.schema).is_none()) {
+    // Operations on one table usually follow each other.
+    let mut runs = shapes.chunk_by(|a, b| a.schema.id == b.schema.id);
+    if runs.all(|run| tables.successor(&run[0].schema).is_none()) {
         return false;
     }
     let mut bytes = Vec::with_capacity(operations.bytes.len());
@@ -125,7 +97,7 @@ impl Handle {
                 break;
             }
             let (repeated, _held) = match attempt {
-                ATTEMPTS => (Results::failed(positions.len(), &replaced().into()), None),
+                ATTEMPTS => (Results::failed(positions.len(), &table_replaced().into()), None),
                 _ => self.execute(again, options).await,
             };
             results = merged(&results, &positions, &repeated);

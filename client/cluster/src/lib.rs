@@ -4,3 +4,5 @@ pub mod client;
 pub mod query;
 pub mod request;
 pub mod scan;
+#[doc(hidden)]
+pub mod tables;

@@ -139,13 +139,11 @@ impl Server {
     /// What sessions of one thread share.
     pub(crate) fn thread(self: Arc<Server>, handle: Handle) -> Rc<Thread> {
         tokio::task::spawn_local(self.auth.clone().poll_accounts(handle.clone()));
-        let tables = host::LatestTables::new(&handle);
-        let sessions =
-            runner::Thread::new(host::new(self.clone(), handle.clone(), tables.clone()), self.node.clone());
+        let sessions = runner::Thread::new(host::new(self.clone(), handle.clone()), self.node.clone());
         if !self.is_sweeping.swap(true, Ordering::Relaxed) {
             tokio::task::spawn_local(sessions.clone().sweeper());
         }
-        Rc::new(Thread { digests: self.digests.add_table(), server: self, handle, tables, sessions })
+        Rc::new(Thread { digests: self.digests.add_table(), server: self, handle, sessions })
     }
 
     /// What all connections together have counted.
@@ -172,7 +170,6 @@ impl HasAuthenticator for Server {
 pub(crate) struct Thread {
     pub(crate) server: Arc<Server>,
     pub(crate) handle: Handle,
-    tables: host::LatestTables,
     sessions: Rc<runner::Thread>,
     digests: Arc<Mutex<DigestTable>>,
 }
@@ -181,7 +178,7 @@ impl Thread {
     /// Charges a session's statements and their results to a user's share.
     pub(crate) fn charge(&self, runner: &mut Runner, share: Rc<crate::auth::limits::Share>) {
         let handle = self.handle.charged_to(share.account().clone());
-        runner.charge_to(share, host::new(self.server.clone(), handle, self.tables.clone()));
+        runner.charge_to(share, host::new(self.server.clone(), handle));
     }
 
     /// A new session of this connection.

@@ -3,7 +3,7 @@
 mod convert;
 mod rows;
 
-use std::{fmt, rc::Rc};
+use std::{fmt, rc::Rc, time::Duration};
 
 use twofold_cluster_client::{
     request::{Answer, Failure, Operations, Options, Request},
@@ -38,6 +38,8 @@ const WRITE_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 const READ_ROWS: usize = 256;
 /// Catch-up passes without the lock. If writers are faster than the copy, they then wait for the rest.
 const PASSES_MAX: u32 = 8;
+/// How long writes to the shadow are tried. Giving up costs the whole copy.
+const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A snapshot and its epoch.
 pub type DatedSnapshot = (Rc<dyn Snapshot>, Epoch);
@@ -292,8 +294,8 @@ impl Copier<'_> {
         if writes.is_empty() {
             return Ok(());
         }
-        let request =
-            Request::Independent { operations: Operations::encode(&writes), options: Options::default() };
+        let options = Options { deadline: Some(WRITE_DEADLINE), ..Options::default() };
+        let request = Request::Independent { operations: Operations::encode(&writes), options };
         let results = match self.host.submit(request).await {
             Answer::Operations(results) => results,
             other => return Err(unexpected(other).into()),

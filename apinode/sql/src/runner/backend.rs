@@ -109,7 +109,7 @@ impl Runner {
 
 impl Backend for Runner {
     fn cluster(&self) -> ClusterState {
-        let partitions = self.handle().tables().partitions();
+        let partitions = self.handle().tables().partitions;
         ClusterState {
             partitions,
             has_query_scans: self.handle().has_query_scans(),

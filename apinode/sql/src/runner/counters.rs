@@ -73,7 +73,7 @@ impl CounterHost for Handle {
     }
 
     fn key(&self, table: TableId) -> CounterKey {
-        (self.tables().version().begun, table)
+        (self.tables().version.begun, table)
     }
 
     fn with_cache<R>(&self, key: CounterKey, change: impl FnOnce(&mut IdCache) -> R) -> R {

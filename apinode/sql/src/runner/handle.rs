@@ -5,6 +5,7 @@ use std::{
     ops::Deref,
     pin::{Pin, pin},
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -13,10 +14,12 @@ use twofold_cluster_client::{
     client::DEFAULT_DEADLINE,
     query::Query,
     request::{Answer, Durability, Failure, Operations, Options, Request, Results, Scope},
+    tables::Awaited,
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TableSet},
+    schema::Schema,
     time::Time,
 };
 
@@ -78,6 +81,17 @@ impl Deref for Handle {
 }
 
 impl Handle {
+    /// Waits for a schema change to take effect, and returns the table's definition then.
+    pub(super) async fn wait_until(&self, table: &Schema, change: Awaited<'_>) -> Result<Arc<Schema>, Error> {
+        loop {
+            let tables = self.tables();
+            if let Some(newest) = tables.completed(table, change)? {
+                return Ok(newest.clone());
+            }
+            self.wait_for(tables.version.next()).await;
+        }
+    }
+
     pub fn new(host: Rc<dyn Host>) -> Handle {
         Handle { host, scope: None, snapshot: None }
     }

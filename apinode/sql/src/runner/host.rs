@@ -87,7 +87,7 @@ pub trait Cluster {
     fn cluster_time(&self) -> ClusterTime;
 
     /// The newest tables. Each statement calls this several times.
-    fn tables(&self) -> Rc<dyn Tables>;
+    fn tables(&self) -> Arc<Tables>;
 
     /// Waits until [`Cluster::tables`] has this version or a newer one.
     fn wait_for(&self, version: CatalogVersion) -> Pending<'_, ()>;

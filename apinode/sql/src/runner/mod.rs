@@ -35,7 +35,6 @@ mod show;
 mod standby;
 mod statement;
 mod table_locks;
-mod tables;
 mod tasks;
 mod thread;
 mod time_limit;
@@ -44,6 +43,7 @@ mod user_locks;
 
 use std::io;
 
+pub use twofold_cluster_client::tables::Tables;
 use twofold_proto::{error::Error, failure::Failure};
 
 pub use self::{
@@ -57,7 +57,6 @@ pub use self::{
     run::{Outcome, Runner},
     show::{is_like, sizes::Sizes},
     statement::{Source, shares},
-    tables::{Iter, Tables},
     thread::{NodeSettings, Thread},
 };
 use crate::error::SqlError;

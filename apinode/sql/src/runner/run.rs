@@ -203,7 +203,7 @@ impl Runner {
 
     /// The catalog's version.
     pub fn version(&self) -> CatalogVersion {
-        self.handle().tables().version()
+        self.handle().tables().version
     }
 
     /// Binds a statement for these values of its placeholders. If it can be reused, also returns the types that it needs.

@@ -257,11 +257,11 @@ impl Runner {
     async fn lock_chosen(
         &mut self,
         mut wait: TableWait,
-        choose: impl Fn(&dyn Tables) -> Vec<TableLock>,
+        choose: impl Fn(&Tables) -> Vec<TableLock>,
     ) -> Result<(), SqlError> {
         loop {
             let catalog = self.handle().tables();
-            match self.lock_in(&*catalog, &choose(&*catalog), &mut wait).await {
+            match self.lock_in(&catalog, &choose(&catalog), &mut wait).await {
                 Err(error) if was_overtaken(&error) => self.presence.check()?,
                 result => return result,
             }
@@ -271,7 +271,7 @@ impl Runner {
     /// Locks tables in the order of their IDs.
     async fn lock_in(
         &mut self,
-        catalog: &dyn Tables,
+        catalog: &Tables,
         wanted: &[TableLock],
         wait: &mut TableWait,
     ) -> Result<(), SqlError> {
@@ -287,7 +287,7 @@ impl Runner {
         // A shared range lock does not conflict with a WRITE lock. A READ lock waits for those by briefly taking one itself.
         let read = tables.values().filter(|(_, lock)| !lock.is_write);
         let read: Vec<_> = read.map(|(schema, _)| (&***schema, LockMode::Exclusive)).collect();
-        let bound = catalog.version().number;
+        let bound = catalog.version.number;
         self.take_locks(&read, Gates::of(Barred::Writers, bound), wait)
             .await?
             .end(self.handle(), End::Rollback)
@@ -298,7 +298,7 @@ impl Runner {
         let renewal = self.session.cluster.map_or(RENEWAL_MAX, |cluster| cluster.idle_transaction / 4);
         self.table_locks = Some(TableLocks {
             tables: tables.into_iter().map(|(id, (_, lock))| (id, lock)).collect(),
-            version: catalog.version(),
+            version: catalog.version,
             holder: Some(Holder::new(open, self.handle().clone(), renewal.min(RENEWAL_MAX))),
         });
         Ok(())
@@ -467,9 +467,9 @@ impl Runner {
         let is_current = |(id, lock): (&TableId, &TableLock)| {
             catalog.table(&lock.name.catalog()).is_ok_and(|schema| schema.id == *id)
         };
-        let are_current = catalog.version() == locks.version || locks.tables.iter().all(is_current);
+        let are_current = catalog.version == locks.version || locks.tables.iter().all(is_current);
         if are_current {
-            locks.version = catalog.version();
+            locks.version = catalog.version;
         }
         are_current
     }

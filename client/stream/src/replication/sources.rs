@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+pub use twofold_cluster_client::tables::SOURCES_TABLE;
 use twofold_proto::{
     error::{Error, ErrorCode},
     operation::OperationKind,
@@ -12,8 +13,6 @@ use twofold_proto::{
 use super::link::{NAME_MAX, commit_durably};
 use crate::{Host, rows};
 
-/// Has a row for each link.
-pub const SOURCES_TABLE: &str = "mysql.replication_sources";
 /// The bytes of a link's settings, certificates included.
 pub const SETTINGS_MAX: usize = 512 << 10;
 

@@ -35,15 +35,16 @@ use twofold_proto::{
     error::Error,
     format::ClusterVersion,
     ids::{Epoch, NodeId, TableId},
+    message::Catalog,
     message::{CatalogChange, Outcome, Status, TransactionState},
     random::Random,
+    sql_profile::{SqlProfile, SqlSettings},
     time::{ClusterTime, Duration, Time},
 };
 
 use super::{
     Shared,
     scans::{PlainScan, QueryScan},
-    tables::KnownTables,
 };
 use crate::world::{World, process::Process};
 
@@ -85,7 +86,7 @@ pub struct Port {
     wall_clock: Cell<i64>,
     cluster_time: Cell<ClusterTime>,
     version: Cell<ClusterVersion>,
-    tables: RefCell<Rc<KnownTables>>,
+    tables: RefCell<Arc<Tables>>,
     catalog_waiters: RefCell<Vec<Waker>>,
     commands: RefCell<Vec<Command>>,
     /// By token.
@@ -117,7 +118,9 @@ impl Port {
             wall_clock: Cell::default(),
             cluster_time: Cell::default(),
             version: Cell::default(),
-            tables: RefCell::new(Rc::new(KnownTables::empty(partitions, shared.has_innodb_profile))),
+            tables: RefCell::new(Arc::new(
+                Tables::new(0, &Catalog::default(), partitions).expect("it is empty"),
+            )),
             catalog_waiters: RefCell::default(),
             commands: RefCell::default(),
             in_flight: RefCell::default(),
@@ -141,8 +144,16 @@ impl Port {
         self.version.set(client.cluster_version());
         let version =
             CatalogVersion { begun: client.view().number.begun(), number: client.catalog().version };
-        if version > self.tables.borrow().version() {
-            self.tables.replace_with(|known| Rc::new(known.updated(version, client.catalog())));
+        if version > self.tables.borrow().version {
+            let mut settings = SqlSettings::default();
+            if self.shared.has_innodb_profile {
+                // MySQL's lock timeouts would outlast a run.
+                (settings.profile, settings.has_lock_wait_timeout) = (SqlProfile::Innodb, true);
+            }
+            self.tables.replace_with(|known| {
+                let (old, new) = (known.definitions(), known.definitions().replaced_by(client.catalog()));
+                Arc::new(known.updated_under(settings, version.begun, old, &new).expect("it is valid"))
+            });
             self.catalog_waiters.take().into_iter().for_each(Waker::wake);
         }
     }
@@ -305,13 +316,13 @@ impl Cluster for Port {
         self.cluster_time.get()
     }
 
-    fn tables(&self) -> Rc<dyn Tables> {
+    fn tables(&self) -> Arc<Tables> {
         self.tables.borrow().clone()
     }
 
     fn wait_for(&self, version: CatalogVersion) -> Pending<'_, ()> {
         Box::pin(poll_fn(move |task| {
-            if self.tables.borrow().version() >= version {
+            if self.tables.borrow().version >= version {
                 return Poll::Ready(());
             }
             self.catalog_waiters.borrow_mut().push(task.waker().clone());

@@ -15,7 +15,6 @@ mod reports;
 mod scans;
 mod schedules;
 mod session;
-mod tables;
 mod transfers;
 mod writes;
 

@@ -31,7 +31,7 @@ pub struct PlainScan {
 impl PlainScan {
     pub fn new(port: Rc<Port>, scan: IndexScan, snapshot: Option<Rc<Name>>) -> PlainScan {
         let cursors = match &scan.ranges {
-            None => [Cursor::rows(0..port.tables().partitions())].into(),
+            None => [Cursor::rows(0..port.tables().partitions)].into(),
             Some(of) => {
                 let (index, partition, descending) = (of.index, of.partition, of.descending);
                 let cursors = of.ranges.iter().map(|range| Cursor::Entries {
@@ -74,7 +74,7 @@ pub struct QueryScan {
 
 impl QueryScan {
     pub fn new(port: Rc<Port>, query: Query, limits: StepLimits, snapshot: Option<Rc<Name>>) -> QueryScan {
-        let streams = Streams::new(port.new_handle(), query, port.tables().partitions(), limits);
+        let streams = Streams::new(port.new_handle(), query, port.tables().partitions, limits);
         QueryScan { port, streams: streams.expect("the executor's queries are valid"), snapshot }
     }
 }

@@ -193,7 +193,7 @@ impl Session {
         for text in definitions {
             self.run(&text).await.expect("the definition is valid");
         }
-        self.port.shared.created.set(self.port.tables().version());
+        self.port.shared.created.set(self.port.tables().version);
     }
 
     /// Runs scripts until the work ends.

@@ -20,7 +20,7 @@ use twofold_apinode::{
 use twofold_client::{handle::Handle, query::QueryScan, scan::Steps};
 use twofold_proto::{error::Error, format::ClusterVersion, time::ClusterTime};
 
-use super::{KnownTables, ThreadHost};
+use super::ThreadHost;
 use crate::monitor;
 
 pub(super) async fn answer(handle: Rc<Handle>, request: Request, admission: Admission) -> Answer {
@@ -115,12 +115,8 @@ impl<F: Future<Output = Answer>> Cluster for ThreadHost<F> {
         self.handle.cluster_time()
     }
 
-    fn tables(&self) -> Rc<dyn Tables> {
-        let (newest, mut known) = (self.handle.tables().newest(), self.tables.0.borrow_mut());
-        if !Arc::ptr_eq(&newest, &known.0) {
-            *known = Rc::new(KnownTables(newest));
-        }
-        known.clone()
+    fn tables(&self) -> Arc<Tables> {
+        self.handle.tables().newest()
     }
 
     fn wait_for(&self, version: CatalogVersion) -> Pending<'_, ()> {

@@ -3,10 +3,8 @@
 mod cluster;
 mod login;
 mod process;
-mod tables;
 
 use std::{
-    cell::RefCell,
     fmt,
     pin::pin,
     rc::Rc,
@@ -36,10 +34,10 @@ use twofold_proto::{
 };
 use twofold_runtime::clock::Clock;
 
+use self::cluster::Requests;
 pub(super) use self::login::Connected;
 pub use self::process::set_node_id;
 pub(crate) use self::process::{Process, now};
-use self::{cluster::Requests, tables::KnownTables};
 use super::Server;
 use crate::auth::{limits::Share, lock, users::read_users};
 
@@ -48,22 +46,11 @@ struct ThreadHost<F> {
     server: Arc<Server>,
     handle: Rc<Handle>,
     requests: Requests<F>,
-    tables: LatestTables,
-}
-
-/// The tables that a thread's sessions were last given. Its hosts share them, so that an idle session keeps no old version alive.
-#[derive(Clone)]
-pub(super) struct LatestTables(Rc<RefCell<Rc<KnownTables>>>);
-
-impl LatestTables {
-    pub fn new(handle: &Handle) -> LatestTables {
-        LatestTables(Rc::new(RefCell::new(Rc::new(KnownTables(handle.tables().newest())))))
-    }
 }
 
 /// A host whose requests go through `handle`.
-pub(super) fn new(server: Arc<Server>, handle: Handle, tables: LatestTables) -> Rc<dyn runner::Host> {
-    Rc::new(ThreadHost { server, handle: Rc::new(handle), requests: Requests::new(cluster::answer), tables })
+pub(super) fn new(server: Arc<Server>, handle: Handle) -> Rc<dyn runner::Host> {
+    Rc::new(ThreadHost { server, handle: Rc::new(handle), requests: Requests::new(cluster::answer) })
 }
 
 impl<F> fmt::Debug for ThreadHost<F> {

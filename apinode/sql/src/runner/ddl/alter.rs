@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 
+use twofold_cluster_client::tables::Awaited;
 use twofold_proto::{
     constraint::Revision,
     error::{Error, ErrorCode},
@@ -153,7 +154,8 @@ impl Runner {
             .map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
         // The change has been made, so it is too late to fail, unless an index cannot be built.
         if let Some(column) = column
-            && let Ok(Ok(table)) = self.patiently(handle.wait_for_column(&renamed, &column.name)).await
+            && let Ok(Ok(table)) =
+                self.patiently(handle.wait_until(&renamed, Awaited::Column(&column.name))).await
         {
             // A worker without the new version would accept the statements that wait behind this one as they were bound.
             self.await_data_nodes(&table).await;
@@ -182,7 +184,7 @@ impl Runner {
         }
         if old.indexes.iter().any(|old| old.is_unique() && new.indexes.iter().all(|index| index.id != old.id))
         {
-            _ = self.patiently(handle.wait_for_drop(&renamed)).await;
+            _ = self.patiently(handle.wait_until(&renamed, Awaited::DroppedIndex)).await;
         }
         Ok(())
     }
@@ -191,7 +193,7 @@ impl Runner {
     /// process list and obeys `lock_wait_timeout`, but a transaction that begins later does not fail the build.
     async fn await_build(&mut self, table: &Schema, index: &Index) -> Result<Result<(), Error>, SqlError> {
         let handle = self.handle().clone();
-        let mut built = pin!(handle.wait_for_index(table, &index.name));
+        let mut built = pin!(handle.wait_until(table, Awaited::Index(&index.name)));
         let mut is_first = true;
         while index.is_unique() && handle.cluster_version() >= ClusterVersion::V14 {
             let mut wait = self.table_wait();
@@ -267,10 +269,22 @@ impl Runner {
         let mut rows = Vec::new();
         for (name, alteration) in tables {
             let result = match alteration {
-                Ok(alteration) => self.alter(alteration, context).await,
+                Ok(alteration) => self.recreate(alteration, context).await,
                 Err(error) => Err(error.clone().into()),
             };
             let messages = match result {
+                Err(Stop::Failed(SqlError { failure: Some(failure), .. }))
+                    if failure.error.code == ErrorCode::TableFull =>
+                {
+                    [
+                        (
+                            "note",
+                            "No memory to recreate the table; free space is compacted in the background"
+                                .into(),
+                        ),
+                        ("status", "OK".into()),
+                    ]
+                }
                 Ok(_) => [
                     ("note", "Table does not support optimize, doing recreate + analyze instead".into()),
                     ("status", "OK".into()),
@@ -287,6 +301,13 @@ impl Runner {
         }
         let columns = ["Table", "Op", "Msg_type", "Msg_text"];
         output.rows(&columns.map(|name| ResultColumn::computed(name, SqlType::Varchar(1024))), rows).await
+    }
+
+    async fn recreate(&mut self, alteration: &Alteration, context: &Context<'_>) -> Result<u64, Stop> {
+        if !alteration.old.is_on_disk() {
+            self.check_memory(&alteration.old, &alteration.new).await?;
+        }
+        self.alter(alteration, context).await
     }
 
     /// Runs ALTER TABLE as separate catalog changes, which is all that clusters before version 8 can do.
@@ -326,7 +347,7 @@ impl Runner {
         let (handle, column) = (self.handle().clone(), columns[0].name.clone());
         let before = handle.tables().table(&name.catalog())?.clone();
         changed(&handle, CatalogChange::AddColumns { table: name.catalog(), columns }).await?;
-        let after = self.patiently(handle.wait_for_column(&before, &column)).await??;
+        let after = self.patiently(handle.wait_until(&before, Awaited::Column(&column))).await??;
         Ok(after.column_index(&column).expect("it was waited for").into())
     }
 
@@ -336,7 +357,7 @@ impl Runner {
         let before = handle.tables().table(&name.catalog())?.clone();
         let change = CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() };
         changed(&handle, change).await.map_err(|error| of_index(error, &index.name))?;
-        self.patiently(handle.wait_for_index(&before, &index.name)).await??;
+        self.patiently(handle.wait_until(&before, Awaited::Index(&index.name))).await??;
         Ok(())
     }
 
@@ -346,7 +367,7 @@ impl Runner {
         let before = handle.tables().table(&name.catalog())?.clone();
         let change = CatalogChange::DropIndex { table: name.catalog(), index: index.to_owned() };
         changed(&handle, change).await.map_err(|error| of_index(error, index))?;
-        self.patiently(handle.wait_for_drop(&before)).await??;
+        self.patiently(handle.wait_until(&before, Awaited::DroppedIndex)).await??;
         Ok(())
     }
 

@@ -22,7 +22,7 @@ pub(crate) struct ChangeLock {
 
 impl Runner {
     /// The catalog names of the existing tables that a statement changes.
-    fn changed_by(&self, define: &Define, catalog: &dyn Tables) -> Vec<String> {
+    fn changed_by(&self, define: &Define, catalog: &Tables) -> Vec<String> {
         let stored = |name: &TableName| self.stored_name(name).catalog();
         match define {
             Define::Truncate(name) => vec![stored(name)],
@@ -64,7 +64,7 @@ impl Runner {
     /// # Errors
     /// As [`Runner::take_locks`].
     pub(crate) async fn lock_for_change(&mut self, define: &Define, bound: u64) -> Result<(), SqlError> {
-        let names = self.changed_by(define, &*self.handle().tables());
+        let names = self.changed_by(define, &self.handle().tables());
         // MySQL's other changes begin with an exclusive lock.
         let readers_pass = match define {
             Define::Alter(alteration) => matches!(alteration.method(), Ok(Method::Rebuild { .. })),

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use twofold_cluster_client::tables::Awaited;
 use twofold_cluster_client::{
     request::{Answer, Durability, Operations, Options, Request},
     scan,
@@ -80,7 +81,7 @@ pub(crate) async fn ensure(handle: &Handle, table: fn() -> Table) -> Result<Arc<
                 Err(error) if error.code == ErrorCode::ColumnExists => {}
                 other => other?,
             }
-            return Ok(handle.wait_for_column(&schema, &first.name).await?);
+            return Ok(handle.wait_until(&schema, Awaited::Column(&first.name)).await?);
         }
         match create(handle, table.clone()).await {
             Ok(()) => {}

@@ -23,7 +23,7 @@ use crate::{
     expression::Context,
     parse::parse,
     runner::{
-        Stop, counters,
+        Severity, Stop, counters,
         run::Runner,
         table_locks::{Gates, request_for},
         transaction::{metadata_locks::Encoder, snapshot::OpenSnapshot},
@@ -34,6 +34,9 @@ use crate::{
 
 /// Copying this many changed rows takes a few milliseconds, for which writers wait.
 pub(crate) const LAST_PASS_ROWS: usize = 2000;
+
+/// How often a rebuild begins before a node failure or a lapsed lease fails its statement.
+const ATTEMPTS: u32 = 4;
 
 /// A new definition for a table whose stored rows do not fit it.
 pub(crate) struct Rebuild {
@@ -65,27 +68,41 @@ impl Runner {
             ..rename
         }])?;
         if rebuild.old.is_on_disk() && !rebuild.new.is_on_disk() {
-            self.check_memory(&rebuild).await?;
+            self.check_memory(&rebuild.old, &rebuild.new).await?;
         }
-        let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone()).await?;
-        let shadow = hidden.schema()?;
-        let result = self.fill_and_swap(&rebuild, &shadow, context).await;
-        // Dropping the transaction releases the lock.
-        self.transaction.discard();
-        self.presence.set_state(String::new());
-        if result.is_err() {
-            // If this fails too, the management leader reopens the table.
-            _ = hidden.remove().await;
-        }
-        let rows = result.map_err(|error| explain(error, &shadow.name, &rebuild.old.name))?;
+        let mut attempts = 0;
+        let (shadow, rows) = loop {
+            attempts += 1;
+            let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone()).await?;
+            let shadow = hidden.schema()?;
+            let result = self.fill_and_swap(&rebuild, &shadow, context).await;
+            // Dropping the transaction releases the lock.
+            self.transaction.discard();
+            self.presence.set_state(String::new());
+            let error = match result {
+                Ok(rows) => break (shadow, rows),
+                Err(error) => explain(error, &shadow.name, &rebuild.old.name),
+            };
+            // If this fails too, the management leader reopens the table. Otherwise the swap can no longer happen.
+            let is_undone =
+                hidden.remove().await.is_ok() && handle.tables().with_id(rebuild.old.id).is_some();
+            // The failure may have taken the locks of LOCK TABLES too.
+            if !is_temporary(&error) || !is_undone || attempts == ATTEMPTS || self.session.locked_tables {
+                return Err(error.into());
+            }
+            handle
+                .log(Severity::Info, format_args!("rebuilding `{}` again: {}", rebuild.old.name, error.text));
+            self.await_open(rebuild.old.id).await?;
+            self.breathe().await?;
+        };
         self.move_table_lock(rebuild.old.id, shadow.id);
         counters::discard(&handle, &rebuild.old).await;
         self.await_open(shadow.id).await?;
         Ok(rows as u64)
     }
 
-    /// Refuses a conversion to memory that would fill it, because other sessions' writes would fail too.
-    async fn check_memory(&self, Rebuild { old, new, .. }: &Rebuild) -> Result<(), Error> {
+    /// Refuses a copy that would fill the memory, because other sessions' writes would fail too.
+    pub(super) async fn check_memory(&self, old: &Schema, new: &Table) -> Result<(), Error> {
         let mut reports = BTreeMap::<_, Report>::new();
         for subject in [Subject::Worker, Subject::Fragments(PartitionId(0)), Subject::DiskTables] {
             // Without the reports, the copy itself finds out.
@@ -140,12 +157,17 @@ impl Runner {
                 self.await_data_nodes(schema).await;
                 return Ok(());
             }
-            if self.patiently(handle.wait_for(tables.version().next())).await.is_err() {
+            if self.patiently(handle.wait_for(tables.version.next())).await.is_err() {
                 // It is too late to cancel the statement.
                 return Ok(());
             }
         }
     }
+}
+
+fn is_temporary(error: &SqlError) -> bool {
+    error.code == codes::TEMPORARY
+        || error.failure.as_ref().is_some_and(|it| it.error.code == ErrorCode::PrimaryChanged)
 }
 
 /// Words the error of a rebuild for the table that the user has named.

@@ -46,7 +46,7 @@ impl Runner {
         definers: &BTreeMap<Account, Arc<Grants>>,
     ) -> (Bound, ViewUse) {
         let tables = self.handle().tables();
-        let programs = Lookup::new(&*tables, &self.thread.programs);
+        let programs = Lookup::new(&tables, &self.thread.programs);
         let used = RefCell::new(BTreeMap::new());
         let find_table = |name: &str| {
             programs.note_table(name);
@@ -62,7 +62,7 @@ impl Runner {
             .with_programs(&programs);
         let bound = binder.bind().map(|statement| {
             let origin = Origin {
-                catalog: tables.version().number,
+                catalog: tables.version.number,
                 tables: used.take().into_values().collect(),
                 is_by_key: Default::default(),
             };
@@ -236,7 +236,7 @@ impl Runner {
 
     fn view_definition(&self, name: &TableName, view: &SqlView) -> Result<String, SqlError> {
         let (tables, parsed, definers) = (self.handle().tables(), parse("DO 0")?, BTreeMap::new());
-        let programs = Lookup::new(&*tables, &self.thread.programs);
+        let programs = Lookup::new(&tables, &self.thread.programs);
         let (find_table, find_view) =
             (|name: &str| tables.table(name).ok().cloned(), |name: &str| tables.view(name).cloned());
         let views = Views::new(&find_view, &definers);

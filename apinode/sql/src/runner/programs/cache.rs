@@ -89,7 +89,7 @@ impl ProgramCache {
 
 /// The programs of one catalog version, for the binder of one statement.
 pub(crate) struct Lookup<'l> {
-    catalog: &'l dyn Tables,
+    catalog: &'l Tables,
     cache: &'l ProgramCache,
     is_used: Cell<bool>,
     /// The tables that the statement uses. They are not collected in a cluster without programs.
@@ -97,7 +97,7 @@ pub(crate) struct Lookup<'l> {
 }
 
 impl<'l> Lookup<'l> {
-    pub fn new(catalog: &'l dyn Tables, cache: &'l ProgramCache) -> Lookup<'l> {
+    pub fn new(catalog: &'l Tables, cache: &'l ProgramCache) -> Lookup<'l> {
         Lookup {
             catalog,
             cache,
