@@ -221,6 +221,11 @@ impl<'t> Parser<'t> {
         if self.take(words) { self.list(item) } else { Ok(Vec::new()) }
     }
 
+    /// An alias. Unlike in MySQL, it can have the form of a user variable.
+    pub(super) fn alias(&mut self) -> Parse<Ident> {
+        if self.kind == Kind::UserVariable { self.user_variable() } else { self.ident() }
+    }
+
     /// A name. Unlike in MySQL, a string can stand for any name outside expressions.
     pub(super) fn ident(&mut self) -> Parse<Ident> {
         let quote_style = match self.kind {

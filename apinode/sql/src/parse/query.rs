@@ -404,7 +404,9 @@ impl Parser<'_> {
                 && !parser.is_any(&OPERATORS)
                 && !parser.is_any(&NO_COLUMN_ALIASES)
         };
-        (self.take("AS") || self.is_string() || is_bare(self)).then(|| self.ident()).transpose()
+        let has_alias =
+            self.take("AS") || self.is_string() || self.kind == Kind::UserVariable || is_bare(self);
+        has_alias.then(|| self.alias()).transpose()
     }
 
     /// `key, … [WITH ROLLUP]` or `ROLLUP (key, …)`

@@ -176,10 +176,11 @@ impl Parser<'_> {
                 || self.is_any(&SAMPLES)
                 || self.at_qualify()
         };
-        if !explicit && !self.is_string() && (!self.is_name() || is_keyword()) {
+        let is_alias = self.is_string() || self.kind == Kind::UserVariable || self.is_name() && !is_keyword();
+        if !explicit && !is_alias {
             return Ok(None);
         }
-        let name = self.ident()?;
+        let name = self.alias()?;
         self.alias_with_columns(name, explicit).map(Some)
     }
 

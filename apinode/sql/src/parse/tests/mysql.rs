@@ -38,3 +38,12 @@ fn keywords_that_are_not_reserved_are_names() {
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
+
+#[test]
+fn aliases_of_earlier_releases_still_parse() {
+    for statement in
+        ["SELECT 1 @v", "SELECT 1 AS @v, 2", "SELECT a FROM t @v", "SELECT a FROM t AS @v WHERE a"]
+    {
+        assert_eq!(failure(statement), None);
+    }
+}
