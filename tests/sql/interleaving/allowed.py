@@ -61,7 +61,7 @@ class Divergence:
     def rule(self):
         """Returns the name of the rule that allows this difference, if there is one."""
         rules = self.missing_key, self.deadlock_victim, self.old_snapshot, self.fewer_locks, self.other_waits
-        return next(filter(None, (rule() for rule in (*rules, self.read_ahead))), None)
+        return next(filter(None, (rule() for rule in (*rules, self.read_ahead, self.insert_behind))), None)
 
     def missing_key(self):
         """Twofold waits for the very key that a FOR UPDATE by key did not find, in this or in another transaction."""
@@ -131,6 +131,8 @@ class Divergence:
             rule = "no-deadlock"
         elif waiters and ours == theirs and self.actual.waiting.keys() < self.expected.waiting.keys():
             rule = "waiter-locks-less"
+        elif self.has_passed_waiter():
+            rule = "waiter-is-passed"
         elif self.are_cause(ahead) or self.fails_alike_later():
             rule = "lock-order"
         elif self.is_replace_refused():
@@ -140,6 +142,29 @@ class Divergence:
         else:
             return None
         return rule if self.agrees_without_waits() else None
+
+    def has_passed_waiter(self):
+        """Whether a statement has taken a lock that a waiter already had on MySQL, where a deadlock's victim has released both."""
+        own, waiters = self.actual.step.connection, self.events[-2].waiting if len(self.events) > 1 else {}
+        left = [name for name in self.actual.waiting if name in waiters and name in self.expected.finished]
+        is_same_deadlock = self.victims[0] and self.victims[0] == self.victims[1]
+        return bool(is_same_deadlock and left) and own in self.actual.finished and self.are_cause(left)
+
+    def insert_behind(self):
+        """Without range locks, a statement that waited misses a row that was inserted behind it meanwhile, as it does on MySQL. There
+        it waits again, for a row that it does not read."""
+        if len(self.names) != 1 or self.names[0] not in self.actual.finished.keys() & self.expected.waiting.keys():
+            return None
+        (name,) = self.names
+        session, later = self.sessions[name], list(enumerate(self.events))[self.sessions[name].position + 1 : -1]
+        inserts = {position for position, event in later if event.step.sql.startswith("INSERT")}
+        if session.locks_ranges or not inserts or not self.agrees_without(inserts):
+            return None
+        ours, theirs = complete(self.twofold, self.schedule, self.events), complete(self.mysql, self.schedule, self.reference)
+        if not ours or not theirs or ours.tables != theirs.tables:
+            return None
+        result = next(event.finished[name] for event in theirs.events[len(self.events) :] if name in event.finished)
+        return "insert-behind" if result == self.actual.finished[name] else None
 
     def agrees_without_waits(self):
         # MySQL has no result for its victim. Without range locks, a read with LIMIT goes on from the row that it waited for.
@@ -277,6 +302,10 @@ class Divergence:
         step = self.sessions[name].running
         rule = "change-goes-first" if any(self.follows_change(other) for other in self.names) else "idle-reader"
         for other in self.others(name):
+            # The build of a unique index does not need the transactions that it has let through.
+            if step.sql.startswith("CREATE UNIQUE INDEX") and start(other) > self.sessions[name].position:
+                rule = "change-goes-first"
+                continue
             is_ahead = other.running and other.position < self.sessions[name].position
             if is_ahead and other.takes_locks(other.running) and set(step.tables) & set(other.running.tables):
                 return None
