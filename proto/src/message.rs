@@ -57,6 +57,7 @@ macro_rules! kinds {
 
         impl Kind {
             /// The kind of this number.
+            #[inline]
             pub fn from_number(number: u8) -> Result<Kind, Malformed> {
                 match number {
                     $($number => Ok(Kind::$name),)*

@@ -211,6 +211,15 @@ impl<'a> StoredRow<'a> {
     }
 }
 
+/// The row of an object whose length is in its last word.
+#[cold]
+#[inline(never)]
+fn oversized_row(id: RowId, bytes: &[u8]) -> StoredRow<'_> {
+    let word = read_u32(bytes, 0);
+    assert!(word & LENGTH_MASK == OVERSIZED, "{id:?} is free");
+    StoredRow { bytes: &bytes[..read_u32(bytes, bytes.len() - 4) as usize], word }
+}
+
 fn read_u16(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes[at..at + 2].try_into().expect("2 bytes"))
 }
@@ -295,6 +304,8 @@ pub struct Arena {
     free_cells: [usize; CLASSES],
     /// The same for retired pages.
     retired_cells: [usize; CLASSES],
+    /// By class, the pages that were retired. Some may have been released since.
+    retired: [Vec<u32>; CLASSES],
     data_memory: u64,
     /// [`PAGES_MAX`], but in tests.
     pages_max: usize,
@@ -313,6 +324,7 @@ impl Arena {
             with_room: [NO_PAGE; CLASSES],
             free_cells: [0; CLASSES],
             retired_cells: [0; CLASSES],
+            retired: [const { Vec::new() }; CLASSES],
             data_memory,
             pages_max: PAGES_MAX,
             page_bytes: 0,
@@ -377,7 +389,12 @@ impl Arena {
         if former.is_some_and(|row| row.bytes.len() <= CELL_MAX && class_of(row.bytes.len()) == class) {
             return true;
         }
-        self.free_cells[class] * class_bytes(class) >= bytes
+        self.spare_cells(class) * class_bytes(class) >= bytes
+    }
+
+    /// The cells of a class that can be allocated without taking a page.
+    fn spare_cells(&self, class: usize) -> usize {
+        self.free_cells[class] + self.retired_cells[class]
     }
 
     /// Whether `row` may replace `former` when ordinary writes have no memory left. It always may if it needs no more
@@ -441,7 +458,7 @@ impl Arena {
         let fits = match needed.cmp(&class.into()) {
             Ordering::Equal => true,
             Ordering::Less => {
-                freed < PAGE_BYTES && self.free_cells[needed] == 0 && !self.has_reserve(PAGE_BYTES - freed)
+                freed < PAGE_BYTES && self.spare_cells(needed) == 0 && !self.has_reserve(PAGE_BYTES - freed)
             }
             Ordering::Greater => false,
         };
@@ -513,17 +530,15 @@ impl Arena {
     ///
     /// # Panics
     /// Panics if there is none.
-    #[inline]
+    #[inline(always)]
     pub fn row(&self, id: RowId) -> StoredRow<'_> {
         let bytes = &self.pages.get(id.page())[id.offset()..];
-        let word = read_u32(bytes, 0);
-        let mut length = (word & LENGTH_MASK) as usize;
-        if length < ROW_HEADER {
-            std::hint::cold_path();
-            assert!(word != 0, "{id:?} is free");
-            length = read_u32(bytes, bytes.len() - 4) as usize;
+        let word = bytes.first_chunk().map_or(0, |word| u32::from_le_bytes(*word));
+        let length = (word & LENGTH_MASK) as usize;
+        match bytes.get(..length) {
+            Some(bytes) if length >= ROW_HEADER => StoredRow { bytes, word },
+            _ => oversized_row(id, bytes),
         }
-        StoredRow { bytes: &bytes[..length], word }
     }
 
     /// Stamps the row with a version: it was prepared, or is committed now.
@@ -556,6 +571,7 @@ impl Arena {
         bytes[0..4].copy_from_slice(&word.to_le_bytes());
     }
 
+    #[inline]
     fn row_bytes(&mut self, id: RowId) -> &mut [u8] {
         let bytes = &mut self.pages.get_mut(id.page())[id.offset()..];
         assert!(read_u32(bytes, 0) != 0, "{id:?} is free");
@@ -615,9 +631,7 @@ impl Arena {
 
     /// What [`Arena::used_bytes`] would be after a compaction.
     pub(crate) fn live_bytes(&self) -> u64 {
-        let pages = |class: usize| {
-            (self.free_cells[class] + self.retired_cells[class]) / (PAGE_BYTES / class_bytes(class))
-        };
+        let pages = |class: usize| self.spare_cells(class) / (PAGE_BYTES / class_bytes(class));
         self.used_bytes() - ((0..CLASSES).map(pages).sum::<usize>() * PAGE_BYTES) as u64
     }
 
@@ -628,6 +642,10 @@ impl Arena {
 
     /// Stops allocating in as many pages as the others can absorb. Choosing the last ones lets whole blocks return to the system.
     pub(crate) fn retire_surplus_pages(&mut self) {
+        // An earlier compaction can leave rows behind, such as those of a table that was being dropped.
+        for class in 0..CLASSES {
+            while self.reinstate_page(class) {}
+        }
         let mut surplus = self.surplus_pages();
         for page in (0..self.infos.len()).rev() {
             let (info, class) = (self.infos[page], usize::from(self.infos[page].class));
@@ -641,7 +659,32 @@ impl Arena {
                 self.retired_cells[class] += info.cells() - usize::from(info.used);
             }
             self.infos[page].is_retired = true;
+            self.retired[class].push(page as u32);
         }
+    }
+
+    /// Allocates in one more retired page again. Returns `false` if the class has none left.
+    #[cold]
+    fn reinstate_page(&mut self, class: usize) -> bool {
+        let Some(page) = self.retired[class].pop() else { return false };
+        let info = &mut self.infos[page as usize];
+        if usize::from(info.class) == class && std::mem::take(&mut info.is_retired) && !info.is_full() {
+            let free = info.cells() - usize::from(info.used);
+            self.retired_cells[class] -= free;
+            self.free_cells[class] += free;
+            self.list(page as usize);
+        }
+        true
+    }
+
+    /// The memory of free pages that the process may still hold.
+    pub(crate) fn idle_bytes(&self) -> u64 {
+        (self.pages.idle() * PAGE_BYTES) as u64
+    }
+
+    /// Returns the free pages of one block to the system. Returns `false` if no block has enough of them.
+    pub(crate) fn release_idle_pages(&mut self) -> bool {
+        self.pages.trim()
     }
 
     pub(crate) fn is_retired(&self, id: RowId) -> bool {
@@ -660,6 +703,10 @@ impl Arena {
             return Some(RowId(page as u32 * PAGE_UNITS));
         }
         let class = class_of(length);
+        // New rows can take the cells that a compaction has counted on. It then frees less, and never needs more memory.
+        while self.with_room[class] == NO_PAGE && self.retired_cells[class] > 0 && self.reinstate_page(class)
+        {
+        }
         if self.with_room[class] == NO_PAGE {
             let page = self.take(PAGE_BYTES, class as u8, bound)?;
             self.free_cells[class] += self.infos[page].cells();

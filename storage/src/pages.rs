@@ -12,6 +12,8 @@ pub(crate) const BLOCK_PAGES: usize = 32;
 /// A large page of x86-64 and of most others.
 const BLOCK_BYTES: usize = PAGE_BYTES * BLOCK_PAGES;
 const ALL_FREE: u32 = u32::MAX;
+/// A block is trimmed only if that returns this many pages, because it loses its large page.
+const TRIMMED_MIN: u32 = 4;
 
 const _: () = assert!(BLOCK_PAGES == u32::BITS as usize && BLOCK_BYTES == 2 << 20);
 
@@ -28,6 +30,15 @@ struct Block {
     memory: Memory,
     /// Which of its numbers are free, bit by bit.
     free: u32,
+    /// The free pages that have been returned to the system.
+    trimmed: u32,
+}
+
+impl Block {
+    /// Of a block of pages, those that are free and may be resident.
+    fn idle(&self) -> u32 {
+        (self.free & !self.trimmed).count_ones()
+    }
 }
 
 /// The memory, by number. A block whose pages are all free goes back to the system, but for one.
@@ -82,14 +93,15 @@ impl Pages {
                     Some(number) => number,
                     None if (self.blocks.len() + 1) * BLOCK_PAGES > max => return None,
                     None => {
-                        self.blocks.push(Block { memory: Memory::Nothing, free: ALL_FREE });
+                        self.blocks.push(Block { memory: Memory::Nothing, free: ALL_FREE, trimmed: 0 });
                         (self.blocks.len() - 1) as u32
                     }
                 };
                 self.blocks[number as usize].memory = match object {
                     Some(_) => Memory::Objects(vec![Box::default(); BLOCK_PAGES]),
-                    None => Memory::Pages(map()),
+                    None => Memory::Pages(map(true)),
                 };
+                self.blocks[number as usize].trimmed = 0;
                 with_room.push(number);
                 number
             }
@@ -99,6 +111,12 @@ impl Pages {
         block.free &= block.free - 1;
         if block.free == 0 {
             with_room.pop();
+        }
+        if block.trimmed != 0 {
+            block.trimmed &= block.free;
+            if let (0, Memory::Pages(memory)) = (block.trimmed, &block.memory) {
+                advise(memory, true);
+            }
         }
         if let (Memory::Objects(objects), Some(bytes)) = (&mut block.memory, object) {
             objects[place] = vec![0; bytes].into_boxed_slice();
@@ -127,19 +145,47 @@ impl Pages {
             self.vacant.push(number);
         }
     }
+
+    /// The free pages that may be resident.
+    pub fn idle(&self) -> usize {
+        self.of_pages.iter().map(|&number| self.blocks[number as usize].idle() as usize).sum()
+    }
+
+    /// Returns the free pages of one block to the system, by copying the others to a new mapping. Returns whether it found a block.
+    pub fn trim(&mut self) -> bool {
+        // New pages come from the last block.
+        let others = self.of_pages.split_last().map_or(&[][..], |(_, others)| others);
+        let is_sparse = |number: &&u32| self.blocks[**number as usize].idle() >= TRIMMED_MIN;
+        let Some(&number) = others.iter().find(is_sparse) else { return false };
+        let block = &mut self.blocks[number as usize];
+        let Memory::Pages(old) = &mut block.memory else {
+            unreachable!("block {number} is listed as one of pages")
+        };
+        let mut new = map(false);
+        for place in (0..BLOCK_PAGES).filter(|place| block.free & 1 << place == 0) {
+            let page = place * PAGE_BYTES..(place + 1) * PAGE_BYTES;
+            new[page.clone()].copy_from_slice(&old[page]);
+        }
+        (*old, block.trimmed) = (new, block.free);
+        true
+    }
 }
 
 /// A block's memory, of zeros.
 ///
 /// # Panics
 /// Panics where the system has none: there is no going on without.
-fn map() -> MmapMut {
+fn map(is_large_page: bool) -> MmapMut {
     let memory = MmapMut::map_anon(BLOCK_BYTES)
         .unwrap_or_else(|error| panic!("no memory for {BLOCK_BYTES} bytes of rows: {error}"));
+    advise(&memory, is_large_page);
+    memory
+}
+
+fn advise(memory: &MmapMut, is_large_page: bool) {
     #[cfg(target_os = "linux")]
     // A system without large pages says so; then it has small ones.
-    let _ = memory.advise(Advice::HugePage);
-    memory
+    let _ = memory.advise(if is_large_page { Advice::HugePage } else { Advice::NoHugePage });
 }
 
 #[cfg(test)]
@@ -165,6 +211,23 @@ mod tests {
         // What is left is enough for so many.
         let more = (0..).take_while(|_| pages.take(None, max).is_some()).count();
         assert_eq!((more, pages.taken()), (2 * BLOCK_PAGES - 1, max));
+    }
+
+    #[test]
+    fn trimming_keeps_the_used_pages_and_leaves_one_block_idle() {
+        let (mut pages, count) = (Pages::default(), 4 * BLOCK_PAGES);
+        for page in 0..count {
+            assert_eq!(pages.take(None, count), Some(page));
+            pages.get_mut(page).fill(page as u8);
+        }
+        (0..count).step_by(2).for_each(|page| pages.give_back(page));
+        assert_eq!(pages.idle(), count / 2);
+        while pages.trim() {}
+        assert_eq!(pages.idle(), BLOCK_PAGES / 2);
+        assert!((1..count).step_by(2).all(|page| pages.get(page).iter().all(|&byte| byte == page as u8)));
+        assert_eq!((0..).take_while(|_| pages.take(None, count).is_some()).count(), count / 2);
+        pages.give_back(0);
+        assert_eq!(pages.idle(), 1, "a page that was used again is resident");
     }
 
     #[test]

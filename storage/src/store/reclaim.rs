@@ -1,4 +1,4 @@
-//! Frees partitions that have moved to another group, and compacts the pages that they leave partly empty.
+//! Frees partitions that have moved to another group, and compacts pages that are partly empty.
 
 use smallvec::SmallVec;
 use twofold_proto::{
@@ -50,6 +50,18 @@ impl Store {
     /// The part of [`Store::used_bytes`] that a compaction would free.
     pub fn reclaimable_bytes(&self) -> u64 {
         self.arena.reclaimable_bytes()
+    }
+
+    /// The memory beyond [`Store::used_bytes`] that free pages may keep resident.
+    #[doc(hidden)]
+    pub fn idle_bytes(&self) -> u64 {
+        self.arena.idle_bytes()
+    }
+
+    /// Returns some of [`Store::idle_bytes`] to the system, and whether there was any to return. Copies at most 2 MiB.
+    #[doc(hidden)]
+    pub fn release_idle_pages(&mut self) -> bool {
+        self.arena.release_idle_pages()
     }
 
     /// Starts a compaction. It must be run to its end.
@@ -110,24 +122,42 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn discarding_half_of_the_rows_frees_half_of_the_memory() {
+    fn schema() -> Arc<Schema> {
         let columns =
             vec![Column::new("k", ColumnType::U32), Column::new("v", ColumnType::Binary { max_bytes: 400 })];
         let indexes = vec![Index { id: IndexId(1), ..Index::new("by_key", vec![]) }];
-        let schema = Arc::new(
-            Schema::new(Table { id: TableId(1), indexes, ..Table::new("t", columns, vec![0]) }).unwrap(),
-        );
-        let write = |store: &mut Store, id: u32| {
-            let (key, body) = encode_row(
-                &schema,
-                &[ValueRef::UInt(id.into()), ValueRef::Binary(vec![id as u8; 400].into())],
-            )
-            .unwrap();
-            let (tag, row) = (id.wrapping_mul(0x9e37_79b9), Some((ClusterTime(id.into()), &body[..])));
-            let image = Image { table: schema.id, schema_version: 1, tag, key: &key, row };
-            store.apply(PartitionId(id as u16 % 2), Version { epoch: Epoch(1), number: id.into() }, &image);
-        };
+        Arc::new(Schema::new(Table { id: TableId(1), indexes, ..Table::new("t", columns, vec![0]) }).unwrap())
+    }
+
+    fn write(store: &mut Store, schema: &Schema, id: u32) {
+        let values = [ValueRef::UInt(id.into()), ValueRef::Binary(vec![id as u8; 400].into())];
+        let (key, body) = encode_row(schema, &values).unwrap();
+        let (tag, row) = (id.wrapping_mul(0x9e37_79b9), Some((ClusterTime(id.into()), &body[..])));
+        let image = Image { table: schema.id, schema_version: 1, tag, key: &key, row };
+        store.apply(PartitionId(id as u16 % 2), Version { epoch: Epoch(1), number: id.into() }, &image);
+    }
+
+    #[test]
+    fn rows_that_return_during_a_compaction_need_no_more_pages() {
+        let (schema, mut store) = (schema(), Store::new(2, 1 << 26));
+        store.define(&schema);
+        (0..10_000).for_each(|id| write(&mut store, &schema, id));
+        let full = store.used_bytes();
+        while !store.discard(PartitionId(1), &mut 100) {}
+        let mut position = Some(store.begin_compaction());
+        (1..10_000).step_by(2).for_each(|id| write(&mut store, &schema, id));
+        while let Some(at) = position {
+            assert!(store.used_bytes() <= full + full / 50, "{} bytes instead of {full}", store.used_bytes());
+            position = store.compact(at, 20);
+        }
+        store.check_indexes();
+        store.check_fragments();
+    }
+
+    #[test]
+    fn discarding_half_of_the_rows_frees_half_of_the_memory() {
+        let schema = schema();
+        let write = |store: &mut Store, id| write(store, &schema, id);
         let [mut store, mut expected] = [1, 2].map(|step| {
             let mut store = Store::new(2, 1 << 26);
             store.define(&schema);

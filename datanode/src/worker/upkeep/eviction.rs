@@ -103,7 +103,7 @@ impl Eviction {
     }
 
     #[inline]
-    fn has_caches(&self, cx: &Context) -> bool {
+    pub(super) fn has_caches(&self, cx: &Context) -> bool {
         !self.counts.is_empty() && cx.version >= ClusterVersion::V12
     }
 

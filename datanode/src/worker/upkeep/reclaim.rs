@@ -1,9 +1,10 @@
-//! Frees the rows of partitions that this worker no longer replicates, once no snapshot needs them.
+//! Frees the rows of partitions that this worker no longer replicates, once no snapshot needs them, and compacts memory.
 
 use std::collections::BTreeMap;
 
 use twofold_proto::{
     ids::{PartitionId, ViewNumber},
+    time::{Duration, Time},
     topology::Goal,
 };
 use twofold_storage::store::Compaction;
@@ -13,8 +14,30 @@ use crate::worker::{Worker, context::Context, read::Snapshots};
 
 /// Rows that one slice frees or relocates.
 const SLICE_ROWS: usize = 512;
+/// How often the worker looks for memory that deletes have left behind.
+const SURVEY_EVERY: Duration = Duration::from_millis(250);
+/// Less than this is not worth a pass over all rows.
+const RECLAIMED_MIN: u64 = 1 << 20;
+/// Free pages up to this size stay resident.
+const IDLE_MIN: u64 = 4 << 20;
+/// Above this share of `data_memory`, a compaction starts early and does not give way to requests.
+const SHORT_PERCENT: u64 = 80;
 
-/// The partitions that have left and still have rows here, and the compaction of the memory that they free.
+/// Whether to compact `free` of `used` bytes. While deletes go on, most relocated rows would be deleted next.
+fn is_worth_compacting(free: u64, used: u64, is_growing: bool, is_short: bool) -> bool {
+    let share = match (is_short, is_growing) {
+        (true, false) => 32,
+        (true, true) | (false, false) => 8,
+        (false, true) => 2,
+    };
+    free >= RECLAIMED_MIN && free > used / share
+}
+
+pub(super) fn is_short(cx: &Context) -> bool {
+    cx.store.used_bytes() > cx.memory_share(SHORT_PERCENT)
+}
+
+/// The partitions that have left and still have rows here, and the compaction of memory.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Reclaim {
     /// The partitions to free. Snapshots that were pinned before the given view read them here.
@@ -23,6 +46,10 @@ pub(in crate::worker) struct Reclaim {
     compaction: Option<Compaction>,
     /// Whether the last slice left work that could be done at once.
     has_work: bool,
+    /// The time of the last survey, and the reclaimable bytes then.
+    surveyed: (Time, u64),
+    /// Whether free pages are being returned to the system.
+    is_releasing: bool,
 }
 
 impl Reclaim {
@@ -63,8 +90,21 @@ impl Reclaim {
     #[inline]
     pub fn reclaims_eagerly(&self, cx: &Context, moves: &Moves) -> bool {
         self.has_work
-            && !moves.yields_to_requests(cx)
+            && (!moves.yields_to_requests(cx) || self.compaction.is_some() && is_short(cx))
             && (!moves.is_source() || cx.store.used_bytes() > cx.store.data_memory() / 2)
+    }
+
+    /// Requests a compaction if deletes have left enough free cells, and returns free pages to the system. Runs once per tick.
+    pub(super) fn survey(&mut self, cx: &mut Context) {
+        self.is_releasing = self.is_releasing && cx.store.release_idle_pages();
+        if cx.now.since(self.surveyed.0) < SURVEY_EVERY || self.compaction.is_some() || cx.store.is_freeing()
+        {
+            return;
+        }
+        let (free, used) = (cx.store.reclaimable_bytes(), cx.store.used_bytes());
+        let (_, before) = std::mem::replace(&mut self.surveyed, (cx.now, free));
+        self.wants_compaction |= is_worth_compacting(free, used, free > before, is_short(cx));
+        self.is_releasing |= !self.wants_compaction && cx.store.idle_bytes() > IDLE_MIN.max(used / 16);
     }
 
     /// Runs one slice of a compaction, which it begins if `may_begin`. Returns whether there was one.
@@ -91,7 +131,7 @@ impl Worker {
             self.snapshots.drop_pins_before(&mut self.cx, switched);
         }
         let (oldest, mut budget) = (self.snapshots.oldest_pin(&self.cx), SLICE_ROWS);
-        let Reclaim { departed, wants_compaction, compaction, has_work } = &mut self.reclaim;
+        let Reclaim { departed, wants_compaction, compaction, has_work, .. } = &mut self.reclaim;
         let unused = departed.iter().filter(|&(&partition, &switched)| {
             oldest >= switched && !self.write_sets.unapplied().has(partition)
         });

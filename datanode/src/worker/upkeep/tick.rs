@@ -6,7 +6,7 @@ use twofold_proto::{
 };
 use twofold_storage::ordered::BuildProgress;
 
-use super::marker::ask_for_acknowledgements;
+use super::{marker::ask_for_acknowledgements, reclaim::is_short};
 use crate::{
     local::Word,
     worker::{Worker, context::Context},
@@ -104,6 +104,10 @@ impl Worker {
         self.ticker.maintenance_slices = MAINTENANCE_SLICES;
         self.maintain();
         self.moves.pace_moves(&self.cx);
+        // Eviction and the row cache keep memory full on purpose, and start compactions themselves.
+        if !self.eviction.has_caches(&self.cx) && !self.cx.store.has_disk_tables() || !is_short(&self.cx) {
+            self.reclaim.survey(&mut self.cx);
+        }
         self.reclaim_memory();
         self.measuring.continue_measurement(&mut self.cx, &self.redo);
         self.enter_rows();

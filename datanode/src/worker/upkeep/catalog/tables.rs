@@ -219,6 +219,7 @@ impl Context {
     }
 
     /// Whether a row laid out by this version is to be kept: its table may have been dropped since.
+    #[inline]
     pub fn keeps(&mut self, table: TableId, schema_version: u16) -> bool {
         match self.tables.plan(table) {
             Some(plan) if u32::from(schema_version) <= plan.version => true,
