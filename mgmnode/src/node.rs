@@ -9,6 +9,7 @@ mod cutover;
 mod enquiry;
 mod guard;
 mod lists;
+mod patience;
 mod peers;
 mod rebuild;
 mod reports;
@@ -160,6 +161,7 @@ pub struct ManagementNode {
     /// Something changed on which decisions depend.
     evaluate: bool,
     reporters: BTreeMap<Life, Reporter>,
+    patience: patience::Patience,
     /// Lives that have ended, when that was heard, and how they did.
     gone: BTreeMap<Life, (Time, String)>,
     changes: Vec<PendingChange>,
@@ -269,6 +271,7 @@ impl ManagementNode {
             wall_clock: None,
             evaluate: false,
             reporters: BTreeMap::new(),
+            patience: patience::Patience::default(),
             gone: BTreeMap::new(),
             changes: Vec::new(),
             last_change: 0,
@@ -314,7 +317,7 @@ impl ManagementNode {
 
     /// Notes when this process was asleep: what others said meanwhile may still be on its way.
     fn note_pause(&mut self, now: Time) {
-        if !self.started || now.since(self.last_step) >= self.config().failure() / 2 {
+        if !self.started || now.since(self.last_step) >= self.failure_timeout() / 2 {
             self.awake_since = now;
         }
         self.last_step = now;
@@ -335,6 +338,7 @@ impl ManagementNode {
         self.evaluate = true;
         self.forget_old(now, effects);
         self.drop_removed(now, effects);
+        self.adapt_failure_timeout(now);
         self.note_behind(now);
         self.note_stand_still(now);
         self.note_others();
@@ -634,7 +638,7 @@ impl ManagementNode {
             return false;
         }
         let Some(config) = self.register.config() else { return false };
-        let facts = self.facts(now);
+        let (config, facts) = (&*self.with_failure_timeout(config), self.facts(now));
         let Some(mut view) = choice::next_view(config, self.register.membership(), &facts) else {
             return self.advance_topology(now);
         };
@@ -702,6 +706,9 @@ impl Machine for ManagementNode {
         let mut gauge = |name, help, value| tell(Figure::gauge("register", name, help, value));
         gauge("leads", "1 if this node is the Raft leader", u64::from(self.replica.leads()));
         gauge("has_leader", "1 if this node knows of a leader", u64::from(self.replica.leader().is_some()));
+        let help =
+            "How long a data node may be silent before it is removed; exceeds failure_ms under overload";
+        gauge("failure_timeout_ms", help, self.failure_timeout().as_millis() as u64);
         gauge("term", "Current Raft term", self.replica.term());
         let (view, catalog) = (self.register.view(), self.register.definitions());
         gauge("view", "Number of the latest membership view", view.number.counter());

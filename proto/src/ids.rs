@@ -130,6 +130,9 @@ impl WorkerId {
     pub const NODE: WorkerId = WorkerId(u16::MAX);
     /// A process that has no machine: a data node's angel, or one that only asks for the config.
     pub const ASIDE: WorkerId = WorkerId(u16::MAX - 1);
+    /// In a hello, asks the listener to forward the connection to the endpoint's node.
+    #[doc(hidden)]
+    pub const RELAY: WorkerId = WorkerId(u16::MAX - 2);
 }
 
 /// A numbered, cluster-wide consistent cut of commits: 16 bits of restart number, 48 bits of counter.

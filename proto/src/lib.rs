@@ -45,6 +45,8 @@ pub mod redefine;
 pub mod replication;
 pub mod reply;
 pub mod result;
+#[doc(hidden)]
+pub mod route;
 pub mod row;
 pub mod schema;
 pub mod sql_profile;

@@ -38,6 +38,8 @@ pub fn learn_config(addresses: &[String], credentials: &Credentials) -> ClusterC
             tracing::warn!("still waiting for the configuration from a management node: {failures}");
         }
         thread::sleep(ASK_AGAIN);
+        // An expired certificate may have been renewed.
+        credentials.reload();
     }
     unreachable!("rounds do not end")
 }

@@ -2,23 +2,27 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak},
     time::{Duration, Instant},
 };
 
 use tokio::{task::AbortHandle, time};
 use twofold_proto::{
-    config::ClusterConfig,
+    config::{Address, ApiNodeConfig, ClusterConfig},
+    figure::Figure,
     ids::{Endpoint, Incarnation, NodeId},
     link::Hello,
     links::LinkId,
+    route::{Route, Routes, Watch},
+    time::Time,
 };
 
 use crate::{
-    handshake::{Failure, HANDSHAKE_TIMEOUT, prepare, say_hello},
+    Clock,
+    handshake::{Failure, HANDSHAKE_TIMEOUT, say_hello},
     local,
     queue::Queue,
-    resolver, tcp,
+    relay, resolver,
     tls::{Arrival, Credentials, LINKS, host, said},
 };
 
@@ -31,13 +35,25 @@ const BACKOFF_REFUSED: Duration = Duration::from_secs(5);
 const QUIET_MIN: Duration = Duration::from_secs(5);
 const QUIET_MAX: Duration = Duration::from_secs(600);
 /// How long connecting to one IP address may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where the nodes listen; shared by all drivers of a process, and changed when the config does.
 #[derive(Clone, Default, Debug)]
 pub struct Directory {
     places: Arc<RwLock<BTreeMap<NodeId, Place>>>,
+    routing: Arc<Mutex<Routing>>,
     credentials: Credentials,
+}
+
+#[derive(Default, Debug)]
+struct Routing {
+    routes: Routes,
+    /// The names of all nodes.
+    names: BTreeMap<NodeId, String>,
+    /// An address on the host of each API node.
+    api_nodes: BTreeMap<NodeId, String>,
+    /// The drivers to tell of a changed route.
+    drivers: Vec<Weak<Queue<Dialed>>>,
 }
 
 #[derive(Default, Debug)]
@@ -71,6 +87,80 @@ impl Directory {
             resolver::prefetch(&address.to_string());
             self.set(id, address.to_string());
         }
+        let mut routing = self.routing();
+        routing.routes.set_nodes(config);
+        routing.names = config.nodes().map(|(id, _, name)| (id, name)).collect();
+        let address =
+            |api: &ApiNodeConfig| Address { host: api.host.clone(), port: api.grpc_port }.to_string();
+        routing.api_nodes = config.api_nodes.iter().map(|api| (api.id, address(api))).collect();
+    }
+
+    /// Reports the nodes that this process reaches only through a relay.
+    #[doc(hidden)]
+    pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
+        let routing = self.routing();
+        for (_, name) in routing.names.iter().filter(|(id, _)| routing.routes.route(**id) != Route::Direct) {
+            let help = "1 for each node that this process reaches only through another node";
+            tell(Figure {
+                label: Some(("peer", name.clone().into())),
+                ..Figure::gauge("route", "relayed", help, 1)
+            });
+        }
+    }
+
+    fn routing(&self) -> MutexGuard<'_, Routing> {
+        self.routing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn address(&self, node: NodeId) -> Result<String, Failure> {
+        self.get(node).ok_or_else(|| Failure::Unreachable(format!("the address of node {node} is unknown")))
+    }
+
+    /// An address on the host of any kind of node.
+    pub(crate) fn host_of(&self, node: NodeId) -> Option<String> {
+        self.get(node).or_else(|| self.routing().api_nodes.get(&node).cloned())
+    }
+
+    pub(crate) fn is_data_node(&self, node: NodeId) -> bool {
+        self.routing().routes.is_data_node(node)
+    }
+
+    pub(crate) fn has_relays(&self) -> bool {
+        self.routing().routes.has_relays()
+    }
+
+    pub(crate) fn route(&self, node: NodeId) -> Route {
+        self.routing().routes.route(node)
+    }
+
+    /// Has [`Dialed::Rerouted`] pushed to a driver's queue after each change of a route.
+    pub(crate) fn subscribe(&self, driver: &Arc<Queue<Dialed>>) {
+        let drivers = &mut self.routing().drivers;
+        drivers.retain(|driver| driver.strong_count() > 0);
+        drivers.push(Arc::downgrade(driver));
+    }
+
+    /// Starts a probe for a link of the node `own` that is stalled or relayed, if one is due.
+    pub(crate) fn probe(&self, now: Time, own: NodeId, target: NodeId, is_stalled: bool) {
+        let Some(probe) = self.routing().routes.probe(now, own, target, is_stalled) else { return };
+        let directory = self.clone();
+        tokio::spawn(async move {
+            let winner = relay::race(&directory, own, &probe).await;
+            let mut routing = directory.routing();
+            if !routing.routes.finish(Clock.now(), target, winner) {
+                return;
+            }
+            match winner {
+                Some(Route::Via(relay)) => {
+                    tracing::warn!("cannot reach node {target} directly; connecting through node {relay}");
+                }
+                _ => tracing::info!("node {target} can be reached directly again"),
+            }
+            for driver in routing.drivers.iter().filter_map(Weak::upgrade) {
+                // A driver that has ended needs no route.
+                let _ = driver.push(Dialed::Rerouted);
+            }
+        });
     }
 
     /// Says where a node listens: «host:port».
@@ -108,6 +198,14 @@ impl Directory {
     }
 }
 
+/// What a driver learns about the connections that it makes.
+#[derive(Debug)]
+pub(crate) enum Dialed {
+    Attempted(Attempted),
+    /// The route to some node has changed.
+    Rerouted,
+}
+
 /// How an attempt went.
 #[derive(Debug)]
 pub(crate) struct Attempted {
@@ -121,6 +219,9 @@ pub(crate) struct Attempted {
 #[derive(Debug)]
 pub(crate) struct Dialing {
     to: Endpoint,
+    /// Of the connection, or of the attempt in flight.
+    pub route: Route,
+    pub watch: Watch,
     /// The attempt under way, and its serial.
     attempt: Option<(u64, AbortHandle)>,
     /// Attempts in a row that brought no working connection.
@@ -130,11 +231,23 @@ pub(crate) struct Dialing {
 
 impl Dialing {
     pub fn new(to: Endpoint) -> Dialing {
-        Dialing { to, attempt: None, failures: 0, refused_for_good: false }
+        Dialing {
+            to,
+            route: Route::Direct,
+            watch: Watch::default(),
+            attempt: None,
+            failures: 0,
+            refused_for_good: false,
+        }
     }
 
     pub fn to(&self) -> Endpoint {
         self.to
+    }
+
+    /// Whether the peer has answered, and only people can change its answer.
+    pub fn is_refused(&self) -> bool {
+        self.refused_for_good
     }
 
     /// Begins an attempt, after the wait that is due. Its result goes to `results`.
@@ -144,15 +257,19 @@ impl Dialing {
         serial: u64,
         hello: Hello,
         directory: &Directory,
-        results: &Arc<Queue<Attempted>>,
+        results: &Arc<Queue<Dialed>>,
     ) {
         self.cancel();
+        let route = directory.route(self.to.node);
+        if std::mem::replace(&mut self.route, route) != route {
+            (self.failures, self.watch) = (0, Watch::default());
+        }
         let (delay, directory, results) = (self.delay(), directory.clone(), results.clone());
         let task = tokio::spawn(async move {
             time::sleep(delay).await;
-            let result = attempt(&hello, &directory).await;
+            let result = attempt(&hello, &directory, route).await;
             // A driver that is gone needs no link.
-            let _ = results.push(Attempted { link, serial, result });
+            let _ = results.push(Dialed::Attempted(Attempted { link, serial, result }));
         });
         self.attempt = Some((serial, task.abort_handle()));
     }
@@ -206,16 +323,18 @@ impl Drop for Dialing {
     }
 }
 
-async fn attempt(hello: &Hello, directory: &Directory) -> Result<(Arrival, Incarnation, u64), Failure> {
-    let Some(address) = directory.get(hello.to.node) else {
-        return Err(Failure::Unreachable(format!("the address of node {} is unknown", hello.to.node)));
-    };
+async fn attempt(
+    hello: &Hello,
+    directory: &Directory,
+    route: Route,
+) -> Result<(Arrival, Incarnation, u64), Failure> {
+    let address = directory.address(hello.to.node)?;
     let late = |_| Failure::Unreachable(format!("{address}: no response"));
     let unreachable = |error: std::io::Error| Failure::Unreachable(format!("{address}: {}", said(&error)));
-    let stream = tcp::connect(&address, CONNECT_TIMEOUT).await.map_err(unreachable)?;
-    prepare(&stream).map_err(unreachable)?;
+    let stream = relay::connect(directory, hello.from.node, hello.to.node, route).await?;
     let shaking = async {
-        if !directory.credentials.are_given()
+        if route == Route::Direct
+            && !directory.credentials.are_given()
             && let Some(mut local) = local::connect(&stream).await
         {
             // Who has accepted it waits for a hello.

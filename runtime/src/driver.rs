@@ -19,13 +19,14 @@ use twofold_proto::{
     ids::Endpoint,
     link::FrameHeader,
     links::{LinkId, LinkInput, Linked},
+    route::WATCH_EVERY,
     time::Time,
 };
 
 use crate::{
     clock::Clock,
     connection::{READ_BYTES, Received, Token, first_frame},
-    dial::{Attempted, Directory},
+    dial::{Dialed, Directory},
     handshake::Failure,
     mailbox::{Delivery, Mailbox},
     metrics::DriverMetrics,
@@ -37,6 +38,10 @@ use crate::{
 const TURN_BYTES: usize = 1 << 20;
 /// How long a driver that was asked to stop tries to write what its links hold.
 const STOP_TIME: Duration = Duration::from_secs(1);
+/// A yield that takes longer than this has given the core to other programs. The next one waits for a multiple of that time, or
+/// background work would nearly stop on a busy machine.
+const YIELD_MAX: Duration = Duration::from_millis(5);
+const YIELD_PAUSE: u32 = 20;
 /// How often sizes are looked at for the metrics.
 const SIZES_EVERY: Duration = Duration::from_secs(1);
 
@@ -146,6 +151,7 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
             stopping: None,
             sizes_told: Time(0),
             sizes_due: None,
+            watch_due: None,
             buffer: vec![0; READ_BYTES],
             dirty: Vec::new(),
             deliveries: Vec::new(),
@@ -196,12 +202,14 @@ struct Core<M: Linked, O: Owner<M>> {
     /// When sizes were looked at for the metrics, and when they are to be again, if there was a turn since.
     sizes_told: Time,
     sizes_due: Option<Time>,
+    /// When to look for stalled links, if there was a turn since the last look.
+    watch_due: Option<Time>,
     /// What is read from all connections, one after the other.
     buffer: Vec<u8>,
     // Reused, empty between turns.
     dirty: Vec<LinkId>,
     deliveries: Vec<Delivery<O::Message>>,
-    attempts: Vec<Attempted>,
+    attempts: Vec<Dialed>,
     ready: Vec<Token>,
 }
 
@@ -236,8 +244,8 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         if !self.open && self.sizes_due.is_some() {
             self.tell_sizes(self.clock.now());
         }
-        let due = [self.machine.next_timeout(), self.stopping, self.sizes_due].into_iter().flatten().min();
-        self.timer.arm(due, self.clock, context);
+        let due = [self.machine.next_timeout(), self.stopping, self.sizes_due, self.watch_due];
+        self.timer.arm(due.into_iter().flatten().min(), self.clock, context);
         Poll::Pending
     }
 
@@ -281,6 +289,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.dirty = dirty;
         self.network.tally.turns += 1;
         self.network.publish();
+        self.watch_due.get_or_insert(now + WATCH_EVERY);
         self.sizes_due.get_or_insert(self.sizes_told + SIZES_EVERY);
         self.tell_sizes(now);
     }
@@ -340,7 +349,11 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     fn take_attempts(&mut self, waker: &Waker) {
         let mut attempts = mem::take(&mut self.attempts);
         self.network.take_attempts(&mut attempts, waker);
-        for attempted in attempts.drain(..) {
+        for dialed in attempts.drain(..) {
+            let Dialed::Attempted(attempted) = dialed else {
+                self.network.follow_routes(self.machine.links());
+                continue;
+            };
             let Some((link, result)) = self.network.attempted(attempted) else { continue };
             let (now, peer) = (self.clock.now(), self.peer(link));
             match result {
@@ -454,11 +467,12 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     }
 
     fn take_timer(&mut self) {
-        if let Some(due) = self.machine.next_timeout() {
-            let now = self.clock.now();
-            if due <= now {
-                self.step(now, Input::Timer, O::timer());
-            }
+        let now = self.clock.now();
+        if self.machine.next_timeout().is_some_and(|due| due <= now) {
+            self.step(now, Input::Timer, O::timer());
+        }
+        if self.watch_due.take_if(|due| *due <= now).is_some() {
+            self.open |= self.network.watch(now, self.machine.links());
         }
     }
 }
@@ -468,6 +482,8 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
 struct Timer {
     sleep: Option<Pin<Box<Sleep>>>,
     armed: Option<Time>,
+    /// The thread does not yield its core before this time.
+    next_yield: Time,
 }
 
 impl Timer {
@@ -481,7 +497,11 @@ impl Timer {
                 // a queue by asking for the timer would otherwise see new requests only after many iterations.
                 let _ = std::pin::pin!(tokio::task::yield_now()).poll(context);
                 // Where threads outnumber cores, one that has just woken would otherwise wait for this one's time slice.
-                std::thread::yield_now();
+                if now >= self.next_yield {
+                    std::thread::yield_now();
+                    let lost = clock.now().since(now);
+                    self.next_yield = if lost > YIELD_MAX { now + lost * YIELD_PAUSE } else { now };
+                }
                 return;
             }
             let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep(Duration::MAX)));

@@ -29,6 +29,7 @@ mod network;
 pub mod panics;
 mod queue;
 pub mod recorder;
+mod relay;
 pub mod resolver;
 pub mod scrape;
 pub mod signals;

@@ -19,15 +19,17 @@ use tokio::{
     time,
 };
 use twofold_proto::{
-    ids::WorkerId,
+    ids::{NodeId, WorkerId},
     link::{Hello, HelloReply, MAGIC},
 };
 
 use crate::{
+    Directory,
     handshake::{HANDSHAKE_TIMEOUT, prepare, read_block},
     local,
     mailbox::Door,
     network::refuse,
+    relay::Relay,
     resolver,
     tcp::{self, Occupant},
     tls::{Arrival, Credentials, Stream as Socket},
@@ -112,6 +114,7 @@ pub struct Listener {
     doors: BTreeMap<WorkerId, Door>,
     credentials: Credentials,
     is_tcp_only: bool,
+    relay: Option<Relay>,
     others: Option<(&'static [u8], mpsc::Sender<Socket>)>,
 }
 
@@ -122,6 +125,7 @@ impl Listener {
             doors: doors.into_iter().collect(),
             credentials: Credentials::default(),
             is_tcp_only: false,
+            relay: None,
             others: None,
         }
     }
@@ -134,6 +138,12 @@ impl Listener {
     /// Opens no Unix socket if `is_tcp_only`, so that processes on this machine also connect by TCP.
     pub fn with_tcp_only(self, is_tcp_only: bool) -> Listener {
         Listener { is_tcp_only, ..self }
+    }
+
+    /// Forwards connections to the other nodes of the directory, for peers that cannot reach them.
+    #[doc(hidden)]
+    pub fn with_relay(self, own: NodeId, directory: Directory) -> Listener {
+        Listener { relay: Some(Relay::new(own, directory)), ..self }
     }
 
     /// The connections that are no links, for a server of another protocol, which has this name by ALPN. Without one they are closed.
@@ -212,13 +222,16 @@ impl Listener {
             return others.try_send(stream).map_err(io::Error::other);
         }
         prepare(stream.socket())?;
-        let (hello, mut socket) = (read_hello(&mut stream).await?, stream.into_arrival()?);
+        let hello = read_hello(&mut stream).await?;
         if is_plain_link && self.credentials.are_given() {
             let reason = "this cluster requires TLS: pass --tls with a certificate from its authority".into();
-            refuse(&mut socket, &HelloReply::Refused { temporary: false, reason });
-            return Ok(());
+            refuse(&mut stream.into_arrival()?, &HelloReply::Refused { temporary: false, reason });
+        } else if let Some(relay) = self.relay.as_ref().filter(|_| hello.to.worker == WorkerId::RELAY) {
+            // An error only ends the connection, which both of its ends notice.
+            tokio::spawn(relay.clone().forward(stream, hello));
+        } else {
+            self.enter(stream.into_arrival()?, hello);
         }
-        self.enter(socket, hello);
         Ok(())
     }
 

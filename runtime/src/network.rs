@@ -6,11 +6,13 @@ use twofold_proto::{
     ids::{Endpoint, WorkerId},
     link::HelloReply,
     links::{LinkEffect, LinkId, Linked, Links},
+    route::{Progress, Route},
+    time::Time,
 };
 
 use crate::{
     connection::{Connection, Token},
-    dial::{Attempted, Dialing, Directory},
+    dial::{Attempted, Dialed, Dialing, Directory},
     handshake::Failure,
     metrics::{DriverMetrics, Tally},
     queue::Queue,
@@ -36,7 +38,7 @@ pub(crate) struct Network {
     hellos: BTreeMap<u64, Arrival>,
     next_hello: u64,
     ready: Arc<Queue<Token>>,
-    attempts: Arc<Queue<Attempted>>,
+    attempts: Arc<Queue<Dialed>>,
     next_serial: u64,
     /// Links that have lost their connection, of which the machine has not been told.
     broken: Vec<LinkId>,
@@ -48,6 +50,9 @@ pub(crate) struct Network {
 
 impl Network {
     pub fn new(directory: Directory, metrics: DriverMetrics) -> Network {
+        // Each connection is listed once, and has one attempt under way, so these bound themselves.
+        let (ready, attempts) = (Arc::new(Queue::new(usize::MAX)), Arc::new(Queue::new(usize::MAX)));
+        directory.subscribe(&attempts);
         Network {
             directory,
             connections: Vec::new(),
@@ -55,9 +60,8 @@ impl Network {
             peers: BTreeMap::new(),
             hellos: BTreeMap::new(),
             next_hello: 1,
-            // Each connection is listed once, and has one attempt under way, so these bound themselves.
-            ready: Arc::new(Queue::new(usize::MAX)),
-            attempts: Arc::new(Queue::new(usize::MAX)),
+            ready,
+            attempts,
             next_serial: 1,
             broken: Vec::new(),
             unwritten: Vec::new(),
@@ -81,7 +85,7 @@ impl Network {
         let _ = self.ready.push(token);
     }
 
-    pub fn take_attempts(&self, into: &mut Vec<Attempted>, waker: &Waker) {
+    pub fn take_attempts(&self, into: &mut Vec<Dialed>, waker: &Waker) {
         self.attempts.take(into, waker);
     }
 
@@ -229,6 +233,40 @@ impl Network {
                 dialing.failed(&failure, &self.directory);
                 self.tally.refusals += u64::from(matches!(failure, Failure::Refused { .. }));
                 Some((link, Err(failure)))
+            }
+        }
+    }
+
+    /// Looks for stalled links among those that this side connects. Returns whether to end a turn and look again.
+    pub fn watch(&mut self, now: Time, links: &mut Links) -> bool {
+        if !self.directory.has_relays() {
+            return false;
+        }
+        let mut is_pending = false;
+        for (&link, peer) in &mut self.peers {
+            let Some(dialing) = peer.dialing.as_mut().filter(|dialing| !dialing.is_refused()) else {
+                continue;
+            };
+            let (progress, is_relayed) =
+                (dialing.watch.look(now, links, link), dialing.route != Route::Direct);
+            if progress == Progress::Stalled || is_relayed {
+                self.directory.probe(now, links.own().node, dialing.to().node, progress == Progress::Stalled);
+            }
+            is_pending |= progress != Progress::Idle || is_relayed;
+        }
+        is_pending
+    }
+
+    /// Reconnects the links whose route has changed.
+    pub fn follow_routes(&mut self, links: &Links) {
+        let is_outdated = |dialing: &Dialing| dialing.route != self.directory.route(dialing.to().node);
+        let outdated = self.peers.iter().filter(|(_, peer)| peer.dialing.as_ref().is_some_and(is_outdated));
+        for (link, connection) in outdated.map(|(&link, peer)| (link, peer.connection)).collect::<Vec<_>>() {
+            match connection {
+                Some(token) => self.lose(token, &"its route has changed"),
+                // A link that has just broken is dialed once the machine knows.
+                None if self.broken.contains(&link) => {}
+                None => self.redial(links, link),
             }
         }
     }

@@ -45,7 +45,7 @@ pub struct Figure<'a> {
     pub thread: Option<&'a str>,
     /// Of a histogram's bucket, up to where it reaches.
     pub bound: Option<&'a str>,
-    /// The table, file or link that it is of, where there is one for each; quotes and backslashes in it have a backslash before them.
+    /// The table, file, link or peer that it is of, where there is one for each; quotes and backslashes in it have a backslash before them.
     pub of: Option<&'a str>,
     /// The number.
     pub value: f64,
@@ -132,7 +132,7 @@ pub fn figures(text: &str) -> impl Iterator<Item = Figure<'_>> {
             match name {
                 "thread" => figure.thread = Some(value),
                 "le" => figure.bound = Some(value),
-                "table" | "path" | "link" => figure.of = Some(value),
+                "table" | "path" | "link" | "peer" => figure.of = Some(value),
                 _ => {}
             }
         }

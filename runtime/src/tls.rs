@@ -167,6 +167,11 @@ fn configure(dir: &Path) -> Result<Configs, String> {
 }
 
 impl Identity {
+    fn reload(&self) -> Result<(), String> {
+        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = configure(&self.dir)?;
+        Ok(())
+    }
+
     fn configs(&self) -> Configs {
         self.configs.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -248,11 +253,12 @@ impl Credentials {
     /// Reads the files anew whenever there are others in their place, for connections to come, until it is dropped.
     pub async fn follow(self) {
         let Some(identity) = self.0 else { return std::future::pending().await };
-        let read = || {
-            *identity.configs.write().unwrap_or_else(PoisonError::into_inner) = configure(&identity.dir)?;
-            Ok(())
-        };
-        identity.files.follow(read).await;
+        identity.files.follow(|| identity.reload()).await;
+    }
+
+    /// Reads the files again, for a process that does not [follow](Credentials::follow) them yet. Invalid files change nothing.
+    pub(crate) fn reload(&self) {
+        _ = self.0.as_ref().map(|identity| identity.reload());
     }
 
     /// Speaks to the server at the other end, which is to be this host, as one of this protocol.
@@ -432,6 +438,17 @@ impl Stream {
     /// Whether the other end has said that it speaks links.
     pub(crate) fn is_link(&self) -> bool {
         matches!(self, Stream::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(LINKS))
+    }
+
+    /// Abandons the TLS session, if any. Everything that either end has sent in it must have been read.
+    pub(crate) fn into_socket(self) -> TcpStream {
+        match self {
+            Stream::Plain(stream) => stream,
+            Stream::Tls(stream) => match *stream {
+                TlsStream::Client(stream) => stream.into_inner().0,
+                TlsStream::Server(stream) => stream.into_inner().0,
+            },
+        }
     }
 
     /// Its parts, for a driver.

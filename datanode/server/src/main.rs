@@ -10,6 +10,7 @@ mod memory;
 mod node;
 mod reserve;
 mod row_reads;
+mod vitals;
 mod writer;
 
 use std::process::ExitCode;

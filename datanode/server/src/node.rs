@@ -36,6 +36,7 @@ use crate::{
     disk::{DiskMailbox, mailbox as disk_mailbox, start as start_disk},
     memory,
     row_reads::{OpenFiles, RowReader},
+    vitals::{Pulse, Vitals},
 };
 
 /// Bytes of a segment of redo.
@@ -160,7 +161,10 @@ fn start(
     let (open_files, use_io_uring) = (Arc::new(OpenFiles::new(dir)), !arguments.no_io_uring);
     // It knows the time before its first step.
     let _ = node.send(ToNode::WallClock(wall_clock_ms()));
+    let mut vitals = Vec::new();
     for (place, mailbox) in mailboxes.iter().enumerate() {
+        let pulse = Arc::new(Pulse::default());
+        vitals.push(Vitals::new(pulse.clone()));
         let (config, mailbox, directory) = (config.clone(), mailbox.clone(), directory.clone());
         let name = format!("worker{place}");
         let (metrics, node, disk) = (metrics.driver(&name), node.clone(), disk.clone());
@@ -173,15 +177,19 @@ fn start(
                     FromRowFiles::Read(results),
                 ))));
             });
-            let owner = WorkerOwner { node, disk, rows };
+            pulse.attach();
+            let owner = WorkerOwner { node, disk, rows, pulse };
             let worker = Worker::new(config, own, incarnation, memory);
             Driver::new(worker, owner, mailbox, directory, metrics).run()
         })?;
     }
     let mut doors = vec![(WorkerId::NODE, node.door())];
     doors.extend((0..).map(WorkerId).zip(mailboxes.iter().map(Mailbox::door)));
-    let mut listener =
+    let listener =
         Listener::new(doors).with_credentials(credentials.clone()).with_tcp_only(arguments.tcp_only);
+    let mut listener = listener.with_relay(id, directory.clone());
+    let routes = directory.clone();
+    metrics.ask(move |tell| routes.figures(tell));
     spawn_local(metrics.clone().serve(listener.others(http::HTTP)));
     let settings = disk::Settings {
         cluster: config.name.clone(),
@@ -222,6 +230,8 @@ fn start(
             addresses: directory.clone(),
             contacts,
             workers: mailboxes,
+            vitals,
+            next_tick: None,
             disk,
             exit,
             data_memory,
@@ -237,6 +247,9 @@ struct NodeOwner {
     addresses: Directory,
     contacts: contacts::Recorder,
     workers: Vec<Mailbox<WorkerMessage>>,
+    vitals: Vec<Vitals>,
+    /// The node's timeout after its last step. Workers are examined only when that has moved.
+    next_tick: Option<Time>,
     disk: DiskMailbox,
     exit: mpsc::UnboundedSender<Exit>,
     /// The `data_memory` in effect on this node.
@@ -306,6 +319,9 @@ impl Owner<Node> for NodeOwner {
     }
 
     fn stepped(&mut self, node: &mut Node) {
+        if std::mem::replace(&mut self.next_tick, node.next_timeout()) != node.next_timeout() {
+            node.excuse_late_workers(|worker| self.vitals[usize::from(worker.0)].stuck_for());
+        }
         for handoff in node.take_handoffs() {
             match handoff {
                 Handoff::Worker(worker, catalog) => {
@@ -338,6 +354,7 @@ struct WorkerOwner {
     node: Mailbox<ToNode>,
     disk: DiskMailbox,
     rows: RowReader,
+    pulse: Arc<Pulse>,
 }
 
 impl Owner<Worker> for WorkerOwner {
@@ -359,6 +376,11 @@ impl Owner<Worker> for WorkerOwner {
 
     fn timer() -> worker::Input<'static> {
         worker::Input::Timer
+    }
+
+    #[inline]
+    fn stepped(&mut self, _: &mut Worker) {
+        self.pulse.beat();
     }
 
     fn effect(&mut self, effect: worker::Effect) {

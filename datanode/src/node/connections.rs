@@ -224,7 +224,10 @@ impl Node {
             Err(malformed) => return self.break_off(id, malformed, effects),
         };
         self.epochs.see(header.epoch);
-        self.hear(now, from);
+        // A node whose worker hangs still acknowledges frames.
+        if !payload.is_empty() {
+            self.hear(now, from);
+        }
         if received == Received::New {
             for message in Messages::new(payload) {
                 let done = message.and_then(|message| self.on_message(now, id, from, message, effects));

@@ -233,6 +233,17 @@ impl Node {
         self.view.state(self.life.node, self.life.incarnation)
     }
 
+    /// Lets the driver excuse late workers that are only slow. `stuck_for` returns for how long one has run without progress, or `None`
+    /// if all of its silence counts.
+    #[doc(hidden)]
+    pub fn excuse_late_workers(&mut self, mut stuck_for: impl FnMut(WorkerId) -> Option<Duration>) {
+        for worker in self.workers.late().collect::<Vec<_>>() {
+            if let Some(span) = stuck_for(worker) {
+                self.workers.limit_silence(worker, self.ticks(span));
+            }
+        }
+    }
+
     fn tell(&self, message: &ToWorker, effects: &mut Vec<Effect>) {
         effects.extend(self.workers.ids().map(|worker| Effect::Worker { worker, message: message.clone() }));
     }

@@ -93,6 +93,16 @@ impl Workers {
         self.said.iter().map(|said| said.silent_ticks).max().unwrap_or(0)
     }
 
+    /// The workers that have owed an answer for more than one tick.
+    pub(super) fn late(&self) -> impl Iterator<Item = WorkerId> + '_ {
+        self.ids().zip(&self.said).filter(|(_, said)| said.silent_ticks > 1).map(|(worker, _)| worker)
+    }
+
+    pub(super) fn limit_silence(&mut self, worker: WorkerId, ticks: u32) {
+        let said = self.of(worker);
+        said.silent_ticks = said.silent_ticks.min(ticks);
+    }
+
     /// The most silent worker.
     pub(super) fn most_silent(&self) -> WorkerId {
         let silence = self.silence();

@@ -1,5 +1,7 @@
 //! What data nodes say of themselves, and what follows for those that may not be.
 
+use std::collections::BTreeMap;
+
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, NodeId, WorkerId},
@@ -12,7 +14,7 @@ use twofold_proto::{
 
 use super::{Effect, ManagementNode};
 use crate::{
-    choice::{Facts, Heard, is_of_another_cluster, silence},
+    choice::{Facts, Heard, is_of_another_cluster},
     events::Event,
     notice::Notice,
 };
@@ -41,6 +43,8 @@ pub(super) struct Reporter {
     /// Since when it has asked to leave.
     pub leaving_since: Option<Time>,
     pub report: ReportOrd,
+    /// The peers that its reports have stopped naming as heard, and since when.
+    pub unheard: BTreeMap<Life, Time>,
     /// Its progress in a topology change.
     pub step: Option<StepOrd>,
     /// When it was last told to stop, and how.
@@ -69,11 +73,23 @@ impl ManagementNode {
         if !is_own || !bounded {
             return Err(Malformed("report"));
         }
-        let silence = silence(self.config());
+        let (silence, heartbeat, failure) =
+            (self.failure_timeout() / 2, self.config().heartbeat(), self.config().failure());
+        let is_member = self.register.view().contains(life.node, life.incarnation);
         match self.reporters.get_mut(&life) {
             Some(reporter) => {
                 if now.since(reporter.last) >= silence {
                     reporter.steady_since = now;
+                }
+                if is_member {
+                    self.patience.observe(now, now.since(reporter.last).saturating_sub(heartbeat), failure);
+                }
+                if reporter.report.hears != report.hears {
+                    reporter.unheard.extend(reporter.report.hears.iter().map(|&peer| (peer, now)));
+                    let view = self.register.view();
+                    reporter.unheard.retain(|peer, _| {
+                        !report.hears.contains(peer) && view.contains(peer.node, peer.incarnation)
+                    });
                 }
                 if reporter.report.view != report.view {
                     reporter.known_since = now;
@@ -93,6 +109,7 @@ impl ManagementNode {
                     known_since: now,
                     leaving_since,
                     report,
+                    unheard: BTreeMap::new(),
                     step: None,
                     told: None,
                 };
@@ -161,7 +178,12 @@ impl ManagementNode {
 
     /// What the next view depends on.
     pub(super) fn facts(&self, now: Time) -> Facts {
+        // Data nodes go by `failure_ms`, so a peer counts as heard for the rest of a longer timeout.
+        let extension = self.failure_timeout() - self.config().failure();
         let heard = |(&life, reporter): (&Life, &Reporter)| {
+            let mut report = reporter.report.clone();
+            let recent = reporter.unheard.iter().filter(|(_, since)| now.since(**since) < extension);
+            report.hears.extend(recent.map(|(&peer, _)| peer));
             let heard = Heard {
                 age: now.since(reporter.last),
                 // What came last before the end of a connection is no sign of life.
@@ -172,7 +194,7 @@ impl ManagementNode {
                 first: now.since(reporter.first),
                 known: now.since(reporter.known_since),
                 leaving: reporter.leaving_since.map_or(Duration::ZERO, |since| now.since(since)),
-                report: reporter.report.clone(),
+                report,
             };
             (life, heard)
         };
@@ -189,7 +211,7 @@ impl ManagementNode {
     }
 
     pub(super) fn is_fresh(&self, now: Time, life: Life) -> bool {
-        let failure = self.config().failure();
+        let failure = self.failure_timeout();
         !self.gone.contains_key(&life)
             && self.reporters.get(&life).is_some_and(|reporter| now.since(reporter.last) < failure)
     }
@@ -243,7 +265,7 @@ impl ManagementNode {
                 && is_first
                 && !self.gone.contains_key(&other)
                 && !self.register.membership().was_dropped(other)
-                && reporter.last.since(own.first) >= self.config().failure()
+                && reporter.last.since(own.first) >= self.failure_timeout()
         })
     }
 

@@ -27,7 +27,7 @@ impl ManagementNode {
     /// As leader: what people are told of groups that do not serve, if there are any.
     pub(super) fn stopped_groups(&self, now: Time) -> Option<String> {
         self.leading?;
-        let config = self.register.config()?;
+        let config = &*self.with_failure_timeout(self.register.config()?);
         let stopped = choice::stopped_groups(config, self.register.membership(), &self.facts(now));
         let texts: Vec<String> = stopped.iter().map(|group| self.in_words(group)).collect();
         (!texts.is_empty()).then(|| texts.join("\n"))

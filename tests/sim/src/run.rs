@@ -27,7 +27,7 @@ use crate::{
     inquiry::{self, Inquiry},
     redis::{self, Redis},
     resize::Resizer,
-    scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
+    scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN, has_relays},
     sql::{self, Sql},
     streams::{self, Streams},
     workload::{Context, Step, WINDOW, Workload, expiry, rows},
@@ -145,6 +145,7 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     world.has_large_values = scenario.has_large_rows();
     world.disk_tables = scenario.disk;
     world.speed = scenario.speed;
+    world.has_relays = has_relays(scenario.seed);
     if scenario.starts_with_old_release() {
         world.install_old_release(scenario.upgraded_version());
     }

@@ -119,6 +119,14 @@ pub fn sql_style(seed: u64) -> Option<sql::Style> {
         .filter(|_| seed >= FIRST_SCHEDULE_SEED && seed % 8 != 5 && !has_redis(seed))
 }
 
+/// The first seed whose processes can connect through relays.
+pub const FIRST_RELAY_SEED: u64 = 6_000_000;
+
+/// Whether they do in the scenario of a seed. The other seeds keep the partitions that relays would heal.
+pub fn has_relays(seed: u64) -> bool {
+    seed >= FIRST_RELAY_SEED && seed % 23 < 11
+}
+
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub enum Profile {
@@ -916,7 +924,8 @@ fn mix(profile: Profile, random: &mut Random) -> Vec<(Mix, usize)> {
     all[..count].iter().map(|&mix| (mix, random.between(2, 6) as usize)).collect()
 }
 
-fn config(replicas: u8, nodes: u16, management: u16, clients: u16, partitions: u16) -> ClusterConfig {
+/// A cluster with these numbers of replicas, nodes of each kind, and partitions.
+pub fn config(replicas: u8, nodes: u16, management: u16, clients: u16, partitions: u16) -> ClusterConfig {
     let address = |id: NodeId| Address { host: format!("h{:03}", id.0), port: 1 };
     let ids = |first: u16, count: u16| (0..count).map(move |n| NodeId(first + n));
     ClusterConfig {

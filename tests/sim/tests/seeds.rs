@@ -6,6 +6,8 @@
     reason = "it drives simulations, and is none: cores, and a fresh seed"
 )]
 
+mod availability;
+
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -19,10 +21,10 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        DISK_SEEDS, FAULTS_MIN, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED,
-        Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys,
-        has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_streams,
-        has_swaps, sql_style,
+        DISK_SEEDS, FAULTS_MIN, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_RELAY_SEED,
+        FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN,
+        has_foreign_keys, has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds,
+        has_redis, has_relays, has_streams, has_swaps, sql_style,
     },
     sql::{Flaw, Style},
 };
@@ -374,6 +376,17 @@ fn the_fixed_set_of_seeds_with_metadata_locks() {
     ];
     let least = FIRST_SWAP_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 300 } else { 20 };
     let seeds = (FIRST_SWAP_SEED..FIRST_SWAP_SEED + 600).filter(|&seed| has_swaps(seed));
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_relays() {
+    let rare = ["a route was relayed", "a route became direct again", "a relay died"];
+    let least = FIRST_RELAY_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 1000 } else { 60 };
+    let has_cuts = |seed| matches!(Scenario::generate(seed).profile, Profile::Network | Profile::Everything);
+    let seeds =
+        (FIRST_RELAY_SEED..FIRST_RELAY_SEED + 1000).filter(|&seed| has_relays(seed) && has_cuts(seed));
     run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
 }

@@ -7,6 +7,7 @@ use twofold_datanode::{node::Handoff, worker::WaitEdge};
 use twofold_proto::{
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply},
     links::{LinkEffect, LinkId, LinkInput},
+    route::{Progress, Route, WATCH_EVERY, Watch},
     time::{Duration, Time},
 };
 
@@ -58,6 +59,8 @@ struct Dialing {
     serial: u64,
     failures: u32,
     refused: bool,
+    route: Route,
+    watch: Watch,
 }
 
 #[derive(Debug, Default)]
@@ -97,6 +100,8 @@ pub struct Driver {
     /// Of a worker: the units of work and the inputs of this turn.
     work: u64,
     inputs: u64,
+    /// When it next looks for stalled links.
+    watch_at: Option<Time>,
     /// When its next turn is.
     pub turn_at: Option<Time>,
     /// When what it did in the last turn leaves.
@@ -121,6 +126,7 @@ impl Driver {
             edges: Vec::new(),
             work: 0,
             inputs: 0,
+            watch_at: None,
             turn_at: None,
             flush_at: None,
         })
@@ -172,6 +178,14 @@ impl Driver {
         let to = dialing.to;
         let hello = self.actor.links().hello(failed.link)?;
         wanted.then_some((to, hello))
+    }
+
+    /// The route of the link's connection, or of its attempt to connect.
+    pub fn route(&self, link: LinkId) -> Route {
+        self.peers
+            .get(&link)
+            .and_then(|peer| peer.dialing.as_ref())
+            .map_or(Route::Direct, |dialing| dialing.route)
     }
 
     /// The attempt has a connection, on which the answer is awaited.
@@ -248,6 +262,7 @@ impl World {
                 return;
             }
         }
+        self.watch(id, driver);
         let later = match self.random.below(12) {
             0 => self.random.between(1_000, 60_000),
             1 if self.random.one_in(40) => self.random.between(1_000, 5_000_000),
@@ -261,6 +276,37 @@ impl World {
             driver.flush_at = Some(at);
             self.schedule(at, Event::Flush(id));
         }
+    }
+
+    /// Looks for stalled links among those that the machine connects, if it is time to. Angels have no routes.
+    fn watch(&mut self, id: MachineId, driver: &mut Driver) {
+        if !self.has_relays || matches!(driver.actor, Actor::Angel(_)) || driver.watch_at > Some(self.now) {
+            return;
+        }
+        driver.watch_at = (!driver.peers.is_empty()).then(|| self.now + WATCH_EVERY);
+        for (&link, peer) in &mut driver.peers {
+            let Some(dialing) = peer.dialing.as_mut().filter(|dialing| !dialing.refused) else { continue };
+            let is_stalled =
+                dialing.watch.look(self.local(id), driver.actor.links(), link) == Progress::Stalled;
+            if is_stalled || dialing.route != Route::Direct {
+                self.probe(id, dialing.to.node, is_stalled);
+            }
+        }
+    }
+
+    /// Reconnects the links whose route has changed.
+    pub(super) fn follow_routes(&mut self, id: MachineId, driver: &mut Driver) {
+        let routes = &self.processes[id.process].routes;
+        let is_outdated = |dialing: &Dialing| dialing.route != routes.route(dialing.to.node);
+        let outdated = driver.peers.iter().filter(|(_, peer)| peer.dialing.as_ref().is_some_and(is_outdated));
+        for (link, end) in outdated.map(|(&link, peer)| (link, peer.end)).collect::<Vec<_>>() {
+            match end {
+                Some(end) => self.lose(driver, end),
+                None if driver.broken.contains(&link) => {}
+                None => self.redial(id, driver, link),
+            }
+        }
+        self.plan_turn(id, driver);
     }
 
     /// Returns the time that a turn's work takes, and panics if it was too much.
@@ -310,7 +356,10 @@ impl World {
             || !driver.readable.is_empty()
             || !driver.unwritten.is_empty();
         let timer = driver.actor.next_timeout().map(|due| self.when(id, due));
-        let due = [timer, driver.next_mail(), ready.then_some(self.now)].into_iter().flatten().min();
+        let due = [timer, driver.watch_at, driver.next_mail(), ready.then_some(self.now)]
+            .into_iter()
+            .flatten()
+            .min();
         if let Some(due) = due {
             self.wake(id, driver, due);
         }
@@ -397,7 +446,8 @@ impl World {
             LinkEffect::Connect { link, to } => {
                 let peer = driver.peers.entry(link).or_default();
                 if peer.dialing.is_none() {
-                    peer.dialing = Some(Dialing { to, serial: 0, failures: 0, refused: false });
+                    let (route, watch) = Default::default();
+                    peer.dialing = Some(Dialing { to, serial: 0, failures: 0, refused: false, route, watch });
                     self.redial(id, driver, link);
                 }
             }
@@ -473,6 +523,10 @@ impl World {
         let Some(Peer { end: None, dialing: Some(dialing) }) = driver.peers.get_mut(&link) else { return };
         self.serial += 1;
         dialing.serial = self.serial;
+        let route = self.processes[id.process].routes.route(dialing.to.node);
+        if std::mem::replace(&mut dialing.route, route) != route {
+            (dialing.failures, dialing.watch) = (0, Watch::default());
+        }
         let delay = match dialing.failures {
             _ if dialing.refused => BACKOFF_REFUSED,
             0 => Duration::ZERO,

@@ -13,6 +13,7 @@ mod operator;
 pub mod process;
 mod queue;
 mod releases;
+mod routes;
 mod row_files;
 pub mod trace;
 mod wait_graph;
@@ -35,6 +36,7 @@ use twofold_proto::{
     links::LinkInput,
     message::Life,
     random::Random,
+    route::Route,
     time::{Duration, Time},
 };
 
@@ -91,6 +93,8 @@ pub(crate) enum Event {
     Dial(MachineId, Failed),
     DialFailed(MachineId, Failed),
     DialTimeout(MachineId, End),
+    /// A probe of the routes to a node ends with this winner.
+    Probed(MachineId, NodeId, Option<Route>),
     Persisted(MachineId),
     /// The oldest request of a lane of a data node's disk is carried out.
     File(MachineId, Lane),
@@ -216,6 +220,10 @@ pub struct World {
     processes: Vec<Process>,
     config: Arc<ClusterConfig>,
     mutation: Option<Mutation>,
+    /// Whether processes connect through relays. Without them, a cut between two hosts separates them.
+    pub has_relays: bool,
+    /// Whether management nodes that start from now on lengthen the failure timeout under overload.
+    pub adapts_failure_timeout: bool,
     /// Redo is written slowly.
     pub redo_is_slow: bool,
     /// Whether redo segments must hold the records of large values.
@@ -262,6 +270,8 @@ impl World {
             processes: Vec::new(),
             config: config.clone(),
             mutation,
+            has_relays: false,
+            adapts_failure_timeout: false,
             redo_is_slow: false,
             has_large_values: false,
             disk_tables: None,
@@ -394,6 +404,7 @@ impl World {
                 })
             }
             Event::DialTimeout(id, end) => self.dial_timeout(id, end),
+            Event::Probed(id, target, winner) => self.probed(id, target, winner),
             Event::Persisted(id) => self.persisted(id),
             Event::File(id, lane) => self.carry_out_file(id, lane),
             Event::ReadRows(id, reads) => self.finish_row_reads(id, reads),

@@ -51,6 +51,8 @@ impl Item {
 struct Side {
     machine: MachineId,
     host: usize,
+    /// The host that forwards the connection.
+    relay: Option<usize>,
     open: bool,
     in_flight: VecDeque<(Time, Item)>,
     arrived: VecDeque<Item>,
@@ -64,6 +66,11 @@ struct Side {
     torn: bool,
 }
 
+/// The directions that something takes from one side to the other.
+fn hops(from: &Side, to: &Side) -> [(usize, usize); 2] {
+    to.relay.map_or([(from.host, to.host); 2], |relay| [(from.host, relay), (relay, to.host)])
+}
+
 /// The network of all hosts.
 #[derive(Debug, Default)]
 pub struct Network {
@@ -71,6 +78,8 @@ pub struct Network {
     connections: Vec<Option<Box<[Side; 2]>>>,
     /// From which host to which nothing gets through.
     blocked: BTreeSet<(usize, usize)>,
+    /// The hosts that forward nothing for now.
+    paused: BTreeSet<usize>,
     /// How many times slower than usual it is from one host to another.
     slow: BTreeMap<(usize, usize), u64>,
     latencies: BTreeMap<(usize, usize), u64>,
@@ -86,6 +95,28 @@ impl Network {
             nanos += random.below(8_000_000);
         }
         Duration::from_nanos(nanos * self.slow.get(&(from, to)).copied().unwrap_or(1))
+    }
+
+    /// The same, through a relay if there is one.
+    pub fn delay(&mut self, random: &mut Random, from: usize, relay: Option<usize>, to: usize) -> Duration {
+        let first = self.latency(random, from, relay.unwrap_or(to));
+        relay.map_or(first, |relay| first + self.latency(random, relay, to))
+    }
+
+    /// A host stops forwarding.
+    pub fn pause(&mut self, relay: usize) {
+        self.paused.insert(relay);
+    }
+
+    /// It forwards again. Returns the ends at which something waited.
+    pub fn resume(&mut self, relay: usize) -> Vec<End> {
+        self.paused.remove(&relay);
+        self.unstall_where(|_, to| to.relay == Some(relay))
+    }
+
+    /// All connections that a host forwards.
+    pub fn through(&self, relay: usize) -> Vec<End> {
+        self.matching(|sides| sides[0].relay == Some(relay))
     }
 
     /// Whether something may go from one host to another and back.
@@ -120,12 +151,15 @@ impl Network {
     }
 
     fn unstall(&mut self, directions: &BTreeSet<(usize, usize)>) -> Vec<End> {
+        self.unstall_where(|from, to| hops(from, to).iter().any(|hop| directions.contains(hop)))
+    }
+
+    fn unstall_where(&mut self, is_healed: impl Fn(&Side, &Side) -> bool) -> Vec<End> {
         let mut waiting = Vec::new();
         for (connection, sides) in self.connections.iter_mut().enumerate() {
             let Some(sides) = sides else { continue };
             for side in 0..2 {
-                let direction = (sides[1 - side].host, sides[side].host);
-                if directions.contains(&direction) && std::mem::take(&mut sides[side].stalled) {
+                if is_healed(&sides[1 - side], &sides[side]) && std::mem::take(&mut sides[side].stalled) {
                     waiting.push(End { connection, side: side as u8 });
                 }
             }
@@ -134,10 +168,16 @@ impl Network {
     }
 
     /// Makes a connection; returns the end of who dialed.
-    pub fn open(&mut self, dialer: (MachineId, usize), acceptor: (MachineId, usize)) -> End {
+    pub fn open(
+        &mut self,
+        dialer: (MachineId, usize),
+        relay: Option<usize>,
+        acceptor: (MachineId, usize),
+    ) -> End {
         let side = |(machine, host)| Side {
             machine,
             host,
+            relay,
             open: true,
             in_flight: VecDeque::new(),
             arrived: VecDeque::new(),
@@ -201,7 +241,8 @@ impl Network {
     pub fn send(&mut self, random: &mut Random, now: Time, from: End, item: Item) -> Option<Time> {
         let sides = self.connections[from.connection].as_deref()?;
         let (here, there) = (sides[usize::from(from.side)].host, sides[usize::from(1 - from.side)].host);
-        let due = now + self.latency(random, here, there);
+        let relay = sides[0].relay;
+        let due = now + self.delay(random, here, relay, there);
         let to = self.side(from.other()).filter(|side| side.open)?;
         if to.torn && item != Item::End {
             return None;
@@ -216,8 +257,9 @@ impl Network {
     /// Something is due at this end: moves it there. Returns the machine that has it to read.
     pub fn arrive(&mut self, now: Time, end: End) -> Option<MachineId> {
         let sides = self.connections[end.connection].as_deref()?;
-        let direction = (sides[usize::from(1 - end.side)].host, sides[usize::from(end.side)].host);
-        let blocked = self.blocked.contains(&direction);
+        let (from, to) = (&sides[usize::from(1 - end.side)], &sides[usize::from(end.side)]);
+        let blocked = hops(from, to).iter().any(|hop| self.blocked.contains(hop))
+            || to.relay.is_some_and(|relay| self.paused.contains(&relay));
         let side = self.side(end).filter(|side| side.open)?;
         if blocked {
             side.stalled = true;

@@ -18,6 +18,7 @@ use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     links::Links,
     message::Life,
+    route::Routes,
     time::{Duration, Time},
 };
 
@@ -104,6 +105,7 @@ pub struct Process {
     /// Whether its previous incarnation had another number.
     pub(super) has_changed_workers: bool,
     pub(super) row_files: RowFiles,
+    pub(super) routes: Routes,
 }
 
 impl Process {
@@ -176,6 +178,7 @@ impl World {
             requests: BTreeMap::new(),
             has_changed_workers: false,
             row_files: RowFiles::default(),
+            routes: Routes::default(),
             workers,
         });
         place
@@ -197,7 +200,7 @@ impl World {
             process.workers = workers.unwrap_or(process.workers);
         }
         process.life += 1;
-        process.incarnation = incarnation;
+        (process.incarnation, process.routes) = (incarnation, Routes::default());
         (process.state, process.since) = (State::Running, now);
         (process.exit, process.stopping, process.dying) = (None, false, false);
         let mut actors = self.actors_of(place);
@@ -229,6 +232,8 @@ impl World {
             Kind::Management => {
                 let machine = ManagementNode::new((*config).clone(), node, incarnation, &process.disk);
                 let machine = machine.unwrap_or_else(|error| panic!("{node:?} cannot start: {error}"));
+                let machine =
+                    if self.adapts_failure_timeout { machine } else { machine.with_fixed_failure_timeout() };
                 vec![Actor::Management(Box::new(machine))]
             }
             Kind::Data => {
@@ -396,6 +401,9 @@ impl World {
     /// What is left when a process has ended.
     fn bury(&mut self, place: usize, host: bool, restart: Duration) {
         self.close_row_files(place, host);
+        self.cut_relayed(place);
+        let waiting = self.network.resume(place);
+        self.deliver_stalled(waiting);
         let now = self.now;
         let process = &mut self.processes[place];
         (process.state, process.since) = (State::Down, now);
@@ -451,6 +459,7 @@ impl World {
         let process = &mut self.processes[place];
         (process.state, process.since) = (State::Paused, now);
         let life = process.life;
+        self.network.pause(place);
         self.schedule(now + span, Event::Resume(place, life));
     }
 
@@ -468,6 +477,8 @@ impl World {
         (process.state, process.since) = (State::Running, now);
         let (node, count) = (process.node, process.machines.len());
         self.trace.say(now, || format!("{node:?} goes on"));
+        let waiting = self.network.resume(place);
+        self.deliver_stalled(waiting);
         for event in std::mem::take(&mut self.processes[place].deferred) {
             self.schedule(now, event);
         }
@@ -639,11 +650,10 @@ impl World {
             return;
         }
         let from = process.host;
-        let wanted = self.with_driver(id, |_, driver| driver.dialing(failed)).flatten();
-        let Some((to, hello)) = wanted else { return };
-        let is_target =
-            |process: &Process| process.node == to.node && !matches!(process.kind, Kind::Angel(_));
-        let Some(place) = self.processes.iter().position(is_target) else { panic!("{to:?} is nobody") };
+        let wanted =
+            self.with_driver(id, |_, driver| Some((driver.dialing(failed)?, driver.route(failed.link))));
+        let Some(((to, hello), route)) = wanted.flatten() else { return };
+        let (place, relay) = (self.place_of(to.node), self.relay_of(route));
         let target = &self.processes[place];
         let (host, life) = (target.host, target.life);
         let index = if to.worker == WorkerId::NODE { 0 } else { 1 + usize::from(to.worker.0) };
@@ -653,7 +663,7 @@ impl World {
             _ => target.machines.len(),
         };
         let listens = target.state != State::Down && index < machines;
-        let fails_after = if !self.network.is_open(from, host) {
+        let fails_after = if !self.is_passable(from, relay, host) {
             Some(Duration::from_secs(1))
         } else if !listens {
             Some(self.network.latency(&mut self.random, from, host) * 2)
@@ -664,7 +674,7 @@ impl World {
             return self.schedule(self.now + after, Event::DialFailed(id, failed));
         }
         let acceptor = MachineId { process: place, life, index, node: to.node };
-        let end = self.network.open((id, from), (acceptor, host));
+        let end = self.network.open((id, from), relay, (acceptor, host));
         self.with_driver(acceptor, |_, driver| driver.accepted(end.other()));
         self.with_driver(id, |_, driver| driver.dialed(end, failed));
         let due = self.network.send(&mut self.random, self.now, end, super::network::Item::Hello(hello));
