@@ -43,6 +43,16 @@ groups:
           description: The process has exited or is hung, or its host is unreachable.
           action: "Check the host, then `systemctl status 'twofold-*'` and the node's log there."
 
+      - alert: TwofoldLinkRelayed
+        expr: twofold_route_relayed == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reaches {{ $labels.peer }} only through another node"
+          description: The network between them is broken. Their traffic is slower, and loads the node that forwards it.
+          action: Check the network and the firewalls between the two nodes. They reconnect directly once that works.
+
       - alert: TwofoldEpochsStandStill
         expr: max by (cluster) (changes(twofold_node_complete_epoch[1m])) == 0
         for: 1m

@@ -165,3 +165,15 @@ tests:
           - { labels: '{alertname="TwofoldRowsDamaged", instance="bad"}', value: 1 }
           - { labels: '{alertname="TwofoldRowsNotRepaired", instance="bad"}', value: 1 }
           - { labels: '{alertname="TwofoldCompactionBehind", instance="bad"}', value: 1 }
+
+  - name: a relayed link
+    interval: 15s
+    input_series:
+      - { series: 'twofold_register_leads', values: "1x20" }
+      - { series: 'twofold_route_relayed{instance="brief", peer="data1"}', values: "_x18 1 1" }
+      - { series: 'twofold_route_relayed{instance="bad", peer="data1"}', values: "1x20" }
+    promql_expr_test:
+      - eval_time: 5m
+        expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        exp_samples:
+          - { labels: '{alertname="TwofoldLinkRelayed", instance="bad"}', value: 1 }

@@ -6,8 +6,9 @@ use tokio::time::sleep;
 use tonic::{Code, Response, Status, Streaming};
 use twofold_grpc::{
     management::{
-        GetConfigRequest, GetConfigResponse, LogEntry, LogRequest, Node, NodeState, RebuildRegisterRequest,
-        RestartNodeRequest, SetConfigRequest, SetConfigResponse, ShowRequest, ShowResponse, StopNodeRequest,
+        Condition, GetConfigRequest, GetConfigResponse, ListConditionsRequest, LogEntry, LogRequest, Node,
+        NodeState, RebuildRegisterRequest, RestartNodeRequest, SetConfigRequest, SetConfigResponse,
+        ShowRequest, ShowResponse, StopNodeRequest, conditions_client::ConditionsClient,
         management_client::ManagementClient,
     },
     show,
@@ -68,6 +69,23 @@ async fn connect_leader(address: &str, timeout: Duration) -> Result<ManagementCl
 /// How the cluster is, as the management nodes at these addresses know it.
 pub async fn show(management: &[Address]) -> Result<ShowResponse, Failure> {
     Client::connect(management, LOOK_PATIENCE).await?.show().await
+}
+
+/// The conditions that need an operator, preferably from the node that has answered with `shown`. An earlier release reports none.
+pub async fn conditions(management: &[Address], shown: &ShowResponse) -> Result<Vec<Condition>, Failure> {
+    let source = shown.nodes.iter().filter(|node| node.id == shown.node);
+    let source: Vec<Address> =
+        source.map(|node| Address { host: node.host.clone(), port: node.port as u16 }).collect();
+    let channel = match Channel::open(Peer::Management, &source, LEADER_PATIENCE).await {
+        Ok(channel) => channel,
+        // The configured address may be unreachable from here.
+        Err(_) => Channel::open(Peer::Management, management, LOOK_PATIENCE).await?,
+    };
+    match ConditionsClient::new(channel).list_conditions(ListConditionsRequest {}).await {
+        Ok(response) => Ok(response.into_inner().conditions),
+        Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+        Err(status) => Err(status.into()),
+    }
 }
 
 /// The cluster's configuration, from the first of these management nodes to respond.

@@ -26,6 +26,7 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory, Parser, Subcommand, error::ErrorKind};
 use twofold_grpc::{
+    conditions,
     management::{
         GetConfigRequest, NodeKind, NodeState, RebuildRegisterRequest, RestartNodeRequest, SetConfigRequest,
         ShowResponse, StopNodeRequest,
@@ -87,9 +88,14 @@ enum Command {
         json: bool,
     },
     /// Reports cluster health; exits with 0 if healthy, 1 if degraded, 2 if unavailable.
+    ///
+    /// Also lists the conditions that need an operator, such as full memory or failing replication, with their remedies.
     Status {
         #[command(flatten)]
         at: Management,
+        /// Count any such condition as degraded.
+        #[arg(long)]
+        strict: bool,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -355,13 +361,22 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
                 false => print!("{}", show::table(&shown)),
             }
         }
-        Command::Status { at, json } => {
+        Command::Status { at, strict, json } => {
             let shown = finish(client::show(&at.mgm))?;
+            let found = match finish(client::conditions(&at.mgm, &shown)) {
+                Err(Failure(text)) if !strict => {
+                    eprintln!("twofold: cannot list the conditions: {text}");
+                    Vec::new()
+                }
+                found => found?,
+            };
             match json {
-                true => println!("{:#}", show::json(&shown)),
-                false => print!("{}", show::status(&shown)),
+                true => println!("{:#}", conditions::json(&shown, &found)),
+                false => print!("{}", conditions::status(&shown, &found)),
             }
-            return Ok(ExitCode::from(show::health(&shown) as u8));
+            let health =
+                if strict { conditions::strict_health(&shown, &found) } else { show::health(&shown) };
+            return Ok(ExitCode::from(health as u8));
         }
         Command::Watch { at, json } => finish(watch::run(&at.mgm, json))?,
         Command::Top(command) => finish(top::run(command))?,

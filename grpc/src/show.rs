@@ -6,6 +6,8 @@ use twofold_proto::{error::counted, ids::ViewNumber};
 
 use crate::management::{Node, NodeKind, NodeState, ShowResponse, SystemRestart};
 
+pub(crate) const HEALTHY: &str = "cluster is healthy";
+
 /// How the cluster is; also an exit code.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Health {
@@ -240,7 +242,7 @@ pub fn words(shown: &ShowResponse) -> String {
          `twofold mgm rebuild`";
     }
     let how = match health(shown) {
-        Health::Good => "cluster is healthy",
+        Health::Good => HEALTHY,
         Health::Degraded if shown.leader == 0 => "cluster is serving without failover (no management leader)",
         Health::Degraded => "cluster is degraded",
         Health::Bad => "cluster is unavailable",

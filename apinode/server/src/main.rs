@@ -290,6 +290,8 @@ fn start(
     let door = admission.clone();
     metrics.ask(move |tell| door.figures(tell));
     directory.publish(config);
+    let routes = directory.clone();
+    metrics.ask(move |tell| routes.figures(tell));
     tables.map_keys(&config.memcached);
     let (report, reports) = mpsc::unbounded_channel();
     let mut mailboxes = Vec::new();

@@ -7,14 +7,14 @@ use std::{
 
 use time::OffsetDateTime;
 use twofold_grpc::{
-    management::ShowResponse,
+    management::{Condition, ShowResponse},
     show::{self, Health},
 };
 use twofold_mgmnode::status;
 use twofold_proto::{config::ClusterConfig, error::counted};
 use twofold_runtime::scrape;
 
-use crate::connect::credentials;
+use crate::{client::Failure, connect::credentials};
 
 use super::Finding;
 
@@ -61,6 +61,20 @@ pub fn state(shown: Option<&ShowResponse>, is_seen: bool) -> Finding {
         Health::Bad => {
             let change = if shown.trouble.is_empty() { change } else { &shown.trouble };
             Finding::problem("cluster", show::words(shown), change)
+        }
+    }
+}
+
+/// The conditions that the management node reports. Certificates have [their own check](certificates), which includes this command's.
+pub fn conditions(found: Result<Vec<Condition>, Failure>) -> Vec<Finding> {
+    let finding = |Condition { topic, text, remedy, .. }| Finding {
+        check: topic.into(),
+        ..Finding::warning("", text, remedy)
+    };
+    match found {
+        Ok(found) => found.into_iter().filter(|condition| condition.topic != "tls").map(finding).collect(),
+        Err(Failure(text)) => {
+            vec![Finding::warning("cluster", format!("cannot list the conditions: {text}"), "try again")]
         }
     }
 }

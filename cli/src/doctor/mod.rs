@@ -1,10 +1,10 @@
 //! `twofold doctor`: whether this machine and the cluster are as they should be, and what to change if not.
 
 mod cluster;
-mod groups;
 mod machine;
 
 use std::{
+    borrow::Cow,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -18,7 +18,7 @@ use twofold_proto::config::{Address, ClusterConfig};
 
 use crate::{
     CALL_TIMEOUT, Management, certs,
-    client::{Client, Failure},
+    client::{self, Client, Failure},
     connect::credentials,
 };
 
@@ -63,7 +63,7 @@ impl Level {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
     /// What was checked, in a word.
-    pub check: &'static str,
+    pub check: Cow<'static, str>,
     /// How bad it is.
     pub level: Level,
     /// What was measured.
@@ -75,12 +75,17 @@ pub struct Finding {
 impl Finding {
     /// All is as it should be.
     pub fn fine(check: &'static str, measured: impl Into<String>) -> Finding {
-        Finding { check, level: Level::Fine, measured: measured.into(), change: String::new() }
+        Finding { check: check.into(), level: Level::Fine, measured: measured.into(), change: String::new() }
     }
 
     /// Something should be changed.
     pub fn warning(check: &'static str, measured: impl Into<String>, change: impl Into<String>) -> Finding {
-        Finding { check, level: Level::Warning, measured: measured.into(), change: change.into() }
+        Finding {
+            check: check.into(),
+            level: Level::Warning,
+            measured: measured.into(),
+            change: change.into(),
+        }
     }
 
     /// Something has to be changed.
@@ -114,7 +119,7 @@ pub async fn run(Doctor { at, config, dir, json }: Doctor) -> Result<ExitCode, F
 fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
     for Finding { check, level, measured, change } in findings {
-        let mut margin = format!("{:<9}{check:<11}", level.name());
+        let mut margin = format!("{:<9}{check:<10} ", level.name());
         for line in measured.lines().chain(change.lines()) {
             text += &format!("{margin}{line}\n");
             margin = " ".repeat(20);
@@ -181,7 +186,8 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
     findings.extend(machine::disks(&config, &nodes, dir));
     findings.extend(machine::memory(&config, &nodes));
     findings.extend(machine::open_files(&nodes));
-    if shown.is_some() {
+    if let Some(shown) = &shown {
+        findings.extend(cluster::conditions(client::conditions(&management, shown).await));
         let all = cluster::ask(&config).await;
         findings.extend([cluster::clocks(&all), cluster::versions(&all)]);
         findings.extend(cluster::row_files(&all));
@@ -192,7 +198,10 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
     if shown.is_some_and(|shown| shown.leader != 0)
         && let Ok(status) = crate::topology::status(&management).await
     {
-        findings.extend(groups::findings(&status));
+        findings.extend(status.change.map(|change| {
+            let text = format!("{} has not finished: {}", change.description, change.activity);
+            Finding::warning("groups", text, "see `twofold rebalance status`")
+        }));
     }
     findings
 }
@@ -234,7 +243,7 @@ mod tests {
         );
         std::fs::write(&file, &text).unwrap();
         let findings = examine(&[], Some(&file), Some(&dir.path().join("data1"))).await;
-        let checks: Vec<&str> = findings.iter().map(|finding| finding.check).collect();
+        let checks: Vec<&str> = findings.iter().map(|finding| &*finding.check).collect();
         assert_eq!(checks, ["config", "cluster", "ports", "disk", "memory", "files"]);
         assert!(findings.iter().all(|finding| finding.level < Level::Problem), "{findings:#?}");
 

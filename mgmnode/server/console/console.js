@@ -37,14 +37,17 @@ function show() {
 
 function showHeader({ cluster, node }) {
   const leader = cluster.nodes.find(({ id }) => id === cluster.leader)?.name;
+  const conditions = cluster.conditions ?? [];
+  const health = cluster.health === "good" && conditions.length ? "degraded" : cluster.health;
 
-  document.title = `${cluster.health === "good" ? "" : "⚠ "}${cluster.cluster} – Twofold`;
+  document.title = `${health === "good" ? "" : "⚠ "}${cluster.cluster} – Twofold`;
   write($("name"), cluster.cluster);
   write($("about"), `view ${cluster.view} · ${leader ? `leader ${leader}` : "no leader"} · ${counted(cluster.tables, "table")} · ` +
     `${counted(cluster.replicas, "replica")} · version ${cluster.version}`);
   write($("health"), cluster.text[0].toUpperCase() + cluster.text.slice(1));
-  $("health").dataset.state = cluster.health;
-  const notes = [former && `${former} did not respond; switched to ${node}.`, cluster.trouble, cluster.system_restart?.text];
+  $("health").dataset.state = health;
+  const notes = [former && `${former} did not respond; switched to ${node}.`, cluster.trouble, cluster.system_restart?.text,
+    ...conditions.map(({ text, remedy }) => `${text}. ${remedy}`)];
   write($("notes"), notes.filter(Boolean).join("\n"));
   $("notes").hidden = !$("notes").textContent;
 }

@@ -1,5 +1,6 @@
 //! The management node's process.
 
+mod conditions;
 mod console;
 mod format_file;
 mod memory;
@@ -16,8 +17,8 @@ use tokio_stream::StreamExt;
 use tonic::service::interceptor::InterceptedService;
 use twofold_grpc::{
     management::{
-        management_server::ManagementServer, nodes_server::NodesServer, topology_server::TopologyServer,
-        upgrade_server::UpgradeServer,
+        conditions_server::ConditionsServer, management_server::ManagementServer, nodes_server::NodesServer,
+        topology_server::TopologyServer, upgrade_server::UpgradeServer,
     },
     transport::{Accepted, GRPC, only_grpc},
 };
@@ -69,6 +70,9 @@ struct Arguments {
     /// Allow non-loopback addresses without TLS: anyone who can reach the node can read and change everything.
     #[arg(long, env = "TWOFOLD_INSECURE")]
     insecure: bool,
+    /// Accept only TCP connections. By default, nodes and clients on the same machine connect through a Unix socket.
+    #[arg(long, env = "TWOFOLD_TCP_ONLY")]
+    tcp_only: bool,
     /// Log format: text or json.
     #[arg(long, env = "TWOFOLD_LOG_FORMAT", default_value_t)]
     log_format: logging::Format,
@@ -155,17 +159,20 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     let machine = machine.with_sql_settings(sql);
     let config = machine.node_lists().clone();
     let directory = Directory::with_credentials(credentials.clone());
-    for node in &config.management_nodes {
-        directory.set(node.id, node.address.to_string());
-    }
+    directory.publish(&config);
     let mailbox = Mailbox::new();
     let administration = Administration::new(mailbox.clone(), config.clone());
     let process =
         Process::new(store, mailbox.clone(), &administration, directory.clone()).map_err(failure)?;
     let (metrics, own) = (Metrics::new(), credentials.clone());
     metrics.ask(move |tell| own.figures(tell));
+    let routes = directory.clone();
+    metrics.ask(move |tell| routes.figures(tell));
     let register = metrics.driver("register");
-    let door = mailbox.door();
+    let listener = Listener::new([(WorkerId::NODE, mailbox.door())])
+        .with_credentials(credentials.clone())
+        .with_tcp_only(arguments.tcp_only)
+        .with_relay(NodeId(arguments.id), directory.clone());
     let machine_mailbox = mailbox.clone();
     let machine = thread::spawn("register", move || {
         Driver::new(machine, process, machine_mailbox, directory, register).run()
@@ -191,7 +198,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
             () = tell_time(&mailbox) => (),
         }
     };
-    let served = runtime.block_on(serve(socket, door, &credentials, service, beside));
+    let served = runtime.block_on(serve(socket, listener, service, beside));
     runtime.shutdown_background();
     served?;
     mailbox.stop();
@@ -214,13 +221,11 @@ async fn tell_time(mailbox: &Mailbox<Message>) {
 /// Lets nodes and people in until the system asks to stop.
 async fn serve(
     socket: TcpListener,
-    door: twofold_runtime::mailbox::Door,
-    credentials: &Credentials,
+    mut listener: Listener,
     service: Arc<Service>,
     beside: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let mut stop = signals::StopRequests::catch().map_err(failure)?;
-    let mut listener = Listener::new([(WorkerId::NODE, door)]).with_credentials(credentials.clone());
     let others = listener.others(GRPC).map(|stream| stream.map(|stream| Accepted::new(stream, ())));
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(twofold_grpc::DESCRIPTORS)
@@ -228,6 +233,7 @@ async fn serve(
         .map_err(failure)?;
     let people = tonic::transport::Server::builder()
         .add_service(reflection)
+        .add_service(InterceptedService::new(ConditionsServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(NodesServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(TopologyServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(UpgradeServer::from_arc(service.clone()), only_grpc))

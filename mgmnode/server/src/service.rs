@@ -11,7 +11,9 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
-use twofold_grpc::management::{self as grpc, management_server::Management, upgrade_server::Upgrade};
+use twofold_grpc::management::{
+    self as grpc, conditions_server::Conditions, management_server::Management, upgrade_server::Upgrade,
+};
 use twofold_mgmnode::{
     events::Entry,
     node::{AdminCommand, AdminReply},
@@ -38,6 +40,7 @@ pub struct Service {
     credentials: Credentials,
     administration: Administration,
     full_disks: watch::Sender<BTreeSet<String>>,
+    conditions: watch::Sender<Vec<grpc::Condition>>,
 }
 
 fn code(error: ErrorCode) -> Code {
@@ -67,7 +70,17 @@ fn refusal(error: &Error) -> Status {
 impl Service {
     /// Serves the machine behind `administration`.
     pub fn new(credentials: Credentials, administration: Administration) -> Service {
-        Service { credentials, administration, full_disks: watch::Sender::default() }
+        Service {
+            credentials,
+            administration,
+            full_disks: watch::Sender::default(),
+            conditions: watch::Sender::default(),
+        }
+    }
+
+    /// Records the conditions in the latest metrics.
+    pub fn set_conditions(&self, conditions: Vec<grpc::Condition>) {
+        self.conditions.send_replace(conditions);
     }
 
     /// Records the names of the data nodes whose metrics report a full disk.
@@ -313,6 +326,16 @@ impl Management for Service {
         let (sender, receiver) = mpsc::channel(LOG_AHEAD);
         tokio::spawn(self.clone().send_log(entries, request, logged, sender));
         Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+}
+
+#[tonic::async_trait]
+impl Conditions for Service {
+    async fn list_conditions(
+        &self,
+        _: Request<grpc::ListConditionsRequest>,
+    ) -> Result<Response<grpc::ListConditionsResponse>, Status> {
+        Ok(Response::new(grpc::ListConditionsResponse { conditions: self.conditions.borrow().clone() }))
     }
 }
 

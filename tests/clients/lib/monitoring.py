@@ -18,7 +18,7 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 PATIENCE = 60
 # These metrics need a backup or a link. The process test `monitor` checks their names.
-OPTIONAL = re.compile(r"twofold_(backup|replication)_")
+OPTIONAL = re.compile(r"twofold_(backup|replication|route)_")
 
 
 def free_port():

@@ -27,7 +27,7 @@ use std::{
 };
 
 use axum::{
-    Router,
+    Extension, Router,
     http::{
         HeaderValue, Request, StatusCode,
         header::{CACHE_CONTROL, CONNECTION, X_CONTENT_TYPE_OPTIONS},
@@ -140,6 +140,7 @@ fn router() -> Router {
         |status, what| Problem::with_status(status, format!("{what}; /openapi.json describes the API"));
     Router::new()
         .route("/openapi.json", get(async || output::json(OPENAPI)))
+        .route("/health", get(health))
         .route("/v1/sql", post(sql::run))
         .route("/v1/batch", post(rows::batch))
         .route("/v1/transaction", post(rows::transaction))
@@ -156,6 +157,15 @@ fn router() -> Router {
             unknown(StatusCode::METHOD_NOT_ALLOWED, "this path does not support the method")
         })
         .fallback(move || async move { unknown(StatusCode::NOT_FOUND, "unknown path") })
+}
+
+/// For load balancers that probe the port that they forward to. It needs no login.
+async fn health(Extension(connection): Extension<Arc<Connection>>) -> Response {
+    match *connection.service.handle.serving().borrow() {
+        true => output::json(r#"{"status":"ready"}"#).into_response(),
+        false => Problem::from(Error::new(ErrorCode::NotServing, "the node cannot reach all partitions"))
+            .into_response(),
+    }
 }
 
 struct Thread {

@@ -15,7 +15,7 @@ use tokio::{
 };
 use tonic::Request;
 use twofold_grpc::{
-    management::{ShowRequest, management_server::Management},
+    management::{Condition, ShowRequest, ShowResponse, management_server::Management},
     show,
 };
 use twofold_mgmnode::{
@@ -29,10 +29,12 @@ use twofold_runtime::{
     scrape::{self, Follower, Threads},
 };
 
-use crate::service::Service;
+use crate::{conditions, service::Service};
 
 /// How often the nodes are asked what they do, and the page is told; it is told at once of what the log says.
 pub const EVERY: Duration = Duration::from_secs(2);
+/// A node whose metrics could not be read this many times in a row is reported.
+const FAILURES_MAX: u32 = 3;
 /// How far back the page's charts go: 10 minutes.
 const HISTORY_MAX: usize = 300;
 /// So many entries of the cluster's log are shown.
@@ -90,6 +92,8 @@ struct Scraped {
     figures: Figures,
     /// By node. All API nodes report the same links.
     links: BTreeMap<String, Links>,
+    /// By node.
+    conditions: BTreeMap<String, Vec<Condition>>,
 }
 
 fn links(metrics: &str) -> Links {
@@ -114,11 +118,26 @@ fn read_threads(follower: &mut Follower, metrics: &str) -> Threads {
     threads
 }
 
-/// Follows one node.
-async fn follow(name: String, address: Address, credentials: Credentials, all: Arc<Mutex<Scraped>>) {
-    let mut follower = Follower::default();
+/// Follows one node. `running` names the nodes that should answer.
+async fn follow(
+    name: String,
+    address: Address,
+    credentials: Credentials,
+    running: watch::Receiver<BTreeSet<String>>,
+    all: Arc<Mutex<Scraped>>,
+) {
+    let (mut follower, mut failures) = (Follower::default(), 0);
     loop {
         let answer = scrape::read(&address, &credentials).await;
+        let is_running = running.borrow().contains(&name);
+        failures = if answer.is_err() && is_running { failures + 1 } else { 0 };
+        let found = match &answer {
+            Ok(answer) => Some(conditions::find(&name, &answer.text, wall_clock_ms())),
+            Err(_) if !is_running => Some(Vec::new()),
+            Err(error) => {
+                (failures >= FAILURES_MAX).then(|| vec![conditions::unreadable(&name, &error.to_string())])
+            }
+        };
         let links = answer.as_ref().map(|answer| links(&answer.text)).unwrap_or_default();
         let mut threads = answer.map(|answer| read_threads(&mut follower, &answer.text)).unwrap_or_default();
         let is_used = |name: &str| is_shown(name) || name.starts_with(CALLS);
@@ -127,6 +146,7 @@ async fn follow(name: String, address: Address, credentials: Credentials, all: A
             let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
             all.figures.insert(name.clone(), threads);
             all.links.insert(name.clone(), links);
+            all.conditions.extend(found.map(|found| (name.clone(), found)));
         }
         time::sleep(EVERY).await;
     }
@@ -186,6 +206,7 @@ fn quantile(buckets: &BTreeMap<u64, f64>, share: f64) -> Option<u64> {
 #[derive(Default)]
 struct Scrapers {
     scraped: Arc<Mutex<Scraped>>,
+    running: watch::Sender<BTreeSet<String>>,
     tasks: JoinSet<()>,
     by_node: BTreeMap<String, (Address, AbortHandle)>,
 }
@@ -197,6 +218,17 @@ impl Scrapers {
         let is_full = |thread: &BTreeMap<String, f64>| thread.get("disk_table_full") > Some(&0.0);
         let full = scraped.figures.iter().filter(|(_, threads)| threads.values().any(is_full));
         full.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The conditions of the nodes that are running.
+    fn conditions(&self, shown: &ShowResponse) -> Vec<Condition> {
+        let running: BTreeSet<String> =
+            shown.nodes.iter().filter(|node| show::is_good(node)).map(|node| node.name.clone()).collect();
+        let scraped = self.scraped.lock().unwrap_or_else(PoisonError::into_inner);
+        let all =
+            conditions::merge(running.iter().filter_map(|name| Some(&scraped.conditions.get(name)?[..])));
+        self.running.send_replace(running);
+        all
     }
 
     /// Follows the node lists. Unchanged nodes keep their tasks: a new task has no rates yet, which the charts would show
@@ -214,13 +246,20 @@ impl Scrapers {
         while self.tasks.try_join_next().is_some() {}
         for (name, address) in nodes {
             self.by_node.entry(name.clone()).or_insert_with(|| {
-                let task = follow(name, address.clone(), credentials.clone(), self.scraped.clone());
+                let task = follow(
+                    name,
+                    address.clone(),
+                    credentials.clone(),
+                    self.running.subscribe(),
+                    self.scraped.clone(),
+                );
                 (address, self.tasks.spawn(task))
             });
         }
         let mut scraped = self.scraped.lock().unwrap_or_else(PoisonError::into_inner);
         scraped.figures.retain(|name, _| self.by_node.contains_key(name));
         scraped.links.retain(|name, _| self.by_node.contains_key(name));
+        scraped.conditions.retain(|name, _| self.by_node.contains_key(name));
     }
 }
 
@@ -246,6 +285,8 @@ pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watc
         // The machine has ended: so will this.
         let Ok(shown) = service.show(Request::new(ShowRequest {})).await else { continue };
         let shown = shown.into_inner();
+        let conditions = scrapers.conditions(&shown);
+        service.set_conditions(conditions.clone());
         let log = service.entries(0, LOG_MAX).await.unwrap_or_default();
         let entry = |Entry { at_ms, event }: Entry| json!({ "at": at_ms, "warning": event.warning, "text": event.text });
         let scraped = scrapers.scraped.lock().unwrap_or_else(PoisonError::into_inner);
@@ -258,7 +299,7 @@ pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watc
         let state = json!({
             "node": shown.nodes.iter().find(|node| node.id == shown.node).map(|node| &node.name),
             "consoles": consoles,
-            "cluster": show::json(&shown),
+            "cluster": twofold_grpc::conditions::json(&shown, &conditions),
             "figures": for_page(&scraped.figures),
             "links": scraped.links,
             "history": history,
