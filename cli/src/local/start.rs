@@ -330,12 +330,20 @@ fn is_setting(name: &OsStr) -> bool {
     name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
 }
 
+/// A launched node that has exited.
+struct Ended {
+    id: NodeId,
+    has_succeeded: bool,
+    /// Its exit status and the end of its log.
+    text: String,
+}
+
 impl Launched {
-    /// What to say if it has ended.
-    fn ended(&mut self) -> Option<String> {
+    fn ended(&mut self) -> Option<Ended> {
         let status = self.child.try_wait().ok()??;
         let said = self.said().unwrap_or_default();
-        Some(format!("{} exited ({status}):\n{said}", self.name))
+        let text = format!("{} exited ({status}):\n{said}", self.name);
+        Some(Ended { id: self.id, has_succeeded: status.success(), text })
     }
 
     /// The last lines of its log.
@@ -367,15 +375,24 @@ async fn wait(
 ) -> Result<(), Failure> {
     let until = Instant::now() + patience;
     loop {
-        if let Some(text) = launched.iter_mut().find_map(Launched::ended) {
-            return Err(Failure(text));
-        }
+        let ended: Vec<_> = launched.iter_mut().filter_map(Launched::ended).collect();
         let shown = health::show(config).await;
+        // The removal of a node group can finish at any time. Its nodes then exit successfully, or fail to start.
+        let is_removed = |id: NodeId| {
+            config.data_node(id).is_some()
+                && shown
+                    .as_ref()
+                    .is_some_and(|shown| shown.nodes.iter().all(|node| node.id != u32::from(id.0)))
+        };
+        if let Some(failed) = ended.into_iter().find(|node| !node.has_succeeded && !is_removed(node.id)) {
+            return Err(Failure(failed.text));
+        }
         if let Some(shown) = shown.as_ref().filter(|shown| is_lost(shown)) {
             return Err(Failure(format!("{}\nthe processes were left running", shown.trouble)));
         }
         let nodes = report::nodes(directory, config, shown.as_ref());
-        let is_awaited = |node: &&Node| launched.iter().any(|launched| launched.id == node.id);
+        let is_awaited =
+            |node: &&Node| launched.iter().any(|launched| launched.id == node.id) && !is_removed(node.id);
         let mut missing: Vec<String> = nodes
             .iter()
             .filter(is_awaited)
