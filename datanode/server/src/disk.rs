@@ -29,7 +29,7 @@ use twofold_runtime::{Clock, Metrics};
 
 use crate::{
     reserve::{Reserve, free_bytes},
-    row_reads::OpenFiles,
+    row_reads::{OpenFiles, read_range},
     writer::Writer,
 };
 
@@ -213,7 +213,9 @@ fn carry_out(
         }
         Request::Read(name) => fs::read(at(name)).map(Answer::Bytes).map_err(|error| (at(name), error)),
         Request::ReadAt(name, offset, bytes) => {
-            writer.read_at(&at(name), *offset, *bytes).map(Answer::Bytes).map_err(|error| (at(name), error))
+            read_range(&at(name), *offset as u64..(offset + bytes) as u64)
+                .map(Answer::Bytes)
+                .map_err(|error| (at(name), error))
         }
         Request::Create(name, bytes) => done(at(name), create(directory, writer, name, *bytes)),
         Request::Write(name, offset, bytes) => done(at(name), writer.write_at(&at(name), *offset, bytes)),

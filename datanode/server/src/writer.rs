@@ -10,11 +10,13 @@ use std::{
 
 use rustix::fs::OFlags;
 
+use crate::row_reads::direct_alignment;
+
 /// Bytes written at a time.
 const PIECE: usize = 1 << 20;
 /// Where in memory the kernel takes bytes from: multiples of this suit all disks.
 const MEMORY_ALIGNMENT: usize = 4096;
-/// Offsets and lengths are multiples of this; a disk with larger sectors takes only multiples of those.
+/// The sector size to try where the kernel does not report it, as before Linux 6.1.
 const SECTOR: usize = 512;
 
 /// Writes files. It has the memory that the kernel takes their bytes from.
@@ -23,6 +25,8 @@ pub struct Writer {
     memory: Vec<u8>,
     /// Where in it the aligned part begins.
     start: usize,
+    /// The offsets and lengths of direct writes are multiples of this. All files are on one file system.
+    sector: Option<usize>,
 }
 
 impl Writer {
@@ -30,7 +34,7 @@ impl Writer {
     pub fn new() -> Writer {
         let memory = vec![0; PIECE + MEMORY_ALIGNMENT];
         let start = memory.as_ptr().align_offset(MEMORY_ALIGNMENT);
-        Writer { memory, start }
+        Writer { memory, start, sector: None }
     }
 
     /// Writes `bytes` to a new file, in place of any of that name, and flushes it.
@@ -71,27 +75,6 @@ impl Writer {
         self.write(path, &file, offset, pieces_of(bytes))
     }
 
-    /// Reads a part of a segment. The page cache is bypassed where possible, because its readahead would race with direct writes.
-    ///
-    /// # Errors
-    /// If the file is missing, unreadable or too short.
-    pub fn read_at(&mut self, path: &Path, offset: usize, length: usize) -> io::Result<Vec<u8>> {
-        let direct = File::options().read(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path);
-        direct
-            .and_then(|file| self.read(&file, offset, length))
-            .or_else(|_| self.read(&File::open(path)?, offset, length))
-    }
-
-    fn read(&mut self, file: &File, offset: usize, length: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::with_capacity(length);
-        while bytes.len() < length {
-            let piece = &mut self.memory[self.start..][..PIECE.min(length - bytes.len())];
-            file.read_exact_at(piece, (offset + bytes.len()) as u64)?;
-            bytes.extend_from_slice(piece);
-        }
-        Ok(bytes)
-    }
-
     /// `next` puts what is to be written next at the start of the memory, which has what it was left with, and says how
     /// much that is: less than there is room for is the last.
     fn write(
@@ -102,10 +85,14 @@ impl Writer {
         mut next: impl FnMut(&mut [u8]) -> usize,
     ) -> io::Result<()> {
         let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path).ok();
+        let sector =
+            *self.sector.get_or_insert_with(|| direct_alignment(cached).unwrap_or(SECTOR).min(PIECE));
         loop {
-            let piece = &mut self.memory[self.start..self.start + PIECE];
+            // Partial sectors at either end go through the page cache.
+            let room = if offset.is_multiple_of(sector) { PIECE } else { sector - offset % sector };
+            let piece = &mut self.memory[self.start..self.start + room];
             let length = next(piece);
-            let sectors = if offset.is_multiple_of(SECTOR) { length / SECTOR * SECTOR } else { 0 };
+            let sectors = length / sector * sector;
             let (sectors, rest) = piece[..length].split_at(sectors);
             let written = direct.as_ref().map(|file| file.write_all_at(sectors, offset as u64));
             match written {
@@ -119,7 +106,7 @@ impl Writer {
             }
             cached.write_all_at(rest, (offset + sectors.len()) as u64)?;
             offset += length;
-            if length < PIECE {
+            if length < room {
                 return Ok(());
             }
         }
@@ -143,9 +130,13 @@ mod tests {
 
     #[test]
     fn bytes_arrive_whatever_their_number_and_place() {
+        [None, Some(SECTOR), Some(4096)].into_iter().for_each(write_and_compare);
+    }
+
+    fn write_and_compare(sector: Option<usize>) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
-        let mut writer = Writer::new();
+        let mut writer = Writer { sector, ..Writer::new() };
         let bytes: Vec<u8> = (0..3 * PIECE + 700).map(|at| (at / 7) as u8).collect();
         for length in [0, 1, SECTOR, PIECE - 1, PIECE, PIECE + SECTOR, bytes.len()] {
             writer.create(&path, &bytes[..length]).unwrap();

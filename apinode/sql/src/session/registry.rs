@@ -210,7 +210,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("unique_checks", Flag(true), Switch),
     ("version", Text(VERSION), No),
     ("version_comment", Text("Twofold"), No),
-    ("version_compile_machine", Text("x86_64"), No),
+    ("version_compile_machine", Text(std::env::consts::ARCH), No),
     ("version_compile_os", Text("Linux"), No),
     ("wait_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
     ("warning_count", Number(0), No),

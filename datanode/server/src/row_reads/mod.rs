@@ -22,7 +22,7 @@ use tokio::{
 };
 use twofold_datanode::disk::{RowRead, RowReadResult};
 
-pub use open_files::OpenFiles;
+pub use open_files::{OpenFiles, direct_alignment, read_range};
 use ring::Ring;
 use span::Span;
 

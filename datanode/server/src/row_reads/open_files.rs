@@ -25,6 +25,19 @@ const DESCRIPTORS_WANTED: u64 = 65_536;
 /// Used where the kernel does not report the alignment, as before Linux 6.1. It suits disks with 4 KiB sectors too.
 const DEFAULT_ALIGNMENT: usize = 4096;
 
+/// The alignment that O_DIRECT requires for a file, if the kernel reports it.
+pub fn direct_alignment(file: &File) -> Option<usize> {
+    let status = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    Some(status.stx_dio_offset_align.max(status.stx_dio_mem_align) as usize)
+        .filter(|bytes| bytes.is_power_of_two())
+}
+
+/// Reads a part of a file. The page cache is bypassed where possible, because its readahead would race with direct writes.
+pub fn read_range(path: &Path, range: Range<u64>) -> io::Result<Vec<u8>> {
+    let read = |is_direct| OpenFile::open(path, is_direct)?.read(&range);
+    Ok(read(true).or_else(|_| read(false))?.get(range).to_vec())
+}
+
 pub struct OpenFile {
     pub file: File,
     /// Of the offsets, lengths and addresses of reads. A power of two.
@@ -45,9 +58,7 @@ impl OpenFile {
         if !is_direct {
             return Ok(OpenFile { file, alignment: 1, is_nonblocking: false });
         }
-        let alignment = statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)
-            .map(|status| status.stx_dio_offset_align.max(status.stx_dio_mem_align) as usize);
-        let alignment = alignment.ok().filter(|bytes| bytes.is_power_of_two()).unwrap_or(DEFAULT_ALIGNMENT);
+        let alignment = direct_alignment(&file).unwrap_or(DEFAULT_ALIGNMENT);
         // This reads beyond the end of any row file, so it only tests whether the flag is supported.
         let mut probe = Buffer::new(&(0..1), alignment);
         let probed = preadv2(&file, &mut [IoSliceMut::new(probe.target())], 1 << 33, ReadWriteFlags::NOWAIT);

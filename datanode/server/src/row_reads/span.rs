@@ -91,7 +91,7 @@ impl Buffer {
         &mut self.memory[self.aligned.clone()]
     }
 
-    fn get(&self, range: Range<u64>) -> &[u8] {
+    pub(super) fn get(&self, range: Range<u64>) -> &[u8] {
         let index = |offset| self.aligned.start + (offset - self.offset) as usize;
         &self.memory[index(range.start)..index(range.end)]
     }
