@@ -9,7 +9,7 @@ use twofold_proto::{
     schema::Schema,
     time::ClusterTime,
     value::Value,
-    wire::{Malformed, Reader},
+    wire::Reader,
 };
 
 use crate::assemble::Shape;
@@ -28,8 +28,10 @@ impl Row {
         columns: &Arc<[u16]>,
         returned: &ReturnedRow<'_>,
     ) -> Result<Row, Error> {
-        let values = returned.values().map(|value| Ok(value?.into_owned()));
-        let values: Vec<Value> = values.collect::<Result<_, Malformed>>()?;
+        let mut values: Vec<Value> = Vec::with_capacity(columns.len());
+        for value in returned.values() {
+            values.push(value?.into_owned());
+        }
         if values.len() != columns.len() {
             return Err(Error::new(ErrorCode::Internal, "a row was returned with unexpected columns"));
         }

@@ -62,7 +62,7 @@ impl<'a> CurrentRow<'a> {
     ///
     /// # Panics
     /// Panics if the stored row is none of the table's.
-    #[inline]
+    #[inline(always)]
     pub fn stored(schema: &'a Schema, stored: impl Into<RawRow<'a>>) -> CurrentRow<'a> {
         let stored @ RawRow { schema_version, version, expiry, key, body } = stored.into();
         let row = RowRef::new(schema, schema_version, key, body);

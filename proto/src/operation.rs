@@ -546,7 +546,8 @@ impl Operation {
 
     /// Adds an assignment. A Write that has one puts its row only where there is none.
     pub fn assign(&mut self, column: u16, change: Change<'_>) -> &mut Operation {
-        Assignment { column, change }.encode(self.assignments.get_or_insert_default());
+        // Most updates set a few short values, which would make an empty vector grow three times.
+        Assignment { column, change }.encode(self.assignments.get_or_insert_with(|| Vec::with_capacity(64)));
         self
     }
 

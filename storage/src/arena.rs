@@ -495,7 +495,7 @@ impl Arena {
 
     /// The first [`TOUCHED_BYTES`] of where the row stands. How long it is stands in the row itself; how long its cell is,
     /// beside the page.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn cell(&self, id: RowId) -> &[u8] {
         let Some(PageInfo { class, .. }) = self.infos.get(id.page()) else { return &[] };
         let cell = if *class < OBJECT { class_bytes(usize::from(*class)) } else { TOUCHED_BYTES };
@@ -571,7 +571,7 @@ impl Arena {
         bytes[0..4].copy_from_slice(&word.to_le_bytes());
     }
 
-    #[inline]
+    #[inline(always)]
     fn row_bytes(&mut self, id: RowId) -> &mut [u8] {
         let bytes = &mut self.pages.get_mut(id.page())[id.offset()..];
         assert!(read_u32(bytes, 0) != 0, "{id:?} is free");

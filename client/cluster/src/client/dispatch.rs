@@ -74,7 +74,7 @@ impl Client {
             let text = format!("{calls} requests ({bytes} bytes) are already in flight on this client");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }
-        if !rolls_back && !ends && work != Work::Question {
+        if !rolls_back && !ends && !matches!(work, Work::Question) {
             self.room_for_results(owner, 1)?;
         }
         let slot = self.calls.take();
@@ -117,7 +117,7 @@ impl Client {
     /// Sends a call that is new or waits.
     fn dispatch(&mut self, slot: u32) -> Result<(), Blocked> {
         let call = &mut self.calls.slots[slot as usize];
-        if call.work == Work::Question {
+        if matches!(call.work, Work::Question) {
             self.ask(slot);
             return Ok(());
         }
@@ -583,7 +583,7 @@ impl Client {
     pub(super) fn check_calls(&self) {
         let (mut committing, mut timers, mut sharers) = (0, 0, 0);
         for (slot, call) in self.calls.iter() {
-            let shared = call.work == Work::Read && call.owner != Owner::Nobody;
+            let shared = matches!(call.work, Work::Read) && call.owner != Owner::Nobody;
             assert!(shared || call.sharers.is_empty(), "call {slot} is shared: {call:?}");
             sharers += call.sharers.len();
             committing += usize::from(call.committing);

@@ -218,7 +218,7 @@ impl Client {
         let deadline = terms.deadline;
         let same = |&(_, slot): &(u64, u32)| {
             let call = self.calls.get(slot);
-            call.work == Work::Read
+            matches!(call.work, Work::Read)
                 && call.owner != Owner::Nobody
                 && (call.within, call.is_extensible) == (terms.within, terms.is_extensible)
                 // Deadlines are kept no more exactly than that.
