@@ -19,7 +19,7 @@ cursor = pymysql.connect(host="127.0.0.1", port=int(os.environ["SQL_PORT"]), use
 
 
 def twofold(*arguments):
-    return subprocess.run([TWOFOLD, *arguments], capture_output=True, text=True)
+    return subprocess.run([TWOFOLD, *arguments], check=False, capture_output=True, text=True)
 
 
 def eventually(is_reached, what):

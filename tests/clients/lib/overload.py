@@ -18,13 +18,13 @@ ROWS = 10_000
 
 
 def twofold(*arguments):
-    return subprocess.run([BIN / "twofold", *arguments], capture_output=True, text=True)
+    return subprocess.run([BIN / "twofold", *arguments], check=False, capture_output=True, text=True)
 
 
 def evictions():
     """The times at which data nodes were removed, in seconds since 1970."""
     lines = [line for line in twofold("log", "-n", "1000").stdout.splitlines() if " was dropped: " in line]
-    return [datetime.fromisoformat(line.split()[0].replace("Z", "+00:00")).timestamp() for line in lines]
+    return [datetime.fromisoformat(line.split()[0]).timestamp() for line in lines]
 
 
 def eventually(is_reached, seconds=300):
