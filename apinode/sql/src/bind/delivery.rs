@@ -80,6 +80,7 @@ impl Binder<'_> {
         if given.is_empty() && applied.is_empty() && !self.calls_functions.get() {
             return Ok(Statement::Set(settings));
         }
+        self.extras.borrow_mut().is_evaluation = true;
         let mut output = Vec::new();
         for setting in &mut settings {
             if let Setting::User(_, value)

@@ -17,6 +17,10 @@ pub struct Extras {
     pub releases: bool,
     /// Whether INSERT … ON DUPLICATE KEY UPDATE has IGNORE.
     pub(crate) ignores: bool,
+    /// Whether it only evaluates expressions: SET, DO, the arguments of CALL, or a condition or value in a stored program.
+    pub(crate) is_evaluation: bool,
+    /// Whether its subqueries read as with FOR SHARE.
+    pub(crate) shares_sources: bool,
     pub(crate) view_check: Option<Rc<ViewCheck>>,
 }
 

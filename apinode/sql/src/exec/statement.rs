@@ -7,7 +7,7 @@ use std::{
     rc::Rc,
 };
 
-use twofold_proto::collation::Collation;
+use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
     Backend, Client, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert,
@@ -252,8 +252,15 @@ async fn plan(
     if is_reusable && let Some(query) = compiled.latest.borrow().reuse(context.parameters, backend) {
         return Ok(query);
     }
-    let query =
-        Query::new(statement, context.parameters, execution.literals, &context.time_zone, joins_sets)?;
+    let lock = if compiled.extras.shares_sources { LockMode::Shared } else { LockMode::None };
+    let query = Query::locking(
+        statement,
+        lock,
+        context.parameters,
+        execution.literals,
+        &context.time_zone,
+        joins_sets,
+    )?;
     let tables: Vec<BoundTable> = query.scans().into_iter().map(|scan| scan.table.clone()).collect();
     // Estimates evaluate constants, which must leave no warnings or side effects.
     let mut scratch = Context::new(context.parameters, context.keep());

@@ -370,6 +370,10 @@ impl Env<'_> {
                     rest.into_iter().map(delete).collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
                 operations.push(put);
                 self.put(table, &operations).await?;
+                // Even an identical row is now the transaction's own, whatever its snapshot has.
+                if let Some((locked, put)) = self.backend.locked().zip(operations.last()) {
+                    locked.written.insert(locked.request - 1, put.table, &put.key);
+                }
                 Ok(Placement::Done(Effect::Inserted(deleted)))
             }
             (Conflict::Update(assignments), Some(row), _) => Ok(Placement::Update { key, row, assignments }),

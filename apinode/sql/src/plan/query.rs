@@ -109,12 +109,24 @@ impl Query {
         time_zone: &TimeZone,
         joins_sets: bool,
     ) -> Result<Query, SqlError> {
+        Query::locking(statement, LockMode::None, parameters, literals, time_zone, joins_sets)
+    }
+
+    /// Like [`Query::new`], but every scan takes at least this lock.
+    pub(crate) fn locking(
+        statement: &Statement,
+        least_lock: LockMode,
+        parameters: &[Datum],
+        literals: Collation,
+        time_zone: &TimeZone,
+        joins_sets: bool,
+    ) -> Result<Query, SqlError> {
         let mut lowering = Lowering {
             parameters,
             literals,
             time_zone,
             joins_sets,
-            least_lock: source_lock(statement),
+            least_lock: least_lock.max(source_lock(statement)),
             subqueries: Vec::new(),
             slots: 0,
             columns: Vec::new(),

@@ -58,7 +58,8 @@ impl Runner {
                         context.warnings.borrow_mut().push(Level::Warning, warning);
                     }
                 }
-                Ok(Outcome::Done(Done { affected: found, ..Done::default() }))
+                let affected = if statement.extras.is_evaluation { 0 } else { found };
+                Ok(Outcome::Done(Done { affected, ..Done::default() }))
             }
         }
     }

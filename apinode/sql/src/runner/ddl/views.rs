@@ -71,6 +71,7 @@ impl Runner {
             compiled.warnings = binder.warnings.take();
             compiled.loader = binder.take_loader();
             compiled.extras = binder.take_extras();
+            compiled.extras.shares_sources = compiled.extras.is_evaluation && self.evaluates_with_locks();
             compiled.bound_at = binder.volatile.get().then_some(binder.now);
             (Rc::new(compiled), (!binder.volatile.get()).then(|| binder.placeholder_types()))
         });

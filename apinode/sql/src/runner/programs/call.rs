@@ -87,8 +87,10 @@ impl Runner {
         if let Statement::Set(settings) = &call.arguments {
             self.set_all(settings, &[], context).await?;
         } else {
-            let statement =
+            let mut statement =
                 Compiled::from(call.arguments.clone()).with_program_tables(self.programs.tables.clone());
+            (statement.extras.is_evaluation, statement.extras.shares_sources) =
+                (true, self.evaluates_with_locks());
             Box::pin(self.run(&statement, context.parameters, &mut Output::new(&mut Collected::default())))
                 .await?;
         }

@@ -6,7 +6,7 @@ use twofold_proto::{collation::Collation, stored_program::ProgramKind};
 
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
-    bind::{Setting, Statement, Transaction},
+    bind::{NewRows, Setting, Statement, Transaction},
     budget::Kept,
     charset::Encoding,
     error::{SqlError, codes as common},
@@ -261,9 +261,31 @@ impl Runner {
         Ok(())
     }
 
+    /// Whether the subqueries of SET, DO, IF and the like take shared locks. In InnoDB they do, except that a function or trigger
+    /// reads as its statement does.
+    pub(crate) fn evaluates_with_locks(&self) -> bool {
+        self.session.has_innodb_profile()
+            && !(self.programs.frozen_now.is_some() && self.programs.is_caller_unlocked)
+    }
+
+    fn reads_without_locks(&self, statement: &Compiled) -> bool {
+        let level = self.transaction.level().unwrap_or_else(|| self.next_isolation());
+        match &**statement {
+            Statement::Select(_) => !statement.extras.is_evaluation,
+            Statement::Update(_) => level.is_read_committed(),
+            Statement::Insert(insert) => {
+                matches!(insert.source, NewRows::Select(_)) && level.is_read_committed()
+            }
+            _ => false,
+        }
+    }
+
     /// Begins a statement that can run functions or triggers, so that it is atomic together with them.
     pub(crate) fn enter_with_programs(&mut self, statement: &Compiled) -> Option<Entered> {
         self.programs.began = statement.bound_at.unwrap_or_else(|| self.statement_time());
+        if self.programs.frozen_now.is_none() {
+            self.programs.is_caller_unlocked = self.reads_without_locks(statement);
+        }
         let is_query = match &**statement {
             Statement::Select(_) | Statement::ExplainTree { .. } => true,
             Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Modify(_) => {

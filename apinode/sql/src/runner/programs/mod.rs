@@ -52,6 +52,8 @@ pub(crate) struct Invocations {
     began: i64,
     /// Whether that statement has a transaction, without which its programs must not go on.
     needs_transaction: bool,
+    /// Whether the statement that has invoked the outermost function or trigger reads its sources without locks.
+    is_caller_unlocked: bool,
 }
 
 impl Invocations {

@@ -36,6 +36,11 @@ impl TransactionState {
         self.open.as_ref().is_some_and(|open| !open.has_ended())
     }
 
+    /// Its isolation level.
+    pub fn level(&self) -> Option<crate::session::Isolation> {
+        self.open.as_ref().map(|open| open.level)
+    }
+
     /// Rolls it back without waiting.
     pub fn discard(&mut self) {
         self.open = None;
