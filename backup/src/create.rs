@@ -93,7 +93,15 @@ async fn copy(
             Event::Changes { rows, .. } => changes += count_rows(&catalog, &rows)?,
             Event::Checkpoint { position, time, .. } => {
                 writer.cut();
-                return Ok(Manifest { position, time, rows, changes, files: writer.drain().await?.to_vec() });
+                let files = writer.drain().await?.to_vec();
+                return Ok(Manifest {
+                    position,
+                    time,
+                    rows,
+                    changes,
+                    files,
+                    is_encrypted: writer.encrypts(),
+                });
             }
             Event::Applied { .. } => {}
         }

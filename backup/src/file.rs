@@ -9,7 +9,7 @@
 //! the events as a zstd frame
 //! ```
 //!
-//! Numbers are little-endian.
+//! Numbers are little-endian. An encrypted file is all of this inside an age file.
 
 use std::io::{self, Cursor};
 
@@ -20,6 +20,8 @@ use zstd::{
 
 /// The version of files and manifests. Raise it when an older release could misread them, or their events, rows or catalogs.
 pub const FORMAT: u32 = 1;
+/// The version of the manifest of an encrypted backup, which is otherwise the same.
+pub const ENCRYPTED_FORMAT: u32 = 2;
 /// The uncompressed size after which events continue in another file.
 pub const FILE_BYTES: usize = 4 << 20;
 /// Exceeds [`FILE_BYTES`] plus the largest event, compressed or not.
@@ -28,6 +30,8 @@ pub const STORED_BYTES_MAX: u64 = 32 << 20;
 const MAGIC: [u8; 8] = [0x5f, 0x2a, 0x4d, 0x18, 16, 0, 0, 0];
 const CHECKED_FROM: usize = 12;
 const HEADER_BYTES: usize = 24;
+/// What encryption adds to the largest file.
+const ENCRYPTION_BYTES_MAX: usize = 128 << 10;
 const LEVEL: i32 = 1;
 /// Makes zstd look for matches at fewer positions. That search is the largest cost of a backup.
 const MATCH_STEP: u32 = 5;
@@ -42,7 +46,7 @@ fn checksum(name: &str, file: &[u8]) -> u32 {
 /// Returns the file and its checksum.
 pub fn encode(name: &str, events: &[u8]) -> io::Result<(Vec<u8>, u32)> {
     let capacity = HEADER_BYTES + zstd::zstd_safe::compress_bound(events.len());
-    if capacity as u64 > STORED_BYTES_MAX {
+    if (capacity + ENCRYPTION_BYTES_MAX) as u64 > STORED_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let mut file = Vec::with_capacity(capacity);
@@ -90,10 +94,12 @@ pub fn check_size(actual: u64, expected: u64) -> Result<(), String> {
 }
 
 pub fn check_format(format: u64) -> Result<(), String> {
-    if format == u64::from(FORMAT) {
+    if [FORMAT, ENCRYPTED_FORMAT].map(u64::from).contains(&format) {
         return Ok(());
     }
-    Err(format!("has backup format {format}, but this release reads only format {FORMAT}"))
+    Err(format!(
+        "has backup format {format}, but this release reads only formats {FORMAT} and {ENCRYPTED_FORMAT}"
+    ))
 }
 
 #[cfg(test)]

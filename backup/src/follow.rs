@@ -132,7 +132,17 @@ impl<H: Host> Follower<'_, H> {
 
     async fn find_start(&mut self) -> Result<Position, Error> {
         let cluster = feed::head(self.host).await?.cluster;
-        if let Some(position) = resume_position(&Inventory::read(self.location).await?, cluster, self.lost) {
+        let inventory = Inventory::read(self.location).await?;
+        if let Some(newest) = inventory.backups_of(cluster).next_back()
+            && newest.manifest.is_encrypted
+            && self.location.keys.is_empty()
+        {
+            return Err(Error::Invalid(format!(
+                "backup {} is encrypted, but its log would not be: specify --key-file",
+                newest.id
+            )));
+        }
+        if let Some(position) = resume_position(&inventory, cluster, self.lost) {
             return Ok(position);
         }
         self.observer.note(&format!("{} has no backup that the log can continue; taking one", self.location));

@@ -36,5 +36,5 @@ pub use location::Location;
 pub use manifest::Manifest;
 pub use plan::{Plan, Target};
 pub use prune::{Pruned, prune};
-pub use restore::{Restored, restore};
+pub use restore::{Restored, restore, restore_as};
 pub use verify::verify;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use twofold_proto::time::ClusterTime;
 use twofold_stream::Position;
 
-use crate::file::{FORMAT, check_format};
+use crate::file::{ENCRYPTED_FORMAT, FORMAT, check_format};
 
 /// Has a subdirectory for each backup.
 pub const BACKUPS: &str = "backups";
@@ -50,6 +50,8 @@ pub struct Manifest {
     pub changes: u64,
     /// In the order of their numbers.
     pub(crate) files: Vec<StoredFile>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_encrypted: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -72,8 +74,15 @@ impl Manifest {
         self.files.iter().map(|file| u64::from(file.bytes)).sum()
     }
 
+    /// Whether reading the backup needs a key.
+    #[doc(hidden)]
+    pub fn is_encrypted(&self) -> bool {
+        self.is_encrypted
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
-        to_json(&Envelope { format: FORMAT.into(), checksum: crc32fast::hash(&to_json(self)), backup: self })
+        let format = if self.is_encrypted { ENCRYPTED_FORMAT } else { FORMAT };
+        to_json(&Envelope { format: format.into(), checksum: crc32fast::hash(&to_json(self)), backup: self })
     }
 
     /// Fails with the file's problem as a predicate.

@@ -72,7 +72,7 @@ fn fetch<'a>(
     let decodes = stream::iter(fetches).buffered(at_once).map(|fetched| {
         spawn_blocking(move || {
             let (bytes, location, name, checksum) = fetched?;
-            let events = file::decode(&name, &bytes?, checksum)
+            let events = file::decode(&name, &location.decrypt(&name, bytes?)?, checksum)
                 .map_err(|problem| location.invalid(&name, &problem))?;
             Ok(Contents { location, name, events })
         })

@@ -1,11 +1,11 @@
 //! Restores a backup into a cluster.
 
 use tokio::time::timeout;
-use twofold_proto::{ids::Epoch, message::Catalog, time::ClusterTime};
+use twofold_proto::{ids::Epoch, time::ClusterTime};
 use twofold_stream::{
     Host,
     lease::Lease,
-    restore::{Choice, Restore},
+    restore::{Choice, Renaming, Restore},
 };
 
 use crate::{
@@ -35,11 +35,29 @@ pub async fn restore(
     observer: &dyn Observer,
     stop: &Stop,
 ) -> Result<Restored, Error> {
+    restore_as(host, plan, choice, None, observer, stop).await
+}
+
+/// Like [`restore`], but the one chosen table or database gets `new_name`, if that is given.
+///
+/// # Errors
+/// As [`restore`], and if the name is invalid.
+#[doc(hidden)]
+pub async fn restore_as(
+    host: &impl Host,
+    plan: &Plan,
+    choice: Choice,
+    new_name: Option<&str>,
+    observer: &dyn Observer,
+    stop: &Stop,
+) -> Result<Restored, Error> {
+    let renaming = new_name.map(|name| Renaming::new(&choice, name)).transpose()?;
     let verified = plan.replay(|done, total| observer.progress("verifying", done, total), async |_| Ok(()));
     let (end, owner) = (stop.cancels(verified).await?, random());
     let lease = stop.cancels(Lease::acquire(host.clone(), owner)).await?;
+    let begin = Restore::begin_as(host.clone(), &end.catalog, choice, renaming, owner);
     let tables = tokio::select! {
-        tables = load(host, plan, &end.catalog, choice, owner, observer, stop) => tables,
+        tables = async { load(stop.cancels(begin).await?, plan, observer, stop).await } => tables,
         never = lease.keep() => match never {},
     };
     _ = timeout(CLEANUP_TIMEOUT, lease.release()).await;
@@ -47,15 +65,11 @@ pub async fn restore(
 }
 
 async fn load(
-    host: &impl Host,
+    mut restore: Restore<impl Host>,
     plan: &Plan,
-    catalog: &Catalog,
-    choice: Choice,
-    owner: u64,
     observer: &dyn Observer,
     stop: &Stop,
 ) -> Result<usize, Error> {
-    let mut restore = stop.cancels(Restore::begin(host.clone(), catalog, choice, owner)).await?;
     let loaded = async {
         let progress = |done, total| observer.progress("restoring", done, total);
         stop.cancels(plan.replay(progress, async |event| Ok(restore.apply(event).await?))).await?;

@@ -80,7 +80,14 @@ impl Archive {
             writer.push(&event).await.unwrap();
         }
         let files = vec![writer.finish_as(data_name(&id, 0)).await.unwrap()];
-        let manifest = Manifest { position, time: ClusterTime(10 * epoch), rows: 1, changes: 0, files };
+        let manifest = Manifest {
+            position,
+            time: ClusterTime(10 * epoch),
+            rows: 1,
+            changes: 0,
+            files,
+            is_encrypted: !self.location.keys.is_empty(),
+        };
         self.location.write(&manifest_name(&id), manifest.encode()).await.unwrap();
         id
     }

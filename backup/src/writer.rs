@@ -55,6 +55,10 @@ impl Writer {
         self.started == 0 && self.buffer.is_empty()
     }
 
+    pub fn encrypts(&self) -> bool {
+        !self.location.keys.is_empty()
+    }
+
     pub async fn push(&mut self, event: &Event) -> Result<(), Error> {
         if self.buffer.len() >= FILE_BYTES {
             self.collect(BYTES_IN_FLIGHT.saturating_sub(self.buffer.len())).await?;
@@ -111,9 +115,14 @@ impl Writer {
 }
 
 async fn store(location: Location, name: String, events: Vec<u8>) -> Result<StoredFile, Error> {
-    let (encoded, name) = spawn_blocking(move || (file::encode(&name, &events), name)).await?;
+    let keys = location.keys.clone();
+    let encode = move |name: &str| {
+        let (plain, checksum) = file::encode(name, &events)?;
+        Ok::<_, std::io::Error>((keys.encrypt(plain)?, checksum))
+    };
+    let (encoded, name) = spawn_blocking(move || (encode(&name), name)).await?;
     let (bytes, checksum) =
-        encoded.map_err(|error| location.invalid(&name, &format!("cannot be compressed: {error}")))?;
+        encoded.map_err(|error| location.invalid(&name, &format!("cannot be encoded: {error}")))?;
     let stored = StoredFile { bytes: bytes.len() as u32, checksum };
     location.write(&name, bytes).await?;
     Ok(stored)

@@ -123,11 +123,9 @@ fn connected<T>(
     arguments: &Arguments,
     work: impl AsyncFnOnce(&Cluster) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let ClusterArguments { mgm, tls, connect_seconds, .. } = &arguments.cluster;
-    let mut builder = Cluster::builder(mgm).patience(Duration::from_secs(*connect_seconds));
-    if let Some(directory) = tls {
-        builder = builder.tls(directory);
-    }
+    let ClusterArguments { mgm, tls, secret_file, connect_seconds, .. } = &arguments.cluster;
+    let builder = Cluster::builder(mgm).patience(Duration::from_secs(*connect_seconds));
+    let builder = builder.credentials(&crate::native::credentials(tls, secret_file)?);
     run_local(|| async {
         let cluster = builder.connect_here().await?;
         let result = work(&cluster).await;

@@ -51,6 +51,9 @@ pub struct ClusterArguments {
     /// Client certificate directory created by `twofold certs`, if the cluster uses TLS
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     pub tls: Option<PathBuf>,
+    /// File with the cluster secret, if the nodes were started with one
+    #[arg(long, env = "TWOFOLD_SECRET_FILE", value_name = "FILE")]
+    pub secret_file: Option<PathBuf>,
 
     /// Expected cluster name [default: any]
     #[arg(long, env = "TWOFOLD_CLUSTER", value_name = "NAME")]
@@ -82,6 +85,14 @@ pub struct Cluster {
     patience: Duration,
 }
 
+/// Reads the files of `--tls` and `--secret-file`.
+///
+/// # Errors
+/// If one is invalid.
+pub fn credentials(tls: &Option<PathBuf>, secret_file: &Option<PathBuf>) -> Result<Credentials, String> {
+    Credentials::load(tls.as_deref())?.with_secret(secret_file.as_deref(), Default::default())
+}
+
 impl Cluster {
     /// Asks the management nodes for the config.
     ///
@@ -89,9 +100,12 @@ impl Cluster {
     /// If none answers in time, or the cluster has another name.
     pub fn find(arguments: &ClusterArguments) -> Result<Cluster, Failure> {
         let patience = Duration::from_secs(arguments.connect_seconds);
-        let found =
-            Found::find_blocking(&arguments.mgm, &Credentials::load(arguments.tls.as_deref())?, patience)
-                .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?;
+        let found = Found::find_blocking(
+            &arguments.mgm,
+            &credentials(&arguments.tls, &arguments.secret_file)?,
+            patience,
+        )
+        .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?;
         let name = &found.config.name;
         if let Some(other) = arguments.cluster.as_ref().filter(|other| *other != name) {
             return Err(format!("connected to cluster '{name}', expected '{other}'; see --cluster").into());

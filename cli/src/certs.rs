@@ -1,9 +1,9 @@
 //! `twofold certs`: a cluster's own authority, and the certificates that it gives to nodes, programs and people.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, DirBuilder, OpenOptions},
-    io::Write,
+    io::{ErrorKind, Write},
     net::IpAddr,
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
@@ -11,8 +11,8 @@ use std::{
 
 use clap::{Args, Subcommand};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose,
+    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
 };
 use time::{Duration, OffsetDateTime};
 use twofold_grpc::show::aligned;
@@ -21,8 +21,8 @@ use twofold_mgmnode::{
     status::{self, NodeKind},
 };
 use twofold_proto::config::ClusterConfig;
-use twofold_runtime::tls::{AUTHORITY, CERTIFICATE, KEY};
-use x509_parser::{extensions::GeneralName, pem::parse_x509_pem};
+use twofold_runtime::tls::{AUTHORITY, CERTIFICATE, KEY, REVOKED};
+use x509_parser::{extensions::GeneralName, parse_x509_crl, pem::parse_x509_pem};
 
 use crate::client::Failure;
 
@@ -69,6 +69,14 @@ enum Command {
         /// For a server, the host names and addresses that clients connect to.
         hosts: Vec<String>,
     },
+    /// Revokes a certificate, by adding it to the crl.pem of every subdirectory.
+    ///
+    /// Copy that file to each node's certificate directory. Nodes reload it within seconds, and then refuse new
+    /// connections with the certificate. `init` or `add` issues a replacement.
+    Revoke {
+        /// Name of the certificate's owner, or the path of a certificate file.
+        name: String,
+    },
     /// Lists certificates with their hosts and expiry dates.
     Show,
 }
@@ -97,6 +105,13 @@ pub fn run(Certs { dir, days, command }: &Certs) -> Result<(), Failure> {
             Authority::open(dir)?.certify(dir, name, hosts, *days)?;
             println!("created {}", dir.join(name).display());
         }
+        Command::Revoke { name } => {
+            let own = dir.join(name).join(CERTIFICATE);
+            Authority::open(dir)?
+                .revoke(dir, if Path::new(name).is_file() { Path::new(name) } else { &own })?;
+            let list = dir.join(AUTHORITY_DIR).join(REVOKED);
+            println!("revoked {name}; copy {} to the certificate directory of every node", list.display());
+        }
         Command::Show => print!("{}", table(dir)?),
     }
     Ok(())
@@ -111,7 +126,7 @@ pub fn init(dir: &Path, config: &ClusterConfig, days: i64) -> Result<Vec<String>
         true => Authority::open(dir)?,
         false => Authority::make(dir, &config.name)?,
     };
-    let mut made = Vec::new();
+    let (mut made, revoked) = (Vec::new(), revoked(dir)?);
     let nodes = status::nodes(config).map(|(id, kind, name)| {
         let host = match kind {
             NodeKind::Management => {
@@ -125,8 +140,11 @@ pub fn init(dir: &Path, config: &ClusterConfig, days: i64) -> Result<Vec<String>
     for (name, host) in nodes.chain([(CLIENT.into(), None)]) {
         let hosts: Vec<String> = host.into_iter().collect();
         let soon = OffsetDateTime::now_utc() + Duration::days(RENEW_DAYS);
-        let is_good =
-            |known: &Known| known.until > soon && hosts.iter().all(|host| known.hosts.contains(host));
+        let is_good = |known: &Known| {
+            known.until > soon
+                && !revoked.contains_key(&known.serial)
+                && hosts.iter().all(|host| known.hosts.contains(host))
+        };
         if !read(&dir.join(&name).join(CERTIFICATE)).is_ok_and(|known| is_good(&known)) {
             authority.certify(dir, &name, &hosts, days)?;
             made.push(name);
@@ -139,6 +157,7 @@ pub fn init(dir: &Path, config: &ClusterConfig, days: i64) -> Result<Vec<String>
 struct Known {
     hosts: BTreeSet<String>,
     until: OffsetDateTime,
+    serial: Vec<u8>,
 }
 
 fn read(path: &Path) -> Result<Known, Failure> {
@@ -156,7 +175,22 @@ fn read(path: &Path) -> Result<Known, Failure> {
         _ => None,
     };
     let hosts = names.map(|names| names.value.general_names.iter().filter_map(host).collect());
-    Ok(Known { hosts: hosts.unwrap_or_default(), until: certificate.validity().not_after.to_datetime() })
+    let (until, serial) = (certificate.validity().not_after.to_datetime(), certificate.raw_serial().to_vec());
+    Ok(Known { hosts: hosts.unwrap_or_default(), until, serial })
+}
+
+/// The serial numbers that the authority has revoked, and when.
+fn revoked(dir: &Path) -> Result<BTreeMap<Vec<u8>, OffsetDateTime>, Failure> {
+    let path = dir.join(AUTHORITY_DIR).join(REVOKED);
+    let wrong = |error: &dyn std::fmt::Display| Failure(format!("{}: {error}", path.display()));
+    if !path.exists() {
+        return Ok(BTreeMap::new());
+    }
+    let bytes = fs::read(&path).map_err(|error| wrong(&error))?;
+    let (_, pem) = parse_x509_pem(&bytes).map_err(|error| wrong(&error))?;
+    let (_, list) = parse_x509_crl(&pem.contents).map_err(|error| wrong(&error))?;
+    let entries = list.iter_revoked_certificates();
+    Ok(entries.map(|entry| (entry.raw_serial().to_vec(), entry.revocation_date.to_datetime())).collect())
 }
 
 /// Until when the certificate is good in a directory that was given by `--tls`, if there is one.
@@ -173,13 +207,18 @@ fn table(dir: &Path) -> Result<String, Failure> {
         names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
     }
     names.sort();
+    let revoked = revoked(dir)?;
     let mut rows = vec![["NAME", "VALID UNTIL", "HOSTS"].map(String::from)];
     for name in names {
         let file = if name == AUTHORITY_DIR { AUTHORITY } else { CERTIFICATE };
         let path = dir.join(&name).join(file);
         if path.exists() {
-            let Known { hosts, until } = read(&path)?;
-            let note = if until < OffsetDateTime::now_utc() { " (expired)" } else { "" };
+            let Known { hosts, until, serial } = read(&path)?;
+            let note = match until < OffsetDateTime::now_utc() {
+                _ if revoked.contains_key(&serial) => " (revoked)",
+                true => " (expired)",
+                false => "",
+            };
             let hosts: Vec<String> = hosts.into_iter().collect();
             rows.push([name, format!("{}{note}", until.date()), hosts.join(", ")]);
         }
@@ -244,7 +283,57 @@ impl Authority {
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(wrong)?.pem();
         let files =
             [(AUTHORITY, &self.certificate), (KEY, &key.serialize_pem()), (CERTIFICATE, &certificate)];
-        write(&dir.join(name), &files)
+        write(&dir.join(name), &files)?;
+        match fs::read_to_string(dir.join(AUTHORITY_DIR).join(REVOKED)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            list => write(&dir.join(name), &[(REVOKED, &list?)]),
+        }
+    }
+
+    /// Adds the certificate in a file to the revocation list, and writes that to every directory that has this authority.
+    fn revoke(&self, dir: &Path, file: &Path) -> Result<(), Failure> {
+        let (serial, now) = (read(file)?.serial, OffsetDateTime::now_utc());
+        if !self.has_issued(&fs::read(file)?) {
+            return Err(Failure(format!(
+                "{} was not issued by the authority in {}",
+                file.display(),
+                dir.display()
+            )));
+        }
+        let mut all = revoked(dir)?;
+        all.entry(serial).or_insert(now);
+        let entry = |(serial, revocation_time): (Vec<u8>, _)| RevokedCertParams {
+            serial_number: serial.into(),
+            revocation_time,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: now,
+            next_update: now + Duration::days(AUTHORITY_DAYS),
+            crl_number: (all.len() as u64).into(),
+            issuing_distribution_point: None,
+            revoked_certs: all.into_iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let list = list.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(wrong)?;
+        for entry in fs::read_dir(dir)? {
+            let own = entry?.path();
+            if own.join(AUTHORITY).exists() {
+                write(&own, &[(REVOKED, &list)])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn has_issued(&self, certificate: &[u8]) -> bool {
+        let (Ok((_, own)), Ok((_, other))) =
+            (parse_x509_pem(self.certificate.as_bytes()), parse_x509_pem(certificate))
+        else {
+            return false;
+        };
+        let (Ok(own), Ok(other)) = (own.parse_x509(), other.parse_x509()) else { return false };
+        !other.is_ca() && other.verify_signature(Some(own.public_key())).is_ok()
     }
 }
 

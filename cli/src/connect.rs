@@ -54,6 +54,12 @@ pub fn credentials() -> Credentials {
     CREDENTIALS.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
 }
 
+/// Connects directly to the data nodes.
+pub async fn cluster(management: &[Address]) -> Result<twofold_client::Cluster, Failure> {
+    let builder = twofold_client::Cluster::builder(management.iter().map(ToString::to_string));
+    builder.credentials(&credentials()).connect().await.map_err(|error| Failure(error.to_string()))
+}
+
 /// What a node should be that is called.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Peer {
@@ -125,6 +131,11 @@ fn late(patience: Duration) -> String {
 /// What is wrong with what this command shows of itself to a node that wants TLS. Its refusal may be lost: it hangs up at once.
 fn own_fault(peer: Peer, own: Option<&Path>) -> Option<String> {
     match own {
+        None if peer == Peer::Management => Some(
+            "if the cluster uses TLS, specify --tls DIR, a directory created by `twofold certs`; if it has a secret, specify \
+             --secret-file FILE"
+                .into(),
+        ),
         None => {
             Some("if the cluster uses TLS, specify --tls DIR, a directory created by `twofold certs`".into())
         }
@@ -164,6 +175,7 @@ fn words(peer: Peer, error: &(dyn Error + 'static), patience: Duration) -> Strin
     };
     match system.map(io::Error::kind) {
         _ if is_late => late(patience),
+        Some(ErrorKind::PermissionDenied) => system.map(said).unwrap_or_default(),
         Some(ErrorKind::ConnectionRefused) => "connection refused".into(),
         Some(ErrorKind::TimedOut) => format!("connection timed out after {seconds} s"),
         Some(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => "host unreachable".into(),
@@ -232,9 +244,9 @@ impl Channel {
 
     /// Connects to a node and waits until it has said something.
     async fn greet(peer: Peer, address: Address, patience: Duration) -> Result<Channel, String> {
-        let inner = connect(&address, &credentials(), patience)
-            .await
-            .map_err(|error| words(peer, &error, patience))?;
+        let credentials = if peer == Peer::Api { credentials().without_secret() } else { credentials() };
+        let inner =
+            connect(&address, &credentials, patience).await.map_err(|error| words(peer, &error, patience))?;
         let mut channel = Channel { inner, peer, address, patience, authorization: None };
         let mut greeting = http::Request::new(Body::new(NOTHING.to_string()));
         *greeting.method_mut() = http::Method::POST;

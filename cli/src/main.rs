@@ -7,6 +7,7 @@ mod client;
 mod connect;
 mod data;
 mod doctor;
+mod keys;
 mod local;
 mod log;
 mod nodes;
@@ -54,6 +55,9 @@ struct Arguments {
     /// only `ca.pem`, API nodes require a user name.
     #[arg(long, global = true, env = "TWOFOLD_TLS", value_name = "DIR")]
     tls: Option<PathBuf>,
+    /// File with the cluster secret, if the nodes were started with one.
+    #[arg(long, global = true, env = "TWOFOLD_SECRET_FILE", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
 }
@@ -178,6 +182,7 @@ enum Command {
     Import(transfer::Import),
     Export(transfer::Export),
     Backup(backup::Backup),
+    Keygen(keys::Keygen),
     Restore(backup::Restore),
     Changes(changes::Changes),
     Replication(replication::Replication),
@@ -323,7 +328,10 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
-    connect::show(Credentials::load_client(arguments.tls.as_deref()).map_err(Failure)?);
+    let credentials = Credentials::load_client(arguments.tls.as_deref()).map_err(Failure)?;
+    connect::show(
+        credentials.with_secret(arguments.secret_file.as_deref(), Default::default()).map_err(Failure)?,
+    );
     match arguments.command {
         Command::Version => println!("twofold {}", env!("CARGO_PKG_VERSION")),
         Command::Config { command: ConfigCommand::Explain { key: None } } => print!("{}", config::explain()),
@@ -422,8 +430,9 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         Command::Replication(command) => finish(command.run())?,
         Command::Redis(command) => command.run()?,
         Command::Changes(command) => return finish(command.run()),
-        Command::Backup(command) => finish(command.run(arguments.tls.as_deref()))?,
-        Command::Restore(command) => finish(command.run(arguments.tls.as_deref()))?,
+        Command::Keygen(command) => command.run()?,
+        Command::Backup(command) => finish(command.run())?,
+        Command::Restore(command) => finish(command.run())?,
         Command::Cluster(command) => return finish(local::run(command)),
         Command::Stop(_) => misnamed("stop"),
         Command::Restart(_) => misnamed("restart"),

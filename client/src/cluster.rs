@@ -66,6 +66,7 @@ pub enum TransactionOutcome {
 pub struct Builder {
     management: Vec<String>,
     credentials: Option<PathBuf>,
+    secret_file: Option<PathBuf>,
     name: Option<String>,
     threads: u16,
     patience: Duration,
@@ -82,6 +83,18 @@ impl Builder {
     /// The directory of this program's certificate, made by `twofold certs`: wanted by a cluster whose nodes speak TLS.
     pub fn tls(self, directory: impl Into<PathBuf>) -> Builder {
         Builder { credentials: Some(directory.into()), ..self }
+    }
+
+    /// The file with the secret of a cluster whose nodes were started with `--secret-file`.
+    pub fn secret_file(self, file: impl Into<PathBuf>) -> Builder {
+        Builder { secret_file: Some(file.into()), ..self }
+    }
+
+    /// Uses the same files as `credentials`.
+    #[doc(hidden)]
+    pub fn credentials(self, credentials: &Credentials) -> Builder {
+        let (directory, file) = (credentials.dir(), credentials.secret_file());
+        Builder { credentials: directory.map(Into::into), secret_file: file.map(Into::into), ..self }
     }
 
     /// How many threads speak with the cluster; 1, if not said. One has enough to do with some hundred thousand operations a
@@ -149,7 +162,8 @@ impl Builder {
     }
 
     async fn find(&self) -> Result<Found, Error> {
-        let credentials = Credentials::load(self.credentials.as_deref());
+        let credentials = Credentials::load(self.credentials.as_deref())
+            .and_then(|credentials| credentials.with_secret(self.secret_file.as_deref(), Default::default()));
         let credentials = credentials.map_err(|text| Error::new(ErrorCode::BadConfig, text))?;
         let found = Found::find(&self.management, &credentials, self.patience).await?;
         let name = &found.config.name;
@@ -288,6 +302,7 @@ impl Cluster {
         Builder {
             management: management.into_iter().map(Into::into).collect(),
             credentials: None,
+            secret_file: None,
             name: None,
             threads: 1,
             patience: Duration::from_secs(10),

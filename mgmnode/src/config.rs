@@ -69,7 +69,7 @@ settings! {
     "cluster": "flush_ms" = "100", "time within which commits are flushed to disk, 1 to 1000";
     "cluster": "heartbeat_ms" = "50", "interval between a data node's heartbeats to other data nodes and management nodes, 1 to 10000";
     "cluster": "lease_ms" = "250", "how long an acknowledged heartbeat lets a node serve, from 3 times heartbeat_ms to 60000";
-    "cluster": "failure_ms" = "500", "time without a heartbeat after which a node is declared failed, from lease_ms to 600000";
+    "cluster": "failure_ms" = "500", "time without a heartbeat after which a node is declared failed, from lease_ms to 600000; under overload, up to 8 times as long";
     "cluster": "epoch_ms" = "20", "duration of an epoch, 1 to 10000";
     "cluster": "lock_wait_timeout_ms" = "5000", "how long an operation waits for a lock, 1 to 3600000";
     "cluster": "idle_transaction_ms" = "60000", "idle time after which a transaction is rolled back, 1 to 86400000";

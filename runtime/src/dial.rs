@@ -334,7 +334,7 @@ async fn attempt(
     let stream = relay::connect(directory, hello.from.node, hello.to.node, route).await?;
     let shaking = async {
         if route == Route::Direct
-            && !directory.credentials.are_given()
+            && directory.credentials.are_absent()
             && let Some(mut local) = local::connect(&stream).await
         {
             // Who has accepted it waits for a hello.

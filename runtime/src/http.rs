@@ -20,6 +20,7 @@ use tokio::{
 };
 
 use crate::{
+    audit::Peer,
     listener::Others,
     tls::{Credentials, Stream},
 };
@@ -129,7 +130,12 @@ pub async fn serve<F>(
                     Client::New(stream, credentials) => credentials.accept(stream, HTTP).await?,
                     Client::Known(stream) => stream,
                 };
-                serve_client(stream, answer).await
+                let peer = Peer::of(&stream);
+                serve_client(stream, move |mut request| {
+                    request.extensions_mut().insert(peer.clone());
+                    answer(request)
+                })
+                .await
             };
             if let Ok(Err(error)) = time::timeout(CLIENT_TIME_MAX, served).await {
                 tracing::debug!("HTTP: {error}");

@@ -11,9 +11,12 @@
 //! waiting when idle, and batches form by themselves under load.
 
 pub mod angel;
+#[doc(hidden)]
+pub mod audit;
 pub mod bootstrap;
 pub mod clock;
 mod connection;
+mod credentials;
 pub mod descriptors;
 mod dial;
 pub mod driver;
@@ -32,6 +35,7 @@ pub mod recorder;
 mod relay;
 pub mod resolver;
 pub mod scrape;
+mod secret;
 pub mod signals;
 mod socket;
 pub mod tcp;
@@ -40,6 +44,8 @@ pub mod tls;
 
 pub use angel::{EXIT_DO_NOT_RESTART, EXIT_PORT_TAKEN, EXIT_RESTART};
 pub use clock::Clock;
+#[doc(hidden)]
+pub use credentials::AuthMode;
 pub use dial::Directory;
 pub use driver::{Driver, Local, Owner};
 pub use handshake::{receive_once, send_once};

@@ -26,6 +26,7 @@ use twofold_proto::{
 use crate::{
     Directory,
     handshake::{HANDSHAKE_TIMEOUT, prepare, read_block},
+    http::HTTP,
     local,
     mailbox::Door,
     network::refuse,
@@ -157,7 +158,7 @@ impl Listener {
     /// port, which is there from this call on. To be called in a runtime.
     pub fn serve(self, listener: TcpListener) -> impl Future<Output = ()> + Send {
         let beside = match listener.local_addr() {
-            Ok(port) if !self.credentials.are_given() && !self.is_tcp_only => local::bind(port)
+            Ok(port) if self.credentials.are_absent() && !self.is_tcp_only => local::bind(port)
                 .inspect_err(|error| {
                     tracing::info!("cannot listen on a local socket; local processes will use TCP: {error}")
                 })
@@ -205,14 +206,20 @@ impl Listener {
         }
     }
 
-    async fn admit(&self, stream: TcpStream) -> io::Result<()> {
+    async fn admit(&self, mut stream: TcpStream) -> io::Result<()> {
+        let may_be_plain = self.credentials.challenge(&mut stream).await?;
         let is_plain_link = begins_with_magic(&stream).await?;
         let protocol = self.others.as_ref().map_or(&b""[..], |(protocol, _)| protocol);
         let mut stream = match is_plain_link {
             true => Socket::Plain(stream),
             false => self.credentials.accept(stream, protocol).await?,
         };
+        let is_admitted = may_be_plain || stream.is_encrypted();
         if !is_plain_link && !stream.is_link() {
+            // Browsers and Prometheus cannot prove the secret. What they can read is public without TLS.
+            if !is_admitted && protocol != HTTP {
+                return Err(io::Error::other(self.credentials.demand()));
+            }
             let Some((_, others)) = &self.others else {
                 return Err(io::Error::other("the peer uses a different protocol"));
             };
@@ -223,8 +230,8 @@ impl Listener {
         }
         prepare(stream.socket())?;
         let hello = read_hello(&mut stream).await?;
-        if is_plain_link && self.credentials.are_given() {
-            let reason = "this cluster requires TLS: pass --tls with a certificate from its authority".into();
+        if !is_admitted {
+            let reason = self.credentials.demand().into();
             refuse(&mut stream.into_arrival()?, &HelloReply::Refused { temporary: false, reason });
         } else if let Some(relay) = self.relay.as_ref().filter(|_| hello.to.worker == WorkerId::RELAY) {
             // An error only ends the connection, which both of its ends notice.

@@ -123,7 +123,8 @@ impl Relay {
             if permit.is_err() {
                 return Err(format!("too many forwarded connections (the limit is {FORWARDED_MAX})"));
             }
-            if !caller.is_certified() && !self.admits(source, request.from.node, request.to.node).await {
+            let is_known = caller.is_certified() || !self.directory.credentials().are_optional();
+            if !is_known && !self.admits(source, request.from.node, request.to.node).await {
                 return Err(format!("{source} is not the configured host of node {}", request.from.node));
             }
             connect_directly(&self.directory, request.to.node).await.map_err(|failure| failure.to_string())
@@ -139,7 +140,7 @@ impl Relay {
         Ok(())
     }
 
-    /// Whether a caller without a certificate is served. A firewall may let it reach only one kind of node, and a relay must not widen that.
+    /// Whether a caller without credentials is served. A firewall may let it reach only one kind of node, and a relay must not widen that.
     async fn admits(&self, source: IpAddr, claimed: NodeId, target: NodeId) -> bool {
         if source.is_loopback() || [self.own, target].iter().all(|&node| self.directory.is_data_node(node)) {
             return true;

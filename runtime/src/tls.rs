@@ -16,13 +16,13 @@ use rustix::io::write;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, ClientConnection, ConfigBuilder, RootCertStore,
     ServerConfig, StreamOwned,
-    client::WantsClientCert,
+    client::{WantsClientCert, WebPkiServerVerifier},
     crypto::{CryptoProvider, ring},
     pki_types::{
-        CertificateDer, PrivateKeyDer, ServerName,
+        CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName,
         pem::{self, PemObject},
     },
-    server::WebPkiClientVerifier,
+    server::{ClientCertVerifierBuilder, WebPkiClientVerifier},
     version::TLS13,
 };
 use tokio::{
@@ -31,9 +31,10 @@ use tokio::{
     time,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-use twofold_proto::{config::Address, figure::Figure};
+use twofold_proto::figure::Figure;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+pub use crate::credentials::Credentials;
 use crate::socket::Socket;
 
 /// The authority's certificate, in a directory of credentials.
@@ -42,6 +43,12 @@ pub const AUTHORITY: &str = "ca.pem";
 pub const CERTIFICATE: &str = "cert.pem";
 /// Its private key there.
 pub const KEY: &str = "key.pem";
+/// The authority's list of revoked certificates there, if it has revoked any.
+#[doc(hidden)]
+pub const REVOKED: &str = "crl.pem";
+/// The first byte of TLS (RFC 8446, 5.1: a handshake record), with which none of our other protocols begins.
+#[doc(hidden)]
+pub const HANDSHAKE: u8 = 22;
 
 /// What links say by ALPN (RFC 7301) that they speak.
 pub(crate) const LINKS: &[u8] = b"twofold";
@@ -50,12 +57,9 @@ const FILES_EVERY: Duration = Duration::from_secs(5);
 /// Encrypted bytes that a session reads at once, and plain ones that it takes at once.
 const SESSION_BYTES: usize = 256 << 10;
 
-/// By what a process shows that it belongs to its cluster. Without any it speaks and understands plain text alone.
-#[derive(Clone, Default)]
-pub struct Credentials(Option<Arc<Identity>>);
-
-struct Identity {
-    dir: PathBuf,
+/// A process's certificate, and whom it trusts.
+pub(crate) struct Identity {
+    pub dir: PathBuf,
     files: Files,
     configs: RwLock<Configs>,
 }
@@ -67,13 +71,6 @@ struct Configs {
     server: Option<Arc<ServerConfig>>,
     /// See [`expiry`].
     expiry: Option<u64>,
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let dir = self.0.as_ref().map(|identity| &identity.dir);
-        f.debug_tuple("Credentials").field(&dir).finish()
-    }
 }
 
 /// Reads the certificates of a file in PEM format.
@@ -142,19 +139,49 @@ pub fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, String> {
     Ok(Arc::new(roots))
 }
 
-fn configure_client(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    ClientConfig::builder_with_provider(provider())
+/// The revocation lists next to an authority's certificate.
+fn read_revocations(authority: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+    let path = authority.with_file_name(REVOKED);
+    match CertificateRevocationListDer::pem_file_iter(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>)
+    {
+        Err(pem::Error::Io(error)) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(format!("{}: {error}", path.display())),
+        Ok(lists) if lists.is_empty() => {
+            Err(format!("{}: no revocation list found (PEM: -----BEGIN X509 CRL-----)", path.display()))
+        }
+        Ok(lists) => Ok(lists),
+    }
+}
+
+/// Accepts the clients that this authority has certified and not revoked.
+///
+/// # Errors
+/// As [`read_certificates`].
+#[doc(hidden)]
+pub fn client_verifier(authority: &Path) -> Result<ClientCertVerifierBuilder, String> {
+    let builder = WebPkiClientVerifier::builder_with_provider(read_roots(authority)?, provider());
+    // The file can hold several authorities, of which only some have a list.
+    Ok(builder.with_crls(read_revocations(authority)?).allow_unknown_revocation_status())
+}
+
+fn configure_client(authority: &Path) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, String> {
+    let verifier = WebPkiServerVerifier::builder_with_provider(read_roots(authority)?, provider())
+        .with_crls(read_revocations(authority)?)
+        .allow_unknown_revocation_status()
+        .build()
+        .map_err(|error| format!("{}: {error}", authority.with_file_name(REVOKED).display()))?;
+    Ok(ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .expect("ring has TLS 1.3")
-        .with_root_certificates(roots)
+        .with_webpki_verifier(verifier))
 }
 
 fn configure(dir: &Path) -> Result<Configs, String> {
     let (authority, certificate, key) = (dir.join(AUTHORITY), dir.join(CERTIFICATE), dir.join(KEY));
-    let roots = read_roots(&authority)?;
+    let client = configure_client(&authority)?;
     let (chain, key) = (read_certificates(&certificate)?, read_key(&key)?);
     let wrong = |error: &dyn fmt::Display| format!("{}: {error}", dir.display());
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
+    let verifier = client_verifier(&authority)?.build();
     let server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| wrong(&error))?
@@ -162,120 +189,48 @@ fn configure(dir: &Path) -> Result<Configs, String> {
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(|error| wrong(&error))?;
     let expiry = expiry(&chain);
-    let client = configure_client(roots).with_client_auth_cert(chain, key).map_err(|error| wrong(&error))?;
+    let client = client.with_client_auth_cert(chain, key).map_err(|error| wrong(&error))?;
     Ok(Configs { client: Arc::new(client), server: Some(Arc::new(server)), expiry })
 }
 
 impl Identity {
-    fn reload(&self) -> Result<(), String> {
+    pub fn load(dir: &Path) -> Result<Identity, String> {
+        let files = Files::new([AUTHORITY, CERTIFICATE, KEY, REVOKED].map(|name| dir.join(name)));
+        Ok(Identity { dir: dir.into(), files, configs: RwLock::new(configure(dir)?) })
+    }
+
+    /// That of a client without a certificate, which only verifies servers.
+    pub fn load_authority(dir: &Path) -> Result<Identity, String> {
+        let client = Arc::new(configure_client(&dir.join(AUTHORITY))?.with_no_client_auth());
+        let configs = RwLock::new(Configs { client, server: None, expiry: None });
+        Ok(Identity { dir: dir.into(), files: Files::new([dir.join(AUTHORITY)]), configs })
+    }
+
+    pub fn reload(&self) -> Result<(), String> {
         *self.configs.write().unwrap_or_else(PoisonError::into_inner) = configure(&self.dir)?;
         Ok(())
+    }
+
+    pub async fn follow(&self) {
+        self.files.follow(|| self.reload()).await;
     }
 
     fn configs(&self) -> Configs {
         self.configs.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
-}
 
-impl Credentials {
-    /// Those of a directory, as `twofold certs` makes it: [`AUTHORITY`], [`CERTIFICATE`] and [`KEY`]; none without one.
-    ///
-    /// # Errors
-    /// A sentence that names the file and what is wrong with it.
-    pub fn load(dir: Option<&Path>) -> Result<Credentials, String> {
-        let Some(dir) = dir else { return Ok(Credentials(None)) };
-        let files = Files::new([AUTHORITY, CERTIFICATE, KEY].map(|name| dir.join(name)));
-        let configs = RwLock::new(configure(dir)?);
-        Ok(Credentials(Some(Arc::new(Identity { dir: dir.into(), files, configs }))))
+    pub fn expiry_figure(&self) -> Option<Figure> {
+        Some(expiry_figure(&self.dir.join(CERTIFICATE), self.configs().expiry?))
     }
 
-    /// The directory that they were read from.
-    pub fn dir(&self) -> Option<&Path> {
-        self.0.as_ref().map(|identity| &*identity.dir)
-    }
-
-    /// The same of a program that serves nobody: without a certificate of its own it knows servers by [`AUTHORITY`], and says in other
-    /// ways who it is.
-    ///
-    /// # Errors
-    /// As [`Credentials::load`].
-    pub fn load_client(dir: Option<&Path>) -> Result<Credentials, String> {
-        match dir {
-            Some(dir) if !dir.join(CERTIFICATE).exists() => {
-                let client = configure_client(read_roots(&dir.join(AUTHORITY))?);
-                let client = Arc::new(client.with_no_client_auth());
-                let (files, configs) = (
-                    Files::new([dir.join(AUTHORITY)]),
-                    RwLock::new(Configs { client, server: None, expiry: None }),
-                );
-                Ok(Credentials(Some(Arc::new(Identity { dir: dir.into(), files, configs }))))
-            }
-            dir => Credentials::load(dir),
-        }
-    }
-
-    /// Whether there are any.
-    pub fn are_given(&self) -> bool {
-        self.0.is_some()
-    }
-
-    /// Whether a process may listen at this address: beyond its own machine not without credentials, unless it was told that the
-    /// network can be trusted.
-    ///
-    /// # Errors
-    /// What to do about it.
-    pub fn allow(&self, address: net::SocketAddr, insecure: bool) -> Result<(), String> {
-        match self.are_given() || insecure || address.ip().to_canonical().is_loopback() {
-            true => Ok(()),
-            false => Err(format!(
-                "anyone who can reach {address} could read and modify all data: give this node a \
-                 certificate (--tls DIR, created by `twofold certs`), or pass --insecure if the network is \
-                 trusted"
-            )),
-        }
-    }
-
-    /// Tells when the certificate ends by which the process is known now, if it has one.
-    pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
-        if let Some(identity) = &self.0
-            && let Some(expiry) = identity.configs().expiry
-        {
-            tell(expiry_figure(&identity.dir.join(CERTIFICATE), expiry));
-        }
-    }
-
-    /// What browsers find at this address.
-    pub fn url(&self, address: &Address) -> String {
-        let scheme = if self.are_given() { "https" } else { "http" };
-        format!("{scheme}://{address}/")
-    }
-
-    /// Reads the files anew whenever there are others in their place, for connections to come, until it is dropped.
-    pub async fn follow(self) {
-        let Some(identity) = self.0 else { return std::future::pending().await };
-        identity.files.follow(|| identity.reload()).await;
-    }
-
-    /// Reads the files again, for a process that does not [follow](Credentials::follow) them yet. Invalid files change nothing.
-    pub(crate) fn reload(&self) {
-        _ = self.0.as_ref().map(|identity| identity.reload());
-    }
-
-    /// Speaks to the server at the other end, which is to be this host, as one of this protocol.
-    ///
-    /// # Errors
-    /// If TLS does not come about; [`said`] words it.
     pub async fn connect(&self, stream: TcpStream, host: &str, protocol: &[u8]) -> io::Result<Stream> {
-        let Some(identity) = &self.0 else { return Ok(Stream::Plain(stream)) };
-        let config = with_protocol(&identity.configs().client, protocol);
+        let config = with_protocol(&self.configs().client, protocol);
         let stream = TlsConnector::from(config).connect(name(host)?, stream).await.map_err(without_tls)?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 
-    /// The same without a runtime.
-    pub(crate) fn connect_blocking(&self, stream: net::TcpStream, host: &str) -> io::Result<Box<dyn Duplex>> {
-        let Some(identity) = &self.0 else { return Ok(Box::new(stream)) };
-        let config = with_protocol(&identity.configs().client, LINKS);
+    pub fn connect_blocking(&self, stream: net::TcpStream, host: &str) -> io::Result<Box<dyn Duplex>> {
+        let config = with_protocol(&self.configs().client, LINKS);
         let session = ClientConnection::new(config, name(host)?).map_err(io::Error::other)?;
         let mut stream = StreamOwned::new(session, stream);
         while stream.conn.is_handshaking() {
@@ -284,16 +239,9 @@ impl Credentials {
         Ok(Box::new(stream))
     }
 
-    /// Hears the client at the other end, which speaks links or this protocol.
-    ///
-    /// # Errors
-    /// If TLS does not come about.
     pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> io::Result<Stream> {
-        let Some(identity) = &self.0 else { return Ok(Stream::Plain(stream)) };
-        let server = identity
-            .configs()
-            .server
-            .ok_or_else(|| io::Error::other("no server certificate is configured"))?;
+        let server =
+            self.configs().server.ok_or_else(|| io::Error::other("no server certificate is configured"))?;
         accept(stream, &server, &[LINKS, protocol]).await
     }
 }
@@ -387,6 +335,12 @@ pub fn said(error: &io::Error) -> String {
         ) => {
             format!("the peer's certificate has expired; {renew}")
         }
+        rustls::Error::InvalidCertificate(CertificateError::Revoked) => {
+            "the peer's certificate has been revoked".into()
+        }
+        rustls::Error::AlertReceived(AlertDescription::CertificateRevoked) => {
+            "the peer rejected our certificate, which has been revoked".into()
+        }
         // The second where authorities have the same name.
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
@@ -433,6 +387,15 @@ impl Stream {
     /// Whether the other end has shown a certificate.
     pub fn is_certified(&self) -> bool {
         matches!(self, Stream::Tls(stream) if stream.get_ref().1.peer_certificates().is_some())
+    }
+
+    /// The common name in the other end's certificate.
+    #[doc(hidden)]
+    pub fn peer_name(&self) -> Option<String> {
+        let Stream::Tls(stream) = self else { return None };
+        let (_, certificate) =
+            X509Certificate::from_der(stream.get_ref().1.peer_certificates()?.first()?).ok()?;
+        Some(certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
     }
 
     /// Whether the other end has said that it speaks links.

@@ -57,6 +57,22 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     pub tls: Option<PathBuf>,
 
+    /// File with the secret that all nodes and native clients of a cluster without TLS must know
+    #[arg(long, env = "TWOFOLD_SECRET_FILE", value_name = "FILE")]
+    pub secret_file: Option<PathBuf>,
+
+    /// To enable --tls or --secret-file in a running cluster, restart all nodes with allow, then prefer, then require
+    #[arg(long, env = "TWOFOLD_AUTH_MODE", value_name = "MODE", default_value = "require")]
+    pub auth_mode: twofold_runtime::AuthMode,
+
+    /// Append logins, account changes and schema changes to this file, as JSON lines
+    #[arg(long, env = "TWOFOLD_AUDIT_LOG", value_name = "FILE")]
+    pub audit_log: Option<PathBuf>,
+
+    /// Key file, created by `twofold keygen`, that decrypts the credentials of replication links
+    #[arg(long, env = "TWOFOLD_KEY_FILE", value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+
     /// Allow listening on non-loopback addresses without a certificate, and give unauthenticated gRPC, HTTP,
     /// Redis and memcached clients full access
     #[arg(long, env = "TWOFOLD_INSECURE")]

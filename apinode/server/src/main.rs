@@ -110,7 +110,15 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     recorder::install();
     panics::install();
     durations::log_slow(Duration::from_millis(arguments.slow_ms));
-    let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
+    let credentials = Credentials::load(arguments.tls.as_deref())
+        .and_then(|credentials| {
+            credentials.with_secret(arguments.secret_file.as_deref(), arguments.auth_mode)
+        })
+        .map_err(Failure::Setting)?;
+    twofold_runtime::audit::open(arguments.audit_log.as_deref(), arguments.id).map_err(Failure::Setting)?;
+    if let Some(path) = &arguments.key_file {
+        replication::decrypt_with(path).map_err(Failure::Setting)?;
+    }
     // Refuses a bad directory without waiting for the management nodes.
     arguments.spill_dir.clone().map(|dir| arguments.spill_in(dir)).transpose()?;
     let config = Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials));

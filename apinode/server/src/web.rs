@@ -51,7 +51,7 @@ impl Web {
     pub fn new(metrics: Metrics, credentials: &Credentials, host: String) -> Arc<Web> {
         Arc::new(Web {
             metrics,
-            has_tls: credentials.are_given(),
+            has_tls: credentials.require_tls(),
             host,
             started: OnceLock::new(),
             handles: Mutex::default(),

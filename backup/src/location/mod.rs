@@ -6,6 +6,7 @@ mod s3;
 use std::{fmt, io, path::PathBuf, sync::Arc, time::SystemTime};
 
 use tokio::task::spawn_blocking;
+use twofold_encryption::{Keys, Unreadable};
 
 use crate::{Error, file::STORED_BYTES_MAX};
 
@@ -14,6 +15,8 @@ use crate::{Error, file::STORED_BYTES_MAX};
 pub struct Location {
     text: Arc<str>,
     store: Store,
+    /// For the data files. Manifests and file names are not encrypted.
+    pub(crate) keys: Arc<Keys>,
 }
 
 #[derive(Clone)]
@@ -51,7 +54,22 @@ impl Location {
                 (path.display().to_string(), Store::Directory(path))
             }
         };
-        Ok(Location { text: text.trim_end_matches('/').into(), store })
+        Ok(Location { text: text.trim_end_matches('/').into(), store, keys: Arc::default() })
+    }
+
+    /// Encrypts new files with these keys, and decrypts existing ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Location {
+        Location { keys: Arc::new(keys), ..self }
+    }
+
+    pub(crate) fn decrypt(&self, name: &str, stored: Vec<u8>) -> Result<Vec<u8>, Error> {
+        self.keys.decrypt(stored).map_err(|problem| match problem {
+            // Nobody must be advised to remove a backup for that reason.
+            Unreadable::NoKey | Unreadable::WrongKey => Error::Storage(format!("{self}/{name} {problem}")),
+            Unreadable::Damaged => self.invalid(name, &problem.to_string()),
+        })
     }
 
     /// Stores a file atomically and durably.

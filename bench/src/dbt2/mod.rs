@@ -35,7 +35,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use clap::{Args, Subcommand, ValueEnum};
 use twofold_client::find::Found;
 use twofold_proto::config::Address;
-use twofold_runtime::{Credentials, clock, thread};
+use twofold_runtime::{clock, thread};
 
 use crate::{
     Failure, Verdict,
@@ -124,6 +124,9 @@ struct TargetArguments {
     /// Client certificate directory created by `twofold certs`, if the cluster uses TLS
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     tls: Option<PathBuf>,
+    /// File with the cluster secret, if the nodes were started with one
+    #[arg(long, env = "TWOFOLD_SECRET_FILE", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
 
     /// SQL user name
     #[arg(long, env = "TWOFOLD_BENCH_USER", default_value = "root")]
@@ -304,16 +307,13 @@ fn with_target(arguments: &TargetArguments, task: Task<'_>) -> Result<Verdict, F
             Err("--socket cannot be used with --driver native".into())
         }
         Driver::Native => {
-            let found = Found::find_blocking(
-                &arguments.mgm,
-                &Credentials::load(arguments.tls.as_deref())?,
-                CONNECT_TIME,
-            )
-            .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?;
+            let credentials = crate::native::credentials(&arguments.tls, &arguments.secret_file)?;
+            let found = Found::find_blocking(&arguments.mgm, &credentials, CONNECT_TIME)
+                .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?;
             let (nodes, replicas) = (found.config.data_nodes.len(), found.config.replicas);
             let target = Native {
                 management: arguments.mgm.clone(),
-                tls: arguments.tls.clone(),
+                credentials,
                 patience: CONNECT_TIME,
                 database: arguments.database.clone(),
                 told: format!(

@@ -1,6 +1,6 @@
 //! DBT2 through the native client: each thread of terminals has a client of its own, which asks the data nodes themselves.
 
-use std::{path::PathBuf, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use tokio::task::spawn_local;
 use twofold_client::{
@@ -23,8 +23,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 pub struct Native {
     /// Its management nodes.
     pub management: Vec<String>,
-    /// The directory of our certificate, where it wants to see one.
-    pub tls: Option<PathBuf>,
+    /// Our certificate or secret.
+    pub credentials: twofold_runtime::Credentials,
     /// How long to wait for it.
     pub patience: Duration,
     /// As SQL would name it.
@@ -41,10 +41,8 @@ impl Target for Native {
     }
 
     async fn open(&self, _: u16) -> Result<NativeDatabase, Fault> {
-        let mut builder = Cluster::builder(self.management.clone()).patience(self.patience);
-        if let Some(directory) = &self.tls {
-            builder = builder.tls(directory);
-        }
+        let builder =
+            Cluster::builder(self.management.clone()).patience(self.patience).credentials(&self.credentials);
         let cluster = builder.connect_here().await.map_err(fault)?;
         Ok(NativeDatabase { cluster, database: self.database.clone() })
     }

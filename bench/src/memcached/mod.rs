@@ -213,6 +213,7 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
         let cluster = ClusterArguments {
             mgm: arguments.mgm.clone(),
             tls: None,
+            secret_file: None,
             cluster: None,
             threads: None,
             connect_seconds: 10,

@@ -11,7 +11,8 @@ pub fn print(inventory: &Inventory) {
     println!("{:25}  {:24}  {:16}  {:>12}  {:>11}", "BACKUP", "AS OF", "CLUSTER", "ROWS", "SIZE");
     for Backup { id, manifest } in &inventory.backups {
         let (time, size) = (time::format(manifest.time), HumanBytes(manifest.bytes()).to_string());
-        println!("{id}  {time}  {:016x}  {:12}  {size:>11}", manifest.position.cluster, manifest.rows);
+        let note = if manifest.is_encrypted() { "  encrypted" } else { "" };
+        println!("{id}  {time}  {:016x}  {:12}  {size:>11}{note}", manifest.position.cluster, manifest.rows);
     }
     for id in inventory.unfinished.keys() {
         println!("{id}  unfinished");
@@ -35,6 +36,7 @@ pub fn json(inventory: &Inventory) -> Value {
             "rows": manifest.rows,
             "changes": manifest.changes,
             "bytes": manifest.bytes(),
+            "encrypted": manifest.is_encrypted(),
         })
     });
     let ranges = inventory.ranges().into_iter().map(|Range { first, last }| {

@@ -4,10 +4,7 @@ mod list;
 mod progress;
 mod restore;
 
-use std::{
-    num::{NonZeroU64, NonZeroUsize},
-    path::Path,
-};
+use std::num::{NonZeroU64, NonZeroUsize};
 
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
@@ -16,12 +13,11 @@ use tokio::{
     sync::watch,
 };
 use twofold_backup::{Error, Inventory, Location, Stop, time};
-use twofold_client::Cluster;
 use twofold_proto::error::counted;
 
 use self::progress::Progress;
 pub use self::restore::Restore;
-use crate::{Management, client::Failure};
+use crate::{Management, client::Failure, connect, keys::KeyFile};
 
 /// Creates, checks and restores online backups.
 #[derive(Args)]
@@ -71,6 +67,8 @@ struct Destination {
     /// A directory, or s3://BUCKET/PREFIX with credentials in the AWS_* variables.
     #[arg(long, value_name = "LOCATION")]
     to: String,
+    #[command(flatten)]
+    keys: KeyFile,
     /// Copy at most this much existing data per second, before compression, such as 20MiB.
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     max_rate: Option<NonZeroU64>,
@@ -83,11 +81,13 @@ struct Source {
     /// A directory, or s3://BUCKET/PREFIX with credentials in the AWS_* variables.
     #[arg(long, value_name = "LOCATION")]
     from: String,
+    #[command(flatten)]
+    keys: KeyFile,
 }
 
 impl Source {
-    async fn inventory(&self) -> Result<Inventory, Error> {
-        Inventory::read(&Location::open(&self.from)?).await
+    async fn inventory(&self) -> Result<Inventory, Failure> {
+        Ok(Inventory::read(&Location::open(&self.from)?.with_keys(self.keys.read()?)).await?)
     }
 }
 
@@ -104,10 +104,11 @@ impl From<Error> for Failure {
 }
 
 impl Backup {
-    pub async fn run(self, tls: Option<&Path>) -> Result<(), Failure> {
+    pub async fn run(self) -> Result<(), Failure> {
         match self.command {
-            Command::Create(Destination { to, max_rate, at }) => {
-                let (location, cluster) = (Location::open(&to)?, connect(&at, tls).await?);
+            Command::Create(Destination { to, keys, max_rate, at }) => {
+                let (location, cluster) =
+                    (Location::open(&to)?.with_keys(keys.read()?), connect::cluster(&at.mgm).await?);
                 let twofold_backup::Backup { id, manifest } = twofold_backup::create(
                     &cluster.stream_host(),
                     &location,
@@ -124,8 +125,9 @@ impl Backup {
                     HumanBytes(manifest.bytes())
                 );
             }
-            Command::Follow(Destination { to, max_rate, at }) => {
-                let (location, cluster) = (Location::open(&to)?, connect(&at, tls).await?);
+            Command::Follow(Destination { to, keys, max_rate, at }) => {
+                let (location, cluster) =
+                    (Location::open(&to)?.with_keys(keys.read()?), connect::cluster(&at.mgm).await?);
                 let end = twofold_backup::follow(
                     &cluster.stream_host(),
                     &location,
@@ -150,7 +152,7 @@ impl Backup {
                 }
                 println!("no problems found");
             }
-            Command::Restore(command) => command.run(tls).await?,
+            Command::Restore(command) => command.run().await?,
             Command::Prune { source, keep } => {
                 let pruned =
                     twofold_backup::prune(&source.inventory().await?, keep, &Progress::default()).await?;
@@ -163,14 +165,6 @@ impl Backup {
         }
         Ok(())
     }
-}
-
-async fn connect(at: &Management, tls: Option<&Path>) -> Result<Cluster, Failure> {
-    let mut builder = Cluster::builder(at.mgm.iter().map(ToString::to_string));
-    if let Some(directory) = tls {
-        builder = builder.tls(directory);
-    }
-    builder.connect().await.map_err(|error| Failure(error.to_string()))
 }
 
 /// The first SIGINT or SIGTERM requests a stop, and the second exits at once.

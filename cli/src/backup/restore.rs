@@ -1,7 +1,5 @@
 //! `twofold restore`.
 
-use std::path::Path;
-
 use clap::Args;
 use twofold_backup::{Error, Plan, Target, time};
 use twofold_proto::{
@@ -10,8 +8,8 @@ use twofold_proto::{
 };
 use twofold_stream::restore::Choice;
 
-use super::{Progress, Source, connect, stop_on_signal};
-use crate::{Management, client::Failure};
+use super::{Progress, Source, stop_on_signal};
+use crate::{Management, client::Failure, connect};
 
 /// Restores a backup, optionally to a point in time, into a running cluster of any size.
 ///
@@ -29,6 +27,9 @@ pub struct Restore {
     /// Restore only this table with its triggers, or this view; can be repeated.
     #[arg(long, value_name = "DATABASE.TABLE")]
     table: Vec<String>,
+    /// Give the one chosen table or database this name instead. A table can move to another database, as DATABASE.TABLE.
+    #[arg(long = "as", value_name = "NAME")]
+    new_name: Option<String>,
     /// Replace existing tables, views and stored programs that have the same names.
     #[arg(long)]
     overwrite: bool,
@@ -56,7 +57,7 @@ fn epoch(text: &str) -> Option<Epoch> {
 }
 
 impl Restore {
-    pub async fn run(self, tls: Option<&Path>) -> Result<(), Failure> {
+    pub async fn run(self) -> Result<(), Failure> {
         let target = self.until.or(self.before_epoch.map(Target::BeforeEpoch)).unwrap_or(Target::Backup);
         let progress = Progress::default();
         let plan = Plan::new(&self.source.inventory().await?, self.backup.as_deref(), target, &progress)?;
@@ -65,11 +66,17 @@ impl Restore {
             tables: self.table.into_iter().collect(),
             overwrite: self.overwrite,
         };
-        let cluster = connect(&self.at, tls).await?;
-        let restored =
-            twofold_backup::restore(&cluster.stream_host(), &plan, choice, &progress, &stop_on_signal()?)
-                .await
-                .map_err(explain)?;
+        let cluster = connect::cluster(&self.at.mgm).await?;
+        let restored = twofold_backup::restore_as(
+            &cluster.stream_host(),
+            &plan,
+            choice,
+            self.new_name.as_deref(),
+            &progress,
+            &stop_on_signal()?,
+        )
+        .await
+        .map_err(explain)?;
         drop(progress);
         let (tables, time) = (counted(restored.tables, "table"), time::format(restored.time));
         println!("restored {tables} from backup {} as of {time} (epoch {})", plan.backup.id, restored.epoch);
@@ -83,7 +90,9 @@ fn explain(error: Error) -> Failure {
         Error::Cluster(error) if error.code == ErrorCode::TableExists => {
             format!("{}; use --overwrite to allow that", error.text)
         }
-        Error::Cluster(error) if error.code == ErrorCode::NoSuchTable => error.text,
+        Error::Cluster(error) if matches!(error.code, ErrorCode::NoSuchTable | ErrorCode::BadTable) => {
+            error.text
+        }
         Error::Interrupted => "interrupted; nothing was restored".into(),
         error => error.to_string(),
     })

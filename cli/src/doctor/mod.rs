@@ -191,6 +191,7 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
         let all = cluster::ask(&config).await;
         findings.extend([cluster::clocks(&all), cluster::versions(&all)]);
         findings.extend(cluster::row_files(&all));
+        findings.extend(cluster::authentication(&config, &all));
         let own = credentials().dir().and_then(certs::expiry);
         findings.extend(cluster::certificates(&all, own, OffsetDateTime::now_utc()));
     }

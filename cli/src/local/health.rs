@@ -14,7 +14,7 @@ use twofold_grpc::{
     v1::{ListTablesRequest, twofold_client::TwofoldClient},
 };
 use twofold_proto::config::{Address, ApiNodeConfig, ClusterConfig};
-use twofold_runtime::tcp;
+use twofold_runtime::{Credentials, tcp};
 
 use crate::connect::credentials;
 
@@ -23,14 +23,14 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const MAX_ANSWER_BYTES: u64 = 64;
 
 /// A channel to a node's gRPC port.
-async fn channel(host: &str, port: u16) -> Option<Channel> {
+async fn channel(host: &str, port: u16, credentials: Credentials) -> Option<Channel> {
     let address = Address { host: host.into(), port };
-    connect(&address, &credentials(), PATIENCE).await.ok()
+    connect(&address, &credentials, PATIENCE).await.ok()
 }
 
 /// What this management node says itself; none if it does not answer.
 async fn ask(address: &Address) -> Option<ShowResponse> {
-    let mut client = ManagementClient::new(channel(&address.host, address.port).await?);
+    let mut client = ManagementClient::new(channel(&address.host, address.port, credentials()).await?);
     timeout(PATIENCE, client.show(ShowRequest {})).await.ok()?.ok().map(tonic::Response::into_inner)
 }
 
@@ -54,7 +54,9 @@ pub async fn show(config: &ClusterConfig) -> Option<ShowResponse> {
 
 /// Whether an API node serves each of its protocols, down to the data nodes.
 pub async fn serves(node: &ApiNodeConfig) -> bool {
-    let Some(channel) = channel(&node.host, node.grpc_port).await else { return false };
+    let Some(channel) = channel(&node.host, node.grpc_port, credentials().without_secret()).await else {
+        return false;
+    };
     let listed = timeout(PATIENCE, TwofoldClient::new(channel).list_tables(ListTablesRequest {})).await;
     // Who asks that it be told who comes serves.
     let answers = |status: &tonic::Status| status.code() == Code::Unauthenticated;

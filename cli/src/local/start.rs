@@ -307,6 +307,7 @@ fn launch(
     if let Some(limit) = limit().map_err(Failure)? {
         command.env(LIMIT_VARIABLE, format!("{}MiB", memory::share(&limit, config, kind) / MIB));
     }
+    command.envs(credentials().secret_file().map(|file| ("TWOFOLD_SECRET_FILE", file)));
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     // It outlives this command and does not hear the terminal's interrupts.
     let child = command.process_group(0).spawn().map_err(|error| failed(&binary, error))?;
@@ -316,7 +317,7 @@ fn launch(
     Ok(Launched { id, name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than logging, transport or the limits of SQL statements.
+/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport or the limits of SQL statements.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let inherited = [
@@ -325,6 +326,9 @@ fn is_setting(name: &OsStr) -> bool {
         "TWOFOLD_SPILL_DIR",
         "TWOFOLD_SPILL_LIMIT",
         "TWOFOLD_TCP_ONLY",
+        "TWOFOLD_AUTH_MODE",
+        "TWOFOLD_KEY_FILE",
+        "TWOFOLD_AUDIT_LOG",
         "TWOFOLD_NO_IO_URING",
     ];
     name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)

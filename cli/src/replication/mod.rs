@@ -9,6 +9,7 @@ mod tables;
 use clap::{Args, Subcommand};
 use twofold_backup::time::format as utc;
 use twofold_client::Cluster;
+use twofold_encryption::Keys;
 use twofold_proto::{
     error::{Error, ErrorCode},
     replication::SITES_MAX,
@@ -19,7 +20,7 @@ use twofold_stream::replication::{
     sources,
 };
 
-use crate::{Management, client::Failure, connect};
+use crate::{Management, client::Failure, connect, keys::KeyFile};
 
 /// Manages replication from other clusters: a read-only standby, or active-active sites.
 ///
@@ -28,6 +29,8 @@ use crate::{Management, client::Failure, connect};
 pub struct Replication {
     #[command(flatten)]
     at: Management,
+    #[command(flatten)]
+    keys: KeyFile,
     #[command(subcommand)]
     command: Command,
 }
@@ -76,24 +79,20 @@ struct Name {
 
 impl Replication {
     pub async fn run(self) -> Result<(), Failure> {
-        let mut builder = Cluster::builder(self.at.mgm.iter().map(ToString::to_string));
-        if let Some(directory) = connect::credentials().dir() {
-            builder = builder.tls(directory);
-        }
-        let cluster = builder.connect().await.map_err(|error| Failure(error.to_string()))?;
-        let result = self.command.run(&cluster).await;
+        let (keys, cluster) = (self.keys.read()?, connect::cluster(&self.at.mgm).await?);
+        let result = self.command.run(&cluster, &keys).await;
         cluster.close().await;
         result.map_err(|error| Failure(error.text))
     }
 }
 
 impl Command {
-    async fn run(self, cluster: &Cluster) -> Result<(), Error> {
+    async fn run(self, cluster: &Cluster, keys: &Keys) -> Result<(), Error> {
         let host = &cluster.stream_host();
         match self {
-            Command::Add(add) => add.run(host).await?,
-            Command::Change(change) => change.run(host).await?,
-            Command::Status { json } => status::print(host, json).await?,
+            Command::Add(add) => add.run(host, keys).await?,
+            Command::Change(change) => change.run(host, keys).await?,
+            Command::Status { json } => status::print(host, keys, json).await?,
             Command::Pause(Name { name }) => {
                 link::set_paused(host, &name, true).await?;
                 println!("paused link `{name}`");
@@ -118,7 +117,7 @@ impl Command {
                     println!("the cluster stays read-only until `twofold replication promote`");
                 }
             }
-            Command::Promote(promote) => promote.run(host).await?,
+            Command::Promote(promote) => promote.run(host, keys).await?,
             Command::Enable { site, tables } => tables.enable(host, site).await?,
             Command::Disable(tables) => tables.disable(host).await?,
             Command::Conflicts(conflicts) => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 use twofold_client::handle::Handle;
+use twofold_encryption::Keys;
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_stream::replication::{Link, Mode, admin, link, sources};
 
@@ -27,10 +28,10 @@ fn not_promoted(reason: &str) -> Error {
 }
 
 impl Promote {
-    pub async fn run(self, host: &Handle) -> Result<(), Error> {
+    pub async fn run(self, host: &Handle, keys: &Keys) -> Result<(), Error> {
         let mut progress = String::new();
         if let Some(link) = link::list(host).await?.iter().find(|link| link.mode == Mode::Standby) {
-            let has_caught_up = !self.force && self.catch_up(host, link).await?;
+            let has_caught_up = !self.force && self.catch_up(host, link, keys).await?;
             // Pausing fences the applier, so the time that is reported is final.
             link::set_paused(host, &link.name, true).await?;
             progress = match find(host, &link.name).await?.source_time {
@@ -48,8 +49,9 @@ impl Promote {
     }
 
     /// Waits for the commits that the source has acknowledged so far. Returns false if the source is unavailable.
-    async fn catch_up(&self, host: &Handle, link: &Link) -> Result<bool, Error> {
-        let head = match source::head(host, &source::stored(host, link).await?, link).await {
+    async fn catch_up(&self, host: &Handle, link: &Link, keys: &Keys) -> Result<bool, Error> {
+        let settings = source::stored(host, link, keys).await.map_err(|error| not_promoted(&error.text))?;
+        let head = match source::head(host, &settings, link).await {
             Ok(head) => head,
             // The source is running, and may have transactions that would be lost needlessly.
             Err(error)

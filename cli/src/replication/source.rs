@@ -8,6 +8,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use twofold_client::handle::Handle;
+use twofold_encryption::Keys;
 use twofold_grpc::replication::{
     Connection, SourceSettings,
     v1::{FollowRequest, ProbeResponse},
@@ -65,11 +66,17 @@ impl Options {
         if self.insecure {
             settings.set_insecure();
         }
-        if settings.to_bytes().len() > SETTINGS_MAX {
-            return Err(refusal(format!("the settings and certificates exceed {SETTINGS_MAX} bytes")));
-        }
         Ok(settings)
     }
+}
+
+/// The stored form of the settings.
+fn encrypt(settings: &SourceSettings, keys: &Keys) -> Result<Vec<u8>, Error> {
+    let stored = keys.encrypt(settings.to_bytes()).map_err(|error| refusal(error.to_string()))?;
+    if stored.len() > SETTINGS_MAX {
+        return Err(refusal(format!("the settings and certificates exceed {SETTINGS_MAX} bytes")));
+    }
+    Ok(stored)
 }
 
 fn read_password(path: &Path) -> Result<String, Error> {
@@ -106,7 +113,7 @@ pub struct Add {
 }
 
 impl Add {
-    pub async fn run(self, host: &Handle) -> Result<(), Error> {
+    pub async fn run(self, host: &Handle, keys: &Keys) -> Result<(), Error> {
         let Add { name, options, overwrite, .. } = self;
         let mode = match self.mode {
             ModeOption::Standby => Mode::Standby,
@@ -116,6 +123,7 @@ impl Add {
             ModeOption::Active => Mode::Active,
         };
         let settings = options.apply(SourceSettings::default())?;
+        let encrypted = encrypt(&settings, keys)?;
         let hint = |error: Error| match error.code {
             ErrorCode::NotServing => refusal(format!(
                 "{}\n--source must name the gRPC port of an API node ({GRPC_PORT} by default)",
@@ -134,7 +142,7 @@ impl Add {
             ErrorCode::TableExists => refusal(format!("{}; specify --overwrite to allow that", error.text)),
             _ => error,
         })?;
-        sources::store(host, &name, settings.to_bytes()).await?;
+        sources::store(host, &name, encrypted).await?;
         println!("added {} link `{name}`; `twofold replication status` shows its progress", mode.name());
         Ok(())
     }
@@ -149,19 +157,23 @@ pub struct Change {
 }
 
 impl Change {
-    pub async fn run(self, host: &Handle) -> Result<(), Error> {
+    pub async fn run(self, host: &Handle, keys: &Keys) -> Result<(), Error> {
         let link = find(host, &self.name).await?;
-        let settings = self.options.apply(stored(host, &link).await?)?;
+        let settings = self.options.apply(stored(host, &link, keys).await?)?;
         head(host, &settings, &link).await?;
-        sources::store(host, &link.name, settings.to_bytes()).await?;
+        sources::store(host, &link.name, encrypt(&settings, keys)?).await?;
         println!("changed link `{}`", link.name);
         Ok(())
     }
 }
 
 /// A link's settings. They are empty after an interrupted `add`.
-pub async fn stored(host: &Handle, link: &Link) -> Result<SourceSettings, Error> {
-    SourceSettings::parse(&sources::list(host).await?.remove(&link.name).unwrap_or_default())
+pub async fn stored(host: &Handle, link: &Link, keys: &Keys) -> Result<SourceSettings, Error> {
+    let settings = keys.decrypt(sources::list(host).await?.remove(&link.name).unwrap_or_default());
+    let unreadable = |problem| {
+        Error::new(ErrorCode::AccessDenied, format!("the configuration of link `{}` {problem}", link.name))
+    };
+    SourceSettings::parse(&settings.map_err(unreadable)?)
 }
 
 async fn probe(host: &Handle, settings: &SourceSettings, mode: Mode) -> Result<ProbeResponse, Error> {

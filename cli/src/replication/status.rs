@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 use twofold_client::handle::Handle;
+use twofold_encryption::Keys;
 use twofold_grpc::{replication::SourceSettings, show::aligned};
 use twofold_proto::error::Error;
+use twofold_proto::error::ErrorCode;
 use twofold_stream::{
     host,
     replication::{Link, election, link},
@@ -69,13 +71,22 @@ impl LinkStatus {
     }
 }
 
-pub async fn print(host: &Handle, as_json: bool) -> Result<(), Error> {
+pub async fn print(host: &Handle, keys: &Keys, as_json: bool) -> Result<(), Error> {
     let (catalog, holders) = (host::catalog(host).await?, election::holders(host).await?);
     let (all, now, mut links) = (link::list(host).await?, host.cluster_time(), Vec::new());
     for link in all {
         let lag_ms = link.lag_ms(now);
         let node = holders.get(&link.name).copied().filter(|_| !link.is_paused);
-        links.push(LinkStatus { settings: source::stored(host, &link).await?, link, node, lag_ms });
+        let settings = match source::stored(host, &link, keys).await {
+            // Monitoring needs no key.
+            Err(error) if error.code == ErrorCode::AccessDenied => {
+                let mut settings = SourceSettings::default();
+                settings.addresses.push("(encrypted)".into());
+                settings
+            }
+            settings => settings?,
+        };
+        links.push(LinkStatus { settings, link, node, lag_ms });
     }
     let replication = &catalog.replication;
     let active = catalog

@@ -1,5 +1,7 @@
 //! Loads a recorded stream into hidden tables, and publishes them in one catalog change. See `docs/operating/backup.md`.
 
+mod renaming;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -20,6 +22,8 @@ use twofold_proto::{
     value::Value,
 };
 
+#[doc(hidden)]
+pub use self::renaming::Renaming;
 use crate::{
     Event,
     copy::has_rows,
@@ -174,6 +178,8 @@ pub struct Restore<H: Host> {
     loader: Loader<H>,
     /// The source's table of databases, and its rows by key.
     databases: Option<(Schema, RowsByKey)>,
+    renaming: Option<Renaming>,
+    warnings: Vec<String>,
 }
 
 impl<H: Host> Restore<H> {
@@ -183,7 +189,24 @@ impl<H: Host> Restore<H> {
     /// # Errors
     /// `TableExists` if something would be overwritten without permission, and `NoSuchTable` if a chosen table is not in `source`.
     pub async fn begin(host: H, source: &Catalog, choice: Choice, owner: u64) -> Result<Restore<H>, Error> {
+        Restore::begin_as(host, source, choice, None, owner).await
+    }
+
+    /// Like [`Restore::begin`], but the objects can get other names.
+    ///
+    /// # Errors
+    /// As [`Restore::begin`].
+    #[doc(hidden)]
+    pub async fn begin_as(
+        host: H,
+        source: &Catalog,
+        choice: Choice,
+        renaming: Option<Renaming>,
+        owner: u64,
+    ) -> Result<Restore<H>, Error> {
         let mut objects = Objects::choose(source, &choice)?;
+        let warnings =
+            renaming.as_ref().map(|renaming| renaming.apply(&mut objects)).transpose()?.unwrap_or_default();
         let mut local = (*host::initialized_catalog(&host).await?).clone();
         let expendable = empty_built_ins(&host, &objects, &choice).await?;
         replace(&objects, &choice, &expendable, &mut local)?;
@@ -206,7 +229,7 @@ impl<H: Host> Restore<H> {
         let databases = source.table(DATABASES_TABLE).cloned().map(rows::schema).transpose()?;
         let (loader, databases) =
             (Loader::new(host.clone()), databases.map(|schema| (schema, BTreeMap::new())));
-        Ok(Restore { host, owner, choice, objects, mirror, loader, databases })
+        Ok(Restore { host, owner, choice, objects, mirror, loader, databases, renaming, warnings })
     }
 
     /// The names of the tables that are being restored.
@@ -264,7 +287,7 @@ impl<H: Host> Restore<H> {
         })
         .await?;
         mirror::discard_counters(&self.host, &before, &after).await;
-        Ok(objects.side_effects(&before, &after))
+        Ok([self.warnings.clone(), objects.side_effects(&before, &after)].concat())
     }
 
     /// After a partial restore, other tables can hold the ids that a replaced table has generated, so these must not be reused.
@@ -303,7 +326,7 @@ impl<H: Host> Restore<H> {
         let rows = || self.databases.iter().flat_map(|(_, rows)| rows.values());
         for database in &self.choice.databases {
             let is_listed = rows().any(|row| matches!(&row[0], Value::Text(name) if name == database));
-            if !is_listed && !self.objects.has_database(database) {
+            if !is_listed && !self.objects.has_database(self.new_database(database)) {
                 let text = format!("the backup has nothing in database `{database}`");
                 return Err(Error::new(ErrorCode::NoSuchTable, text));
             }
@@ -311,13 +334,19 @@ impl<H: Host> Restore<H> {
         Ok(())
     }
 
+    /// Where the objects of a chosen database go.
+    fn new_database<'a>(&'a self, chosen: &'a str) -> &'a str {
+        self.renaming.as_ref().map_or(chosen, Renaming::database)
+    }
+
     async fn create_databases(&mut self) -> Result<(), Error> {
         let Some((source, databases)) = self.databases.take() else { return Ok(()) };
         let schema = rows::ensure_table(&self.host, source.table().clone()).await?;
-        for row in databases.into_values() {
+        for mut row in databases.into_values() {
             let Value::Text(name) = &row[0] else { continue };
             let is_whole = self.choice.has_database(name);
             if is_whole || self.choice.tables.iter().any(|table| split_name(table).0 == name) {
+                row[0] = self.new_database(name).to_owned().into();
                 let mut write = rows::write(&schema, &row)?;
                 if !(is_whole && self.choice.overwrite) {
                     write.keep_existing();

@@ -30,7 +30,7 @@ pub fn run(arguments: &Arguments) -> Result<u8, Failure> {
         File::create(arguments.dir.join(INITIAL))?.sync_all()?;
         contacts::forget(&arguments.dir)?;
     }
-    let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
+    let credentials = arguments.credentials().map_err(Failure::Setting)?;
     let config = Arc::new(contacts::learn_config(arguments, &credentials));
     arguments.section(&config)?;
     // Not looked up again: what is started anew is what then is at this path, so a new binary takes effect.
@@ -49,11 +49,11 @@ pub fn run(arguments: &Arguments) -> Result<u8, Failure> {
         command.process_group(0);
         command
     };
-    let tls = arguments.tls.clone();
+    let options = arguments.clone();
     let tell = move |incarnation, status| {
         let how = format!("process terminated with {status}");
         // Others may be in their place by now.
-        let credentials = Credentials::load(tls.as_deref()).unwrap_or_else(|_| credentials.clone());
+        let credentials = options.credentials().unwrap_or_else(|_| credentials.clone());
         tell(&config.name, &recipients(), &credentials, &GoneOrd { life: Life { node, incarnation }, how });
     };
     Ok(angel::watch(command, tell)?)

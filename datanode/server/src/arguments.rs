@@ -45,6 +45,14 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     pub tls: Option<PathBuf>,
 
+    /// File with the secret that all nodes and native clients of a cluster without TLS must know
+    #[arg(long, env = "TWOFOLD_SECRET_FILE", value_name = "FILE")]
+    pub secret_file: Option<PathBuf>,
+
+    /// To enable --tls or --secret-file in a running cluster, restart all nodes with allow, then prefer, then require
+    #[arg(long, env = "TWOFOLD_AUTH_MODE", value_name = "MODE", default_value = "require")]
+    pub auth_mode: twofold_runtime::AuthMode,
+
     /// Allow listening on a non-loopback address without TLS. Anyone who can reach the node can read and
     /// modify all data
     #[arg(long, env = "TWOFOLD_INSECURE")]
@@ -90,6 +98,12 @@ fn incarnation(text: &str) -> Result<Incarnation, String> {
 }
 
 impl Arguments {
+    /// Reads the node's certificate or secret.
+    pub fn credentials(&self) -> Result<twofold_runtime::Credentials, String> {
+        twofold_runtime::Credentials::load(self.tls.as_deref())?
+            .with_secret(self.secret_file.as_deref(), self.auth_mode)
+    }
+
     /// This node's section of the config.
     pub fn section<'a>(&self, config: &'a ClusterConfig) -> Result<&'a DataNodeConfig, Failure> {
         config.data_node(NodeId(self.id)).ok_or_else(|| {

@@ -69,7 +69,7 @@ struct Exit {
 pub fn run(arguments: &Arguments, incarnation: Incarnation) -> Result<u8, Failure> {
     angel::die_with_parent()?;
     let _lock = directory::lock(&arguments.dir, "node.lock")?;
-    let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
+    let credentials = arguments.credentials().map_err(Failure::Setting)?;
     let config = Arc::new(contacts::learn_config(arguments, &credentials));
     let section = arguments.section(&config)?;
     directory::check_owner(&arguments.dir, section.id, &config.name)?;

@@ -30,8 +30,9 @@ use twofold_proto::{
     sql_profile::SqlSettings,
 };
 use twofold_runtime::{
-    Credentials, Directory, Driver, EXIT_DO_NOT_RESTART, Listener, Mailbox, Metrics, clock, http, listener,
-    logging,
+    Credentials, Directory, Driver, EXIT_DO_NOT_RESTART, Listener, Mailbox, Metrics,
+    audit::{self, Peer},
+    clock, http, listener, logging,
     memory::{exit_before_oom, require, sizing},
     panics, recorder, resolver, signals, thread,
 };
@@ -67,6 +68,15 @@ struct Arguments {
     /// This node's certificate directory, created by `twofold certs`. Use it on all nodes or on none.
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     tls: Option<PathBuf>,
+    /// File with the secret that all nodes and native clients of a cluster without TLS must know
+    #[arg(long, env = "TWOFOLD_SECRET_FILE", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// To enable --tls or --secret-file in a running cluster, restart all nodes with allow, then prefer, then require
+    #[arg(long, env = "TWOFOLD_AUTH_MODE", value_name = "MODE", default_value = "require")]
+    auth_mode: twofold_runtime::AuthMode,
+    /// Append management commands to this file, as JSON lines
+    #[arg(long, env = "TWOFOLD_AUDIT_LOG", value_name = "FILE")]
+    audit_log: Option<PathBuf>,
     /// Allow non-loopback addresses without TLS: anyone who can reach the node can read and change everything.
     #[arg(long, env = "TWOFOLD_INSECURE")]
     insecure: bool,
@@ -139,6 +149,9 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     exit_before_oom("raise the limit").map_err(failure)?;
     config.management_nodes.iter().for_each(|node| resolver::prefetch(&node.address.to_string()));
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(setting)?;
+    let credentials =
+        credentials.with_secret(arguments.secret_file.as_deref(), arguments.auth_mode).map_err(setting)?;
+    audit::open(arguments.audit_log.as_deref(), arguments.id).map_err(setting)?;
     let runtime = thread::runtime().map_err(failure)?;
     // First of all: a second process for this id must not vote.
     let bind = |port| runtime.block_on(listener::bind_when_available(host, port)).map_err(setting);
@@ -226,7 +239,12 @@ async fn serve(
     beside: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let mut stop = signals::StopRequests::catch().map_err(failure)?;
-    let others = listener.others(GRPC).map(|stream| stream.map(|stream| Accepted::new(stream, ())));
+    let others = listener.others(GRPC).map(|stream| {
+        stream.map(|stream| {
+            let peer = Peer::of(&stream);
+            Accepted::new(stream, peer)
+        })
+    });
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(twofold_grpc::DESCRIPTORS)
         .build_v1()

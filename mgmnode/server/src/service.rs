@@ -1,5 +1,6 @@
 //! The management interface over gRPC.
 
+mod audit;
 mod nodes;
 mod topology;
 
@@ -25,7 +26,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::NodeId,
 };
-use twofold_runtime::Credentials;
+use twofold_runtime::{Credentials, audit::Peer};
 
 use crate::owner::Administration;
 
@@ -41,6 +42,8 @@ pub struct Service {
     administration: Administration,
     full_disks: watch::Sender<BTreeSet<String>>,
     conditions: watch::Sender<Vec<grpc::Condition>>,
+    /// For the audit log.
+    caller: Peer,
 }
 
 fn code(error: ErrorCode) -> Code {
@@ -75,6 +78,7 @@ impl Service {
             administration,
             full_disks: watch::Sender::default(),
             conditions: watch::Sender::default(),
+            caller: Peer::default(),
         }
     }
 
@@ -95,7 +99,19 @@ impl Service {
 
     async fn ask(&self, command: AdminCommand) -> Result<AdminReply, Status> {
         let stopping = || refusal(&Error::new(ErrorCode::Stopping, "this management node is stopping"));
-        self.administration.ask(command).await.ok_or_else(stopping)
+        let mut audited = audit::Command::begin(&command, &self.caller, &self.config());
+        let reply = self.administration.ask(command).await.ok_or_else(stopping)?;
+        audited.end(&reply);
+        Ok(reply)
+    }
+
+    /// The same service, whose commands are logged as those of a request's sender.
+    pub fn called_by(&self, caller: Option<&Peer>) -> Service {
+        Service { caller: caller.unwrap_or(&self.caller).clone(), ..self.clone() }
+    }
+
+    fn serving<T>(&self, request: &Request<T>) -> Service {
+        self.called_by(request.extensions().get())
     }
 
     async fn status(&self) -> Result<status::Status, Status> {
@@ -272,8 +288,7 @@ impl Management for Service {
         &self,
         request: Request<grpc::StopNodeRequest>,
     ) -> Result<Response<grpc::StopNodeResponse>, Status> {
-        let request = request.into_inner();
-        self.stop(&request.node, false, request.force).await?;
+        self.serving(&request).stop(&request.get_ref().node, false, request.get_ref().force).await?;
         Ok(Response::new(grpc::StopNodeResponse {}))
     }
 
@@ -281,8 +296,7 @@ impl Management for Service {
         &self,
         request: Request<grpc::RestartNodeRequest>,
     ) -> Result<Response<grpc::RestartNodeResponse>, Status> {
-        let request = request.into_inner();
-        self.stop(&request.node, true, request.force).await?;
+        self.serving(&request).stop(&request.get_ref().node, true, request.get_ref().force).await?;
         Ok(Response::new(grpc::RestartNodeResponse {}))
     }
 
@@ -290,10 +304,9 @@ impl Management for Service {
         &self,
         request: Request<grpc::RebuildRegisterRequest>,
     ) -> Result<Response<grpc::RebuildRegisterResponse>, Status> {
-        let without = request.into_inner().without;
-        let found = without.iter().map(|node| status::find(&self.config(), node)).collect();
+        let found = request.get_ref().without.iter().map(|node| status::find(&self.config(), node)).collect();
         let without = Result::<Vec<NodeId>, Error>::map_err(found, |error| refusal(&error))?;
-        self.tell(AdminCommand::Rebuild { without }).await?;
+        self.serving(&request).tell(AdminCommand::Rebuild { without }).await?;
         Ok(Response::new(grpc::RebuildRegisterResponse {}))
     }
 
@@ -308,11 +321,11 @@ impl Management for Service {
         &self,
         request: Request<grpc::SetConfigRequest>,
     ) -> Result<Response<grpc::SetConfigResponse>, Status> {
-        let grpc::SetConfigRequest { key, value } = request.into_inner();
+        let grpc::SetConfigRequest { key, value } = request.get_ref().clone();
         let config = self.config();
         let fits = crate::memory::check_setting(&config, &self.credentials, &key, value.as_deref());
         fits.await.map_err(|error| refusal(&error))?;
-        let text = self.tell(AdminCommand::Set { key, value }).await?;
+        let text = self.serving(&request).tell(AdminCommand::Set { key, value }).await?;
         Ok(Response::new(grpc::SetConfigResponse { text }))
     }
 
@@ -365,9 +378,9 @@ impl Upgrade for Service {
 
     async fn finalize(
         &self,
-        _: Request<grpc::FinalizeRequest>,
+        request: Request<grpc::FinalizeRequest>,
     ) -> Result<Response<grpc::FinalizeResponse>, Status> {
-        match self.ask(AdminCommand::Finalize).await? {
+        match self.serving(&request).ask(AdminCommand::Finalize).await? {
             AdminReply::Finalized(version) => {
                 Ok(Response::new(grpc::FinalizeResponse { cluster_version: version.0.into() }))
             }

@@ -16,7 +16,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     schema::Schema,
 };
-use twofold_runtime::{panics::contain, tls::Stream};
+use twofold_runtime::{audit, panics::contain, tls::Stream};
 
 use super::{
     Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
@@ -146,6 +146,35 @@ impl Access {
 
     /// Like [`Access::identify`], but the result follows later changes of the account, and charges memory to `connection`.
     pub(crate) async fn authenticate(
+        &self,
+        login: Option<Login>,
+        way: Way,
+        connection: &Arc<memory::Connection>,
+    ) -> Result<Arc<Principal>, Error> {
+        let name = login.as_ref().filter(|_| audit::is_enabled()).map(|(name, _)| name.clone());
+        let result = self.reauthenticate(login, way, connection).await;
+        // Redis and memcached connections first try without credentials.
+        if audit::is_enabled() && (name.is_some() || result.is_ok()) {
+            let (user, error) = match &result {
+                Ok(principal) => (Some(principal.identity.account.plain()), None),
+                Err(error) => (name, Some(&*error.text)),
+            };
+            audit::Entry {
+                event: "login",
+                protocol: connection.label.protocol.unwrap_or_default(),
+                user: user.as_deref(),
+                peer: Some(way.peer),
+                text: way.is_certified.then_some("cluster certificate"),
+                error,
+                ..audit::Entry::default()
+            }
+            .write();
+        }
+        result
+    }
+
+    /// The same without an entry in the audit log, for credentials that the connection has already logged in with.
+    pub(crate) async fn reauthenticate(
         &self,
         login: Option<Login>,
         way: Way,

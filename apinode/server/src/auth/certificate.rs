@@ -8,15 +8,11 @@ use std::{
 
 use rustls::{
     ServerConfig,
-    server::WebPkiClientVerifier,
     version::{TLS12, TLS13},
 };
 use tokio::net::TcpStream;
 use twofold_proto::figure::Figure;
 use twofold_runtime::tls::{self, Files, Stream};
-
-/// The first byte of TLS (RFC 8446, 5.1: a record of the handshake), with which none of our protocols begins.
-const HANDSHAKE: u8 = 22;
 
 /// A certificate, from files in PEM format.
 #[derive(Debug)]
@@ -48,7 +44,8 @@ impl Certificate {
         key: PathBuf,
         authority: Option<PathBuf>,
     ) -> Result<Certificate, String> {
-        let paths = [Some(&certificates), Some(&key), authority.as_ref()];
+        let revoked = authority.as_ref().map(|authority| authority.with_file_name(tls::REVOKED));
+        let paths = [Some(&certificates), Some(&key), authority.as_ref(), revoked.as_ref()];
         let files = Files::new(paths.into_iter().flatten().cloned().collect::<Vec<_>>());
         let present = Mutex::new(configure(&certificates, &key, authority.as_deref())?);
         Ok(Certificate { certificates, key, authority, files, present })
@@ -97,7 +94,7 @@ pub async fn accept(
 ) -> io::Result<Stream> {
     let Some(certificate) = certificate else { return Ok(Stream::Plain(stream)) };
     let mut first = [0];
-    if stream.peek(&mut first).await? == 0 || first[0] != HANDSHAKE {
+    if stream.peek(&mut first).await? == 0 || first[0] != tls::HANDSHAKE {
         return Ok(Stream::Plain(stream));
     }
     tls::accept(stream, &certificate.config(), &[protocol]).await
@@ -113,9 +110,7 @@ fn configure(certificates: &Path, key: &Path, authority: Option<&Path>) -> Resul
     let builder = match authority {
         None => builder.with_no_client_auth(),
         Some(authority) => {
-            let verifier =
-                WebPkiClientVerifier::builder_with_provider(tls::read_roots(authority)?, tls::provider());
-            let verifier = verifier.allow_unauthenticated().build();
+            let verifier = tls::client_verifier(authority)?.allow_unauthenticated().build();
             builder.with_client_cert_verifier(verifier.map_err(|error| wrong(&error))?)
         }
     };

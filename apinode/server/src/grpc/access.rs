@@ -82,8 +82,12 @@ impl Caller {
         said: Option<HeaderValue>,
     ) -> Result<Arc<Principal>, Error> {
         let until = Instant::now() + KNOWN_TIME;
-        let known =
-            access.authenticate(said.as_ref().map(login).transpose()?, self.way, &self.memory).await?;
+        let last = self.checked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let login = said.as_ref().map(login).transpose()?;
+        let known = match last.is_some_and(|last| last.said == said && last.known.watch.is_current()) {
+            true => access.reauthenticate(login, self.way, &self.memory).await?,
+            false => access.authenticate(login, self.way, &self.memory).await?,
+        };
         *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Checked { said, until, known: known.clone() });
         Ok(known)

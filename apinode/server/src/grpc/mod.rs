@@ -49,6 +49,7 @@ use execute::Batch;
 use query::{Call, Queries, Requests, Script};
 use status::{error_status, status};
 use twofold_client::handle::Handle;
+use twofold_runtime::audit;
 use unwritten::{Calls, Counted, Unwritten};
 
 /// What is kept of a call's deadline, or a quarter of it: a client that has given a call up hears no answer.
@@ -128,6 +129,28 @@ fn timeout(metadata: &MetadataMap) -> Option<Duration> {
 /// From where a call comes.
 fn peer<T>(request: &Request<T>) -> Option<SocketAddr> {
     request.extensions().get::<Caller>().map(|caller| caller.way.peer)
+}
+
+/// Logs a schema change when it is dropped, which it also is if the call is cancelled.
+struct AuditedChange<'a> {
+    what: &'a Slow,
+    identity: &'a Identity,
+    error: Option<String>,
+}
+
+impl Drop for AuditedChange<'_> {
+    fn drop(&mut self) {
+        audit::Entry {
+            event: "ddl",
+            protocol: "gRPC",
+            user: Some(&self.identity.account.plain()),
+            peer: self.what.peer,
+            text: Some(&self.what.what),
+            error: self.error.as_deref(),
+            ..audit::Entry::default()
+        }
+        .write();
+    }
 }
 
 /// Who calls.
@@ -212,10 +235,18 @@ impl Twofold {
         let (peer, known) = (peer(&request), known(&request));
         let request = request.into_inner();
         let table = results::table(&request.table.unwrap_or_default()).map_err(error_status)?;
-        require(&*identity(&known)?, &table.name, Privilege::Create).map_err(error_status)?;
+        let identity = identity(&known)?;
+        let permission = require(&identity, &table.name, Privilege::Create);
         let allowed = request.if_not_exists.then_some(ErrorCode::TableExists);
         let what = Slow { peer, what: format!("CreateTable {}", table.name), ..Slow::default() };
-        self.change(what, CatalogChange::CreateTable(table.with_storage(storage)), allowed).await?;
+        self.change(
+            what,
+            &identity,
+            permission,
+            CatalogChange::CreateTable(table.with_storage(storage)),
+            allowed,
+        )
+        .await?;
         Ok(Response::new(pb::CreateTableResponse {}))
     }
 
@@ -223,11 +254,20 @@ impl Twofold {
     async fn change(
         &self,
         what: Slow,
+        identity: &Identity,
+        permission: Result<(), Error>,
         change: CatalogChange,
         allowed: Option<ErrorCode>,
     ) -> Result<(), Status> {
         let began = Instant::now();
-        let changed = self.try_change(change, allowed).await;
+        let mut audited =
+            AuditedChange { what: &what, identity, error: Some("the outcome is unknown".into()) };
+        let changed = match permission {
+            Ok(()) => self.try_change(change, allowed).await,
+            Err(denied) => Err(error_status(denied)),
+        };
+        audited.error = changed.as_ref().err().map(|status| status.message().into());
+        drop(audited);
         durations::GRPC.ended(began, || {
             let error = changed.as_ref().err().map(|status| status.message().into());
             Slow { error, ..what }
@@ -355,10 +395,11 @@ impl twofold_server::Twofold for Twofold {
     async fn drop_table(&self, request: Request<pb::DropTableRequest>) -> Reply<pb::DropTableResponse> {
         let (peer, known) = (peer(&request), known(&request));
         let request = request.into_inner();
-        require(&*identity(&known)?, &request.name, Privilege::Drop).map_err(error_status)?;
+        let identity = identity(&known)?;
+        let permission = require(&identity, &request.name, Privilege::Drop);
         let allowed = request.if_exists.then_some(ErrorCode::NoSuchTable);
         let what = Slow { peer, what: format!("DropTable {}", request.name), ..Slow::default() };
-        self.change(what, CatalogChange::DropTable(request.name), allowed).await?;
+        self.change(what, &identity, permission, CatalogChange::DropTable(request.name), allowed).await?;
         Ok(Response::new(pb::DropTableResponse {}))
     }
 

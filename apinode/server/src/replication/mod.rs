@@ -8,5 +8,6 @@ mod receiver;
 mod service;
 mod supervisor;
 
+pub use receiver::decrypt_with;
 pub(crate) use service::service;
 pub use supervisor::supervise;

@@ -1,9 +1,10 @@
 //! Runs one incoming link: connects to its source, applies the stream, and starts again after a failure.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, path::Path, sync::OnceLock, time::Duration};
 
 use tokio::{task::coop::consume_budget, time::sleep};
 use twofold_client::handle::Handle;
+use twofold_encryption::Keys;
 use twofold_grpc::replication::{Connection, SourceSettings, v1::FollowRequest};
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -18,6 +19,22 @@ use super::describe::describe;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+static KEYS: OnceLock<Keys> = OnceLock::new();
+
+/// Makes this process decrypt the settings of links with the keys in a file.
+///
+/// # Errors
+/// If the file has no private key.
+#[doc(hidden)]
+pub fn decrypt_with(path: &Path) -> Result<(), String> {
+    let keys = Keys::read(Some(path))?;
+    if !keys.can_decrypt() {
+        return Err(format!("--key-file {}: the file has no private key", path.display()));
+    }
+    KEYS.get_or_init(|| keys);
+    Ok(())
+}
 
 pub(super) struct Receiver<'a> {
     handle: &'a Handle,
@@ -52,6 +69,17 @@ impl<'a> Receiver<'a> {
         found.ok_or_else(|| Error::new(ErrorCode::NoSuchRow, "the link was paused or removed"))
     }
 
+    fn source(&self) -> Result<SourceSettings, Error> {
+        let settings =
+            KEYS.get().unwrap_or(&Keys::default()).decrypt(self.settings.to_vec()).map_err(|problem| {
+                Error::new(
+                    ErrorCode::Replication,
+                    format!("on the API node, the link's configuration {problem}"),
+                )
+            })?;
+        SourceSettings::parse(&settings)
+    }
+
     async fn follow(&mut self) -> Result<Infallible, Error> {
         let (link, receiver) = (self.link().await?, host::catalog(self.handle).await?.identity);
         let request = |after: Option<Position>| FollowRequest {
@@ -60,8 +88,7 @@ impl<'a> Receiver<'a> {
             receiver,
         };
         // Starting an applier commits and can change the catalog, so the source must have accepted the link first.
-        let connection =
-            Connection::open(&SourceSettings::parse(self.settings)?, &request(link.start())).await?;
+        let connection = Connection::open(&self.source()?, &request(link.start())).await?;
         let mut applier = Applier::start(self.handle.clone(), self.name, describe).await?;
         let mut unannounced = Some(connection.address.clone());
         let mut events = connection.follow(request(applier.position())).await?;

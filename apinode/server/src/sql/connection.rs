@@ -30,6 +30,7 @@ use twofold_apinode::sql::{
     },
 };
 use twofold_proto::error::Error;
+use twofold_runtime::audit;
 use twofold_runtime::panics::{Panicked, contain};
 
 use super::{
@@ -234,8 +235,33 @@ impl Connection {
         self.payload().await?.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof).into())
     }
 
-    /// Lets a user in: OK is said at the end.
-    async fn admit(&mut self, mut login: Login, peer: SocketAddr) -> Result<(), Stop> {
+    /// Authenticates a login and notes it in the audit log. On success, the client gets its OK.
+    async fn admit(&mut self, login: Login, peer: SocketAddr) -> Result<(), Stop> {
+        let name = audit::is_enabled().then(|| login.user.clone());
+        let result = self.authenticate(login, peer).await;
+        if let Some(name) = name {
+            let (user, error) = match &result {
+                Ok(()) => (self.runner.session.identity.account.plain(), None),
+                Err(Stop::Failed(error)) => (name, Some(&*error.text)),
+                Err(Stop::Gone(_)) => (name, Some("the client disconnected")),
+            };
+            audit::Entry {
+                event: "login",
+                protocol: "SQL",
+                user: Some(&user),
+                peer: Some(peer),
+                connection: Some(self.runner.session.connection.into()),
+                error,
+                ..audit::Entry::default()
+            }
+            .write();
+        }
+        result?;
+        self.answers().put_ok(&mut self.packets, &Done::default());
+        Ok(self.flush().await?)
+    }
+
+    async fn authenticate(&mut self, mut login: Login, peer: SocketAddr) -> Result<(), Stop> {
         // Old clients name no character set when they change the user.
         if login.collation != 0 {
             self.encoding = Encoding::from_id(login.collation.into())?;
@@ -283,8 +309,7 @@ impl Connection {
         if !login.database.is_empty() {
             self.runner.use_database(&login.database).await?;
         }
-        self.answers().put_ok(&mut self.packets, &Done::default());
-        Ok(self.flush().await?)
+        Ok(())
     }
 
     /// Makes the connection this user's.

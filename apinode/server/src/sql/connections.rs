@@ -14,11 +14,12 @@ use twofold_apinode::sql::{
     account::Account,
     error::{SqlError, codes},
     privilege::Privilege,
+    runner::Audited,
     session::Identity,
     value::Datum,
 };
 use twofold_proto::time::Time;
-use twofold_runtime::clock::Clock;
+use twofold_runtime::{audit, clock::Clock};
 
 use crate::{
     auth::{host, lock, logins::Disconnect},
@@ -191,6 +192,22 @@ impl Presence {
     /// Sets the state that SHOW PROCESSLIST shows.
     pub fn set_state(&self, state: String) {
         lock(&self.doing).state = state;
+    }
+
+    /// Writes a statement of this connection to the audit log.
+    pub fn audit(&self, audited: &Audited, database: Option<&str>, error: Option<&str>) {
+        let user = lock(&self.doing).account.as_ref().map(Account::plain);
+        audit::Entry {
+            event: audited.event,
+            protocol: "SQL",
+            user: user.as_deref(),
+            peer: self.peer,
+            connection: Some(self.number.into()),
+            database,
+            text: Some(&audited.text),
+            error,
+        }
+        .write();
     }
 
     /// What it runs, which was slow.

@@ -68,13 +68,11 @@ pub enum ImplicitCommit {
     CommitAndUnlock,
 }
 
-impl ImplicitCommit {
-    /// That of a statement whose binding has failed with this error.
-    pub fn of(parsed: &Parsed, error: &SqlError) -> ImplicitCommit {
-        let commits = match &parsed.statement {
-            _ if is_from_parser(parsed, error) => false,
+impl Parsed {
+    /// Whether it creates, changes or drops a database or an object in one, other than a temporary table.
+    pub(crate) fn is_schema_change(&self) -> bool {
+        match &self.statement {
             Syntax::Tree(statement) => match &**statement {
-                Ast::LockTables { .. } => return ImplicitCommit::CommitAndUnlock,
                 Ast::CreateTable(create) => !create.temporary,
                 Ast::Drop { temporary, .. } => !temporary,
                 other => matches!(
@@ -82,16 +80,32 @@ impl ImplicitCommit {
                     Ast::CreateDatabase { .. } | Ast::CreateIndex(_) | Ast::Truncate(_) | Ast::CreateView(_)
                 ),
             },
-            Syntax::CreateAs(create) => return ImplicitCommit::of(&create.create, error),
+            Syntax::CreateAs(create) => create.create.is_schema_change(),
             Syntax::Program(syntax) => {
                 matches!(
                     **syntax,
                     ProgramSyntax::Create(_) | ProgramSyntax::Alter(..) | ProgramSyntax::Drop(..)
                 )
             }
-            Syntax::Analyze(_) | Syntax::View(_) | Syntax::Flush(_) | Syntax::Alter(_) => true,
-            Syntax::Listing(listing) => matches!(listing.subject, Subject::Maintenance { .. }),
+            Syntax::View(_) | Syntax::Alter(_) => true,
+            Syntax::Analyze(_) | Syntax::Flush(_) | Syntax::Listing(_) => false,
             Syntax::Account(_) | Syntax::Do(_) | Syntax::Load(_) => false,
+        }
+    }
+}
+
+impl ImplicitCommit {
+    /// That of a statement whose binding has failed with this error.
+    pub fn of(parsed: &Parsed, error: &SqlError) -> ImplicitCommit {
+        let commits = match &parsed.statement {
+            _ if is_from_parser(parsed, error) => false,
+            Syntax::Tree(statement) if matches!(**statement, Ast::LockTables { .. }) => {
+                return ImplicitCommit::CommitAndUnlock;
+            }
+            Syntax::CreateAs(create) => return ImplicitCommit::of(&create.create, error),
+            Syntax::Analyze(_) | Syntax::Flush(_) => true,
+            Syntax::Listing(listing) => matches!(listing.subject, Subject::Maintenance { .. }),
+            _ => parsed.is_schema_change(),
         };
         if commits { ImplicitCommit::Commit } else { ImplicitCommit::None }
     }

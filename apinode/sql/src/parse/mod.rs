@@ -16,6 +16,7 @@
 
 mod account;
 pub mod alter;
+pub(crate) mod audit;
 mod call;
 pub(crate) mod column;
 pub mod create_as;

@@ -128,6 +128,7 @@ impl Compiler {
             parameters: Vec::new(),
             result: None,
             statements: Vec::new(),
+            audited: Default::default(),
             cursors: 0,
             reads_rows: false,
             writes_row: false,

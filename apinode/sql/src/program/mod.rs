@@ -58,6 +58,8 @@ pub struct Program {
     pub reads_rows: bool,
     /// Whether a trigger can assign to NEW.
     pub writes_row: bool,
+    /// The statements that the audit log records, by number.
+    pub(crate) audited: std::collections::BTreeMap<usize, crate::parse::audit::Audited>,
     /// By slot.
     variables: Vec<Arc<Variable>>,
     instructions: Vec<Instruction>,

@@ -10,7 +10,9 @@ use super::{
 use crate::{
     error::{SqlError, codes as common},
     parse::{
-        Parsed, Parser, Scanner, Syntax, VariableName, named, parse_in,
+        Parsed, Parser, Scanner, Syntax, VariableName,
+        audit::Audited,
+        named, parse_in,
         program::{ConditionName, ProgramSyntax, Purpose, body::Text, parse_value},
         syntax_error, text,
     },
@@ -211,7 +213,10 @@ impl Compiler {
         let parsed = parse_in(&text, self.program.environment.sql_mode);
         let returns_rows = LISTING.iter().any(begins)
             || parsed.as_ref().is_ok_and(|parsed| is_query(parsed) && parsed.into.is_empty());
-        let action = self.add(parsed)?.map_or_else(Action::Fail, Action::Run);
+        let audited = parsed.as_ref().ok().and_then(|parsed| Audited::of(&text, parsed));
+        let number = self.add(parsed)?;
+        self.program.audited.extend(number.as_ref().ok().copied().zip(audited));
+        let action = number.map_or_else(Action::Fail, Action::Run);
         match kind {
             ProgramKind::Procedure => {}
             _ if returns_rows => return Err(result_forbidden(kind)),

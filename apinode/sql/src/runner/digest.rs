@@ -2,6 +2,7 @@
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
+use super::Audited;
 use crate::parse::{Parsed, digest::digest_text};
 
 /// A default database and a normalized text.
@@ -17,6 +18,7 @@ pub struct Digest {
     pub key: Arc<DigestKey>,
     /// A generation of the table, and the position in it.
     pub slot: Cell<Option<(u64, usize)>>,
+    pub audited: Option<Audited>,
 }
 
 impl Digest {
@@ -24,6 +26,7 @@ impl Digest {
         Rc::new(Digest {
             key: Arc::new(DigestKey { database, text: digest_text(text, parsed) }),
             slot: Cell::new(None),
+            audited: Audited::of(text, parsed),
         })
     }
 }

@@ -60,6 +60,7 @@ pub use self::{
     thread::{NodeSettings, Thread},
 };
 use crate::error::SqlError;
+pub use crate::parse::audit::Audited;
 
 /// The database of our own tables.
 pub const SYSTEM_DATABASE: &str = "mysql";

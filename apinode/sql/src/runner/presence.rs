@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use twofold_proto::{error::Error, time::Time};
 
-use super::{Digest, Guard, accounts::user::User};
+use super::{Audited, Digest, Guard, accounts::user::User};
 use crate::{budget::Allowance, error::SqlError, session::Identity};
 
 /// A session's connection, as the process list, KILL and the statement statistics know it.
@@ -26,6 +26,9 @@ pub trait Presence {
 
     /// Counts a statement that has just ended.
     fn record(&self, executed: &Executed);
+
+    /// Logs a statement that a stored program of this database is about to run.
+    fn audit(&self, _: &Audited, _database: &str) {}
 }
 
 /// A statement for [`Presence::record`].

@@ -9,14 +9,16 @@ mod state;
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
     HeaderMap, Method, Request, Response, StatusCode, Uri,
     body::{Bytes, Frame, Incoming},
     header::{
-        CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderValue, ORIGIN,
-        X_CONTENT_TYPE_OPTIONS,
+        AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderValue,
+        ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
     },
+    http::request::Parts,
 };
 use tokio::sync::watch;
 use tokio_stream::{StreamExt, wrappers::WatchStream};
@@ -109,8 +111,17 @@ impl Console {
                             by a host name in twofold.toml.";
                 answer(StatusCode::FORBIDDEN, TEXT, text)
             }
-            (&Method::POST, "/restart") => self.restart(query).await,
-            (&Method::POST, "/rebalance") => self.rebalance(query, body).await,
+            (&Method::POST, "/restart" | "/rebalance")
+                if !self.credentials.permit_changes(&password(&request.headers).unwrap_or_default()) =>
+            {
+                let text = "Log in with any user name, and with the cluster secret as the password.";
+                let mut response = answer(StatusCode::UNAUTHORIZED, TEXT, text);
+                let challenge = HeaderValue::from_static("Basic realm=\"Twofold cluster secret\"");
+                response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+                response
+            }
+            (&Method::POST, "/restart") => self.called_by(&request).restart(query).await,
+            (&Method::POST, "/rebalance") => self.called_by(&request).rebalance(query, body).await,
             (&Method::GET, "/groups") => self.groups().await,
             (&Method::GET, "/events") => self.events(),
             (&Method::GET | &Method::HEAD, "/health") => health(self.check_health().await),
@@ -144,6 +155,10 @@ impl Console {
         response
     }
 
+    fn called_by(self, request: &Parts) -> Console {
+        Console { service: Arc::new(self.service.called_by(request.extensions.get())), ..self }
+    }
+
     fn api_nodes(&self) -> ApiNodes {
         let config = self.service.config();
         let nodes = web_addresses(&config).filter(|(kind, ..)| *kind == NodeKind::Api);
@@ -152,7 +167,7 @@ impl Console {
 
     /// With TLS, the client has a cluster certificate and has verified the host name.
     fn may_read_reports(&self, headers: &HeaderMap) -> bool {
-        self.credentials.are_given() || is_addressed_to(headers, |host| self.hosts.contains(host))
+        self.credentials.require_tls() || is_addressed_to(headers, |host| self.hosts.contains(host))
     }
 
     /// Succeeds if this node is the leader or follows one.
@@ -175,6 +190,13 @@ impl Console {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response
     }
+}
+
+/// The password of Basic authentication (RFC 7617).
+fn password(headers: &HeaderMap) -> Option<Vec<u8>> {
+    let login =
+        BASE64_STANDARD.decode(headers.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix("Basic ")?).ok()?;
+    login.splitn(2, |&byte| byte == b':').nth(1).map(<[u8]>::to_vec)
 }
 
 /// Whether a request comes from a page that this server has sent, and not from another that the same browser shows: it

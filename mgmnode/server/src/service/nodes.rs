@@ -56,7 +56,7 @@ impl Service {
 impl Nodes for Service {
     async fn add_node(&self, request: Request<AddNodeRequest>) -> Reply {
         let kind = request.get_ref().kind();
-        let AddNodeRequest { id, host, ports, threads, .. } = request.into_inner();
+        let AddNodeRequest { id, host, ports, threads, .. } = request.get_ref().clone();
         let id = id.map(|id| narrow("id", id).map(NodeId)).transpose()?;
         let location = location(host, ports)?;
         let change = match kind {
@@ -69,15 +69,17 @@ impl Nodes for Service {
                 ));
             }
         };
-        self.change_node(change).await
+        self.serving(&request).change_node(change).await
     }
 
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Reply {
-        self.change_node(NodeChange::Remove(self.find(&request.get_ref().node)?)).await
+        self.serving(&request).change_node(NodeChange::Remove(self.find(&request.get_ref().node)?)).await
     }
 
     async fn replace_node(&self, request: Request<ReplaceNodeRequest>) -> Reply {
-        let ReplaceNodeRequest { node, host, ports } = request.into_inner();
-        self.change_node(NodeChange::Replace(self.find(&node)?, location(host, ports)?)).await
+        let ReplaceNodeRequest { node, host, ports } = request.get_ref().clone();
+        self.serving(&request)
+            .change_node(NodeChange::Replace(self.find(&node)?, location(host, ports)?))
+            .await
     }
 }

@@ -155,8 +155,8 @@ impl Topology for Service {
 
     async fn change_topology(&self, request: Request<ChangeTopologyRequest>) -> Reply {
         let dry_run = request.get_ref().dry_run;
-        let action =
-            action(request.into_inner()).map_err(|text| refusal(&Error::new(ErrorCode::Malformed, text)))?;
-        self.topology(action, dry_run).await
+        let action = action(request.get_ref().clone())
+            .map_err(|text| refusal(&Error::new(ErrorCode::Malformed, text)))?;
+        self.serving(&request).topology(action, dry_run).await
     }
 }

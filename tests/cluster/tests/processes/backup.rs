@@ -74,6 +74,14 @@ fn a_backup_and_log_of_format_1_keep_their_meaning() {
 }
 
 #[test]
+fn an_encrypted_backup_and_log_of_format_2_keep_their_meaning() {
+    let (cluster, location) = (Cluster::start(ONE_NODE), fixture("backup-2"));
+    let key = location.join("key.txt");
+    Backups::new(&cluster, &location).run(&format!("restore --until latest --key-file {}", key.display()));
+    check_fixture_data(&cluster);
+}
+
+#[test]
 fn a_partial_restore_keeps_later_ids_unused_and_warns_about_other_tables() {
     let cluster = Cluster::start(ONE_NODE);
     let backups = Backups::new(&cluster, &cluster.file("archive"));

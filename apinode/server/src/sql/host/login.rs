@@ -7,7 +7,7 @@ use std::{
 
 use twofold_apinode::sql::{
     error::SqlError,
-    runner::{self, Executed, Guard, Quota, Watch, accounts::user::User},
+    runner::{self, Audited, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
     session::Identity,
 };
 use twofold_proto::{error::Error, time::Time};
@@ -49,6 +49,11 @@ impl runner::Presence for Connected {
         self.presence.end();
     }
 
+    fn audit(&self, audited: &Audited, database: &str) {
+        let text = format!("/* attempted by a stored procedure */ {}", audited.text);
+        self.presence.audit(&Audited { event: audited.event, text }, Some(database), None);
+    }
+
     fn record(&self, executed: &Executed) {
         let ns = Clock.now().since(executed.began).as_nanos() as u64;
         if !executed.is_nested {
@@ -59,6 +64,13 @@ impl runner::Presence for Connected {
                 _ => execution.errors = 1,
             }
             lock(&self.digests).record(executed.digest.as_deref(), execution);
+        }
+        if let Some(Digest { audited: Some(audited), key, .. }) = executed.digest.as_deref() {
+            let error = executed
+                .end
+                .as_ref()
+                .map_or(Some("the outcome is unknown"), |end| end.as_ref().err().map(|error| &*error.text));
+            self.presence.audit(audited, key.database.as_deref(), error);
         }
         durations::SQL.record(ns, || {
             let error = match &executed.end {

@@ -155,6 +155,10 @@ impl Runner {
                 }
             }
             Task::Run(number) => {
+                let program = &invocation.loaded.program;
+                if let Some(audited) = program.audited.get(&number) {
+                    self.presence.audit(audited, &program.stored.database);
+                }
                 let binding = self.binding(number, invocation, machine).await?;
                 let is_diagnostic = binding.statement.is_diagnostic();
                 if binding.statement.returns_rows() {
@@ -264,6 +268,8 @@ impl Runner {
         let cell = &invocation.loaded.bindings[number];
         if let Some(known) = cell.borrow_mut().as_mut().filter(|known| known.version == invocation.version)
             && (Rc::ptr_eq(&known.scope, &invocation.scope) || known.scope == invocation.scope)
+            && (!known.statement.extras.is_evaluation
+                || known.statement.extras.shares_sources == self.evaluates_with_locks())
         {
             known.scope = invocation.scope.clone();
             return Ok(known.clone());

@@ -1,0 +1,79 @@
+//! Which statements the audit log records, and with which text.
+
+use super::{Parsed, Syntax};
+use crate::account::{AccountStatement, Described, Options, Who};
+
+/// Exceeds what the log keeps of a text.
+const TEXT_MAX: usize = 17 << 10;
+
+/// A statement as the audit log shows it. It has no password.
+#[derive(Debug)]
+pub struct Audited {
+    /// `account` or `ddl`.
+    pub event: &'static str,
+    /// The statement.
+    pub text: String,
+}
+
+fn name(who: &Who) -> String {
+    match who {
+        Who::Current => "CURRENT_USER".into(),
+        Who::Account(account) => account.to_string(),
+    }
+}
+
+fn list<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
+    items.iter().map(describe).collect::<Vec<_>>().join(", ")
+}
+
+fn without_passwords(verb: &str, users: &[Described], options: &Options) -> String {
+    let user = |user: &Described| match user.password {
+        Some(Some(_)) => format!("{} IDENTIFIED BY <secret>", name(&user.who)),
+        Some(None) => format!("{} IDENTIFIED BY ''", name(&user.who)),
+        None => name(&user.who),
+    };
+    let mut text = format!("{verb} USER {}", list(users, user));
+    text.extend(
+        options.require_tls.map(|is_required| if is_required { " REQUIRE SSL" } else { " REQUIRE NONE" }),
+    );
+    let limits = [
+        ("MAX_USER_CONNECTIONS", options.max_connections),
+        ("MAX_OPERATIONS_PER_SECOND", options.max_operations),
+        ("MAX_MEMORY", options.max_memory),
+    ];
+    text.extend(limits.into_iter().filter_map(|(name, value)| Some(format!(" {name} {}", value?))));
+    text
+}
+
+/// The body of a stored program can set a password, even in a string that it prepares.
+fn before_passwords(mut text: String) -> String {
+    let upper = text.to_ascii_uppercase();
+    if let Some(at) = ["IDENTIFIED", "PASSWORD"].into_iter().filter_map(|word| upper.find(word)).min() {
+        text.replace_range(at.., "...");
+    }
+    text
+}
+
+impl Audited {
+    /// `None` if the statement changes neither accounts nor stored definitions.
+    pub(crate) fn of(text: &str, parsed: &Parsed) -> Option<Audited> {
+        let as_written = || text[..text.floor_char_boundary(TEXT_MAX)].to_owned();
+        let statement = match &parsed.statement {
+            Syntax::Account(statement) => statement,
+            _ if !parsed.is_schema_change() => return None,
+            Syntax::Program(_) => {
+                return Some(Audited { event: "ddl", text: before_passwords(as_written()) });
+            }
+            _ => return Some(Audited { event: "ddl", text: as_written() }),
+        };
+        let text = match statement {
+            AccountStatement::Create { users, options, .. } => without_passwords("CREATE", users, options),
+            AccountStatement::Alter { users, options, .. } => without_passwords("ALTER", users, options),
+            AccountStatement::Drop { .. }
+            | AccountStatement::Grant { .. }
+            | AccountStatement::Revoke { .. } => as_written(),
+            _ => return None,
+        };
+        Some(Audited { event: "account", text })
+    }
+}

@@ -1,0 +1,192 @@
+//! Gives a restored table or database another name, so that it can stand beside the original.
+
+use std::collections::BTreeSet;
+
+use twofold_proto::{
+    constraint::split_name,
+    error::{Error, ErrorCode},
+    hidden::is_hidden,
+};
+
+use super::{Choice, Objects};
+use crate::mirror::is_built_in;
+
+/// The characters of an SQL identifier.
+const NAME_MAX: usize = 64;
+/// The database of the tables whose catalog names have none.
+const DEFAULT_DATABASE: &str = "twofold";
+const RESERVED_DATABASES: [&str; 5] = ["mysql", "redis", "information_schema", "performance_schema", "sys"];
+
+/// A valid new name for the one table or database of a [`Choice`].
+#[derive(Clone, Debug)]
+pub struct Renaming {
+    old_database: String,
+    database: String,
+    /// `None` if the whole database is renamed.
+    table: Option<String>,
+}
+
+fn refusal(text: impl Into<String>) -> Error {
+    Error::new(ErrorCode::BadTable, text)
+}
+
+fn catalog_name(database: &str, table: &str) -> String {
+    if database == DEFAULT_DATABASE { table.to_owned() } else { format!("{database}.{table}") }
+}
+
+impl Renaming {
+    /// A table stays in its database unless `name` has one.
+    ///
+    /// # Errors
+    /// Unless exactly one table or database is chosen, and both names are those of ordinary ones.
+    pub fn new(choice: &Choice, name: &str) -> Result<Renaming, Error> {
+        let (old_database, database, table) =
+            match (&Vec::from_iter(&choice.databases)[..], &Vec::from_iter(&choice.tables)[..]) {
+                ([old], []) => (old.as_str(), name, None),
+                ([], [old]) => {
+                    let old_database = split_name(old).0;
+                    let (database, table) = name.split_once('.').unwrap_or((old_database, name));
+                    (old_database, database, Some(table))
+                }
+                _ => return Err(refusal("--as needs exactly one --table or --database")),
+            };
+        let is_valid = |name: &str| {
+            (1..=NAME_MAX).contains(&name.chars().count())
+                && !name.contains(['.', '\0'])
+                && !name.ends_with(' ')
+        };
+        if !is_valid(database)
+            || table.is_some_and(|table| !is_valid(table) || is_hidden(&catalog_name(database, table)))
+        {
+            return Err(refusal(format!(
+                "invalid name `{name}`: use 1 to {NAME_MAX} characters without a period or a trailing space"
+            )));
+        }
+        let is_reserved =
+            |name: &&str| RESERVED_DATABASES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name));
+        if let Some(reserved) = [old_database, database].into_iter().find(is_reserved) {
+            return Err(refusal(format!("--as cannot be used with the system database `{reserved}`")));
+        }
+        Ok(Renaming {
+            old_database: old_database.into(),
+            database: database.into(),
+            table: table.map(Into::into),
+        })
+    }
+
+    pub(super) fn database(&self) -> &str {
+        &self.database
+    }
+
+    fn new_name(&self, old: &str) -> String {
+        catalog_name(&self.database, self.table.as_deref().unwrap_or(split_name(old).1))
+    }
+
+    /// Renames the objects, and leaves out what would tie them to existing tables. Returns a warning for each such part.
+    pub(super) fn apply(&self, objects: &mut Objects) -> Result<Vec<String>, Error> {
+        let chosen: BTreeSet<String> = objects.names().into_iter().map(String::from).collect();
+        for old in &chosen {
+            let new = self.new_name(old);
+            // In the default database, a period would be read as the end of a database's name.
+            if split_name(&new).0 != self.database || is_built_in(&new) {
+                return Err(refusal(format!(
+                    "`{old}` cannot be restored as `{}.{new}`: that name is reserved",
+                    self.database
+                )));
+            }
+        }
+        let mut warnings = Vec::new();
+        for entry in &mut objects.tables {
+            entry.table.name = self.new_name(&entry.table.name);
+            let constraints = &mut entry.constraints;
+            for key in constraints.foreign_keys.extract_if(.., |key| !chosen.contains(&key.parent)) {
+                warnings.push(format!(
+                    "foreign key `{}` of `{}` was left out, because its parent `{}` was not restored",
+                    key.name, entry.table.name, key.parent
+                ));
+            }
+            constraints.foreign_keys.iter_mut().for_each(|key| key.parent = self.new_name(&key.parent));
+            // The names of constraints are unique in a database. CREATE TABLE … LIKE generates new ones too.
+            if let Some(table) = &self.table {
+                let table: String = table.chars().take(NAME_MAX - "_ibfk_256".len()).collect();
+                (1..)
+                    .zip(&mut constraints.foreign_keys)
+                    .for_each(|(n, key)| key.name = format!("{table}_ibfk_{n}"));
+                (1..)
+                    .zip(&mut constraints.checks)
+                    .for_each(|(n, check)| check.name = format!("{table}_chk_{n}"));
+            }
+        }
+        if self.table.is_some() {
+            if !objects.views.is_empty() && self.database != self.old_database {
+                return Err(refusal(
+                    "a single view cannot be restored into another database, because its tables would change",
+                ));
+            }
+            let omitted = objects.programs.drain(..);
+            warnings.extend(omitted.map(|trigger| {
+                format!("trigger `{}` was left out, because the table has another name", trigger.name)
+            }));
+        }
+        for view in &mut objects.views {
+            view.name = self.new_name(&view.name);
+            warnings.extend(self.mention("view", split_name(&view.name).1, &view.query));
+        }
+        for program in &mut objects.programs {
+            program.database.clone_from(&self.database);
+            program.activation.iter_mut().for_each(|trigger| trigger.table = self.new_name(&trigger.table));
+            warnings.extend(self.mention(
+                &program.kind.keyword().to_lowercase(),
+                &program.name,
+                &program.body,
+            ));
+        }
+        Ok(warnings)
+    }
+
+    /// SQL text is not rewritten, so a qualified name in it keeps meaning the original database.
+    fn mention(&self, kind: &str, name: &str, text: &str) -> Option<String> {
+        let old = &self.old_database;
+        let is_qualifier = |(at, _): (usize, &str)| {
+            !text[..at].ends_with(|before: char| before.is_alphanumeric() || before == '_')
+                && text[at + old.len()..].trim_start_matches(['`', '"']).trim_start().starts_with('.')
+        };
+        (*old != self.database && text.match_indices(old.as_str()).any(is_qualifier))
+            .then(|| format!("{kind} `{name}` names the database `{old}`, and so still uses the original"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn choice(databases: &[&str], tables: &[&str]) -> Choice {
+        let set = |names: &[&str]| names.iter().map(|name| name.to_string()).collect();
+        Choice { databases: set(databases), tables: set(tables), overwrite: false }
+    }
+
+    #[test]
+    fn new_names_are_checked() {
+        let renamed =
+            |choice, name| Renaming::new(&choice, name).map(|renaming| renaming.new_name("shop.t")).ok();
+        assert_eq!(renamed(choice(&["shop"], &[]), "old").unwrap(), "old.t");
+        assert_eq!(renamed(choice(&[], &["shop.t"]), "u").unwrap(), "shop.u");
+        assert_eq!(renamed(choice(&[], &["shop.t"]), "twofold.u").unwrap(), "u");
+        for name in ["", "a.b.c", "mysql.user", "REDIS.db0", "u ", &*"u".repeat(65).leak()] {
+            assert_eq!(renamed(choice(&[], &["shop.t"]), name), None, "{name}");
+        }
+        for choice in [choice(&[], &[]), choice(&["a"], &["b.t"]), choice(&["mysql"], &[])] {
+            assert_eq!(renamed(choice, "u"), None);
+        }
+    }
+
+    #[test]
+    fn only_qualifiers_count_as_mentions() {
+        let renaming = Renaming::new(&choice(&["shop"], &[]), "old").unwrap();
+        for (text, expected) in
+            [("FROM `shop`.`t`", true), ("shop . t", true), ("workshop.id", false), ("shops.id, shop", false)]
+        {
+            assert_eq!(renaming.mention("view", "v", text).is_some(), expected, "{text}");
+        }
+    }
+}
