@@ -205,7 +205,7 @@ async fn an_older_backup_is_never_used_silently() {
     let path = archive.path(&manifest_name(&archive.backup(position(2)).await));
     let manifest = fs::read_to_string(&path).unwrap();
     for (from, to, problem) in
-        [("rows\":1", "rows\":2", "is damaged"), ("format\":1", "format\":2", "has backup format 2")]
+        [("rows\":1", "rows\":2", "is damaged"), ("format\":1", "format\":3", "has backup format 3")]
     {
         fs::write(&path, manifest.replace(from, to)).unwrap();
         archive.refuses(Target::Backup, &format!("manifest.json {problem}")).await;

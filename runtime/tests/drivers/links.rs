@@ -428,7 +428,8 @@ fn certificates_in_the_place_of_others_are_read_anew() {
     let (a, b) = (authority.credentials("127.0.0.1", 2020), authority.credentials("127.0.0.1", 2040));
     let expiry = |credentials: &Credentials| {
         let mut told = Vec::new();
-        credentials.figures(&mut |figure| told.push(figure.value));
+        credentials
+            .figures(&mut |figure| told.extend((figure.group == "certificate").then_some(figure.value)));
         told
     };
     assert!(objection(&a, &b).is_some_and(|said| said.contains("expired")));
