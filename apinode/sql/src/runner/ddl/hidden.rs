@@ -33,8 +33,6 @@ use crate::{
 };
 
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
-/// How long this node's catalog may lag behind that of the management node that has answered.
-const CATALOG_WAIT: Duration = Duration::from_secs(1);
 
 /// A session's source of hidden names.
 #[derive(Debug, Default)]
@@ -100,21 +98,8 @@ impl Runner {
     ) -> Result<HiddenTable, SqlError> {
         let hidden = self.reserve_hidden(&TableName::from_catalog(&table.name).database).await?;
         let table = Table { name: hidden.name.catalog(), ..table };
-        match changed(self.handle(), super::constraints::creation_with(table, constraints)).await {
-            // Nobody else uses this name, so the request has been repeated after its answer was lost.
-            Err(error) if error.code == ErrorCode::TableExists && self.has_table_soon(&hidden).await => {}
-            created => created?,
-        }
+        changed(self.handle(), super::constraints::creation_with(table, constraints)).await?;
         Ok(hidden)
-    }
-
-    async fn has_table_soon(&self, hidden: &HiddenTable) -> bool {
-        let appears = async {
-            while hidden.schema().is_err() {
-                self.handle().wait_for(self.version().next()).await;
-            }
-        };
-        self.handle().timeout(CATALOG_WAIT, appears).await.is_some()
     }
 
     /// Whether this session's statements can use the table with this catalog name. Internal sessions can use all.
