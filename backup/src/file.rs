@@ -79,7 +79,7 @@ pub fn decode(name: &str, file: &[u8], expected: Option<u32>) -> Result<Vec<u8>,
     if stored != checksum(name, file) || expected.is_some_and(|expected| expected != stored) {
         return Err("is damaged: its checksum does not match".into());
     }
-    check_format(format.into())?;
+    check_format(format.into(), FORMAT)?;
     let capacity = STORED_BYTES_MAX.min(events.into()) as usize;
     zstd::bulk::decompress(&file[HEADER_BYTES..], capacity).map_err(|error| format!("is damaged: {error}"))
 }
@@ -93,13 +93,11 @@ pub fn check_size(actual: u64, expected: u64) -> Result<(), String> {
     }
 }
 
-pub fn check_format(format: u64) -> Result<(), String> {
-    if [FORMAT, ENCRYPTED_FORMAT].map(u64::from).contains(&format) {
+pub fn check_format(format: u64, newest: u32) -> Result<(), String> {
+    if (FORMAT.into()..=newest.into()).contains(&format) {
         return Ok(());
     }
-    Err(format!(
-        "has backup format {format}, but this release reads only formats {FORMAT} and {ENCRYPTED_FORMAT}"
-    ))
+    Err(format!("has backup format {format}, but this release reads only up to format {newest}"))
 }
 
 #[cfg(test)]

@@ -90,7 +90,10 @@ impl Manifest {
         let invalid = |error: serde_json::Error| {
             format!("is {}: {error}", if error.is_eof() { "truncated" } else { "damaged" })
         };
-        check_format(serde_json::from_slice::<Envelope<de::IgnoredAny>>(bytes).map_err(invalid)?.format)?;
+        check_format(
+            serde_json::from_slice::<Envelope<de::IgnoredAny>>(bytes).map_err(invalid)?.format,
+            ENCRYPTED_FORMAT,
+        )?;
         let Envelope::<Manifest> { checksum, backup, .. } = serde_json::from_slice(bytes).map_err(invalid)?;
         if checksum == crc32fast::hash(&to_json(&backup)) {
             Ok(backup)
