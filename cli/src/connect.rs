@@ -54,6 +54,11 @@ pub fn credentials() -> Credentials {
     CREDENTIALS.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
 }
 
+/// Whether the address is a loopback address.
+pub fn is_local(Address { host, .. }: &Address) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+}
+
 /// Connects directly to the data nodes.
 pub async fn cluster(management: &[Address]) -> Result<twofold_client::Cluster, Failure> {
     let builder = twofold_client::Cluster::builder(management.iter().map(ToString::to_string));
@@ -264,10 +269,7 @@ impl Channel {
 
     /// Whether nobody between here and there can read what is said.
     pub fn keeps_secrets(&self) -> bool {
-        let host = self.address.host.as_str();
-        credentials().are_given()
-            || host == "localhost"
-            || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
+        credentials().are_given() || is_local(&self.address)
     }
 
     /// Says in each call who calls (RFC 7617).

@@ -14,7 +14,10 @@ use twofold_mgmnode::status;
 use twofold_proto::{config::ClusterConfig, error::counted};
 use twofold_runtime::scrape;
 
-use crate::{client::Failure, connect::credentials};
+use crate::{
+    client::Failure,
+    connect::{credentials, is_local},
+};
 
 use super::Finding;
 
@@ -100,16 +103,13 @@ pub async fn ask(config: &ClusterConfig) -> Vec<Asked> {
 
 /// Warns of nodes that other machines can use without credentials.
 pub fn authentication(config: &ClusterConfig, all: &[Asked]) -> Option<Finding> {
-    let is_local =
-        |host: &str| host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let is_open = |answer: &scrape::Answer| {
         scrape::figures(&answer.text)
             .any(|figure| figure.name == "twofold_auth_required" && figure.value == 0.0)
     };
     let nodes = status::web_addresses(config).zip(all);
-    let open = nodes.filter(|((.., address), asked)| {
-        !is_local(&address.host) && asked.answer.as_ref().is_some_and(is_open)
-    });
+    let open = nodes
+        .filter(|((.., address), asked)| !is_local(address) && asked.answer.as_ref().is_some_and(is_open));
     let names: Vec<&str> = open.map(|(_, asked)| &*asked.name).collect();
     let text = format!(
         "SQL passwords do not protect backup, restore or `config set`: no credentials are required by {}",

@@ -1,7 +1,6 @@
 //! The addresses and credentials of the two servers.
 
 use std::{
-    net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -92,10 +91,7 @@ impl ClusterAccess {
             let (certificate, key) = (dir.join(tls::CERTIFICATE), dir.join(tls::KEY));
             tls_config(Some(&dir.join(tls::AUTHORITY)), certificate.exists().then_some((&certificate, &key)))
         });
-        let is_local = |Address { host, .. }: &Address| {
-            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
-        };
-        if self.password_file.is_some() && tls.is_none() && !addresses.iter().all(is_local) {
+        if self.password_file.is_some() && tls.is_none() && !addresses.iter().all(crate::connect::is_local) {
             return fail("refusing to send a password to a remote API node without TLS: specify --tls");
         }
         Ok(Endpoint {
