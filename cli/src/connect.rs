@@ -293,11 +293,13 @@ impl Service<http::Request<Body>> for Channel {
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         request.headers_mut().extend(self.authorization.clone().map(|said| (AUTHORIZATION, said)));
         let (peer, address, patience) = (self.peer, self.address.clone(), self.patience);
+        // Management nodes of earlier releases lack this service, which its caller allows for.
+        let optional = request.uri().path().starts_with("/twofold.management.v1.Conditions/");
         let answer = self.inner.call(request);
         Box::pin(async move {
             let unanswered = |why| Unanswered { peer, address, why };
             match answer.await {
-                Ok(answer) if is_no_such_method(&answer) => {
+                Ok(answer) if !optional && is_no_such_method(&answer) => {
                     let (article, name) = (peer.article(), peer.name());
                     Err(unanswered(format!("the server speaks gRPC, but is not {article} {name}")))
                 }
