@@ -43,6 +43,16 @@ groups:
           description: The process has exited or is hung, or its host is unreachable.
           action: "Check the host, then `systemctl status 'twofold-*'` and the node's log there."
 
+      - alert: TwofoldReadOnly
+        expr: max by (job) (twofold_api_read_only) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster setting read_only is on
+          description: Writes and schema changes are refused over all protocols.
+          action: Run `twofold config set read_only false` when writes should resume.
+
       - alert: TwofoldLinkRelayed
         expr: twofold_route_relayed == 1
         for: 1m
@@ -191,6 +201,16 @@ groups:
           summary: "{{ $labels.path }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: Once the certificate expires, new TLS connections to this node fail.
           action: "Renew it with `twofold certs init` where it was created, or from its issuer if it is the --tls-cert certificate. Replace the old file; the node reloads it automatically."
+
+      - alert: TwofoldCertificateRevoked
+        expr: twofold_certificate_revoked > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.path }} of {{ $labels.instance }} has been revoked"
+          description: The other nodes have closed their connections to this node, and refuse new ones.
+          action: "Issue a new certificate with `twofold certs init` where the old one was created, and copy the node's directory to it. The node reloads it automatically."
 
       - alert: TwofoldBackupOld
         expr: min by (cluster) (twofold_backup_age_seconds) > 26 * 3600

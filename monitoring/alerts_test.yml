@@ -69,6 +69,7 @@ tests:
       - { series: 'twofold_sql_connections_refused_total{instance="api1"}', values: "0+1x80" }
       - { series: 'twofold_memcached_connections_refused_total{instance="api1"}', values: "0x80" }
       - { series: 'twofold_certificate_expiry_timestamp_seconds{instance="data1", path="cert.pem"}', values: "1123200x80" }
+      - { series: 'twofold_certificate_revoked{instance="api1", path="cert.pem"}', values: "1x80" }
     promql_expr_test:
       # A short trouble wakes nobody.
       - { eval_time: 45s, expr: 'ALERTS{alertstate="firing"}', exp_samples: [] }
@@ -87,6 +88,7 @@ tests:
           - { labels: '{alertname="TwofoldOverloaded"}', value: 1 }
           - { labels: '{alertname="TwofoldConnectionsRefused"}', value: 1 }
           - { labels: '{alertname="TwofoldCertificateEndsSoon"}', value: 1 }
+          - { labels: '{alertname="TwofoldCertificateRevoked"}', value: 1 }
 
   - name: nobody leads
     interval: 15s
@@ -177,3 +179,16 @@ tests:
         expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
         exp_samples:
           - { labels: '{alertname="TwofoldLinkRelayed", instance="bad"}', value: 1 }
+
+  - name: a cluster that stays read-only
+    interval: 15s
+    input_series:
+      - { series: 'twofold_register_leads', values: "1x80" }
+      - { series: 'twofold_api_read_only{job="brief", instance="api1"}', values: "0x70 1x10" }
+      - { series: 'twofold_api_read_only{job="long", instance="api1"}', values: "1x80" }
+      - { series: 'twofold_api_read_only{job="long", instance="api2"}', values: "1x80" }
+    promql_expr_test:
+      - eval_time: 20m
+        expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        exp_samples:
+          - { labels: '{alertname="TwofoldReadOnly", job="long"}', value: 1 }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    error::Error,
     io::Write,
     net::{SocketAddr, ToSocketAddrs},
     path::PathBuf,
@@ -15,30 +14,23 @@ use http_body_util::{BodyExt, Full};
 use hyper::{Request, body::Bytes, client::conn::http1};
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
-use tokio::{
-    task::{JoinSet, spawn_local},
-    time::{sleep, timeout},
-};
+use tokio::{task::spawn_local, time::timeout};
 use tonic::transport::Channel;
 use twofold_grpc::v1::{self as pb, twofold_client::TwofoldClient};
 use twofold_proto::{config::Address, random::Random};
-use twofold_runtime::{Clock, clock, http::JSON, tcp, thread};
+use twofold_runtime::{clock, http::JSON, tcp, thread};
 
 use crate::{
     Failure, Verdict,
+    callers::{Fallible, Load, PATIENCE},
     cpu::Processes,
     keys::{Distribution, Keys},
     lookup::seconds,
-    measure::{self, Schedule, Tally, Window},
+    measure::{self, Tally},
     memcached::protocol::put_key,
     overload::grpc,
     report::{self, PhaseResult, Report},
 };
-
-/// How long connecting, or the last response, may take.
-const PATIENCE: Duration = Duration::from_secs(30);
-
-type Fallible<T> = Result<T, Box<dyn Error>>;
 
 #[derive(Clone, Copy, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -192,39 +184,16 @@ async fn measure(arguments: &Arguments) -> Fallible<PhaseResult> {
     let address = Address { host: server.ip().to_string(), port: server.port() };
     let processes = Processes::find(&arguments.server_pids, [address].iter())?;
     processes.rest();
-    let mut clients = Vec::new();
+    let (mut random, mut callers) = (Random::new(clock::random_seed()), Vec::new());
     for _ in 0..connections {
-        clients.push(timeout(PATIENCE, Client::connect(protocol, server)).await??);
-    }
-    let window = Window::timed(Clock.now(), warm_up, measure, Duration::from_millis(100));
-    let (mut random, mut tasks) = (Random::new(clock::random_seed()), JoinSet::new());
-    for (number, mut client) in clients.into_iter().enumerate() {
+        let mut client = timeout(PATIENCE, Client::connect(protocol, server)).await??;
         let mut keys = Keys::new(Distribution::Uniform, items, 0.99, 0, random.fork());
-        let mut schedule = rate.map(|rate| {
-            Schedule::new(window.start, rate / f64::from(operations), number, connections.into())
-        });
-        tasks.spawn_local(async move {
-            let mut tally = Tally::default();
-            while Clock.now() < window.end {
-                let began = Schedule::wait(&mut schedule, window.end).await;
-                let found = client.read((0..operations).map(|_| keys.next()), &mut tally).await?;
-                let now = Clock.now();
-                if window.counts(now) {
-                    tally.done += found;
-                    tally.latencies.add(now.since(began).as_nanos() as u64);
-                }
-            }
-            Fallible::Ok(tally)
+        callers.push(async move |tally: &mut Tally| {
+            client.read((0..operations).map(|_| keys.next()), tally).await
         });
     }
-    sleep(window.from.since(Clock.now())).await;
-    let before = processes.sample();
-    sleep(window.until.since(Clock.now())).await;
-    let (usage, mut tally) = (processes.between(&before, &processes.sample()), Tally::default());
-    for part in timeout(PATIENCE, tasks.join_all()).await? {
-        tally.merge(part?);
-    }
-    Ok(PhaseResult::new("read", 1, measure.as_secs_f64(), tally, &usage))
+    let rate = rate.map(|rate| rate / f64::from(operations));
+    Load { phase: "read", rate, warm_up, measure }.run(callers, &processes).await
 }
 
 /// Runs the benchmark.

@@ -6,6 +6,7 @@
 //! | `lookup` | single rows by key: NDB's flexAsynch |
 //! | `memcached` | get and set at any memcached server, or at Redis |
 //! | `batches` | batched reads over gRPC or HTTP |
+//! | `execute` | the servers' cost of gRPC's `Execute` |
 //! | `overload` | more than an API node can bear |
 //! | `compare` | both, and the same at memcached and Redis by turns |
 //! | `dbt2` | TPC-C's transactions, by SQL or through the native client |
@@ -16,10 +17,12 @@
 //! | `keys`, `measure`, `cpu`, `report`, `page` | which keys; the window that counts; CPU time; what is printed; pages with plots |
 
 mod batches;
+mod callers;
 mod changes;
 mod compare;
 mod cpu;
 mod dbt2;
+mod execute;
 mod journal;
 mod keys;
 mod lookup;
@@ -68,6 +71,7 @@ enum Command {
     // A doc comment here would replace the longer help text of the arguments.
     Compare(compare::Arguments),
     Batches(batches::Arguments),
+    Execute(execute::Arguments),
     /// Loads an API node at several times its capacity and reports its goodput
     Overload(overload::Arguments),
     /// Runs the DBT2 variant of TPC-C: load, run, check
@@ -83,6 +87,8 @@ enum Command {
     Journal(journal::Arguments),
     /// Verifies that no acknowledged write recorded in a journal was lost
     Verify(journal::VerifyArguments),
+    #[command(hide = true)]
+    DelayRelay(compare::delay::RelayArguments),
 }
 
 /// Exit code when a check has failed.
@@ -135,6 +141,7 @@ fn main() -> ExitCode {
         Command::Lookup(arguments) => lookup::run(arguments),
         Command::Memcached(arguments) => memcached::run(arguments),
         Command::Batches(arguments) => batches::run(arguments),
+        Command::Execute(arguments) => execute::run(arguments),
         Command::Overload(arguments) => overload::run(arguments),
         Command::Compare(arguments) => compare::run(arguments),
         Command::Dbt2(arguments) => dbt2::run(arguments),
@@ -143,6 +150,7 @@ fn main() -> ExitCode {
         Command::Scale(arguments) => scale::run(arguments),
         Command::Journal(arguments) => journal::run(arguments),
         Command::Verify(arguments) => journal::verify(arguments),
+        Command::DelayRelay(arguments) => compare::delay::run_relay(arguments),
     };
     match result {
         Ok(Verdict::Fine) => ExitCode::SUCCESS,

@@ -71,8 +71,8 @@ enum Command {
     },
     /// Revokes a certificate, by adding it to the crl.pem of every subdirectory.
     ///
-    /// Copy that file to each node's certificate directory. Nodes reload it within seconds, and then refuse new
-    /// connections with the certificate. `init` or `add` issues a replacement.
+    /// Copy that file to each node's certificate directory. Nodes reload it within seconds, and then close
+    /// and refuse connections with the certificate. `init` or `add` issues a replacement.
     Revoke {
         /// Name of the certificate's owner, or the path of a certificate file.
         name: String,

@@ -20,6 +20,8 @@ use twofold_proto::{
     value::ValueRef,
 };
 
+use crate::hashing::{self, Unhashed};
+
 /// The capacity that a request starts with for each operation.
 const TYPICAL_OPERATION_BYTES: usize = 96;
 
@@ -241,6 +243,8 @@ pub struct Assembly {
     /// Bytes of what was added, about.
     bytes: usize,
     assigned: Vec<u16>,
+    /// If not, the key is hashed with the others of its request.
+    is_hashed: bool,
     /// Becomes the expiry time when the operation is sent.
     pub(crate) time_to_live: Option<Duration>,
 }
@@ -251,14 +255,27 @@ impl Assembly {
     /// # Errors
     /// If the key is none of the table's.
     pub fn new(kind: OperationKind, schema: &Arc<Schema>, key: Vec<u8>) -> Result<Assembly, Error> {
-        let shape = Shape { schema: schema.clone(), kind, before: Vec::new(), after: Vec::new() };
-        Ok(Assembly {
-            operation: Operation::new(kind, schema, key)?,
-            bytes: 0,
-            shape,
-            assigned: Vec::new(),
-            time_to_live: None,
-        })
+        Ok(Assembly::of_operation(Operation::new(kind, schema, key)?, schema, true))
+    }
+
+    /// Like [`Assembly::new`], but the operation may lack its hash until it is [`Assembled`].
+    ///
+    /// # Errors
+    /// If the key is none of the table's.
+    #[doc(hidden)]
+    #[inline]
+    pub fn unhashed(kind: OperationKind, schema: &Arc<Schema>, key: Vec<u8>) -> Result<Assembly, Error> {
+        match hashing::is_batched(schema) {
+            true => Ok(Assembly::of_operation(hashing::unhashed(kind, schema, key), schema, false)),
+            false => Assembly::new(kind, schema, key),
+        }
+    }
+
+    #[inline]
+    fn of_operation(operation: Operation, schema: &Arc<Schema>, is_hashed: bool) -> Assembly {
+        let shape =
+            Shape { schema: schema.clone(), kind: operation.kind, before: Vec::new(), after: Vec::new() };
+        Assembly { operation, shape, bytes: 0, assigned: Vec::new(), is_hashed, time_to_live: None }
     }
 
     /// An insert or write of a row, by column; those not named take their default.
@@ -271,10 +288,27 @@ impl Assembly {
         named: impl Iterator<Item = Result<(&'v str, ValueRef<'v>), Error>>,
     ) -> Result<Assembly, Error> {
         let (key, body) = row(schema, named)?;
-        let mut assembly = Assembly::new(kind, schema, key)?;
-        assembly.bytes += body.len();
-        assembly.operation.row = Some(body);
-        Ok(assembly)
+        Ok(Assembly::new(kind, schema, key)?.with_row(body))
+    }
+
+    /// Like [`Assembly::of_row`], but the operation may lack its hash until it is [`Assembled`].
+    ///
+    /// # Errors
+    /// As [`Assembly::of_row`].
+    #[doc(hidden)]
+    pub fn unhashed_row<'v>(
+        kind: OperationKind,
+        schema: &Arc<Schema>,
+        named: impl Iterator<Item = Result<(&'v str, ValueRef<'v>), Error>>,
+    ) -> Result<Assembly, Error> {
+        let (key, body) = row(schema, named)?;
+        Ok(Assembly::unhashed(kind, schema, key)?.with_row(body))
+    }
+
+    fn with_row(mut self, body: Vec<u8>) -> Assembly {
+        self.bytes += body.len();
+        self.operation.row = Some(body);
+        self
     }
 
     /// Only if these hold.
@@ -292,10 +326,23 @@ impl Assembly {
     }
 
     /// Like [`Assembly::before`], for borrowed names.
-    pub(crate) fn return_old<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// As [`columns`].
+    #[doc(hidden)]
+    pub fn return_old<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
         self.shape.before = projection(&self.shape.schema, names)?;
         self.operation.before = Columns::List(self.shape.before.clone());
         Ok(())
+    }
+
+    /// Makes a read return its row as it is stored, for [`crate::whole_rows`] to decode.
+    #[doc(hidden)]
+    #[inline]
+    pub fn return_whole_row(&mut self) {
+        debug_assert_eq!(self.shape.kind, OperationKind::Read);
+        self.shape.before.clear();
+        self.operation.before = Columns::All;
     }
 
     /// Returns these columns of the row as it becomes; all, if none is named.
@@ -307,7 +354,11 @@ impl Assembly {
     }
 
     /// Like [`Assembly::after`], for borrowed names.
-    pub(crate) fn return_new<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// As [`columns`].
+    #[doc(hidden)]
+    pub fn return_new<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
         self.shape.after = projection(&self.shape.schema, names)?;
         self.operation.after = Columns::List(self.shape.after.clone());
         Ok(())
@@ -414,20 +465,28 @@ impl Assembled {
             return Err(Error::new(ErrorCode::TooLarge, text).into());
         }
         let (mut assembled, mut most) = (Assembled::default(), TRANSACTION_BYTES_MAX);
+        let mut unhashed = Unhashed::default();
         assembled.shapes.reserve(given.len());
         assembled.operations.bytes.reserve(given.len() * TYPICAL_OPERATION_BYTES);
         for (index, assembly) in given.enumerate() {
-            let assembly = match assembly.and_then(|assembly| assembly.fits().map(|()| assembly)) {
+            let assembly = match assembly {
                 Ok(assembly) => assembly,
                 Err(error) => {
                     is_wrong(index, error)?;
                     continue;
                 }
             };
+            if let Err(error) = assembly.fits() {
+                is_wrong(index, error)?;
+                continue;
+            }
             assembled.locks |= assembly.locks();
-            let Assembly { operation, shape, bytes, .. } = assembly;
+            let Assembly { operation, shape, bytes, is_hashed, .. } = assembly;
             if bytes > ROW_BYTES_MAX && shape.schema.owns_parts() {
                 most = LARGE_REQUEST_BYTES_MAX;
+            }
+            if !is_hashed {
+                unhashed.push(assembled.operations.bytes.len(), &operation);
             }
             operation.encode(&mut assembled.operations.bytes);
             assembled.operations.count += 1;
@@ -437,6 +496,7 @@ impl Assembled {
                 return Err(failure_of(index, Error::new(ErrorCode::TooLarge, text)));
             }
         }
+        unhashed.complete(&mut assembled.operations.bytes);
         Ok(assembled)
     }
 }

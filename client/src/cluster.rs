@@ -37,11 +37,12 @@ use crate::{
     find::Found,
     handle::{Handle, SharedTables},
     operation::{NewTable, Operation, Table},
-    row::Outcome,
+    row::{Outcome, SharedColumns},
     scan::Scan,
     snapshot::Snapshot,
     transaction::{Commit, Transaction},
     truncation::redirect,
+    whole_rows::Keys,
 };
 
 /// Between two attempts at a transaction.
@@ -492,10 +493,11 @@ impl Cluster {
             let text = "an independent read cannot take a lock; run it in a transaction";
             return Err(Error::new(ErrorCode::Malformed, text));
         }
+        let keys = Keys::of(&assembled);
         let _permits = self.admit(assembled.shapes.len()).await;
         let places = handle.admit(assembled.shapes.len()).await;
         let (shapes, results, _held) = handle.execute_assembled(assembled, self.options(), places).await;
-        Ok(each(&shapes, &results).collect())
+        Ok(each(&shapes, &keys, &results).collect())
     }
 
     /// Runs operations as one transaction, in one request: all of them or none.
@@ -648,9 +650,14 @@ pub(crate) fn assembled(
 }
 
 /// What each operation has done, or why it was not.
-pub(crate) fn each(shapes: &[Shape], results: &Results) -> impl Iterator<Item = Result<Outcome, Error>> {
-    shapes.iter().zip(results.iter()).map(|(shape, result)| match result {
-        Ok(bytes) => Ok(Outcome::read(shape, bytes)?),
+pub(crate) fn each(
+    shapes: &[Shape],
+    keys: &Keys,
+    results: &Results,
+) -> impl Iterator<Item = Result<Outcome, Error>> {
+    let mut columns = SharedColumns::default();
+    shapes.iter().zip(results.iter()).enumerate().map(move |(position, (shape, result))| match result {
+        Ok(bytes) => Ok(Outcome::read(shape, keys.get(position), bytes, &mut columns)?),
         Err(failure) => Err(failure.clone().into()),
     })
 }

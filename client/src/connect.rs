@@ -2,10 +2,10 @@
 
 use std::{
     cell::RefCell,
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     rc::Rc,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU16, Ordering},
     },
 };
@@ -15,10 +15,14 @@ use tokio::{
     task::spawn_local,
 };
 use twofold_cluster_client::{
-    client::{Bounds, Client, Effect, Input, Setup},
-    request::{self, ResultDemand},
+    client::{Bounds, Client, Effect, Input, Origin, Setup},
+    request::{self, Request, ResultDemand},
 };
-use twofold_proto::{catalog::Definitions, config::ClusterConfig, ids::Endpoint};
+use twofold_proto::{
+    catalog::Definitions,
+    config::ClusterConfig,
+    ids::{Endpoint, TransactionId},
+};
 use twofold_runtime::{
     Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics, panics,
 };
@@ -31,6 +35,10 @@ use crate::{
 
 type ThreadClient = Local<Client, ClientOwner>;
 type Waiting = Rc<RefCell<HashMap<u64, Reply>>>;
+
+/// The accounts that have begun interactive transactions, by handle. Ended transactions are removed when the map has doubled.
+type Begun = Rc<RefCell<HashMap<u64, Weak<dyn Holder>>>>;
+const BEGUN_MIN: usize = 64;
 
 thread_local! {
     /// The requests of this thread's client, if it has accounts. A [`Client`] must be `Send`, so it cannot refer to them.
@@ -64,6 +72,7 @@ pub enum Message {
 #[derive(Debug)]
 pub struct ClientOwner {
     waiting: Waiting,
+    begun: Begun,
     mailbox: Mailbox<Message>,
     directory: Directory,
     tables: SharedTables,
@@ -200,6 +209,7 @@ pub fn connect_accounted(
     let (handle, submissions) = Handle::new(tables.clone(), handed_out);
     let owner = ClientOwner {
         waiting: waiting.clone(),
+        begun: Begun::default(),
         mailbox: mailbox.clone(),
         directory: directory.clone(),
         tables,
@@ -218,16 +228,57 @@ pub fn connect_accounted(
 
 /// Hands requests to the client.
 async fn submit(client: ThreadClient, mut submissions: mpsc::Receiver<Submission>, waiting: Waiting) {
-    let mut token = 0;
+    let (mut token, begun, mut begun_max) = (0, client.owner().begun.clone(), BEGUN_MIN);
     while let Some(submission) = submissions.recv().await {
         match submission {
             Submission::Request(request, reply) => {
                 panics::provoke("panic-in-client", &request);
                 token += 1;
+                if let Some(holder) = &reply.handed_out.holder
+                    && let Some(handle) = begins(&request)
+                {
+                    let mut begun = begun.borrow_mut();
+                    if begun.len() >= begun_max {
+                        begun.retain(|handle, _| client.machine().has_transaction(*handle));
+                        begun_max = BEGUN_MIN.max(2 * begun.len());
+                    }
+                    begun.insert(handle, Arc::downgrade(holder));
+                }
                 waiting.borrow_mut().insert(token, reply);
                 client.step(Input::Submit { token, request });
             }
             Submission::Abandon(handle) => client.step(Input::Abandon { handle }),
         }
     }
+}
+
+/// The handle of the interactive transaction that a request begins.
+fn begins(request: &Request) -> Option<u64> {
+    match request {
+        Request::Statement(statement) => statement.begin.map(|_| statement.handle),
+        Request::Within(_, request) => begins(request),
+        _ => None,
+    }
+}
+
+/// The open transactions of a thread's client, each with the [account](Handle::charged_to) of its requests.
+#[doc(hidden)]
+pub fn open_transactions(client: &Local<Client, ClientOwner>) -> BTreeMap<TransactionId, Arc<dyn Holder>> {
+    let owner = client.owner();
+    let holder = |origin| match origin {
+        Origin::Request(token) => owner.waiting.borrow().get(&token)?.handed_out.holder.clone(),
+        Origin::Handle(handle) => owner.begun.borrow().get(&handle)?.upgrade(),
+    };
+    let origins = client.machine().origins().into_iter();
+    origins.filter_map(|(transaction, origin)| Some((transaction, holder(origin)?))).collect()
+}
+
+/// Cancels the commits in flight of the accounts that `is_chosen` accepts. See [`Input::cancel_commit`].
+#[doc(hidden)]
+pub fn cancel_commits(client: &Local<Client, ClientOwner>, is_chosen: impl Fn(&dyn Holder) -> bool) {
+    let waiting = client.owner().waiting.clone();
+    let chosen =
+        |(token, reply): (&u64, &Reply)| is_chosen(reply.handed_out.holder.as_deref()?).then_some(*token);
+    let tokens: Vec<u64> = waiting.borrow().iter().filter_map(chosen).collect();
+    tokens.into_iter().for_each(|token| client.step(Input::cancel_commit(token)));
 }

@@ -1,6 +1,7 @@
 //! Counts the results that a thread's client has handed to frontends, until they are written.
 
 use std::{
+    any::Any,
     fmt::Debug,
     sync::{
         Arc,
@@ -12,7 +13,7 @@ use twofold_cluster_client::request::{self, ResultDemand};
 
 /// The memory account to which a handle's results are charged.
 #[doc(hidden)]
-pub trait Holder: Debug + Send + Sync {
+pub trait Holder: Any + Debug + Send + Sync {
     /// Charges results that have already arrived.
     fn hold(&self, bytes: usize);
     /// Reverses [`Holder::hold`].

@@ -66,6 +66,7 @@ pub mod embed;
 mod error;
 pub mod find;
 pub mod handle;
+mod hashing;
 mod held;
 mod operation;
 pub mod query;
@@ -78,6 +79,8 @@ mod tables;
 mod tests;
 mod transaction;
 mod truncation;
+#[doc(hidden)]
+pub mod whole_rows;
 
 pub use cluster::{Builder, Cluster, TransactionOutcome};
 pub use error::{Error, Token};

@@ -61,7 +61,7 @@ impl Table {
         key: impl IntoIterator<Item = impl Into<ValueRef<'v>>>,
     ) -> Operation {
         let values: Vec<ValueRef<'v>> = key.into_iter().map(Into::into).collect();
-        Operation(assemble::key(&self.0, &values).and_then(|key| Assembly::new(kind, &self.0, key)))
+        Operation(assemble::key(&self.0, &values).and_then(|key| Assembly::unhashed(kind, &self.0, key)))
     }
 
     fn of_row<'v>(
@@ -69,7 +69,7 @@ impl Table {
         kind: OperationKind,
         row: impl IntoIterator<Item = (&'v str, ValueRef<'v>)>,
     ) -> Operation {
-        Operation(Assembly::of_row(kind, &self.0, row.into_iter().map(Ok)))
+        Operation(Assembly::unhashed_row(kind, &self.0, row.into_iter().map(Ok)))
     }
 }
 
@@ -179,9 +179,8 @@ impl Operation {
     /// The operation as it is sent. `now` supplies cluster time if the expiry time is relative.
     pub(crate) fn resolve(self, now: impl FnOnce() -> ClusterTime) -> Result<Assembly, error::Error> {
         let mut assembly = self.0?;
-        // Filled in only now, because most reads go on to name their columns.
         if assembly.shape.kind == Read && assembly.shape.before.is_empty() {
-            assembly.before(&[])?;
+            assembly.return_whole_row();
         }
         if let Some(time) = assembly.time_to_live {
             let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -227,7 +226,12 @@ impl Operation {
     /// Returns these columns of the row as it was; all, if there are none.
     pub fn returning_old<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Operation {
         self.part(&[Read, Update, Write, Delete], "old row", |assembly| {
-            assembly.return_old(names.into_iter())
+            let mut names = names.into_iter().peekable();
+            if assembly.shape.kind == Read && names.peek().is_none() {
+                assembly.return_whole_row();
+                return Ok(());
+            }
+            assembly.return_old(names)
         })
     }
 

@@ -12,7 +12,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use crate::assemble::Shape;
+use crate::{assemble::Shape, whole_rows::visit_columns};
 
 /// The columns of a row that were asked for, in that order.
 #[derive(Clone, PartialEq, Debug)]
@@ -26,15 +26,12 @@ impl Row {
     pub(crate) fn new(
         schema: &Arc<Schema>,
         columns: &Arc<[u16]>,
+        key: &[u8],
         returned: &ReturnedRow<'_>,
     ) -> Result<Row, Error> {
         let mut values: Vec<Value> = Vec::with_capacity(columns.len());
-        for value in returned.values() {
-            values.push(value?.into_owned());
-        }
-        if values.len() != columns.len() {
-            return Err(Error::new(ErrorCode::Internal, "a row was returned with unexpected columns"));
-        }
+        visit_columns(schema, columns, key, returned, |_, value| values.push(value.into_owned()))
+            .map_err(|_| Error::new(ErrorCode::Internal, "a row was returned with unexpected columns"))?;
         Ok(Row { schema: schema.clone(), columns: columns.clone(), values })
     }
 
@@ -85,9 +82,33 @@ pub struct Outcome {
     pub expires_at: ClusterTime,
 }
 
+/// The columns of the latest row, which the next rows of a batch usually share.
+#[derive(Default)]
+pub(crate) struct SharedColumns {
+    columns: Arc<[u16]>,
+    /// Whether they are those of a whole row.
+    is_all: bool,
+}
+
+impl SharedColumns {
+    fn get(&mut self, schema: &Schema, listed: &[u16]) -> &Arc<[u16]> {
+        if !listed.is_empty() && *self.columns != *listed {
+            *self = SharedColumns { columns: listed.into(), is_all: false };
+        } else if listed.is_empty() && !(self.is_all && self.columns.len() == schema.columns.len()) {
+            *self = SharedColumns { columns: (0..schema.columns.len() as u16).collect(), is_all: true };
+        }
+        &self.columns
+    }
+}
+
 impl Outcome {
-    /// What an operation of this shape has answered.
-    pub(crate) fn read(shape: &Shape, bytes: &[u8]) -> Result<Outcome, Error> {
+    /// Decodes the result of an operation. `key` is needed only for a whole row.
+    pub(crate) fn read(
+        shape: &Shape,
+        key: &[u8],
+        bytes: &[u8],
+        shared: &mut SharedColumns,
+    ) -> Result<Outcome, Error> {
         let result = ResultRef::parse(&mut Reader::new(bytes, "result"))?;
         let head = &result.head;
         let is_read = shape.kind == OperationKind::Read;
@@ -97,8 +118,9 @@ impl Outcome {
             ResultCode::NotFound if is_read => return Ok(Outcome::default()),
             code => return Err(Refusal { code, column: head.column }.error(&shape.schema, None)),
         }
-        let row = |columns: &[u16], returned: Option<ReturnedRow<'_>>| {
-            returned.map(|returned| Row::new(&shape.schema, &columns.into(), &returned)).transpose()
+        let mut row = |columns: &[u16], returned: Option<ReturnedRow<'_>>| {
+            let schema = &shape.schema;
+            returned.map(|returned| Row::new(schema, shared.get(schema, columns), key, &returned)).transpose()
         };
         let (before, after) = (row(&shape.before, result.before)?, row(&shape.after, result.after)?);
         let (old_row, row) = if is_read { (None, before) } else { (before, after) };

@@ -489,7 +489,7 @@ impl Rows {
                 let bytes = result.map_err(|failure| failure.error.clone())?;
                 let result = ResultRef::parse(&mut Reader::new(bytes, "scanned row"))?;
                 let nothing = || error::Error::new(ErrorCode::Internal, "a scanned row is empty");
-                Row::new(&self.schema, &self.columns, &result.before.ok_or_else(nothing)?)
+                Row::new(&self.schema, &self.columns, &[], &result.before.ok_or_else(nothing)?)
             };
             let ready: Vec<Row> = rows.iter().take(count).map(row).collect::<Result<_, _>>()?;
             self.ready = ready.into_iter();

@@ -16,6 +16,7 @@ use crate::{
     row::Outcome,
     scan::Scan,
     truncation::{is_stale, redirect},
+    whole_rows::Keys,
 };
 
 /// A commit.
@@ -179,6 +180,7 @@ impl Transaction {
         };
         let number = back_to.map_or(self.number, |savepoint| savepoint.0);
         self.number = number + 1;
+        let keys = Keys::of(assembled);
         let statement = Statement {
             handle: name.handle(),
             begin: self.begin.take(),
@@ -200,16 +202,18 @@ impl Transaction {
             Answer::Statement { state, epoch, token, timestamp, results } => {
                 self.age = timestamp;
                 self.now(state);
-                let outcomes = each(shapes, &results).collect::<Result<_, Error>>().map_err(|error| {
-                    if state != TransactionState::Committed || token.is_none() || error.is_applied() {
-                        return error;
-                    }
-                    // To try it again would apply it twice.
-                    let text =
-                        format!("the transaction committed, but some read results are unavailable: {error}");
-                    Failure { token, state, ..error::Error::new(ErrorCode::OutcomePending, text).into() }
-                        .into()
-                })?;
+                let outcomes =
+                    each(shapes, &keys, &results).collect::<Result<_, Error>>().map_err(|error| {
+                        if state != TransactionState::Committed || token.is_none() || error.is_applied() {
+                            return error;
+                        }
+                        // To try it again would apply it twice.
+                        let text = format!(
+                            "the transaction committed, but some read results are unavailable: {error}"
+                        );
+                        Failure { token, state, ..error::Error::new(ErrorCode::OutcomePending, text).into() }
+                            .into()
+                    })?;
                 Ok(Commit { outcomes, epoch, token: token.map(Token) })
             }
             Answer::Failed(failure) => {

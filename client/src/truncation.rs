@@ -32,7 +32,7 @@ pub(crate) fn is_stale(failure: &Failure) -> bool {
 }
 
 /// Parses operations that this process has encoded.
-fn parse(operations: &Operations) -> impl Iterator<Item = OperationRef<'_>> {
+pub(crate) fn parse(operations: &Operations) -> impl Iterator<Item = OperationRef<'_>> {
     let mut reader = Reader::new(&operations.bytes, "operations");
     (0..operations.count).map_while(move |_| OperationRef::parse_large(&mut reader).ok())
 }

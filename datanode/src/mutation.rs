@@ -179,6 +179,8 @@ pub enum Mutation {
     AcceptStaleBindings,
     /// A transaction that holds a table survives a change of it.
     KeepHolders,
+    /// A read in an optimistic snapshot overlooks deleted rows and removed index entries.
+    OptimisticIgnoresRemovals,
 }
 
 impl Mutation {
@@ -270,5 +272,6 @@ impl Mutation {
         Mutation::DropLostRows,
         Mutation::AcceptStaleBindings,
         Mutation::KeepHolders,
+        Mutation::OptimisticIgnoresRemovals,
     ];
 }

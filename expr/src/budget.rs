@@ -169,6 +169,12 @@ impl Kept {
         Kept { budget: self.budget.clone(), bytes: 0 }
     }
 
+    /// A part that counts towards the allowance, but not towards the statement's limit.
+    #[doc(hidden)]
+    pub fn beyond_limit(&self) -> Kept {
+        Kept { budget: Rc::new(Budget::new(self.budget.allowance.clone(), usize::MAX)), bytes: 0 }
+    }
+
     /// So many bytes more are kept.
     ///
     /// # Errors

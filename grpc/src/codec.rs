@@ -59,7 +59,12 @@ fn value_bytes(name: &str, mut encoded: &[u8], depth: usize) -> Result<usize, De
     Ok(bytes)
 }
 
-fn decode<U: Name + Default>(encoded: prost::bytes::Bytes) -> Result<U, Status> {
+/// Checks and decodes one message.
+///
+/// # Errors
+/// If it is malformed, or a request with too many fields.
+#[doc(hidden)]
+pub fn decode<U: Name + Default>(encoded: prost::bytes::Bytes) -> Result<U, Status> {
     let malformed = |error: DecodeError| Status::internal(error.to_string());
     if encoded.len() > MESSAGE_BYTES_MAX && U::NAME.ends_with("Request") {
         let values = value_bytes(&format!(".{}", U::full_name()), &encoded, 0).map_err(malformed)?;

@@ -16,7 +16,7 @@ use tonic::{
 };
 use tower::service_fn;
 use twofold_proto::config::Address;
-use twofold_runtime::{Credentials, resolver, tcp, tls::Stream};
+use twofold_runtime::{Credentials, resolver, revocation::Watch, tcp, tls::Stream};
 
 /// This protocol by ALPN.
 pub const GRPC: &[u8] = b"h2";
@@ -54,23 +54,43 @@ pub async fn connect(
         async move {
             let stream = tcp::connect(&address.to_string(), patience).await?;
             stream.set_nodelay(true)?;
-            credentials.connect(stream, &address.host, GRPC).await.map(TokioIo::new)
+            let stream = credentials.connect(stream, &address.host, GRPC).await?;
+            // A client, too, must leave a peer whose certificate is revoked.
+            Ok::<_, io::Error>(TokioIo::new(Accepted::new(stream, ())))
         }
     });
     endpoint.connect_timeout(patience).timeout(patience).connect_with_connector(dial).await
 }
 
-/// A connection that a server has accepted, and what calls that come by it carry in their extensions.
+/// A connection that a server has accepted, and what calls that come by it carry in their extensions. It fails once its
+/// peer's certificate is revoked.
 #[derive(Debug)]
 pub struct Accepted<I = ()> {
     stream: Stream,
+    watch: Watch,
     info: I,
 }
 
 impl<I> Accepted<I> {
     /// This connection with that.
     pub fn new(stream: Stream, info: I) -> Accepted<I> {
-        Accepted { stream, info }
+        Accepted { watch: Watch::new(&stream), stream, info }
+    }
+
+    /// Performs a read or write, unless the peer's certificate is revoked.
+    #[inline]
+    fn poll<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        self.watch.check()?;
+        let result = operation(Pin::new(&mut self.stream), context);
+        if result.is_pending() {
+            self.watch.wake_on_revocation(context.waker());
+            self.watch.check()?;
+        }
+        result
     }
 }
 
@@ -88,13 +108,13 @@ impl<I: Unpin> AsyncRead for Accepted<I> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_read(context, buffer)
+        self.get_mut().poll(context, |stream, context| stream.poll_read(context, buffer))
     }
 }
 
 impl<I: Unpin> AsyncWrite for Accepted<I> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().stream).poll_write(context, bytes)
+        self.get_mut().poll(context, |stream, context| stream.poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
@@ -102,7 +122,7 @@ impl<I: Unpin> AsyncWrite for Accepted<I> {
         context: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().stream).poll_write_vectored(context, pieces)
+        self.get_mut().poll(context, |stream, context| stream.poll_write_vectored(context, pieces))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -110,7 +130,7 @@ impl<I: Unpin> AsyncWrite for Accepted<I> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_flush(context)
+        self.get_mut().poll(context, |stream, context| stream.poll_flush(context))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -38,6 +38,10 @@ const REDO_MIN: u64 = 256 << 20;
 const RETENTION_MIN: u64 = 64 << 20;
 /// The minimum of `transaction_memory` and `snapshot_memory`, in bytes.
 const BUDGET_MIN: u64 = 1 << 20;
+/// The maximum of `lease_ms`.
+pub(crate) const LEASE_MS_MAX: u32 = 60_000;
+/// A setting that only `twofold config set` and SQL can change. The catalog holds it.
+pub(crate) const READ_ONLY: &str = "read_only";
 const LOOPBACK: &str = "127.0.0.1";
 
 /// What `twofold.toml` can say: one key of one section.
@@ -68,7 +72,7 @@ settings! {
     "cluster": "redo_bytes" = "\"1GiB\"", "redo log size per data node, 256MiB or more; writes are rejected when it is full";
     "cluster": "flush_ms" = "100", "time within which commits are flushed to disk, 1 to 1000";
     "cluster": "heartbeat_ms" = "50", "interval between a data node's heartbeats to other data nodes and management nodes, 1 to 10000";
-    "cluster": "lease_ms" = "250", "how long an acknowledged heartbeat lets a node serve, from 3 times heartbeat_ms to 60000";
+    "cluster": "lease_ms" = "250", "how long an acknowledged heartbeat lets a node serve, from 3 times heartbeat_ms to 60000; under overload, up to 8 times as long";
     "cluster": "failure_ms" = "500", "time without a heartbeat after which a node is declared failed, from lease_ms to 600000; under overload, up to 8 times as long";
     "cluster": "epoch_ms" = "20", "duration of an epoch, 1 to 10000";
     "cluster": "lock_wait_timeout_ms" = "5000", "how long an operation waits for a lock, 1 to 3600000";
@@ -186,6 +190,7 @@ pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), 
         "change_retention" => ClusterVersion::V10,
         "redis_port" | "http_port" => ClusterVersion::V12,
         SQL_PROFILE => ClusterVersion::V14,
+        READ_ONLY => ClusterVersion::V15,
         _ => ClusterVersion::OLDEST,
     };
     if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }
@@ -255,7 +260,7 @@ pub fn changeable(key: &str) -> Result<&'static str, String> {
     }
     let is_fixed = |key: &str| FIXED.iter().any(|(fixed, _)| *fixed == key);
     let of_cluster = SETTINGS.iter().filter(|setting| setting.section == "cluster" && !is_fixed(setting.key));
-    let keys: Vec<&'static str> = of_cluster.map(|setting| setting.key).collect();
+    let keys: Vec<&'static str> = of_cluster.map(|setting| setting.key).chain([READ_ONLY]).collect();
     if let Some(known) = keys.iter().find(|known| **known == key) {
         return Ok(known);
     }
@@ -546,7 +551,7 @@ impl<'a> Reader<'a> {
         ClusterConfig {
             flush_ms: number("flush_ms", 1..=1000, others.flush_ms),
             heartbeat_ms: number("heartbeat_ms", 1..=10_000, others.heartbeat_ms),
-            lease_ms: number("lease_ms", 3..=60_000, others.lease_ms),
+            lease_ms: number("lease_ms", 3..=LEASE_MS_MAX, others.lease_ms),
             failure_ms: number("failure_ms", 3..=600_000, others.failure_ms),
             epoch_ms: number("epoch_ms", 1..=10_000, others.epoch_ms),
             lock_wait_timeout_ms: number("lock_wait_timeout_ms", 1..=3_600_000, others.lock_wait_timeout_ms),

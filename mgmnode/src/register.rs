@@ -319,7 +319,8 @@ impl Register {
     }
 
     /// The schemas.
-    pub(crate) fn definitions(&self) -> &Definitions {
+    #[doc(hidden)]
+    pub fn definitions(&self) -> &Definitions {
         &self.catalog
     }
 

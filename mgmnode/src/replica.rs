@@ -320,7 +320,13 @@ impl Replica {
                 }
             }
             let (number, must_sync) = (ready.number(), ready.must_sync());
-            let messages = ready.take_persisted_messages();
+            let mut messages = ready.take_persisted_messages();
+            // A response to a heartbeat promises nothing. Behind a large snapshot, it would come too late to keep the leader.
+            if self.waiting.iter().any(|waiting| waiting.ready.is_none()) {
+                let is_heartbeat =
+                    |message: &mut Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+                output.messages.extend(messages.extract_if(.., is_heartbeat));
+            }
             let mut write = self.node.mut_store().update(ready.hs(), &snapshot, ready.entries().clone());
             // A mere advance of the commit index need not be stored: a leader tells it again.
             if must_sync {
@@ -388,4 +394,38 @@ pub fn decode_message(bytes: &[u8]) -> Result<(u64, Message), Malformed> {
     let log = reader.u64()?;
     let message = protobuf::Message::parse_from_bytes(reader.rest());
     Ok((log, message.map_err(|_| Malformed("raft message"))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::Entry;
+
+    use super::*;
+
+    #[test]
+    fn a_follower_answers_heartbeats_while_it_writes_a_snapshot() {
+        let (mut follower, _) = Replica::new(NodeId(2), &[1, 2, 3].map(NodeId), &Stored::default()).unwrap();
+        follower.begin(Standing { voter: true, term: 0, last: Position::default(), log: 1 });
+        let mut message = Message { from: 1, to: 2, term: 1, commit: SNAPSHOT_EVERY, ..Message::default() };
+        message.set_msg_type(MessageType::MsgAppend);
+        for index in 1..=SNAPSHOT_EVERY {
+            message.mut_entries().push(Entry { term: 1, index, ..Entry::default() });
+        }
+        let mut output = Output::default();
+        follower.receive(message.clone());
+        follower.pump(&mut output);
+        follower.persisted(output.writes.last().unwrap().0, &mut output);
+        follower.pump(&mut output);
+
+        let mut output = Output::default();
+        follower.compact(|| vec![1], &mut output);
+        message.set_msg_type(MessageType::MsgHeartbeat);
+        follower.receive(message);
+        follower.pump(&mut output);
+        assert_eq!(output.writes.len(), 1);
+        assert_eq!(
+            Vec::from_iter(output.messages.iter().map(Message::get_msg_type)),
+            [MessageType::MsgHeartbeatResponse]
+        );
+    }
 }

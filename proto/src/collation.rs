@@ -179,6 +179,9 @@ impl Collation {
             Method::Bytes => out.extend_from_slice(text.as_bytes()),
             Method::Primary => put_weights(text, out),
             Method::Table(weights) => weights.put_sort_key(text, out),
+            Method::General if text.is_ascii() => {
+                out.extend(text.trim_end_matches(' ').bytes().map(|byte| byte.to_ascii_uppercase()))
+            }
             Method::General => {
                 for char in text.trim_end_matches(' ').chars() {
                     out.extend_from_slice(general_weight(char).encode_utf8(&mut [0; 4]).as_bytes());

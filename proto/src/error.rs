@@ -167,8 +167,9 @@ codes! {
 
     /// The cluster no longer has the changes that follow a stream position.
     StreamGap = 1026, Permanent, "start again from a new copy, and consider raising change_retention";
-    /// The cluster is a standby.
-    ReadOnly = 1027, Permanent, "write to its source, or run `twofold replication promote`";
+    /// The cluster is a standby, or `read_only` is set.
+    ReadOnly = 1027, Permanent,
+        "on a standby, write to its source or run `twofold replication promote`; otherwise run `twofold config set read_only false`";
     /// The request conflicts with the way in which the cluster is replicated.
     Replication = 1028, Permanent, "see `twofold replication --help`";
 

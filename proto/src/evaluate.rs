@@ -12,8 +12,8 @@ use crate::{
     large::STORED_ROW,
     limits::ROW_BYTES_MAX,
     operation::{
-        Assignment, Assignments, BodyRef, Change, OperationKind, OperationRef, Projection, Refusal,
-        ResultCode, ResultHead, ReturnedRow,
+        Application, Assignment, Assignments, BodyRef, Change, OperationKind, OperationRef, Projection,
+        Refusal, ResultCode, ResultHead, ReturnedRow,
     },
     row::{RowEditor, RowRef, check_row, encode_body_with},
     schema::Schema,
@@ -90,6 +90,36 @@ pub enum Action {
     Delete,
 }
 
+/// Evaluates the SQL expressions that an operation carries, whose encoding this crate does not know.
+#[doc(hidden)]
+pub trait Expressions {
+    /// Whether a condition holds for the row. `None` declines the operation.
+    fn holds(&self, expression: &[u8], row: &RowRef<'_>) -> Option<bool>;
+
+    /// The new value of a column of the row. `None` declines the operation.
+    fn value(&self, expression: &[u8], row: &RowRef<'_>, column: u16) -> Option<ValueRef<'static>>;
+}
+
+/// The column of a [`Condition::Column`] whose value encodes an [expression](Expressions). Requires cluster version 15.
+#[doc(hidden)]
+pub const EXPRESSION_COLUMN: u16 = u16::MAX;
+
+/// The result of an operation whose [`Expressions`] have declined. Its sender then evaluates them itself.
+#[doc(hidden)]
+pub const DECLINED: ResultCode = ResultCode::OutOfRange;
+
+struct NoExpressions;
+
+impl Expressions for NoExpressions {
+    fn holds(&self, _: &[u8], _: &RowRef<'_>) -> Option<bool> {
+        None
+    }
+
+    fn value(&self, _: &[u8], _: &RowRef<'_>, _: u16) -> Option<ValueRef<'static>> {
+        None
+    }
+}
+
 /// Evaluates an operation on the row that has its key, if there is one.
 ///
 /// The new body of a [`Action::Put`] is left in `new_body`. In any case one result ([`ResultHead`] and its rows) is
@@ -98,7 +128,25 @@ pub enum Action {
 ///
 /// # Errors
 /// Why the operation is refused, which `result` says too.
+#[inline]
 pub fn evaluate(
+    schema: &Schema,
+    operation: &OperationRef<'_>,
+    current: Option<&CurrentRow<'_>>,
+    now: ClusterTime,
+    new_body: &mut Vec<u8>,
+    result: &mut Vec<u8>,
+) -> Result<Action, Refusal> {
+    evaluate_with(&NoExpressions, schema, operation, current, now, new_body, result)
+}
+
+/// Like [`evaluate`], for an operation that may carry expressions.
+///
+/// # Errors
+/// As there.
+#[doc(hidden)]
+pub fn evaluate_with(
+    expressions: &dyn Expressions,
     schema: &Schema,
     operation: &OperationRef<'_>,
     current: Option<&CurrentRow<'_>>,
@@ -108,7 +156,7 @@ pub fn evaluate(
 ) -> Result<Action, Refusal> {
     let start = result.len();
     let current = current.filter(|current| current.is_live(now));
-    let evaluated = evaluate_live(schema, operation, current, new_body, result);
+    let evaluated = evaluate_live(expressions, schema, operation, current, new_body, result);
     if let Err(refusal) = evaluated {
         let with_row = [ResultCode::AlreadyExists, ResultCode::ConditionFalse].contains(&refusal.code);
         let body = operation.parse_body().ok().filter(|_| with_row);
@@ -161,6 +209,7 @@ pub fn evaluate_verbatim(
 }
 
 fn evaluate_live(
+    expressions: &dyn Expressions,
     schema: &Schema,
     operation: &OperationRef<'_>,
     current: Option<&CurrentRow<'_>>,
@@ -181,7 +230,7 @@ fn evaluate_live(
         (OperationKind::Insert, Some(_)) => return Err(ResultCode::AlreadyExists.into()),
         _ => {}
     }
-    if !holds(&body.conditions, current)? {
+    if !all_hold(expressions, &body.conditions, current, FILTER_DEPTH_MAX)? {
         return Err(ResultCode::ConditionFalse.into());
     }
     let action = match operation.kind {
@@ -189,7 +238,7 @@ fn evaluate_live(
         OperationKind::Read | OperationKind::LockRange => Action::Nothing,
         OperationKind::Delete => Action::Delete,
         OperationKind::Insert | OperationKind::Update | OperationKind::Write => {
-            let kept = build(schema, operation, &body, current, new_body)?;
+            let kept = build(expressions, schema, operation, &body, current, new_body)?;
             Action::Put { expiry: body.expiry.unwrap_or(kept) }
         }
     };
@@ -224,6 +273,7 @@ fn check_comparable(before: &RowRef<'_>, after: &RowRef<'_>) -> Result<(), Refus
 /// Builds the row that an Insert, Update or Write leaves, and gives the expiry that it has if the operation says
 /// nothing about it. Columns that came after the version that the operation knows are left as they are.
 fn build(
+    expressions: &dyn Expressions,
     schema: &Schema,
     operation: &OperationRef<'_>,
     body: &BodyRef<'_>,
@@ -233,7 +283,7 @@ fn build(
     // An Update has no row; a Write has both and keeps to the assignments where there is a row to change.
     if let Some(current) = current.filter(|_| body.row.is_none() || body.assignments.is_some()) {
         let mut editor = RowEditor::new(&current.row, new_body)?;
-        assign(&mut editor, &current.row, &body.assignments.unwrap_or_default())?;
+        assign(expressions, &mut editor, &current.row, &body.assignments.unwrap_or_default())?;
         check_size(schema, operation, new_body)?;
         return Ok(current.expiry);
     }
@@ -382,12 +432,17 @@ pub fn append_deferred(current: &CurrentRow<'_>, out: &mut Vec<u8>) {
 /// # Errors
 /// If the list is malformed, or compares a column with a value of another type.
 pub fn holds(filter: &Filter<'_>, current: Option<&CurrentRow<'_>>) -> Result<bool, Refusal> {
-    all_hold(filter, current, FILTER_DEPTH_MAX)
+    all_hold(&NoExpressions, filter, current, FILTER_DEPTH_MAX)
 }
 
-fn all_hold(filter: &Filter<'_>, current: Option<&CurrentRow<'_>>, depth: usize) -> Result<bool, Refusal> {
+fn all_hold(
+    expressions: &dyn Expressions,
+    filter: &Filter<'_>,
+    current: Option<&CurrentRow<'_>>,
+    depth: usize,
+) -> Result<bool, Refusal> {
     for condition in filter.conditions() {
-        if !condition_holds(&condition?, current, depth)? {
+        if !condition_holds(expressions, &condition?, current, depth)? {
             return Ok(false);
         }
     }
@@ -395,6 +450,7 @@ fn all_hold(filter: &Filter<'_>, current: Option<&CurrentRow<'_>>, depth: usize)
 }
 
 fn condition_holds(
+    expressions: &dyn Expressions,
     condition: &Condition<'_>,
     current: Option<&CurrentRow<'_>>,
     depth: usize,
@@ -406,6 +462,9 @@ fn condition_holds(
     };
     let deeper = || depth.checked_sub(1).ok_or(Refusal::from(Malformed("conditions: nested too deep")));
     Ok(match condition {
+        Condition::Column { column: EXPRESSION_COLUMN, value: ValueRef::Binary(expression), .. } => {
+            current.and_then(|current| expressions.holds(expression, &current.row)).ok_or(DECLINED)?
+        }
         Condition::Column { column, comparison, value } => {
             let order = match (&get(*column)?, value) {
                 (ValueRef::Text(text), ValueRef::Text(other)) => {
@@ -426,11 +485,11 @@ fn condition_holds(
             current.is_some_and(|current| comparison.holds(compare_versions(current.version, *version)))
         }
         Condition::Token(token) => current.is_some_and(|current| current.version.token() == *token),
-        Condition::All(list) => all_hold(list, current, deeper()?)?,
+        Condition::All(list) => all_hold(expressions, list, current, deeper()?)?,
         Condition::Any(list) => {
             let depth = deeper()?;
             for condition in list.conditions() {
-                if condition_holds(&condition?, current, depth)? {
+                if condition_holds(expressions, &condition?, current, depth)? {
                     return Ok(true);
                 }
             }
@@ -441,15 +500,20 @@ fn condition_holds(
 
 /// Carries the assignments out, one after the other: each sees what those before it did.
 fn assign(
+    expressions: &dyn Expressions,
     editor: &mut RowEditor<'_>,
     old: &RowRef<'_>,
     assignments: &Assignments<'_>,
 ) -> Result<(), Refusal> {
-    for assignment in assignments.with_conditions() {
-        let (Assignment { column, change }, needs_change) = assignment?;
-        if needs_change && old.has_values_of(&editor.row())? {
-            continue;
-        }
+    for assignment in assignments.with_applications() {
+        let (Assignment { column, change }, application) = assignment?;
+        let change = match (application, change) {
+            (Application::IfChanged, _) if old.has_values_of(&editor.row())? => continue,
+            (Application::Computed, Change::Append(ValueRef::Binary(expression))) => {
+                Change::Set(expressions.value(&expression, &editor.row(), column).ok_or(DECLINED)?)
+            }
+            (_, change) => change,
+        };
         let refuse = Refusal::of_column(column);
         if let Change::Set(value) = change {
             editor.set(column, value)?;

@@ -268,6 +268,18 @@ impl fmt::Display for Endpoint {
     }
 }
 
+/// The ID of a SQL connection is that of its API node times this, plus a number that the node counts.
+#[doc(hidden)]
+pub const CONNECTION_IDS_PER_NODE: u32 = 10_000_000;
+
+impl NodeId {
+    /// The API node of a SQL connection.
+    #[doc(hidden)]
+    pub fn of_connection(connection: u32) -> NodeId {
+        NodeId((connection / CONNECTION_IDS_PER_NODE) as u16)
+    }
+}
+
 /// A transaction: the client session that began it (the incarnation of the client's thread) and its number there.
 ///
 /// Also breaks ties of age in wound-wait.

@@ -43,6 +43,8 @@ pub use locking::{CycleOrd, LockOptions, LockWait, ProbeOrd, WhenLocked, YieldOr
 pub use moves::{Awaiting, DataSize, StepOrd, Usage};
 pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use scan::{RangeConf, RangeReq, ScanConf, ScanReq};
+#[doc(hidden)]
+pub use snapshot::Optimistic;
 pub use snapshot::{PinConf, PinReq, Pinned, SealReq, SnapshotReq, changes_program, changes_through};
 pub use stream::{Export, LogPage, LogRead, LoggedCommit, StreamReply, StreamRequest, StreamResult};
 

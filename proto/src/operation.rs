@@ -19,7 +19,8 @@
 //!            128 aggregates (Read, of scans alone): u32 bytes, list (crate::aggregate)
 //! assignment: u8 what, u16 column, value; the value of 5 and 6 is unsigned
 //!            1 set, 2 add, 3 append, 4 prepend, 5 increment decimal text, 6 decrement it,
-//!            7 set if the assignments before it have changed the row (from cluster version 14)
+//!            7 set if the assignments before it have changed the row (from cluster version 14),
+//!            8 set to the result of the expression that the value encodes (from cluster version 15)
 //! ```
 //!
 //! What is executed, and in which order, stands with the code that does it, in the storage crate.
@@ -51,6 +52,7 @@ pub const LARGE_OPERATION_BODY_MAX: usize = LARGE_ROW_BYTES_MAX + ROW_BYTES_MAX;
 const LOCK_MASK: u8 = 3;
 const ALL_COLUMNS: u16 = u16::MAX;
 const SET_IF_CHANGED: u8 = 7;
+const SET_COMPUTED: u8 = 8;
 
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(COLUMNS_MAX < ALL_COLUMNS as usize);
@@ -391,22 +393,36 @@ pub struct Assignment<'a> {
     pub change: Change<'a>,
 }
 
+/// How an [`Assignment`] is applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Application {
+    Always,
+    /// Only if the earlier assignments have changed the row.
+    IfChanged,
+    /// The bytes of its [`Change::Append`] encode an expression, whose result the column takes.
+    Computed,
+}
+
 impl<'a> Assignment<'a> {
-    /// Also returns whether it applies only to a row that has changed.
-    fn parse(reader: &mut Reader<'a>) -> Result<(Assignment<'a>, bool), Malformed> {
+    fn parse(reader: &mut Reader<'a>) -> Result<(Assignment<'a>, Application), Malformed> {
         let what = reader.u8()?;
         let column = reader.u16()?;
         let value = ValueRef::parse(reader)?;
         let change = match (what, value) {
             (1 | SET_IF_CHANGED, value) => Change::Set(value),
             (2, value) => Change::Add(value),
-            (3, value) => Change::Append(value),
+            (3, value) | (SET_COMPUTED, value @ ValueRef::Binary(_)) => Change::Append(value),
             (4, value) => Change::Prepend(value),
             (5, ValueRef::UInt(number)) => Change::Increment(number),
             (6, ValueRef::UInt(number)) => Change::Decrement(number),
             _ => return Err(Malformed("assignment: unknown change")),
         };
-        Ok((Assignment { column, change }, what == SET_IF_CHANGED))
+        let application = match what {
+            SET_IF_CHANGED => Application::IfChanged,
+            SET_COMPUTED => Application::Computed,
+            _ => Application::Always,
+        };
+        Ok((Assignment { column, change }, application))
     }
 
     /// Appends it.
@@ -430,15 +446,16 @@ impl<'a> Assignment<'a> {
 pub struct Assignments<'a>(pub &'a [u8]);
 
 impl<'a> Assignments<'a> {
-    /// The assignments; ends after the first error. One of [`Operation::set_if_changed`] appears as [`Change::Set`].
+    /// The assignments; ends after the first error. One of [`Operation::set_if_changed`] appears as [`Change::Set`], and one
+    /// of [`Operation::set_computed`] as [`Change::Append`], whose result also depends on the row.
     pub fn iter(&self) -> impl Iterator<Item = Result<Assignment<'a>, Malformed>> + use<'a> {
-        self.with_conditions().map(|next| next.map(|(assignment, _)| assignment))
+        self.with_applications().map(|next| next.map(|(assignment, _)| assignment))
     }
 
-    /// Like [`Assignments::iter`], with whether each applies only to a row that has changed.
-    pub(crate) fn with_conditions(
+    /// Like [`Assignments::iter`], with how each is applied.
+    pub(crate) fn with_applications(
         &self,
-    ) -> impl Iterator<Item = Result<(Assignment<'a>, bool), Malformed>> + use<'a> {
+    ) -> impl Iterator<Item = Result<(Assignment<'a>, Application), Malformed>> + use<'a> {
         let mut reader = Reader::new(self.0, "assignment");
         std::iter::from_fn(move || {
             let assignment = if reader.is_empty() { return None } else { Assignment::parse(&mut reader) };
@@ -554,8 +571,18 @@ impl Operation {
     /// Adds an assignment that applies only if the earlier ones have changed the row. Requires cluster version 14.
     #[doc(hidden)]
     pub fn set_if_changed(&mut self, column: u16, value: &ValueRef<'_>) -> &mut Operation {
+        self.add_assignment(SET_IF_CHANGED, column, value)
+    }
+
+    /// Adds an assignment of an [encoded expression](crate::evaluate::Expressions). Requires cluster version 15.
+    #[doc(hidden)]
+    pub fn set_computed(&mut self, column: u16, expression: &[u8]) -> &mut Operation {
+        self.add_assignment(SET_COMPUTED, column, &expression.into())
+    }
+
+    fn add_assignment(&mut self, what: u8, column: u16, value: &ValueRef<'_>) -> &mut Operation {
         let out = self.assignments.get_or_insert_default();
-        out.put_u8(SET_IF_CHANGED);
+        out.put_u8(what);
         out.put_u16(column);
         value.encode(out);
         self

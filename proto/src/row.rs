@@ -139,6 +139,12 @@ impl<'a> RowRef<'a> {
         })
     }
 
+    /// Whether it has the same values in the columns of an index as another version of the row. This costs less than their entries.
+    #[doc(hidden)]
+    pub fn has_entry_of(&self, other: &RowRef<'_>, columns: &[u16]) -> bool {
+        columns.iter().all(|column| self.has_value_of(other, *column) == Ok(true))
+    }
+
     /// Like [`RowRef::get`]. A reference is refused as [`ResultCode::RowTooBig`], which tells the client to fetch the value.
     ///
     /// # Errors

@@ -843,6 +843,7 @@ pub struct Schema {
     /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
     owns_parts: bool,
     is_closed: bool,
+    is_frozen: bool,
     has_normal_json: bool,
     role: Role,
     row_bytes_max: usize,
@@ -894,6 +895,7 @@ impl Schema {
             parts,
             owns_parts,
             is_closed: false,
+            is_frozen: false,
             has_normal_json: false,
             role: Role::Ordinary,
             row_bytes_max,
@@ -988,6 +990,27 @@ impl Schema {
     #[inline]
     pub fn role(&self) -> Role {
         self.role
+    }
+
+    pub(crate) fn with_frozen(self, is_frozen: bool) -> Schema {
+        self.changed(|schema| schema.is_frozen = is_frozen)
+    }
+
+    /// Whether the setting `read_only` covers the table. An active-active table keeps its role even then.
+    #[doc(hidden)]
+    pub fn is_frozen(&self) -> bool {
+        self.is_frozen
+    }
+
+    /// The error for a write that is not verbatim, if the table refuses those. `name` is the table's name for the client.
+    #[doc(hidden)]
+    pub fn refusal_to_write(&self, name: &dyn std::fmt::Display) -> Option<crate::error::Error> {
+        let what = || format!("table `{name}`");
+        match self.role {
+            _ if self.is_frozen => Some(crate::sql_profile::refused_as_read_only(&what())),
+            Role::ReadOnly => Some(crate::replication::read_only(&what())),
+            Role::Ordinary | Role::Active { .. } => None,
+        }
     }
 
     /// Whether the table refuses locks and writes.

@@ -1,10 +1,11 @@
-//! The cluster setting `sql_profile`.
+//! The cluster settings `sql_profile` and `read_only`.
 //!
-//! The catalog holds the setting, because only the catalog and the membership view survive the loss of the metadata store.
+//! The catalog holds them, because only the catalog and the membership view survive the loss of the metadata store.
 //! As with the key for transaction tokens, the values are the column defaults of an empty, hidden table.
 
 use crate::{
-    catalog::Definitions,
+    catalog::{Definitions, Purpose, TableDef},
+    error::{Error, ErrorCode},
     ids::TableId,
     message::Catalog,
     schema::{Column, ColumnType, Table},
@@ -57,12 +58,28 @@ pub struct SqlSettings {
     pub has_repeatable_read: bool,
     /// Whether `lock_wait_timeout_ms` is given, in a file or online.
     pub has_lock_wait_timeout: bool,
+    /// `read_only`, which applies to all protocols. Requires cluster version 15.
+    pub is_read_only: bool,
+}
+
+/// The error for changing `what` while `read_only` is set.
+#[doc(hidden)]
+pub fn refused_as_read_only(what: &str) -> Error {
+    Error::new(ErrorCode::ReadOnly, format!("cannot change {what}: the cluster setting read_only is on"))
 }
 
 impl Definitions {
     /// The settings that it holds.
     pub fn sql_settings(&self) -> SqlSettings {
         self.table(SQL_SETTINGS_TABLE).map(|table| SqlSettings::in_table(table)).unwrap_or_default()
+    }
+
+    /// Whether `read_only` is set and covers this table. Temporary tables, the cluster's own records and Redis subscriptions
+    /// and scripts are exempt.
+    pub fn is_frozen(&self, table: &TableDef) -> bool {
+        let is_exempt = matches!(table.attributes.purpose, Purpose::ClusterLocal | Purpose::Hidden { .. })
+            || ["redis.internal", "redis.internal_pages"].contains(&&*table.name);
+        self.sql_settings().is_read_only && !is_exempt
     }
 }
 
@@ -92,6 +109,7 @@ impl SqlSettings {
             is_explicit: flag("is_explicit"),
             has_repeatable_read: flag("has_repeatable_read"),
             has_lock_wait_timeout: flag("has_lock_wait_timeout"),
+            is_read_only: flag("is_read_only"),
         }
     }
 
@@ -104,13 +122,14 @@ impl SqlSettings {
             return;
         }
         let flag = |name, value| Column::new(name, ColumnType::Bool).with_default(Value::Bool(value));
-        let columns = vec![
+        let mut columns = vec![
             Column::new("id", ColumnType::U8),
             flag("is_innodb", self.profile == SqlProfile::Innodb),
             flag("is_explicit", self.is_explicit),
             flag("has_repeatable_read", self.has_repeatable_read),
             flag("has_lock_wait_timeout", self.has_lock_wait_timeout),
         ];
+        columns.extend(self.is_read_only.then(|| flag("is_read_only", true)));
         let id = TableId(catalog.next_table);
         catalog.tables.push(Table { id, ..Table::new(SQL_SETTINGS_TABLE, columns, vec![0]) });
         catalog.next_table += 1;

@@ -175,6 +175,9 @@ pub fn entry_changes(
     let (mut old, mut new) = (Vec::new(), Vec::new());
     for index in &schema.indexes {
         let Some(table) = index.entries.filter(|_| index.state != IndexState::Announced) else { continue };
+        if before.zip(after).is_some_and(|(before, after)| before.has_entry_of(after, &index.columns)) {
+            continue;
+        }
         let key = |row: Option<&RowRef<'_>>, key: &mut Vec<u8>| -> Result<bool, Refusal> {
             key.clear();
             let Some(row) = row else { return Ok(false) };

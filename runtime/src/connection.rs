@@ -117,6 +117,10 @@ impl Connection {
     ) -> io::Result<Connection> {
         let socket = Socket::new(arrival.socket)?;
         let signal = Arc::new(Signal { token, listed: AtomicBool::new(false), ready });
+        let waker = Waker::from(signal.clone());
+        if let Some(session) = &arrival.session {
+            session.watch.wake_on_revocation(&waker);
+        }
         // Whatever arrived before now is found by the first turn.
         signal.list();
         Ok(Connection {
@@ -124,7 +128,7 @@ impl Connection {
             peer,
             socket,
             session: arrival.session,
-            waker: Waker::from(signal.clone()),
+            waker,
             signal,
             partial: Vec::new(),
             preamble,

@@ -168,11 +168,13 @@ impl Credentials {
         Ok(())
     }
 
-    /// Reports whether peers are authenticated, and when the certificate in use expires.
+    /// Reports whether peers are authenticated, when the certificate in use expires, and whether it is revoked.
     pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
         let help = "1 if other nodes and native clients need a certificate or the cluster secret";
         tell(Figure::gauge("auth", "required", help, (!self.are_optional()).into()));
-        self.identity.iter().filter_map(|identity| identity.expiry_figure()).for_each(tell);
+        if let Some(identity) = &self.identity {
+            identity.expiry_figure().into_iter().chain(identity.revocation_figure()).for_each(tell);
+        }
     }
 
     /// What browsers find at this address.

@@ -22,6 +22,7 @@ use tokio::{
 use crate::{
     audit::Peer,
     listener::Others,
+    revocation::Watch,
     tls::{Credentials, Stream},
 };
 
@@ -130,12 +131,16 @@ pub async fn serve<F>(
                     Client::New(stream, credentials) => credentials.accept(stream, HTTP).await?,
                     Client::Known(stream) => stream,
                 };
-                let peer = Peer::of(&stream);
-                serve_client(stream, move |mut request| {
+                let (peer, watch) = (Peer::of(&stream), Watch::new(&stream));
+                let requests = serve_client(stream, move |mut request| {
                     request.extensions_mut().insert(peer.clone());
                     answer(request)
-                })
-                .await
+                });
+                tokio::select! {
+                    biased;
+                    error = watch.revoked() => Err(error),
+                    served = requests => served,
+                }
             };
             if let Ok(Err(error)) = time::timeout(CLIENT_TIME_MAX, served).await {
                 tracing::debug!("HTTP: {error}");

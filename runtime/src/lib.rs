@@ -34,6 +34,8 @@ mod queue;
 pub mod recorder;
 mod relay;
 pub mod resolver;
+#[doc(hidden)]
+pub mod revocation;
 pub mod scrape;
 mod secret;
 pub mod signals;

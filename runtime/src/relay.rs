@@ -20,7 +20,9 @@ use twofold_proto::{
 use crate::{
     dial::{CONNECT_TIMEOUT, Directory},
     handshake::{Failure, HANDSHAKE_TIMEOUT, prepare, say_hello},
-    resolver, tcp,
+    resolver,
+    revocation::Watch,
+    tcp,
     tls::{LINKS, Stream, host, said},
 };
 
@@ -135,9 +137,11 @@ impl Relay {
             Err(reason) => return reply(&mut caller, &HelloReply::Refused { temporary: true, reason }).await,
         };
         reply(&mut caller, &HelloReply::Accepted { incarnation: Incarnation(0), received: 0 }).await?;
-        copy_bidirectional_with_sizes(&mut caller.into_socket(), &mut target, BUFFER_BYTES, BUFFER_BYTES)
-            .await?;
-        Ok(())
+        let (watch, mut caller) = (Watch::new(&caller), caller.into_socket());
+        tokio::select! {
+            error = watch.revoked() => Err(error),
+            copied = copy_bidirectional_with_sizes(&mut caller, &mut target, BUFFER_BYTES, BUFFER_BYTES) => copied.map(drop),
+        }
     }
 
     /// Whether a caller without credentials is served. A firewall may let it reach only one kind of node, and a relay must not widen that.

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use ring::hmac;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
@@ -18,6 +19,7 @@ use crate::{http::HTTP, resolver, tcp, tls::Credentials};
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Far more than any node has to say.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const SIGNATURE: &str = "twofold-signature";
 
 /// An answer of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,7 +58,7 @@ pub struct Figure<'a> {
 /// # Errors
 /// If it does not answer, or not as our nodes do.
 pub async fn read(address: &Address, credentials: &Credentials) -> io::Result<Answer> {
-    parse(&request(address, credentials, "/metrics", PATIENCE).await?)
+    parse(&request(address, credentials, "GET /metrics HTTP/1.1\r\n", PATIENCE).await?)
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the response contains no metrics"))
 }
 
@@ -70,7 +72,41 @@ pub async fn get(
     path: &str,
     patience: Duration,
 ) -> io::Result<String> {
-    let response = request(address, credentials, path, patience).await?;
+    body(&request(address, credentials, &format!("GET {path} HTTP/1.1\r\n"), patience).await?, path)
+}
+
+/// Like [`get`], for a POST without a body that only a member of the cluster may send. `key` is the token key from the catalog.
+#[doc(hidden)]
+pub async fn post_signed(
+    address: &Address,
+    credentials: &Credentials,
+    key: &[u8],
+    target: &str,
+    patience: Duration,
+) -> io::Result<String> {
+    let head =
+        format!("POST {target} HTTP/1.1\r\n{SIGNATURE}: {}\r\nContent-Length: 0\r\n", signature(key, target));
+    body(&request(address, credentials, &head, patience).await?, target.split('?').next().unwrap_or(target))
+}
+
+/// Whether [`post_signed`] has sent a request with this key.
+#[doc(hidden)]
+pub fn is_signed<T>(request: &hyper::Request<T>, key: &[u8]) -> bool {
+    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+    // Comparing their MACs keeps the time from revealing how much of a guess was right.
+    let mac = hmac::Key::new(hmac::HMAC_SHA256, key);
+    let expected = hmac::sign(&mac, signature(key, target).as_bytes());
+    let given = request.headers().get(SIGNATURE);
+    given.is_some_and(|given| hmac::verify(&mac, given.as_bytes(), expected.as_ref()).is_ok())
+}
+
+fn signature(key: &[u8], target: &str) -> String {
+    let tag =
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), format!("node request {target}").as_bytes());
+    tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn body(response: &str, path: &str) -> io::Result<String> {
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     let reason = match head.strip_prefix("HTTP/").and_then(|head| head.split(' ').nth(1)) {
         Some("200") => return Ok(body.into()),
@@ -81,11 +117,11 @@ pub async fn get(
     Err(io::Error::other(reason))
 }
 
-/// The whole response, with its headers.
+/// The whole response, with its headers. `head` is the request line and any headers of its own.
 async fn request(
     address: &Address,
     credentials: &Credentials,
-    path: &str,
+    head: &str,
     patience: Duration,
 ) -> io::Result<String> {
     let target = address.to_string();
@@ -94,7 +130,7 @@ async fn request(
     let asked = async {
         let stream = tcp::connect(&target, patience).await?;
         let mut stream = credentials.connect(stream, &address.host, HTTP).await?;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        let request = format!("{head}Host: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
         stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
@@ -248,6 +284,16 @@ mod tests {
         for strange in ["", "yesterday", "Sun, 06 Nev 1994 08:49:37 GMT", "Sun, 99 Nov 1994 08:49:37 GMT"] {
             assert_eq!(time(strange), None, "{strange}");
         }
+    }
+
+    #[test]
+    fn a_signature_holds_for_one_target_and_key() {
+        let signed = signature(b"key", "/kill?connection=1");
+        let request = |target| hyper::Request::post(target).header(SIGNATURE, &signed).body(()).unwrap();
+        assert!(is_signed(&request("/kill?connection=1"), b"key"));
+        assert!(!is_signed(&request("/kill?connection=2"), b"key"));
+        assert!(!is_signed(&request("/kill?connection=1"), b"other"));
+        assert!(!is_signed(&hyper::Request::post("/kill?connection=1").body(()).unwrap(), b"key"));
     }
 
     #[tokio::test]

@@ -35,7 +35,10 @@ use twofold_proto::figure::Figure;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 pub use crate::credentials::Credentials;
-use crate::socket::Socket;
+use crate::{
+    revocation::{self, Chain, Recording, Watch},
+    socket::Socket,
+};
 
 /// The authority's certificate, in a directory of credentials.
 pub const AUTHORITY: &str = "ca.pem";
@@ -61,16 +64,17 @@ const SESSION_BYTES: usize = 256 << 10;
 pub(crate) struct Identity {
     pub dir: PathBuf,
     files: Files,
-    configs: RwLock<Configs>,
+    configs: RwLock<Arc<Configs>>,
 }
 
-#[derive(Clone)]
 struct Configs {
     client: Arc<ClientConfig>,
     /// None of who has no certificate.
     server: Option<Arc<ServerConfig>>,
     /// See [`expiry`].
     expiry: Option<u64>,
+    own: Chain,
+    revocations: Vec<CertificateRevocationListDer<'static>>,
 }
 
 /// Reads the certificates of a file in PEM format.
@@ -178,6 +182,7 @@ fn configure_client(authority: &Path) -> Result<ConfigBuilder<ClientConfig, Want
 
 fn configure(dir: &Path) -> Result<Configs, String> {
     let (authority, certificate, key) = (dir.join(AUTHORITY), dir.join(CERTIFICATE), dir.join(KEY));
+    let revocations = read_revocations(&authority)?;
     let client = configure_client(&authority)?;
     let (chain, key) = (read_certificates(&certificate)?, read_key(&key)?);
     let wrong = |error: &dyn fmt::Display| format!("{}: {error}", dir.display());
@@ -185,29 +190,40 @@ fn configure(dir: &Path) -> Result<Configs, String> {
     let server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| wrong(&error))?
-        .with_client_cert_verifier(verifier.map_err(|error| wrong(&error))?)
+        .with_client_cert_verifier(Arc::new(Recording(verifier.map_err(|error| wrong(&error))?)))
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(|error| wrong(&error))?;
-    let expiry = expiry(&chain);
+    let (expiry, own) = (expiry(&chain), Chain::new(&chain));
     let client = client.with_client_auth_cert(chain, key).map_err(|error| wrong(&error))?;
-    Ok(Configs { client: Arc::new(client), server: Some(Arc::new(server)), expiry })
+    Ok(Configs { client: Arc::new(client), server: Some(Arc::new(server)), expiry, own, revocations })
 }
 
 impl Identity {
     pub fn load(dir: &Path) -> Result<Identity, String> {
         let files = Files::new([AUTHORITY, CERTIFICATE, KEY, REVOKED].map(|name| dir.join(name)));
-        Ok(Identity { dir: dir.into(), files, configs: RwLock::new(configure(dir)?) })
+        let configs = configure(dir)?;
+        revocation::enforce(dir, &configs.revocations);
+        Ok(Identity { dir: dir.into(), files, configs: RwLock::new(Arc::new(configs)) })
     }
 
     /// That of a client without a certificate, which only verifies servers.
     pub fn load_authority(dir: &Path) -> Result<Identity, String> {
         let client = Arc::new(configure_client(&dir.join(AUTHORITY))?.with_no_client_auth());
-        let configs = RwLock::new(Configs { client, server: None, expiry: None });
+        let configs = RwLock::new(Arc::new(Configs {
+            client,
+            server: None,
+            expiry: None,
+            own: Chain::default(),
+            revocations: Vec::new(),
+        }));
         Ok(Identity { dir: dir.into(), files: Files::new([dir.join(AUTHORITY)]), configs })
     }
 
     pub fn reload(&self) -> Result<(), String> {
-        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = configure(&self.dir)?;
+        let configs = Arc::new(configure(&self.dir)?);
+        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = configs.clone();
+        // Only now, so that the links that it closes reconnect with the new certificate.
+        revocation::enforce(&self.dir, &configs.revocations);
         Ok(())
     }
 
@@ -215,12 +231,20 @@ impl Identity {
         self.files.follow(|| self.reload()).await;
     }
 
-    fn configs(&self) -> Configs {
+    fn configs(&self) -> Arc<Configs> {
         self.configs.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn expiry_figure(&self) -> Option<Figure> {
         Some(expiry_figure(&self.dir.join(CERTIFICATE), self.configs().expiry?))
+    }
+
+    /// A metric that exists while the process's own certificate is revoked.
+    pub fn revocation_figure(&self) -> Option<Figure> {
+        let help = "1 if the certificate in use has been revoked";
+        let label = Some(("path", self.dir.join(CERTIFICATE).display().to_string().into()));
+        let figure = Figure { label, ..Figure::gauge("certificate", "revoked", help, 1) };
+        self.configs().own.is_revoked().then_some(figure)
     }
 
     pub async fn connect(&self, stream: TcpStream, host: &str, protocol: &[u8]) -> io::Result<Stream> {
@@ -240,8 +264,11 @@ impl Identity {
     }
 
     pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> io::Result<Stream> {
-        let server =
-            self.configs().server.ok_or_else(|| io::Error::other("no server certificate is configured"))?;
+        let server = self
+            .configs()
+            .server
+            .clone()
+            .ok_or_else(|| io::Error::other("no server certificate is configured"))?;
         accept(stream, &server, &[LINKS, protocol]).await
     }
 }
@@ -329,6 +356,7 @@ pub fn said(error: &io::Error) -> String {
         return error.to_string();
     };
     let renew = "`twofold certs init` renews certificates";
+    let replace = "`twofold certs init` or `twofold certs add` issues a replacement";
     match tls {
         rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
@@ -336,10 +364,10 @@ pub fn said(error: &io::Error) -> String {
             format!("the peer's certificate has expired; {renew}")
         }
         rustls::Error::InvalidCertificate(CertificateError::Revoked) => {
-            "the peer's certificate has been revoked".into()
+            format!("the peer's certificate has been revoked; {replace}")
         }
         rustls::Error::AlertReceived(AlertDescription::CertificateRevoked) => {
-            "the peer rejected our certificate, which has been revoked".into()
+            format!("the peer rejected our certificate, which has been revoked; {replace}")
         }
         // The second where authorities have the same name.
         rustls::Error::InvalidCertificate(
@@ -386,16 +414,18 @@ impl Stream {
 
     /// Whether the other end has shown a certificate.
     pub fn is_certified(&self) -> bool {
-        matches!(self, Stream::Tls(stream) if stream.get_ref().1.peer_certificates().is_some())
+        self.peer_certificates().is_some()
+    }
+
+    pub(crate) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
+        let Stream::Tls(stream) = self else { return None };
+        stream.get_ref().1.peer_certificates()
     }
 
     /// The common name in the other end's certificate.
     #[doc(hidden)]
     pub fn peer_name(&self) -> Option<String> {
-        let Stream::Tls(stream) = self else { return None };
-        let (_, certificate) =
-            X509Certificate::from_der(stream.get_ref().1.peer_certificates()?.first()?).ok()?;
-        Some(certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
+        revocation::common_name(self.peer_certificates()?.first()?)
     }
 
     /// Whether the other end has said that it speaks links.
@@ -416,6 +446,7 @@ impl Stream {
 
     /// Its parts, for a driver.
     pub(crate) fn into_arrival(self) -> io::Result<Arrival> {
+        let watch = Watch::new(&self);
         let (stream, mut tls) = match self {
             Stream::Plain(stream) => return Ok(Arrival { socket: stream.into_std()?.into(), session: None }),
             Stream::Tls(stream) => match *stream {
@@ -431,7 +462,7 @@ impl Stream {
         };
         tls.set_buffer_limit(Some(SESSION_BYTES));
         let arrived = vec![0; SESSION_BYTES].into();
-        let session = Box::new(Session { tls, arrived, taken: 0, end: 0, may_have_more: true });
+        let session = Box::new(Session { tls, watch, arrived, taken: 0, end: 0, may_have_more: true });
         Ok(Arrival { socket: stream.into_std()?.into(), session: Some(session) })
     }
 }
@@ -496,6 +527,8 @@ impl<T: Read + Write> Duplex for T {}
 #[derive(Debug)]
 pub(crate) struct Session {
     tls: rustls::Connection,
+    /// Once it has fired, reads and writes fail.
+    pub watch: Watch,
     /// What was read of the socket; TLS has not been given the part from `taken` to `end`.
     arrived: Box<[u8]>,
     taken: usize,
@@ -507,6 +540,7 @@ pub(crate) struct Session {
 impl Session {
     /// Reads all that there is and the pieces have room for; an error where there is nothing.
     pub fn read(&mut self, socket: &Socket, pieces: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+        self.watch.check()?;
         let mut total = 0;
         self.may_have_more = true;
         for piece in pieces {
@@ -557,6 +591,7 @@ impl Session {
 
     /// Takes as much as it has room for, and writes what the socket takes.
     pub fn write(&mut self, socket: &Socket, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.watch.check()?;
         let taken = self.tls.writer().write_vectored(pieces)?;
         self.flush(socket)?;
         Ok(taken)

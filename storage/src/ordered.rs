@@ -12,14 +12,17 @@
 use std::{cell::Cell, cmp::Ordering, collections::BTreeMap, ops::Bound, sync::Arc};
 
 use twofold_proto::{
-    ids::{IndexId, PartitionId, TableId},
+    ids::{Epoch, IndexId, PartitionId, TableId},
     index::{EntryRange, encode_entry},
     message::IndexReport,
     row::RowRef,
     schema::{Index, IndexState, Schema},
 };
 
-use crate::arena::{Arena, NewRow, RowId, StoredRow};
+use crate::{
+    arena::{Arena, NewRow, RowId, StoredRow},
+    versions::AsOf,
+};
 
 mod reader;
 mod separator;
@@ -84,6 +87,17 @@ impl Keys {
         self.encode(row.schema_version(), row.key(), row.indexed(&mut Vec::new()).body(), out);
     }
 
+    /// Whether a write leaves the indexed values of a row as they are.
+    fn are_kept(&self, old: StoredRow<'_>, new: &NewRow<'_>) -> bool {
+        if self.index.columns.is_empty() {
+            return true;
+        }
+        let mut skeleton = Vec::new();
+        let old = RowRef::new(&self.schema, old.schema_version(), new.key, old.indexed(&mut skeleton).body());
+        let new = RowRef::new(&self.schema, new.schema_version, new.key, new.body);
+        old.is_ok_and(|old| new.is_ok_and(|new| old.has_entry_of(&new, &self.index.columns)))
+    }
+
     fn compare(&self, entry: &Entry, key: &[u8], arena: &Arena, scratch: &mut Vec<u8>) -> Ordering {
         entry.prefix.cmp(&prefix(key)).then_with(|| {
             let row = arena.row(entry.row);
@@ -119,12 +133,21 @@ impl Keys {
     }
 }
 
+#[derive(Debug, Default)]
+struct Leaf {
+    entries: Vec<Entry>,
+    /// No later commit has removed an entry between its bounds. Splits and joins pass this on.
+    removal: Epoch,
+}
+
 /// An ordered index of a table in one worker.
 #[derive(Debug)]
 pub(crate) struct OrderedIndex {
     keys: Keys,
     /// By lower bound: a leaf's keys are not less than it, and less than the next one's. The first one's is empty.
-    leaves: BTreeMap<Separator, Vec<Entry>>,
+    leaves: BTreeMap<Separator, Leaf>,
+    /// The [`Leaf::removal`] of its last leaf, when that was freed.
+    emptied: Epoch,
     /// How the arena has it.
     bytes: usize,
     /// Rows that were looked at by it.
@@ -149,6 +172,7 @@ impl OrderedIndex {
         OrderedIndex {
             keys: Keys { schema: schema.clone(), index: index.clone() },
             leaves: BTreeMap::new(),
+            emptied: Epoch(0),
             bytes: 0,
             reads: Cell::default(),
             building: building.then_some((PartitionId(0), 0)),
@@ -192,10 +216,10 @@ impl OrderedIndex {
     /// Enters a row, or enters it anew in the place of the one with this key.
     fn put(&mut self, key: &[u8], row: RowId, partition: PartitionId, arena: &mut Arena) {
         if self.leaves.is_empty() {
-            self.leaves.insert(Separator::default(), Vec::new());
+            self.leaves.insert(Separator::default(), Leaf::default());
             self.account(0, LEAF_OVERHEAD, arena);
         }
-        let (bound, leaf) = leaf_of(&mut self.leaves, key);
+        let (bound, Leaf { entries: leaf, removal }) = leaf_of(&mut self.leaves, key);
         let at = match self.keys.search(leaf, key, arena) {
             Ok(at) => return leaf[at] = Entry { row, ..leaf[at] },
             Err(at) => at,
@@ -217,19 +241,21 @@ impl OrderedIndex {
             let common = below.iter().zip(&above).take_while(|(a, b)| a == b).count();
             let bound = Separator::new(&above[..=common]);
             given += Self::count(&bound, &upper);
+            let upper = Leaf { entries: upper, removal: *removal };
             self.leaves.insert(bound, upper);
         }
         self.account(taken, given, arena);
     }
 
-    /// Takes a key out. Returns whether it was there.
-    fn remove(&mut self, key: &[u8], arena: &mut Arena) -> bool {
+    /// Takes a key out for a commit of this epoch. Returns whether it was there.
+    fn remove(&mut self, key: &[u8], epoch: Epoch, arena: &mut Arena) -> bool {
         if self.leaves.is_empty() {
             return false;
         }
-        let (bound, leaf) = leaf_of(&mut self.leaves, key);
+        let (bound, Leaf { entries: leaf, removal }) = leaf_of(&mut self.leaves, key);
         let Ok(at) = self.keys.search(leaf, key, arena) else { return false };
         leaf.remove(at);
+        *removal = epoch.max(*removal);
         if leaf.len() < LEAF_MIN {
             let bound = bound.clone();
             self.join(bound, arena);
@@ -244,8 +270,8 @@ impl OrderedIndex {
 
     /// A leaf has few entries: joins it with the one before or behind it, where they fit in one.
     fn join(&mut self, bound: Separator, arena: &mut Arena) {
-        let length = |leaf: &Vec<Entry>| leaf.len();
-        let own = self.leaves[&bound].len();
+        let length = |leaf: &Leaf| leaf.entries.len();
+        let own = length(&self.leaves[&bound]);
         let behind = (Bound::Excluded(&bound), Bound::Unbounded);
         let before = self.leaves.range(..&bound).next_back().map(|(key, leaf)| (key, length(leaf)));
         let behind = self.leaves.range(behind).next().map(|(key, leaf)| (key, length(leaf)));
@@ -256,14 +282,16 @@ impl OrderedIndex {
                 (bound, right)
             }
             (None, None) if own == 0 => {
+                self.emptied = self.emptied.max(self.leaves[&bound].removal);
                 self.leaves.clear();
                 let taken = self.bytes;
                 return self.account(taken, 0, arena);
             }
             _ => return,
         };
-        let upper = self.leaves.remove(&right).expect("just found");
-        let lower = self.leaves.get_mut(&left).expect("just found");
+        let Leaf { entries: upper, removal: upper_removal } = self.leaves.remove(&right).expect("just found");
+        let Leaf { entries: lower, removal } = self.leaves.get_mut(&left).expect("just found");
+        *removal = upper_removal.max(*removal);
         let taken = Self::count(&left, lower) + Self::count(&right, &upper);
         lower.reserve_exact(upper.len());
         lower.extend_from_slice(&upper);
@@ -275,8 +303,10 @@ impl OrderedIndex {
     pub fn entries<'a>(
         &'a self,
         range: &'a EntryRange,
+        as_of: AsOf<'a>,
         arena: &'a Arena,
     ) -> impl DoubleEndedIterator<Item = &'a Entry> {
+        as_of.pass_removal(self.emptied);
         let from = &range.from[..];
         let to = range.to.as_deref();
         let end = to.map(Separator::new);
@@ -286,7 +316,8 @@ impl OrderedIndex {
         let leaves = first.map(|first| self.leaves.range((Bound::Included(first), end)));
         let last = leaves.clone().and_then(|mut leaves| leaves.next_back()).map(|(bound, _)| bound);
         let place = |leaf: &[Entry], key: &[u8]| self.keys.search(leaf, key, arena).unwrap_or_else(|at| at);
-        leaves.into_iter().flatten().flat_map(move |(bound, leaf)| {
+        leaves.into_iter().flatten().flat_map(move |(bound, Leaf { entries: leaf, removal })| {
+            as_of.pass_removal(*removal);
             let start = if Some(bound) == first { place(leaf, from) } else { 0 };
             let stop = to.filter(|_| Some(bound) == last).map_or(leaf.len(), |to| place(leaf, to));
             leaf[start..stop].iter()
@@ -298,7 +329,7 @@ impl OrderedIndex {
         let mut previous: Option<Vec<u8>> = None;
         let mut bounds = self.leaves.keys().skip(1);
         let mut bytes = 0;
-        for (bound, leaf) in &self.leaves {
+        for (bound, Leaf { entries: leaf, .. }) in &self.leaves {
             let next = bounds.next();
             bytes += Self::count(bound, leaf);
             assert!(previous.is_some() || bound.len() == 0, "the first leaf begins with {bound:?}");
@@ -320,10 +351,7 @@ impl OrderedIndex {
     }
 }
 
-fn leaf_of<'l>(
-    leaves: &'l mut BTreeMap<Separator, Vec<Entry>>,
-    key: &[u8],
-) -> (&'l Separator, &'l mut Vec<Entry>) {
+fn leaf_of<'l>(leaves: &'l mut BTreeMap<Separator, Leaf>, key: &[u8]) -> (&'l Separator, &'l mut Leaf) {
     leaves.range_mut(..=Separator::new(key)).next_back().expect("the first leaf's bound is less than any key")
 }
 
@@ -332,6 +360,8 @@ fn leaf_of<'l>(
 struct Change {
     old: Vec<u8>,
     new: Vec<u8>,
+    /// Whether the indexed values stay the same. Neither entry is then made.
+    is_kept: bool,
 }
 
 /// All ordered indexes of a worker.
@@ -389,7 +419,7 @@ impl Indexes {
         let mut left = leaves;
         while let Some(index) = self.doomed.last_mut() {
             while let Some((bound, leaf)) = if left > 0 { index.leaves.pop_last() } else { None } {
-                index.account(OrderedIndex::count(&bound, &leaf), 0, arena);
+                index.account(OrderedIndex::count(&bound, &leaf.entries), 0, arena);
                 left -= 1;
             }
             if left == 0 {
@@ -458,15 +488,26 @@ impl Indexes {
         before.min().unwrap_or(u64::MAX)
     }
 
-    /// A row is about to change: takes the entries out that it does not keep. [`Indexes::enter`] follows if there is a new one.
+    /// A row is about to change in this epoch: takes the entries out that it does not keep. [`Indexes::enter`] follows if there is a new one.
     #[inline]
-    pub fn leave(&mut self, table: TableId, old: Option<RowId>, new: Option<&NewRow<'_>>, arena: &mut Arena) {
+    pub fn leave(
+        &mut self,
+        table: TableId,
+        old: Option<RowId>,
+        new: Option<&NewRow<'_>>,
+        epoch: Epoch,
+        arena: &mut Arena,
+    ) {
         if self.tables.is_empty() {
             return;
         }
         let Some(indexes) = self.tables.get_mut(&table) else { return };
         self.changes.resize_with(indexes.len(), Change::default);
         for (index, change) in indexes.iter_mut().zip(&mut self.changes) {
+            change.is_kept = old.zip(new).is_some_and(|(old, new)| index.keys.are_kept(arena.row(old), new));
+            if change.is_kept {
+                continue;
+            }
             change.old.clear();
             change.new.clear();
             if let Some(new) = new {
@@ -480,7 +521,7 @@ impl Indexes {
             }
             index.keys.encode_stored(&arena.row(old), &mut change.old);
             if new.is_none() || change.old != change.new {
-                let was_there = index.remove(&change.old, arena) || index.building.is_some();
+                let was_there = index.remove(&change.old, epoch, arena) || index.building.is_some();
                 assert!(was_there, "index {} lacks {:?}", index.keys.index.name, change.old);
             }
         }
@@ -500,8 +541,11 @@ impl Indexes {
             return;
         }
         for (index, change) in self.tables.get_mut(&table).into_iter().flatten().zip(&self.changes) {
-            if old != Some(row) || change.old != change.new {
-                index.put(&change.new, row, partition, arena);
+            match (change.is_kept, old == Some(row)) {
+                (true, true) => {}
+                (true, false) => index.enter(row, partition, arena),
+                (false, true) if change.old == change.new => {}
+                (false, _) => index.put(&change.new, row, partition, arena),
             }
         }
     }
@@ -517,8 +561,10 @@ impl Indexes {
             for index in indexes {
                 index.check(arena);
                 let all = EntryRange::default();
-                let mut entries: Vec<(PartitionId, RowId)> =
-                    index.entries(&all, arena).map(|entry| (entry.partition, entry.row)).collect();
+                let mut entries: Vec<(PartitionId, RowId)> = index
+                    .entries(&all, AsOf::LATEST, arena)
+                    .map(|entry| (entry.partition, entry.row))
+                    .collect();
                 entries.sort_unstable();
                 let name = &index.keys.index.name;
                 assert!(

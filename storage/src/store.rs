@@ -20,7 +20,7 @@ use crate::{
     fragment::{Fragment, Group},
     lock::LockKey,
     ordered::{BuildProgress, Indexes},
-    versions::Versions,
+    versions::{AsOf, Versions, Watch},
 };
 
 mod changes;
@@ -56,11 +56,8 @@ pub struct Store {
     /// Of dropped tables and partitions: freed bit by bit, so that nobody waits for it.
     doomed: Vec<Fragment>,
     doomed_rows: u64,
-    /// See [`Store::latest_deletion`].
-    deletions: Box<[Epoch; DELETION_BUCKETS]>,
+    watch: Watch,
 }
-
-const DELETION_BUCKETS: usize = 2048;
 
 /// The fragments of a partition. The first is in place: one step less from pointer to pointer, and one cache line.
 #[derive(Debug, Default)]
@@ -263,7 +260,7 @@ impl Store {
             expiring: 0,
             doomed: Vec::new(),
             doomed_rows: 0,
-            deletions: Box::new([Epoch(0); DELETION_BUCKETS]),
+            watch: Watch::default(),
         }
     }
 
@@ -304,7 +301,32 @@ impl Store {
 
     /// An epoch after which this store has applied no deletion of a row with this tag.
     pub fn latest_deletion(&self, tag: u32) -> Epoch {
-        self.deletions[tag as usize % DELETION_BUCKETS]
+        self.watch.deletion_of_tag(tag)
+    }
+
+    /// Begins a read in an optimistic snapshot. A row counts as changed if it is live at only one of these times.
+    #[doc(hidden)]
+    pub fn watch_changes(&self, [one, other]: [ClusterTime; 2]) {
+        self.watch.reset(one.min(other), one.max(other));
+    }
+
+    /// The rows for such a read. Its result is valid unless it [has met a change](Store::has_met_change).
+    #[doc(hidden)]
+    pub fn unchanged_since(&self, epoch: Epoch) -> AsOf<'_> {
+        AsOf::watching(&self.watch, epoch)
+    }
+
+    /// Whether the rows that the read has examined or missed may have changed after its epoch.
+    #[doc(hidden)]
+    pub fn has_met_change(&self) -> bool {
+        self.watch.has_met_change()
+    }
+
+    /// A deliberate fault: such reads overlook removals.
+    #[doc(hidden)]
+    #[cfg(feature = "mutations")]
+    pub fn ignore_removals(&mut self, ignores: bool) {
+        self.watch.ignores_removals = ignores;
     }
 
     /// Rows of a table in a partition.
@@ -455,11 +477,10 @@ impl Store {
             let schema_version = schema_version.into();
             NewRow { version, schema_version, expiry, key, body }
         });
-        self.indexes.leave(table, old, row.as_ref(), &mut self.arena);
+        self.indexes.leave(table, old, row.as_ref(), version.epoch, &mut self.arena);
         let Some(row) = row else {
             if let Some(old) = old {
-                let latest = &mut self.deletions[tag as usize % DELETION_BUCKETS];
-                *latest = version.epoch.max(*latest);
+                self.watch.note_deletion(table, tag, version.epoch);
                 fragment.remove(tag, old, &mut self.arena);
                 *units = units.wrapping_sub(self.arena.units(old));
                 self.arena.free(old);

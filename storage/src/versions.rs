@@ -23,9 +23,11 @@ use crate::{
 };
 
 mod merge;
+mod watch;
 
 pub(crate) use merge::OldEntry;
 pub use merge::{AsOf, Merger};
+pub(crate) use watch::Watch;
 
 /// The approximate overhead of a version and of each of its entries, in bytes.
 const ROW_OVERHEAD: usize = 96;
@@ -313,7 +315,7 @@ impl Versions {
 
     /// A table's versions as a snapshot of this epoch sees them.
     pub fn as_of(&self, table: TableId, epoch: Epoch) -> AsOf<'_> {
-        AsOf { epoch, table: self.tables.get(&table) }
+        AsOf { epoch, table: self.tables.get(&table), watch: None }
     }
 
     /// The keys of a partition that have retained versions, from a tag on. Each comes with its tag and with the epoch in which

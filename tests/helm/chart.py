@@ -165,6 +165,13 @@ class Scenarios(Kubelet):
         refused(self.sql("SELECT 1", "--password=wrong", check=False), "1045")
         refused(self.sql("SELECT 1", "--skip-ssl-verify-server-cert", "--skip-ssl", check=False), "3159")
 
+    def spills(self) -> None:
+        """The root of a pod is read-only, so a sort beyond query_memory needs the chart's volume."""
+        sort = "SELECT REPEAT(id, 2000) AS text FROM twofold.t ORDER BY text"
+        script = f"SET query_memory = 1048576; {sort}; SHOW STATUS LIKE 'Created_tmp_files'"
+        *rows, files = self.sql(script).stdout.splitlines()
+        assert rows == sorted(str(row) * 2000 for row in self.rows) and int(files.split()[1]) > 0, files
+
     def metrics(self) -> None:
         for pod in self.pods.values():
             ports = api(f"{NAMESPACE}/services/{pod.host.split('.')[1]}")["spec"]["ports"]
@@ -271,8 +278,8 @@ def main() -> None:
             check_values()
             cluster = Scenarios()
             for scenario in (
-                cluster.install, cluster.metrics, cluster.disruptions, cluster.remove_group, cluster.add_api_node,
-                cluster.upgrade, cluster.add_groups, cluster.remove_api_nodes, cluster.reinstall,
+                cluster.install, cluster.spills, cluster.metrics, cluster.disruptions, cluster.remove_group,
+                cluster.add_api_node, cluster.upgrade, cluster.add_groups, cluster.remove_api_nodes, cluster.reinstall,
             ):
                 scenario()
                 print(f"test {scenario.__name__} ... ok")

@@ -42,6 +42,11 @@ pub fn log_slow(past: Duration) {
     SLOW_NS.store(past, Ordering::Relaxed);
 }
 
+/// The time beyond which requests are logged, if any are.
+pub(crate) fn slow_threshold() -> Option<Duration> {
+    Some(SLOW_NS.load(Ordering::Relaxed)).filter(|&ns| ns != u64::MAX).map(Duration::from_nanos)
+}
+
 /// Tells how long all took.
 pub fn figures(tell: &mut dyn FnMut(Figure)) {
     [&GRPC, &HTTP, &MEMCACHED, &REDIS, &SQL].into_iter().for_each(|durations| tell(durations.figure()));

@@ -336,6 +336,7 @@ fn apply_memory_limit(threads: u16) -> Result<Bounds, Failure> {
         tracing::info!("the memory limit is {limit}");
         let budgets = ApiBudgets::new(limit.bytes, threads);
         limits::limit_statement_memory(budgets.statements);
+        accounts::limit_requests(limit.bytes);
         bounds.bytes = bounds.bytes.min(budgets.requests);
         bounds.result_bytes = bounds.result_bytes.min(budgets.results);
         memory::exit_before_oom("raise the limit, or lower --max-connections")?;
@@ -402,6 +403,7 @@ async fn serve(
     let account = accounts::thread_account(bounds.result_bytes);
     let (driver, handle) = connect_accounted(own, bounds, metrics, Some(account));
     let handle = handle.with_admission(admission);
+    spawn_local(servers.sql.clone().watch_transactions(driver.local()));
     let listen = async {
         let prepared = cluster::prepare(&handle).await;
         spawn_local(cluster::prepare_others(handle.clone(), prepared));

@@ -47,10 +47,7 @@ use twofold_client::{
     handle::{Handle, Tables},
 };
 
-use twofold_runtime::{
-    panics::{Panicked, contain},
-    tls::Stream,
-};
+use twofold_runtime::{panics::contain, revocation::Watch, tls::Stream};
 
 use crate::{
     access::{Access, Permitted, Principal, Way, held, permit, require},
@@ -58,7 +55,7 @@ use crate::{
     durations::{self, Slow},
     evictions,
     limits::Seat,
-    memory::{self, Watched},
+    memory::{self, PartialRequest, Watched},
     seats::{Frontend, Seats},
 };
 
@@ -250,9 +247,9 @@ impl Frontend for Thread {
         stream.set_nodelay(true)?;
         stream.readable().await?;
         let mut connection = Box::new(Connection::new());
-        let memory = memory::connect(Self::NAME, None, stream.peer_addr()?);
         let entered = async {
             let mut stream = self.access.accept(stream, PROTOCOL).await?;
+            let memory = memory::connect(Self::NAME, None, stream.socket().peer_addr()?, stream.peer_name());
             if !read_more(&mut stream, connection.input()).await? {
                 return Ok(None);
             }
@@ -265,11 +262,12 @@ impl Frontend for Thread {
             } else {
                 self.log_in(&mut stream, connection.input(), &memory).await?
             };
-            Ok::<_, io::Error>(known.map(|known| (stream, known)))
+            Ok::<_, io::Error>(known.map(|known| (stream, memory, known)))
         };
-        let Some((mut stream, mut session)) = time::timeout(LOGIN_TIME, entered).await?? else {
+        let Some((mut stream, memory, mut session)) = time::timeout(LOGIN_TIME, entered).await?? else {
             return Ok(());
         };
+        let certificate = Watch::new(&stream);
         loop {
             let (known, seat) = session;
             let is_binary = connection.is_binary();
@@ -277,13 +275,14 @@ impl Frontend for Thread {
                 let commands = pin!(self.serve(connection, &mut stream, &known));
                 tokio::select! {
                     biased;
+                    error = certificate.revoked() => return Err(error),
                     ended = contain(commands) => ended,
                     _ = known.watch.ended() => return Ok(()),
                 }
             };
             let login = match ended {
                 Ok(login) => login?,
-                Err(panicked) => return Box::pin(report_panic(&mut stream, is_binary, panicked)).await,
+                Err(panicked) => return Box::pin(close_with(&mut stream, is_binary, panicked.into())).await,
             };
             let Some(input) = login else { return Ok(()) };
             // A login ends the previous session even if it fails.
@@ -317,6 +316,7 @@ impl Thread {
         let (mut operations, mut places) = (1, None);
         // Whether something was run since the last reading.
         let mut ran = true;
+        let mut partial = PartialRequest::default();
         loop {
             if watch.update(&mut identity).is_err() {
                 return Ok(None);
@@ -336,12 +336,19 @@ impl Thread {
                         // One that says much and asks for nothing would not wait otherwise.
                         yield_now().await;
                     }
-                    match self.read(connection, stream, operations).await? {
+                    let held = if connection.is_at_rest() { 0 } else { connection.input().capacity() };
+                    if let Err(refusal) = partial.resize(known.share.account(), held).await {
+                        let is_binary = connection.is_binary();
+                        drop((connection, partial));
+                        return Box::pin(close_with(stream, is_binary, refusal.into())).await.map(|()| None);
+                    }
+                    match self.read(connection, stream, operations, &partial, known).await? {
                         Some((read, admitted)) => (connection, places) = (read, Some(admitted)),
                         None => return Ok(None),
                     }
                 }
                 Step::Execute(batch) => {
+                    partial.clear();
                     let began = Instant::now();
                     operations = batch.count.into();
                     let turn = match known.share.is_limited() {
@@ -513,6 +520,8 @@ impl Thread {
         connection: Box<Connection>,
         stream: &mut Stream,
         operations: usize,
+        partial: &PartialRequest,
+        known: &Principal,
     ) -> io::Result<Option<(Box<Connection>, Result<Places, Error>)>> {
         let is_binary = connection.is_binary();
         let (mut connection, mut may_have_more) = (Some(connection), stream.is_encrypted());
@@ -522,7 +531,8 @@ impl Thread {
         loop {
             // TLS may have more than was read of it, of which the socket does not tell.
             if !std::mem::take(&mut may_have_more) {
-                stream.socket().readable().await?;
+                let readable = async { stream.socket().readable().await.map(|()| 0) };
+                partial.receive(known.connection(), readable).await?;
             }
             let places = self.handle.admit(operations).await;
             // Unlike `try_read`, this knows when there is no more, and saves the attempt.
@@ -538,6 +548,7 @@ impl Thread {
             });
             if let Some((connection, bytes)) = read.await? {
                 self.server.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
+                known.connection().received(bytes);
                 return Ok((bytes > 0).then_some((connection, places)));
             }
         }
@@ -644,8 +655,8 @@ async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result
 }
 
 /// Sends the last response of a connection. Which request it answers is unknown, so a binary one has no opcode or opaque value.
-async fn report_panic(stream: &mut Stream, is_binary: bool, panicked: Panicked) -> io::Result<()> {
-    let line = format!("SERVER_ERROR {}", Error::from(panicked));
+async fn close_with(stream: &mut Stream, is_binary: bool, error: Error) -> io::Result<()> {
+    let line = format!("SERVER_ERROR {error}");
     let response = if is_binary { binary::unattributed_error(&line) } else { format!("{line}\r\n").into() };
     let linger = async {
         say(stream, &response).await?;

@@ -84,6 +84,7 @@ pub(crate) async fn link_rows(handle: &Handle) -> Result<Vec<Vec<Datum>>, Error>
 struct Sample {
     backups: Vec<Record>,
     links: Vec<Link>,
+    is_read_only: bool,
     time: ClusterTime,
     taken: Instant,
 }
@@ -98,8 +99,14 @@ impl Monitor {
         loop {
             match (read_backups(&handle).await, read_links(&handle).await) {
                 (Ok(backups), Ok(links)) => {
-                    *lock(&self.0) =
-                        Some(Sample { backups, links, time: handle.cluster_time(), taken: Instant::now() });
+                    let is_read_only = handle.tables().newest().sql_settings().is_read_only;
+                    *lock(&self.0) = Some(Sample {
+                        backups,
+                        links,
+                        is_read_only,
+                        time: handle.cluster_time(),
+                        taken: Instant::now(),
+                    });
                 }
                 (Err(error), _) | (_, Err(error)) => {
                     tracing::debug!("cannot read the state of backups and links: {error}")
@@ -115,6 +122,12 @@ impl Monitor {
         // Ages keep growing while polls fail, so that alerts still fire.
         let overdue = sample.taken.elapsed().saturating_sub(POLL_INTERVAL);
         let now = ClusterTime(sample.time.0 + overdue.as_millis() as u64);
+        report(Figure::gauge(
+            "api",
+            "read_only",
+            "1 if the cluster setting read_only is on",
+            sample.is_read_only.into(),
+        ));
         for record in &sample.backups {
             let (name, help) = match record.kind {
                 Kind::Backup => ("age_seconds", "Age of the data in the latest backup"),

@@ -43,6 +43,7 @@ type Arrival = (net::TcpStream, Seat);
 pub struct Seats {
     most: usize,
     taken: AtomicUsize,
+    most_taken: AtomicUsize,
     accepted: AtomicU64,
     refused: AtomicU64,
     threads: Vec<Table>,
@@ -68,7 +69,14 @@ impl Seats {
     pub fn new(threads: usize, most: usize) -> Arc<Seats> {
         let threads = (0..threads).map(|_| Table::default()).collect();
         let (accepted, refused) = (AtomicU64::new(0), AtomicU64::new(0));
-        Arc::new(Seats { most, taken: AtomicUsize::new(0), accepted, refused, threads })
+        Arc::new(Seats {
+            most,
+            taken: AtomicUsize::new(0),
+            most_taken: AtomicUsize::new(0),
+            accepted,
+            refused,
+            threads,
+        })
     }
 
     /// Serves the connections of the thread at this place until it is dropped, and takes in those of others. To be called in a
@@ -146,6 +154,11 @@ impl Seats {
         self.taken.load(Ordering::Relaxed)
     }
 
+    /// The largest number of connections that there have been at once.
+    pub(crate) fn most_taken(&self) -> usize {
+        self.most_taken.load(Ordering::Relaxed)
+    }
+
     /// From now on this thread serves connections; it is handed some.
     ///
     /// # Panics
@@ -160,7 +173,8 @@ impl Seats {
     /// A seat for a connection that has come to thread `here`: there, unless another one has fewer. None if all are taken.
     fn take(self: &Arc<Seats>, here: usize) -> Option<Seat> {
         let room = |taken| (taken < self.most).then_some(taken + 1);
-        self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).ok()?;
+        let before = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).ok()?;
+        self.most_taken.fetch_max(before + 1, Ordering::Relaxed);
         let load = |thread: &usize| self.threads[*thread].taken.load(Ordering::Relaxed);
         let serving = (0..self.threads.len()).filter(|&thread| self.threads[thread].door.get().is_some());
         let fewest = serving.min_by_key(load).filter(|fewest| load(fewest) < load(&here));

@@ -1,9 +1,10 @@
-//! The metrics port: `/metrics`, `/health`, and the reports that the web console reads.
+//! The metrics port: `/metrics`, `/health`, the reports that the web console reads, and requests of other nodes.
 //!
 //! SQL privileges do not apply here. A client of this port has a cluster certificate or, without TLS, is on the network
 //! that the nodes themselves trust.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
@@ -12,17 +13,24 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::codegen::http::{self, Method, Response, StatusCode};
 use twofold_apinode::{
-    request::{Answer, Request},
+    request::{Answer, Inspected, Request},
     sql::{
-        bind::TableName,
-        system::{System, table_usage},
+        parse::{digest::digest_text, parse},
+        system::{
+            System,
+            lock_waits::{self, Clients, all_tables},
+            table_usage,
+        },
+        types::SqlType,
+        value::Datum,
     },
 };
 use twofold_client::handle::Handle;
-use twofold_proto::error::ErrorCode;
+use twofold_proto::{error::ErrorCode, message::Subject};
 use twofold_runtime::{
     Credentials, Metrics,
     http::{Body, JSON, TEXT, answer, health, is_addressed_to},
+    scrape,
 };
 
 use crate::{auth::lock, sql};
@@ -35,7 +43,7 @@ const STARTING: &str = "the node is waiting for the cluster to start";
 #[derive(Debug)]
 pub struct Web {
     metrics: Metrics,
-    has_tls: bool,
+    credentials: Credentials,
     /// This node's host in the cluster configuration.
     host: String,
     /// The SQL server, and the number of threads.
@@ -51,7 +59,7 @@ impl Web {
     pub fn new(metrics: Metrics, credentials: &Credentials, host: String) -> Arc<Web> {
         Arc::new(Web {
             metrics,
-            has_tls: credentials.require_tls(),
+            credentials: credentials.clone(),
             host,
             started: OnceLock::new(),
             handles: Mutex::default(),
@@ -61,6 +69,7 @@ impl Web {
 
     /// Reports that this many threads are starting.
     pub fn start(&self, sql: Arc<sql::Server>, threads: usize) {
+        sql.peers.credentials.get_or_init(|| self.credentials.clone());
         self.started.get_or_init(|| (sql, threads));
     }
 
@@ -71,13 +80,31 @@ impl Web {
 
     /// Answers one request.
     pub async fn answer<T>(self: Arc<Web>, request: http::Request<T>) -> Response<Body> {
-        let is_trusted = self.has_tls || is_addressed_to(request.headers(), |host| host == self.host);
+        let is_trusted =
+            self.credentials.require_tls() || is_addressed_to(request.headers(), |host| host == self.host);
         let report = match (request.method(), request.uri().path()) {
             (&Method::GET | &Method::HEAD, "/health") => {
                 let late = |_| Err(format!("a thread did not respond within {} s", RESPONSE_TIME.as_secs()));
                 return health(timeout(RESPONSE_TIME, self.check_threads()).await.unwrap_or_else(late));
             }
-            (_, "/tables" | "/statements") if !is_trusted => {
+            (&Method::POST, "/transactions" | "/kill") => match self.signed(&request) {
+                None => {
+                    return answer(
+                        StatusCode::FORBIDDEN,
+                        TEXT,
+                        "only nodes of the cluster may send this request\n",
+                    );
+                }
+                Some(sql) if request.uri().path() == "/kill" => {
+                    return answer(
+                        StatusCode::OK,
+                        TEXT,
+                        sql.kill_for_peer(request.uri().query().unwrap_or_default()),
+                    );
+                }
+                Some(sql) => Ok(json!(sql.own_clients().await)),
+            },
+            (_, "/tables" | "/statements" | "/locks") if !is_trusted => {
                 return answer(
                     StatusCode::FORBIDDEN,
                     TEXT,
@@ -85,6 +112,7 @@ impl Web {
                 );
             }
             (&Method::GET, "/tables") => self.tables().await,
+            (&Method::GET, "/locks") => self.lock_waits().await,
             (&Method::GET, "/statements") => {
                 Ok(self.started.get().map_or(json!([]), |(sql, _)| sql.digests.json()))
             }
@@ -115,17 +143,51 @@ impl Web {
         Ok(())
     }
 
+    /// The SQL server, if a node of the cluster has signed the request.
+    fn signed<T>(&self, request: &http::Request<T>) -> Option<&sql::Server> {
+        let tables = lock(&self.handles).first()?.tables().newest();
+        scrape::is_signed(request, tables.token_key()?).then_some(&*self.started.get()?.0)
+    }
+
+    /// `twofold.lock_waits` without the values in keys and statements, which a reader of this port may have no right to.
+    async fn lock_waits(&self) -> Result<Value, String> {
+        let (handle, (sql, _)) =
+            lock(&self.handles).first().cloned().zip(self.started.get()).ok_or(STARTING)?;
+        let inspected = inspect(&handle, Some(Subject::LOCK_WAITS)).await?;
+        let waits = lock_waits::waits(&inspected);
+        let mut clients = match waits.is_empty() {
+            true => Clients::default(),
+            false => sql.clients(&handle, &inspected.config).await,
+        };
+        for statement in clients.by_transaction.values_mut().filter_map(|client| client.statement.as_mut()) {
+            *statement =
+                parse(statement).map_or_else(|_| "...".into(), |parsed| digest_text(statement, &parsed));
+        }
+        let tables = all_tables(&handle.tables().newest());
+        let object = |row: Vec<Datum>| {
+            let columns = lock_waits::COLUMNS.iter().zip(row).filter(|((name, kind), _)| {
+                *name != "locked_key" && !matches!(kind, SqlType::DateTime(_) | SqlType::Time(_))
+            });
+            Value::from_iter(columns.map(|((name, _), value)| match value {
+                Datum::Null => (*name, Value::Null),
+                Datum::UInt(number) => (*name, number.into()),
+                value => (*name, value.text().into()),
+            }))
+        };
+        let rows: Value = lock_waits::rows(&waits, &tables, &clients, (&BTreeMap::new(), 0))
+            .into_iter()
+            .map(object)
+            .collect();
+        Ok(
+            json!({ "rows": rows, "problems": silent_workers(&inspected).chain(clients.problems).collect::<Value>() }),
+        )
+    }
+
     async fn tables(&self) -> Result<Value, String> {
         let handle = lock(&self.handles).first().cloned().ok_or(STARTING)?;
         let _inspecting = self.inspecting.lock().await;
-        let inspected = match handle.submit(Request::Inspect(System::Tables.subject())).await {
-            Answer::Inspected(inspected) => inspected,
-            Answer::Failed(failure) => return Err(failure.error.to_string()),
-            other => return Err(format!("unexpected response to a cluster status request: {other:?}")),
-        };
-        let catalog = handle.tables().newest();
-        let table = |name| Some((TableName::from_catalog(name), catalog.table(name).ok()?.clone()));
-        let tables: Vec<_> = catalog.names().filter_map(table).collect();
+        let (inspected, tables) =
+            (inspect(&handle, System::Tables.subject()).await?, all_tables(&handle.tables().newest()));
         let rows = tables.iter().zip(table_usage(&inspected, &tables)).map(|((name, schema), usage)| {
             json!({
                 "id": schema.id.0,
@@ -138,11 +200,23 @@ impl Web {
                 "writes": usage.writes,
             })
         });
-        let silent = inspected.reports.iter().filter(|(_, report)| report.is_none());
         Ok(json!({
             "view": inspected.view.number.counter(),
             "rows": rows.collect::<Value>(),
-            "problems": silent.map(|(worker, _)| format!("{worker} did not respond")).collect::<Value>(),
+            "problems": silent_workers(&inspected).collect::<Value>(),
         }))
     }
+}
+
+async fn inspect(handle: &Handle, subject: Option<Subject>) -> Result<Box<Inspected>, String> {
+    match handle.submit(Request::Inspect(subject)).await {
+        Answer::Inspected(inspected) => Ok(inspected),
+        Answer::Failed(failure) => Err(failure.error.to_string()),
+        other => Err(format!("unexpected response to a cluster status request: {other:?}")),
+    }
+}
+
+fn silent_workers(inspected: &Inspected) -> impl Iterator<Item = String> {
+    let silent = inspected.reports.iter().filter(|(_, report)| report.is_none());
+    silent.map(|(worker, _)| format!("{worker} did not respond"))
 }

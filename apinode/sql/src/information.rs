@@ -1,5 +1,6 @@
 //! `information_schema`: what the catalog has, as rows.
 
+pub(crate) mod added;
 mod constraints;
 mod keywords;
 mod layout;
@@ -19,6 +20,7 @@ use twofold_proto::{
 };
 
 use self::{
+    added::Added,
     layout::{ALL, GRANT_TABLES},
     performance::Performance,
 };
@@ -138,6 +140,14 @@ impl View {
         ALL.iter().map(|(name, ..)| *name).collect()
     }
 
+    /// The same, with the tables that have no view of their own.
+    pub(crate) fn listed_names() -> Vec<&'static str> {
+        let mut names = View::names();
+        names.extend(Added::listed().map(|table| table.name));
+        names.sort_unstable();
+        names
+    }
+
     /// Whether it never has a row.
     pub fn is_empty(self) -> bool {
         use View::*;
@@ -200,6 +210,7 @@ impl View {
     pub fn own_column_rows(is_wanted: impl Fn(&TableName) -> bool) -> Vec<Vec<Datum>> {
         let name = |database: &str, table: &str| TableName { database: database.into(), table: table.into() };
         let own = ALL.iter().map(|(table, view, _)| (name(DATABASE, table), view.columns()));
+        let own = own.chain(Added::listed().map(|table| (name(DATABASE, table.name), table.columns())));
         let system = System::names()
             .filter_map(|table| Some((name(OWN_DATABASE, table), System::definition(table)?.1)));
         let wanted = own.chain(system).filter(|(name, _)| is_wanted(name));
@@ -219,7 +230,7 @@ impl View {
         match self {
             View::Schemata => catalog.databases.iter().map(schemata_row).collect(),
             View::Tables => {
-                let own = View::names().into_iter().map(|name| own_table_row(DATABASE, name));
+                let own = View::listed_names().into_iter().map(|name| own_table_row(DATABASE, name));
                 let is_told = catalog.databases.iter().any(|(name, _)| name == OWN_DATABASE);
                 let system =
                     System::names().filter(|_| is_told).map(|name| own_table_row(OWN_DATABASE, name));

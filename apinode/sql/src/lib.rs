@@ -8,6 +8,7 @@
 pub mod account;
 pub mod auto_increment;
 pub mod bind;
+mod counter;
 pub mod delimited;
 #[cfg(test)]
 mod evaluate_tests;

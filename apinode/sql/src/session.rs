@@ -311,6 +311,11 @@ impl Session {
         }
     }
 
+    /// Whether `read_only` is set, or the cluster is a standby.
+    pub(crate) fn is_cluster_read_only(&self) -> bool {
+        self.sql.is_read_only || self.replication.is_standby
+    }
+
     /// Whether the session follows `sql_profile = "innodb"`.
     pub fn has_innodb_profile(&self) -> bool {
         self.sql.profile == SqlProfile::Innodb

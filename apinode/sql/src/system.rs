@@ -3,6 +3,8 @@
 pub(crate) mod api_memory;
 mod disk_tables;
 mod fit;
+#[doc(hidden)]
+pub mod lock_waits;
 
 pub use fit::check_fit;
 
@@ -24,6 +26,7 @@ use twofold_proto::{
 use super::{
     bind::{PRIMARY, TableName},
     error::SqlError,
+    session::OWN_DATABASE,
     types::SqlType,
     value::Datum,
 };
@@ -66,7 +69,7 @@ pub enum System {
     DiskUsage,
 }
 
-const ALL: [(&str, System); 15] = [
+const ALL: [(&str, System); 16] = [
     (api_memory::NAME, System::Connections),
     ("backups", System::Backups),
     ("connections", System::Connections),
@@ -74,6 +77,7 @@ const ALL: [(&str, System); 15] = [
     ("disk_usage", System::DiskUsage),
     ("epochs", System::Epochs),
     ("fragments", System::Fragments),
+    (lock_waits::NAME, System::Locks),
     ("locks", System::Locks),
     ("memory", System::Memory),
     ("nodes", System::Nodes),
@@ -83,6 +87,11 @@ const ALL: [(&str, System); 15] = [
     ("transactions", System::Transactions),
     ("views", System::Views),
 ];
+
+/// The name of the system table that `name` can mean.
+pub(crate) fn system_table(name: &TableName) -> Option<&str> {
+    (name.database == OWN_DATABASE).then_some(&*name.table).or_else(|| lock_waits::of_sys(name))
+}
 
 /// What takes rows, one after the other.
 pub type Take<'t> = dyn FnMut(Vec<Datum>) -> Result<(), SqlError> + 't;
@@ -96,7 +105,12 @@ impl System {
     /// The source and the columns of the table with this name.
     pub(crate) fn definition(name: &str) -> Option<(System, Vec<(String, SqlType)>)> {
         let system = System::from_name(name)?;
-        Some((system, if api_memory::is_named(name) { owned(api_memory::COLUMNS) } else { system.columns() }))
+        let columns = match name {
+            _ if api_memory::is_named(name) => owned(api_memory::COLUMNS),
+            _ if lock_waits::is_named(name) => owned(lock_waits::COLUMNS),
+            _ => system.columns(),
+        };
+        Some((system, columns))
     }
 
     /// All names, ascending.
@@ -550,19 +564,24 @@ fn epochs<'r>(
     Ok(())
 }
 
+/// The index and the key of a lock.
+fn locked_key(schema: &Schema, part: &Part<'_>, lock: &LockReport) -> [Datum; 2] {
+    match (part, &lock.key) {
+        (_, None) | (Part::Values, _) => [Datum::Null, Datum::Null],
+        (Part::Entries(index), Some(key)) => {
+            [index.name.as_str().into(), Datum::Text(entry_text(schema, index, key))]
+        }
+        (Part::Rows | Part::Copies, Some(key)) => [PRIMARY.into(), Datum::Text(key_text(schema, key))],
+    }
+}
+
 fn lock_row(
     (name, schema): &(TableName, Arc<Schema>),
     part: &Part<'_>,
     lock: &LockReport,
     worker: Endpoint,
 ) -> Vec<Datum> {
-    let (index, key) = match (part, &lock.key) {
-        (_, None) | (Part::Values, _) => (Datum::Null, Datum::Null),
-        (Part::Entries(index), Some(key)) => {
-            (index.name.as_str().into(), Datum::Text(entry_text(schema, index, key)))
-        }
-        (Part::Rows | Part::Copies, Some(key)) => (PRIMARY.into(), Datum::Text(key_text(schema, key))),
-    };
+    let [index, key] = locked_key(schema, part, lock);
     let mode = match (&lock.key, lock.exclusive) {
         (None, _) => "range",
         (_, true) => "exclusive",

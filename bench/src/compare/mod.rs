@@ -6,7 +6,12 @@
 //! | `servers` | those that it is compared with: starts them, ends them |
 //! | `sysbench` | runs it, and reads what it prints |
 //! | `redis_benchmark` | the same for `redis-benchmark`, with its workloads |
+//! | `cluster` | finds the cluster that is measured |
+//! | `grpc` | the workloads of the `grpc` part |
 //! | `query_suites` | the `queries` part, which has its own MariaDB and report |
+//! | `everyday` | the `everyday` and `bulk` parts, likewise |
+//! | `semisync` | MariaDB with a semi-synchronous replica |
+//! | `delay` | verifies `--delay`, and relays packets where the kernel cannot delay them |
 //! | `outcome` | ratios, which rounds count, the table |
 //! | `reference` | reads the other servers' speeds from an earlier run |
 //! | `steal` | detects a busy hypervisor |
@@ -14,10 +19,15 @@
 //! Each measurement is a run of sysbench, or of this program, whose JSON is read, so that one leaves nothing behind for the
 //! next, and can be had again by hand.
 
+mod cluster;
+pub mod delay;
+mod everyday;
+mod grpc;
 mod outcome;
 mod query_suites;
 mod redis_benchmark;
 mod reference;
+mod semisync;
 mod servers;
 mod steal;
 mod sysbench;
@@ -34,9 +44,7 @@ use std::{
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use twofold_client::find::Found;
 use twofold_proto::config::Address;
-use twofold_runtime::{Credentials, thread, uses_unix_socket};
 
 use crate::{
     Failure, Verdict,
@@ -57,6 +65,9 @@ const CONNECT_TIME: Duration = Duration::from_secs(10);
 const SQL_TIMES: u32 = 4;
 const DBT2_SIZE: &str = "--warehouses 4";
 const DBT2_TERMINALS: &str = "--terminals 8";
+const DEFAULT_ATTEMPTS: u32 = 4;
+const DEFAULT_MEASURE: u32 = 2;
+const DEFAULT_ROWS: u64 = 500_000;
 const VALKEY: &str = "valkey-server";
 
 /// Runs the same workloads on a Twofold cluster and on memcached, Redis, Valkey, MariaDB or PostgreSQL,
@@ -93,15 +104,16 @@ pub struct Arguments {
     rounds: u32,
 
     /// Maximum attempts at a measurement during which a hypervisor steals more than 5 % of the CPU time
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = DEFAULT_ATTEMPTS, value_parser = clap::value_parser!(u32).range(1..))]
     attempts: u32,
 
-    /// Number of rows or items
-    #[arg(long, env = "TWOFOLD_BENCH_ROWS", default_value_t = 500_000)]
+    /// Number of rows or items; with `grpc`, the default is 100000
+    #[arg(long, env = "TWOFOLD_BENCH_ROWS", default_value_t = DEFAULT_ROWS)]
+    #[arg(default_value_if("parts", "grpc", "100000"))]
     rows: u64,
 
-    /// Duration of each measurement in seconds (four times as long for sql and dbt2)
-    #[arg(long, env = "TWOFOLD_BENCH_MEASURE", value_name = "SECONDS", default_value_t = 2)]
+    /// Duration of each measurement in seconds (four times as long for sql and dbt2, a tenth for everyday)
+    #[arg(long, env = "TWOFOLD_BENCH_MEASURE", value_name = "SECONDS", default_value_t = DEFAULT_MEASURE)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=3600))]
     measure: u32,
 
@@ -114,7 +126,7 @@ pub struct Arguments {
     threads: u16,
 
     /// Offset added to the ports of memcached (11311), Redis (6383; 6380 and 6381 when replicated), Valkey
-    /// (6382), MariaDB (3406) and PostgreSQL (5532)
+    /// (6382), MariaDB (3406; 3407 and 3408 when replicated), the probe of --delay (3409) and PostgreSQL (5532)
     #[arg(long, env = "TWOFOLD_BENCH_OFFSET", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..40_000))]
     offset: u16,
 
@@ -127,6 +139,12 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     reference: Option<PathBuf>,
 
+    /// Require this one-way delay on every link, and drop the built-in reference results. The delay is
+    /// verified, not created [default with no value: 100]
+    #[arg(long, value_name = "MICROSECONDS", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "100", value_parser = clap::value_parser!(u32).range(10..100_000))]
+    delay: Option<u32>,
+
     #[command(flatten, next_help_heading = "Options for queries")]
     query_data: queries::Data,
 
@@ -136,6 +154,9 @@ pub struct Arguments {
     /// Also measure the latency of reads by primary key while a heavy query runs
     #[arg(long)]
     point_reads: bool,
+
+    #[command(flatten, next_help_heading = "Options for everyday and bulk")]
+    everyday: everyday::Options,
 }
 
 /// One measurement of one side.
@@ -154,6 +175,7 @@ struct Run {
 enum Entry<'a> {
     Workload(&'a Outcome),
     Suite(&'a SuiteResult),
+    Statements(&'a everyday::Report),
 }
 
 struct Comparison<'a> {
@@ -175,47 +197,73 @@ struct Comparison<'a> {
 /// Runs the comparison.
 pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     let suites = query_suites::select(arguments)?;
-    let only_queries = arguments.parts.iter().all(|part| *part == Part::Queries);
-    if only_queries && arguments.reference.is_some() {
-        return Err("--reference does not apply to queries".into());
+    let statements = everyday::Selection::new(arguments)?;
+    let has_own_driver = |part: &Part| matches!(part, Part::Queries | Part::Everyday | Part::Bulk);
+    let no_workloads = arguments.parts.iter().all(has_own_driver);
+    if no_workloads && arguments.reference.is_some() {
+        return Err("--reference does not apply to queries, everyday and bulk".into());
     }
     if let Some(path) = &arguments.json {
         // Fail before measuring, but keep the contents: the file may also be the reference.
         let opened = fs::OpenOptions::new().create(true).append(true).open(path);
         opened.map_err(|error| format!("--json {}: {error}", path.display()))?;
     }
-    let outcomes = if only_queries { Vec::new() } else { compare_workloads(arguments)? };
-    // Written now as well, so that an error in the query suites does not lose these results.
-    write_json(arguments, &outcomes, &[])?;
-    if suites.is_empty() {
+    let delay = delay::verify(arguments)?;
+    let has_other_work = !suites.is_empty() || !statements.is_empty();
+    if no_workloads && !has_other_work {
+        return Err(format!("--only: no query or statement name contains '{}'", arguments.only).into());
+    }
+    let outcomes = if no_workloads { Vec::new() } else { compare_workloads(arguments, has_other_work)? };
+    // Written after each step, so that an error in a later one does not lose these results.
+    write_json(arguments, &outcomes, &[], &[])?;
+    if !has_other_work {
         return Ok(Verdict::Fine);
     }
-    let results = query_suites::compare(arguments, &suites)?;
+    let results = if suites.is_empty() { Vec::new() } else { query_suites::compare(arguments, &suites)? };
+    write_json(arguments, &outcomes, &results, &[])?;
+    let reports =
+        if statements.is_empty() { Vec::new() } else { everyday::compare(arguments, &statements, delay)? };
     println!("\n{}", load());
     results.iter().for_each(|result| println!("\n{result}"));
-    write_json(arguments, &outcomes, &results)?;
-    Ok(queries::verdict(&results))
+    reports.iter().for_each(|report| println!("\n{report}"));
+    write_json(arguments, &outcomes, &results, &reports)?;
+    Ok(if reports.iter().any(everyday::Report::failed) {
+        Verdict::CheckFailed
+    } else {
+        queries::verdict(&results)
+    })
 }
 
-fn write_json(arguments: &Arguments, outcomes: &[Outcome], suites: &[SuiteResult]) -> Result<(), Failure> {
+fn write_json(
+    arguments: &Arguments,
+    outcomes: &[Outcome],
+    suites: &[SuiteResult],
+    reports: &[everyday::Report],
+) -> Result<(), Failure> {
     let entries = outcomes.iter().map(Entry::Workload).chain(suites.iter().map(Entry::Suite));
-    let entries: Vec<Entry<'_>> = entries.collect();
+    let entries: Vec<Entry<'_>> = entries.chain(reports.iter().map(Entry::Statements)).collect();
     arguments.json.as_ref().map_or(Ok(()), |path| report::write_json(path, &entries))
 }
 
-fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
+fn compare_workloads(arguments: &Arguments, has_other_work: bool) -> Result<Vec<Outcome>, Failure> {
     let mut works: Vec<Work> = WORKS
         .into_iter()
+        .chain(grpc::WORKS)
         .chain(redis_benchmark::WORKS)
         .filter(|work| arguments.parts.contains(&work.part))
+        .flat_map(semisync::with_counterpart)
         .filter(|work| work.name.contains(&arguments.only) || work.versus.contains(&arguments.only))
         .collect();
     if works.iter().any(|work| work.theirs.server == Server::Valkey) && !servers::is_installed(VALKEY) {
         println!("skipping the comparisons with Valkey: {VALKEY} is not in PATH");
         works.retain(|work| work.theirs.server != Server::Valkey);
     }
-    if works.is_empty() && !arguments.parts.contains(&Part::Queries) {
+    if works.is_empty() && !has_other_work {
         return Err(format!("no workload matches --only '{}' (case-sensitive)", arguments.only).into());
+    }
+    if arguments.delay.is_some() {
+        // The built-in references were measured without a delay.
+        works.iter_mut().for_each(|work| work.reference = None);
     }
     if let Some(path) = &arguments.reference {
         reference::load(path, &mut works)?;
@@ -266,11 +314,9 @@ fn cores() -> usize {
 
 impl Comparison<'_> {
     fn start<'a>(arguments: &'a Arguments, works: &[Work]) -> Result<Comparison<'a>, Failure> {
-        let config = Found::find_blocking(&arguments.mgm, &Credentials::default(), CONNECT_TIME)
-            .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?
-            .config;
+        let config = cluster::config(arguments)?;
         let api_node = config.api_nodes.first().ok_or("the cluster has no API node")?;
-        let sql = Address { host: "127.0.0.1".into(), port: api_node.sql_port };
+        let sql = cluster::local(api_node.sql_port);
         let redis_port = api_node.redis_port.unwrap_or(0);
         if redis_port == 0 && arguments.parts.contains(&Part::Redis) {
             return Err("the cluster's first API node has no redis_port".into());
@@ -290,9 +336,7 @@ impl Comparison<'_> {
             fs::create_dir(&dir).map(|()| dir).map_err(cannot)
         };
         let data_node = config.data_nodes.first().ok_or("the cluster has no data node")?.address.to_string();
-        let has_unix_sockets = thread::runtime()
-            .and_then(|runtime| runtime.block_on(uses_unix_socket(&data_node)))
-            .map_err(|error| format!("{data_node}: {error}"))?;
+        let has_unix_sockets = cluster::is_on_unix_socket(&data_node)?;
         let port = |usual: u16| usual + arguments.offset;
         let mut competitors = BTreeMap::new();
         let servers: BTreeSet<Server> =
@@ -317,6 +361,7 @@ impl Comparison<'_> {
                     vec![first, second]
                 }
                 Server::MariaDb => vec![Competitor::mariadb(port(3406), &dir("mariadb")?)?],
+                Server::ReplicatedMariaDb => semisync::start(arguments.offset, &dir("semisync")?)?,
                 Server::PostgreSql => vec![Competitor::postgresql(port(5532), &dir("postgresql")?)?],
             };
             competitors.insert(server, started);
@@ -374,6 +419,7 @@ impl Comparison<'_> {
                     let side = Side { server, client: Client::Memcached, words: FILL };
                     self.measure(Run { side, ..run(FILL) })?;
                 }
+                Client::Execute => servers::run(&own_program()?, self.words(run("fill")).split(' '))?,
                 Client::Lookup => drop(self.measure(run("--phases insert"))?),
                 Client::Sysbench => sysbench::prepare(server, self.port(server))?,
                 Client::Load => sysbench::create_database(self.port(server), sysbench::LOAD_DATABASE)?,
@@ -437,6 +483,10 @@ impl Comparison<'_> {
     fn measure_undisturbed(&self, run: Run, name: &str) -> Result<(PhaseResult, f64), Failure> {
         let mut attempts_left = self.arguments.attempts;
         loop {
+            if let Some(pair) = self.competitors.get(&Server::ReplicatedMariaDb) {
+                // A replica that lags would take CPU time from this measurement.
+                semisync::Monitor::new(pair)?.catch_up()?;
+            }
             let before = Ticks::now();
             let result = self.measure(run)?;
             let stolen = Ticks::now().stolen_since(before);
@@ -474,7 +524,7 @@ impl Comparison<'_> {
             .competitors
             .get(&side.server)
             .filter(|_| is_local)
-            .and_then(|all| all.last()?.socket.as_ref());
+            .and_then(|all| all.iter().find_map(|server| server.socket.as_ref()));
         let address = socket
             .map_or(format!("--server 127.0.0.1:{port}"), |path| format!("--socket {}", path.display()));
         let what = rate.map_or(side.words.to_owned(), |rate| format!("--rate={rate:.0} {}", side.words));
@@ -505,6 +555,12 @@ impl Comparison<'_> {
                     "batches {what} --server 127.0.0.1:{port} --server-pids {pids} --items {rows} --measure {measure}"
                 );
             }
+            (Client::Execute, _) => {
+                let port = self.grpc_port;
+                return format!(
+                    "execute {what} --server 127.0.0.1:{port} --server-pids {pids} --rows {rows} --measure {measure}"
+                );
+            }
             (Client::Sysbench, _) => return format!("{} {what}", sysbench::target(side.server, port)),
             (Client::Load, _) => return format!("{} {what}", sysbench::load_target(port)),
         };
@@ -531,7 +587,7 @@ impl Comparison<'_> {
             }
             Client::RedisBenchmark => return redis_benchmark::measure(&self.words(run), &servers()?),
             Client::Load => return sysbench::load(&self.words(run), &servers()?),
-            Client::Lookup | Client::Memcached | Client::Dbt2 | Client::Batches => {}
+            Client::Lookup | Client::Memcached | Client::Dbt2 | Client::Batches | Client::Execute => {}
         }
         let json = self.files.path().join("measured.json");
         let words = format!("{} --json {}", self.words(run), json.display());

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use twofold_client::find::Found;
-use twofold_proto::config::Address;
-use twofold_runtime::Credentials;
-
 use crate::{
     Failure,
     cpu::Processes,
     queries::{self, Login, Server, Suite, SuiteResult},
 };
 
-use super::{Arguments, CONNECT_TIME, servers::Competitor, works::Part};
+use super::{
+    Arguments,
+    cluster::{self, local},
+    servers::Competitor,
+    works::Part,
+};
 
 /// The suites to run, reduced to the queries that match `--only`.
 pub fn select(arguments: &Arguments) -> Result<Vec<Suite>, Failure> {
@@ -35,9 +36,7 @@ pub fn select(arguments: &Arguments) -> Result<Vec<Suite>, Failure> {
 
 /// Starts MariaDB, loads both servers and measures the suites.
 pub fn compare(arguments: &Arguments, suites: &[Suite]) -> Result<Vec<SuiteResult>, Failure> {
-    let config = Found::find_blocking(&arguments.mgm, &Credentials::default(), CONNECT_TIME)
-        .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?
-        .config;
+    let config = cluster::config(arguments)?;
     let api_node = config.api_nodes.first().ok_or("the cluster has no API node")?;
     let dir =
         tempfile::tempdir().map_err(|error| format!("cannot create a directory for MariaDB: {error}"))?;
@@ -45,7 +44,6 @@ pub fn compare(arguments: &Arguments, suites: &[Suite]) -> Result<Vec<SuiteResul
     let process = Competitor::mariadb_for_queries(3406 + arguments.offset, dir.path(), buffer_pool_mib)?;
     println!("{}", process.told);
 
-    let local = |port| Address { host: "127.0.0.1".into(), port };
     let timeout = Duration::from_secs(queries::TIMEOUT_SECONDS);
     let login = Login { user: "root".into(), password: None, timeout };
     let sql = local(api_node.sql_port);

@@ -117,13 +117,17 @@ impl Competitor {
         Competitor::mariadb_with(port, dir, &settings)
     }
 
-    fn mariadb_with(port: u16, dir: &Path, settings: &str) -> Result<Competitor, Failure> {
+    /// MariaDB with further options, which override the common ones.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub fn mariadb_with(port: u16, dir: &Path, settings: &str) -> Result<Competitor, Failure> {
         let data = format!("--no-defaults --user=root --datadir={}", dir.display());
         let install = format!("{data} --skip-test-db --auth-root-authentication-method=normal");
         run("mariadb-install-db", install.split(' '))?;
         let words = format!(
             "{data} --bind-address=127.0.0.1 --port={port} --socket={}/socket --innodb-flush-log-at-trx-commit=2 \
-             {settings} --innodb-log-file-size=1G --skip-log-bin --log-warnings=1",
+             --innodb-log-file-size=1G --skip-log-bin --log-warnings=1 {settings}",
             dir.display()
         );
         Competitor::start("mariadbd", &words, port, Some(dir.join("socket")))

@@ -15,6 +15,8 @@ pub enum Server {
     ReplicatedRedis,
     /// MariaDB, without a replica.
     MariaDb,
+    /// MariaDB with a semi-synchronous replica.
+    ReplicatedMariaDb,
     /// PostgreSQL, without a replica.
     PostgreSql,
 }
@@ -36,6 +38,8 @@ pub enum Client {
     RedisBenchmark,
     /// `twofold-bench batches`.
     Batches,
+    /// `twofold-bench execute`.
+    Execute,
 }
 
 /// One side of a comparison.
@@ -75,6 +79,12 @@ pub enum Part {
     Dbt2,
     /// TPC-H-derived and reporting queries, checked against MariaDB; runs only when named
     Queries,
+    /// Statements as ORMs send them, at 1 and 32 connections, checked against MariaDB; runs only when named
+    Everyday,
+    /// UPDATE and DELETE of a million rows, checked against MariaDB; runs only when named
+    Bulk,
+    /// gRPC's Execute, against Redis; runs only when named
+    Grpc,
     /// The Redis frontend, with redis-benchmark; runs only when named
     Redis,
     /// Batched reads over HTTP, against gRPC; runs only when named

@@ -14,7 +14,7 @@ use crate::Failure;
 use super::{
     rows,
     server::{Connection, Server, SqlError},
-    suite::{Lines, Suite, Table},
+    suite::{Lines, Suite},
 };
 
 const CONNECTIONS: usize = 4;
@@ -50,9 +50,9 @@ pub fn load(server: &Server, suite: &Suite, schema: &Schema) -> Result<(), Failu
     for table in suite.tables {
         execute(format!("DROP TABLE IF EXISTS {}", table.name))?;
         execute(table.create(COLLATION, server.is_twofold() && !schema.plain_schema))?;
-        let lines = Mutex::new((table.generate)(suite.scale));
+        let lines = (table.generate)(suite.scale);
         let start = Instant::now();
-        let rows = fill(server, &database, table, &lines)
+        let rows = fill(server, &database, lines, &|batch| table.insert(batch))
             .map_err(|error| format!("{}: cannot load {database}.{}: {error}", server.name, table.name))?;
         let seconds = start.elapsed().as_secs_f64();
         println!("{}: loaded {rows} rows into {database}.{} in {seconds:.1} s", server.name, table.name);
@@ -67,22 +67,24 @@ pub fn load(server: &Server, suite: &Suite, schema: &Schema) -> Result<(), Failu
 /// If the statement fails, or reports an error in its result.
 pub fn analyze(server: &Server, suite: &Suite) -> Result<(), Failure> {
     let database = suite.database();
-    let mut connection =
-        server.connect(Some(&database)).map_err(|error| format!("{}: {error}", server.name))?;
-    for table in suite.tables {
-        let failed =
-            |error: String| format!("{}: ANALYZE TABLE {database}.{}: {error}", server.name, table.name);
-        let messages = connection.query(&format!("ANALYZE TABLE {}", table.name));
-        let messages = messages.map_err(|error| failed(error.to_string()))?;
-        // The third column is Msg_type.
-        let is_error =
-            |row: &&rows::Row| matches!(row.get(2), Some(Some(kind)) if kind.eq_ignore_ascii_case(b"error"));
-        if let Some(row) = messages.iter().find(is_error) {
-            return Err(failed(rows::display(row)).into());
-        }
-    }
+    suite.tables.iter().try_for_each(|table| analyze_table(server, &database, table.name))?;
     println!("{}: analyzed {database}", server.name);
     Ok(())
+}
+
+/// Runs ANALYZE TABLE on one table.
+///
+/// # Errors
+/// If the statement fails, or reports an error in its result.
+pub fn analyze_table(server: &Server, database: &str, table: &str) -> Result<(), Failure> {
+    let statement = format!("ANALYZE TABLE {database}.{table}");
+    let failed = |error: String| format!("{}: {statement}: {error}", server.name);
+    let messages = server.connect(None).and_then(|mut connection| connection.query(&statement));
+    let messages = messages.map_err(|error| failed(error.to_string()))?;
+    // The third column is Msg_type.
+    let is_error =
+        |row: &&rows::Row| matches!(row.get(2), Some(Some(kind)) if kind.eq_ignore_ascii_case(b"error"));
+    messages.iter().find(is_error).map_or(Ok(()), |row| Err(failed(rows::display(row)).into()))
 }
 
 /// Checks that the suite was loaded completely.
@@ -101,8 +103,17 @@ pub fn check(server: &Server, suite: &Suite) -> Result<(), Failure> {
     }
 }
 
-/// Inserts all rows over several connections and returns their number.
-fn fill(server: &Server, database: &str, table: &Table, lines: &Mutex<Lines>) -> Result<usize, SqlError> {
+/// Inserts all rows over several connections and returns their number. `statement` builds the INSERT of a batch.
+///
+/// # Errors
+/// If a statement fails.
+pub fn fill(
+    server: &Server,
+    database: &str,
+    lines: Lines,
+    statement: &(dyn Fn(&[String]) -> String + Sync),
+) -> Result<usize, SqlError> {
+    let lines = Mutex::new(lines);
     let lines = || lines.lock().expect("generators do not panic");
     let insert_batches = || {
         let mut connection = server.connect(Some(database))?;
@@ -112,7 +123,7 @@ fn fill(server: &Server, database: &str, table: &Table, lines: &Mutex<Lines>) ->
             if batch.is_empty() {
                 return Ok(rows);
             }
-            insert(&mut connection, &table.insert(&batch))?;
+            insert(&mut connection, &statement(&batch))?;
             rows += batch.len();
         }
     };

@@ -28,11 +28,12 @@ use twofold_runtime::Credentials;
 
 use crate::{Failure, Verdict, cpu::Processes, report};
 
-pub use load::Schema;
+pub use load::{Schema, analyze_table, fill};
 pub use results::SuiteResult;
 use results::Summary;
-pub use server::{Login, Server};
-pub use suite::Suite;
+pub use rows::{Row, first_difference};
+pub use server::{Login, Server, SqlError, fields};
+pub use suite::{Lines, Suite};
 use suite::{Scale, SuiteName};
 
 const SQL_PORT: u16 = 3306;

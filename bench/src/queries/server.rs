@@ -113,10 +113,23 @@ impl Server {
     /// If the server cannot be reached or refuses the login.
     pub fn connect(&self, database: Option<&str>) -> Result<Connection<'_>, SqlError> {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(SqlError::other)?;
-        let options = OptsBuilder::from_opts(self.options.clone()).db_name(database);
-        let connecting = runtime.block_on(async { timeout(CONNECT_TIME, Conn::new(options)).await });
-        let conn = connecting.map_err(|_| SqlError::other("timed out connecting to the server"))??;
+        let conn = runtime.block_on(self.open(database))?;
         Ok(Connection { server: self, conn: Some(conn), runtime })
+    }
+
+    /// Opens a connection on the caller's runtime.
+    ///
+    /// # Errors
+    /// If the server cannot be reached or refuses the login.
+    pub async fn open(&self, database: Option<&str>) -> Result<Conn, SqlError> {
+        let options = OptsBuilder::from_opts(self.options.clone()).db_name(database);
+        let connecting = timeout(CONNECT_TIME, Conn::new(options)).await;
+        Ok(connecting.map_err(|_| SqlError::other("timed out connecting to the server"))??)
+    }
+
+    /// The time limit of a statement.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 }
 
@@ -169,7 +182,8 @@ impl Drop for Connection<'_> {
     }
 }
 
-fn fields(row: mysql_async::Row) -> Row {
+/// Converts a row of the text protocol.
+pub fn fields(row: mysql_async::Row) -> Row {
     // The text protocol has only strings and NULL.
     let field = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
     row.unwrap().into_iter().map(field).collect()

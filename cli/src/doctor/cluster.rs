@@ -68,14 +68,18 @@ pub fn state(shown: Option<&ShowResponse>, is_seen: bool) -> Finding {
     }
 }
 
-/// The conditions that the management node reports. Certificates have [their own check](certificates), which includes this command's.
+/// The conditions that the management node reports. The expiry of certificates has [its own check](certificates), which includes this command's.
 pub fn conditions(found: Result<Vec<Condition>, Failure>) -> Vec<Finding> {
     let finding = |Condition { topic, text, remedy, .. }| Finding {
         check: topic.into(),
         ..Finding::warning("", text, remedy)
     };
     match found {
-        Ok(found) => found.into_iter().filter(|condition| condition.topic != "tls").map(finding).collect(),
+        Ok(found) => found
+            .into_iter()
+            .filter(|condition| condition.name != "TwofoldCertificateEndsSoon")
+            .map(finding)
+            .collect(),
         Err(Failure(text)) => {
             vec![Finding::warning("cluster", format!("cannot list the conditions: {text}"), "try again")]
         }

@@ -277,6 +277,15 @@ pub enum Request {
     Schema,
 }
 
+impl Request {
+    /// Opens an optimistic snapshot, which takes no round trip. Its reads fail with `SnapshotTooOld` if they meet a later change.
+    /// Otherwise it is like [`Request::OpenSnapshot`], which it becomes where the cluster has no such snapshots.
+    #[doc(hidden)]
+    pub fn optimistic_snapshot(handle: u64, tables: TableSet, is_exact: bool) -> Request {
+        Request::Within(Scope::Snapshot(handle), Box::new(Request::OpenSnapshot { handle, tables, is_exact }))
+    }
+}
+
 /// What a frontend is told.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {

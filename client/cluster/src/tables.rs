@@ -14,13 +14,12 @@ use twofold_proto::{
     sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
     sql_view::SqlView,
     stored_program::{ProgramKey, StoredProgram},
-    value::Value,
 };
 
 use crate::request::{CatalogVersion, Failure};
 
 /// The catalog entry that holds the key for signing transaction tokens. [`Tables`] hides it from all frontends.
-pub const TOKEN_KEY_TABLE: &str = "mysql.token_key";
+pub const TOKEN_KEY_TABLE: &str = Definitions::TOKEN_KEY_TABLE;
 /// Has a row for each replication link.
 pub const SOURCES_TABLE: &str = "mysql.replication_sources";
 
@@ -39,6 +38,7 @@ pub struct Tables {
     definitions: Definitions,
     by_name: OrdMap<Arc<str>, Arc<Schema>>,
     sql_settings: SqlSettings,
+    loaded: u64,
 }
 
 impl Tables {
@@ -65,7 +65,7 @@ impl Tables {
         old: &Definitions,
         new: &Definitions,
     ) -> Result<Tables, Error> {
-        let mut by_name = self.by_name.clone();
+        let (mut by_name, mut loaded) = (self.by_name.clone(), self.loaded);
         let mut affected = new.affected_tables(old);
         if sql_settings.profile != self.sql_settings.profile {
             affected.extend(new.tables().map(|table| table.id));
@@ -78,6 +78,7 @@ impl Tables {
             let schema = new.schema(table).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
             let schema = schema.with_normal_json(sql_settings.profile == SqlProfile::Innodb);
             by_name.insert(table.name.as_str().into(), Arc::new(schema));
+            loaded += 1;
         }
         Ok(Tables {
             version: CatalogVersion { begun, number: new.version },
@@ -86,7 +87,20 @@ impl Tables {
             definitions: new.clone(),
             by_name,
             sql_settings,
+            loaded,
         })
+    }
+
+    /// The number of table definitions in this version, including hidden ones.
+    #[doc(hidden)]
+    pub fn held(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// The number of table definitions that were laid out for this version and for those that it was updated from.
+    #[doc(hidden)]
+    pub fn loaded(&self) -> u64 {
+        self.loaded
     }
 
     /// The catalog, with the tables that frontends must not see.
@@ -102,10 +116,7 @@ impl Tables {
 
     /// The key with which API nodes sign transaction tokens, once one of them has created it.
     pub fn token_key(&self) -> Option<&[u8]> {
-        match &self.definitions.table(TOKEN_KEY_TABLE)?.columns.get(1)?.default {
-            Some(Value::Binary(key)) => Some(key),
-            _ => None,
-        }
+        self.definitions.token_key()
     }
 
     /// The cluster's `sql_profile`.

@@ -17,6 +17,7 @@ use twofold_proto::{
     message::Catalog,
     replication::{COUNTERS_TABLE, is_cluster_local, read_only},
     schema::{Index, Schema},
+    sql_profile::{SqlSettings, refused_as_read_only},
     sql_view::SqlView,
     stored_program::StoredProgram,
     value::Value,
@@ -383,6 +384,9 @@ fn replace(
 ) -> Result<(), Error> {
     if catalog.replication.standby.is_some() {
         return Err(read_only("tables"));
+    }
+    if SqlSettings::of(catalog).is_read_only {
+        return Err(refused_as_read_only("tables"));
     }
     let (names, active) = (objects.names(), &catalog.replication.active);
     if let Some(table) =

@@ -18,7 +18,8 @@ impl Worker {
     pub(super) fn open_requests(&self) -> usize {
         self.participant.locals().len()
             + self.batches.len()
-            + self.waiting_requests()
+            + self.observers.requests()
+            + self.participant.lock_waits().blocked_statements()
             + self.coordinator.len()
             + self.cold.waiters()
     }

@@ -16,6 +16,7 @@ use twofold_proto::{
 use super::{
     Worker,
     context::{ClientPeer, Peer, Said},
+    read::SnapshotRef,
     replica::on_copy_begin,
     tasks::Task,
 };
@@ -301,7 +302,7 @@ impl Worker {
             Kind::UnpinOrd => {
                 Reader::new(body, "UnpinOrd").u64().map(|pin| self.snapshots.unpin(&mut self.cx, client, pin))
             }
-            Kind::SnapshotReq => self.on_snapshot_req(client, body),
+            Kind::SnapshotReq => self.on_snapshot_req(client, body, false),
             Kind::ClientCatalogOrd => Reader::new(body, "ClientCatalogOrd")
                 .u64()
                 .map(|version| self.snapshots.on_client_catalog(client, version)),
@@ -351,14 +352,20 @@ impl Worker {
     }
 
     /// Runs a request that has waited. A step of a scan has seen the decisions that it must, and waits for no later ones.
-    pub(super) fn repeat_request(&mut self, client: LinkId, kind: Kind, pin: Option<u64>, body: &[u8]) {
+    pub(super) fn repeat_request(
+        &mut self,
+        client: LinkId,
+        kind: Kind,
+        snapshot: Option<SnapshotRef>,
+        body: &[u8],
+    ) {
         let handled = match kind {
             _ if self.cx.links.get(client).is_none() => Ok(()),
             Kind::ScanReq => self.scan_now(client, body),
             Kind::RangeReq => self.range_now(client, body),
-            Kind::QueryReq => {
-                message::QueryReq::parse(body).map(|step| self.start_query(client, pin, step, body, true))
-            }
+            Kind::SnapshotReq => self.on_snapshot_req(client, body, true),
+            Kind::QueryReq => message::QueryReq::parse(body)
+                .map(|step| self.start_query(client, snapshot, step, body, true)),
             _ => self.on_client_message(client, kind, body),
         };
         handled.expect("it was read once");

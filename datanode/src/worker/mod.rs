@@ -260,6 +260,7 @@ impl Worker {
         }
         self.cx.store.versions_mut().skips_entries =
             self.cx.mutated(crate::mutation::Mutation::ForgetVersionEntries);
+        self.cx.store.ignore_removals(self.cx.mutated(crate::mutation::Mutation::OptimisticIgnoresRemovals));
         self.cx.store.versions_mut().skips_deleted =
             self.cx.mutated(crate::mutation::Mutation::ForgetVersions);
     }

@@ -138,10 +138,12 @@ impl Worker {
             return self.resume(slot, transaction, Wait::Decision(ticket));
         }
         match self.observers.count_down(&mut self.cx, ticket) {
-            Some(Observer { client, kind: Kind::QueryReq, pin, body, .. }) => {
-                self.query_scans.resume(client, pin, body)
+            Some(Observer { client, kind: Kind::QueryReq, snapshot, body, .. }) => {
+                self.query_scans.resume(client, snapshot, body)
             }
-            Some(Observer { client, kind, pin, body, .. }) => self.repeat_request(client, kind, pin, &body),
+            Some(Observer { client, kind, snapshot, body, .. }) => {
+                self.repeat_request(client, kind, snapshot, &body)
+            }
             None => {}
         }
     }

@@ -311,6 +311,13 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    /// Forgets the assignments to user variables and the random numbers of a failed attempt at the statement.
+    #[doc(hidden)]
+    pub fn restart(&self) {
+        self.variables.map(RefCell::take);
+        self.generators.inspect(|generators| generators.restart());
+    }
+
     /// With these values of placeholders, for a statement that keeps this.
     pub fn new(parameters: &'a [Datum], kept: Kept) -> Context<'a> {
         Context {

@@ -14,6 +14,7 @@ mod expr_codec;
 mod prepared;
 mod reply;
 mod row_check;
+mod row_expressions;
 mod run;
 mod sink;
 mod source;
@@ -24,6 +25,8 @@ mod text_test;
 
 use twofold_proto::ids::{IndexId, TableId};
 
+#[doc(hidden)]
+pub use self::row_expressions::RowExpressions;
 pub use self::{
     cost::{is_pushable, is_pushable_at},
     prepared::Prepared,

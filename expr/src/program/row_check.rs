@@ -132,7 +132,7 @@ impl RowCheck {
     }
 }
 
-fn columns_of(expr: &Expr) -> Vec<(u16, SqlType)> {
+pub(super) fn columns_of(expr: &Expr) -> Vec<(u16, SqlType)> {
     fn collect(expr: &Expr, columns: &mut Vec<(u16, SqlType)>) {
         if let Expr::Column(column @ ..NULL_TESTS, sql_type) = *expr
             && !columns.contains(&(column as u16, sql_type))

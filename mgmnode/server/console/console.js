@@ -4,6 +4,7 @@ import { showBackups, showLinks } from "./views/backups.js";
 import { showCharts } from "./views/charts.js";
 import { showDiskTables } from "./views/disk.js";
 import { showGroups } from "./views/groups.js";
+import { showLockWaits } from "./views/locks.js";
 import { showLog } from "./views/log.js";
 import { showNodes } from "./views/nodes.js";
 import { showPartitions } from "./views/partitions.js";
@@ -16,6 +17,7 @@ const TABS = new Map([
   ["groups", [showGroups]],
   ["tables", [showTables]],
   ["statements", [showStatements]],
+  ["locks", [showLockWaits]],
 ]);
 /** Whoever is silent for so long, in ms, counts as lost; events come every 2 s. */
 const PATIENCE = 6000;

@@ -21,9 +21,9 @@ async function load(path) {
  * Makes the tab `tab` a sortable, filterable table of the report at the path of the same name. Returns its view.
  *
  * `rowsOf(report, previous)` returns rows with a `name`, an optional `detail`, and a number for each key of `formats`,
- * which is undefined if unknown. `order` is the column to sort by at first.
+ * which is undefined if unknown. `order` is the column to sort by at first. `prepare(row, element)` can set up a row's controls.
  */
-export function reportView(tab, { noun, order, formats, rowsOf }) {
+export function reportView(tab, { noun, order, formats, rowsOf, prepare }) {
   const [filter, more, problems] = ["filter", "more", "problems"].map((part) => $(`${tab}-${part}`));
   const headings = document.querySelectorAll(`[data-tab=${tab}] th button`);
   let [rows, limit, descending, due] = [[], PAGE_ROWS, true, 0];
@@ -40,7 +40,8 @@ export function reportView(tab, { noun, order, formats, rowsOf }) {
     const wanted = filter.value.trim().toLowerCase();
     const matches = rows.filter(({ name, detail }) => `${name}\n${detail ?? ""}`.toLowerCase().includes(wanted)).sort(compare);
     const most = matches.reduce((most, row) => Math.max(most, row[order] ?? 0), 1);
-    list(`${tab}-list`, matches.slice(0, limit), (row) => {
+    list(`${tab}-list`, matches.slice(0, limit), (row, element) => {
+      prepare?.(row, element);
       const cell = (key) => (row[key] === undefined ? "–" : [formats[key](row[key]), key === order ? row[key] / most : undefined]);
       return { ...row, ...Object.fromEntries(Object.keys(formats).map((key) => [key, cell(key)])) };
     });

@@ -3,10 +3,10 @@
 //! `twofold status`, `twofold doctor` and the console show this list. Each rule has an alert of the same name and with the same remedy in
 //! `monitoring/alerts.yml`, which a test checks.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io};
 
 use twofold_grpc::management::Condition;
-use twofold_runtime::scrape;
+use twofold_runtime::{revocation, scrape};
 
 const MINUTE: f64 = 60.0;
 const HOUR: f64 = 60.0 * MINUTE;
@@ -45,7 +45,31 @@ struct Rule {
     remedy: &'static str,
 }
 
-const RULES: [Rule; 9] = [
+const CERTIFICATE_REVOKED: Rule = Rule {
+    name: "TwofoldCertificateRevoked",
+    topic: "tls",
+    is_of_node: true,
+    find: |metrics| {
+        let revoked = metrics.each("certificate_revoked");
+        revoked.map(|(path, _)| format!("uses the certificate {path}, which has been revoked")).collect()
+    },
+    remedy: "Issue a new certificate with `twofold certs init` where the old one was created, and copy the node's directory to it. \
+             The node reloads it automatically.",
+};
+
+impl Rule {
+    fn condition(&self, node: &str, text: String) -> Condition {
+        Condition {
+            name: self.name.into(),
+            topic: self.topic.into(),
+            node: if self.is_of_node { node.into() } else { String::new() },
+            text: if self.is_of_node { format!("{node} {text}") } else { text },
+            remedy: self.remedy.into(),
+        }
+    }
+}
+
+const RULES: [Rule; 11] = [
     Rule {
         name: "TwofoldMemoryNearlyFull",
         topic: "memory",
@@ -100,6 +124,17 @@ const RULES: [Rule; 9] = [
                 .collect()
         },
         remedy: "Check the network and the firewalls between the two nodes. They reconnect directly once that works.",
+    },
+    Rule {
+        name: "TwofoldReadOnly",
+        topic: "settings",
+        is_of_node: false,
+        find: |metrics| {
+            Vec::from_iter(
+                (metrics.sum("api_read_only") > 0.0).then(|| "read_only is on, so writes are refused".into()),
+            )
+        },
+        remedy: "Run `twofold config set read_only false` when writes should resume.",
     },
     Rule {
         name: "TwofoldReplicationFailing",
@@ -157,6 +192,7 @@ const RULES: [Rule; 9] = [
         remedy: "Renew it with `twofold certs init` where it was created, or from its issuer if it is the --tls-cert certificate. \
                  Replace the old file; the node reloads it automatically.",
     },
+    CERTIFICATE_REVOKED,
 ];
 
 fn span(seconds: f64) -> String {
@@ -176,17 +212,22 @@ pub fn find(node: &str, text: &str, now_ms: u64) -> Vec<Condition> {
         let (name, label) = (figure.name.trim_start_matches("twofold_"), figure.of.or(figure.thread));
         metrics.values.entry(name).or_default().insert(label.unwrap_or_default(), figure.value);
     }
-    let condition = |rule: &Rule, text: String| Condition {
-        name: rule.name.into(),
-        topic: rule.topic.into(),
-        node: if rule.is_of_node { node.into() } else { String::new() },
-        text: if rule.is_of_node { format!("{node} {text}") } else { text },
-        remedy: rule.remedy.into(),
-    };
     RULES
         .iter()
-        .flat_map(|rule| (rule.find)(&metrics).into_iter().map(move |text| condition(rule, text)))
+        .flat_map(|rule| (rule.find)(&metrics).into_iter().map(move |text| rule.condition(node, text)))
         .collect()
+}
+
+/// The condition of a node whose metrics could not be read, if the reason is its revoked certificate. A node that has restarted since
+/// serves no metrics, but keeps presenting the certificate when it asks for the configuration.
+pub fn revoked(node: &str, error: &io::Error) -> Option<Condition> {
+    (revocation::is_cause_of(error) || revocation::was_refused(node))
+        .then(|| CERTIFICATE_REVOKED.condition(node, "uses a certificate that has been revoked".into()))
+}
+
+/// Whether a condition reports a revoked certificate.
+pub fn is_revocation(condition: &Condition) -> bool {
+    condition.name == CERTIFICATE_REVOKED.name
 }
 
 /// The condition of a running node whose metrics cannot be read, and whose other conditions are therefore unknown.
@@ -257,6 +298,11 @@ mod tests {
             (disk(2000), disk(900), "data1 has 900 MiB of disk space left"),
             (certificate(15), certificate(13), "data1 uses the certificate c.pem, which expires in 13 days"),
             (certificate(15), certificate(-1), "data1 uses the certificate c.pem, which has expired"),
+            (
+                certificate(15),
+                plain("certificate_revoked{path=\"c.pem\"} 1"),
+                "data1 uses the certificate c.pem, which has been revoked",
+            ),
             (
                 plain("disk_redo_bytes 78; disk_redo_bytes_max 100"),
                 plain("disk_redo_bytes 88; disk_redo_bytes_max 100"),

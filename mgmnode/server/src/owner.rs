@@ -42,6 +42,7 @@ pub struct Administration {
     /// Changes when the cluster's log does.
     logged: watch::Sender<()>,
     config: watch::Sender<Arc<ClusterConfig>>,
+    token_key: watch::Sender<Option<Vec<u8>>>,
 }
 
 type Waiting = Arc<Mutex<BTreeMap<u64, oneshot::Sender<AdminReply>>>>;
@@ -55,7 +56,13 @@ impl Administration {
             next: Arc::default(),
             logged: watch::Sender::new(()),
             config: watch::Sender::new(Arc::new(config)),
+            token_key: watch::Sender::new(None),
         }
+    }
+
+    /// The key that signs requests to API nodes, once one of them has created it.
+    pub fn token_key(&self) -> Option<Vec<u8>> {
+        self.token_key.borrow().clone()
     }
 
     /// This node's file, with the current node lists.
@@ -87,6 +94,7 @@ pub struct Process {
     waiting: Waiting,
     logged: watch::Sender<()>,
     config: watch::Sender<Arc<ClusterConfig>>,
+    token_key: watch::Sender<Option<Vec<u8>>>,
     directory: Directory,
 }
 
@@ -107,7 +115,8 @@ impl Process {
         let (disk, writes) = mpsc::channel();
         thread::Builder::new().name("disk".into()).spawn(move || serve_disk(store, &writes, &mailbox))?;
         let (waiting, logged) = (administration.waiting.clone(), administration.logged.clone());
-        Ok(Process { disk, waiting, logged, config: administration.config.clone(), directory })
+        let (config, token_key) = (administration.config.clone(), administration.token_key.clone());
+        Ok(Process { disk, waiting, logged, config, token_key, directory })
     }
 }
 
@@ -139,6 +148,13 @@ impl Owner<ManagementNode> for Process {
 
     fn timer() -> Input<'static> {
         Input::Timer
+    }
+
+    fn stepped(&mut self, machine: &mut ManagementNode) {
+        let key = machine.register().definitions().token_key();
+        if self.token_key.borrow().as_deref() != key {
+            self.token_key.send_replace(key.map(<[u8]>::to_vec));
+        }
     }
 
     fn effect(&mut self, effect: Effect) {

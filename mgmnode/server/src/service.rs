@@ -26,7 +26,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::NodeId,
 };
-use twofold_runtime::{Credentials, audit::Peer};
+use twofold_runtime::{Credentials, audit::Peer, scrape};
 
 use crate::owner::Administration;
 
@@ -34,6 +34,7 @@ use crate::owner::Administration;
 const LOG_AHEAD: usize = 64;
 /// How often it is looked for new ones, if nothing says that there are any: after a time without the others a node gets them all at once.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answers by asking the machine.
 #[derive(Clone, Debug)]
@@ -95,6 +96,30 @@ impl Service {
     /// This node's file, with the current node lists.
     pub fn config(&self) -> Arc<ClusterConfig> {
         self.administration.config()
+    }
+
+    /// Ends a SQL connection of an API node.
+    ///
+    /// # Errors
+    /// Why it has not been ended, for the console to show.
+    pub async fn kill(&self, connection: u32) -> Result<(), String> {
+        let mut audited = audit::Command::described(format!("kill {connection}"), &self.caller);
+        let config = self.config();
+        let node = config.api_nodes.iter().find(|node| node.id == NodeId::of_connection(connection));
+        let result = match node.zip(self.administration.token_key()) {
+            None => Err("There is no such connection.".into()),
+            Some((node, key)) => {
+                let address = Address { host: node.host.clone(), port: node.metrics_port };
+                let target = format!("/kill?connection={connection}");
+                match scrape::post_signed(&address, &self.credentials, &key, &target, KILL_TIMEOUT).await {
+                    Ok(refusal) if refusal.is_empty() => Ok(()),
+                    Ok(refusal) => Err(refusal),
+                    Err(error) => Err(format!("Cannot reach API node {}: {error}", node.id)),
+                }
+            }
+        };
+        audited.error = result.clone().err();
+        result
     }
 
     async fn ask(&self, command: AdminCommand) -> Result<AdminReply, Status> {

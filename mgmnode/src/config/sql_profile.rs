@@ -57,6 +57,7 @@ impl<'a> Reader<'a> {
             is_explicit: profile.is_some(),
             has_repeatable_read: self.value(cluster, REPEATABLE_READ, true).is_some(),
             has_lock_wait_timeout: self.value(cluster, LOCK_WAIT_TIMEOUT, true).is_some(),
+            is_read_only: false,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Lengthens the failure timeout while the cluster is overloaded. See `docs/internals/membership.md`.
+//! Lengthens the failure timeout and the leases while the cluster is overloaded. See `docs/internals/membership.md`.
 
 use std::{borrow::Cow, collections::VecDeque};
 
@@ -8,7 +8,7 @@ use twofold_proto::{
 };
 
 use super::ManagementNode;
-use crate::events::Event;
+use crate::{config::LEASE_MS_MAX, events::Event};
 
 /// The failure timeout grows to at most this multiple of `failure_ms`.
 const FACTOR_MAX: u32 = 8;
@@ -73,11 +73,13 @@ impl ManagementNode {
         self.config().failure() * self.patience.factor()
     }
 
-    /// `config` with that timeout in place of `failure_ms`.
+    /// `config` with that timeout in place of `failure_ms`. Leases grow alike, because a lapsed lease aborts transactions.
     pub(super) fn with_failure_timeout<'c>(&self, config: &'c ClusterConfig) -> Cow<'c, ClusterConfig> {
         let mut config = Cow::Borrowed(config);
         if self.patience.factor() > 1 {
-            config.to_mut().failure_ms *= self.patience.factor();
+            let config = config.to_mut();
+            config.failure_ms *= self.patience.factor();
+            config.lease_ms = LEASE_MS_MAX.min(config.lease_ms * self.patience.factor());
         }
         config
     }

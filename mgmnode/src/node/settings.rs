@@ -11,7 +11,7 @@ use twofold_proto::{
 
 use super::{AdminReply, Effect, ManagementNode, requests::CHANGE_TIMEOUT, sql_profile::profile_note};
 use crate::{
-    config::{self, LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE},
+    config::{self, LOCK_WAIT_TIMEOUT, READ_ONLY, REPEATABLE_READ, SQL_PROFILE},
     events::Event,
     notice::Notice,
     register::Command,
@@ -26,6 +26,8 @@ pub(super) struct PendingSetting {
     key: &'static str,
     /// For `sql_profile`: the profile to set, or `None` to follow the files again.
     pub profile: Option<Option<SqlProfile>>,
+    /// For `read_only`: the value to set.
+    pub read_only: Option<bool>,
     /// Set once only the catalog's SQL settings are still to follow: when to stop waiting for them.
     deadline: Option<Time>,
 }
@@ -70,10 +72,39 @@ impl ManagementNode {
         }
         config::check_supported(key, self.register.version())?;
         self.sql.refused = None;
+        if key == READ_ONLY {
+            let read_only = match value.trim_matches('"').to_lowercase().as_str() {
+                "true" | "on" | "1" => true,
+                "false" | "off" | "0" => false,
+                _ if !is_set => false,
+                _ => return Err(wrong(format!("`{key}` is {value}; it must be true or false"))),
+            };
+            self.objection_to_change(self.last_step).map_or(Ok(()), Err)?;
+            let done =
+                describe_change(key, &self.sql_settings().is_read_only.to_string(), &read_only.to_string());
+            let deadline = Some(self.last_step + CHANGE_TIMEOUT);
+            self.setting = Some(PendingSetting {
+                request,
+                done,
+                key,
+                profile: None,
+                read_only: Some(read_only),
+                deadline,
+            });
+            self.evaluate = true;
+            return Ok(());
+        }
         if key == SQL_PROFILE {
             let (profile, done) = self.request_profile(is_set.then_some(&value))?;
             let deadline = Some(self.last_step + CHANGE_TIMEOUT);
-            self.setting = Some(PendingSetting { request, done, key, profile: Some(profile), deadline });
+            self.setting = Some(PendingSetting {
+                request,
+                done,
+                key,
+                profile: Some(profile),
+                read_only: None,
+                deadline,
+            });
             self.evaluate = true;
             return Ok(());
         }
@@ -88,7 +119,14 @@ impl ManagementNode {
             &text(&config::in_effect(present, sql)),
             &text(&config::in_effect(&changed, next_sql)),
         );
-        let pending = PendingSetting { request, done: done.clone(), key, profile: None, deadline: None };
+        let pending = PendingSetting {
+            request,
+            done: done.clone(),
+            key,
+            profile: None,
+            read_only: None,
+            deadline: None,
+        };
         let (key, version) = (key.into(), self.next_version());
         let (command, event) = match is_set {
             true => {
@@ -204,7 +242,13 @@ impl ManagementNode {
     pub(super) fn describe_config(&self) -> String {
         let (config, defaults) = (&self.config().with_newer_nodes_of(&self.file), ClusterConfig::default());
         let sql = self.shown_sql_settings();
-        config::write_with_sql(config, sql, |key| {
+        let note = match sql.is_read_only {
+            true => {
+                format!("# {READ_ONLY} is true; `twofold config set {READ_ONLY} false` allows writes again\n")
+            }
+            false => String::new(),
+        };
+        note + &config::write_with_sql(config, sql, |key| {
             if let Some(note) = profile_note(sql, key) {
                 return note;
             }

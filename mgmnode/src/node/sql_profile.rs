@@ -12,7 +12,7 @@ use twofold_proto::{
 
 use super::{Effect, ManagementNode};
 use crate::{
-    config::{self, LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE},
+    config::{self, LOCK_WAIT_TIMEOUT, READ_ONLY, REPEATABLE_READ, SQL_PROFILE},
     events::Event,
     register::{Command, Origin, first_table},
 };
@@ -57,6 +57,11 @@ impl ManagementNode {
             is_explicit,
             has_repeatable_read: overrides(REPEATABLE_READ, self.file_sql.has_repeatable_read),
             has_lock_wait_timeout: overrides(LOCK_WAIT_TIMEOUT, self.file_sql.has_lock_wait_timeout),
+            is_read_only: self
+                .setting
+                .as_ref()
+                .and_then(|setting| setting.read_only)
+                .unwrap_or(present.is_read_only),
         }
     }
 
@@ -106,10 +111,16 @@ impl ManagementNode {
         let is_news = (present.profile, present.is_explicit) != (wanted.profile, wanted.is_explicit);
         let event =
             is_news.then(|| Event::news(format!("{}: {source}", describe(present.profile, wanted.profile))));
+        let read_only = [present, wanted].map(|settings| settings.is_read_only.to_string());
+        let switched = (present.is_read_only != wanted.is_read_only).then(|| {
+            let change = super::settings::describe_change(READ_ONLY, &read_only[0], &read_only[1]);
+            Event::news(format!("{change}: set by `twofold config set`"))
+        });
         self.last_change += 1;
         let origin =
             Origin { node: self.id, incarnation: self.links.incarnation(), number: self.last_change };
-        let is_proposed = self.propose(Command::Catalog { origin, change }, event.into_iter().collect());
+        let is_proposed =
+            self.propose(Command::Catalog { origin, change }, event.into_iter().chain(switched).collect());
         self.sql.proposed = is_proposed.then_some((origin, wanted));
         is_proposed
     }

@@ -10,7 +10,7 @@ use twofold_proto::{
 
 use super::{
     CATALOG_BYTES_MAX, Origin, Register,
-    replication::{check_active, check_standby},
+    replication::{check_active, check_writable},
 };
 
 impl Register {
@@ -72,7 +72,7 @@ impl Register {
         }
         let after = &self.catalog;
         if is_by_user {
-            check_standby(before, after)?;
+            check_writable(before, after)?;
             let settings = |catalog| Definitions::table(catalog, SQL_SETTINGS_TABLE).map(|it| &it.table);
             if self.version >= ClusterVersion::V14 && settings(before) != settings(after) {
                 let text = format!("table `{SQL_SETTINGS_TABLE}` is reserved for the setting `sql_profile`");

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::{Definitions, TableDef},
+    catalog::{Definitions, Purpose, TableDef},
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
     ids::TableId,
     replication::{SITES_MAX, read_only},
     schema::Table,
+    sql_profile::refused_as_read_only,
 };
 
 use super::{
@@ -57,15 +58,26 @@ impl Register {
     }
 }
 
-pub(super) fn check_standby(before: &Definitions, after: &Definitions) -> Result<(), Error> {
-    if before.replication.standby.is_none() {
-        return Ok(());
-    }
-    let changed = after.changed_tables(before).into_iter().chain(after.closed.keys().copied());
+/// Refuses the schema changes of clients on a standby, and while `read_only` is set.
+pub(super) fn check_writable(before: &Definitions, after: &Definitions) -> Result<(), Error> {
+    let refusal = match before.replication.standby {
+        Some(_) => read_only,
+        None if before.sql_settings().is_read_only => refused_as_read_only,
+        None => return Ok(()),
+    };
+    let closing = after.closed.keys().filter(|id| !before.closed.contains_key(id));
+    let changed = after.changed_tables(before).into_iter().chain(closing.copied());
     let mut tables = changed.flat_map(|id| [before.table_by_id(id), after.table_by_id(id)]).flatten();
-    match tables.find(|table| before.is_read_only(table)) {
-        Some(table) => Err(read_only(&format!("table `{}`", table.name))),
-        None if !before.has_objects_of(after) => Err(read_only("views or stored programs")),
+    // Even a read creates the empty tables of a Redis database.
+    let is_new_for_redis = |table: &TableDef| {
+        matches!(table.attributes.purpose, Purpose::RedisKeys | Purpose::RedisInternal)
+            && before.table(&table.name).is_none()
+    };
+    match tables
+        .find(|table| before.is_read_only(table) || before.is_frozen(table) && !is_new_for_redis(table))
+    {
+        Some(table) => Err(refusal(&format!("table `{}`", table.name))),
+        None if !before.has_objects_of(after) => Err(refusal("views or stored programs")),
         None => Ok(()),
     }
 }

@@ -11,14 +11,28 @@ use crate::{
     replication::{Role, stamps_table},
     schema::{InvalidTable, Schema, Table},
     unique::entries_table,
+    value::Value,
 };
 
 impl Definitions {
+    /// The empty, hidden table whose second column has [`Definitions::token_key`] as its default.
+    pub const TOKEN_KEY_TABLE: &str = "mysql.token_key";
+
+    /// The key that signs transaction tokens and requests to API nodes, once one of them has created it.
+    pub fn token_key(&self) -> Option<&[u8]> {
+        match &self.table(Definitions::TOKEN_KEY_TABLE)?.columns.get(1)?.default {
+            Some(Value::Binary(key)) => Some(key),
+            _ => None,
+        }
+    }
+
     /// The tables whose schemas or triggers can differ between the two catalogs, including those that only one has.
     pub fn affected_tables(&self, other: &Definitions) -> BTreeSet<TableId> {
         let changed = self.changed_tables(other);
         let mut affected: BTreeSet<TableId> = changed.iter().copied().collect();
-        if self.replication != other.replication {
+        if self.replication != other.replication
+            || self.sql_settings().is_read_only != other.sql_settings().is_read_only
+        {
             affected.extend(self.tables.keys().copied());
         }
         let versions = changed.iter().flat_map(|&id| [self.table_by_id(id), other.table_by_id(id)]).flatten();
@@ -47,6 +61,7 @@ impl Definitions {
         Ok(Schema::new(table.table.clone())?
             .with_constraints(self.resolved_constraints(table))
             .with_role(self.role(table))
+            .with_frozen(self.is_frozen(table))
             .with_parts(table.parts)
             .with_closed(self.closed.contains_key(&table.id)))
     }
@@ -93,7 +108,7 @@ impl Definitions {
     }
 
     fn role(&self, table: &TableDef) -> Role {
-        self.replication.role(table.id, self.is_read_only(table))
+        self.replication.role(table.id, self.is_read_only(table) || self.is_frozen(table))
     }
 
     /// The constraints of a table and the foreign keys that reference it; `None` if there are none.

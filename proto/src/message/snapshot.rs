@@ -69,6 +69,40 @@ pub fn changes_through(program: &[u8]) -> Option<Epoch> {
     Some(Epoch(u64::from_le_bytes(program.strip_prefix(&[0])?.try_into().ok()?)))
 }
 
+/// An optimistic snapshot, which has no pin. It precedes the message in a [`SnapshotReq`]. Requires cluster version 15.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Optimistic {
+    /// A read fails if it meets a commit of a later epoch.
+    pub epoch: Epoch,
+    /// It also fails if a row expires between this time and the worker's.
+    pub time: ClusterTime,
+    /// The view that the worker must have.
+    pub view: ViewNumber,
+    /// The version of the catalog that it must have.
+    pub catalog: u64,
+}
+
+impl Optimistic {
+    /// The [`SnapshotReq::pin`] of such a snapshot. No client gives a pin this number.
+    pub const PIN: u64 = 0;
+
+    /// Appends it.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        [self.epoch.0, self.time.0, self.view.0, self.catalog]
+            .into_iter()
+            .for_each(|field| out.put_u64(field));
+    }
+
+    /// Splits a [`SnapshotReq::body`] into the snapshot and the message.
+    pub fn split(body: &[u8]) -> Result<(Optimistic, &[u8]), Malformed> {
+        let mut reader = Reader::new(body, "SnapshotReq");
+        let (epoch, time) = (Epoch(reader.u64()?), ClusterTime(reader.u64()?));
+        let (view, catalog) = (ViewNumber(reader.u64()?), reader.u64()?);
+        Ok((Optimistic { epoch, time, view, catalog }, reader.rest()))
+    }
+}
+
 /// A read, or a step of a scan, in a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotReq<'a> {

@@ -5,7 +5,10 @@ use std::{cell::Cell, ops::Bound};
 use twofold_proto::{ids::PartitionId, prefetch};
 
 use super::{Entry, OrderedIndex, Separator, prefix};
-use crate::arena::{Arena, RowId, StoredRow};
+use crate::{
+    arena::{Arena, RowId, StoredRow},
+    versions::AsOf,
+};
 
 /// Rows that [`IndexReader::visit`] prefetches ahead.
 const ROWS_AHEAD: usize = 8;
@@ -14,6 +17,7 @@ const ROWS_AHEAD: usize = 8;
 #[derive(Debug)]
 pub struct IndexReader<'a> {
     index: &'a OrderedIndex,
+    as_of: AsOf<'a>,
     arena: &'a Arena,
     /// The lower bound of the current leaf.
     bound: Option<&'a Separator>,
@@ -24,8 +28,9 @@ pub struct IndexReader<'a> {
 }
 
 impl<'a> IndexReader<'a> {
-    pub(crate) fn new(index: &'a OrderedIndex, arena: &'a Arena) -> IndexReader<'a> {
-        IndexReader { index, arena, bound: None, leaf: &[], at: 0, scratch: Vec::new() }
+    pub(crate) fn new(index: &'a OrderedIndex, as_of: AsOf<'a>, arena: &'a Arena) -> IndexReader<'a> {
+        as_of.pass_removal(index.emptied);
+        IndexReader { index, as_of, arena, bound: None, leaf: &[], at: 0, scratch: Vec::new() }
     }
 
     /// The index's count of examined rows.
@@ -75,6 +80,8 @@ impl<'a> IndexReader<'a> {
         }
         let mut below = self.index.leaves.range(..=Separator::new(key.bytes));
         if let Some((bound, leaf)) = below.next_back() {
+            self.as_of.pass_removal(leaf.removal);
+            let leaf = &leaf.entries[..];
             (self.bound, self.leaf) = (Some(bound), leaf);
             self.at = leaf.partition_point(|entry| self.is_below(entry, &key));
         }
@@ -89,7 +96,8 @@ impl<'a> IndexReader<'a> {
                 .leaves
                 .range((self.bound.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
             let Some((bound, leaf)) = above.next() else { return &[] };
-            (self.bound, self.leaf, self.at) = (Some(bound), leaf, 0);
+            self.as_of.pass_removal(leaf.removal);
+            (self.bound, self.leaf, self.at) = (Some(bound), &leaf.entries, 0);
         }
         let rest = &self.leaf[self.at..];
         let length = to.map_or(rest.len(), |to| self.count_below(rest, &Sought::new(to)));

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    ids::{PartitionId, TableId},
+    ids::{Epoch, PartitionId, TableId},
     prefetch,
 };
 
@@ -33,7 +33,7 @@ impl Store {
             *budget = budget.saturating_sub(rows.len().max(1));
             rows.iter().for_each(|row| prefetch::lines(self.arena.cell(*row)));
             for row in rows {
-                self.indexes.leave(*table, Some(row), None, &mut self.arena);
+                self.indexes.leave(*table, Some(row), None, Epoch::default(), &mut self.arena);
                 self.expiring -= u64::from(self.arena.row(row).expiry().0 != 0);
                 self.disk_tables.uncount(*table, self.arena.row(row));
                 *units = units.wrapping_sub(self.arena.units(row));

@@ -51,6 +51,7 @@ impl Store {
         let (Some(of), Ok(first)) = (self.of_table(schema.id, partition), u32::try_from(cursor)) else {
             return Ok((None, 0));
         };
+        as_of.pass_table(schema.id);
         let (from, to) = (fragment_position(partition, first, &[]), (partition.0 + 1).to_be_bytes());
         let tag_of = |entry: &OldEntry<'_>| {
             u32::from_be_bytes(*entry.position[2..].first_chunk().expect("a position has a tag"))
@@ -115,7 +116,7 @@ impl Store {
             as_of.merger(std::iter::from_fn(move || if descending { old.next_back() } else { old.next() }));
         let index = self.indexes.get_built(schema.id, index).ok_or(None)?;
         let mut taken = Taken::new(program, schema_version, limit, out)?;
-        let (mut entries, mut key) = (index.entries(range, &self.arena), Vec::new());
+        let (mut entries, mut key) = (index.entries(range, as_of, &self.arena), Vec::new());
         loop {
             let entry = if descending { entries.next_back() } else { entries.next() };
             if let Some(entry) = entry.filter(|_| as_of.has_versions()) {
@@ -171,7 +172,7 @@ impl Store {
     ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
         let index = self.indexes.get_built(schema.id, step.index).ok_or(None)?;
         let mut taken = Taken::new(step.program, step.schema_version, step.limit, out)?;
-        let mut entries = index.entries(step.range, &self.arena);
+        let mut entries = index.entries(step.range, AsOf::LATEST, &self.arena);
         while let Some(entry) = if step.descending { entries.next_back() } else { entries.next() } {
             if taken.is_full() {
                 let mut key = Vec::new();

@@ -93,7 +93,18 @@ trait Source<'a> {
 impl Store {
     /// A reader of an ordered index; `None` if the index does not exist or is not built yet.
     pub fn index_reader(&self, table: TableId, index: IndexId) -> Option<IndexReader<'_>> {
-        Some(IndexReader::new(self.indexes.get_built(table, index)?, &self.arena))
+        self.index_reader_as_of(AsOf::LATEST, table, index)
+    }
+
+    /// Likewise in a snapshot. The caller merges the reader's entries with the retained versions.
+    #[doc(hidden)]
+    pub fn index_reader_as_of<'a>(
+        &'a self,
+        as_of: AsOf<'a>,
+        table: TableId,
+        index: IndexId,
+    ) -> Option<IndexReader<'a>> {
+        Some(IndexReader::new(self.indexes.get_built(table, index)?, as_of, &self.arena))
     }
 
     /// Visits the rows of a step's source in its partitions, from a position in the first item. The partitions must
@@ -118,6 +129,7 @@ impl Store {
                 self.drain(fragments(0), AsOf::LATEST.merger(std::iter::empty()), from, visitor)
             }
             StepSource::Fragments(tags) => {
+                as_of.pass_table(schema.id);
                 let is_sampled = |entry: &OldEntry<'_>| {
                     entry.position[2..6] < tags.to_be_bytes()[4..] || *tags >= ALL_TAGS
                 };
@@ -138,7 +150,7 @@ impl Store {
                     Some(within(None, OldEntry { item, position: &[], partition, row: Some(row) }))
                 });
                 self.drain(
-                    Keys { store: self, schema, partitions, keys, next: 0 },
+                    Keys { store: self, as_of, schema, partitions, keys, next: 0 },
                     as_of.merger(old),
                     from,
                     visitor,
@@ -146,7 +158,7 @@ impl Store {
             }
             StepSource::Ranges(ranges) => {
                 let index = step.target.index?;
-                let reader = self.index_reader(schema.id, index)?;
+                let reader = self.index_reader_as_of(as_of, schema.id, index)?;
                 let old = ranges.iter().zip(0..).flat_map(|(range, item)| {
                     let start = if item == 0 { range.from.max(from) } else { range.from };
                     as_of
@@ -331,6 +343,7 @@ impl<'a> Source<'a> for Fragments<'a, '_> {
 /// Rows by primary key. An item has one row at most, so positions are empty.
 struct Keys<'a, 's> {
     store: &'a Store,
+    as_of: AsOf<'a>,
     schema: &'s Schema,
     partitions: &'s PartitionSet,
     keys: &'s [(KeyHash, &'s [u8])],
@@ -356,7 +369,10 @@ impl<'a> Source<'a> for Keys<'a, '_> {
                 Some(row) => {
                     batch.push(Candidate { item: item as u32, partition, tag, row, reads: &of.reads })
                 }
-                None => of.reads.set(of.reads.get() + 1),
+                None => {
+                    of.reads.set(of.reads.get() + 1);
+                    self.as_of.pass_missing(tag);
+                }
             }
         }
         self.next = items.end;

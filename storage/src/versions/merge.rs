@@ -2,9 +2,9 @@
 
 use std::{cmp::Ordering, iter::Peekable};
 
-use twofold_proto::ids::{Epoch, IndexId, PartitionId};
+use twofold_proto::ids::{Epoch, IndexId, PartitionId, TableId};
 
-use super::{TableVersions, fragment_position, visible};
+use super::{TableVersions, Watch, fragment_position, visible};
 use crate::arena::StoredRow;
 
 /// The retained versions of one table, and the epoch of a snapshot.
@@ -12,6 +12,8 @@ use crate::arena::StoredRow;
 pub struct AsOf<'a> {
     pub(super) epoch: Epoch,
     pub(super) table: Option<&'a TableVersions>,
+    /// Set for an optimistic snapshot, which has no retained versions.
+    pub(super) watch: Option<&'a Watch>,
 }
 
 /// A position in a scan that has retained versions.
@@ -27,7 +29,30 @@ pub(crate) struct OldEntry<'a> {
 
 impl<'a> AsOf<'a> {
     /// Reads the current rows.
-    pub const LATEST: AsOf<'static> = AsOf { epoch: Epoch(u64::MAX), table: None };
+    pub const LATEST: AsOf<'static> = AsOf { epoch: Epoch(u64::MAX), table: None, watch: None };
+
+    pub(crate) fn watching(watch: &'a Watch, epoch: Epoch) -> AsOf<'a> {
+        AsOf { epoch, table: None, watch: Some(watch) }
+    }
+
+    /// Notes that a read has passed index entries, among which one was removed in this epoch.
+    #[inline]
+    pub(crate) fn pass_removal(&self, epoch: Epoch) {
+        if let Some(watch) = self.watch {
+            watch.pass_gap(epoch > self.epoch);
+        }
+    }
+
+    /// Notes that a read has found no row for a key with this tag.
+    #[inline]
+    pub(crate) fn pass_missing(&self, tag: u32) {
+        self.watch.inspect(|watch| self.pass_removal(watch.deletion_of_tag(tag)));
+    }
+
+    /// Notes that a read goes through a table in hash order.
+    pub(crate) fn pass_table(&self, table: TableId) {
+        self.watch.inspect(|watch| self.pass_removal(watch.deletion_in_table(table)));
+    }
 
     /// The version of a key that the snapshot sees, given its current row.
     #[inline]
@@ -38,13 +63,20 @@ impl<'a> AsOf<'a> {
         key: &[u8],
         current: Option<StoredRow<'a>>,
     ) -> Option<StoredRow<'a>> {
+        if current.is_none() {
+            self.pass_missing(tag);
+        }
         current.and_then(|row| self.current(row)).or_else(|| self.old_row(partition, tag, key))
     }
 
     /// A current row, if the snapshot sees it.
     #[inline]
     pub(crate) fn current(&self, row: StoredRow<'a>) -> Option<StoredRow<'a>> {
-        Some(row).filter(|row| row.version().epoch <= self.epoch)
+        let is_newer = row.version().epoch > self.epoch;
+        if let Some(watch) = self.watch {
+            watch.pass_row(is_newer, row.expiry());
+        }
+        (!is_newer).then_some(row)
     }
 
     pub(crate) fn old_row(&self, partition: PartitionId, tag: u32, key: &[u8]) -> Option<StoredRow<'a>> {
@@ -79,7 +111,7 @@ impl<'a> AsOf<'a> {
     /// Merges current rows with these entries, which must come in the order of the scan.
     pub(crate) fn merger<'i>(&self, entries: impl Iterator<Item = OldEntry<'a>> + 'i) -> Merger<'a, 'i> {
         let entries = self.table.map(|_| (Box::new(entries) as Box<dyn Iterator<Item = _>>).peekable());
-        Merger { epoch: self.epoch, entries }
+        Merger { as_of: *self, entries }
     }
 
     /// Merges current rows with the versions in a range of an ordered index.
@@ -93,13 +125,13 @@ impl<'a> AsOf<'a> {
 ///
 /// Each `order` argument compares an entry with the current row, in the direction of the scan.
 pub struct Merger<'a, 'i> {
-    epoch: Epoch,
+    as_of: AsOf<'a>,
     entries: Option<Peekable<Box<dyn Iterator<Item = OldEntry<'a>> + 'i>>>,
 }
 
 impl std::fmt::Debug for Merger<'_, '_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "merger at {:?}", self.epoch)
+        write!(f, "merger at {:?}", self.as_of.epoch)
     }
 }
 
@@ -118,7 +150,7 @@ impl<'a> Merger<'a, '_> {
         order: impl FnOnce(&OldEntry<'a>) -> Ordering,
     ) -> Option<StoredRow<'a>> {
         let old = self.entries.as_mut().and_then(|entries| entries.next_if(|entry| order(entry).is_eq()));
-        Some(current).filter(|row| row.version().epoch <= self.epoch).or_else(|| old?.row)
+        self.as_of.current(current).or_else(|| old?.row)
     }
 
     /// Calls `visit` for the entries up to an index key, and then for the current row of that key. Without a current row,

@@ -1,4 +1,4 @@
-//! A scan program, a reply or a batch. A program that is accepted runs on a few rows, in steps that pause at every partner.
+//! A scan program, a reply, a batch or the expression of a write. A program that is accepted runs on a few rows, in steps that pause at every partner.
 #![no_main]
 
 use twofold_expr::{
@@ -11,7 +11,8 @@ use twofold_expr::{
     group::{Grouping, Groups},
     key::{self, Folding},
     program::{
-        Inner, Join, JoinKind, KeyFilter, Limits, Output, Partners, Prepared, Program, Pushed, Reply, Runner,
+        Inner, Join, JoinKind, KeyFilter, Limits, Output, Partners, Prepared, Program, Pushed, Reply,
+        RowExpressions, Runner,
     },
     sort::SortKey,
     types::SqlType,
@@ -23,6 +24,8 @@ use twofold_fuzz::{
 };
 use twofold_proto::{
     collation::Collation,
+    evaluate::Expressions,
+    format::ClusterVersion,
     row::RowRef,
     schema::Schema,
     value::ValueRef,
@@ -67,6 +70,14 @@ impl Partners for Rows {
 
 fn run(input: &[u8]) {
     let _ = Reply::decode(input);
+    let expressions = RowExpressions::default();
+    for row in Rows::new().all() {
+        let _ = expressions.holds(input, &row);
+        for column in 0..=schema().columns.len() as u16 {
+            expressions.take_cost();
+            let _ = expressions.value(input, &row, column);
+        }
+    }
     if let Ok(batch) = read_batch(&mut Reader::new(input, "batch")) {
         let bytes = encoded(|out| put_batch(&batch, out));
         assert_eq!(read_batch(&mut Reader::new(&bytes, "batch")), Ok(batch));
@@ -155,12 +166,15 @@ fn seeds() -> Vec<Vec<u8>> {
     };
     let kinds = ["count", "avg", "min", "bit_xor", "var_samp", "group_concat"];
     let aggregates = kinds.into_iter().filter_map(AggregateKind::from_name).map(aggregate).collect();
+    let expressions =
+        values.iter().chain(&filter).filter_map(|expr| RowExpressions::encode(expr, ClusterVersion::NEWEST));
+    let mut seeds: Vec<Vec<u8>> = expressions.collect();
     let outputs = [
         Output::Rows(values.clone()),
         Output::Top { values, order: vec![SortKey { column: 2, descending: true }], count: 1 },
         Output::Groups(Grouping { keys: vec![(column(1), Folding::Collation(Collation::AiCi))], aggregates }),
     ];
-    let mut seeds = vec![encoded(|out| put_batch(&batch, out))];
+    seeds.push(encoded(|out| put_batch(&batch, out)));
     for (output, joins) in outputs.iter().flat_map(|output| [(output, &joins[..0]), (output, &joins[..])]) {
         let program = Program {
             columns: columns.clone(),

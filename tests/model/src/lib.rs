@@ -16,6 +16,7 @@ pub mod foreign_key;
 pub mod large_value;
 pub mod locking_scan;
 pub mod metadata_lock;
+pub mod optimistic;
 pub mod partition_move;
 mod properties;
 pub mod query_scan;

@@ -435,3 +435,26 @@ fn a_locking_scan_follows_earlier_writers_and_needs_every_rule() {
         check(Some(rule), locks_ranges).assert_any_discovery(property);
     }
 }
+
+#[test]
+fn an_optimistic_snapshot_shows_one_moment_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::optimistic::{OptimisticSnapshot, Rule::*};
+
+    let check = |without, is_exact| OptimisticSnapshot { without, is_exact }.checker().spawn_bfs().join();
+    check(None, false).assert_properties();
+    check(None, true).assert_properties();
+    let whole = "a transaction is seen whole or not at all";
+    for (rule, is_exact, property) in [
+        (Seal, false, whole),
+        (AwaitStamped, false, whole),
+        (AwaitCommitted, false, "an acknowledged commit is seen"),
+        (CheckRows, false, whole),
+        (CheckRemovals, false, whole),
+        (CheckView, false, whole),
+        (PrecedeAllWorkers, true, "an exact snapshot lacks later transactions"),
+    ] {
+        let found = check(Some(rule), is_exact).discovery(property);
+        assert!(found.is_some(), "{rule:?} is not needed for: {property}");
+    }
+}

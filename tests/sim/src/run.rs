@@ -605,7 +605,8 @@ impl Run<'_> {
                 self.go_on(place, Step::Rest);
             }
             Step::Ask(request) => {
-                if let Request::OpenSnapshot { handle, .. } = request {
+                let inner = if let Request::Within(_, inner) = &request { inner } else { &request };
+                if let Request::OpenSnapshot { handle, .. } = *inner {
                     user.snapshots.push(handle);
                 }
                 user.busy = true;

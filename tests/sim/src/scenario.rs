@@ -477,6 +477,7 @@ impl Scenario {
         let tiny = Pace { slice: 100, least: 20 };
         match mutation {
             Mutation::SnapshotPassesLocalWrite
+            | Mutation::OptimisticIgnoresRemovals
             | Mutation::SealKeepsEpoch
             | Mutation::AnswerWithoutPin
             | Mutation::ForgetVersions
@@ -584,6 +585,7 @@ impl Scenario {
             Mutation::QueryAllPartitions => Profile::Deaths,
             Mutation::QueryThroughPrepared | Mutation::SkipCycleConfirmation => Profile::Slow,
             Mutation::SnapshotPassesLocalWrite
+            | Mutation::OptimisticIgnoresRemovals
             | Mutation::SealKeepsEpoch
             | Mutation::AnswerWithoutPin
             | Mutation::ForgetVersions

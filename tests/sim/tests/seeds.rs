@@ -178,6 +178,8 @@ const RARE_IN_ISOLATION: &[&str] = &[
     "a backup answered a snapshot read",
     "a snapshot was read after a failover",
     "a snapshot was too old",
+    "an optimistic snapshot was read",
+    "an optimistic snapshot met a change",
     "a pin was dropped for lack of memory",
     "an index was newer than a snapshot",
     "a snapshot ran a join",

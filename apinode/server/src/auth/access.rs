@@ -79,6 +79,16 @@ impl Principal {
         &self.share.account().connection
     }
 
+    /// The name in the certificate by which it is authenticated.
+    pub fn certificate(&self) -> Option<&str> {
+        self.connection().label.certificate.as_deref()
+    }
+
+    /// The user of its entries in the audit log.
+    pub fn audited_name(&self) -> String {
+        self.certificate().map_or_else(|| self.identity.account.plain(), String::from)
+    }
+
     /// The identity as it is now. A client can delay a request's body for long after its headers were authenticated.
     pub fn current_identity(&self) -> Result<Cow<'_, Identity>, Error> {
         let mut identity = Cow::Borrowed(&self.identity);
@@ -156,7 +166,7 @@ impl Access {
         // Redis and memcached connections first try without credentials.
         if audit::is_enabled() && (name.is_some() || result.is_ok()) {
             let (user, error) = match &result {
-                Ok(principal) => (Some(principal.identity.account.plain()), None),
+                Ok(principal) => (Some(principal.audited_name()), None),
                 Err(error) => (name, Some(&*error.text)),
             };
             audit::Entry {

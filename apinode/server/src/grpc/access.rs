@@ -31,8 +31,14 @@ use tonic::{
 };
 use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 use twofold_proto::error::{Error, ErrorCode};
+use twofold_runtime::tls;
 
-use super::{contained, status::error_status, unwritten::until_written};
+use super::{
+    contained,
+    intake::{self, Metered},
+    status::error_status,
+    unwritten::until_written,
+};
 use crate::{
     access::{Access, Login, Principal, Way},
     memory::{self, Watched},
@@ -63,8 +69,11 @@ struct Checked {
 }
 
 impl Caller {
-    pub(crate) fn new(protocol: &'static str, way: Way) -> Caller {
-        Caller { way, memory: memory::connect(protocol, None, way.peer), checked: Arc::default() }
+    pub(crate) fn new(protocol: &'static str, stream: &tls::Stream) -> io::Result<Caller> {
+        let way = Way::of(stream)?;
+        let memory = memory::connect(protocol, None, way.peer, stream.peer_name());
+        memory.queued_messages.set_limit(intake::QUEUED_MAX);
+        Ok(Caller { way, memory, checked: Arc::default() })
     }
 
     /// The user of the connection's last login, if that had these credentials and is still valid.
@@ -113,7 +122,7 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
                     // Without the delay of small writes, or HTTP/2 stalls for 40 ms at a time.
                     stream.set_nodelay(true)?;
                     let stream = access.accept(stream, GRPC).await?;
-                    let caller = Caller::new("gRPC", Way::of(&stream)?);
+                    let caller = Caller::new("gRPC", &stream)?;
                     Ok::<_, io::Error>(Accepted::new(stream, caller))
                 };
                 match timeout(HANDSHAKE_TIME, arrived).await {
@@ -128,7 +137,7 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
     ReceiverStream::new(receiver)
 }
 
-/// Like [`incoming`], but a connection is closed if its client stops reading and others need its memory.
+/// Like [`incoming`], but a connection is closed if its client stalls and others need its memory.
 #[doc(hidden)]
 pub fn watched(
     listener: TcpListener,
@@ -154,7 +163,7 @@ fn login(said: &HeaderValue) -> Result<Login, Error> {
     read().ok_or_else(|| Error::new(ErrorCode::NotKnown, text))
 }
 
-/// A service whose requests carry who they are of, in their extensions.
+/// A service whose requests carry who they are of, in their extensions, and are charged to that user's account.
 #[derive(Clone, Debug)]
 pub(super) struct Guarded<S> {
     pub service: S,
@@ -165,14 +174,13 @@ impl<S: NamedService> NamedService for Guarded<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, B> Service<http::Request<B>> for Guarded<S>
+impl<S> Service<http::Request<Body>> for Guarded<S>
 where
-    S: Service<http::Request<B>, Response = http::Response<Body>, Error = Infallible>
+    S: Service<http::Request<Metered>, Response = http::Response<Body>, Error = Infallible>
         + Clone
         + Send
         + 'static,
     S::Future: Send + 'static,
-    B: Send + 'static,
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
@@ -182,7 +190,7 @@ where
         self.service.poll_ready(context)
     }
 
-    fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let Some(caller) = request.extensions().get::<Caller>().cloned() else {
             let error = Error::new(ErrorCode::Internal, "the call has no connection information");
             return Box::pin(async { Ok(error_status(error).into_http()) });
@@ -193,9 +201,12 @@ where
         }
         let said = request.headers().get(AUTHORIZATION).cloned();
         if let Some(known) = caller.recent_user(said.as_ref()) {
-            request.extensions_mut().insert(known);
+            let (request, intake) = intake::meter(request, known);
             let response = self.service.call(request);
-            return Box::pin(contained::call(async { Ok(until_written(response.await?, caller.memory)) }));
+            return Box::pin(contained::call(async {
+                let _intake = intake;
+                Ok(until_written(response.await?, caller.memory))
+            }));
         }
         let (mut service, access) = (self.service.clone(), self.access.clone());
         Box::pin(contained::call(async move {
@@ -203,7 +214,7 @@ where
                 Ok(known) => known,
                 Err(error) => return Ok(error_status(error).into_http()),
             };
-            request.extensions_mut().insert(known);
+            let (request, _intake) = intake::meter(request, known);
             Ok(until_written(service.call(request).await?, caller.memory))
         }))
     }

@@ -7,7 +7,6 @@ use twofold_apinode::sql::{
     session::{Identity, Session},
 };
 use twofold_client::assemble::{self, Assembly};
-use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::holds,
@@ -19,10 +18,12 @@ use twofold_proto::{
 };
 
 use super::{
-    convert::{self, Named},
+    convert::value_of,
     ids::{Counter, Ids},
+    operation::{self as request, Part},
+    resolver::Resolved,
 };
-use crate::{access::Permitted, sql::host};
+use crate::sql::host;
 
 /// One pass over the operations of a request. It is repeated if it finds that ids must be reserved; see [`Ids`].
 pub(crate) struct Automatic<'a> {
@@ -40,18 +41,15 @@ pub(crate) struct Automatic<'a> {
 }
 
 /// Whether an operation needs more than its own values and constant defaults.
-pub(super) fn applies(tables: &Permitted<'_>, schema: &Schema, given: &pb::Operation) -> bool {
-    use pb::operation::Kind;
-    let omits = match &given.kind {
-        Some(Kind::Insert(pb::Insert { row, .. }) | Kind::Write(pb::Write { row, .. })) => {
-            row.len() < schema.columns.len()
+pub(super) fn applies(table: &Resolved<'_>, given: &request::Operation<'_>) -> bool {
+    match given.kind {
+        Some(OperationKind::Insert | OperationKind::Write) => {
+            table.has_automatic
+                || table.has_implied && given.part(Part::Row).count() < table.schema.columns.len()
         }
-        Some(Kind::Update(_)) => false,
-        _ => return false,
-    };
-    // Data nodes refuse these writes to a table with generated columns.
-    (RowDefaults::has_automatic(schema) || omits && RowDefaults::has_implied(schema))
-        && !tables.tables.has_generated_columns(schema.id)
+        Some(OperationKind::Update) => table.has_automatic,
+        _ => false,
+    }
 }
 
 impl<'a> Automatic<'a> {
@@ -82,13 +80,13 @@ impl<'a> Automatic<'a> {
         &mut self,
         kind: OperationKind,
         schema: &Arc<Schema>,
-        named: &Named,
+        given: &request::Operation<'_>,
     ) -> Result<Assembly, Error> {
         self.prepare(schema);
         let defaults = self.tables.get_mut(&schema.id).expect("it was just prepared");
         let mut values = vec![None; schema.columns.len()];
-        for (name, given) in named {
-            let (index, value) = (assemble::column(schema, name)?, convert::value(given)?);
+        for field in given.part(Part::Row) {
+            let (index, value) = (assemble::column(schema, field.name)?, value_of(field)?);
             let (at, column) = (usize::from(index), &schema.columns[usize::from(index)]);
             if values[at].is_some() {
                 let text = format!("column `{}` of table `{}` is specified twice", column.name, schema.name);
@@ -133,30 +131,28 @@ impl<'a> Automatic<'a> {
         }
         let row =
             schema.columns.iter().zip(values).filter_map(|(column, value)| Some(Ok((&*column.name, value?))));
-        Assembly::of_row(kind, schema, row)
+        Assembly::unhashed_row(kind, schema, row)
     }
 
-    /// Completes an assembled operation that has these assignments.
+    /// Completes an assembled operation with the columns that follow its assignments.
     pub(super) fn finish(
         &mut self,
         assembly: &mut Assembly,
-        assignments: Option<&pb::Assignments>,
+        given: &request::Operation<'_>,
     ) -> Result<(), Error> {
         let Assembly { operation, shape, .. } = assembly;
         let schema = &shape.schema;
         self.prepare(schema);
         let defaults = &self.tables[&schema.id];
-        if let Some(pb::Assignments { set, add, append, prepend }) = assignments {
-            for (name, value) in set {
-                if defaults.columns()[usize::from(assemble::column(schema, name)?)].auto_increment {
-                    self.ids.note_explicit(self.operation, schema, &convert::value(value)?);
-                }
+        for field in given.part(Part::Set) {
+            if defaults.columns()[usize::from(assemble::column(schema, field.name)?)].auto_increment {
+                self.ids.note_explicit(self.operation, schema, &value_of(field)?);
             }
-            let names = [set, add, append, prepend].into_iter().flat_map(Named::keys);
-            let assigned: Vec<u16> = names.filter_map(|name| schema.column_index(name)).collect();
-            let follows = |column: &u16| {
-                !assigned.is_empty() && !assigned.contains(column) && !schema.primary_key.contains(column)
-            };
+        }
+        let assigned: Vec<u16> =
+            given.assignments().filter_map(|field| schema.column_index(field.name)).collect();
+        if !assigned.is_empty() {
+            let follows = |column: &u16| !assigned.contains(column) && !schema.primary_key.contains(column);
             for (column, now) in defaults.on_update().filter(|(column, _)| follows(column)) {
                 match self.version >= ClusterVersion::V14 {
                     true => operation.set_if_changed(column, &now),

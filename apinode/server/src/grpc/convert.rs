@@ -1,7 +1,6 @@
 //! Requests in protobuf → operations, checked against the tables.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
-
+use smallvec::SmallVec;
 use twofold_apinode::{
     request::{Durability, Failure, Isolation, Options},
     sql::privilege::{Privilege, Privileges},
@@ -12,16 +11,18 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
     ids::{Epoch, Version},
-    operation::{Change, LockMode, OperationKind},
+    operation::{Change, Columns, LockMode, OperationKind},
     schema::{ColumnType, Schema},
     time::{ClusterTime, Duration},
     value::ValueRef,
 };
 
-use super::automatic::{self, Automatic};
-use crate::access::{Permitted, held};
-
-pub(super) type Named = BTreeMap<String, pb::Value>;
+use super::{
+    automatic::{self, Automatic},
+    operation::{Expiry, Field, Operation, Part, unchecked_value},
+    resolver::Resolver,
+};
+use crate::access::Permitted;
 
 fn error<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Error> {
     Err(Error::new(code, text))
@@ -32,20 +33,24 @@ fn error<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Error> {
 /// # Errors
 /// If it is none, or no number.
 pub fn value(value: &pb::Value) -> Result<ValueRef<'_>, Error> {
-    use pb::value::Kind;
-    Ok(match &value.kind {
-        Some(Kind::NullValue(_)) => ValueRef::Null,
-        Some(Kind::BoolValue(value)) => ValueRef::Bool(*value),
-        Some(Kind::IntValue(value)) => ValueRef::Int(*value),
-        Some(Kind::UintValue(value)) => ValueRef::UInt(*value),
-        Some(Kind::FloatValue(value)) if value.is_finite() => ValueRef::Float(*value),
-        Some(Kind::FloatValue(value)) => {
-            return error(ErrorCode::BadValue, format!("{value} is not a finite number"));
+    check(unchecked_value(value))
+}
+
+#[inline]
+fn check(value: Option<ValueRef<'_>>) -> Result<ValueRef<'_>, Error> {
+    match value {
+        Some(ValueRef::Float(value)) if !value.is_finite() => {
+            error(ErrorCode::BadValue, format!("{value} is not a finite number"))
         }
-        Some(Kind::TextValue(text)) => ValueRef::from(text.as_str()),
-        Some(Kind::BytesValue(bytes)) => ValueRef::Binary(Cow::Borrowed(bytes)),
-        None => return error(ErrorCode::BadValue, "a value is not set; use null_value for NULL"),
-    })
+        Some(value) => Ok(value),
+        None => error(ErrorCode::BadValue, "a value is not set; use null_value for NULL"),
+    }
+}
+
+/// Like [`value`].
+#[inline]
+pub(super) fn value_of<'f>(field: &'f Field<'_>) -> Result<ValueRef<'f>, Error> {
+    check(field.value.as_ref().map(ValueRef::borrowed))
 }
 
 fn values(given: &[pb::Value]) -> Result<Vec<ValueRef<'_>>, Error> {
@@ -141,161 +146,106 @@ fn comparison(comparator: pb::Comparator) -> Result<Comparison, Error> {
     })
 }
 
-fn key(schema: &Schema, given: &[pb::Value]) -> Result<Vec<u8>, Error> {
-    assemble::key(schema, &values(given)?)
-}
-
-fn new_row(
-    kind: OperationKind,
-    schema: &Arc<Schema>,
-    named: &Named,
-    automatic: Option<&mut Automatic<'_>>,
-) -> Result<Assembly, Error> {
-    match automatic {
-        Some(automatic) => automatic.new_row(kind, schema, named),
-        None => Assembly::of_row(
-            kind,
-            schema,
-            named.iter().map(|(name, given)| Ok((name.as_str(), value(given)?))),
-        ),
+fn key(schema: &Schema, given: &Operation<'_>) -> Result<Vec<u8>, Error> {
+    let mut values = SmallVec::<[ValueRef<'_>; 4]>::new();
+    for field in given.part(Part::Key) {
+        values.push(value_of(field)?);
     }
+    assemble::key(schema, &values)
 }
 
-fn assign(assembly: &mut Assembly, assignments: &pb::Assignments) -> Result<(), Error> {
-    type Make = for<'a> fn(ValueRef<'a>) -> Change<'a>;
-    let parts: [(&Named, Make); 4] = [
-        (&assignments.set, |value| Change::Set(value)),
-        (&assignments.add, |value| Change::Add(value)),
-        (&assignments.append, |value| Change::Append(value)),
-        (&assignments.prepend, |value| Change::Prepend(value)),
-    ];
-    for (named, make) in parts {
-        for (name, given) in named {
-            assembly.assign(name, make(value(given)?))?;
-        }
-    }
-    Ok(())
-}
-
-macro_rules! expiry {
-    ($message:ident, $given:expr, $now:expr) => {
-        $given.map(|given| match given {
-            pb::$message::Expiry::ExpireAtMs(at) => ClusterTime(at),
-            pb::$message::Expiry::ExpireInMs(millis) => ClusterTime($now.0.saturating_add(millis)),
-        })
-    };
-}
-
-/// The privileges that an operation needs on its table.
-fn needed(tables: &Permitted<'_>, given: &pb::Operation) -> Privileges {
-    use pb::operation::Kind;
-    let computes = |assignments: &Option<pb::Assignments>| {
-        assignments
-            .as_ref()
-            .is_some_and(|all| !(all.add.is_empty() && all.append.is_empty() && all.prepend.is_empty()))
-    };
-    macro_rules! changing {
-        ($kind:ident, $message:ident, $assignments:ident) => {{
-            let returns = $message.return_old.is_some() || $message.return_new.is_some() || $message.version;
-            let reveals = returns || !$message.conditions.is_empty() || computes(&$message.$assignments);
-            let expires = $message.expiry.is_some_and(|expiry| expiry != pb::$message::Expiry::ExpireAtMs(0));
-            Privileges::for_operation(OperationKind::$kind, reveals, expires)
-        }};
-    }
-    match &given.kind {
-        Some(Kind::Read(read)) => {
-            let lacks_locking = read.lock() == pb::Lock::Exclusive
-                && !held(tables.identity, &given.table).intersects(Privileges::LOCKING);
+/// The privileges that an operation needs on its table, of which the user has `held`.
+fn needed(held: Privileges, given: &Operation<'_>) -> Privileges {
+    match given.kind {
+        Some(OperationKind::Read) => {
+            let lacks_locking =
+                given.lock == pb::Lock::Exclusive as i32 && !held.intersects(Privileges::LOCKING);
             Privilege::Select | Privileges::from(Privilege::Update).when(lacks_locking)
         }
-        Some(Kind::Insert(insert)) => {
-            Privileges::for_operation(OperationKind::Insert, insert.return_new.is_some(), false)
-        }
-        Some(Kind::Update(update)) => changing!(Update, update, assignments),
-        Some(Kind::Write(write)) => changing!(Write, write, if_exists),
-        Some(Kind::Delete(delete)) => {
-            let reveals = delete.return_old.is_some() || delete.version || !delete.conditions.is_empty();
-            Privileges::for_operation(OperationKind::Delete, reveals, false)
+        Some(kind) => {
+            let returns = given.returns_old || given.returns_new || given.version;
+            let computes = given.assignments().any(|field| field.part != Part::Set);
+            let expires = given.expiry.is_some_and(|expiry| expiry != Expiry::At(0));
+            Privileges::for_operation(kind, returns || computes || !given.conditions.is_empty(), expires)
         }
         None => Privileges::NONE,
     }
 }
 
-/// Without `automatic`, only constant defaults apply.
+/// Without `automatic`, only constant defaults apply. A read that names no columns returns a [whole row](twofold_client::whole_rows).
 pub(super) fn operation(
-    tables: &Permitted<'_>,
+    tables: &mut Resolver<'_>,
     now: ClusterTime,
-    given: &pb::Operation,
+    given: &Operation<'_>,
     automatic: Option<&mut Automatic<'_>>,
 ) -> Result<Assembly, Error> {
-    use pb::operation::Kind;
-    let schema = tables.table_for(&given.table, needed(tables, given))?;
-    let mut automatic = automatic.filter(|_| automatic::applies(tables, schema, given));
-    let mut changes = None;
-    let mut assembly;
-    match &given.kind {
-        Some(Kind::Read(read)) => {
-            assembly = Assembly::new(OperationKind::Read, schema, key(schema, &read.key)?)?;
-            assembly.conditions(conditions(schema, &read.conditions)?);
-            assembly.before(read.columns.as_ref().map_or(&[], |columns| &columns.names))?;
-            assembly.operation.version = read.version;
-            assembly.operation.lock = match pb::Lock::try_from(read.lock) {
-                Ok(pb::Lock::None) => LockMode::None,
-                Ok(pb::Lock::Shared) => LockMode::Shared,
-                Ok(pb::Lock::Exclusive) => LockMode::Exclusive,
-                Err(_) => return error(ErrorCode::Malformed, format!("unknown lock mode {}", read.lock)),
-            };
+    let table = tables.table(given.table, |held| needed(held, given))?;
+    let Some(kind) = given.kind else { return error(ErrorCode::Malformed, "the operation kind is not set") };
+    let (schema, mut automatic) = (table.schema, automatic.filter(|_| automatic::applies(&table, given)));
+    let mut assembly = match (kind, automatic.as_deref_mut()) {
+        (OperationKind::Insert | OperationKind::Write, Some(automatic)) => {
+            automatic.new_row(kind, schema, given)?
         }
-        Some(Kind::Insert(insert)) => {
-            assembly = new_row(OperationKind::Insert, schema, &insert.row, automatic.as_deref_mut())?;
-            assembly.operation.expiry = expiry!(insert, insert.expiry, now);
-            if let Some(columns) = &insert.return_new {
-                assembly.after(&columns.names)?;
-            }
+        (OperationKind::Insert | OperationKind::Write, None) => {
+            let row = given.part(Part::Row).map(|field| Ok((field.name, value_of(field)?)));
+            Assembly::unhashed_row(kind, schema, row)?
         }
-        Some(Kind::Update(update)) => {
-            assembly = Assembly::new(OperationKind::Update, schema, key(schema, &update.key)?)?;
-            assembly.conditions(conditions(schema, &update.conditions)?);
-            assembly.operation.expiry = expiry!(update, update.expiry, now);
-            if let Some(columns) = &update.return_old {
-                assembly.before(&columns.names)?;
-            }
-            if let Some(columns) = &update.return_new {
-                assembly.after(&columns.names)?;
-            }
-            assembly.operation.version = update.version;
-            changes = update.assignments.as_ref();
-        }
-        Some(Kind::Write(write)) => {
-            assembly = new_row(OperationKind::Write, schema, &write.row, automatic.as_deref_mut())?;
-            assembly.conditions(conditions(schema, &write.conditions)?);
-            assembly.operation.expiry = expiry!(write, write.expiry, now);
-            if let Some(columns) = &write.return_old {
-                assembly.before(&columns.names)?;
-            }
-            if let Some(columns) = &write.return_new {
-                assembly.after(&columns.names)?;
-            }
-            assembly.operation.version = write.version;
-            changes = write.if_exists.as_ref();
-        }
-        Some(Kind::Delete(delete)) => {
-            assembly = Assembly::new(OperationKind::Delete, schema, key(schema, &delete.key)?)?;
-            assembly.conditions(conditions(schema, &delete.conditions)?);
-            if let Some(columns) = &delete.return_old {
-                assembly.before(&columns.names)?;
-            }
-            assembly.operation.version = delete.version;
-        }
-        None => return error(ErrorCode::Malformed, "the operation kind is not set"),
+        _ => Assembly::unhashed(kind, schema, key(schema, given)?)?,
+    };
+    if !given.conditions.is_empty() {
+        assembly.conditions(conditions(schema, &given.conditions)?);
     }
-    if let Some(assignments) = changes {
-        assign(&mut assembly, assignments)?;
+    let names = |part| given.part(part).map(|field| field.name);
+    if kind == OperationKind::Read && names(Part::Old).next().is_none() {
+        assembly.return_whole_row();
+    } else if given.returns_old {
+        assembly.return_old(names(Part::Old))?;
+    }
+    if given.returns_new {
+        assembly.return_new(names(Part::New))?;
+    }
+    assembly.operation.version = given.version;
+    assembly.operation.expiry = given.expiry.map(|expiry| match expiry {
+        Expiry::At(at) => ClusterTime(at),
+        Expiry::In(millis) => ClusterTime(now.0.saturating_add(millis)),
+    });
+    if kind == OperationKind::Read {
+        assembly.operation.lock = match pb::Lock::try_from(given.lock) {
+            Ok(pb::Lock::None) => LockMode::None,
+            Ok(pb::Lock::Shared) => LockMode::Shared,
+            Ok(pb::Lock::Exclusive) => LockMode::Exclusive,
+            Err(_) => return error(ErrorCode::Malformed, format!("unknown lock mode {}", given.lock)),
+        };
+    }
+    for field in given.assignments() {
+        let change = match field.part {
+            Part::Add => Change::Add,
+            Part::Append => Change::Append,
+            Part::Prepend => Change::Prepend,
+            _ => Change::Set,
+        };
+        assembly.assign(field.name, change(value_of(field)?))?;
     }
     if let Some(automatic) = automatic {
-        automatic.finish(&mut assembly, changes)?;
+        automatic.finish(&mut assembly, given)?;
     }
     Ok(assembly)
+}
+
+/// Assembles operations for callers outside this crate, which expect every shape to list its columns.
+fn with_listed_columns(
+    tables: &Permitted<'_>,
+    now: ClusterTime,
+    given: &[pb::Operation],
+) -> impl ExactSizeIterator<Item = Result<Assembly, Error>> {
+    let mut tables = Resolver::new(tables);
+    given.iter().map(move |given| {
+        let mut assembly = operation(&mut tables, now, &given.into(), None)?;
+        if assembly.operation.before == Columns::All {
+            assembly.before(&[])?;
+        }
+        Ok(assembly)
+    })
 }
 
 /// The operations of a request, with constant defaults only.
@@ -307,7 +257,7 @@ pub fn operations(
     now: ClusterTime,
     given: &[pb::Operation],
 ) -> Result<Assembled, Failure> {
-    Assembled::new(given.iter().map(|given| operation(tables, now, given, None)))
+    Assembled::new(with_listed_columns(tables, now, given))
 }
 
 /// Those of independent operations that are right, and for each of the request what is wrong with it.
@@ -319,10 +269,11 @@ pub fn independent(
     now: ClusterTime,
     given: &[pb::Operation],
 ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
-    Assembled::independent(given.iter().map(|given| operation(tables, now, given, None).and_then(alone)))
+    Assembled::independent(with_listed_columns(tables, now, given).map(|one| one.and_then(alone)))
 }
 
 /// Checks that an operation can run outside a transaction.
+#[inline]
 pub(super) fn alone(assembly: Assembly) -> Result<Assembly, Error> {
     match assembly.locks() {
         true => {

@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use twofold_proto::{
     ids::TableId,
     message::Catalog,
@@ -42,7 +44,7 @@ fn text(value: &str) -> pb::Value {
     pb::Value { kind: Some(ValueKind::TextValue(value.into())) }
 }
 
-fn named(values: &[(&str, pb::Value)]) -> Named {
+fn named(values: &[(&str, pb::Value)]) -> BTreeMap<String, pb::Value> {
     values.iter().map(|(name, value)| (name.to_string(), value.clone())).collect()
 }
 

@@ -10,11 +10,11 @@ use twofold_apinode::{
 use twofold_client::{
     assemble::{Assembled, Assembly, Shape},
     handle::{Handle, Held},
+    whole_rows::Keys,
 };
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
-    operation::ResultRef,
     time::ClusterTime,
 };
 
@@ -23,7 +23,10 @@ use super::{
     automatic::Automatic,
     convert,
     ids::{self, Ids},
-    results, unexpected,
+    operation::Operation,
+    resolver::Resolver,
+    results::{self, Done},
+    unexpected,
 };
 use crate::access::{Permitted, Principal};
 
@@ -36,20 +39,31 @@ pub(crate) trait Assemble: Sync {
     /// Checks the operation against its table and the user's privileges, and encodes it.
     fn assemble(
         &self,
-        tables: &Permitted<'_>,
+        tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
     ) -> Result<Assembly, Error>;
 }
 
-impl Assemble for pb::Operation {
+impl Assemble for Operation<'_> {
     fn assemble(
         &self,
-        tables: &Permitted<'_>,
+        tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
     ) -> Result<Assembly, Error> {
         convert::operation(tables, now, self, Some(automatic))
+    }
+}
+
+impl Assemble for pb::Operation {
+    fn assemble(
+        &self,
+        tables: &mut Resolver<'_>,
+        now: ClusterTime,
+        automatic: &mut Automatic<'_>,
+    ) -> Result<Assembly, Error> {
+        Operation::from(self).assemble(tables, now, automatic)
     }
 }
 
@@ -62,8 +76,9 @@ pub(super) fn assemblies<'a>(
 ) -> impl ExactSizeIterator<Item = Result<Assembly, Error>> {
     let (now, mut automatic) =
         (handle.cluster_time(), Automatic::new(tables.identity, handle.cluster_version(), ids));
+    let mut tables = Resolver::new(tables);
     operations.enumerate().map(move |(index, given)| {
-        automatic.operation(index, |automatic| given.assemble(tables, now, automatic))
+        automatic.operation(index, |automatic| given.assemble(&mut tables, now, automatic))
     })
 }
 
@@ -83,6 +98,8 @@ pub(crate) struct Executed {
     /// For each operation, its position in `shapes` and `results`, or why it was not sent.
     positions: Vec<Result<usize, Error>>,
     shapes: Vec<Shape>,
+    /// Only writes are attempted again, so these are the keys of the first attempt.
+    keys: Keys,
     results: Results,
     /// The epoch of a transaction's commit.
     pub epoch: u64,
@@ -97,10 +114,14 @@ impl Executed {
     }
 
     /// The result of an operation; `None` for a read that found no row.
-    pub fn result(&self, index: usize) -> Result<Option<(&Shape, ResultRef<'_>)>, Failure> {
+    pub fn result(&self, index: usize) -> Result<Option<Done<'_>>, Failure> {
         let position = self.positions[index].clone()?;
-        let (shape, bytes) = (&self.shapes[position], self.results.get(position).map_err(Failure::clone)?);
-        Ok(results::parse(shape, bytes)?.map(|result| (shape, result)))
+        results::parse(&self.shapes[position], self.keys.get(position), self.results.get(position))
+    }
+
+    /// The size of all results in the cluster's encoding.
+    pub fn bytes(&self) -> usize {
+        self.results.bytes()
     }
 
     /// Replaces the results of these independent operations by those of another attempt.
@@ -236,6 +257,7 @@ impl Twofold {
             }
             Box::pin(ids.reserve(&self.handle, &self.sql.counters)).await;
         };
+        let keys = Keys::of(&assembled);
         if batch.mode == pb::Mode::Independent {
             let (shapes, results, held) = match assembled.shapes.is_empty() {
                 true => Default::default(),
@@ -245,7 +267,7 @@ impl Twofold {
             let position =
                 |error: Option<Error>| error.map_or_else(|| Ok(sent.next().unwrap_or_default()), Err);
             let positions = invalid.into_iter().map(position).collect();
-            return Ok(Executed { positions, shapes, results, held, ..Executed::default() });
+            return Ok(Executed { positions, shapes, keys, results, held, ..Executed::default() });
         }
         let Assembled { operations, shapes, .. } = assembled;
         let transaction = self.handle.new_transaction();
@@ -265,7 +287,7 @@ impl Twofold {
         match delivery {
             (Answer::Statement { epoch, token, results, .. }, held) => {
                 let positions = (0..shapes.len().min(results.len())).map(Ok).collect();
-                Ok(Executed { positions, shapes, results, epoch: epoch.0, token, held })
+                Ok(Executed { positions, shapes, keys, results, epoch: epoch.0, token, held })
             }
             (Answer::Failed(failure), _) => {
                 let used = shapes.iter().map(|shape| &shape.schema);

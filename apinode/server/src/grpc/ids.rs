@@ -249,6 +249,9 @@ async fn consecutive(
     handle: &Handle,
     counters: &Counters,
 ) -> Result<Vec<u64>, SqlError> {
+    if let Some(refusal) = table.refusal_to_write(&table.name) {
+        return Err(refusal.into());
+    }
     if counter == Counter::HiddenKey {
         let first = counters.reserve_row_ids(handle, count).await?;
         return Ok((first..first.saturating_add(count)).collect());

@@ -6,10 +6,16 @@ mod change_messages;
 pub mod changes;
 mod contained;
 pub mod convert;
+mod encoded;
 pub(crate) mod execute;
 mod health;
 mod ids;
+mod intake;
+pub(crate) mod operation;
 pub(crate) mod query;
+mod replies;
+mod requests;
+pub(crate) mod resolver;
 pub(crate) mod results;
 pub(crate) mod scan;
 mod session;
@@ -17,7 +23,13 @@ mod snapshot;
 pub mod status;
 pub(crate) mod unwritten;
 
-use std::{borrow::Cow, collections::BTreeSet, net::SocketAddr, sync::Arc, time::Instant};
+use std::{
+    borrow::Cow,
+    collections::BTreeSet,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Instant,
+};
 
 use prost::bytes::Bytes;
 use tokio::{spawn, time::Duration};
@@ -31,7 +43,10 @@ use twofold_apinode::{
     request::{Answer, Failure, Request as Ask, TransactionToken},
     sql::{privilege::Privilege, session::Identity},
 };
-use twofold_grpc::v1::{self as pb, twofold_server};
+use twofold_grpc::{
+    codec,
+    v1::{self as pb, twofold_server},
+};
 use twofold_proto::{
     disk_table::Storage,
     error::{Error, ErrorCode},
@@ -40,13 +55,20 @@ use twofold_proto::{
 
 use crate::{
     access::{Access, Permitted, Principal, permit, require},
+    auth::lock,
     durations::{self, Slow},
+    memory::SMALL_REQUEST,
     sql,
 };
 use access::Guarded;
 pub use access::{Caller, incoming, watched};
-use execute::Batch;
+use encoded::{Encoded, Router, not_routed};
+use execute::{Assemble, Batch, Executed};
+use intake::{Intake, Messages};
 use query::{Call, Queries, Requests, Script};
+use replies::{EXECUTE_RESULTS, Writer};
+#[doc(hidden)]
+pub use requests::compare_with_prost;
 use status::{error_status, status};
 use twofold_client::handle::Handle;
 use twofold_runtime::audit;
@@ -67,6 +89,7 @@ pub struct Twofold {
     calls: Calls,
     /// Has the AUTO_INCREMENT counters.
     sql: Arc<sql::Server>,
+    writer: Arc<Mutex<Writer>>,
 }
 
 /// All services of one thread: Twofold's, reflection, health. To be called in a runtime for tasks that are not `Send`.
@@ -82,9 +105,7 @@ pub async fn services(
     spawn(health::report(health, handle.serving().subscribe()));
     let service = Twofold::new(handle.clone(), statements);
     let calls = service.calls.clone();
-    let service = twofold_server::TwofoldServer::new(service)
-        .max_decoding_message_size(twofold_grpc::codec::REQUEST_BYTES_MAX)
-        .max_encoding_message_size(usize::MAX);
+    let service = Router::new(service);
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(twofold_grpc::DESCRIPTORS)
@@ -96,9 +117,10 @@ pub async fn services(
         .add_service(Guarded { service: crate::replication::service(handle.clone()), access: access.clone() })
         .add_service(Guarded { service: changes::service(), access: access.clone() })
         .add_service(Counted { service: Guarded { service, access }, handle, calls })
-        .add_service(health_service)
-        .add_service(reflection().build_v1()?)
-        .add_service(reflection().build_v1alpha()?);
+        // These need no login, so their requests have no account.
+        .add_service(health_service.max_decoding_message_size(SMALL_REQUEST))
+        .add_service(reflection().build_v1()?.max_decoding_message_size(SMALL_REQUEST))
+        .add_service(reflection().build_v1alpha()?.max_decoding_message_size(SMALL_REQUEST));
     Ok(routes.routes())
 }
 
@@ -134,7 +156,7 @@ fn peer<T>(request: &Request<T>) -> Option<SocketAddr> {
 /// Logs a schema change when it is dropped, which it also is if the call is cancelled.
 struct AuditedChange<'a> {
     what: &'a Slow,
-    identity: &'a Identity,
+    user: &'a Principal,
     error: Option<String>,
 }
 
@@ -143,7 +165,7 @@ impl Drop for AuditedChange<'_> {
         audit::Entry {
             event: "ddl",
             protocol: "gRPC",
-            user: Some(&self.identity.account.plain()),
+            user: Some(&self.user.audited_name()),
             peer: self.what.peer,
             text: Some(&self.what.what),
             error: self.error.as_deref(),
@@ -163,10 +185,10 @@ fn identity(known: &Principal) -> Result<Cow<'_, Identity>, Status> {
 }
 
 /// A call of SQL, with these requests.
-fn call<T>(request: Request<T>, requests: impl FnOnce(T) -> Requests, goes_on: bool) -> Call {
+fn call<T>(request: Request<T>, requests: impl FnOnce(Request<T>) -> Requests, goes_on: bool) -> Call {
     let limits = call_deadline(request.metadata()).zip(timeout(request.metadata()));
     let (peer, known) = (peer(&request), known(&request));
-    Call { peer, known, limits, requests: requests(request.into_inner()), goes_on }
+    Call { peer, known, limits, requests: requests(request), goes_on }
 }
 
 fn state(state: TransactionState) -> pb::State {
@@ -197,7 +219,7 @@ impl Twofold {
     /// The service for the calling thread, which needs a runtime for local tasks.
     pub(crate) fn new(handle: Handle, statements: Arc<sql::Server>) -> Twofold {
         let queries = Queries::new(statements.clone(), handle.clone());
-        Twofold { queries, handle, calls: Calls::default(), sql: statements }
+        Twofold { queries, handle, calls: Calls::default(), sql: statements, writer: Arc::default() }
     }
 
     /// Fails if so many operations are queued that another request is not worth decoding.
@@ -241,7 +263,7 @@ impl Twofold {
         let what = Slow { peer, what: format!("CreateTable {}", table.name), ..Slow::default() };
         self.change(
             what,
-            &identity,
+            &known,
             permission,
             CatalogChange::CreateTable(table.with_storage(storage)),
             allowed,
@@ -254,14 +276,13 @@ impl Twofold {
     async fn change(
         &self,
         what: Slow,
-        identity: &Identity,
+        user: &Principal,
         permission: Result<(), Error>,
         change: CatalogChange,
         allowed: Option<ErrorCode>,
     ) -> Result<(), Status> {
         let began = Instant::now();
-        let mut audited =
-            AuditedChange { what: &what, identity, error: Some("the outcome is unknown".into()) };
+        let mut audited = AuditedChange { what: &what, user, error: Some("the outcome is unknown".into()) };
         let changed = match permission {
             Ok(()) => self.try_change(change, allowed).await,
             Err(denied) => Err(error_status(denied)),
@@ -288,22 +309,36 @@ impl Twofold {
     }
 }
 
-#[tonic::async_trait]
-impl twofold_server::Twofold for Twofold {
-    async fn execute(&self, request: Request<pb::ExecuteRequest>) -> Reply<pb::ExecuteResponse> {
+/// The methods that [`Router`] calls.
+impl Twofold {
+    async fn execute_encoded(&self, request: Request<Encoded>) -> Reply<Encoded> {
+        let (call, Encoded(encoded)) = {
+            let (metadata, extensions, message) = request.into_parts();
+            (Request::from_parts(metadata, extensions, ()), message)
+        };
+        if let Some((request, operations)) = requests::decode(&encoded) {
+            return self.execute_decoded(&call, &request, &operations, |operation| operation.table).await;
+        }
+        let request: pb::ExecuteRequest = codec::decode(encoded)?;
+        Box::pin(self.execute_decoded(&call, &request, &request.operations, |operation| &operation.table))
+            .await
+    }
+
+    /// Runs `operations` as `request` specifies. `table` names an operation's table for the slow log.
+    async fn execute_decoded<T: Assemble>(
+        &self,
+        call: &Request<()>,
+        request: &pb::ExecuteRequest,
+        operations: &[T],
+        table: fn(&T) -> &str,
+    ) -> Reply<Encoded> {
         let began = Instant::now();
-        let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
-        let request = request.into_inner();
+        let (deadline, peer, known) = (call_deadline(call.metadata()), peer(call), known(call));
         let mode = pb::Mode::try_from(request.mode).map_err(|_| {
             error_status(Error::new(ErrorCode::Malformed, format!("unknown mode {}", request.mode)))
         })?;
-        let batch = Batch {
-            handle: &known.handle,
-            operations: &request.operations,
-            mode,
-            options: request.options.as_ref(),
-            deadline: call,
-        };
+        let batch =
+            Batch { handle: &known.handle, operations, mode, options: request.options.as_ref(), deadline };
         let executed = self.run(&batch, &known).await;
         durations::GRPC.ended(began, || {
             let failure = match &executed {
@@ -311,24 +346,52 @@ impl twofold_server::Twofold for Twofold {
                 Err(failure) => Some(failure.clone()),
             };
             let error = failure.map(|failure| failure.error.to_string());
-            Slow {
-                peer,
-                error,
-                ..slow("Execute", request.operations.iter().map(|operation| &*operation.table))
-            }
+            Slow { peer, error, ..slow("Execute", operations.iter().map(table)) }
         });
         let executed = executed.map_err(|failure| known.signer.sign_status(status(&failure)))?;
-        let (mut results, mut token) = (results::all(&executed), token_bytes(executed.token));
-        known.signer.sign(&mut token);
-        results.iter_mut().for_each(|result| known.signer.sign(&mut result.token));
-        Ok(unwritten::response(pb::ExecuteResponse { results, epoch: executed.epoch, token }, executed.held))
+        let mut response = pb::ExecuteResponse {
+            results: Vec::new(),
+            epoch: executed.epoch,
+            token: token_bytes(executed.token),
+        };
+        known.signer.sign(&mut response.token);
+        let results = self.encode(&executed, EXECUTE_RESULTS, &known);
+        Ok(unwritten::response(Encoded::new(&response, results), executed.held))
+    }
+
+    /// The results of a batch, as the field of a response that has this number.
+    fn encode(&self, executed: &Executed, number: u8, user: &Principal) -> Vec<u8> {
+        let mut encoded = Vec::with_capacity(replies::capacity(executed.count(), executed.bytes()));
+        let results = (0..executed.count()).map(|index| executed.result(index));
+        lock(&self.writer).results(&mut encoded, number, results, |token| user.signer.sign(token));
+        encoded
+    }
+
+    fn open_session(&self, request: Request<Streaming<Encoded>>) -> Response<Unwritten<Encoded>> {
+        let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
+        Response::new(session::open(self.clone(), known, Messages::new(request), call, peer))
+    }
+
+    fn open_snapshot(
+        &self,
+        request: Request<Streaming<pb::SnapshotRequest>>,
+    ) -> Response<Unwritten<Encoded>> {
+        let (call, known) = (call_deadline(request.metadata()), known(&request));
+        Response::new(snapshot::open(self.clone(), known, Messages::new(request), call))
+    }
+}
+
+// Only `services` creates a `Twofold`, so no call bypasses its `Router`.
+#[tonic::async_trait]
+impl twofold_server::Twofold for Twofold {
+    async fn execute(&self, _: Request<pb::ExecuteRequest>) -> Reply<pb::ExecuteResponse> {
+        not_routed()
     }
 
     type SessionStream = Unwritten<pb::SessionResponse>;
 
-    async fn session(&self, request: Request<Streaming<pb::SessionRequest>>) -> Reply<Self::SessionStream> {
-        let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
-        Ok(Response::new(session::open(self.clone(), known, request.into_inner(), call, peer)))
+    async fn session(&self, _: Request<Streaming<pb::SessionRequest>>) -> Reply<Self::SessionStream> {
+        not_routed()
     }
 
     type ScanStream = Unwritten<pb::ScanResponse>;
@@ -342,18 +405,21 @@ impl twofold_server::Twofold for Twofold {
 
     type SnapshotStream = Unwritten<pb::SnapshotResponse>;
 
-    async fn snapshot(
-        &self,
-        request: Request<Streaming<pb::SnapshotRequest>>,
-    ) -> Reply<Self::SnapshotStream> {
-        let (call, known) = (call_deadline(request.metadata()), known(&request));
-        Ok(Response::new(snapshot::open(self.clone(), known, request.into_inner(), call)))
+    async fn snapshot(&self, _: Request<Streaming<pb::SnapshotRequest>>) -> Reply<Self::SnapshotStream> {
+        not_routed()
     }
 
     type QueryStream = Unwritten<pb::SqlResponse>;
 
     async fn query(&self, request: Request<pb::SqlRequest>) -> Reply<Self::QueryStream> {
-        let one = |request| -> Requests { Box::pin(tokio_stream::once(Ok(Script::new(request)))) };
+        let one = |request: Request<_>| -> Requests {
+            // The statements run after the response has begun, so their stream keeps the request charged.
+            let intake = request.extensions().get::<Intake>().cloned();
+            Box::pin(tokio_stream::once(request.into_inner()).map(move |request| {
+                let _intake = &intake;
+                Ok(Script::new(request))
+            }))
+        };
         Ok(Response::new(self.queries.run(call(request, one, false))))
     }
 
@@ -364,7 +430,7 @@ impl twofold_server::Twofold for Twofold {
         request: Request<Streaming<pb::SqlRequest>>,
     ) -> Reply<Self::QuerySessionStream> {
         let many =
-            |requests: Streaming<_>| -> Requests { Box::pin(requests.map(|next| next.map(Script::new))) };
+            |request| -> Requests { Box::pin(Messages::new(request).map(|next| next.map(Script::new))) };
         Ok(Response::new(self.queries.run(call(request, many, true))))
     }
 
@@ -399,7 +465,7 @@ impl twofold_server::Twofold for Twofold {
         let permission = require(&identity, &request.name, Privilege::Drop);
         let allowed = request.if_exists.then_some(ErrorCode::NoSuchTable);
         let what = Slow { peer, what: format!("DropTable {}", request.name), ..Slow::default() };
-        self.change(what, &identity, permission, CatalogChange::DropTable(request.name), allowed).await?;
+        self.change(what, &known, permission, CatalogChange::DropTable(request.name), allowed).await?;
         Ok(Response::new(pb::DropTableResponse {}))
     }
 

@@ -11,7 +11,7 @@ use twofold_apinode::sql::{
     error::{SqlError, codes},
     expression::{Level, Warnings},
     parse::{quoting::Quoting, text},
-    runner::{Outcome, Output, Runner, Source, Stop, Writer, shares},
+    runner::{Counter, Outcome, Output, Runner, Source, Stop, Writer, shares},
     session::idle_timeout,
     types::SqlType,
     value::Datum,
@@ -27,6 +27,7 @@ use twofold_runtime::clock::Clock;
 
 use super::{
     convert,
+    intake::is_refusal,
     status::{sql_error_message, sql_failure, sql_status},
     token_bytes,
     unwritten::{Item, Unwritten},
@@ -134,8 +135,11 @@ impl Call {
         runner.session.identity = self.known.identity.clone();
         runner.watch = Some(Box::new(self.known.watch.clone()));
         runner.session.unicode_only = true;
-        thread.charge(&mut runner, Rc::new(self.known.share.clone()));
+        thread.charge(&mut runner, &place.presence, Rc::new(self.known.share.clone()));
         place.presence.is_of(&self.known.identity.account);
+        if let Some(name) = self.known.certificate() {
+            place.presence.certificate.get_or_init(|| name.into());
+        }
         let session = Session {
             runner,
             handle: &thread.handle,
@@ -190,8 +194,15 @@ impl Session<'_> {
                 self.runner.reset().await;
                 return Err(sql_status(&idle_timeout(), 0));
             };
-            // An error of theirs is that the call was cancelled, or that its connection broke.
-            let Some(Ok(request)) = next else { break };
+            let request = match next {
+                Some(Ok(request)) => request,
+                Some(Err(status)) if is_refusal(&status) => {
+                    self.runner.reset().await;
+                    return Err(status);
+                }
+                // The call has ended or was cancelled, or its connection broke.
+                _ => break,
+            };
             self.statement = 0;
             match self.request(request).await {
                 Ok(()) => {}
@@ -242,6 +253,7 @@ impl Session<'_> {
                 .into());
             }
             let own = rest.split_off(..count).unwrap_or_default();
+            self.presence.stop_if_ended().await;
             self.run(text, own).await?;
             self.statement = self.statement.saturating_add(1);
         }
@@ -258,6 +270,7 @@ impl Session<'_> {
             has_sent: false,
         };
         let mut output = Output::new(&mut writer);
+        self.runner.count(Counter::Questions);
         let outcome = self.runner.statement(Source::Text(text), values, &mut output).await?;
         let has_warned = output.warnings > 0;
         if self.runner.has_outputs() {

@@ -11,12 +11,12 @@ use twofold_proto::{
     collation::Collation,
     error::{Error, ErrorCode},
     operation::{OperationKind, Refusal, ResultCode, ResultRef, ReturnedRow},
-    schema::{Column, ColumnType, Index, Schema, Table},
+    schema::{Column, ColumnType, Index, Table},
     value::ValueRef,
     wire::{Malformed, Reader},
 };
 
-use super::{convert, execute::Executed, status::error_message};
+use super::{convert, status::error_message};
 
 /// The value.
 pub fn value(value: &ValueRef<'_>) -> pb::Value {
@@ -33,78 +33,34 @@ pub fn value(value: &ValueRef<'_>) -> pb::Value {
     pb::Value { kind: Some(kind) }
 }
 
-fn row(schema: &Schema, columns: &[u16], returned: &ReturnedRow<'_>) -> Result<pb::Row, Malformed> {
-    let mut row = pb::Row::default();
-    let mut values = returned.values();
-    for &column in columns {
-        let found = values.next().ok_or(Malformed("returned row"))??;
-        row.columns.insert(schema.columns[usize::from(column)].name.clone(), value(&found));
-    }
-    Ok(row)
+/// The result of an operation that succeeded, in the cluster's encoding.
+pub(crate) struct Done<'r> {
+    pub shape: &'r Shape,
+    /// The encoded primary key, if the result has a whole row.
+    pub key: &'r [u8],
+    pub result: ResultRef<'r>,
 }
 
-/// What an operation answered.
-///
-/// # Errors
-/// Why it was not done.
-pub fn result(shape: &Shape, bytes: &[u8]) -> Result<pb::Result, Error> {
-    message(parse(shape, bytes)?.map(|result| (shape, result)))
-}
-
-/// Decodes the result of an operation that succeeded; `None` for a read that found no row.
-pub(super) fn parse<'b>(shape: &Shape, bytes: &'b [u8]) -> Result<Option<ResultRef<'b>>, Error> {
-    let result = ResultRef::parse(&mut Reader::new(bytes, "result"))?;
+/// Decodes the result of an operation; `None` for a read that found no row.
+#[inline]
+pub(super) fn parse<'r>(
+    shape: &'r Shape,
+    key: &'r [u8],
+    outcome: Result<&'r [u8], &Failure>,
+) -> Result<Option<Done<'r>>, Failure> {
+    let mut reader = Reader::new(outcome.map_err(Failure::clone)?, "result");
+    let result = ResultRef::parse(&mut reader).map_err(Error::from)?;
     match result.head.code {
-        ResultCode::Ok => Ok(Some(result)),
+        ResultCode::Ok => Ok(Some(Done { shape, key, result })),
         ResultCode::NotFound if shape.kind == OperationKind::Read => Ok(None),
-        code => Err(Refusal { code, column: result.head.column }.error(&shape.schema, None)),
+        code => Err(Refusal { code, column: result.head.column }.error(&shape.schema, None).into()),
     }
-}
-
-fn message(result: Option<(&Shape, ResultRef<'_>)>) -> Result<pb::Result, Error> {
-    let Some((shape, result)) = result else { return Ok(pb::Result::default()) };
-    let head = &result.head;
-    let before = result.before.map(|before| row(&shape.schema, &shape.before, &before)).transpose()?;
-    let after = result.after.map(|after| row(&shape.schema, &shape.after, &after)).transpose()?;
-    let (old_row, row) = if shape.kind == OperationKind::Read { (None, before) } else { (before, after) };
-    Ok(pb::Result {
-        existed: head.existed,
-        changed: head.changed,
-        row,
-        old_row,
-        version: head.version.map(|version| pb::Version { epoch: version.epoch.0, number: version.number }),
-        expire_at_ms: head.expiry.0,
-        ..pb::Result::default()
-    })
 }
 
 /// The result of an independent operation that failed.
 pub fn failed(failure: &Failure) -> pb::Result {
     let token = failure.token.map(|token| Bytes::from(token.encode())).unwrap_or_default();
     pb::Result { error: Some(error_message(failure)), token, ..pb::Result::default() }
-}
-
-/// What independent operations answered, their failures among it.
-pub fn each(shapes: &[Shape], results: &Results) -> Vec<pb::Result> {
-    let one = |(shape, outcome): (&Shape, Result<&[u8], &Failure>)| {
-        let failure = match outcome {
-            Ok(bytes) => match result(shape, bytes) {
-                Ok(result) => return result,
-                Err(error) => error.into(),
-            },
-            Err(failure) => failure.clone(),
-        };
-        failed(&failure)
-    };
-    shapes.iter().zip(results.iter()).map(one).collect()
-}
-
-/// The results of a batch, including its failures.
-pub(super) fn all(executed: &Executed) -> Vec<pb::Result> {
-    let one = |index| Ok(message(executed.result(index)?)?);
-    (0..executed.count())
-        .map(|index| one(index).unwrap_or_else(|failure: Failure| failed(&failure)))
-        .collect()
 }
 
 fn malformed_row() -> Error {

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     net::SocketAddr,
-    sync::{Arc, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Instant,
 };
 
@@ -11,8 +11,8 @@ use tokio::{
     sync::mpsc,
     time::{Duration, timeout},
 };
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+use tonic::Status;
 use twofold_apinode::{
     request::{Answer, Begin, End, Failure, Request, Statement},
     sql::{runner::accounts::revoked, session::Identity},
@@ -20,8 +20,9 @@ use twofold_apinode::{
 use twofold_client::{
     assemble::{Assembled, Shape},
     handle::{Handle, Held, Transaction},
+    whole_rows::Keys,
 };
-use twofold_grpc::v1 as pb;
+use twofold_grpc::{codec, v1 as pb};
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::TransactionState,
@@ -29,17 +30,19 @@ use twofold_proto::{
 
 use super::{
     Twofold, convert,
-    execute::assemblies,
+    encoded::Encoded,
+    execute::{Assemble, assemblies},
     ids::{self, Explicit, Ids},
-    results::each,
-    slow, state,
+    intake::{Messages, is_refusal},
+    replies::{self, SESSION_RESULTS, Writer},
+    requests, results, slow, state,
     status::{error_message, error_status},
     token_bytes, unexpected,
     unwritten::{Item, Unwritten},
 };
 use crate::{
     access::{Permitted, Principal},
-    auth::logins::AccountWatch,
+    auth::{lock, logins::AccountWatch},
     durations::{self, Slow},
     sql,
 };
@@ -53,7 +56,7 @@ const OPEN_MAX: usize = 1024;
 /// Savepoints of a transaction.
 const SAVEPOINTS_MAX: usize = 256;
 
-type Responses = mpsc::Sender<Item<pb::SessionResponse>>;
+type Responses = mpsc::Sender<Item<Encoded>>;
 
 /// An open transaction.
 #[derive(Debug)]
@@ -75,12 +78,14 @@ struct Sent {
     transaction: u64,
     handle: u64,
     shapes: Vec<Shape>,
+    keys: Keys,
     began: Instant,
 }
 
 struct Session {
     handle: Handle,
     sql: Arc<sql::Server>,
+    writer: Arc<Mutex<Writer>>,
     /// The explicit AUTO_INCREMENT ids of the requests in flight. Ids that are generated meanwhile must be greater.
     explicit_ids: Vec<Weak<Explicit>>,
     known: Arc<Principal>,
@@ -97,14 +102,18 @@ struct Session {
 pub(super) fn open(
     service: Twofold,
     known: Arc<Principal>,
-    requests: Streaming<pb::SessionRequest>,
+    requests: Messages<Encoded>,
     limit: Option<Duration>,
     peer: Option<SocketAddr>,
-) -> Unwritten<pb::SessionResponse> {
+) -> Unwritten<Encoded> {
     let (sender, receiver) = mpsc::channel(RESPONSES);
     tokio::spawn(super::contained::stream(sender.clone(), async move {
+        let server = service.sql.clone();
+        let place = server.connections.enter(peer);
+        place.presence.is_of(&known.identity.account);
+        place.presence.rests(&None);
         let live = async {
-            let served = serve(service, known.clone(), requests, &sender, peer);
+            let served = serve(service, known.clone(), &place.presence, requests, &sender, peer);
             let Some(limit) = limit else {
                 served.await;
                 return Ok(());
@@ -115,8 +124,10 @@ pub(super) fn open(
         let ended = tokio::select! {
             biased;
             error = known.watch.ended() => Err(error),
+            () = place.presence.ended() => Err(Error::new(ErrorCode::TransactionFailed, "the session was killed")),
             ended = live => ended,
         };
+        drop(place);
         if let Err(error) = ended {
             // Nobody may be there to hear it.
             let _ = sender.send((Err(error_status(error)), None)).await;
@@ -127,9 +138,10 @@ pub(super) fn open(
 
 /// Whatever ends this, transactions that are open then are given up.
 async fn serve(
-    Twofold { sql, .. }: Twofold,
+    Twofold { sql, writer, .. }: Twofold,
     known: Arc<Principal>,
-    mut requests: Streaming<pb::SessionRequest>,
+    presence: &Arc<sql::Presence>,
+    mut requests: Messages<Encoded>,
     responses: &Responses,
     peer: Option<SocketAddr>,
 ) {
@@ -137,8 +149,9 @@ async fn serve(
     let (answered, mut answers) = mpsc::unbounded_channel();
     let (identity, watch) = (known.identity.clone(), known.watch.clone());
     let mut session = Session {
-        handle: known.handle.clone(),
+        handle: presence.handle(&known.handle, known.share.account()),
         sql,
+        writer,
         explicit_ids: Vec::new(),
         known,
         identity,
@@ -148,17 +161,28 @@ async fn serve(
         answered,
         unanswered: 0,
     };
-    let mut reading = true;
+    let (mut reading, mut refusal) = (true, None);
     while reading || session.unanswered > 0 {
+        presence.stop_if_ended().await;
         let response = tokio::select! {
             Some((sent, (answer, held))) = answers.recv() => {
                 session.unanswered -= 1;
+                presence.rests(&None);
                 Some((session.response(sent, answer), held))
             }
-            request = requests.message(), if reading && session.unanswered < UNANSWERED_MAX => match request {
-                Ok(Some(request)) => session.request(request).await.map(|response| (response, None)),
+            request = requests.next(), if reading && session.unanswered < UNANSWERED_MAX => match request.transpose() {
+                Ok(Some(request)) => match session.receive(request).await {
+                    Ok(response) => response.map(|response| (Encoded::new(&response, Vec::new()), None)),
+                    // The request is not protobuf.
+                    Err(_) => return,
+                },
                 Ok(None) => {
                     reading = false;
+                    None
+                }
+                // The earlier requests are still answered.
+                Err(status) if is_refusal(&status) => {
+                    (reading, refusal) = (false, Some(status));
                     None
                 }
                 // The call was cancelled, or its connection broke.
@@ -173,32 +197,49 @@ async fn serve(
         }
     }
     session.roll_back().await;
+    if let Some(status) = refusal {
+        // The client may be gone.
+        let _ = responses.send((Err(status), None)).await;
+    }
 }
 
 impl Session {
-    /// Sends a request on, or answers it if it is wrong.
-    async fn request(&mut self, request: pb::SessionRequest) -> Option<pb::SessionResponse> {
+    /// Decodes a request for [`Session::request`].
+    async fn receive(&mut self, Encoded(encoded): Encoded) -> Result<Option<pb::SessionResponse>, Status> {
+        if let Some((request, operations)) = requests::decode(&encoded) {
+            return Ok(self.request(request, &operations).await);
+        }
+        let mut request: pb::SessionRequest = codec::decode(encoded)?;
+        let operations = std::mem::take(&mut request.operations);
+        Ok(Box::pin(self.request(request, &operations)).await)
+    }
+
+    /// Sends a request with these operations on, or answers it if it is wrong.
+    async fn request(
+        &mut self,
+        request: pb::SessionRequest,
+        operations: &[impl Assemble],
+    ) -> Option<pb::SessionResponse> {
         let (number, transaction) = (request.request, request.transaction);
         let began = request.begin && !self.open.contains_key(&transaction);
-        let operations = request.operations.len();
         let share = &self.known.share;
         let turn = match (request.begin, self.open.is_empty()) {
-            (true, true) => share.take(operations).await,
-            (true, false) => share.take_now(operations),
+            (true, true) => share.take(operations.len()).await,
+            (true, false) => share.take_now(operations.len()),
             (false, _) => {
-                share.spend(operations);
+                share.spend(operations.len());
                 Ok(())
             }
         };
         let mut ids = Ids::default();
         let statement = match turn {
-            Ok(()) => self.statement(request, &mut ids).await,
+            Ok(()) => self.statement(request, operations, &mut ids).await,
             Err(error) => Err(error.into()),
         };
         match statement {
-            Ok((statement, shapes)) => {
+            Ok((statement, shapes, keys)) => {
                 let (handle, began) = (statement.handle, Instant::now());
-                let sent = Sent { request: number, transaction, handle, shapes, began };
+                let sent = Sent { request: number, transaction, handle, shapes, keys, began };
                 let pending = self.handle.begin(Request::Statement(statement)).await;
                 let answered = self.answered.clone();
                 self.unanswered += 1;
@@ -250,7 +291,7 @@ impl Session {
     /// cannot be repeated if an id turns out to be taken. The ids are therefore tested first.
     async fn with_ids(
         &self,
-        operations: &[pb::Operation],
+        operations: &[impl Assemble],
         tables: &Permitted<'_>,
         ids: &mut Ids,
     ) -> Result<Assembled, Failure> {
@@ -278,16 +319,16 @@ impl Session {
     async fn statement(
         &mut self,
         request: pb::SessionRequest,
+        operations: &[impl Assemble],
         ids: &mut Ids,
-    ) -> Result<(Statement, Vec<Shape>), Failure> {
+    ) -> Result<(Statement, Vec<Shape>, Keys), Failure> {
         self.check_account(&request)?;
         let tables = self.handle.tables().newest();
         let tables = Permitted { tables: &tables, identity: &self.identity };
         let (options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
-        let mut converted =
-            Assembled::new(assemblies(request.operations.iter(), &tables, &self.handle, ids))?;
+        let mut converted = Assembled::new(assemblies(operations.iter(), &tables, &self.handle, ids))?;
         if ids.is_incomplete() {
-            converted = Box::pin(self.with_ids(&request.operations, &tables, ids)).await?;
+            converted = Box::pin(self.with_ids(operations, &tables, ids)).await?;
         }
         let end = match pb::End::try_from(request.end) {
             Ok(pb::End::StayOpen) => End::Stay,
@@ -308,8 +349,8 @@ impl Session {
         let number = open.number_statement(&request.rollback_to, request.savepoint)?;
         open.ending = end != End::Stay;
         let handle = open.transaction.handle();
-        let operations = converted.operations;
-        Ok((Statement { handle, begin, number, undo, operations, end, options }, converted.shapes))
+        let (keys, operations) = (Keys::of(&converted), converted.operations);
+        Ok((Statement { handle, begin, number, undo, operations, end, options }, converted.shapes, keys))
     }
 
     fn begin(&mut self, transaction: u64) -> Result<(), Failure> {
@@ -334,19 +375,26 @@ impl Session {
         }
     }
 
-    fn response(&mut self, sent: Sent, answer: Answer) -> pb::SessionResponse {
-        let (request, transaction) = (sent.request, sent.transaction);
+    fn response(&mut self, sent: Sent, answer: Answer) -> Encoded {
+        let (request, transaction, mut encoded) = (sent.request, sent.transaction, Vec::new());
         let mut response = match answer {
-            Answer::Statement { state: now, epoch, token, timestamp, results } => pb::SessionResponse {
-                request,
-                transaction,
-                state: state(now).into(),
-                error: None,
-                results: each(&sent.shapes, &results),
-                epoch: if now == TransactionState::Committed { epoch.0 } else { 0 },
-                token: token_bytes(token),
-                age: timestamp,
-            },
+            Answer::Statement { state: now, epoch, token, timestamp, results } => {
+                encoded.reserve(replies::capacity(results.len(), results.bytes()));
+                let parsed = (sent.shapes.iter().zip(results.iter()).enumerate()).map(
+                    |(position, (shape, outcome))| results::parse(shape, sent.keys.get(position), outcome),
+                );
+                lock(&self.writer)
+                    .results(&mut encoded, SESSION_RESULTS, parsed, |token| self.known.signer.sign(token));
+                pb::SessionResponse {
+                    request,
+                    transaction,
+                    state: state(now).into(),
+                    epoch: if now == TransactionState::Committed { epoch.0 } else { 0 },
+                    token: token_bytes(token),
+                    age: timestamp,
+                    ..pb::SessionResponse::default()
+                }
+            }
             Answer::Failed(failure) => {
                 let used = sent.shapes.iter().map(|shape| &shape.schema);
                 failed(request, transaction, &self.handle.tables().newest().explain(failure, used))
@@ -354,7 +402,6 @@ impl Session {
             other => failed(request, transaction, &unexpected(&other)),
         };
         self.known.signer.sign(&mut response.token);
-        response.results.iter_mut().for_each(|result| self.known.signer.sign(&mut result.token));
         durations::GRPC.ended(sent.began, || {
             let error = response.error.as_ref().map(|error| error.message.clone());
             let tables = sent.shapes.iter().map(|shape| &*shape.schema.name);
@@ -369,7 +416,7 @@ impl Session {
                 _ => entry.remove().transaction.ended(),
             }
         }
-        response
+        Encoded::new(&response, encoded)
     }
 
     /// Ends what the client has left open.

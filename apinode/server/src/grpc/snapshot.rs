@@ -2,9 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use prost::Message;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+use tonic::Status;
 use twofold_grpc::v1::{self as pb, snapshot_request::Read};
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -13,8 +14,11 @@ use twofold_proto::{
 
 use super::{
     Twofold,
+    encoded::Encoded,
     execute::Batch,
-    identity, results,
+    identity,
+    intake::Messages,
+    replies::SNAPSHOT_RESULTS,
     scan::{RESPONSES, Scan, within},
     status::{error_status, status},
     unwritten::{Item, Unwritten},
@@ -25,9 +29,9 @@ use crate::access::Principal;
 pub(super) fn open(
     service: Twofold,
     known: Arc<Principal>,
-    requests: Streaming<pb::SnapshotRequest>,
+    requests: Messages<pb::SnapshotRequest>,
     limit: Option<Duration>,
-) -> Unwritten<pb::SnapshotResponse> {
+) -> Unwritten<Encoded> {
     let (sender, receiver) = mpsc::channel(RESPONSES);
     tokio::spawn(super::contained::stream(sender.clone(), async move {
         let ended = tokio::select! {
@@ -47,16 +51,17 @@ pub(super) fn open(
 async fn serve(
     service: Twofold,
     known: &Principal,
-    mut requests: Streaming<pb::SnapshotRequest>,
-    sender: &mpsc::Sender<Item<pb::SnapshotResponse>>,
+    mut requests: Messages<pb::SnapshotRequest>,
+    sender: &mpsc::Sender<Item<Encoded>>,
 ) -> Result<(), Status> {
     known.share.take(1).await.map_err(error_status)?;
     let (handle, epoch) =
         known.handle.open_snapshot(TableSet::ALL, true).await.map_err(|failure| status(&failure))?;
     let last = pb::SnapshotResponse { epoch: epoch.0, done: true, ..Default::default() };
-    let (mut response, mut held) = (last.clone(), None);
+    let last = |results| Encoded::new(&last, results);
+    let (mut response, mut held) = (last(Vec::new()), None);
     while sender.send((Ok(response), held)).await.is_ok()
-        && let Some(request) = requests.message().await?
+        && let Some(request) = requests.next().await.transpose()?
     {
         (response, held) = match request.read {
             Some(Read::Rows(pb::snapshot_request::Rows { operations })) => {
@@ -70,15 +75,18 @@ async fn serve(
                 };
                 let executed = service.run_once(&batch, &*identity(known)?).await;
                 let executed = executed.map_err(|failure| status(&failure))?;
-                (pb::SnapshotResponse { results: results::all(&executed), ..last.clone() }, executed.held)
+                (last(service.encode(&executed, SNAPSHOT_RESULTS, known)), executed.held)
             }
             Some(Read::Scan(request)) => {
                 known.share.take(1).await.map_err(error_status)?;
                 let scan = Scan::new(&handle, known, &request).map_err(error_status)?;
-                let wrap =
-                    |scan| pb::SnapshotResponse { epoch: epoch.0, scan: Some(scan), ..Default::default() };
+                let wrap = |scan| {
+                    let part =
+                        pb::SnapshotResponse { epoch: epoch.0, scan: Some(scan), ..Default::default() };
+                    Encoded(part.encode_to_vec().into())
+                };
                 scan.send(sender, wrap, &mut 0).await?;
-                (last.clone(), None)
+                (last(Vec::new()), None)
             }
             None => {
                 return Err(error_status(Error::new(

@@ -32,7 +32,7 @@ use crate::{
     auth::lock,
     grpc::{Caller, Twofold},
     limits::Seat,
-    memory::{Purpose, Reservation},
+    memory::{Purpose, Refusal, Reservation},
 };
 
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -199,9 +199,15 @@ impl Call {
     async fn receive(&mut self, mut body: Body) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         while body.size_hint().lower().saturating_add(bytes.len() as u64) <= BODY_BYTES_MAX as u64 {
-            let Some(frame) = body.frame().await else { return Ok(bytes) };
+            let memory = &self.connection.caller.memory;
+            let frame = match bytes.is_empty() || body.is_end_stream() {
+                true => body.frame().await,
+                false => memory.await_request(body.frame()).await.map_err(|_| Refusal::Evicted)?,
+            };
+            let Some(frame) = frame else { return Ok(bytes) };
             let frame = frame.map_err(|error| malformed(format!("cannot read the request body: {error}")))?;
             if let Some(data) = frame.data_ref() {
+                memory.received(data.len());
                 self.reserve(data.len())?;
                 bytes.extend_from_slice(data);
             }

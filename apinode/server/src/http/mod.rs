@@ -52,11 +52,12 @@ use twofold_proto::{
 use twofold_runtime::{
     http::{HTTP, JSON},
     panics::contain,
+    revocation::Watch,
 };
 
 use self::{call::Connection, problem::Problem};
 use crate::{
-    access::{Access, Way},
+    access::Access,
     durations::{self, Slow},
     grpc::{Caller, Twofold},
     memory::{self, Watched},
@@ -214,9 +215,10 @@ impl Frontend for Thread {
         let connection = Arc::new(Connection {
             service: self.service.clone(),
             access: self.access.clone(),
-            caller: Caller::new(Self::NAME, Way::of(&stream)?),
+            caller: Caller::new(Self::NAME, &stream)?,
             seat: Default::default(),
         });
+        let certificate = Watch::new(&stream);
         let (thread, watched) = (&*self, Watched(&mut stream, connection.caller.memory.clone()));
         let service = service_fn(move |request| {
             let connection = connection.clone();
@@ -231,12 +233,16 @@ impl Frontend for Thread {
                 Ok::<_, Infallible>(response)
             }
         });
-        let served = http1::Builder::new()
+        let requests = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIME)
             .max_buf_size(HEAD_BYTES_MAX)
-            .serve_connection(TokioIo::new(watched), service)
-            .await;
+            .serve_connection(TokioIo::new(watched), service);
+        let served = tokio::select! {
+            biased;
+            error = certificate.revoked() => return Err(error),
+            served = requests => served,
+        };
         if !served.as_ref().is_err_and(hyper::Error::is_timeout) {
             // The connection is over, however this ends.
             let _ = timeout(LINGER_TIME, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;

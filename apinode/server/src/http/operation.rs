@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_apinode::sql::{
+    privilege::Privileges,
     session::OWN_DATABASE,
     types::{Declared, SqlType},
 };
@@ -20,9 +21,8 @@ use super::{
     problem::malformed,
     value::{operand, stored},
 };
-use crate::{
-    access::Permitted,
-    grpc::{automatic::Automatic, convert, execute::Assemble, results},
+use crate::grpc::{
+    automatic::Automatic, convert, execute::Assemble, operation::Operation, resolver::Resolver, results,
 };
 
 /// Conditions in one list.
@@ -325,20 +325,20 @@ pub(super) struct OnTable<'r, F>(pub &'r str, pub F);
 impl<F: Fn(&Schema) -> Result<Kind, Error> + Sync> Assemble for OnTable<'_, F> {
     fn assemble(
         &self,
-        tables: &Permitted<'_>,
+        tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
     ) -> Result<Assembly, Error> {
         let table = catalog_name(self.0);
-        pb::Operation { table: table.into(), kind: Some(self.1(tables.table(table)?)?) }
-            .assemble(tables, now, automatic)
+        let kind = self.1(tables.table(table, |_| Privileges::NONE)?.schema)?;
+        Operation::new(table, Some(&kind)).assemble(tables, now, automatic)
     }
 }
 
 impl Assemble for Json<'_> {
     fn assemble(
         &self,
-        tables: &Permitted<'_>,
+        tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
     ) -> Result<Assembly, Error> {

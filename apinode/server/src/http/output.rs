@@ -1,6 +1,6 @@
 //! Writes responses. Long ones are streamed, so their JSON is never in memory as a whole.
 
-use std::{collections::BTreeMap, convert::Infallible, mem};
+use std::{collections::BTreeMap, convert::Infallible, mem, ops::Range};
 
 use axum::{
     body::{Body, Bytes},
@@ -11,7 +11,10 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use futures_util::{StreamExt, stream};
 use serde::{Serialize, de::IgnoredAny};
 use twofold_apinode::sql::{types::SqlType, value::Datum};
-use twofold_client::handle::{Handle, Held};
+use twofold_client::{
+    handle::{Handle, Held},
+    whole_rows::visit_columns,
+};
 use twofold_proto::{
     ids::TableId,
     operation::ReturnedRow,
@@ -102,6 +105,14 @@ impl Output {
         self
     }
 
+    /// Like [`Output::name`], for a name that is already encoded, with its colon.
+    fn encoded_name(&mut self, name: &[u8]) -> &mut Output {
+        self.separate();
+        self.bytes.extend_from_slice(name);
+        self.needs_comma = false;
+        self
+    }
+
     pub fn put(&mut self, value: impl Serialize) {
         self.separate();
         serde_json::to_writer(&mut self.bytes, &value)
@@ -150,34 +161,54 @@ impl Output {
     }
 }
 
-/// Writes stored rows as objects. It parses the column declarations of each table only once.
+/// The columns of a table, prepared for writing rows.
+struct Members {
+    names: Vec<u8>,
+    /// Each column's type, and the position of its encoded name in `names`.
+    columns: Vec<(SqlType, Range<usize>)>,
+}
+
+impl Members {
+    fn new(schema: &Schema) -> Members {
+        let mut names = Output::default();
+        let prepare = |column: &Column| {
+            let start = names.bytes.len();
+            (SqlType::of_column(column), start..names.name(&column.name).bytes.len())
+        };
+        let columns = schema.columns.iter().map(prepare).collect();
+        Members { names: names.bytes, columns }
+    }
+}
+
+/// Writes stored rows as objects. It parses the column declarations of each table, and encodes their names, only once.
 #[derive(Default)]
-pub(super) struct RowWriter(BTreeMap<TableId, Vec<SqlType>>);
+pub(super) struct RowWriter(BTreeMap<TableId, Members>);
 
 impl RowWriter {
+    /// `columns` and `key` are those of [`visit_columns`].
     pub fn write(
         &mut self,
         out: &mut Output,
         schema: &Schema,
         columns: &[u16],
+        key: &[u8],
         row: &ReturnedRow<'_>,
     ) -> Result<(), Malformed> {
-        let types = self
-            .0
-            .entry(schema.id)
-            .or_insert_with(|| schema.columns.iter().map(SqlType::of_column).collect());
-        let mut values = row.values();
+        let members = self.0.entry(schema.id).or_insert_with(|| Members::new(schema));
         out.begin_object();
-        for index in columns.iter().copied().map(usize::from) {
-            let value = values.next().ok_or(Malformed("returned row"))??;
-            let (Column { name, column_type, .. }, sql_type) = (&schema.columns[index], types[index]);
+        visit_columns(schema, columns, key, row, |index, value| {
+            let index = usize::from(index);
+            let (sql_type, ref name) = members.columns[index];
+            let out = out.encoded_name(&members.names[name.clone()]);
             if !value.is_null() && (sql_type.is_date_or_time() || matches!(sql_type, SqlType::Decimal { .. }))
             {
-                out.name(name).put(Datum::from_column(value, *column_type, sql_type).render(sql_type));
+                out.put(
+                    Datum::from_column(value, schema.columns[index].column_type, sql_type).render(sql_type),
+                );
             } else {
-                out.name(name).value(&value, sql_type);
+                out.value(&value, sql_type);
             }
-        }
+        })?;
         out.end();
         Ok(())
     }

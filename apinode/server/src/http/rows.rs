@@ -3,7 +3,6 @@
 use axum::{body::Body, http::StatusCode, response::Response};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde_json::json;
-use twofold_client::assemble::Shape;
 use twofold_grpc::v1::{self as pb, operation::Kind};
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -22,6 +21,7 @@ use super::{
 };
 use crate::grpc::{
     execute::{Assemble, Batch, Executed},
+    results::Done,
     token_bytes,
 };
 
@@ -54,7 +54,7 @@ async fn single(
     let result = executed.result(0).map_err(|failure| call.problem(&failure))?;
     let missing = || Error::new(ErrorCode::NoSuchRow, format!("table `{table}` has no row with this key"));
     let status =
-        if result.ok_or_else(missing)?.1.head.existed { StatusCode::OK } else { StatusCode::CREATED };
+        if result.ok_or_else(missing)?.result.head.existed { StatusCode::OK } else { StatusCode::CREATED };
     let mut response = respond(call, parameters.format, Single(executed)).await?;
     *response.status_mut() = status;
     Ok(response)
@@ -159,22 +159,24 @@ pub(super) async fn transaction_status(call: Call) -> Result<Response, Problem> 
 }
 
 /// Writes the members of an operation's result.
-fn write_result(
-    out: &mut Output,
-    rows: &mut RowWriter,
-    result: Option<(&Shape, ResultRef<'_>)>,
-) -> Result<(), Error> {
-    out.name("existed").put(result.as_ref().is_some_and(|(_, result)| result.head.existed));
-    let Some((shape, ResultRef { head, before, after, .. })) = result else { return Ok(()) };
+fn write_result(out: &mut Output, rows: &mut RowWriter, result: Option<Done<'_>>) -> Result<(), Error> {
+    out.name("existed").put(result.as_ref().is_some_and(|done| done.result.head.existed));
+    let Some(Done { shape, key, result: ResultRef { head, before, after } }) = result else { return Ok(()) };
     let is_read = shape.kind == OperationKind::Read;
     if !is_read {
         out.name("changed").put(head.changed);
     }
     if let Some(row) = before {
-        rows.write(out.name(if is_read { "row" } else { "old_row" }), &shape.schema, &shape.before, &row)?;
+        rows.write(
+            out.name(if is_read { "row" } else { "old_row" }),
+            &shape.schema,
+            &shape.before,
+            key,
+            &row,
+        )?;
     }
     if let Some(row) = after {
-        rows.write(out.name("row"), &shape.schema, &shape.after, &row)?;
+        rows.write(out.name("row"), &shape.schema, &shape.after, key, &row)?;
     }
     if let Some(version) = head.version {
         out.name("version").put(format!("{}-{}", version.epoch.0, version.number));

@@ -119,7 +119,7 @@ impl Source for Rows {
         let Some(step) = step.map_err(|failure| call.problem(&failure))? else { return Ok(false) };
         for row in step.rows.iter().take(step.count) {
             self.writer
-                .write(out, &self.scan.schema, &self.scan.columns, &scanned_row(row)?)
+                .write(out, &self.scan.schema, &self.scan.columns, &[], &scanned_row(row)?)
                 .map_err(Error::from)?;
         }
         Ok(true)

@@ -3,11 +3,12 @@
 //! A [`Reservation`] charges all three levels and returns its bytes when it is dropped. Nothing here waits, reads a clock or
 //! touches a socket. Callers reserve in chunks and leave small amounts uncounted, so small requests reach no shared counter.
 //!
-//! A budget that is full is reclaimed from *stalled* connections, whose clients have stopped reading. Such a connection is
-//! evicted: its bytes count as free at once, and its task releases them when it next runs.
+//! A budget that is full is reclaimed from *stalled* connections, whose clients have stopped reading, or have stopped in the middle
+//! of a request. Such a connection is evicted: its bytes count as free at once, and its task releases them when it next runs.
 
 use std::{
     cmp::Reverse,
+    ops::Deref,
     sync::{
         Arc, Mutex, Weak,
         atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -20,7 +21,7 @@ use twofold_apinode::{request::ResultDemand, sql::account::Account as UserName};
 
 use crate::auth::lock;
 
-/// A connection lags in a [tick](Node::tick) if it writes less than this fraction of the bytes that it holds.
+/// A connection lags in a [tick](Node::tick) if it transfers less than this fraction of the bytes that it holds.
 const PROGRESS_DIVISOR: usize = 128;
 /// Consecutive ticks at which a connection must lag to be stalled.
 const STALL_TICKS: u8 = 3;
@@ -40,11 +41,15 @@ pub(crate) enum Purpose {
     RedisBuffers,
     /// Values that Redis transactions have loaded.
     RedisCopies,
-    /// The growth of a Lua heap while a script runs.
+    /// The room that a running script has to grow its Lua heap, and its buffers outside the heap.
     Scripts,
     /// Lua heaps that are kept between scripts.
     Interpreters,
     HttpBodies,
+    /// Large gRPC messages, from their header until they have been executed.
+    GrpcRequests,
+    /// Large SQL and memcached requests, until they have arrived in full.
+    PartialRequests,
     /// Results that the cluster client has delivered. It enforces their limit for each thread; see [`Account::admits`].
     Results,
     /// The messages that wait for a subscriber. Subscribers share them, so the node pays for each once, as `RedisBuffers`.
@@ -52,14 +57,26 @@ pub(crate) enum Purpose {
 }
 
 impl Purpose {
-    pub const ALL: [Purpose; 8] = {
+    pub const ALL: [Purpose; 10] = {
         use Purpose::*;
-        [Statements, RedisBuffers, RedisCopies, Scripts, Interpreters, HttpBodies, Results, RedisBacklog]
+        [
+            Statements,
+            RedisBuffers,
+            RedisCopies,
+            Scripts,
+            Interpreters,
+            HttpBodies,
+            GrpcRequests,
+            PartialRequests,
+            Results,
+            RedisBacklog,
+        ]
     };
 
     /// Whether it counts towards the node's working memory and its user's quota.
     pub fn is_working(self) -> bool {
-        !matches!(self, Purpose::HttpBodies | Purpose::Results | Purpose::RedisBacklog)
+        use Purpose::*;
+        matches!(self, Statements | RedisBuffers | RedisCopies | Scripts | Interpreters)
     }
 
     /// Whether it is charged to a budget of the node. The others are only recorded in their account.
@@ -183,13 +200,15 @@ impl Node {
         *lock(&self.stalled) = connections.iter().map(Arc::downgrade).collect();
     }
 
-    fn take(&self, pool: Pool, bytes: usize, requester: &Connection) -> Result<(), Refusal> {
+    /// The budget may be exceeded by `excess`.
+    fn take(&self, pool: Pool, bytes: usize, excess: usize, requester: &Connection) -> Result<(), Refusal> {
         let budget = self.budget(pool);
+        let ceiling = budget.limit().saturating_add(excess);
         let take_reclaimed = || {
-            let shortfall = budget.used().saturating_add(bytes).saturating_sub(budget.limit());
-            budget.take_with_credit(bytes, self.reclaim(pool, budget.limit(), shortfall, requester))
+            let shortfall = budget.used().saturating_add(bytes).saturating_sub(ceiling);
+            budget.take_with_credit(bytes, excess + self.reclaim(pool, budget.limit(), shortfall, requester))
         };
-        if budget.take(bytes) || (bytes <= budget.limit() && take_reclaimed()) {
+        if budget.take_with_credit(bytes, excess) || (bytes <= ceiling && take_reclaimed()) {
             return Ok(());
         }
         Err(Refusal::Node(pool, budget.limit()))
@@ -252,6 +271,8 @@ pub(crate) struct Label {
     pub protocol: Option<&'static str>,
     pub id: u64,
     pub peer: Option<std::net::SocketAddr>,
+    /// The name in the cluster certificate by which the client is authenticated.
+    pub certificate: Option<String>,
     /// The thread whose cluster client delivers its results.
     pub thread: Option<std::thread::ThreadId>,
 }
@@ -262,12 +283,16 @@ pub(crate) struct Connection {
     node: Arc<Node>,
     pub label: Label,
     accounts: Members<Account>,
-    /// Bytes written since the last tick.
-    written: AtomicUsize,
+    /// Bytes written, or received of an awaited request, since the last tick.
+    transferred: AtomicUsize,
     /// Whether the socket refused the last write.
     is_blocked: AtomicBool,
     /// Responses that wait for the client's flow control, while the socket may accept those of other calls.
     unread_responses: AtomicUsize,
+    /// Requests that hold memory, and whose rest the client has yet to send.
+    awaited_requests: AtomicUsize,
+    /// Large gRPC messages that wait for memory.
+    pub queued_messages: Budget,
     lagging_ticks: AtomicU8,
     is_evicted: AtomicBool,
     pub is_eviction_logged: AtomicBool,
@@ -300,7 +325,7 @@ impl Connection {
     /// Records that the socket accepted a write.
     #[inline]
     pub fn wrote(&self, bytes: usize) {
-        self.written.fetch_add(bytes, Relaxed);
+        self.transferred.fetch_add(bytes, Relaxed);
         self.is_blocked.store(false, Relaxed);
     }
 
@@ -315,6 +340,12 @@ impl Connection {
         UnreadResponse(self.clone())
     }
 
+    /// Records that a part of an [awaited request](AwaitedRequest) has arrived.
+    #[inline]
+    pub fn received(&self, bytes: usize) {
+        self.transferred.fetch_add(bytes, Relaxed);
+    }
+
     /// Sets the task that an eviction wakes.
     pub fn wake_on_eviction(&self, task: &Waker) {
         self.task.register(task);
@@ -325,8 +356,18 @@ impl Connection {
         self.is_evicted.load(Relaxed)
     }
 
-    pub fn is_waiting(&self) -> bool {
+    /// Whether it waits for its client to read.
+    pub fn is_sending(&self) -> bool {
         self.is_blocked.load(Relaxed) || self.unread_responses.load(Relaxed) > 0
+    }
+
+    /// Whether it waits for its client to finish a request.
+    pub fn is_receiving(&self) -> bool {
+        self.awaited_requests.load(Relaxed) > 0
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.is_sending() || self.is_receiving()
     }
 
     /// An evicted connection stays stalled.
@@ -336,8 +377,8 @@ impl Connection {
 
     /// Returns whether it is stalled.
     fn tick(&self) -> bool {
-        let written = self.written.swap(0, Relaxed);
-        let lags = self.is_waiting() && written <= self.bytes(|_| true) / PROGRESS_DIVISOR;
+        let transferred = self.transferred.swap(0, Relaxed);
+        let lags = self.is_waiting() && transferred <= self.bytes(|_| true) / PROGRESS_DIVISOR;
         let ticks = if lags { STALL_TICKS.min(self.lagging_ticks.load(Relaxed) + 1) } else { 0 };
         self.lagging_ticks.store(ticks, Relaxed);
         self.is_stalled()
@@ -351,6 +392,23 @@ pub(crate) struct UnreadResponse(Arc<Connection>);
 impl Drop for UnreadResponse {
     fn drop(&mut self) {
         self.0.unread_responses.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Records, until it is dropped, that a connection holds memory for a request and waits for the rest of it.
+#[derive(Debug)]
+pub(crate) struct AwaitedRequest<C: Deref<Target = Connection>>(C);
+
+impl<C: Deref<Target = Connection>> AwaitedRequest<C> {
+    pub fn new(connection: C) -> AwaitedRequest<C> {
+        connection.awaited_requests.fetch_add(1, Relaxed);
+        AwaitedRequest(connection)
+    }
+}
+
+impl<C: Deref<Target = Connection>> Drop for AwaitedRequest<C> {
+    fn drop(&mut self) {
+        self.0.awaited_requests.fetch_sub(1, Relaxed);
     }
 }
 
@@ -372,7 +430,7 @@ impl Account {
     }
 
     /// The budgets above it that limit a purpose.
-    pub fn budgets(&self, purpose: Purpose) -> impl Iterator<Item = &Budget> {
+    pub fn budgets(&self, purpose: Purpose) -> impl DoubleEndedIterator<Item = &Budget> {
         let node = &self.connection.node;
         let working = purpose.is_working().then_some(&node.working);
         [self.quota(purpose), Some(node.budget(Pool::Only(purpose))), working].into_iter().flatten()
@@ -381,14 +439,20 @@ impl Account {
     /// Charges all levels, or none. Prefer a [`Reservation`], which cannot forget the release.
     #[inline]
     pub fn charge(&self, purpose: Purpose, bytes: usize) -> Result<(), Refusal> {
+        self.charge_beyond(purpose, bytes, 0)
+    }
+
+    /// The purpose's own budget may be exceeded by `excess`.
+    #[inline]
+    fn charge_beyond(&self, purpose: Purpose, bytes: usize, excess: usize) -> Result<(), Refusal> {
         if purpose.has_budget() {
-            self.charge_budgets(purpose, bytes)?;
+            self.charge_budgets(purpose, bytes, excess)?;
         }
         self.bytes[purpose as usize].fetch_add(bytes, Relaxed);
         Ok(())
     }
 
-    fn charge_budgets(&self, purpose: Purpose, bytes: usize) -> Result<(), Refusal> {
+    fn charge_budgets(&self, purpose: Purpose, bytes: usize, excess: usize) -> Result<(), Refusal> {
         let (connection, node) = (&*self.connection, &self.connection.node);
         if connection.is_evicted() {
             return Err(Refusal::Evicted);
@@ -398,10 +462,10 @@ impl Account {
             return Err(Refusal::Quota(quota.limit()));
         }
         let own = Pool::Only(purpose);
-        let taken = node.take(own, bytes, connection).and_then(|()| match purpose.is_working() {
-            true => {
-                node.take(Pool::Working, bytes, connection).inspect_err(|_| node.budget(own).release(bytes))
-            }
+        let taken = node.take(own, bytes, excess, connection).and_then(|()| match purpose.is_working() {
+            true => node
+                .take(Pool::Working, bytes, 0, connection)
+                .inspect_err(|_| node.budget(own).release(bytes)),
             false => Ok(()),
         });
         taken.inspect_err(|_| self.quota(purpose).into_iter().for_each(|quota| quota.release(bytes)))
@@ -411,7 +475,8 @@ impl Account {
     pub fn release(&self, purpose: Purpose, bytes: usize) {
         self.bytes[purpose as usize].fetch_sub(bytes, Relaxed);
         if purpose.has_budget() {
-            self.budgets(purpose).for_each(|budget| budget.release(bytes));
+            // The quota comes last, or the user could take the bytes again while the node still counts them.
+            self.budgets(purpose).rev().for_each(|budget| budget.release(bytes));
         }
     }
 
@@ -468,6 +533,23 @@ impl Reservation {
     pub fn resize(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.shrink(self.bytes.saturating_sub(bytes));
         self.grow(bytes - self.bytes)
+    }
+
+    /// Like `resize`, but only the other reservations have to fit in the purpose's budget. A request of any valid size is therefore
+    /// possible, and the budget is exceeded by at most one. The reservation that grew last can always grow again, so requests that
+    /// wait for each other cannot deadlock.
+    pub fn resize_request(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.shrink(self.bytes.saturating_sub(bytes));
+        if bytes > self.bytes {
+            self.account.charge_beyond(self.purpose, bytes - self.bytes, bytes)?;
+            self.bytes = bytes;
+        }
+        Ok(())
+    }
+
+    /// The bytes by which it could grow now, without evicting anyone.
+    pub fn room(&self) -> usize {
+        self.account.budgets(self.purpose).map(Budget::free).min().unwrap_or(usize::MAX)
     }
 }
 

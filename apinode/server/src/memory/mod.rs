@@ -4,6 +4,7 @@
 
 mod accounts;
 mod report;
+mod requests;
 mod socket;
 
 use std::{
@@ -24,8 +25,12 @@ use twofold_proto::{
 };
 
 pub(crate) use self::{
-    accounts::{Account, Budget, Connection, Pool, Purpose, Refusal, Reservation, UnreadResponse, User},
+    accounts::{
+        Account, AwaitedRequest, Budget, Connection, Pool, Purpose, Refusal, Reservation, UnreadResponse,
+        User,
+    },
     report::rows,
+    requests::{PartialRequest, SMALL_REQUEST, reserve_request},
     socket::Watched,
 };
 use accounts::{Label, Node};
@@ -33,6 +38,10 @@ use accounts::{Label, Node};
 const REDIS_BUFFERS_MAX: usize = 4 << 30;
 const REDIS_COPIES_MAX: usize = 2 << 30;
 const HTTP_BODIES_MAX: usize = 256 << 20;
+/// The budget for gRPC requests, and that for partial requests, on a node without a memory limit.
+const REQUESTS_DEFAULT: usize = 2 << 30;
+/// The fraction of a memory limit that each of them gets otherwise.
+const REQUESTS_DIVISOR: u64 = 8;
 /// The fraction of working memory that idle Lua interpreters may keep.
 const INTERPRETERS_DIVISOR: usize = 8;
 /// The interval of [`Node::tick`]. A client is stalled 1 to 1.5 s after it has stopped reading.
@@ -42,6 +51,8 @@ static NODE: LazyLock<Arc<Node>> = LazyLock::new(|| {
     let node = Node::default();
     node.budget(Pool::Only(Purpose::RedisBuffers)).set_limit(REDIS_BUFFERS_MAX);
     node.budget(Pool::Only(Purpose::RedisCopies)).set_limit(REDIS_COPIES_MAX);
+    node.budget(Pool::Only(Purpose::GrpcRequests)).set_limit(REQUESTS_DEFAULT);
+    node.budget(Pool::Only(Purpose::PartialRequests)).set_limit(REQUESTS_DEFAULT);
     Arc::new(node)
 });
 static OWN: LazyLock<Arc<Account>> = LazyLock::new(|| NODE.connect(Label::default()).account(None));
@@ -53,6 +64,13 @@ pub(crate) fn limit_working_memory(bytes: usize) {
 
 pub(crate) fn limit_http_bodies(bytes: usize) {
     NODE.budget(Pool::Only(Purpose::HttpBodies)).set_limit(bytes.min(HTTP_BODIES_MAX));
+}
+
+/// Sizes the budgets for incoming requests to the node's memory limit.
+pub fn limit_requests(node_limit: u64) {
+    let bytes = usize::try_from(node_limit / REQUESTS_DIVISOR).unwrap_or(usize::MAX);
+    NODE.budget(Pool::Only(Purpose::GrpcRequests)).set_limit(bytes);
+    NODE.budget(Pool::Only(Purpose::PartialRequests)).set_limit(bytes);
 }
 
 pub(crate) fn used(purpose: Purpose) -> usize {
@@ -71,13 +89,19 @@ pub fn thread_account(limit: usize) -> Arc<dyn Holder> {
 }
 
 /// Adds a connection of the calling thread. It gets an `id` if its protocol has none.
-pub(crate) fn connect(protocol: &'static str, id: Option<u64>, peer: SocketAddr) -> Arc<Connection> {
+pub(crate) fn connect(
+    protocol: &'static str,
+    id: Option<u64>,
+    peer: SocketAddr,
+    certificate: Option<String>,
+) -> Arc<Connection> {
     static NEXT_ID: AtomicU64 = AtomicU64::new(1);
     let id = id.unwrap_or_else(|| NEXT_ID.fetch_add(1, Ordering::Relaxed));
     NODE.connect(Label {
         protocol: Some(protocol),
         id,
         peer: Some(peer),
+        certificate,
         thread: Some(thread::current().id()),
     })
 }
@@ -95,7 +119,7 @@ pub fn figures(report: &mut dyn FnMut(Figure)) {
     let help = "Memory of SQL statements, Redis buffers and copies, and Lua";
     report(Figure::gauge("api", "working_memory_bytes", help, NODE.budget(Pool::Working).used() as u64));
     let help =
-        "Connections that were closed because their clients did not read and others needed their memory";
+        "Connections that were closed because their clients had stalled and others needed their memory";
     let closed = Figure::gauge("api", "stalled_connections_closed", help, NODE.evictions());
     report(Figure { kind: FigureKind::Counter, ..closed });
 }
@@ -131,11 +155,16 @@ impl From<Refusal> for Error {
             Refusal::Node(Pool::Only(Purpose::HttpBodies), _) => {
                 "this API node's memory for HTTP requests is full; send fewer or smaller ones".into()
             }
+            Refusal::Node(Pool::Only(Purpose::GrpcRequests | Purpose::PartialRequests), limit) => format!(
+                "this API node's {} MiB for incoming requests are in use; send fewer large ones at a time",
+                limit >> 20
+            ),
             Refusal::Node(_, limit) => {
                 format!("this API node's memory limit allows {} MiB for all statements together", limit >> 20)
             }
             Refusal::Evicted => {
-                "the connection is closing because its client did not read its results".into()
+                "the connection is closing because its client did not read its results or finish its request"
+                    .into()
             }
         };
         Error::new(ErrorCode::Overloaded, text)

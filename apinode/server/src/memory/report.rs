@@ -59,7 +59,8 @@ fn describe(connection: Option<&Connection>) -> [Datum; 4] {
         let state = match connection {
             _ if connection.is_evicted() => "closing",
             _ if connection.is_stalled() => "stalled",
-            _ if connection.is_waiting() => "sending",
+            _ if connection.is_sending() => "sending",
+            _ if connection.is_receiving() => "receiving",
             _ => "active",
         };
         let host = Datum::Text(format!("{}:{}", host(peer), peer.port()));
@@ -77,6 +78,8 @@ fn name(pool: Pool) -> &'static str {
         Pool::Only(Purpose::Scripts) => "scripts",
         Pool::Only(Purpose::Interpreters) => "interpreters",
         Pool::Only(Purpose::HttpBodies) => "http_bodies",
+        Pool::Only(Purpose::GrpcRequests) => "grpc_requests",
+        Pool::Only(Purpose::PartialRequests) => "partial_requests",
         Pool::Only(Purpose::Results) => "results",
         Pool::Only(Purpose::RedisBacklog) => "redis_backlog",
     }

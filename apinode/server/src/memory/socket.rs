@@ -1,4 +1,4 @@
-//! Reports a connection's writes to its memory account, and fails them once it is evicted.
+//! Reports a connection's waits for its client to its memory account, and fails them once it is evicted.
 
 use std::{
     future::poll_fn,
@@ -12,7 +12,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-use super::{Account, Connection, Purpose};
+use super::{Account, AwaitedRequest, Connection, Purpose};
 
 /// An idle SQL connection with more statement memory than this has open cursors. Less can be left over from closed ones.
 const IDLE_STATEMENT_BYTES: usize = 256 << 10;
@@ -24,8 +24,7 @@ impl Account {
         let (unread, mut read) = (has_cursors.then(|| self.connection.unread_response()), pin!(read));
         poll_fn(|context| {
             if unread.is_some() {
-                self.connection.wake_on_eviction(context.waker());
-                self.connection.check()?;
+                self.connection.watch_wait(context)?;
             }
             read.as_mut().poll(context)
         })
@@ -34,6 +33,22 @@ impl Account {
 }
 
 impl Connection {
+    /// Waits for more of a request that holds memory. The caller reports what it has [`received`](Connection::received).
+    pub async fn await_request<T>(&self, read: impl Future<Output = T>) -> io::Result<T> {
+        let (_awaited, mut read) = (AwaitedRequest::new(self), pin!(read));
+        poll_fn(|context| {
+            self.watch_wait(context)?;
+            read.as_mut().poll(context).map(Ok)
+        })
+        .await
+    }
+
+    /// Fails if the connection is evicted, and otherwise has an eviction wake the task.
+    pub fn watch_wait(&self, context: &Context<'_>) -> io::Result<()> {
+        self.wake_on_eviction(context.waker());
+        self.check()
+    }
+
     /// Records the outcome of a write, whose value is the number of bytes written.
     #[inline]
     pub fn watch(&self, context: &Context<'_>, write: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
@@ -56,7 +71,7 @@ impl Connection {
 
     #[cold]
     fn eviction(&self) -> io::Error {
-        let reason = "the client does not read its results, and others need their memory";
+        let reason = "the client does not read its results or finish its request, and others need its memory";
         if let Some((protocol, peer)) = self.label.protocol.zip(self.label.peer)
             && !self.is_eviction_logged.swap(true, Ordering::Relaxed)
         {
@@ -111,7 +126,7 @@ impl<S: AsyncWrite + Unpin, C: Deref<Target = Connection> + Unpin> AsyncWrite fo
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Watched(stream, connection) = self.get_mut();
         match Pin::new(stream).poll_flush(context) {
-            Poll::Ready(flushed) if !connection.is_waiting() => Poll::Ready(flushed),
+            Poll::Ready(flushed) if !connection.is_sending() => Poll::Ready(flushed),
             flush => connection.watch(context, flush.map_ok(|()| 0)).map_ok(drop),
         }
     }

@@ -25,12 +25,17 @@ use super::{
     session::Session,
     socket::Broken,
 };
-use crate::auth::lock;
+use crate::{
+    auth::lock,
+    memory::{AwaitedRequest, Connection, Purpose},
+};
 
 /// The most keys that one command waits for. Each takes a poll.
 const KEYS_MAX: usize = 1024;
 /// An estimate of the bytes of a poll and a queue entry.
 const KEY_OVERHEAD: usize = 2048;
+/// A blocked client that holds more bytes than this can stall.
+const BLOCKED_BYTES: usize = 256 << 10;
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 
 type Key = (u8, Type, Vec<u8>);
@@ -192,9 +197,12 @@ impl Session {
         let mut polls: Vec<_> =
             waiter.keys_at_front().into_iter().map(|key| Box::pin(poll_key(engine, key))).collect();
         let mut timer = pin!(deadline.map(sleep_until));
+        let mut awaited = None;
         poll_fn(|context| {
-            if let Err(broken) = self.serve_socket(context) {
-                self.disconnect(broken);
+            awaited = None;
+            match self.serve_socket(context) {
+                Ok(wait) => awaited = wait,
+                Err(broken) => self.disconnect(broken),
             }
             Poll::Ready(if self.is_closing() {
                 Event::Closed
@@ -215,12 +223,20 @@ impl Session {
         .await
     }
 
-    /// Sends earlier replies and published messages, and notices a disconnection.
-    fn serve_socket(&mut self, context: &mut Context<'_>) -> Result<(), Broken> {
+    /// Sends earlier replies and published messages, and notices a disconnection. The client chooses how long it is blocked, so it can
+    /// stall if it holds much memory.
+    fn serve_socket(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Result<Option<AwaitedRequest<Arc<Connection>>>, Broken> {
         while self.socket.poll_send(context, &mut self.output.bytes)?.is_ready()
             && !self.is_muted()
             && self.receive_messages()
         {}
-        if self.socket.poll_end(context)?.is_ready() { Err(Broken::Disconnected) } else { Ok(()) }
+        if self.socket.poll_end(context)?.is_ready() {
+            return Err(Broken::Disconnected);
+        }
+        let held = self.user.as_ref().map_or(0, |user| user.share.account().bytes(Purpose::RedisBuffers));
+        (held > BLOCKED_BYTES).then(|| self.socket.await_client(context)).transpose()
     }
 }

@@ -18,7 +18,7 @@ pub(super) const SMALL_BUFFER: usize = 32 << 10;
 pub(super) struct BufferMemory(Option<Reservation>);
 
 impl BufferMemory {
-    fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, Reservation::bytes)
     }
 

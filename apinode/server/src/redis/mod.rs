@@ -17,7 +17,7 @@ mod user;
 mod words;
 
 use std::{
-    future::poll_fn,
+    future::{pending, poll_fn},
     io,
     pin::pin,
     rc::Rc,
@@ -33,9 +33,15 @@ use tokio::{
 use twofold_apinode::redis::Engine;
 use twofold_client::handle::Handle;
 use twofold_proto::figure::Figure;
+use twofold_runtime::revocation::Watch;
 
 use self::{
-    blocking::Queues, clients::Clients, pubsub::Broker, session::Session, socket::Socket, stats::Stats,
+    blocking::Queues,
+    clients::{Clients, Signal},
+    pubsub::Broker,
+    session::Session,
+    socket::Socket,
+    stats::Stats,
 };
 use crate::{
     access::{Access, Way},
@@ -133,10 +139,22 @@ impl Frontend for Thread {
         let way = Way::of(&stream)?;
         let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let client = self.server.clients.add(way, stream.socket().local_addr()?, task);
-        let memory = crate::memory::connect(Self::NAME, Some(client.id), way.peer);
+        let memory = crate::memory::connect(Self::NAME, Some(client.id), way.peer, stream.peer_name());
+        let certificate = Watch::new(&stream);
         let socket = Socket::new(stream, memory, self.stats.clone());
-        let mut session = Session::new(self, client, socket);
-        cluster::CALLER.scope(Default::default(), pin!(session.serve())).await;
+        let mut session = Session::new(self, client.clone(), socket);
+        let close_if_revoked = async {
+            certificate.revoked().await;
+            // The session ends by itself, because it has to remove its subscriptions.
+            client.signal(Signal::Close);
+            pending().await
+        };
+        let requests = pin!(session.serve());
+        tokio::select! {
+            biased;
+            () = close_if_revoked => {}
+            () = cluster::CALLER.scope(Default::default(), requests) => {}
+        }
         Ok(())
     }
 

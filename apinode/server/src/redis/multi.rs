@@ -1,6 +1,6 @@
 //! `MULTI`, `EXEC` and `WATCH`, and the transaction around a script.
 
-use std::collections::BTreeSet;
+use std::{cell::Cell, collections::BTreeSet};
 
 use twofold_apinode::{
     redis::{Stop, Transaction, Watch},
@@ -109,6 +109,11 @@ pub(super) struct Watches {
 }
 
 impl Session {
+    /// Whether queued commands or watched keys are charged to the connection.
+    pub fn transaction_holds_memory(&self) -> bool {
+        self.watches.memory.bytes() > 0 || self.multi.as_ref().is_some_and(|multi| multi.memory.bytes() > 0)
+    }
+
     pub async fn transaction_command(&mut self, command: &Command<'_>) -> Result<(), Stop> {
         let refused = |text| Err(Fault::reply(text).into());
         match (command.spec.name, self.multi.is_some()) {
@@ -183,6 +188,7 @@ impl Session {
         is_exec: bool,
     ) -> Result<(), Stop> {
         let has_script = commands.iter().any(|command| command.spec.class == Class::Script);
+        let headroom = Cell::new(0);
         let attempt = async |tx: &mut Transaction<'_>| {
             if is_exec {
                 tx.lock(locks(self.db, commands, watches)).await?;
@@ -190,11 +196,23 @@ impl Session {
             if !watches.is_empty() && !tx.is_unchanged(watches).await? {
                 return Ok(None);
             }
-            let mut runner =
-                Runner { thread: &self.thread, user: self.user()?, outbox: has_script.then(Multi::default) };
+            let mut runner = Runner {
+                thread: &self.thread,
+                user: self.user()?,
+                outbox: has_script.then(Multi::default),
+                headroom: &headroom,
+            };
             runner.run(tx, self.db, commands, Output::new(self.output.protocol)).await.map(Some)
         };
-        let Some(outcome) = self.thread.engine.transact(attempt).await? else {
+        let outcome = loop {
+            let before = headroom.get();
+            match self.thread.engine.transact(&attempt).await {
+                // A script has outgrown its reservation, and was rolled back.
+                Err(stop) if headroom.get() > before && !stop.is_in_doubt() => {}
+                result => break result?,
+            }
+        };
+        let Some(outcome) = outcome else {
             self.output.null_array();
             return Ok(());
         };
@@ -246,6 +264,7 @@ struct Runner<'s> {
     /// In a transaction with a script, the messages to publish at its end. Publishing locks the subscribers' inboxes, so
     /// a long script would otherwise stop all deliveries.
     outbox: Option<Multi>,
+    headroom: &'s Cell<usize>,
 }
 
 impl Runner<'_> {
@@ -292,6 +311,10 @@ impl Caller for Runner<'_> {
 
     fn share(&self) -> &Share {
         &self.user.share
+    }
+
+    fn headroom(&self) -> &Cell<usize> {
+        self.headroom
     }
 
     fn is_admin(&self) -> bool {

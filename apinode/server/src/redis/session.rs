@@ -110,11 +110,7 @@ impl Session {
         }
         let (mut input, mut parser) = (Input::default(), Parser::default());
         while !self.is_closing() {
-            let received = poll_fn(|context| match self.socket.poll_receive(context, &mut input) {
-                Poll::Pending if self.is_closing() || self.client.has(Signal::Mail) => Poll::Ready(Ok(())),
-                other => other,
-            });
-            if let Err(broken) = received.await {
+            if let Err(broken) = self.receive(&mut input).await {
                 self.disconnect(broken);
             }
             let length = self.answer(input.bytes(), &mut parser).await;
@@ -122,6 +118,24 @@ impl Session {
             self.receive_messages();
             self.flush().await;
         }
+    }
+
+    /// Waits for input or a signal. A client can stall here if its unfinished request or transaction holds memory.
+    async fn receive(&mut self, input: &mut Input) -> Result<(), Broken> {
+        let mut awaited = None;
+        poll_fn(|context| {
+            // A connection that counts as stalled could not take memory from others.
+            awaited = None;
+            match self.socket.poll_receive(context, input) {
+                Poll::Pending if self.is_closing() || self.client.has(Signal::Mail) => Poll::Ready(Ok(())),
+                Poll::Pending if input.holds_memory() || self.transaction_holds_memory() => {
+                    awaited = Some(self.socket.await_client(context)?);
+                    Poll::Pending
+                }
+                other => other,
+            }
+        })
+        .await
     }
 
     /// Executes the complete requests in `input`, and returns their length.

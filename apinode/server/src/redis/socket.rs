@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     limits::Share,
-    memory::{Connection, Watched},
+    memory::{AwaitedRequest, Connection, Watched},
 };
 
 const FIRST_BUFFER: usize = 1 << 10;
@@ -51,6 +51,11 @@ pub(super) struct Input {
 impl Input {
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Whether it is large enough to be charged.
+    pub fn holds_memory(&self) -> bool {
+        self.memory.bytes() > 0
     }
 
     pub fn consume(&mut self, length: usize) {
@@ -119,6 +124,12 @@ impl Socket {
         Poll::Ready(Ok(()))
     }
 
+    /// Records that the connection holds memory until its client goes on, for as long as the result is kept.
+    pub fn await_client(&self, context: &Context<'_>) -> Result<AwaitedRequest<Arc<Connection>>, Broken> {
+        self.memory.watch_wait(context)?;
+        Ok(AwaitedRequest::new(self.memory.clone()))
+    }
+
     /// Reads once into `input`, or else ahead.
     fn poll_read(
         &mut self,
@@ -129,6 +140,7 @@ impl Socket {
         input.reserve(self.share.as_ref().unwrap_or(&Share::default()), 1)?;
         let length = ready!(pin!(self.stream.read_buf(&mut input.bytes)).poll(context))?;
         self.stats.add(Counter::ReadBytes, length);
+        self.memory.received(length);
         self.has_ended = length == 0;
         Poll::Ready(Ok(()))
     }

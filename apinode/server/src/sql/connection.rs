@@ -15,7 +15,8 @@ use twofold_apinode::sql::{
     error::{SqlError, codes},
     parse::{parse, text},
     runner::{
-        Cursor, Outcome, Output, PreparedStatements, Runner, Source, Stop, accounts::user::User, is_like,
+        Counter, Cursor, Outcome, Output, PreparedStatements, Runner, Source, Stop, accounts::user::User,
+        is_like,
     },
     session::{Identity, PACKET_MAX, Timeouts, VERSION, idle_timeout},
     value::Datum,
@@ -36,13 +37,14 @@ use twofold_runtime::panics::{Panicked, contain};
 use super::{
     Presence, Thread,
     packets::{PacketWriter, WRITE_BYTES, flush},
+    status::SessionCounters,
     tls::{self, Tls},
 };
 use crate::auth::{
     host,
     limits::{Seat, Share},
 };
-use crate::memory;
+use crate::memory::{self, PartialRequest};
 
 /// How long a client may take to say who it is.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
@@ -77,6 +79,11 @@ struct Connection {
     cursor_memory: Kept,
     memory: Arc<memory::Connection>,
     share: Rc<Share>,
+    counters: Rc<SessionCounters>,
+    /// Pays for the unfinished packet, and for the values that were sent ahead of an execution.
+    partial: PartialRequest,
+    /// Whether there may be such values.
+    has_long_data: bool,
 }
 
 /// Serves a connection until it ends.
@@ -87,11 +94,15 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
     let server = thread.server.clone();
     let place = server.connections.enter(Some(peer));
     let presence = place.presence.clone();
+    let counters = SessionCounters::new(thread.counters.clone());
+    counters.ending.set(Some(Counter::AbortedConnects));
+    let memory = memory::connect("SQL", Some(presence.number.into()), peer, None);
     let mut connection = Connection {
         stream,
         tls: None,
         packets: Packets::new(handshake::PAYLOAD_MAX),
-        runner: thread.runner(presence.clone()),
+        runner: thread.counted_runner(presence.clone(), counters.clone()),
+        counters,
         thread,
         presence: presence.clone(),
         seat: Seat::default(),
@@ -101,8 +112,10 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         nonce: random_nonce(),
         encoding: Encoding::default(),
         cursor_memory: Kept::default(),
-        share: Rc::default(),
-        memory: memory::connect("SQL", Some(presence.number.into()), peer),
+        share: Rc::new(Share::default().on(&memory)),
+        memory,
+        partial: PartialRequest::default(),
+        has_long_data: false,
     };
     // Dropped before the socket, so a client that sees it close no longer finds the connection in the process list.
     let listed = place;
@@ -149,6 +162,7 @@ impl Connection {
         flush(
             &self.stream,
             &self.memory,
+            &self.counters,
             &mut self.tls,
             &mut self.packets,
             self.runner.session.timeouts().write,
@@ -160,14 +174,22 @@ impl Connection {
     async fn payload(&mut self) -> Result<Option<Vec<u8>>, Stop> {
         loop {
             if let Some(payload) = self.packets.take()? {
+                if !self.has_long_data {
+                    self.partial.clear();
+                }
                 return Ok(Some(payload));
             }
+            let long_data = if self.has_long_data { self.prepared.long_data_bytes() } else { 0 };
+            self.has_long_data = long_data > 0;
+            let held = self.packets.input_capacity() + long_data;
+            let charged = self.partial.resize(self.share.account(), held).await;
+            charged.map_err(|refusal| SqlError::from(Error::from(refusal)))?;
             let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
             let read = tls::read(&self.stream, &mut self.tls, self.packets.input());
-            let read = self.share.account().await_command(read);
+            let read = self.partial.receive(&self.memory, self.share.account().await_command(read));
             match time::timeout(if is_idle { timeouts.idle } else { timeouts.read }, read).await {
                 Ok(Ok(0)) => return Ok(None),
-                Ok(Ok(_)) => {}
+                Ok(Ok(bytes)) => self.counters.add(Counter::BytesReceived, bytes as i64),
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_) if is_idle => return Err(idle_timeout().into()),
                 Err(_) => {
@@ -194,6 +216,7 @@ impl Connection {
         match self.log_in(peer).await {
             Ok(()) => {
                 self.packets.limit(PACKET_MAX);
+                self.counters.ending.set(Some(Counter::AbortedClients));
                 true
             }
             Err(Stop::Failed(error)) => {
@@ -319,7 +342,7 @@ impl Connection {
             Some(Box::new(auth.watch(&user, self.tls.is_some(), Some(self.presence.clone()))));
         self.presence.is_of(&user.account);
         self.share = Rc::new(auth.usage.share(&user.account, user.limits).on(&self.memory));
-        self.thread.charge(&mut self.runner, self.share.clone());
+        self.thread.charge(&mut self.runner, &self.presence, self.share.clone());
         let said = Account::new(said, host(peer));
         self.runner.session.identity = Identity { said, account: user.account, grants: user.grants };
     }
@@ -336,8 +359,12 @@ impl Connection {
             };
             // One that sends ahead takes turns with the others.
             tokio::task::consume_budget().await;
+            self.presence.stop_if_ended().await;
             match self.command(&payload, peer).await {
-                Ok(true) if self.runner.session.is_released => return self.flush().await,
+                Ok(true) if self.runner.session.is_released => {
+                    self.counters.ending.set(None);
+                    return self.flush().await;
+                }
                 Ok(true) => self.flush().await?,
                 Ok(false) => return Ok(()),
                 Err(Stop::Failed(error)) => {
@@ -371,14 +398,21 @@ impl Connection {
         packets.discard_unfinished();
         let text = format!("Internal error: {}", Error::from(panicked));
         result::put_error(&mut packets, &SqlError::new(codes::INTERNAL, text));
-        flush(&stream, &self.memory, &mut tls, &mut packets, DRAIN_TIME).await?;
+        flush(&stream, &self.memory, &self.counters, &mut tls, &mut packets, DRAIN_TIME).await?;
         close(&mut stream, &mut tls).await
     }
 
     /// Carries a command out. `false`: that was the last one.
     async fn command(&mut self, payload: &[u8], peer: SocketAddr) -> Result<bool, Stop> {
-        match Command::parse(payload)? {
-            Command::Quit => return Ok(false),
+        let command = Command::parse(payload)?;
+        if let Some(counter) = counter_of(&command) {
+            self.runner.count(counter);
+        }
+        match command {
+            Command::Quit => {
+                self.counters.ending.set(None);
+                return Ok(false);
+            }
             Command::Query(query) => self.query(query).await?,
             Command::Prepare(query) => self.prepare(query).await?,
             Command::FieldList { table, pattern } => self.field_list(table, pattern).await?,
@@ -392,6 +426,7 @@ impl Connection {
             }
             Command::Fetch { statement, rows } => self.fetch(statement, rows).await?,
             Command::SendLongData { statement, parameter, data } => {
+                self.has_long_data = true;
                 self.prepared.append(statement, parameter, data)
             }
             Command::CloseStatement(statement) => self.prepared.close(statement),
@@ -402,7 +437,7 @@ impl Connection {
             Command::Kill(number) => {
                 self.runner.update_grants()?;
                 let identity = &self.runner.session.identity;
-                self.thread.server.connections.kill(number.into(), false, identity)?;
+                self.thread.server.kill(&self.thread.handle, number.into(), false, identity).await?;
                 self.put_ok();
             }
             Command::Ping => self.put_ok(),
@@ -412,7 +447,7 @@ impl Connection {
                 self.put_ok();
             }
             Command::Statistics => {
-                let text = format!("Connections: {}", self.thread.server.seats.taken());
+                let text = self.runner.status_summary();
                 self.packets.put(|out| out.extend_from_slice(text.as_bytes()));
             }
             Command::SetOption(option @ 2..) => {
@@ -471,6 +506,7 @@ impl Connection {
     async fn begin_anew(&mut self) {
         self.prepared.clear();
         self.runner.reset().await;
+        self.counters.reset();
     }
 
     fn put_ok(&mut self) {
@@ -499,12 +535,16 @@ impl Connection {
             if self.runner.session.is_released {
                 break;
             }
+            // A statement that ends its own connection, such as DROP USER, is still answered.
+            if more {
+                self.presence.stop_if_ended().await;
+            }
         }
         Ok(())
     }
 
     async fn prepare(&mut self, query: &[u8]) -> Result<(), SqlError> {
-        let number = self.prepared.add(query, &self.runner.session)?;
+        let number = self.prepared.add(query, &self.runner)?;
         let prepared = self.prepared.get(number, "prepare")?;
         let parsed = prepared.parsed.clone();
         let bound = self.runner.bind(&parsed, &[]).await;
@@ -576,6 +616,7 @@ impl Connection {
     async fn run(&mut self, asked: Asked<'_>, parameters: &[Datum], more: bool) -> Result<(), Stop> {
         let (answers, Timeouts { write: timeout, read: read_timeout, .. }) =
             (self.answers().with_more(more), self.runner.session.timeouts());
+        self.counters.add(Counter::Questions, 1);
         let binary = !matches!(asked, Asked::Query(_));
         let cursor = matches!(asked, Asked::Cursor(_)).then(|| Cursor::new(self.cursor_memory.another()));
         let source = match asked {
@@ -585,10 +626,11 @@ impl Connection {
             }
         };
         let (stream, mark) = (&self.stream, self.packets.mark());
-        let (memory, tls, packets) = (&*self.memory, &mut self.tls, &mut self.packets);
+        let (account, tls, packets) = (self.share.account(), &mut self.tls, &mut self.packets);
         let mut writer = PacketWriter {
             stream,
-            memory,
+            account,
+            counters: &self.counters,
             tls,
             packets,
             mark,
@@ -624,6 +666,25 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+/// The counter of a command. The runner counts the statements of a query.
+fn counter_of(command: &Command<'_>) -> Option<Counter> {
+    Some(match command {
+        Command::Query(_) | Command::Quit => return None,
+        Command::Prepare(_) => Counter::StmtPrepare,
+        Command::Execute { .. } | Command::OpenCursor { .. } => Counter::StmtExecute,
+        Command::Fetch { .. } => Counter::StmtFetch,
+        Command::SendLongData { .. } => Counter::StmtSendLongData,
+        Command::CloseStatement(_) => Counter::StmtClose,
+        Command::ResetStatement(_) => Counter::StmtReset,
+        Command::FieldList { .. } => Counter::ShowFields,
+        Command::Kill(_) => Counter::Kill,
+        Command::InitDb(_) => Counter::ChangeDb,
+        Command::Statistics => Counter::ShowStatus,
+        Command::SetOption(_) => Counter::SetOption,
+        Command::Ping | Command::ResetConnection | Command::ChangeUser(_) => Counter::AdminCommands,
+    })
 }
 
 /// Closes a connection after its last error.

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
@@ -13,14 +13,17 @@ use tokio::sync::Notify;
 use twofold_apinode::sql::{
     account::Account,
     error::{SqlError, codes},
+    expression::function::Host,
     privilege::Privilege,
     runner::Audited,
     session::Identity,
+    system::lock_waits::Client,
     value::Datum,
 };
-use twofold_proto::time::Time;
+use twofold_proto::{ids::CONNECTION_IDS_PER_NODE, time::Time};
 use twofold_runtime::{audit, clock::Clock};
 
+use super::host::Process;
 use crate::{
     auth::{host, lock, logins::Disconnect},
     durations::Slow,
@@ -29,6 +32,8 @@ use crate::{
 /// Bytes of a statement's text that are kept while it runs, and characters of it that are shown unless all is asked for.
 const TEXT_MAX: usize = 4096;
 const TEXT_SHOWN: usize = 100;
+/// Bytes of it in `twofold.lock_waits`, for which each API node reports all its open transactions.
+const TEXT_SENT: usize = 1024;
 
 /// All of them, by number.
 #[derive(Debug, Default)]
@@ -42,7 +47,10 @@ pub(crate) struct Connections {
 pub(crate) struct Presence {
     pub number: u32,
     peer: Option<SocketAddr>,
+    /// The name in the certificate of a gRPC or HTTP client, which the audit log shows instead of `root`.
+    pub certificate: OnceLock<String>,
     ended: Notify,
+    is_ended: AtomicBool,
     interrupted: AtomicBool,
     doing: Mutex<Doing>,
 }
@@ -63,10 +71,18 @@ impl Doing {
         self.account.as_ref().map_or("unauthenticated user", |account| &account.user)
     }
 
-    /// Whether `identity` owns the connection or has this privilege. The same name at another host is another account.
-    fn is_open_to(&self, identity: &Identity, privilege: Privilege) -> bool {
-        identity.grants.has(privilege) || self.account.as_ref() == Some(&identity.account)
+    /// Whether `identity` owns the connection or has PROCESS. The same name at another host is another account.
+    fn is_visible_to(&self, identity: &Identity) -> bool {
+        identity.grants.has(Privilege::Process) || self.account.as_ref() == Some(&identity.account)
     }
+}
+
+pub(super) fn unknown(number: u64) -> SqlError {
+    SqlError::new(codes::NO_SUCH_CONNECTION, format!("Unknown thread id: {number}"))
+}
+
+pub(super) fn not_owner(number: u64) -> SqlError {
+    SqlError::new(codes::NOT_OWNER, format!("You are not owner of thread {number}"))
 }
 
 /// A connection's place among the others, until it is dropped.
@@ -93,8 +109,9 @@ impl Connections {
         let mut open = lock(&self.open);
         // Numbers that are in use are passed over when they come round again.
         let number = loop {
-            let number = self.last.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-            if number != 0 && !open.contains_key(&number) {
+            let count = self.last.fetch_add(1, Ordering::Relaxed) % (CONNECTION_IDS_PER_NODE - 1) + 1;
+            let number = u32::from(Process.node_id()) * CONNECTION_IDS_PER_NODE + count;
+            if !open.contains_key(&number) {
                 break number;
             }
         };
@@ -103,17 +120,15 @@ impl Connections {
         Place { among: self, presence }
     }
 
-    /// Ends a connection, or its statement alone.
+    /// Ends a connection, or its statement alone. With an `owner`, it must be that account's.
     ///
     /// # Errors
     /// 1094 if there is none, 1095 if it is somebody else's.
-    pub fn kill(&self, number: u64, statement_alone: bool, by: &Identity) -> Result<(), SqlError> {
+    pub fn kill(&self, number: u64, statement_alone: bool, owner: Option<&Account>) -> Result<(), SqlError> {
         let found = u32::try_from(number).ok().and_then(|number| lock(&self.open).get(&number).cloned());
-        let Some(presence) = found else {
-            return Err(SqlError::new(codes::NO_SUCH_CONNECTION, format!("Unknown thread id: {number}")));
-        };
-        if !lock(&presence.doing).is_open_to(by, Privilege::Super) {
-            return Err(SqlError::new(codes::NOT_OWNER, format!("You are not owner of thread {number}")));
+        let presence = found.ok_or_else(|| unknown(number))?;
+        if owner.is_some() && lock(&presence.doing).account.as_ref() != owner {
+            return Err(not_owner(number));
         }
         presence.interrupted.store(true, Ordering::Relaxed);
         if !statement_alone {
@@ -128,7 +143,7 @@ impl Connections {
         let text = |text: &str| Datum::Text(text.chars().take(shown).collect());
         let row = |presence: &Presence| {
             let doing = lock(&presence.doing);
-            doing.is_open_to(to, Privilege::Process).then(|| {
+            doing.is_visible_to(to).then(|| {
                 vec![
                     Datum::UInt(presence.number.into()),
                     doing.user().into(),
@@ -166,7 +181,9 @@ impl Presence {
         Presence {
             number,
             peer,
+            certificate: OnceLock::new(),
             ended: Notify::new(),
+            is_ended: AtomicBool::new(false),
             interrupted: AtomicBool::new(false),
             doing: Mutex::new(doing),
         }
@@ -200,7 +217,7 @@ impl Presence {
         audit::Entry {
             event: audited.event,
             protocol: "SQL",
-            user: user.as_deref(),
+            user: self.certificate.get().or(user.as_ref()).map(String::as_str),
             peer: self.peer,
             connection: Some(self.number.into()),
             database,
@@ -208,6 +225,19 @@ impl Presence {
             error,
         }
         .write();
+    }
+
+    /// What `twofold.lock_waits` shows of it.
+    pub fn client(&self) -> Client {
+        let doing = lock(&self.doing);
+        let text = &doing.text[..doing.text.floor_char_boundary(TEXT_SENT)];
+        Client {
+            connection: Some(self.number),
+            user: Some(doing.user().into()),
+            seconds: Some(Clock.now().since(doing.since).as_secs()),
+            statement: (!text.is_empty()).then(|| text.into()),
+            ..Client::default()
+        }
     }
 
     /// What it runs, which was slow.
@@ -239,7 +269,16 @@ impl Presence {
 
     /// Closes the connection, which rolls its transaction back.
     pub fn end(&self) {
+        self.is_ended.store(true, Ordering::Release);
         self.ended.notify_one();
+    }
+
+    /// Never returns if the connection was killed. Call it before each request: a task whose next request has already arrived does not
+    /// yield, and so would not notice [`Presence::ended`].
+    pub async fn stop_if_ended(&self) {
+        if self.is_ended.load(Ordering::Acquire) {
+            std::future::pending().await
+        }
     }
 
     /// Waits until the connection is killed.

@@ -7,8 +7,10 @@ mod digests;
 pub(crate) mod host;
 mod id_caches;
 mod packets;
+mod peers;
 mod spill;
 mod statistics;
+mod status;
 mod tls;
 
 use std::{
@@ -16,15 +18,16 @@ use std::{
     rc::Rc,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use tokio::net::{TcpListener, TcpStream};
 use twofold_apinode::sql::{
     budget::STATEMENT_MAX,
     error::{SqlError, codes},
-    runner::{self, NodeSettings, Runner, Sizes},
+    runner::{self, Counter, NodeSettings, Runner, Sizes},
     value::Datum,
     wire::{packet::Packets, result},
 };
@@ -43,6 +46,10 @@ pub(crate) use connections::Presence;
 use digests::{DigestTable, Digests};
 pub(crate) use id_caches::{Counters, largest_id};
 pub use spill::{Spill, SpillFile};
+use status::{NodeCounters, SessionCounters, ThreadCounters};
+
+/// `long_query_time` if the slow log is off. It is MySQL's default.
+const LONG_QUERY_TIME: Duration = Duration::from_secs(10);
 
 /// The memory and disk space that statements may use.
 #[derive(Debug)]
@@ -65,6 +72,7 @@ pub struct Server {
     seats: Arc<Seats>,
     auth: Arc<Authenticator>,
     pub(crate) connections: Connections,
+    pub(crate) peers: peers::Peers,
     pub(crate) counters: Counters,
     pub(crate) digests: Digests,
 
@@ -74,8 +82,9 @@ pub struct Server {
     sizes: Mutex<Arc<Sizes>>,
     node: NodeSettings,
     pub(crate) spill: Spill,
-    statements: AtomicU64,
-    errors: AtomicU64,
+    status: NodeCounters,
+    /// Statements that take longer count in `Slow_queries`.
+    long_query_time: Duration,
 }
 
 impl Server {
@@ -96,9 +105,11 @@ impl Server {
         let [high, low] = [(); 2].map(|()| twofold_runtime::clock::random_seed());
         let digits = format!("{high:016x}{low:016x}");
         let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-");
+        let long_query_time = crate::durations::slow_threshold().unwrap_or(LONG_QUERY_TIME);
         let variables = [
             ("have_ssl", if has_tls { "YES" } else { "DISABLED" }.into()),
             ("hostname", hostname.as_deref().map_or("localhost", str::trim).into()),
+            ("long_query_time", Datum::Double(long_query_time.as_secs_f64())),
             ("max_connections", Datum::UInt(connections_max as u64)),
             ("require_secure_transport", auth.settings.require_tls.into()),
             ("server_uuid", Datum::Text(uuid)),
@@ -115,13 +126,14 @@ impl Server {
             seats: Seats::new(threads, connections_max),
             auth,
             connections: Connections::default(),
+            peers: peers::Peers::default(),
             counters: Counters::default(),
             digests: Digests::new(),
             is_sweeping: AtomicBool::new(false),
             statistics: statistics::Statistics::default(),
             sizes: Mutex::default(),
-            statements: AtomicU64::new(0),
-            errors: AtomicU64::new(0),
+            status: NodeCounters::default(),
+            long_query_time,
         })
     }
 
@@ -143,19 +155,34 @@ impl Server {
         if !self.is_sweeping.swap(true, Ordering::Relaxed) {
             tokio::task::spawn_local(sessions.clone().sweeper());
         }
-        Rc::new(Thread { digests: self.digests.add_table(), server: self, handle, sessions })
+        Rc::new(Thread {
+            digests: self.digests.add_table(),
+            counters: self.status.add_thread(),
+            server: self,
+            handle,
+            sessions,
+        })
     }
 
     /// What all connections together have counted.
     pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
-        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let counts = self.status.totals();
         let counter = |name, help, value| Figure {
             kind: FigureKind::Counter,
             ..Figure::gauge("sql", name, help, value)
         };
         self.seats.figures("sql", tell);
-        tell(counter("statements", "Statements executed", load(&self.statements)));
-        tell(counter("errors", "Statements that failed", load(&self.errors)));
+        tell(counter("statements", "Statements executed", counts.statements()));
+        for (name, help, counted) in [
+            ("errors", "Statements that failed", Counter::Errors),
+            ("slow_statements", "Statements that exceeded long_query_time", Counter::SlowQueries),
+            ("read_bytes", "Bytes read", Counter::BytesReceived),
+            ("written_bytes", "Bytes written", Counter::BytesSent),
+            ("logins_failed", "Connections that ended without a login", Counter::AbortedConnects),
+            ("connections_aborted", "Connections that ended without COM_QUIT", Counter::AbortedClients),
+        ] {
+            tell(counter(name, help, counts[counted]));
+        }
         self.spill.figures(tell);
     }
 }
@@ -172,20 +199,32 @@ pub(crate) struct Thread {
     pub(crate) handle: Handle,
     sessions: Rc<runner::Thread>,
     digests: Arc<Mutex<DigestTable>>,
+    counters: Arc<ThreadCounters>,
 }
 
 impl Thread {
     /// Charges a session's statements and their results to a user's share.
-    pub(crate) fn charge(&self, runner: &mut Runner, share: Rc<crate::auth::limits::Share>) {
-        let handle = self.handle.charged_to(share.account().clone());
+    pub(crate) fn charge(
+        &self,
+        runner: &mut Runner,
+        presence: &Arc<Presence>,
+        share: Rc<crate::auth::limits::Share>,
+    ) {
+        let handle = presence.handle(&self.handle, share.account());
         runner.charge_to(share, host::new(self.server.clone(), handle));
     }
 
     /// A new session of this connection.
     pub(crate) fn runner(&self, presence: Arc<Presence>) -> Runner {
+        self.counted_runner(presence, SessionCounters::new(self.counters.clone()))
+    }
+
+    /// The same, with counters that the caller shares.
+    fn counted_runner(&self, presence: Arc<Presence>, counters: Rc<SessionCounters>) -> Runner {
+        let (digests, long_query_ns) = (self.digests.clone(), self.server.long_query_time.as_nanos() as u64);
         Runner::new(
             self.sessions.clone(),
-            Rc::new(host::Connected { presence, digests: self.digests.clone() }),
+            Rc::new(host::Connected { presence, digests, counters, long_query_ns }),
         )
     }
 }

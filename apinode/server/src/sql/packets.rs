@@ -4,13 +4,14 @@ use std::{
     future::poll_fn,
     io,
     pin::{Pin, pin},
+    sync::Arc,
     time::Duration,
 };
 
 use tokio::{net::TcpStream, time};
 use twofold_apinode::sql::{
     exec::Pending,
-    runner::{Cursor, Writer},
+    runner::{Counter, Cursor, Writer},
     value::Datum,
     wire::{
         capability,
@@ -18,9 +19,13 @@ use twofold_apinode::sql::{
         result::{Answers, ResultColumn, binary_row, put_binary_row, put_header, put_text_row},
     },
 };
+use twofold_proto::error::Error;
 
-use super::tls::{self, Tls};
-use crate::memory;
+use super::{
+    status::SessionCounters,
+    tls::{self, Tls},
+};
+use crate::memory::{self, PartialRequest};
 
 /// Bytes that wait to be sent together.
 pub(super) const WRITE_BYTES: usize = 16 << 10;
@@ -32,6 +37,7 @@ const LOCAL_FILE_REQUEST: u8 = 0xfb;
 pub(super) async fn flush(
     stream: &TcpStream,
     memory: &memory::Connection,
+    counters: &SessionCounters,
     tls: &mut Tls,
     packets: &mut Packets,
     timeout: Duration,
@@ -43,6 +49,7 @@ pub(super) async fn flush(
             memory.watch(context, written)
         });
         time::timeout(timeout, watched).await??;
+        counters.add(Counter::BytesSent, part.len() as i64);
     }
     packets.sent();
     Ok(())
@@ -51,7 +58,8 @@ pub(super) async fn flush(
 /// A client of the MySQL protocol.
 pub(super) struct PacketWriter<'c> {
     pub stream: &'c TcpStream,
-    pub memory: &'c memory::Connection,
+    pub account: &'c Arc<memory::Account>,
+    pub counters: &'c SessionCounters,
     pub tls: &'c mut Tls,
     pub packets: &'c mut Packets,
     /// Where the statement begins.
@@ -103,7 +111,14 @@ impl Writer for PacketWriter<'_> {
     }
 
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
-        Box::pin(flush(self.stream, self.memory, self.tls, self.packets, self.timeout))
+        Box::pin(flush(
+            self.stream,
+            &self.account.connection,
+            self.counters,
+            self.tls,
+            self.packets,
+            self.timeout,
+        ))
     }
 
     fn begin_results(&mut self) -> bool {
@@ -133,16 +148,22 @@ impl Writer for PacketWriter<'_> {
 
     fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
         Box::pin(async {
+            let (connection, mut partial) = (&self.account.connection, PartialRequest::default());
             loop {
                 // After an invalid packet the connection cannot go on.
                 if let Some(part) = self.packets.take().map_err(|error| io::Error::other(error.text))? {
                     return Ok(part);
                 }
-                if time::timeout(self.read_timeout, tls::read(self.stream, self.tls, self.packets.input()))
-                    .await??
-                    == 0
-                {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
+                let charged = partial.resize(self.account, self.packets.input_capacity()).await;
+                charged.map_err(|refusal| io::Error::other(Error::from(refusal).text))?;
+                // Even between packets, the statement holds memory.
+                let read = connection.await_request(tls::read(self.stream, self.tls, self.packets.input()));
+                match time::timeout(self.read_timeout, read).await??? {
+                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                    bytes => {
+                        connection.received(bytes);
+                        self.counters.add(Counter::BytesReceived, bytes as i64);
+                    }
                 }
             }
         })

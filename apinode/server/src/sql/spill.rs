@@ -38,6 +38,7 @@ struct Space {
     /// Bytes in all open files.
     used: AtomicU64,
     files: AtomicU64,
+    created: AtomicU64,
     written: AtomicU64,
     errors: AtomicU64,
 }
@@ -100,6 +101,11 @@ impl Spill {
         let shared = Shared { space: self.0.clone(), file: OnceLock::new(), length: AtomicU64::new(0) };
         self.0.files.fetch_add(1, Relaxed);
         Ok(SpillFile { shared: Some(Arc::new(shared)) })
+    }
+
+    /// The number of files that have been created.
+    pub(super) fn created(&self) -> u64 {
+        self.0.created.load(Relaxed)
     }
 
     /// Reports the metrics.
@@ -196,6 +202,7 @@ impl Shared {
             None => {
                 let file = open_unnamed(&space.directory)
                     .map_err(|error| space.error(codes::CANNOT_CREATE_FILE, "create", &error))?;
+                space.created.fetch_add(1, Relaxed);
                 self.file.get_or_init(|| file)
             }
         };

@@ -101,7 +101,7 @@ fn system_tables_are_queried_as_any_other() {
     let connections = "SELECT node_id, user, database_name, command FROM twofold.connections";
     assert_eq!(rows(&mut client, connections), "21,root,d,Query");
     let known = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'twofold' AND table_type = 'SYSTEM VIEW'";
-    assert_eq!(rows(&mut client, known), "15");
+    assert_eq!(rows(&mut client, known), "16");
     assert_eq!(rows(&mut client, "SHOW TABLES FROM twofold"), "memcached", "dumps take what is there");
     assert_eq!(client.query("INSERT INTO twofold.nodes VALUES (1)").number(), 1036);
     assert_eq!(rows(&mut client, "SHOW COLUMNS FROM twofold.tables LIKE 'skew'"), "skew,double,YES,,NULL,");
@@ -969,6 +969,17 @@ fn users_are_made_and_use_what_is_granted() {
     root.done("REVOKE ALL ON *.* FROM ann");
     assert_eq!(ann.query("CREATE USER x").number(), 1227, "taken away at once, too");
     assert_eq!(ann.query("USE d").number(), 1044);
+}
+
+#[test]
+fn a_killed_connection_runs_no_statement_that_has_already_arrived() {
+    let mut client = Client::connect(serve(Fake::new(), 10));
+    let kill = format!("KILL {}", rows(&mut client, "SELECT CONNECTION_ID()"));
+    let packet = |text: &str| [&(text.len() as u32 + 1).to_le_bytes()[..], &[3], text.as_bytes()].concat();
+    client.send_raw(&[packet(&kill), packet("SELECT 1")].concat());
+    let received = client.until_closed();
+    let ok = 4 + received.first().map_or(0, |length| usize::from(*length));
+    assert!(received.len() <= ok, "more than the reply to KILL: {received:?}");
 }
 
 #[test]

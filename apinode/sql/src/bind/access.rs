@@ -10,8 +10,7 @@ use crate::{
     expression::Expr,
     information::{self, performance::Performance},
     privilege::{Privilege, Privileges},
-    session::OWN_DATABASE,
-    system::{System, api_memory},
+    system::{System, api_memory, lock_waits, system_table},
 };
 
 impl Binder<'_> {
@@ -33,14 +32,16 @@ impl Binder<'_> {
 
     /// Whether a name means a system table whose rows depend on the reader, and which therefore needs no privilege.
     pub(super) fn is_public(&self, name: &TableName) -> bool {
+        let is_public = |table| {
+            api_memory::is_named(table)
+                || lock_waits::is_named(table)
+                || matches!(
+                    System::from_name(table),
+                    Some(System::Tables | System::Fragments | System::DiskUsage)
+                )
+        };
         Performance::named(name).is_some()
-            || name.database == OWN_DATABASE
-                && (api_memory::is_named(&name.table)
-                    || matches!(
-                        System::from_name(&name.table),
-                        Some(System::Tables | System::Fragments | System::DiskUsage)
-                    ))
-                && !self.is_taken(name)
+            || system_table(name).is_some_and(is_public) && !self.is_taken(name)
     }
 
     /// Checks for some privilege in a database.

@@ -15,6 +15,7 @@ use super::{Binder, names::Names};
 use crate::{
     error::SqlError,
     expression::{Binary, Conversion, Expr, Unary},
+    temporal_input::date_from_text,
     types::SqlType,
     value::Datum,
 };
@@ -71,6 +72,12 @@ fn constant_conversion(own: SqlType, other: Counterpart, construct: Construct) -
     (converts && other.is_column).then_some(Conversion::ColumnConstant(to))
 }
 
+/// Whether an expression is a string literal with a date and a zone offset.
+fn has_zone_offset(expr: &Expr) -> bool {
+    let Expr::Constant(Datum::Text(text), _) = expr else { return false };
+    date_from_text(text.as_bytes()).is_some_and(|read| read.complete && read.value.has_offset)
+}
+
 /// Whether an expression is a truth value, which JSON represents as `true` or `false`.
 pub(super) fn is_condition(expr: &Expr) -> bool {
     match expr {
@@ -95,6 +102,9 @@ impl Binder<'_> {
     ) -> Expr {
         if !names.is_constant(&expr) || matches!(expr.bound_type(), SqlType::Null | SqlType::Json) {
             return expr;
+        }
+        if other.is_column && !other.is_constant {
+            self.note_comparison(&expr, other.sql_type);
         }
         if expr.is_hex_literal() && other.sql_type.is_number() {
             return self.adapted(names.number(expr), other, Construct::Operator, names);
@@ -122,6 +132,10 @@ impl Binder<'_> {
                 Counterpart { is_column: !other.is_constant, ..other },
                 construct,
             ),
+            // The comparison itself would not convert such a string to the session's time zone.
+            None if construct == Construct::In && other.sql_type.is_temporal() && has_zone_offset(&expr) => {
+                Some(Conversion::DateConstant)
+            }
             None => constant_conversion(expr.bound_type(), other, construct),
         };
         conversion.into_iter().fold(expr, Expr::converted)

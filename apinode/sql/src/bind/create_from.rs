@@ -192,6 +192,7 @@ impl Binder<'_> {
             views: self.views,
             programs: self.programs,
             locals: self.locals,
+            variable_copies: self.variable_copies.another(),
             ..Binder::new(self.tables, self.session, self.now, parsed).with_values(self.values)
         };
         let (ast::Statement::CreateTable(create), ast::Statement::Query(query)) =

@@ -5,11 +5,7 @@
 use std::cell::Cell;
 
 use super::Binder;
-use crate::{
-    budget::STATEMENT_MAX,
-    error::{SqlError, codes},
-    value::Datum,
-};
+use crate::error::{SqlError, codes};
 
 /// The total size of all copies, in expression nodes.
 const SIZE_MAX: usize = 1 << 20;
@@ -26,7 +22,6 @@ pub(super) struct Expansion {
     size: Cell<usize>,
     depth: Cell<usize>,
     is_copying: Cell<bool>,
-    variable_bytes: Cell<usize>,
     /// The number of references to common table expressions so far.
     pub references: Cell<usize>,
 }
@@ -59,17 +54,6 @@ impl Binder<'_> {
         let bound = bind();
         self.expansion.depth.set(depth);
         bound
-    }
-
-    /// Counts the value of a user variable, of which each reference has a copy.
-    pub(super) fn count_variable(&self, value: &Datum) -> Result<(), SqlError> {
-        self.expansion.variable_bytes.update(|bytes| bytes + value.bytes());
-        if self.expansion.variable_bytes.get() <= STATEMENT_MAX {
-            return Ok(());
-        }
-        let text =
-            format!("Out of memory: a statement's references to user variables exceed {STATEMENT_MAX} bytes");
-        Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text))
     }
 
     /// Counts nodes toward the limit if they belong to a copy.

@@ -14,7 +14,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Binder, BoundTable, From, Item, TableName,
+    Binder, BoundTable, From, Item, Source, TableName,
     charset::inherit_collation,
     check_text,
     column_def::Columns,
@@ -174,7 +174,7 @@ impl Binder<'_> {
         Ok((bound, collation))
     }
 
-    /// Binds a WHERE clause. Indexed expressions in it become their hidden columns, so that the planner can use the indexes.
+    /// Binds a WHERE clause, [with its indexed expressions replaced](Self::use_indexed_columns).
     pub(super) fn where_clause(
         &self,
         condition: &ast::Expr,
@@ -182,33 +182,67 @@ impl Binder<'_> {
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let mut filter = with_plain_equalities(self.filter(condition, names)?, items, names.sources);
+        self.use_indexed_columns(&mut [&mut filter], items, names.sources)?;
+        Ok(filter)
+    }
+
+    /// Replaces indexed expressions by their generated columns, so that the planner can use the indexes.
+    pub(super) fn use_indexed_columns(
+        &self,
+        exprs: &mut [&mut Expr],
+        items: &[Item],
+        sources: &[Source],
+    ) -> Result<(), SqlError> {
         // A table that is written through a view has the view's column names.
-        if self.written_view.borrow().is_some() {
-            return Ok(filter);
+        if self.written_view.borrow().is_some() || exprs.iter().all(|expr| matches!(expr, Expr::Column(..))) {
+            return Ok(());
         }
-        // In a row that an outer join fills with NULLs, the hidden column is NULL but the expression may not be.
+        // In a row that an outer join fills with NULLs, the column is NULL but the expression may not be.
         for item in items {
             let Item::Source(source) = item else { continue };
-            let source = &names.sources[*source];
+            let source = &sources[*source];
             let Some(table) = source.table() else { continue };
-            for at in (0..table.columns.len()).filter(|&at| table.columns[at].is_hidden) {
-                let Some(text) = key_expression(&table.schema.columns[at]) else { continue };
-                let (expr, _) = self.key_part(table, DEFAULT_NAME, &text)?;
-                if is_stored_exactly(&expr) {
-                    let expr = without_collate(&expr)
-                        .with_columns(&|column, of| Expr::Column(source.offset + column, of));
-                    let column = Expr::Column(source.offset + at, table.sql_type(at));
-                    for spelling in [as_usually_written(expr.clone()), expr] {
-                        filter = replaced(filter, &spelling, &column);
+            for at in (0..table.columns.len()).filter(|&at| table.columns[at].is_generated()) {
+                let Some(expr) = self.indexed_expression(table, at)?.filter(is_stored_exactly) else {
+                    continue;
+                };
+                let expr = without_collate(&expr)
+                    .with_columns(&|column, of| Expr::Column(source.offset + column, of));
+                let column = Expr::Column(source.offset + at, table.sql_type(at));
+                for spelling in [as_usually_written(expr.clone()), expr] {
+                    for expr in exprs.iter_mut() {
+                        **expr = replaced(std::mem::replace(expr, Expr::NULL), &spelling, &column);
                     }
                 }
             }
         }
-        Ok(filter)
+        Ok(())
+    }
+
+    /// The expression of an indexed generated column, if the column's type keeps its values.
+    fn indexed_expression(&self, table: &BoundTable, at: usize) -> Result<Option<Expr>, SqlError> {
+        let column = &table.schema.columns[at];
+        if let Some(text) = key_expression(column) {
+            return Ok(Some(self.key_part(table, DEFAULT_NAME, &text)?.0));
+        }
+        let is_indexed = table.schema.indexes.iter().any(|index| index.columns.contains(&(at as u16)));
+        let Some(generated) = column.attributes().generated.filter(|_| is_indexed) else { return Ok(None) };
+        let Ok((expr, _)) = self.key_part(table, DEFAULT_NAME, &generated.expression) else {
+            return Ok(None);
+        };
+        let (from, to) = (expr.bound_type(), table.sql_type(at));
+        let keeps_values = match (from, to) {
+            (SqlType::Integer { .. }, SqlType::Integer { .. }) => from.is_unsigned() == to.is_unsigned(),
+            (SqlType::Decimal { scale, .. }, SqlType::Decimal { scale: kept, .. }) => scale == kept,
+            (_, SqlType::Varchar(_)) => from.is_text() && from != SqlType::Json,
+            (SqlType::Date, SqlType::Date) => true,
+            _ => false,
+        };
+        Ok((keeps_values && !matches!(expr, Expr::Column(..))).then_some(expr))
     }
 }
 
-/// Whether the hidden column has the value that the expression has in any session. A quotient has more digits than its column,
+/// Whether a generated column has the value that the expression has in any session. A quotient has more digits than its column,
 /// and a TIMESTAMP is read in the session's time zone.
 fn is_stored_exactly(expr: &Expr) -> bool {
     !expr.is_constant()

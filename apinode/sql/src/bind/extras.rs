@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{Binder, TableName};
+use super::{Binder, TableName, variable_copies::VariableCopies};
 use crate::{
     error::{SqlError, codes},
     expression::{Context, Expr},
@@ -21,7 +21,11 @@ pub struct Extras {
     pub(crate) is_evaluation: bool,
     /// Whether its subqueries read as with FOR SHARE.
     pub(crate) shares_sources: bool,
+    /// Whether SHOW STATUS has GLOBAL.
+    pub(crate) shows_global: bool,
     pub(crate) view_check: Option<Rc<ViewCheck>>,
+    /// Set if its copies of user variables are large enough to be charged.
+    pub(crate) variable_copies: Option<Rc<VariableCopies>>,
 }
 
 /// The WITH CHECK OPTION of the view that a statement writes through.
@@ -45,6 +49,6 @@ impl Binder<'_> {
     /// Takes those of the statement that has been bound.
     #[doc(hidden)]
     pub fn take_extras(&self) -> Extras {
-        self.extras.take()
+        Extras { variable_copies: self.variable_copies.take(), ..self.extras.take() }
     }
 }

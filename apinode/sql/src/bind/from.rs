@@ -20,12 +20,13 @@ use crate::{
     expression::{Binary, Expr, json::JsonTable},
     information::{
         DATABASE, View,
+        added::Added,
         performance::{self, Performance},
     },
     privilege::Privilege,
     redis::RedisSource,
     session::OWN_DATABASE,
-    system::System,
+    system::{System, system_table},
     types::SqlType,
 };
 
@@ -563,13 +564,18 @@ impl Binder<'_> {
         if let Some(made) = self.expand_view(name)? {
             return Ok(Some(made));
         }
-        if name.database == OWN_DATABASE && self.schema_of(name).is_none() {
-            let system = System::definition(&name.table);
+        if let Some(table) = system_table(name)
+            && self.schema_of(name).is_none()
+        {
+            let system = System::definition(table);
             return Ok(system.map(|(system, columns)| Made { columns, what: What::System(system) }));
         }
         if name.database == "mysql" {
             let view = View::grant_table(&name.table);
             return Ok(view.map(|view| Made { columns: view.columns(), what: What::View(view) }));
+        }
+        if let Some(table) = Added::named(name) {
+            return Ok(Some(Made { columns: table.columns(), what: What::View(table.carrier) }));
         }
         if !name.database.eq_ignore_ascii_case(DATABASE) {
             let view = Performance::named(name).map(View::Performance);

@@ -73,6 +73,7 @@ mod upsert;
 mod user_lock;
 mod values;
 mod variable;
+pub(crate) mod variable_copies;
 mod view;
 mod view_definition;
 mod view_statement;
@@ -376,6 +377,7 @@ pub struct Binder<'a> {
     volatile_calls: Cell<usize>,
     /// The types of the values that `:=` assigns, by variable.
     variable_types: RefCell<BTreeMap<String, SqlType>>,
+    variable_copies: variable_copies::Counter,
     expansion: expansion::Expansion,
     views: Option<&'a Views<'a>>,
     programs: Option<&'a dyn Programs>,
@@ -410,6 +412,7 @@ impl<'a> Binder<'a> {
             calls_user_locks: Cell::new(false),
             volatile_calls: Cell::new(0),
             variable_types: RefCell::default(),
+            variable_copies: variable_copies::Counter::default(),
             expansion: expansion::Expansion::default(),
             views: None,
             programs: None,

@@ -328,7 +328,11 @@ impl Binder<'_> {
 
     /// A name for an expression is written once and used often: together they stay bounded.
     pub(super) fn copied(&self, expr: &Expr) -> Result<(), SqlError> {
-        let size = self.copied.get() + expr.size();
+        let nodes = expr.size();
+        if self.variable_copies.has_copies() {
+            self.count_variable_copy(nodes * size_of::<Expr>())?;
+        }
+        let size = self.copied.get() + nodes;
         self.copied.set(size);
         if size > COPIED_MAX {
             let text =

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::Binder;
 use crate::{
     expression::{Conversion, Expr, convert::exact_number, datum_type, typing},
+    temporal,
     temporal_input::{date_from_number, date_from_text},
     types::SqlType,
     value::Datum,
@@ -15,7 +16,11 @@ use crate::{
 
 /// The types that a bound statement assumes for the values of its placeholders; `None` if it was bound without values.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct PlaceholderTypes(BTreeMap<Use, Option<SqlType>>);
+pub struct PlaceholderTypes(
+    BTreeMap<Use, Option<SqlType>>,
+    /// The type of the column that each placeholder is compared with, if it is.
+    BTreeMap<usize, SqlType>,
+);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Use {
@@ -42,6 +47,38 @@ impl PlaceholderTypes {
             .iter()
             .all(|(of, assumed)| values.get(of.index).map(|value| type_of(value, of.reading)) == *assumed)
     }
+
+    /// Whether the placeholders at these positions are compared with columns exactly as literals of their values would be.
+    pub(crate) fn compare_as_literals(&self, positions: &[usize], values: &[Datum]) -> bool {
+        positions
+            .iter()
+            .all(|at| self.1.get(at).is_some_and(|column| compares_as_literal(*column, &values[*at])))
+    }
+}
+
+/// Literals and placeholders differ in how they convert a value that the column's type cannot hold as it is.
+fn compares_as_literal(column: SqlType, value: &Datum) -> bool {
+    let is_exact = matches!(column, SqlType::Integer { .. } | SqlType::Bool | SqlType::Decimal { .. });
+    match value {
+        Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) => is_exact,
+        Datum::Text(text) if is_exact => {
+            (1..=18).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
+        }
+        Datum::Text(text) if column.is_temporal() => is_iso_date(text),
+        Datum::Text(_) => column.is_text() && column != SqlType::Json,
+        _ => false,
+    }
+}
+
+/// Whether a text is a valid `YYYY-MM-DD`, with or without a time of day.
+fn is_iso_date(text: &str) -> bool {
+    const SHAPE: &[u8] = b"0000-00-00 00:00:00.000000";
+    let has_shape =
+        |(byte, shape): (u8, &u8)| if *shape == b'0' { byte.is_ascii_digit() } else { byte == *shape };
+    matches!(text.len(), 10 | 19 | 21..=26)
+        && text.bytes().zip(SHAPE).all(has_shape)
+        && !text.starts_with('0')
+        && temporal::parse(text).is_some_and(|(_, is_complete)| is_complete)
 }
 
 /// The type of a value, without the lengths that would differ between executions.
@@ -87,6 +124,13 @@ impl<'a> Binder<'a> {
         let sql_type = self.values.get(index).map(|value| type_of(value, reading));
         self.placeholder_types.borrow_mut().0.insert(Use { index, reading }, sql_type);
         sql_type
+    }
+
+    /// Records that an operand is compared with a column of this type.
+    pub(super) fn note_comparison(&self, operand: &Expr, column: SqlType) {
+        if let Some(index) = operand.placeholder() {
+            self.placeholder_types.borrow_mut().1.insert(index, column);
+        }
     }
 
     pub(super) fn placeholder(&self, index: usize, numeric: bool) -> Expr {

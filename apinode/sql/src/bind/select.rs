@@ -298,6 +298,10 @@ impl Binder<'_> {
         } else if let Some(having) = having {
             bound.require(having);
         }
+        if !is_grouped && bound.distinct.is_none() && !bound.order.is_empty() {
+            let mut keys: Vec<&mut Expr> = bound.order.iter_mut().map(|key| &mut key.expr).collect();
+            self.use_indexed_columns(&mut keys, &bound.from.items, &bound.from.sources)?;
+        }
         ordered.map(|()| bound)
     }
 

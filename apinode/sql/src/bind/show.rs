@@ -182,7 +182,10 @@ impl Binder<'_> {
             Subject::Index(table) => Show::Index(self.shown_table(table)?),
             Subject::Variables { global: false } => Show::Variables(like),
             Subject::Variables { global: true } => Show::GlobalVariables(like),
-            Subject::Status => Show::Status(like),
+            Subject::Status => {
+                self.extras.borrow_mut().shows_global = self.parsed.mysql.shows_global;
+                Show::Status(like)
+            }
             Subject::Maintenance { operation, tables } => {
                 self.volatile.set(true);
                 let table = |name: &ast::ObjectName| {

@@ -18,7 +18,7 @@ impl Binder<'_> {
     pub(super) fn user_variable(&self, name: &str) -> Result<Expr, SqlError> {
         self.volatile.set(true);
         let (name, value) = (name.to_lowercase(), self.session.user_variable(name));
-        self.count_variable(&value)?;
+        self.count_variable_copy(value.bytes())?;
         if !self.parsed.assigned.contains(&name) {
             return Ok(constant(&value));
         }

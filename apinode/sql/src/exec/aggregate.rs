@@ -12,6 +12,8 @@ use super::{
     distinct::Deduplicator,
     finished,
     lookup::through_groups,
+    runs::Runs,
+    seek,
     spill::{Partitions, check_growth, must_spill},
 };
 use crate::{
@@ -42,12 +44,25 @@ pub(super) async fn open<'e>(
         || grouping.aggregates.iter().any(follows_input)
         || demand.visible && is_set_operation(aggregation);
     let keys = through_groups(demand.keys, &grouping.keys, &input.columns);
-    let mut input = super::open(
-        input,
-        env,
-        Demand { keys, rows: takes_first.then_some(1), visible, pushes, sorting: None },
-    )
-    .await?;
+    let unordered = Demand { keys, rows: takes_first.then_some(1), visible, pushes, sorting: None };
+    let deciding =
+        seek::deciding_rows(input, (&grouping.keys, &grouping.aggregates), &unordered, env).await?;
+    if deciding.is_none()
+        && !grouping.keys.is_empty()
+        && let Some(runs) = Runs::of(input)
+    {
+        // A group is complete once the next has begun.
+        let rows = demand.rows.map(|rows| rows.saturating_add(1));
+        let input = super::open(input, env, Demand { rows, pushes: false, ..unordered.clone() }).await?;
+        if input.sorted {
+            env.note(plan, || "Using groups in index order".into());
+            return Ok(by_runs(input, grouping, runs));
+        }
+    }
+    let mut input = match deciding {
+        Some(rows) => rows,
+        None => super::open(input, env, unordered).await?,
+    };
     let takes_first = *takes_first && input.sorted;
     let mut merges = false;
     if let Some(pipeline) = input.pipeline() {
@@ -78,6 +93,32 @@ pub(super) async fn open<'e>(
         }
         aggregator.finish(env, sink).await
     }))
+}
+
+/// Returns the groups of each run as soon as it ends.
+fn by_runs<'e>(input: Opened<'e>, grouping: &'e Grouping, mut runs: Runs) -> Opened<'e> {
+    let opened = Opened::new(async move |env, sink| {
+        let keys = distinct_keys(grouping, &env.context);
+        let start = |env: &Env<'e>| (Aggregator::new(env, grouping, 0), deduplicators(&keys, env));
+        let mut current = start(env);
+        input
+            .each(env, async |env, batch| {
+                for (is_boundary, rows) in runs.split(batch) {
+                    if is_boundary {
+                        let (mut aggregator, seen) = std::mem::replace(&mut current, start(env));
+                        aggregator.add_deferred(seen, env).await?;
+                        aggregator.finish(env, sink).await?;
+                    }
+                    current.0.add(&rows, &mut current.1, env).await?;
+                }
+                Ok(())
+            })
+            .await?;
+        let (mut aggregator, seen) = current;
+        aggregator.add_deferred(seen, env).await?;
+        aggregator.finish(env, sink).await
+    });
+    opened.sorted(true)
 }
 
 /// Whether the order of the rows decides the last digits of a sum, or which spelling of a text key is stored.
@@ -114,6 +155,18 @@ fn distinct_key(grouping: &Grouping, aggregate: &Aggregate, context: &Context<'_
     [grouping.keys.clone(), own].concat()
 }
 
+/// The position and the [`distinct_key`] of each DISTINCT aggregate.
+type DistinctKeys = Vec<(usize, Vec<(Expr, Folding)>)>;
+
+fn distinct_keys(grouping: &Grouping, context: &Context<'_>) -> DistinctKeys {
+    let distinct = grouping.aggregates.iter().enumerate().filter(|(_, aggregate)| aggregate.distinct);
+    distinct.map(|(at, aggregate)| (at, distinct_key(grouping, aggregate, context))).collect()
+}
+
+fn deduplicators<'k>(keys: &'k DistinctKeys, env: &Env<'_>) -> Vec<(usize, Deduplicator<'k>)> {
+    keys.iter().map(|(at, keys)| (*at, Deduplicator::new(env, keys, 0))).collect()
+}
+
 struct Aggregator<'g> {
     grouping: &'g Grouping,
     groups: Groups<'g>,
@@ -134,25 +187,31 @@ impl<'g> Aggregator<'g> {
     }
 
     async fn add_all<'e>(&mut self, input: Opened<'e>, env: &mut Env<'e>) -> Flow {
-        let distinct =
-            self.grouping.aggregates.iter().enumerate().filter(|(_, aggregate)| aggregate.distinct);
-        let keys: Vec<_> = distinct
-            .map(|(at, aggregate)| (at, distinct_key(self.grouping, aggregate, &env.context)))
-            .collect();
-        let mut seen: Vec<_> = keys.iter().map(|(at, keys)| (*at, Deduplicator::new(env, keys, 0))).collect();
-        input
-            .each(env, async |env, batch| {
-                for row in batch.rows() {
-                    self.groups.add(row, &env.context)?;
-                    check_growth(&mut self.memory, self.groups.bytes())?;
-                }
-                for (aggregate, seen) in &mut seen {
-                    let fresh = seen.filter(batch.clone(), env).await?;
-                    fresh.rows().try_for_each(|row| self.groups.add_to(*aggregate, row, &env.context))?;
-                }
-                Ok(self.make_room(env).await?)
-            })
-            .await?;
+        let keys = distinct_keys(self.grouping, &env.context);
+        let mut seen = deduplicators(&keys, env);
+        input.each(env, async |env, batch| self.add(&batch, &mut seen, env).await).await?;
+        self.add_deferred(seen, env).await
+    }
+
+    async fn add(
+        &mut self,
+        batch: &Batch,
+        seen: &mut [(usize, Deduplicator<'_>)],
+        env: &mut Env<'_>,
+    ) -> Flow {
+        for row in batch.rows() {
+            self.groups.add(row, &env.context)?;
+            check_growth(&mut self.memory, self.groups.bytes())?;
+        }
+        for (aggregate, seen) in seen {
+            let fresh = seen.filter(batch.clone(), env).await?;
+            fresh.rows().try_for_each(|row| self.groups.add_to(*aggregate, row, &env.context))?;
+        }
+        Ok(self.make_room(env).await?)
+    }
+
+    /// Adds the values of DISTINCT aggregates that did not fit in memory.
+    async fn add_deferred<'e>(&mut self, seen: Vec<(usize, Deduplicator<'_>)>, env: &mut Env<'e>) -> Flow {
         for (aggregate, seen) in seen {
             let mut add = async |env: &mut Env<'e>, fresh: Batch| {
                 fresh.rows().try_for_each(|row| self.groups.add_to(aggregate, row, &env.context))?;

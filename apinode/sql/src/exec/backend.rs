@@ -22,6 +22,7 @@ use twofold_proto::{
 use super::{Entered, Locked, Pending, Written};
 use crate::{
     budget::KeptRows,
+    counter::Counter,
     error::SqlError,
     expression::{
         Context, Expr,
@@ -52,6 +53,16 @@ pub trait Backend {
         None
     }
 
+    /// Adds to a counter, such as that of the rows that statements have written.
+    #[doc(hidden)]
+    fn count_rows(&self, _: Counter, _rows: u64) {}
+
+    /// How often the session has waited for the data nodes so far.
+    #[doc(hidden)]
+    fn round_trips(&self) -> u64 {
+        0
+    }
+
     /// The rows that the open transaction has locked, if the backend sends deferred updates.
     fn locked(&mut self) -> Option<Locked<'_>> {
         None
@@ -66,6 +77,12 @@ pub trait Backend {
     fn snapshot(&mut self, _tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
         let error = Error::new(ErrorCode::NotSupported, "snapshots require cluster version 6");
         Box::pin(std::future::ready(Err(error.into())))
+    }
+
+    /// Like [`Backend::snapshot`], but its reads may fail with `SnapshotTooOld` when they meet a later change.
+    #[doc(hidden)]
+    fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
+        self.snapshot(tables)
     }
 
     /// Starts a statement of several requests. If no transaction is open, it gets one of its own.
@@ -308,6 +325,12 @@ pub trait Replies<T> {
     fn is_finished(&self) -> bool {
         false
     }
+
+    /// The longest chain of requests and answers so far; `None` if each reply has taken one round trip.
+    #[doc(hidden)]
+    fn round_trips(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// See [`Backend::temp_file`].
@@ -326,6 +349,12 @@ pub trait ResultWriter {
 
     /// Adds a row. Returns whether [`ResultWriter::send`] must be called before the next.
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
+
+    /// Takes back the result. Returns false if it cannot.
+    #[doc(hidden)]
+    fn rewind(&mut self) -> bool {
+        false
+    }
 
     /// Sends the buffered rows, no faster than the client reads them.
     fn send(&mut self) -> Pending<'_, io::Result<()>>;

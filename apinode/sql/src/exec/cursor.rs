@@ -6,19 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use twofold_cluster_client::{
-    request::Results,
-    scan::{self, Ranges},
-};
+use twofold_cluster_client::{request::Results, scan::Ranges};
 use twofold_expr::{batch::Batch, program::KeyFilter};
 use twofold_proto::{
     error::Error,
-    ids::PartitionId,
+    ids::{PartitionId, Version},
     index::{EntryRange, truncation},
     locking_scan::{self, Claim, Contended, LockingProgram},
     message::WhenLocked,
     metadata_lock::Intent,
-    operation::{LockMode, ResultCode, ResultRef},
+    operation::{BodyRef, LockMode, Projection, ResultCode, ResultRef},
     schema::Index,
     wire::Reader as Bytes,
 };
@@ -57,6 +54,8 @@ struct Candidate {
     claim: Claim,
     /// Its committed row, if that can be returned without a lock on its key.
     row: Option<Vec<Datum>>,
+    /// Set if its row is free, and the scan [writes](super::range_write) such rows.
+    version: Option<Version>,
 }
 
 impl Candidate {
@@ -115,6 +114,8 @@ struct Cursor<'e> {
     memory: Kept,
     /// The most rows of a request for locks.
     batch_rows: usize,
+    /// Whether the range that it walks is the last part of the scan.
+    is_in_last_range: bool,
 }
 
 /// The table's columns that these tests of a scan's rows read.
@@ -143,9 +144,12 @@ pub(super) async fn run<'e>(
         ranges.reverse();
     }
     let mut cursor = Cursor::new(reader, &scan.table.schema.indexes[index], descending, contended, env);
-    for (range, partition) in ranges {
+    for (later, (range, partition)) in (0..ranges.len()).rev().zip(ranges) {
         match env.range_lock(scan) {
-            LockMode::None => cursor.walk(range, partition, env, sink).await?,
+            LockMode::None => {
+                cursor.is_in_last_range = later == 0;
+                cursor.walk(range, partition, env, sink).await?
+            }
             _ => Box::pin(cursor.walk_prefixes(range, partition, env, sink)).await?,
         }
     }
@@ -177,13 +181,23 @@ impl<'e> Cursor<'e> {
         let tested = columns_of(scan, reader.residual(), &reader.key_filters);
         let columns = union_of(&[if reader.locks { &tested } else { &scan.read }, &schema.primary_key]);
         let includes_own = env.may_have_written(schema.id);
+        let as_list =
+            |columns: &[u16]| columns.iter().flat_map(|column| column.to_le_bytes()).collect::<Vec<u8>>();
+        let (returned, mut body) = (as_list(&columns), Vec::new());
+        BodyRef {
+            conditions: reader.conditions.filter(),
+            before: Projection::Columns(&returned),
+            version: env.range_write.is_some() && scan.returns_key() && reader.is_exact(),
+            ..BodyRef::default()
+        }
+        .encode(&mut body);
         let program = LockingProgram {
             transaction: env.backend.transaction_handle().unwrap_or_default(),
             is_exclusive: reader.mode.lock == LockMode::Exclusive,
             includes_own,
             contended,
-            indexed: &indexed.iter().flat_map(|column| column.to_le_bytes()).collect::<Vec<u8>>(),
-            body: &scan::program(&columns, &reader.conditions, None),
+            indexed: &as_list(&indexed),
+            body: &body,
         }
         .to_bytes();
         Cursor {
@@ -201,6 +215,7 @@ impl<'e> Cursor<'e> {
             returned: (includes_own && truncation(schema, index).is_some()).then(BTreeSet::new),
             memory: env.context.keep(),
             batch_rows: LARGE_REQUEST_ROWS,
+            is_in_last_range: false,
             reader,
         }
     }
@@ -332,6 +347,12 @@ impl<'e> Cursor<'e> {
                         break;
                     }
                     let count = self.batch_length(&candidates);
+                    let is_end = steps.replies.is_finished() && count == candidates.len();
+                    let written = self.write(&candidates.make_contiguous()[..count], is_end, env).await?;
+                    if written > 0 {
+                        candidates.drain(..written);
+                        continue;
+                    }
                     let count = match self.lock(&mut candidates.make_contiguous()[..count], env).await {
                         Err(error) if is_dismissal(&error) => {
                             range = range.rest(candidates[0].entry.clone(), self.descending);
@@ -368,6 +389,17 @@ impl<'e> Cursor<'e> {
         Ok(())
     }
 
+    /// Changes the first of these rows at once, if the statement allows that. Returns their number. `is_end` tells that the range
+    /// has no later ones.
+    async fn write(&self, batch: &[Candidate], is_end: bool, env: &mut Env<'e>) -> Result<usize, Halt> {
+        let rows = batch.iter().map(|row| Some((&row.key[..], row.version?))).collect::<Option<Vec<_>>>();
+        let Some(rows) = rows.filter(|_| self.held.is_empty() && self.strays.is_empty()) else {
+            return Ok(0);
+        };
+        let is_whole = is_end && self.is_in_last_range && self.reader.returned == 0;
+        Box::pin(env.write_free_rows(&rows, is_whole)).await
+    }
+
     /// Removes the locked rows that do not match. If the scan has to wait anyway, it waits at the first of them, as InnoDB does, and
     /// so finds the rows that are inserted after that one meanwhile. `earlier` is such a row from a step that had no others.
     fn keep_first_unmatched(&self, candidates: &mut VecDeque<Candidate>, earlier: &mut Option<Candidate>) {
@@ -397,13 +429,16 @@ impl<'e> Cursor<'e> {
         for result in results.iter() {
             let locking_scan::Candidate { claim, entry, key, versions } =
                 locking_scan::Candidate::parse(result?).map_err(Error::from)?;
-            let (mut key, mut row) = (key.to_vec(), None);
+            let (mut key, mut row, mut seen) = (key.to_vec(), None, None);
             let mut is_wanted = false;
             if let (Claim::Free | Claim::Busy, [version]) = (claim, &versions[..]) {
                 let head = ResultRef::parse(&mut Bytes::new(version, "row")).map_err(Error::from)?.head;
                 if head.code == ResultCode::RowTooBig {
                     key = head.key.unwrap_or_default().to_vec();
                     is_wanted = !reader.locks || Box::pin(self.large_row_may_match(&key, env)).await?;
+                } else if reader.locks && reader.is_exact() {
+                    key = rows::key(&reader.scan.table, &self.columns, version)?;
+                    (is_wanted, seen) = (true, head.version.filter(|_| claim == Claim::Free));
                 } else {
                     key = rows::key(&reader.scan.table, &self.columns, version)?;
                     let values = self.spread(&self.columns, version)?;
@@ -422,7 +457,7 @@ impl<'e> Cursor<'e> {
                 && !self.passed.contains(&key)
                 && !self.returned.as_ref().is_some_and(|returned| returned.contains(&key))
             {
-                candidates.push_back(Candidate { entry: entry.to_vec(), key, claim, row });
+                candidates.push_back(Candidate { entry: entry.to_vec(), key, claim, row, version: seen });
             }
         }
         Ok(candidates)

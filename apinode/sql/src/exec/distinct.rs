@@ -9,6 +9,8 @@ use super::{
     Demand, Env, Flow, Halt, Opened, Pending, Sink,
     lookup::through_groups,
     rows::evaluate_into,
+    runs::Runs,
+    seek,
     spill::{Partitions, check_growth, must_spill},
 };
 use crate::{budget::Kept, error::SqlError, expression::Expr, plan::tree::Plan, value::Datum};
@@ -26,7 +28,14 @@ pub(super) async fn open<'e>(
     // If the rows are all that matters, each worker can remove its own duplicates first.
     let pushes = demand.rows.is_none() && plan.rows.is_none_or(|rows| rows <= PUSHED_ROWS_MAX);
     let demand = Demand { keys: through_groups(demand.keys, keys, &input.columns), pushes, ..demand };
-    let mut input = super::open(input, env, demand).await?;
+    let runs = Runs::of(input);
+    let mut input = match seek::deciding_rows(input, (keys, &[]), &demand, env).await? {
+        Some(rows) => rows,
+        None => super::open(input, env, demand).await?,
+    };
+    if let Some(runs) = runs.filter(|_| input.sorted) {
+        return Ok(by_runs(input, keys, runs));
+    }
     env.note(plan, || "Using temporary".into());
     if let Some(pipeline) = input.pipeline().filter(|_| pushes) {
         if pipeline.keeps_order(env).await? {
@@ -45,6 +54,31 @@ pub(super) async fn open<'e>(
             .await?;
         seen.finish(env, sink).await
     }))
+}
+
+/// Keeps the order of an input whose duplicates are in one run.
+fn by_runs<'e>(input: Opened<'e>, keys: &'e [(Expr, Folding)], mut runs: Runs) -> Opened<'e> {
+    let opened = Opened::new(async move |env, sink| {
+        let mut seen = Deduplicator::new(env, keys, 0);
+        input
+            .each(env, async |env, batch| {
+                let mut fresh = Batch::new(batch.width());
+                for (is_boundary, rows) in runs.split(batch) {
+                    if is_boundary {
+                        let ended = std::mem::replace(&mut seen, Deduplicator::new(env, keys, 0));
+                        if ended.deferred.is_some() {
+                            sink.push(env, std::mem::replace(&mut fresh, Batch::new(rows.width()))).await?;
+                            ended.finish(env, sink).await?;
+                        }
+                    }
+                    fresh.append(seen.filter(rows, env).await?);
+                }
+                sink.push(env, fresh).await
+            })
+            .await?;
+        seen.finish(env, sink).await
+    });
+    opened.sorted(true)
 }
 
 /// Replaces `key` by the folded values of these expressions.

@@ -6,9 +6,9 @@ use super::{
     Demand, Env, Flow, ResultWriter,
     apply::{answer_kind, demand_of},
     open,
+    pushed_write::{Address, PlainWrite},
     statement::write_row,
     trace::{Report, Trace},
-    write::direct_write,
 };
 use crate::{
     bind::{NewRows, Statement},
@@ -71,7 +71,9 @@ pub(super) async fn explain<'e>(
         Statement::Insert(insert) => Some(("INSERT", "1 request for each row", Some(&insert.table))),
         Statement::Delete(_) | Statement::Update(_) | Statement::Modify(_) => {
             let is_delete = query.targets.iter().all(|target| target.assignments.is_none());
-            let is_direct = direct_write(statement, env)?.is_some();
+            let direct = PlainWrite::of(statement, env).map(|write| write.direct(0, env));
+            let is_direct =
+                direct.transpose()?.flatten().is_some_and(|write| !matches!(write.address, Address::Keys(_)));
             let how = if is_direct { "changed in place" } else { "rows are read and locked, then changed" };
             Some((if is_delete { "DELETE" } else { "UPDATE" }, how, None))
         }
@@ -90,6 +92,9 @@ pub(super) async fn explain<'e>(
         for subquery in &query.subqueries {
             _ = writeln!(text, "-> Subquery !{}, run once", subquery.slot);
             explainer.tree(&subquery.plan, 1, &mut text);
+        }
+        if is_analyzed {
+            _ = writeln!(text, "Round trips: {}", env.backend.round_trips() - trace.round_trips);
         }
         if trace.spilled_bytes > 0 {
             _ = writeln!(text, "Spilled {} bytes to disk", trace.spilled_bytes);

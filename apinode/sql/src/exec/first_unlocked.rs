@@ -153,6 +153,8 @@ async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>
         requires_key: false,
         is_update: false,
         write_wait: Default::default(),
+        attempt: None,
+        range_write: None,
         is_interactive: false,
         reads_latest: true,
         snapshot: None,

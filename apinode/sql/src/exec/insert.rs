@@ -8,7 +8,7 @@ use std::{borrow::Cow, ops::Range};
 
 use twofold_cluster_client::request::{End, Failure};
 use twofold_proto::{
-    error::{Error, ErrorCode},
+    error::ErrorCode,
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     operation::{Operation, OperationKind, ResultCode},
     replication::Role,
@@ -21,13 +21,15 @@ use super::{
     constraint::is_violation,
     insert_order::is_duplicate,
     open,
+    pushed_write::RowChanges,
     spill::Spool,
     statement::run_subqueries,
     transaction::{duplicate, failed, head, refused, write_failed},
     trigger::Assignment,
     unique::Placement,
     update::RowUpdate,
-    write::{changed, pushed_changes, skip_conflict},
+    upsert::put,
+    write::{changed, skip_conflict},
 };
 use crate::{
     auto_increment::{StatementIds, exhausted, type_max},
@@ -90,10 +92,17 @@ pub(super) async fn insert<'e>(
     }
     let (schema, in_transaction) = (&insert.table.schema, env.in_transaction());
     let (warnings, assigned_id) = (env.context.warnings.borrow().clone(), env.context.assigned_id());
+    let mut has_been_declined = false;
     for attempt in 0..ATTEMPTS_MAX {
-        let mut inserter = Inserter::new(env, insert, query, execution.now);
+        let mut inserter = Inserter { has_been_declined, ..Inserter::new(env, insert, query, execution.now) };
         let result = inserter.run(&source).await;
-        let Inserter { tally, taken_id, .. } = inserter;
+        let Inserter { tally, taken_id, may_be_declined, has_been_declined: is_declined, .. } = inserter;
+        if may_be_declined && is_declined && env.in_transaction() == in_transaction {
+            has_been_declined = true;
+            env.context.warnings.replace(warnings.clone());
+            env.context.assign_id(assigned_id);
+            continue;
+        }
         let context = &env.context;
         // A statement cannot run again in a transaction that has ended.
         let Some(taken_id) = taken_id.filter(|_| env.in_transaction() == in_transaction) else {
@@ -104,7 +113,9 @@ pub(super) async fn insert<'e>(
                 context.warnings.borrow().count,
             );
             context.assign_id(tally.first_generated.or(context.assigned_id()));
-            return result.map(|()| done);
+            result?;
+            tally.written().for_each(|(counter, rows)| env.backend.count_rows(counter, rows));
+            return Ok(done);
         };
         // A growing margin outruns a client that keeps storing ascending ids.
         let margin = 4u64.pow(attempt.saturating_sub(1)) - 1;
@@ -167,6 +178,10 @@ struct Inserter<'i, 'c> {
     tally: Tally,
     /// The generated id that made the attempt fail because a row has it.
     taken_id: Option<u64>,
+    /// Whether it has queued an upsert that [may be declined](RowChanges::may_be_declined).
+    may_be_declined: bool,
+    /// Whether a primary has refused a value in this attempt or an earlier one. No further such upserts are then sent.
+    has_been_declined: bool,
 }
 
 impl<'i, 'c> Inserter<'i, 'c> {
@@ -204,6 +219,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
             pending_bytes: 0,
             tally: Tally::default(),
             taken_id: None,
+            may_be_declined: false,
+            has_been_declined: false,
         }
     }
 
@@ -295,7 +312,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         }
         let row = NewRow { values: &values, carried, id, key_is_generated, number };
         if !self.reads_conflicts()
-            && let Some(operation) = blind_write(insert, &row, &self.env.context)?
+            && let Some(operation) = self.blind_write(&row)?
         {
             self.pending_bytes += operation.key.len() + operation.row.as_ref().map_or(0, Vec::len);
             self.pending.push(operation);
@@ -307,12 +324,17 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 Box::pin(self.after_insert(&values)).await
             };
         }
-        self.entered.get_or_insert_with(|| self.env.backend.enter());
-        self.flush(End::Stay).await?;
-        self.tally.attempted(insert, id);
-        let (id, effect) = match self.env.extras.ignores {
-            true => Box::pin(self.write_or_skip(&row)).await?,
-            false => self.read_and_write(&row).await?,
+        let (id, effect) = match Box::pin(self.upsert_at_once(&row)).await? {
+            Some(done) => done,
+            None => {
+                self.entered.get_or_insert_with(|| self.env.backend.enter());
+                self.flush(End::Stay).await?;
+                self.tally.attempted(insert, id);
+                match self.env.extras.ignores {
+                    true => Box::pin(self.write_or_skip(&row)).await?,
+                    false => self.read_and_write(&row).await?,
+                }
+            }
         };
         self.ids.advance(id.unsigned().filter(|_| matches!(effect, Effect::Inserted(_))));
         self.tally.count(id, effect);
@@ -388,7 +410,10 @@ impl<'i, 'c> Inserter<'i, 'c> {
         };
         let results = match sent {
             Ok(sent) => sent,
-            Err(failure) => return Err(self.batch_failed(&operations, &ids, end, failure).await),
+            Err(failure) => {
+                self.has_been_declined |= failure.error.code == ErrorCode::BadValue;
+                return Err(self.batch_failed(&operations, &ids, end, failure).await);
+            }
         };
         let table = &self.insert.table;
         for (index, (operation, &id)) in operations.iter().zip(&ids).enumerate() {
@@ -409,6 +434,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             if code == ResultCode::AlreadyExists {
                 self.note_duplicate(id);
             }
+            self.has_been_declined |= code != ResultCode::Ok;
             let effect = match &self.insert.conflict {
                 _ if code != ResultCode::Ok => return Err(refused(table, operation, code)),
                 _ if !existed => Effect::Inserted(0),
@@ -458,6 +484,54 @@ impl<'i, 'c> Inserter<'i, 'c> {
             break;
         }
         failed(&self.insert.table, operations, failure)
+    }
+
+    /// The write of a new row; `None` if the rows that it may conflict with must be read first.
+    fn blind_write(&mut self, row: &NewRow<'_>) -> Result<Option<Operation>, SqlError> {
+        let (insert, table) = (self.insert, &self.insert.table);
+        if (table.schema.has_unique() || !table.triggers.is_empty()) && insert.conflict != Conflict::Fail {
+            return Ok(None);
+        }
+        if insert.conflict == Conflict::Replace && table.schema.constraints().is_referenced() {
+            return Ok(None);
+        }
+        let conflict = if row.key_is_generated { &Conflict::Fail } else { &insert.conflict };
+        let kind = if *conflict == Conflict::Fail { OperationKind::Insert } else { OperationKind::Write };
+        let mut operation = put(table, kind, row.values)?;
+        match conflict {
+            Conflict::Fail | Conflict::Replace => {}
+            Conflict::Ignore => _ = operation.keep_existing(),
+            Conflict::Update(_) => {
+                let Some(changes) = self.changes(row) else { return Ok(None) };
+                if changes.may_be_declined(self.env) {
+                    // Another attempt would repeat the effects of stored functions.
+                    if self.has_been_declined || self.env.backend.runs_programs() {
+                        return Ok(None);
+                    }
+                    self.may_be_declined = true;
+                }
+                changes.add_to(operation.keep_existing());
+            }
+        }
+        Ok(Some(operation))
+    }
+
+    /// The ON DUPLICATE KEY UPDATE of a row, if a primary can evaluate it.
+    fn changes(&self, row: &NewRow<'_>) -> Option<RowChanges> {
+        let Conflict::Update(assignments) = &self.insert.conflict else { return None };
+        RowChanges::of(&self.insert.table, assignments, Some(&row.datums(self.insert)), self.now, self.env)
+    }
+
+    /// Runs the statement's only row through [`Env::upsert_at_once`], if that can serve it.
+    async fn upsert_at_once(&mut self, row: &NewRow<'_>) -> Result<Option<(RowId, Effect)>, SqlError> {
+        let table = &self.insert.table;
+        let is_possible = self.entered.is_none()
+            && self.env.orders_inserts(table)
+            && table.schema.indexes.iter().all(|index| index.is_public())
+            && table.triggers.is_empty()
+            && !self.reads_conflicts();
+        let Some(changes) = is_possible.then(|| self.changes(row)).flatten() else { return Ok(None) };
+        self.env.upsert_at_once(table, (row.values, row.id, row.key_is_generated), &changes).await
     }
 
     /// Whether an upsert has clauses that a data node cannot apply.
@@ -576,41 +650,4 @@ fn evaluate(
         Ok(Some(value))
     };
     row.iter().zip(&insert.columns).map(value).collect()
-}
-
-/// The write of a new row; `None` if the rows that it may conflict with must be read first.
-fn blind_write(
-    insert: &Insert,
-    row: &NewRow<'_>,
-    context: &Context<'_>,
-) -> Result<Option<Operation>, SqlError> {
-    let (table, NewRow { values, key_is_generated, .. }) = (&insert.table, *row);
-    if (table.schema.has_unique() || !table.triggers.is_empty()) && insert.conflict != Conflict::Fail {
-        return Ok(None);
-    }
-    if insert.conflict == Conflict::Replace && table.schema.constraints().is_referenced() {
-        return Ok(None);
-    }
-    let conflict = if key_is_generated { &Conflict::Fail } else { &insert.conflict };
-    let kind = if *conflict == Conflict::Fail { OperationKind::Insert } else { OperationKind::Write };
-    let (key, body) = rows::encode(table, values)?;
-    let mut operation = Operation::new(kind, &table.schema, key).map_err(Error::from)?;
-    operation.row = Some(body);
-    match conflict {
-        Conflict::Fail | Conflict::Replace => {}
-        Conflict::Ignore => {
-            operation.keep_existing();
-        }
-        Conflict::Update(assignments) => {
-            let new = row.datums(insert);
-            let Some(changes) = pushed_changes(table, assignments, Some(&new), context) else {
-                return Ok(None);
-            };
-            operation.keep_existing();
-            for (column, change) in changes {
-                operation.assign(column, change);
-            }
-        }
-    }
-    Ok(Some(operation))
 }

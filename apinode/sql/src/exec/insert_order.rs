@@ -164,7 +164,7 @@ pub(super) fn has_row(result: &[u8]) -> bool {
     matches!(head(result), Ok((ResultCode::Ok, ..)))
 }
 
-fn is_locked(failure: &Failure) -> bool {
+pub(super) fn is_locked(failure: &Failure) -> bool {
     match failure.error.code {
         ErrorCode::LockWaitTimeout => true,
         // A request that was to commit reports the end of its transaction instead.

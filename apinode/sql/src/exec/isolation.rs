@@ -187,7 +187,10 @@ impl Env<'_> {
         if let Some(snapshot) = &self.snapshot {
             return Ok(snapshot.clone());
         }
-        let snapshot = self.backend.snapshot(self.footprint.tables).await?;
+        let snapshot = match self.attempt.is_some_and(|attempt| attempt.open(self.backend.round_trips())) {
+            true => self.backend.optimistic_snapshot(self.footprint.tables).await?,
+            false => self.backend.snapshot(self.footprint.tables).await?,
+        };
         Ok(self.snapshot.insert(snapshot).clone())
     }
 }

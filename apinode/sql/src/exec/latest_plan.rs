@@ -13,8 +13,12 @@ use super::{
     isolation::{locks_plain_reads, needs_transaction},
 };
 use crate::{
-    expression::datum_type,
-    plan::{query::Query, tree::Preference},
+    expression::{Expr, datum_type},
+    plan::{
+        estimate::average_share,
+        query::Query,
+        tree::{Node, Preference},
+    },
     types::SqlType,
     value::Datum,
 };
@@ -33,6 +37,8 @@ pub(super) struct LatestPlan {
     remote: BTreeSet<TableId>,
     /// The types of the placeholders, which decide how a join compares values.
     types: Vec<SqlType>,
+    /// The placeholders that must have the same values, with those.
+    values: Vec<(usize, Datum)>,
     /// The scans in the order of the plan, each with its table, its access path and the magnitude of its rows.
     shape: Vec<(TableId, Preference, u32)>,
     /// How many plans in a row have had this shape.
@@ -45,16 +51,17 @@ impl LatestPlan {
         let query = self.query.upgrade()?;
         let is_valid = backend.clock() < self.expires
             && parameters.iter().map(type_of).eq(self.types.iter().copied())
+            && self.values.iter().all(|(at, value)| parameters.get(*at) == Some(value))
             && remote_tables(&query, backend) == self.remote;
         is_valid.then_some(query)
     }
 
-    /// Records a new plan, which was made for these [`remote_tables`].
+    /// Records a new plan, which was made for these [`remote_tables`]. It serves only the same values of the `fixed` placeholders.
     pub fn record(
         &mut self,
         query: &Rc<Query>,
         remote: BTreeSet<TableId>,
-        parameters: &[Datum],
+        (parameters, fixed): (&[Datum], &[usize]),
         backend: &mut dyn Backend,
     ) {
         let scans = query.scans().into_iter();
@@ -63,14 +70,42 @@ impl LatestPlan {
             .collect();
         // The first execution retains nothing, because most texts never come again.
         let is_repeated = self.alike > 0;
-        let alike = if shape == self.shape { self.alike.saturating_add(1) } else { 1 };
+        let values: Vec<_> =
+            fixed.iter().filter_map(|at| Some((*at, parameters.get(*at)?.clone()))).collect();
+        let alike =
+            if shape == self.shape && values == self.values { self.alike.saturating_add(1) } else { 1 };
         let (expires, types) = (backend.clock() + PLAN_LIFETIME, parameters.iter().map(type_of).collect());
-        *self = LatestPlan { query: Weak::new(), expires, remote, types, shape, alike };
+        *self = LatestPlan { query: Weak::new(), expires, remote, types, values, shape, alike };
         if is_repeated && (parameters.is_empty() || alike >= ALIKE_MIN) {
             backend.retain_plan(query);
             self.query = Rc::downgrade(query);
         }
     }
+}
+
+/// The placeholders whose values the estimates of a plan depend on.
+pub(super) fn deciding_parameters(query: &Query) -> Vec<usize> {
+    fn collect(expr: &Expr, found: &mut Vec<usize>) {
+        if let Expr::Parameter(at) = expr {
+            found.push(*at);
+        }
+        expr.each_child(&mut |child| collect(child, found));
+    }
+    let mut found = Vec::new();
+    for plan in query.plans() {
+        plan.each_node(&mut |plan| match &plan.node {
+            Node::Scan(scan) => {
+                let is_known = |part: &Expr| {
+                    scan.statistics.as_ref().is_some_and(|known| average_share(known, part).is_some())
+                };
+                let conjuncts = scan.filter.iter().flat_map(Expr::conjuncts);
+                conjuncts.filter(|part| !is_known(part)).for_each(|part| collect(part, &mut found));
+            }
+            Node::Limit { bounds, .. } => bounds.offset.iter().for_each(|offset| collect(offset, &mut found)),
+            _ => {}
+        });
+    }
+    found
 }
 
 /// A value's type without its length.

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use twofold_cluster_client::request::Results;
+use twofold_expr::program::RowExpressions;
 use twofold_proto::{
     constraint::CascadedRow,
     error::{Error, ErrorCode},
-    evaluate::{Action, CurrentRow, evaluate},
+    evaluate::{Action, CurrentRow, evaluate_with},
     failure::Failure,
     ids::{TableId, Version},
     operation::{Change, Operation, OperationKind, OperationRef, ResultRef, ReturnedRow},
@@ -275,7 +276,10 @@ fn apply(
         version: Version::default(),
         expiry: ClusterTime(0),
     };
-    if evaluate(table, &parsed, Some(&current), ClusterTime(0), &mut body, result).ok()? == Action::Nothing {
+    let expressions = RowExpressions::default();
+    let action =
+        evaluate_with(&expressions, table, &parsed, Some(&current), ClusterTime(0), &mut body, result);
+    if action.ok()? == Action::Nothing {
         return Some(None);
     }
     let after = RowRef::new(table, table.version, &operation.key, &body).ok()?;

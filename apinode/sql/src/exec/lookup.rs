@@ -5,7 +5,7 @@ use std::rc::Rc;
 use twofold_expr::{batch::Batch, bloom::BloomFilter, key, key::Folding, program::KeyFilter};
 use twofold_proto::collation::Collation;
 
-use super::Env;
+use super::{Env, read::Path};
 use crate::{
     error::SqlError,
     expression::Expr,
@@ -56,7 +56,7 @@ pub(super) fn through_groups(
 /// A lookup that was chosen for a scan.
 pub(super) struct Chosen {
     pub lookup: Lookup,
-    pub places: Places,
+    pub path: Path,
     /// The position of the key set, if the lookup finds only rows that are in it.
     pub exhausts: Option<usize>,
 }
@@ -124,9 +124,12 @@ pub(super) fn choose(
     let positions = &positions;
     let keys = set.values.rows().map(|row| move |column: usize| &row[positions[column]]);
     let exhausts = (lookup.keyed().count() >= set.parts_of(scan).count()).then_some(position);
-    Ok(lookup.places(scan, keys, env.backend.cluster().partitions).map(|places| Chosen {
-        lookup,
-        places,
-        exhausts,
-    }))
+    let path = match lookup.is_unique && !batched {
+        true => lookup.entries(scan, keys).map(Path::Unique),
+        false => lookup.places(scan, keys, env.backend.cluster().partitions).map(|places| match places {
+            Places::Keys(keys) => Path::Keys(keys),
+            Places::Ranges(index, ranges) => Path::Ranges { index, ranges, descending: false },
+        }),
+    };
+    Ok(path.map(|path| Chosen { lookup, path, exhausts }))
 }

@@ -27,18 +27,23 @@ mod latest_plan;
 mod local_join;
 mod locked_rows;
 mod lookup;
+mod optimistic;
 mod own_rows;
 mod parent_locks;
 mod pipeline;
 mod point;
+mod pushed_write;
 mod range_locks;
+mod range_write;
 mod read;
 mod rebuild;
 mod recursive;
 mod redis;
 mod rows;
+mod runs;
 mod sample;
 mod scan;
+mod seek;
 mod sort;
 mod spill;
 mod statement;
@@ -48,6 +53,7 @@ mod transaction;
 mod trigger;
 mod unique;
 mod update;
+mod upsert;
 mod window;
 mod write;
 mod written;
@@ -162,12 +168,19 @@ struct Env<'e> {
     reads_latest: bool,
     /// Set by the first read that needs it.
     snapshot: Option<Rc<dyn Snapshot>>,
+    /// Set if that snapshot may be optimistic.
+    attempt: Option<&'e optimistic::Attempt>,
+    /// Set while an UPDATE or DELETE lets its scan write the rows that it finds.
+    range_write: Option<Box<range_write::RangeWrite<'e>>>,
     extras: crate::bind::Extras,
 }
 
 impl Env<'_> {
     /// Lets other connections run, and fails if the statement was cancelled.
     async fn pause(&mut self) -> Result<(), SqlError> {
+        if let Some(attempt) = self.attempt {
+            attempt.check_length(self.backend.round_trips())?;
+        }
         self.backend.pause().await
     }
 }

@@ -88,21 +88,14 @@ impl Env<'_> {
     }
 
     /// Checks the parents of a row that an upsert does not insert, because it has a duplicate in the unique index at this position.
-    /// MySQL has by then checked the foreign keys of the primary key and of the earlier indexes.
     pub(super) async fn check_earlier_parents(
         &mut self,
         table: &Schema,
         insert: &Operation,
         duplicate: usize,
     ) -> Result<(), Failure> {
-        let order = |position: usize| (index_rank(table, &table.indexes[position]), position);
-        for relation in &table.constraints().to_parents {
-            let supports = |position: &usize| table.indexes[*position].columns.starts_with(&relation.columns);
-            let is_earlier = table.primary_key.starts_with(&relation.columns)
-                || (0..table.indexes.len())
-                    .filter(supports)
-                    .any(|position| order(position) < order(duplicate));
-            if let Some(read) = self.parent_read(table, relation, insert).filter(|_| is_earlier) {
+        for relation in earlier_relations(table, duplicate) {
+            if let Some(read) = self.parent_read(table, relation, insert) {
                 let route = Route::Transaction(End::Stay);
                 let found = self.backend.execute_for(&[read], route, LockUse::of(Intent::Row)).await?;
                 if !found.iter().flatten().any(has_row) {
@@ -127,6 +120,17 @@ impl Env<'_> {
         read.lock = LockMode::Shared;
         Some(read)
     }
+}
+
+/// The foreign keys that MySQL has checked when it finds a duplicate in the unique index at this position: those of the primary key and
+/// of the earlier indexes.
+pub(super) fn earlier_relations(table: &Schema, duplicate: usize) -> impl Iterator<Item = &Relation> {
+    let order = move |position: usize| (index_rank(table, &table.indexes[position]), position);
+    table.constraints().to_parents.iter().map(|relation| &**relation).filter(move |relation| {
+        let supports = |position: &usize| table.indexes[*position].columns.starts_with(&relation.columns);
+        table.primary_key.starts_with(&relation.columns)
+            || (0..table.indexes.len()).filter(supports).any(|position| order(position) < order(duplicate))
+    })
 }
 
 /// The value that a write gives to a column, if that does not depend on the stored row.

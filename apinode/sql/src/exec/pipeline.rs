@@ -23,6 +23,8 @@ use crate::{
     value::Datum,
 };
 
+/// A scan of more rows gains little from an optimistic snapshot, and is likely to meet a change.
+const LONG_SCAN_ROWS: f64 = 20_000.0;
 /// The Bloom filters of a program. Together they take at most half of it.
 pub(super) const KEY_FILTERS_MAX: usize = 2;
 /// The encoded size of the rest of a program.
@@ -192,6 +194,11 @@ impl<'e> Pipeline<'e> {
         let mut encoded = Vec::new();
         program.encode(&mut encoded);
         let limit = rows.filter(|_| !is_closed).map_or(0, |rows| rows.clamp(1, u32::MAX.into()) as u32);
+        let is_long = matches!(source, QuerySource::Table)
+            || scan.statistics.is_some() && scan.examined > LONG_SCAN_ROWS;
+        if let Some(attempt) = env.attempt.filter(|_| is_long && limit == 0) {
+            attempt.forgo();
+        }
         let query = Query { schema: scan.table.schema.clone(), source, program: encoded, limit };
         // A trial starts without a snapshot, and restarts in one unless the first reply completes it.
         let (mut replies, mut repeat) = match env.is_consistent() {

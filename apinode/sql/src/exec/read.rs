@@ -33,7 +33,7 @@ use crate::{
     budget::Kept,
     error::{SqlError, codes},
     expression::{Context, Expr},
-    plan::{Unique, rows, tree::Scan},
+    plan::{Unique, estimate::without_effects, rows, tree::Scan},
     value::Datum,
 };
 
@@ -185,16 +185,14 @@ pub(super) fn may_pass(
     row: &[Datum],
     context: &Context<'_>,
 ) -> bool {
-    let (earlier, assigned_id) = (context.warnings.take(), context.assigned_id());
     let has_key = |test: &KeyFilter| {
         let values: Result<Vec<Datum>, _> =
             test.values.iter().map(|value| value.evaluate(row, context)).collect();
         values.map_or(true, |values| test.filter.contains(key::hash(&values)))
     };
-    let passes = filters.iter().all(has_key) && all_hold(conditions, row, context).unwrap_or(true);
-    context.warnings.replace(earlier);
-    context.assign_id(assigned_id);
-    passes
+    without_effects(context, || {
+        filters.iter().all(has_key) && all_hold(conditions, row, context).unwrap_or(true)
+    })
 }
 
 /// A scan that is ready to run.
@@ -300,9 +298,10 @@ impl<'e> Reader<'e> {
             Some(own) => batch = own.merge(batch),
             None => {}
         }
-        // A consumer that goes on past its estimate gets full batches, or slowly growing ones if their rows stay locked.
+        // A consumer that goes on past its estimate gets growing batches. They grow slowly if their rows stay locked.
         self.returned += batch.len() as u64;
-        let further = (self.mode.lock != LockMode::None).then_some(self.returned / 2 + 1);
+        let further =
+            Some(if self.mode.lock == LockMode::None { self.returned } else { self.returned / 2 } + 1);
         self.rows = self
             .rows
             .and_then(|rows| rows.checked_sub(batch.len() as u64).filter(|rows| *rows > 0).or(further));
@@ -443,6 +442,11 @@ impl<'e> Reader<'e> {
     /// The conditions that the rows of an ordered scan may still fail.
     pub fn residual(&self) -> &'e [Expr] {
         if self.is_filtered { &[] } else { &self.scan.conditions }
+    }
+
+    /// Whether every row of an ordered scan passes all tests.
+    pub fn is_exact(&self) -> bool {
+        self.residual().is_empty() && self.key_filters.is_empty()
     }
 
     /// Whether a row is worth locking.

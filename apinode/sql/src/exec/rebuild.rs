@@ -183,7 +183,7 @@ fn clustered_order(table: &Schema) -> Option<Ranges> {
         .clone()
         .find(|index| is_keyless(table) && index.is_unique() && index.columns.iter().all(is_required));
     let index = stand_in.or_else(|| indexes.find(|index| index.columns.is_empty()))?;
-    let columns = if index.columns.is_empty() { &table.primary_key } else { &index.columns };
+    let columns = table.key_columns(index);
     let descending =
         columns.iter().all(|&column| table.columns[usize::from(column)].key_part(&index.name).descending);
     Some(Ranges { index: index.id, ranges: vec![EntryRange::default()], descending, partition: None })

@@ -17,7 +17,7 @@ use super::{
     pipeline::{KEY_FILTERS_MAX, Pipeline, is_acceptable},
     range_locks::RangeLocks,
     read::{Path, Reader, key_index},
-    rows,
+    rows, seek,
     trace::AccessReport,
 };
 use crate::{
@@ -28,9 +28,9 @@ use crate::{
         Access, Pushed, Wish,
         access::{Choice, choose},
         conditions::{contains, fold},
-        lookup::Places,
+        estimate::{REQUEST, SHIP_ROW},
         push,
-        range::{Ranges, columns_of},
+        range::{Ranges, columns_of, is_contradiction},
         tree::{Plan, Scan},
     },
 };
@@ -68,14 +68,11 @@ pub(super) fn open<'e>(
             return Ok(Opened::new(async |_, _| Ok(())));
         }
     }
-    // A query scan neither locks rows nor sees the transaction's writes.
-    let locks = env.locks_rows(scan);
-    let has_written = env.may_have_written(scan.table.schema.id);
-    let can_query = !locks
-        && env.backend.cluster().has_query_scans
-        && !has_written
-        && !may_read_parts(scan)
-        && Program::can_return(scan.read.iter().map(|column| scan.table.sql_type((*column).into())));
+    if let Some(opened) = seek::skip_scan(plan, scan, &demand, env) {
+        return Ok(opened);
+    }
+    let (locks, has_written) = (env.locks_rows(scan), env.may_have_written(scan.table.schema.id));
+    let can_query = can_query(scan, env);
     // The rows that the transaction has written are read separately. Merging them into the order is worthwhile under a LIMIT.
     let wants_order = !scan.wish.order.is_empty();
     let key_index = key_index(&scan.table.schema);
@@ -88,6 +85,13 @@ pub(super) fn open<'e>(
     let own = merges.then(|| OwnRows::for_scan(scan, env)).flatten();
     let can_sort = wants_order && (!has_written || own.is_some() || may_walk);
     let mut way = find_way(scan, env, &demand, can_query, can_sort, locks)?;
+    if way.columns == 0
+        && !env.is_dry()
+        && scan.filter.as_ref().is_some_and(|filter| is_contradiction(&scan.table, filter, &env.context))
+        && !(env.requires_key && scan.returns_key())
+    {
+        return Ok(Opened::new(async |_, _| Ok(())));
+    }
     // Reads by key see the transaction's writes themselves, so this must precede the sorting of keys.
     let own = own.filter(|_| way.sorted);
     if locks && demand.rows.is_some() {
@@ -187,6 +191,32 @@ pub(super) fn open<'e>(
     Ok(Opened::new(async move |env, sink| reader.run(path, env, sink).await).sorted(sorted))
 }
 
+/// Whether a query scan can serve a scan. It neither locks rows nor sees the transaction's writes.
+pub(super) fn can_query(scan: &Scan, env: &Env<'_>) -> bool {
+    !env.locks_rows(scan)
+        && env.backend.cluster().has_query_scans
+        && !env.may_have_written(scan.table.schema.id)
+        && !may_read_parts(scan)
+        && Program::can_return(scan.read.iter().map(|column| scan.table.sql_type((*column).into())))
+}
+
+/// A query scan of these ranges of the index at this position.
+pub(super) fn query_ranges<'e>(
+    plan: &'e Plan,
+    scan: &'e Scan,
+    (index, ranges): (usize, Vec<EntryRange>),
+    demand: &Demand,
+    env: &mut Env<'e>,
+) -> Opened<'e> {
+    let ranges = ranges.into_iter().map(|range| (range, None)).collect();
+    match query(plan, scan, Way::of(Path::Ranges { index, ranges, descending: false }, 2), demand, env).source
+    {
+        // The caller counts the rows for EXPLAIN.
+        Source::Remote(pipeline) => Opened::new(async move |env, sink| pipeline.stream(env, sink).await),
+        source => Opened { source, sorted: false },
+    }
+}
+
 /// The order that the consumer wants, by positions in [`Scan::read`], if it needs only so many of the first rows.
 fn limited_order(scan: &Scan, demand: &Demand) -> Option<(Vec<Order>, u64)> {
     if let Some(sorting) = &demand.sorting {
@@ -256,6 +286,17 @@ fn find_way(
             access = choose(table, filter, &no_wish, choice, context)?;
         }
     }
+    // Even with a request for each, many ranges cost less than a large table.
+    if !can_query
+        && access == Access::Scan
+        && let Some(statistics) = &scan.statistics
+    {
+        let all = choose(table, filter, &no_wish, Choice { batches_ranges: true, ..choice }, context)?;
+        if matches!(&all, Access::Ranges(all) if all.ranges.len() as f64 * REQUEST < statistics.rows * SHIP_ROW)
+        {
+            access = all;
+        }
+    }
     let partitions = env.backend.cluster().partitions;
     let mut way = match access {
         Access::Keys(keys) => Way::of(Path::Keys(keys), table.schema.primary_key.len()),
@@ -276,12 +317,8 @@ fn find_way(
     }
     let mut exhausted = None;
     if !matches!(way.path, Path::Keys(_) | Path::Unique(_))
-        && let Some(Chosen { lookup, places, exhausts }) = lookup::choose(scan, &demand.keys, can_query, env)?
+        && let Some(Chosen { lookup, path, exhausts }) = lookup::choose(scan, &demand.keys, can_query, env)?
     {
-        let path = match places {
-            Places::Keys(keys) => Path::Keys(keys),
-            Places::Ranges(index, ranges) => Path::Ranges { index, ranges, descending: false },
-        };
         (way, exhausted) = (Way { is_lookup: true, ..Way::of(path, lookup.keyed().count()) }, exhausts);
     }
     let sets = demand.keys.iter().enumerate().filter(|(position, _)| Some(*position) != exhausted);
@@ -467,6 +504,9 @@ fn describe(
     let whole = EntryRange::default();
     let (kind, index, partitions, rows, requests) = match &way.path {
         Path::Keys(_) if way.is_lookup => ("eq_ref", None, None, None, "batched lookups".to_owned()),
+        Path::Unique(unique) if way.is_lookup => {
+            ("eq_ref", Some(unique.index), None, None, "batched lookups".to_owned())
+        }
         Path::Ranges { index, .. } if way.is_lookup => {
             ("ref", Some(*index), None, None, "batched lookups".to_owned())
         }

@@ -9,9 +9,10 @@ use twofold_expr::{
 };
 
 use super::{
-    BATCH_BYTES, Demand, Env, Flow, Halt, Opened, Output, Sink, Sorting,
+    BATCH_BYTES, Demand, Env, Flow, Halt, Opened, Output, Sink, Sorting, finished,
     pipeline::leading_columns,
     rows::{evaluate_into, window_of},
+    runs::Runs,
     spill::{Block, SpillFile, block_bytes},
 };
 use crate::{
@@ -40,7 +41,10 @@ pub(super) async fn open<'e>(
 ) -> Result<Opened<'e>, Halt> {
     let (_, last) = window_of(&sort.bounds, &env.context)?;
     let is_top = last.is_some_and(|last| last <= TOP_ROWS_MAX);
-    let rows = demand.rows.filter(|_| sort.requested);
+    // The input may be ordered by the leading keys. The run of the last row is then the last that matters.
+    let runs = last.filter(|_| !sort.requested).zip(Runs::of(&sort.input));
+    let rows =
+        runs.as_ref().map(|(last, _)| last.saturating_add(1)).or(demand.rows.filter(|_| sort.requested));
     let locks = matches!(&sort.input.node, Node::Scan(scan) if env.locks_rows(scan));
     let sorting = locks.then(|| Sorting { order: sort.order.clone(), rows: demand.rows });
     let input_demand =
@@ -50,7 +54,8 @@ pub(super) async fn open<'e>(
         env.note(plan, || "provided by an index".into());
         return Ok(input.sorted(false));
     }
-    env.note(plan, || "Using filesort".into());
+    let mut runs = runs.filter(|_| input.sorted);
+    env.note(plan, || if runs.is_some() { "Using incremental sort" } else { "Using filesort" }.into());
     // Keys that are not columns are appended to the rows.
     let width = plan.columns.len();
     let (mut computed, mut order): (Vec<&Expr>, Vec<SortKey>) = (Vec::new(), Vec::new());
@@ -79,9 +84,17 @@ pub(super) async fn open<'e>(
     }
     Ok(Opened::new(async move |env, sink| {
         let (mut sorter, mut values) = (Sorter::new(env, full_width, order, last), Vec::new());
-        input
+        let mut has_enough = false;
+        let flow = input
             .each(env, async |env, mut batch| {
                 for index in 0..batch.len() {
+                    if let Some((missing, runs)) = &mut runs {
+                        has_enough = runs.is_boundary(batch.row(index)) && *missing == 0;
+                        if has_enough {
+                            return Err(Halt::Enough);
+                        }
+                        *missing = missing.saturating_sub(1);
+                    }
                     evaluate_into(computed.iter().copied(), batch.row(index), &env.context, &mut values)?;
                     if sorter.add(batch.row_mut(index), &mut values) {
                         sorter.end_run(env).await?;
@@ -89,7 +102,8 @@ pub(super) async fn open<'e>(
                 }
                 Ok(())
             })
-            .await?;
+            .await;
+        finished(flow, has_enough)?;
         sorter.drain(width, env, sink).await
     }))
 }

@@ -1,7 +1,7 @@
 //! Plans and runs a SELECT, INSERT, UPDATE, DELETE, EXPLAIN or ANALYZE TABLE.
 
 use std::{
-    cell::{OnceCell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
     ops::Deref,
     rc::Rc,
@@ -12,8 +12,9 @@ use twofold_proto::{collation::Collation, operation::LockMode};
 use super::{
     Backend, Client, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert,
     isolation::needs_transaction,
-    latest_plan::{LatestPlan, remote_tables},
+    latest_plan::{LatestPlan, deciding_parameters, remote_tables},
     open,
+    optimistic::{Attempt, Backoff, Withheld},
     point::PointRead,
     rows::first_rows,
     sample,
@@ -21,8 +22,9 @@ use super::{
     write,
 };
 use crate::{
-    bind::{BoundTable, Statement, TableName},
+    bind::{BoundTable, Statement, TableName, variable_copies::VariableCopies},
     budget::Kept,
+    counter::Counter,
     error::{SqlError, codes},
     expression::{Context, GivenValue},
     plan::{optimize::Facts, query::Query, tree::Subquery},
@@ -53,6 +55,9 @@ pub struct Compiled {
     #[doc(hidden)]
     pub extras: crate::bind::Extras,
     origin: Option<Origin>,
+    backoff: Backoff,
+    /// Whether its placeholders stand for the literals of a text, which expects a plan that suits their values.
+    pub(crate) replaces_literals: Cell<bool>,
     /// The time of `NOW()`, in a statement that is bound for one execution. Defaults and triggers must use it too.
     #[doc(hidden)]
     pub bound_at: Option<i64>,
@@ -103,6 +108,8 @@ impl From<Statement> for Compiled {
             loader: None,
             extras: Default::default(),
             origin: None,
+            backoff: Backoff::default(),
+            replaces_literals: Cell::new(false),
             bound_at: None,
         }
     }
@@ -164,12 +171,17 @@ pub async fn execute(
         };
     let is_interactive = backend.transaction().is_some();
     // The second attempt joins the IN subqueries, if the values of one do not fit in memory.
-    let mut joins_sets = false;
+    let (mut joins_sets, mut is_optimistic) = (false, is_dry != Some(true));
     loop {
+        let variables = compiled.extras.variable_copies.as_deref();
+        let mut copies = variables.map(VariableCopies::before_planning).transpose()?;
         let query = match compiled.query.get().filter(|_| !joins_sets) {
             Some(query) => query.clone(),
             None => Box::pin(plan(compiled, statement, execution, joins_sets, context, backend)).await?,
         };
+        if let Some((variables, copies)) = variables.zip(copies.as_mut()) {
+            variables.after_planning(copies);
+        }
         let inner = context.within(vec![GivenValue::Value(Datum::Null); query.slots])?;
         let footprint = query.footprint;
         if footprint.avoids_waits && backend.consistency() == Consistency::Latest {
@@ -178,7 +190,9 @@ pub async fn execute(
         }
         let entered =
             (is_dry != Some(true) && needs_transaction(backend, &footprint)).then(|| backend.enter());
-        let (previous, trace) = (BTreeMap::new(), is_dry.map(Trace::new));
+        let (previous, trace) = (BTreeMap::new(), is_dry.map(|dry| Trace::new(dry, backend.round_trips())));
+        let attempt = is_optimistic.then(|| Attempt::new(&footprint, &compiled.backoff, backend, writer));
+        let attempt = attempt.flatten();
         let mut env = Env {
             backend,
             context: inner,
@@ -191,12 +205,17 @@ pub async fn execute(
             write_wait: Default::default(),
             reads_latest: false,
             snapshot: None,
+            attempt: attempt.as_ref(),
+            range_write: None,
             extras: compiled.extras.clone(),
         };
         let mut memory = env.context.keep();
         let count = if is_dry.is_some() { query.subqueries.len() } else { query.upsert_subqueries };
         let mut result = match run_subqueries(&query, ..count, !joins_sets, &mut memory, &mut env).await {
-            Ok(true) => run(compiled, statement, &query, execution, &mut env, writer).await,
+            Ok(true) => {
+                let writer = &mut Withheld::new(writer, attempt.as_ref());
+                run(compiled, statement, &query, execution, &mut env, writer).await
+            }
             Ok(false) => {
                 if let Some(entered) = entered {
                     env.backend.leave(entered, true).await?;
@@ -206,6 +225,15 @@ pub async fn execute(
             }
             Err(halt) => Err(halt),
         };
+        if let Some(has_failed) = attempt.as_ref().and_then(|attempt| attempt.has_failed(&result)) {
+            compiled.backoff.record(has_failed);
+            if has_failed && writer.rewind() {
+                env.backend.count_rows(Counter::SnapshotRestarts, 1);
+                context.restart();
+                is_optimistic = false;
+                continue;
+            }
+        }
         if let Some(entered) = entered {
             result = env.backend.leave(entered, result.is_ok()).await.map_err(Halt::from).and(result);
         }
@@ -253,14 +281,17 @@ async fn plan(
         return Ok(query);
     }
     let lock = if compiled.extras.shares_sources { LockMode::Shared } else { LockMode::None };
-    let query = Query::locking(
-        statement,
-        lock,
-        context.parameters,
-        execution.literals,
-        &context.time_zone,
-        joins_sets,
-    )?;
+    let lower = |joins_sets| {
+        Query::locking(
+            statement,
+            lock,
+            context.parameters,
+            execution.literals,
+            &context.time_zone,
+            joins_sets,
+        )
+    };
+    let query = lower(joins_sets)?;
     let tables: Vec<BoundTable> = query.scans().into_iter().map(|scan| scan.table.clone()).collect();
     // Estimates evaluate constants, which must leave no warnings or side effects.
     let mut scratch = Context::new(context.parameters, context.keep());
@@ -269,8 +300,8 @@ async fn plan(
     let mut facts = Facts { calls_functions: backend.runs_programs(), ..Facts::default() };
     if tables.len() <= 1 && !joins_sets {
         let (simple, uses_statistics) = query.clone().optimized(&facts, &scratch)?;
-        // pt-online-schema-change copies in chunks if EXPLAIN shows a large table, and fails unless each chunk is a range of the
-        // key. The planner finds no range in its conditions on a composite key.
+        // pt-online-schema-change copies in chunks if EXPLAIN shows a large table, and fails unless each chunk has the `key_len`
+        // of the whole key. The chunks of a composite key restrict only its first column in all of their ranges.
         let shows_size = is_explained
             && simple
                 .scans()
@@ -284,9 +315,14 @@ async fn plan(
         facts.statistics.insert(table.schema.id, sample::current(table, backend).await?);
     }
     facts.remote = remote_tables(&query, backend);
-    let query = Rc::new(query.optimized(&facts, &scratch)?.0);
+    let mut query = query.optimized(&facts, &scratch)?.0;
+    if !joins_sets && query.has_oversized_set() {
+        query = lower(true)?.optimized(&facts, &scratch)?.0;
+    }
+    let query = Rc::new(query);
     if is_reusable {
-        compiled.latest.borrow_mut().record(&query, facts.remote, context.parameters, backend);
+        let fixed = if compiled.replaces_literals.get() { deciding_parameters(&query) } else { Vec::new() };
+        compiled.latest.borrow_mut().record(&query, facts.remote, (context.parameters, &fixed), backend);
     }
     Ok(query)
 }

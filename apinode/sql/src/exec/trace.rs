@@ -11,6 +11,8 @@ pub(super) struct Trace {
     /// Operators are only opened. Those that would be opened later are opened at once, with estimated keys.
     pub dry: bool,
     pub spilled_bytes: u64,
+    /// The session's count when the execution began.
+    pub round_trips: u64,
     /// By the address of the node.
     reports: BTreeMap<*const Plan, Report>,
 }
@@ -48,8 +50,8 @@ pub(super) struct AccessReport {
 }
 
 impl Trace {
-    pub fn new(dry: bool) -> Trace {
-        Trace { dry, ..Trace::default() }
+    pub fn new(dry: bool, round_trips: u64) -> Trace {
+        Trace { dry, round_trips, ..Trace::default() }
     }
 
     /// The report of a node that has been opened.

@@ -29,7 +29,7 @@ use crate::{
 
 /// The most rows and bytes of a request in a statement that locks or changes many rows.
 pub(super) const LARGE_REQUEST_ROWS: usize = 2048;
-const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
+pub(super) const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 
 /// A statement of several requests; see [`super::Backend::enter`].
 #[derive(Clone, Copy, Debug)]

@@ -136,6 +136,17 @@ impl Env<'_> {
         Err(Error::new(ErrorCode::Overloaded, text).into())
     }
 
+    /// The primary key of the committed row with this entry of a unique index. It takes no lock.
+    pub(super) async fn committed_key(
+        &mut self,
+        table: &BoundTable,
+        index: usize,
+        entry: Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, SqlError> {
+        let read = entry_read(&entries_of(table, index)?, &entry, LockMode::None)?;
+        named(self.backend.execute(&[read], Route::Independent).await?.get(0)?)
+    }
+
     /// Like [`Env::release`], for entries of a unique index.
     pub(super) async fn release_entries(
         &mut self,

@@ -3,7 +3,6 @@
 use twofold_expr::batch::Batch;
 use twofold_proto::{
     error::Error,
-    filter::FilterBuilder,
     operation::{Change, Operation, OperationKind, ResultCode},
     value::Value,
 };
@@ -11,23 +10,23 @@ use twofold_proto::{
 use super::{
     Demand, Env, Execution, Flow, Halt,
     constraint::is_violation,
+    finished,
     isolation::is_indexed,
     open,
+    pushed_write::{Address, DirectWrite, PlainWrite, write_of},
+    range_write::RangeWrite,
     spill::{Spool, replay},
     transaction::refused,
     trigger::Assignment,
     update::RowUpdate,
 };
 use crate::{
-    bind::{Answer, BoundTable, Given, Statement},
+    bind::{BoundTable, Statement},
+    counter::Counter,
     error::{SqlError, codes},
     expression::{Context, Expr, Level, store::store},
     plan::{
-        Access, Pushed, Wish, access,
         conditions::contains,
-        interpreted,
-        point::Point,
-        push,
         query::{Query, Target},
         rows,
     },
@@ -45,38 +44,53 @@ struct Counts {
     skips_conflicts: bool,
 }
 
+impl Counts {
+    /// Takes over the rows that the statement's scan has written.
+    fn add_written(&mut self, env: &mut Env<'_>) {
+        let (found, changed) =
+            env.range_write.as_mut().map(|write| std::mem::take(&mut write.rows)).unwrap_or_default();
+        (self.found, self.changed) = (self.found + found, self.changed + changed);
+    }
+}
+
 /// Runs an UPDATE or DELETE.
 pub(super) async fn change<'e>(
-    statement: &Statement,
+    statement: &'e Statement,
     query: &'e Query,
     execution: Execution,
     env: &mut Env<'e>,
 ) -> Result<Done, Halt> {
     let (mut counts, is_delete) = (Counts::default(), query.targets[0].assignments.is_none());
     counts.skips_conflicts = statement.has_ignore();
-    let mut is_done = false;
-    if let Some(operation) = direct_write(statement, env)? {
-        is_done = true;
-        let mark = env.lock_mark();
-        match env.write_one(&query.targets[0].table, &operation).await? {
-            (ResultCode::Ok, _, changed) => {
-                (counts.found, counts.changed) = (1, (changed || is_delete).into())
-            }
-            (ResultCode::NotFound | ResultCode::ConditionFalse, ..) => {
-                env.release(&query.targets[0].table.schema, &[operation.key], mark).await?;
-            }
-            // Without a strict mode, a sum that does not fit is adjusted instead.
-            _ if env.context.ignore.get() => is_done = false,
-            (code, ..) => return Err(refused(&query.targets[0].table, &operation, code).into()),
-        }
-    }
-    if !is_done {
+    let (mut plain, now) = (PlainWrite::of(statement, env), execution.now);
+    let mut direct = plain.as_ref().map(|write| write.direct(now, env)).transpose()?.flatten();
+    let single = direct.take_if(|write| !matches!(write.address, Address::Keys(_)));
+    let mut is_done = match single {
+        Some(write) => change_directly(&query.targets[0].table, write, &mut counts, env).await?,
+        None => false,
+    };
+    while !is_done {
         let entered = env.backend.enter();
-        let result =
-            Box::pin(change_all(query, (execution.now, locks_first(statement)), &mut counts, env)).await;
-        env.leave(entered, result).await?;
+        let is_streamed = is_streamed(statement, query, env);
+        env.range_write =
+            plain.take().and_then(|write| RangeWrite::of(&write, &query.root, (now, is_streamed), env));
+        let result = Box::pin(async {
+            if let Some(DirectWrite { address: Address::Keys(keys), conditions, .. }) = direct.take()
+                && env.write_keys(&keys, &conditions).await?
+            {
+                return Ok(());
+            }
+            change_all(query, (now, is_streamed), &mut counts, env).await
+        })
+        .await;
+        counts.add_written(env);
+        let committed = env.range_write.take().and_then(|write| write.committed);
+        is_done = committed != Some(false);
+        env.backend.leave(entered, is_done && (result.is_ok() || committed.is_some())).await?;
+        finished(result, committed.is_some())?;
     }
     let (Counts { found, changed, .. }, warnings) = (counts, env.context.warnings.borrow().count);
+    env.backend.count_rows(if is_delete { Counter::RowsDeleted } else { Counter::RowsUpdated }, changed);
     if is_delete {
         return Ok(Done { affected: changed, ..Done::default() });
     }
@@ -87,57 +101,47 @@ pub(super) async fn change<'e>(
     })
 }
 
-/// The one operation that does the whole statement, if it changes one row and the data node can do that alone.
-pub(super) fn direct_write(statement: &Statement, env: &Env<'_>) -> Result<Option<Operation>, SqlError> {
-    let context = &env.context;
-    let (table, given, is_simple, filter, assignments) = match statement {
-        Statement::Update(update) => {
-            let is_simple = update.applied.is_empty() && update.order.is_empty() && update.limit.is_none();
-            // A duplicate key would fail the operation.
-            let is_simple = is_simple && !update.ignore;
-            (&update.table, &update.given, is_simple, update.filter.as_ref(), Some(&update.assignments))
-        }
-        Statement::Delete(delete) => {
-            let is_simple = delete.applied.is_empty() && delete.order.is_empty() && delete.limit.is_none();
-            let is_simple =
-                is_simple && !(delete.ignore && delete.table.schema.constraints().restrict_writes());
-            (&delete.table, &delete.given, is_simple, delete.filter.as_ref(), None)
-        }
-        _ => return Ok(None),
+/// Runs a statement as one operation. Returns false if that has changed nothing, and the general path must decide.
+async fn change_directly(
+    table: &BoundTable,
+    write: DirectWrite,
+    counts: &mut Counts,
+    env: &mut Env<'_>,
+) -> Result<bool, SqlError> {
+    let (key, is_certain) = match write.address {
+        Address::Key(key) => (key, true),
+        Address::Keys(_) => return Ok(false),
+        // The value can pass to another row, whose writer the general path waits for.
+        Address::Entry(index, entry) => match Box::pin(env.committed_key(table, index, entry)).await? {
+            Some(key) => (key, false),
+            None => return Ok(false),
+        },
     };
-    // The planner may have turned such a subquery into a join, and then its slot has no value.
-    let is_set =
-        |given: &Given| matches!(given, Given::Subquery(subquery) if subquery.answer != Answer::Value);
-    if !is_simple || given.iter().any(is_set) || env.needs_whole_rows(table) {
-        return Ok(None);
+    let (mut operation, mark) = (write_of(table, key, write.changes.as_ref())?, env.lock_mark());
+    operation.conditions = write.conditions;
+    match env.write_one(table, &operation).await? {
+        (ResultCode::Ok, _, changed) => {
+            (counts.found, counts.changed) = (1, (changed || write.changes.is_none()).into());
+            Ok(true)
+        }
+        (ResultCode::NotFound | ResultCode::ConditionFalse, ..) => {
+            env.release(&table.schema, &[operation.key], mark).await.map(|()| is_certain)
+        }
+        _ if write.may_be_declined || env.context.ignore.get() => {
+            // The general path releases only the locks that it has taken itself.
+            env.release(&table.schema, &[operation.key], mark).await.map(|()| false)
+        }
+        (code, ..) => Err(refused(table, &operation, code)),
     }
-    // Only the planner converts TIMESTAMP columns to the session's time zone.
-    let is_timestamp = |part: &Expr| matches!(part, Expr::Column(_, SqlType::Timestamp(_)));
-    if !context.time_zone.is_utc() && filter.is_some_and(|filter| contains(filter, &is_timestamp)) {
-        return Ok(None);
-    }
-    let mut conditions = FilterBuilder::new();
-    let key = match Point::of(table, filter, context) {
-        Some(Point { key, is_exact: true }) => key,
-        _ => {
-            let Access::Keys(mut keys) = access(table, filter, &Wish::default(), context)? else {
-                return Ok(None);
-            };
-            let (Some(key), true) = (keys.pop(), keys.is_empty()) else { return Ok(None) };
-            if push(table, filter, context, &mut conditions)? != Pushed::All {
-                return Ok(None);
-            }
-            key
-        }
-    };
-    let mut operation = match assignments.map(|assignments| pushed_changes(table, assignments, None, context))
-    {
-        Some(Some(changes)) => update_of(table, key, changes)?,
-        Some(None) => return Ok(None),
-        None => Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from)?,
-    };
-    operation.conditions = conditions;
-    Ok(Some(operation))
+}
+
+/// Whether rows can be changed while the plan runs.
+fn is_streamed(statement: &Statement, query: &Query, env: &Env<'_>) -> bool {
+    // A scan that sees the transaction's earlier writes would also meet a row again that this statement has moved in an index.
+    let may_revisit =
+        env.is_update && env.has_locking_scans() && env.may_have_written(query.targets[0].table.schema.id);
+    // Stored programs can take longer than a scan stays open.
+    query.is_single_scan && !may_revisit && !locks_first(statement) && !env.backend.runs_programs()
 }
 
 /// Whether MySQL locks all rows of a statement before it writes any: an UPDATE that sorts, or that may move rows in its index.
@@ -153,13 +157,14 @@ fn locks_first(statement: &Statement) -> bool {
 /// Changes the rows of the plan, which has locked them.
 async fn change_all<'e>(
     query: &'e Query,
-    (now, locks_first): (i64, bool),
+    (now, is_streamed): (i64, bool),
     counts: &mut Counts,
     env: &mut Env<'e>,
 ) -> Flow {
     let rows = open(&query.root, env, Demand { visible: true, ..Demand::default() }).await?;
     let mut has_rows = vec![false; query.immediate_targets];
     let mut write = async |env: &mut Env<'e>, mut batch: Batch| {
+        counts.add_written(env);
         for (number, target) in query.targets.iter().enumerate() {
             let own = (query.targets.len() > 1).then_some(Datum::Int(number as i64));
             let before = *counts;
@@ -172,11 +177,7 @@ async fn change_all<'e>(
         }
         Ok(())
     };
-    // A scan that sees the transaction's earlier writes would also meet a row again that this statement has moved in an index.
-    let may_revisit =
-        env.is_update && env.has_locking_scans() && env.may_have_written(query.targets[0].table.schema.id);
-    // Stored programs can take longer than a scan stays open.
-    if query.is_single_scan && !may_revisit && !locks_first && !env.backend.runs_programs() {
+    if is_streamed {
         return rows.run(env, &mut write).await;
     }
     // A join or a subquery could read a row after it was changed.
@@ -390,34 +391,4 @@ pub(super) fn update_of(
         operation.assign(column, change);
     }
     Ok(operation)
-}
-
-/// The assignments as changes that a data node applies by itself; `None` if the row must be read first.
-pub(super) fn pushed_changes(
-    table: &BoundTable,
-    assignments: &[(usize, Option<Expr>)],
-    new: Option<&[Datum]>,
-    context: &Context<'_>,
-) -> Option<Vec<(u16, Change<'static>)>> {
-    // A new id must advance the counter.
-    if table.may_move(assignments)
-        || assignments.iter().any(|(column, _)| table.columns[*column].auto_increment)
-    {
-        return None;
-    }
-    if assignments.iter().any(|(_, value)| value.as_ref().is_some_and(Expr::assigns)) {
-        return None;
-    }
-    // Errors and side effects of the values apply only if the row exists, which is not known yet.
-    let (earlier, id) = (context.warnings.take(), context.assigned_id());
-    let changes = interpreted(table, assignments, new, context);
-    let warned = context.warnings.replace(earlier).count > 0;
-    let assigned = context.assign_id(id) != id;
-    // An upsert has no second attempt in which to adjust a sum that does not fit.
-    let may_be_refused = |changes: &Vec<(u16, Change<'_>)>| {
-        new.is_some()
-            && context.ignore.get()
-            && changes.iter().any(|(_, change)| !matches!(change, Change::Set(_)))
-    };
-    changes.ok().flatten().filter(|changes| !warned && !assigned && !may_be_refused(changes))
 }

@@ -195,6 +195,7 @@ pub(super) fn column(entry: &str) -> (&str, SqlType) {
         "int" => SqlType::Integer { bytes: 4, unsigned: false },
         "json" => SqlType::Json,
         "time" => SqlType::DateTime(0),
+        "value" => SqlType::Varchar(1024),
         "long" => SqlType::Varchar(16_383),
         _ => SqlType::Varchar(64),
     };

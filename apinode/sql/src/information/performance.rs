@@ -24,7 +24,7 @@ const DIGEST_COLUMNS: [(&str, SqlType); 13] = [
 /// One of the tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Performance {
-    /// `session_status` and `global_status`.
+    /// `session_status`, and the columns of `global_status`.
     Status,
     /// `session_variables`.
     SessionVariables,

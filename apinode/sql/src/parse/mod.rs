@@ -6,13 +6,13 @@
 //! | Tokens | `lexer`, `scanner` |
 //! | Shared rules and limits | `parser` |
 //! | Expressions | `expression`, `operand`, `call`, `data_type` |
-//! | Queries and writes | `query`, `tables`, `label`, `write`, `rows`, `load` |
+//! | Queries and writes | `query`, `tables`, `label`, `write`, `rows`, `template`, `load` |
 //! | Definitions | `define`, `column`, `key`, `partition`, `create_as`, `alter`, `view`, `program` |
 //! | Other statements | `session`, `show`, `flush`, `account`, `grant`, `named` |
 //!
 //! To add a statement, write its rule as a method of `Parser` in the file of its area, and list its first words in
-//! `statement::STATEMENTS`. A clause that the tree cannot hold goes into `MysqlClauses`. Valid MySQL that Twofold lacks gets
-//! error 1235 from `Scanner::refuse`, never a syntax error.
+//! `statement::STATEMENTS` and `kind::FIRST_WORDS`. A clause that the tree cannot hold goes into `MysqlClauses`. Valid MySQL that
+//! Twofold lacks gets error 1235 from `Scanner::refuse`, never a syntax error.
 
 mod account;
 pub mod alter;
@@ -28,6 +28,7 @@ pub mod flush;
 mod grant;
 pub mod hint;
 mod key;
+mod kind;
 mod label;
 mod lexer;
 pub mod load;
@@ -46,6 +47,8 @@ mod show_query;
 mod show_replication;
 mod statement;
 mod tables;
+#[doc(hidden)]
+pub mod template;
 pub mod text;
 pub mod view;
 mod write;
@@ -120,6 +123,8 @@ pub(crate) struct MysqlClauses {
     pub killed: Option<Box<ast::Expr>>,
     /// Whether ALTER TABLE has ORDER BY.
     pub orders_rows: bool,
+    /// Whether SHOW STATUS has GLOBAL.
+    pub shows_global: bool,
 }
 
 /// A statement as it was written.
@@ -148,6 +153,8 @@ pub struct Parsed {
     /// Whether it reads or writes rows of any source but DUAL.
     pub(crate) uses_rows: bool,
     pub(crate) mysql: MysqlClauses,
+    /// Counts its executions. `None` for a part of a statement or program.
+    pub(crate) kind: Option<crate::counter::Counter>,
 }
 
 impl Parsed {
@@ -166,6 +173,7 @@ impl Parsed {
             assigned: BTreeSet::new(),
             uses_rows: false,
             mysql: MysqlClauses::default(),
+            kind: None,
         }
     }
 
@@ -205,10 +213,12 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
 /// As [`parse`].
 pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
     let text = text.trim_ascii_start();
-    if let Some(definition) = program::definition(text, mode)? {
-        return Ok(Parsed::plain(definition));
-    }
-    Parser::whole(text, mode, Parser::statement)
+    let mut parsed = match program::definition(text, mode)? {
+        Some(definition) => Parsed::plain(definition),
+        None => Parser::whole(text, mode, Parser::statement)?,
+    };
+    parsed.kind = kind::of(text, &parsed.statement);
+    Ok(parsed)
 }
 
 /// Parses the stored text of a column's expression or of a CHECK constraint. The [`Parsed`] has its labels.

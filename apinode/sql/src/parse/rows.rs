@@ -193,6 +193,12 @@ impl<'t> Scanner<'t> {
         }
     }
 
+    /// Passes a number or a string without a prefix, and returns its value.
+    pub(super) fn number_or_string(&mut self) -> Option<Datum> {
+        let is_candidate = matches!(self.kind, Kind::Number | Kind::String) || self.is("-");
+        is_candidate.then(|| self.plain_literal()?.datum())?
+    }
+
     fn plain_literal(&mut self) -> Option<Literal<'t>> {
         let start = self.start;
         if self.take("-") && (self.kind != Kind::Number || self.start != self.passed) {

@@ -112,7 +112,10 @@ impl Parser<'_> {
         } else {
             let global = self.take_one(&["GLOBAL", "SESSION", "LOCAL"]) == Some("GLOBAL");
             match self.take_one(&["VARIABLES", "STATUS"]) {
-                Some("STATUS") => Subject::Status,
+                Some("STATUS") => {
+                    self.parsed.mysql.shows_global = global;
+                    Subject::Status
+                }
                 Some(_) => Subject::Variables { global },
                 None if self.is_name() => {
                     let words = self.tokens().take(4).take_while(|token| token.is_name());

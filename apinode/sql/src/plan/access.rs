@@ -215,7 +215,7 @@ fn values_of_each(
 ) -> Result<Option<Vec<Vec<ValueRef<'static>>>>, SqlError> {
     let mut keys: Vec<Vec<ValueRef<'static>>> = vec![Vec::new()];
     for &column in columns {
-        let Some(values) = values_of(table, usize::from(column), filter, context)? else {
+        let Some(values) = values_of(table, usize::from(column), filter.conjuncts(), context)? else {
             return Ok(None);
         };
         if keys.len().saturating_mul(values.len()) > KEYS_MAX {
@@ -243,11 +243,11 @@ pub fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> boo
 pub(super) fn values_of(
     table: &BoundTable,
     column: usize,
-    filter: &Expr,
+    conjuncts: &[Expr],
     context: &Context<'_>,
 ) -> Result<Option<Vec<ValueRef<'static>>>, SqlError> {
     let is_column = |expr: &Expr| matches!(expr, Expr::Column(index, _) if *index == column);
-    for part in filter.conjuncts() {
+    'parts: for part in conjuncts {
         let part = as_own(table, part);
         let evaluate = |expr: &Expr| expr.evaluate(&[], context);
         let candidates: Vec<Datum> = match part {
@@ -256,6 +256,23 @@ pub(super) fn values_of(
             }
             Expr::Binary(Binary::Equal, left, right) if is_column(right) && left.is_constant() => {
                 vec![evaluate(left)?]
+            }
+            Expr::Binary(Binary::NullSafeEqual, left, right) if is_column(left) && right.is_constant() => {
+                match evaluate(right)? {
+                    Datum::Null => continue,
+                    value => vec![value],
+                }
+            }
+            // With further conjuncts in its branches, each column's values would be combined with those of other branches.
+            Expr::Any(branches) if branches.iter().all(|branch| branch.conjuncts().len() == 1) => {
+                let mut all = Vec::new();
+                for branch in branches {
+                    match values_of(table, column, branch.conjuncts(), context)? {
+                        Some(values) if all.len() + values.len() <= KEYS_MAX => all.extend(values),
+                        _ => continue 'parts,
+                    }
+                }
+                return Ok(Some(all));
             }
             Expr::In(of, list) if is_column(of) && list.iter().all(Expr::is_constant) => {
                 // A short call such as REPEAT can have a large value. A scan computes them one at a time.

@@ -2,6 +2,7 @@
 
 use twofold_proto::{operation::Change, value::ValueRef};
 
+use super::conditions::all_columns;
 use crate::{
     bind::BoundTable,
     error::SqlError,
@@ -24,26 +25,39 @@ pub fn interpreted(
     if table.columns.iter().any(|column| column.update_now || column.is_generated()) {
         return Ok(None);
     }
-    let width = table.columns.len();
-    let mut row = vec![Datum::Null; width];
-    row.extend_from_slice(new.unwrap_or_default());
-    let mut changes = Vec::with_capacity(assignments.len());
-    for (column, expr) in assignments {
+    let row = unknown_row(table, new);
+    let changes = assignments.iter().map(|(column, expr)| {
         let Some(expr) = expr else { return Ok(None) };
-        let mut reads = false;
-        expr.each_column(&mut |column| reads |= column < width);
-        let change = if !reads {
-            let datum = expr.evaluate(&row, context)?;
-            Change::Set(store(&datum, &table.schema.columns[*column], table.sql_type(*column), 1, context)?)
-        } else {
-            match sum(table, *column, expr, &row, context)? {
-                Some(change) => change,
-                None => return Ok(None),
-            }
-        };
-        changes.push((*column as u16, change));
+        Ok(simple_change(table, *column, expr, &row, context)?.map(|change| (*column as u16, change)))
+    });
+    changes.collect()
+}
+
+/// The values that assignments read, with NULL for those of the row that changes.
+pub(crate) fn unknown_row(table: &BoundTable, new: Option<&[Datum]>) -> Vec<Datum> {
+    let mut row = vec![Datum::Null; table.columns.len()];
+    row.extend_from_slice(new.unwrap_or_default());
+    row
+}
+
+/// An assignment of a constant or of a sum with one, given the [`unknown_row`].
+pub(crate) fn simple_change(
+    table: &BoundTable,
+    column: usize,
+    expr: &Expr,
+    row: &[Datum],
+    context: &Context<'_>,
+) -> Result<Option<Change<'static>>, SqlError> {
+    if reads_row(table, expr) {
+        return sum(table, column, expr, row, context);
     }
-    Ok(Some(changes))
+    let datum = expr.evaluate(row, context)?;
+    Ok(Some(Change::Set(store(&datum, &table.schema.columns[column], table.sql_type(column), 1, context)?)))
+}
+
+/// Whether an expression reads the row that changes. Later columns are those of an upsert's new row.
+fn reads_row(table: &BoundTable, expr: &Expr) -> bool {
+    !all_columns(expr, |column| column >= table.columns.len())
 }
 
 /// `c = c + 5`, `c = c - 5`, `c = 5 + c`.
@@ -56,11 +70,7 @@ fn sum(
 ) -> Result<Option<Change<'static>>, SqlError> {
     let Expr::Binary(operator, left, right) = expr else { return Ok(None) };
     let is_column = |expr: &Expr| matches!(expr, Expr::Column(index, _) if *index == column);
-    let fixed = |expr: &Expr| {
-        let mut reads = false;
-        expr.each_column(&mut |column| reads |= column < table.columns.len());
-        !reads
-    };
+    let fixed = |expr: &Expr| !reads_row(table, expr);
     let number = match operator {
         Binary::Add if is_column(left) && fixed(right) => right,
         Binary::Add if is_column(right) && fixed(left) => left,

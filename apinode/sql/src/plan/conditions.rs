@@ -26,6 +26,16 @@ pub fn all_columns(expr: &Expr, mut holds: impl FnMut(ColumnId) -> bool) -> bool
     all
 }
 
+/// Whether an expression reads this column.
+pub(super) fn reads_column(expr: &Expr, column: ColumnId) -> bool {
+    !all_columns(expr, |id| id != column)
+}
+
+/// Whether an expression reads one of these columns.
+pub(super) fn reads_any(expr: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
+    !all_columns(expr, |id| !columns.contains(&id))
+}
+
 /// Whether an expression reads only these columns.
 pub fn reads_only(expr: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
     all_columns(expr, |id| columns.contains(&id))

@@ -4,11 +4,8 @@ use twofold_expr::program::is_pushable;
 use twofold_proto::operation::LockMode;
 
 use super::{
-    Access, Wish,
-    access::{Choice, KEYS_MAX, choose},
-    conditions::{all_columns, column, contains, map_operands, uncollated},
+    conditions::{column, contains, map_operands, uncollated},
     lookup::Lookup,
-    range::{columns_of, of_index},
     statistics::TableStatistics,
     tree::{Preference, Scan},
 };
@@ -20,13 +17,13 @@ use crate::{
 /// A round trip to the data nodes.
 pub const REQUEST: f64 = 60_000.0;
 /// Examining a row in a table scan.
-const SCAN_ROW: f64 = 35.0;
+pub const SCAN_ROW: f64 = 35.0;
 /// Examining a row that an index or a key has found, which misses the CPU cache.
 pub const FETCH_ROW: f64 = 120.0;
 /// Testing a row against a Bloom filter.
 const TEST_KEY: f64 = 15.0;
 /// Encoding, sending and seeking one key.
-const SEEK: f64 = 600.0;
+pub const SEEK: f64 = 600.0;
 /// Sending a row to the API node.
 pub const SHIP_ROW: f64 = 200.0;
 /// Locking a row. This is high because a needless lock also delays other transactions.
@@ -70,8 +67,33 @@ fn fixed_column(condition: &Expr) -> Option<(usize, usize)> {
     }
 }
 
+/// The selectivity of equalities on columns with many values, which is taken to be the same for all values.
+pub fn average_share(statistics: &TableStatistics, condition: &Expr) -> Option<f64> {
+    match condition {
+        Expr::Any(branches) => Some(
+            branches.iter().map(|branch| average_share(statistics, branch)).sum::<Option<f64>>()?.min(1.0),
+        ),
+        Expr::Unary(Unary::Not, inner) if let Expr::Unary(Unary::IsTrue, inner) = &**inner => {
+            Some(1.0 - average_share(statistics, inner)?)
+        }
+        _ => {
+            let (column, count) = fixed_column(condition)?;
+            let distinct = statistics.distinct(&[column]);
+            (distinct >= MANY_VALUES).then(|| (count as f64 / distinct).min(1.0))
+        }
+    }
+}
+
+fn is_range(condition: &Expr) -> bool {
+    use Binary::{Greater, GreaterOrEqual, Less, LessOrEqual};
+    matches!(
+        uncollated(condition).0,
+        Expr::Between(..) | Expr::Binary(Greater | GreaterOrEqual | Less | LessOrEqual, ..)
+    )
+}
+
 /// The fraction of a table's rows for which all conditions hold.
-fn selectivity(statistics: &TableStatistics, conditions: &[&Expr], context: &Context<'_>) -> f64 {
+pub fn selectivity(statistics: &TableStatistics, conditions: &[&Expr], context: &Context<'_>) -> f64 {
     let (mut sampled, mut fixed, mut fraction, mut fallback) = (Vec::new(), Vec::new(), 1.0, 1.0);
     for &condition in conditions {
         // The values of subqueries and outer references are not known yet.
@@ -89,7 +111,18 @@ fn selectivity(statistics: &TableStatistics, conditions: &[&Expr], context: &Con
                 fallback *= (count / distinct).min(1.0);
                 sampled.push(condition);
             }
+            None if let Some(share) = average_share(statistics, condition) => fraction *= share,
             None if can_sample => sampled.push(condition),
+            None if let Expr::Any(branches) = condition => {
+                let share = |branch: &Expr| {
+                    selectivity(statistics, &branch.conjuncts().iter().collect::<Vec<_>>(), context)
+                };
+                fraction *= branches.iter().map(share).sum::<f64>().min(1.0);
+            }
+            // A range around an outer row's value is usually narrow.
+            None if contains(condition, &|part| matches!(part, Expr::Given(..))) && is_range(condition) => {
+                fraction *= 0.1;
+            }
             None => fraction *= guess(condition),
         }
     }
@@ -107,88 +140,16 @@ fn selectivity(statistics: &TableStatistics, conditions: &[&Expr], context: &Con
 /// The number of rows that a scan's filter keeps.
 pub fn matching_rows(scan: &Scan, statistics: &TableStatistics, context: &Context<'_>) -> f64 {
     let conditions: Vec<&Expr> = scan.filter.iter().flat_map(Expr::conjuncts).collect();
+    statistics.rows * without_effects(context, || selectivity(statistics, &conditions, context))
+}
+
+/// Discards the warnings and side effects of expressions that are evaluated again later.
+pub fn without_effects<T>(context: &Context<'_>, evaluate: impl FnOnce() -> T) -> T {
     let (earlier, assigned_id) = (context.warnings.take(), context.assigned_id());
-    let fraction = selectivity(statistics, &conditions, context);
+    let result = evaluate();
     context.warnings.replace(earlier);
     context.assign_id(assigned_id);
-    statistics.rows * fraction
-}
-
-/// The indexes that a filter restricts, each with the restricted columns. One whose columns another's include is left out.
-fn candidates(scan: &Scan, context: &Context<'_>) -> Vec<(usize, Vec<usize>)> {
-    let (table, choice) = (&scan.table, Choice { ignored: &scan.hints.ignored, ..Choice::default() });
-    let mut found: Vec<(usize, Vec<usize>)> = Vec::new();
-    for index in (0..table.schema.indexes.len()).filter(|index| choice.allows(table, *index)) {
-        let ranges = of_index(table, index, scan.filter.as_ref(), &Wish::default(), KEYS_MAX, context);
-        let columns: Vec<usize> = columns_of(table, &table.schema.indexes[index])
-            .take(ranges.map_or(0, |ranges| ranges.columns))
-            .collect();
-        let includes = |all: &[usize], some: &[usize]| some.iter().all(|column| all.contains(column));
-        if !columns.is_empty() && !found.iter().any(|(_, other)| includes(other, &columns)) {
-            found.retain(|(_, other)| !includes(&columns, other));
-            found.push((index, columns));
-        }
-    }
-    found
-}
-
-/// What a scan is expected to do.
-pub struct ScanEstimate {
-    pub rows: f64,
-    /// Without sending the rows.
-    pub cost: f64,
-    /// Whether several indexes compete for it.
-    pub has_choice: bool,
-}
-
-/// Estimates a scan, and records in it the access path that examines the fewest rows.
-pub fn scan(scan: &mut Scan, context: &Context<'_>) -> ScanEstimate {
-    // The executor reports the warnings and errors of constants.
-    let earlier = context.warnings.take();
-    let assigned_id = context.assigned_id();
-    let estimate = estimate_scan(scan, context);
-    context.warnings.replace(earlier);
-    context.assign_id(assigned_id);
-    estimate
-}
-
-fn estimate_scan(scan: &mut Scan, context: &Context<'_>) -> ScanEstimate {
-    let choice = Choice { ignored: &scan.hints.ignored, ..Choice::default() };
-    let keys = match choose(&scan.table, scan.filter.as_ref(), &Wish::default(), choice, context) {
-        Ok(Access::Keys(keys)) => Some(keys.len()),
-        Ok(Access::Unique(unique)) => Some(unique.entries.len()),
-        _ => None,
-    };
-    if let Some(keys) = keys {
-        scan.examined = keys.max(1) as f64;
-        return ScanEstimate { rows: scan.examined, cost: REQUEST + scan.examined * SEEK, has_choice: false };
-    }
-    let candidates = candidates(scan, context);
-    let has_choice = candidates.len() > 1;
-    let Some(statistics) = scan.statistics.clone() else {
-        scan.examined = UNKNOWN_ROWS;
-        return ScanEstimate { rows: UNKNOWN_ROWS, cost: REQUEST, has_choice };
-    };
-    let conditions: Vec<&Expr> = scan.filter.iter().flat_map(Expr::conjuncts).collect();
-    let fraction = selectivity(&statistics, &conditions, context);
-    let mut best = (statistics.rows * SCAN_ROW, statistics.rows, Preference::Table);
-    for (index, columns) in candidates {
-        let on_index = |condition: &&Expr| all_columns(condition, |column| columns.contains(&column));
-        let own: Vec<&Expr> = conditions.iter().copied().filter(on_index).collect();
-        let rows = statistics.rows
-            * if own.len() == conditions.len() { fraction } else { selectivity(&statistics, &own, context) };
-        // Rows usually lie in memory in the order of their primary key.
-        let cost =
-            rows * if scan.table.schema.indexes[index].columns.is_empty() { SCAN_ROW } else { FETCH_ROW };
-        // An index also narrows the range locks of a SERIALIZABLE transaction, so only a large scan does without it.
-        let is_cheap = cost < REQUEST || scan.hints.force;
-        if cost <= best.0 || is_cheap && best.2 == Preference::Table {
-            best = (cost, rows, Preference::Index(index));
-        }
-    }
-    (scan.examined, scan.preference) = (best.1, best.2);
-    let rows = (statistics.rows * fraction).min(scan.examined).max(1.0);
-    ScanEstimate { rows, cost: REQUEST + best.0 + locking(scan, rows), has_choice }
+    result
 }
 
 /// The cost of locking so many of a scan's rows.
@@ -209,6 +170,7 @@ pub fn own_access(scan: &Scan) -> f64 {
 /// The cost of looking up so many keys, without the request. `batched` is false where each range needs a request of its own.
 pub fn lookups(scan: &Scan, lookup: &Lookup, keys: f64, batched: bool) -> f64 {
     let seek = match (lookup.index, batched) {
+        (Some(_), false) if lookup.is_unique => 2.0 * SEEK,
         (Some(_), false) => REQUEST,
         // A key that does not determine its partition goes to every worker.
         _ if !lookup.is_routed => 1.5 * SEEK,

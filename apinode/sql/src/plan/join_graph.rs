@@ -3,15 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_expr::key::Folding;
-use twofold_proto::collation::Collation;
+use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
-    conditions::{column, correlation, equality, implied, reads_only, rejects_nulls, split},
+    conditions::{column, correlation, equality, implied, reads_any, reads_only, rejects_nulls, split},
+    estimate::REQUEST,
     join_order::{Method, Order, Step},
     optimize::{Optimizer, Planned, Want, wish},
+    per_row,
     tree::{Apply, Block, ColumnId, Item, Join, JoinKey, JoinKind, Node, Plan},
 };
-use crate::expression::{Binary, Expr};
+use crate::{
+    expression::{Binary, Expr, Unary},
+    value::Datum,
+};
 
 /// A set of inputs, by their bits.
 pub(super) type Inputs = u128;
@@ -28,13 +33,23 @@ pub(super) struct Input {
     pub needs: Inputs,
     /// Present if it must run for each row: the values that it reads of the row.
     pub arguments: Option<Vec<(usize, Expr)>>,
-    /// An equivalent plan that runs for each row, and the values that it reads.
-    pub correlated: Option<(Planned, Vec<(usize, Expr)>)>,
+    pub correlated: Option<Correlated>,
     /// It is a semi-join on equalities, so its distinct keys can also be joined like a table, at any place.
     pub is_convertible: bool,
     /// Its plan before optimization and the conditions pushed into it, if it contains a join.
     original: Option<(Plan, Vec<Expr>)>,
     pub columns: BTreeSet<ColumnId>,
+}
+
+/// An equivalent of an input that runs for each row.
+pub(super) struct Correlated {
+    pub planned: Planned,
+    /// The values that it reads of the row.
+    arguments: Vec<(usize, Expr)>,
+    /// The inputs that have those values.
+    pub needs: Inputs,
+    /// Whether it comes from [`per_row`], and not from a subquery.
+    pub is_extra: bool,
 }
 
 /// A condition that reads several inputs, or that cannot be pushed into one.
@@ -90,6 +105,28 @@ fn simplify_outer_joins(block: &mut Block) {
     }
 }
 
+/// Makes an anti-join of a left join that keeps only its NULL rows, as in `LEFT JOIN b … WHERE b.id IS NULL`. Returns the
+/// columns that the block then lacks, with their value.
+fn extract_anti_join(block: &mut Block, parameters: &[Datum]) -> Option<Vec<(ColumnId, Expr)>> {
+    let Block { items, conditions, .. } = block;
+    let (position, test, nulls) = items.iter().enumerate().find_map(|(position, item)| {
+        let is_plain =
+            item.kind == JoinKind::Left && item.correlated.is_none() && position + 1 == items.len();
+        let scan = per_row::lone_scan(&item.plan).filter(|scan| is_plain && scan.lock == LockMode::None)?;
+        let columns = item.plan.defined();
+        // An anti-join without a key would run its input for each row.
+        item.on.iter().find_map(|condition| correlation(condition, &columns, parameters))?;
+        let mut readers = (0..conditions.len()).filter(|at| reads_any(&conditions[*at], &columns));
+        let (Some(test), None) = (readers.next(), readers.next()) else { return None };
+        let Expr::Unary(Unary::IsNull, operand) = &conditions[test] else { return None };
+        let own = scan.column(column(operand)?)?;
+        (!scan.table.schema.columns[own].nullable).then_some((position, test, columns))
+    })?;
+    items[position].kind = JoinKind::Anti;
+    conditions.remove(test);
+    Some(nulls.into_iter().map(|id| (id, Expr::NULL)).collect())
+}
+
 impl Optimizer<'_> {
     pub(super) fn block(&mut self, mut block: Block, conditions: Vec<Expr>, want: &Want) -> Planned {
         conditions.into_iter().for_each(|condition| split(condition, &mut block.conditions));
@@ -100,6 +137,13 @@ impl Optimizer<'_> {
             });
         }
         simplify_outer_joins(&mut block);
+        if let Some(nulls) = extract_anti_join(&mut block, self.context.parameters) {
+            let planned = self.block(block, Vec::new(), want);
+            return Planned {
+                plan: Plan { rows: planned.plan.rows, ..planned.plan.projected(nulls) },
+                ..planned
+            };
+        }
         match &block.items[..] {
             [] => return self.optimize(Node::Single.into(), block.conditions, want),
             [Item { kind: JoinKind::Inner, .. }] => {
@@ -117,6 +161,7 @@ impl Optimizer<'_> {
         let order = self.best_order(&graph, keeps_order, want);
         let first = &mut graph.inputs[order.steps[0].input].planned;
         if let (Node::Scan(scan), true) = (&mut first.plan.node, order.gives_wanted_order) {
+            scan.preference = self.ordering_preference(scan, want).unwrap_or(scan.preference);
             scan.wish = wish(scan, want);
         }
         self.join_all(graph, &order)
@@ -154,17 +199,29 @@ impl Optimizer<'_> {
             if is_dependent {
                 item.plan = item.plan.filtered(pushed.drain(..).chain(item.on.drain(..)).collect());
                 arguments = Some(self.bind_arguments(&mut item.plan));
-                want = per_row(&item.kind);
+                want = want_per_row(&item.kind);
             } else if item.kind == JoinKind::Inner {
                 pushed.extend(block.conditions.extract_if(.., |condition| reads_only(condition, columns)));
                 pushed.extend(block.conditions.iter().filter_map(|condition| implied(condition, columns)));
             }
-            let correlated =
-                item.correlated.filter(|_| !is_dependent && self.second_passes > 0).map(|mut plan| {
-                    self.second_passes -= 1;
-                    let arguments = self.bind_arguments(&mut plan);
-                    (self.optimize(*plan, Vec::new(), &per_row(&item.kind)), arguments)
-                });
+            let is_extra = item.correlated.is_none();
+            let extra = || {
+                let own = per_row::conditions(&item, columns, &block.conditions, self.context.parameters)?;
+                Some(Box::new(item.plan.clone().filtered([pushed.clone(), own].concat())))
+            };
+            let is_offered = !is_dependent && self.second_passes > 0;
+            let extra = (is_extra && is_offered).then(extra).flatten();
+            let correlated = item.correlated.filter(|_| is_offered).or(extra).map(|mut plan| {
+                self.second_passes -= 1;
+                let (arguments, want) = (self.bind_arguments(&mut plan), want_per_row(&item.kind));
+                let mut planned = self.optimize(*plan, Vec::new(), &want);
+                if is_extra && want.rows.is_some() {
+                    // It stops at its first row.
+                    (planned.cost, planned.rows) = (REQUEST + (planned.cost - REQUEST) / planned.rows, 1.0);
+                }
+                let needs = arguments.iter().fold(0, |all, (_, value)| all | reads(value));
+                Correlated { planned, arguments, needs, is_extra }
+            });
             let operand = if let JoinKind::Quantified { comparison, .. } = &item.kind {
                 Some(&comparison.of)
             } else {
@@ -228,8 +285,10 @@ impl Optimizer<'_> {
             plan = match &step.method {
                 Method::First => self.right_input(input, step, &conditions, None),
                 Method::Apply => {
-                    let (mut subquery, arguments) =
-                        input.correlated.unwrap_or((input.planned, input.arguments.unwrap_or_default()));
+                    let (mut subquery, arguments) = match input.correlated {
+                        Some(Correlated { planned, arguments, .. }) => (planned, arguments),
+                        None => (input.planned, input.arguments.unwrap_or_default()),
+                    };
                     Node::Apply(Box::new(Apply {
                         kind: input.kind,
                         input: plan,
@@ -311,7 +370,7 @@ impl Optimizer<'_> {
 }
 
 /// What a plan that runs for each row is asked for.
-fn per_row(kind: &JoinKind) -> Want {
+fn want_per_row(kind: &JoinKind) -> Want {
     let rows = match kind {
         JoinKind::Semi | JoinKind::Anti | JoinKind::Mark(_) => Some(1.0),
         _ => None,

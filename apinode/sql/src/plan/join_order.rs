@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
-    Access,
-    access::{Choice, choose, is_by_own},
+    access::{Choice, is_by_own},
     band::Band,
     conditions::column,
     estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, SHIP_ROW, guess},
+    index_choice::for_order,
     join_graph::{Equality, Graph, Inputs},
     optimize::{Optimizer, Want, wish},
     range::columns_of,
     statistics::is_unique,
-    tree::{ColumnId, JoinKind, JoinMethod, JoinPushdown, Node, Scan},
+    tree::{ColumnId, JoinKind, JoinMethod, JoinPushdown, Node, Preference, Scan},
 };
 
 /// About how many extensions of a partial order are costed for a block.
@@ -23,6 +23,8 @@ const EFFORT: usize = 2000;
 const BROADCAST_ROWS_MAX: [f64; 2] = [1000.0, 20_000.0];
 /// The rows of one step of a scan. A worker hashes broadcast rows again for each.
 const STEP_ROWS: f64 = 8192.0;
+/// The cost of testing a pair of rows in a nested loop.
+const TEST_PAIR: f64 = 30.0;
 
 /// A chain of joins over some of the inputs.
 #[derive(Clone, Default)]
@@ -123,12 +125,16 @@ impl Optimizer<'_> {
         if scan.when_locked == WhenLocked::Skip && !want.first {
             return !wish(scan, want).order.is_empty();
         }
-        let choice =
-            Choice { ignored: &scan.hints.ignored, preference: scan.preference, batches_ranges: false };
-        let earlier = self.context.warnings.take();
-        let access = choose(&scan.table, scan.filter.as_ref(), &wish(scan, want), choice, self.context);
-        self.context.warnings.replace(earlier);
-        matches!(access, Ok(Access::Ranges(ranges)) if ranges.ordered)
+        self.ordering_preference(scan, want).is_some()
+    }
+
+    /// The preference with which a scan returns its rows in the wanted order, if that is not too costly.
+    pub(super) fn ordering_preference(&self, scan: &Scan, want: &Want) -> Option<Preference> {
+        let wish = wish(scan, want);
+        if self.gives_order(scan, &wish, scan.preference) {
+            return Some(scan.preference);
+        }
+        for_order(scan, &wish, want.rows?, self.context).filter(|other| self.gives_order(scan, &wish, *other))
     }
 
     fn search(&self, search: Search<'_>, want: &Want) -> Order {
@@ -316,11 +322,23 @@ impl Optimizer<'_> {
                 None,
             )];
         }
-        let (method, cost) = self.local_join(search, order, &step);
-        let per_row_cost =
-            own.correlated.as_ref().map_or(f64::MAX, |(planned, _)| order.rows * planned.total());
-        if per_row_cost < cost {
-            return vec![longer(Step { method: Method::Apply, ..step }, before + per_row_cost, None)];
+        let (method, mut cost) = self.local_join(search, order, &step);
+        if let Some(correlated) = &own.correlated {
+            let is_range_join =
+                method != JoinMethod::Lookup && self.has_range(graph, &step, method == JoinMethod::HashRight);
+            if correlated.is_extra && step.keys.is_empty() && !is_range_join {
+                cost += order.rows * own.planned.rows * TEST_PAIR;
+            }
+            // A tie should not turn a join into a loop.
+            let per_row_cost =
+                order.rows * correlated.planned.total() + if correlated.is_extra { REQUEST } else { 0.0 };
+            if per_row_cost < cost && correlated.needs & !order.joined == 0 {
+                // The scan of an inner join has tested only some of these.
+                if graph.is_free(input) {
+                    step.after.extend(step.keys.drain(..).chain(step.on.drain(..)));
+                }
+                return vec![longer(Step { method: Method::Apply, ..step }, before + per_row_cost, None)];
+            }
         }
         let mut ways = vec![longer(
             Step { method: Method::Join { method, pushdown: None }, ..step.clone() },
@@ -347,13 +365,7 @@ impl Optimizer<'_> {
         let restricted = self.restricted(right, &columns, order.rows);
         let hash_left = restricted.cost + (1.5 * order.rows + restricted.rows) * HANDLE_ROW;
         let hash_right = right.total() + (order.rows + 1.5 * right.rows) * HANDLE_ROW;
-        // Without keys, each row meets all rows of the other input, unless that can be searched for a range.
-        let has_range = |is_right: bool| {
-            let is_own = |id| search.graph.inputs[step.input].columns.contains(&id) == is_right;
-            let conditions = step.on.iter().map(|at| &search.graph.conditions[*at].expr);
-            step.keys.is_empty()
-                && Band::of(conditions, is_own, self.context.parameters).is_some_and(|band| band.is_closed())
-        };
+        let has_range = |is_right: bool| self.has_range(search.graph, step, is_right);
         match search.ordered_by {
             _ if has_range(true) => (JoinMethod::HashRight, hash_right),
             None if has_range(false) => (JoinMethod::HashLeft, hash_left),
@@ -365,6 +377,14 @@ impl Optimizer<'_> {
             None if restricted.indexed => (JoinMethod::Lookup, hash_left),
             None => (JoinMethod::HashLeft, hash_left),
         }
+    }
+
+    /// Whether a join without keys can search its right or its left input for a range. Otherwise each row meets all others.
+    fn has_range(&self, graph: &Graph, step: &Step, is_right: bool) -> bool {
+        let is_own = |id| graph.inputs[step.input].columns.contains(&id) == is_right;
+        let conditions = step.on.iter().map(|at| &graph.conditions[*at].expr);
+        step.keys.is_empty()
+            && Band::of(conditions, is_own, self.context.parameters).is_some_and(|band| band.is_closed())
     }
 
     /// An input that a query scan can read.

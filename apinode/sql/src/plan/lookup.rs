@@ -5,15 +5,21 @@ use twofold_proto::{
     index::EntryRange,
     key::{encode_key, hash_distribution_key},
     schema::ColumnType,
+    unique::encode_entry_key,
     value::Value,
 };
 
 use super::{
-    access::{Choice, Held, held},
-    range::{Bounds, bound, bounds_of, columns_of, equal_to},
+    access::{Choice, Held, Unique, held},
+    range::columns_of,
+    span::{Bounds, Restrictor, bound},
     tree::Scan,
 };
-use crate::{error::SqlError, expression::Context, value::Datum};
+use crate::{
+    error::SqlError,
+    expression::{Context, Expr},
+    value::Datum,
+};
 
 /// The key or index through which rows are looked up.
 #[derive(Clone, Debug)]
@@ -26,6 +32,8 @@ pub struct Lookup {
     bounds: Bounds,
     /// Whether a key determines its partition.
     pub is_routed: bool,
+    /// Whether a key determines an entry of a unique index.
+    pub(crate) is_unique: bool,
 }
 
 /// The places to read.
@@ -43,7 +51,7 @@ impl Lookup {
     /// # Errors
     /// Those of the filter's constants.
     pub fn new(scan: &Scan, keyed: &[usize], context: &Context<'_>) -> Result<Option<Lookup>, SqlError> {
-        let (table, filter) = (&scan.table, scan.filter.as_ref());
+        let (table, conjuncts) = (&scan.table, scan.filter.as_ref().map(Expr::conjuncts).unwrap_or_default());
         let choice = Choice { ignored: &scan.hints.ignored, ..Choice::default() };
         let prefix = |columns: &mut dyn Iterator<Item = usize>| {
             let mut prefix = Vec::new();
@@ -52,16 +60,24 @@ impl Lookup {
                     prefix.push((column, None));
                     continue;
                 }
-                match equal_to(table, column, filter, context)? {
+                match (Restrictor { table, column, context }).values(conjuncts)? {
                     Some(mut values) if values.len() == 1 => prefix.push((column, values.pop())),
                     _ => break,
                 }
             }
             Ok::<_, SqlError>(Some(prefix).filter(|prefix| prefix.iter().any(|(_, fixed)| fixed.is_none())))
         };
-        let lookup = |index, prefix: Vec<(usize, Option<Value>)>, bounds| {
+        let lookup = |index: Option<usize>, prefix: Vec<(usize, Option<Value>)>, bounds| {
             let is_known = |column: &u16| prefix.iter().any(|(known, _)| *known == usize::from(*column));
-            Lookup { index, is_routed: table.schema.distribution_key.iter().all(is_known), prefix, bounds }
+            let is_routed = table.schema.distribution_key.iter().all(is_known);
+            // Rows with a NULL have no such entry.
+            let is_unique = index.map(|at| &table.schema.indexes[at]).is_some_and(|index| {
+                index.is_unique()
+                    && !table.schema.has_prefix(index)
+                    && index.columns.len() == prefix.len()
+                    && prefix.iter().all(|(_, fixed)| *fixed != Some(Value::Null))
+            });
+            Lookup { index, is_routed, is_unique, prefix, bounds }
         };
         let key = &table.schema.primary_key;
         if choice.allows_key(table)
@@ -76,7 +92,8 @@ impl Lookup {
         {
             let Some(prefix) = prefix(&mut columns_of(table, index))? else { continue };
             let next = columns_of(table, index).nth(prefix.len());
-            let bounds = next.map(|column| bounds_of(table, column, filter, context)).transpose()?;
+            let bounds =
+                next.map(|column| Restrictor { table, column, context }.bounds(conjuncts)).transpose()?;
             let found = lookup(Some(position), prefix, bounds.unwrap_or_default());
             let worth = |lookup: &Lookup| (-lookup.rows_per_key(scan), lookup.prefix.len(), lookup.is_routed);
             if best.as_ref().is_none_or(|best| worth(&found) > worth(best)) {
@@ -107,14 +124,9 @@ impl Lookup {
     ) -> Option<Places> {
         let schema = &scan.table.schema;
         let (mut encoded, mut ranges, mut values) = (Vec::new(), Vec::new(), Vec::new());
-        'keys: for key in keys {
-            values.clear();
-            for (column, fixed) in &self.prefix {
-                match fixed.clone().map_or_else(|| held(&scan.table, *column, key(*column)), Held::Value) {
-                    Held::Value(value) => values.push(value),
-                    Held::Nothing => continue 'keys,
-                    Held::Several => return None,
-                }
+        for key in keys {
+            if !self.fill(scan, key, &mut values)? {
+                continue;
             }
             // A value that does not fit its column is in no row.
             let Some(index) = self.index else {
@@ -135,6 +147,46 @@ impl Lookup {
         ranges.sort_unstable_by(|(a, _), (b, _)| a.from.cmp(&b.from));
         ranges.dedup();
         Some(self.index.map_or(Places::Keys(encoded), |index| Places::Ranges(index, ranges)))
+    }
+
+    /// Like [`Lookup::places`], but the entries of its unique index.
+    pub(crate) fn entries<'k>(
+        &self,
+        scan: &Scan,
+        keys: impl Iterator<Item = impl Fn(usize) -> &'k Datum>,
+    ) -> Option<Unique> {
+        let (schema, index) = (&scan.table.schema, self.index?);
+        let (mut entries, mut values) = (Vec::new(), Vec::new());
+        for key in keys {
+            let mut entry = Vec::new();
+            if self.fill(scan, key, &mut values)?
+                && let Ok(true) =
+                    encode_entry_key(schema, &schema.indexes[index], values.drain(..), &mut entry)
+            {
+                entries.push(entry);
+            }
+        }
+        entries.sort_unstable();
+        entries.dedup();
+        Some(Unique { index, entries })
+    }
+
+    /// Sets the values of the leading columns for a key. Returns whether a row can have them, or `None` if they are ambiguous.
+    fn fill<'k>(
+        &self,
+        scan: &Scan,
+        key: impl Fn(usize) -> &'k Datum,
+        values: &mut Vec<Value>,
+    ) -> Option<bool> {
+        values.clear();
+        for (column, fixed) in &self.prefix {
+            match fixed.clone().map_or_else(|| held(&scan.table, *column, key(*column)), Held::Value) {
+                Held::Value(value) => values.push(value),
+                Held::Nothing => return Some(false),
+                Held::Several => return None,
+            }
+        }
+        Some(true)
     }
 
     fn partition(&self, scan: &Scan, values: &[Value], partitions: u16) -> Option<PartitionId> {

@@ -9,6 +9,8 @@ use super::{
     Wish,
     assigning::Spooled,
     conditions::{column, integer, map_operands, split},
+    early_stop::keep_dependent_ids,
+    first_match,
     json_text::normalized,
     local_time::{localized, stored},
     nesting::Nesting,
@@ -170,6 +172,13 @@ impl Block {
     }
 }
 
+impl Plan {
+    /// A copy that returns only the rows for which a condition holds.
+    pub(super) fn satisfying(&self, condition: Expr) -> Plan {
+        Block { conditions: vec![condition], ..Block::of(self.clone(), false) }.into_plan()
+    }
+}
+
 impl Lowering<'_> {
     pub fn new_columns(&mut self, count: usize) -> Result<Vec<ColumnId>, SqlError> {
         let first = self.columns.len();
@@ -300,6 +309,11 @@ impl Lowering<'_> {
             return self.ordered(plan, output, purpose);
         }
         let mut output = self.select_list(select, &mut scope, &mut block)?;
+        if select.distinct.is_some() && !is_sequenced {
+            let wanted: Vec<&Expr> =
+                output.iter().chain(order.iter().chain(&sequence).map(|key| &key.expr)).collect();
+            first_match::apply(&mut block, &wanted, self.parameters);
+        }
         let mut plan = block.into_plan();
         if is_volatile || select.distinct.is_some() {
             plan = in_order(plan, &sequence);
@@ -544,6 +558,11 @@ impl Lowering<'_> {
         }
         let first_rows = first_row_aggregates(select, group, sequence, &scope.columns);
         aggregates.extend(first_rows.iter().cloned());
+        if sequence.is_empty() && aggregates.iter().all(first_match::ignores_duplicates) {
+            let arguments = aggregates.iter().flat_map(|aggregate| &aggregate.argument);
+            let wanted: Vec<&Expr> = keys.iter().map(|(key, _)| key).chain(arguments).collect();
+            first_match::apply(&mut block, &wanted, self.parameters);
+        }
         let (mut input, needs_order) = (block.into_plan(), aggregates.iter().any(follows_input));
         if needs_order {
             input = in_order(input, sequence);
@@ -563,7 +582,10 @@ impl Lowering<'_> {
             }
             keys.push((level, Folding::None));
         }
-        let (plan, mut columns) = self.aggregate(input, Grouping { keys, aggregates })?;
+        let (mut plan, mut columns) = self.aggregate(input, Grouping { keys, aggregates })?;
+        if select.limit.is_some() && !group.rollup {
+            keep_dependent_ids(&mut plan, &mut columns);
+        }
         let level = group.rollup.then(|| columns.remove(group.keys.len()));
         let firsts = columns.split_off(columns.len() - first_rows.len());
         let mut order: Vec<Order> = firsts

@@ -3,24 +3,33 @@
 //! [`query::Query`] drives three steps. Lowering (`lower`, `derived`, `subquery`) merges derived tables and turns subqueries into
 //! joins. [`optimize`] pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
 //! Where the order of a table's rows decides what is stored, `sequence` adds the sorts that give MySQL's.
-//! `resolve` drops unused columns. A scan's access path ([`mod@access`], [`range`], [`lookup`]) is chosen when it runs.
+//! `resolve` drops unused columns. A scan's access path ([`mod@access`], [`range`], [`lookup`]) is chosen when it runs,
+//! from the `intervals` of each index and the preference that `index_choice` has recorded.
 
 pub mod access;
 mod assigning;
 pub mod band;
 pub mod change;
 pub mod conditions;
+mod deciding_values;
 mod derived;
+mod early_stop;
 pub(crate) mod estimate;
 pub mod filter;
+mod first_match;
+pub(crate) mod index_choice;
+mod index_merge;
+pub(crate) mod intervals;
 mod join_graph;
 mod join_order;
 pub(crate) mod json_text;
+mod like_prefix;
 pub mod local_time;
 pub mod lookup;
 mod lower;
 pub(crate) mod nesting;
 pub mod optimize;
+mod per_row;
 pub(crate) mod point;
 pub mod query;
 pub mod range;
@@ -28,6 +37,8 @@ mod redis;
 mod resolve;
 pub mod rows;
 pub(crate) mod sequence;
+mod simplify;
+mod span;
 pub mod statistics;
 mod stored_calls;
 mod subquery;

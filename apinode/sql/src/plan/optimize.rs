@@ -6,20 +6,23 @@ use std::{
 };
 
 use twofold_expr::key::Folding;
-use twofold_proto::{collation::Collation, ids::TableId, operation::LockMode};
+use twofold_proto::{ids::TableId, operation::LockMode};
 
 use super::{
     Access, Wish,
     access::{Choice, choose, is_by_own},
     conditions::{all_columns, column, conjunction, reads_only, split, uncollated},
-    estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess},
+    early_stop::OrderKey,
+    estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess, without_effects},
+    index_choice, index_merge,
     local_time::restated,
     lookup::Lookup,
     lower::INLINED_SIZE_MAX,
     range::columns_of,
     sequence::{SequenceKeys, ascending},
+    simplify::{normal_form, propagate_constants},
     statistics::TableStatistics,
-    tree::{Aggregation, Bounds, ColumnId, JoinKind, Node, Plan, Scan, Sort},
+    tree::{Aggregation, Bounds, ColumnId, JoinKind, Node, Plan, Preference, Scan, Sort},
 };
 use crate::{
     bind::{AggregateKind, Order},
@@ -56,7 +59,9 @@ pub(super) struct Optimizer<'o> {
 #[derive(Clone, Default)]
 pub(super) struct Want {
     /// Columns to order the rows by, each with its collation and whether it is descending.
-    pub order: Vec<(ColumnId, Collation, bool)>,
+    pub order: Vec<OrderKey>,
+    /// The order is worth asking for only if an index gives it cheaply.
+    pub is_optional: bool,
     /// The first row that is not NULL in that order is enough.
     pub first: bool,
     /// It will stop after so many rows in that order.
@@ -95,6 +100,11 @@ pub(super) struct Restricted {
     pub indexed: bool,
 }
 
+/// The share of rows that are expected to satisfy these conditions.
+fn share(conditions: &[Expr]) -> f64 {
+    conditions.iter().map(guess).product()
+}
+
 fn take(plan: &mut Plan) -> Plan {
     std::mem::replace(plan, Node::Single.into())
 }
@@ -118,7 +128,9 @@ impl<'o> Optimizer<'o> {
     }
 
     pub fn optimize_root(&mut self, plan: Plan, rows: Option<f64>) -> Plan {
-        self.optimize(plan, Vec::new(), &Want { rows, ..Want::default() }).plan
+        let mut plan = self.optimize(plan, Vec::new(), &Want { rows, ..Want::default() }).plan;
+        index_merge::apply(&mut plan, self.context);
+        plan
     }
 
     /// Optimizes a plan whose rows must satisfy `conditions`.
@@ -168,12 +180,9 @@ impl<'o> Optimizer<'o> {
             Node::Sort(sort) => self.sort(sort, &mut conditions, want),
             Node::Distinct { input, keys } => {
                 let below = conditions.extract_if(.., |condition| respects(condition, keys)).collect();
-                let input = self.input(
-                    input,
-                    below,
-                    &Want { keys: want.keys.clone(), reduces: true, ..Want::default() },
-                );
-                Estimate { rows: self.groups(keys, input.rows), ..input.unordered() }
+                let want = self.for_groups(input, (keys, &[]), want, share(&conditions));
+                let input = self.input(input, below, &want);
+                Estimate { rows: self.groups(keys, input.rows), ..input }
             }
             Node::Aggregate(aggregation) => self.aggregation(aggregation, &mut conditions, want),
             Node::Window { input, ids, .. } if self.sequence_keys.ordinals.contains(&ids[0]) => {
@@ -228,7 +237,7 @@ impl<'o> Optimizer<'o> {
     }
 
     pub fn filtered(&self, input: Planned, conditions: Vec<Expr>) -> Planned {
-        let rows = (input.rows * conditions.iter().map(guess).product::<f64>()).max(1.0);
+        let rows = (input.rows * share(&conditions)).max(1.0);
         Planned { plan: Plan { rows: self.shown(rows), ..input.plan.filtered(conditions) }, rows, ..input }
     }
 
@@ -251,15 +260,24 @@ impl<'o> Optimizer<'o> {
         let mut own = Vec::with_capacity(conditions.len());
         for condition in conditions {
             let condition = condition.with_columns(&|id, sql_type| Expr::Column(id - scan.first, sql_type));
-            split(restated(condition, &self.context.time_zone), &mut own);
+            split(restated(normal_form(condition), &self.context.time_zone), &mut own);
         }
+        propagate_constants(&mut own, self.context.parameters);
         scan.preconditions = own.extract_if(.., |condition| condition.is_constant()).collect();
         scan.filter = conjunction(own);
         scan.statistics = self.facts.statistics.get(&scan.table.schema.id).cloned();
         self.tables.extend(scan.statistics.clone().map(|statistics| (scan.first, statistics)));
-        let estimate = estimate::scan(scan, self.context);
-        self.uses_statistics |= estimate.has_choice;
         scan.wish = wish(scan, want);
+        let limit = want.rows.filter(|_| scan.wish.order.len() == want.order.len());
+        let estimate = index_choice::estimate(scan, limit, self.context);
+        self.uses_statistics |= estimate.has_choice;
+        if want.is_optional && !scan.wish.order.is_empty() {
+            let is_ordered = self.gives_order(scan, &scan.wish, scan.preference);
+            self.uses_statistics |= is_ordered;
+            if !is_ordered || scan.preference == Preference::Table {
+                scan.wish = Wish::default();
+            }
+        }
         let ordered = !scan.wish.order.is_empty();
         let mut planned = Planned { plan, rows: estimate.rows, cost: estimate.cost, remote: true, ordered };
         if let Some((columns, keys)) = &want.keys {
@@ -268,6 +286,15 @@ impl<'o> Optimizer<'o> {
         }
         planned.plan.rows = self.shown(planned.rows);
         planned
+    }
+
+    /// Whether a scan with this preference returns its rows in this order.
+    pub fn gives_order(&self, scan: &Scan, wish: &Wish, preference: Preference) -> bool {
+        let choice = Choice { ignored: &scan.hints.ignored, preference, batches_ranges: false };
+        let access = without_effects(self.context, || {
+            choose(&scan.table, scan.filter.as_ref(), wish, choice, self.context)
+        });
+        matches!(access, Ok(Access::Ranges(ranges)) if ranges.ordered)
     }
 
     fn project(
@@ -328,17 +355,22 @@ impl<'o> Optimizer<'o> {
             let (expr, collation) = order.expr.sorted();
             Some((column(expr)?, collation, order.descending))
         };
-        let order: Vec<_> = sort.order.iter().map(key).collect::<Option<_>>().unwrap_or_default();
+        let keys: Vec<&Order> =
+            sort.order.iter().filter(|key| !matches!(key.expr, Expr::Constant(..))).collect();
+        let (mut order, length): (Vec<_>, _) = (keys.iter().copied().map_while(key).collect(), keys.len());
         let rows = self.last_row(&sort.bounds);
-        let want = Want {
+        let partial = rows.and_then(|rows| self.for_sort(&sort.input, &order, length, rows));
+        let is_whole = partial.is_none();
+        order.truncate(if order.len() == length { length } else { 0 });
+        let whole = Want {
             rows: rows.filter(|_| !order.is_empty()),
             order,
-            keys: want.keys.clone(),
             reduces: rows.is_some(),
-            first: false,
+            ..Want::default()
         };
+        let want = Want { keys: want.keys.clone(), ..partial.unwrap_or(whole) };
         let input = self.input(&mut sort.input, std::mem::take(conditions), &want);
-        sort.requested = input.ordered;
+        sort.requested = input.ordered && is_whole;
         let first =
             sort.order.first().and_then(|key| column(key.expr.sorted().0).filter(|_| !key.descending));
         if first
@@ -375,9 +407,9 @@ impl<'o> Optimizer<'o> {
         let Node::Scan(scan) = &mut sort.input.node else { return };
         let choice =
             Choice { ignored: &scan.hints.ignored, preference: scan.preference, batches_ranges: true };
-        let earlier = self.context.warnings.take();
-        let access = choose(&scan.table, scan.filter.as_ref(), &Wish::default(), choice, self.context);
-        self.context.warnings.replace(earlier);
+        let access = without_effects(self.context, || {
+            choose(&scan.table, scan.filter.as_ref(), &Wish::default(), choice, self.context)
+        });
         let index = match access {
             // Keys are locked one after the other, in their order.
             Ok(Access::Keys(_) | Access::Unique(_)) if scan.lock == LockMode::Exclusive => {
@@ -405,17 +437,17 @@ impl<'o> Optimizer<'o> {
         conditions: &mut Vec<Expr>,
         want: &Want,
     ) -> Estimate {
-        let Aggregation { input, grouping, takes_first, .. } = aggregation;
+        let Aggregation { input, grouping, ids, takes_first } = aggregation;
         let keys = &grouping.keys;
         let below =
             conditions.extract_if(.., |condition| !keys.is_empty() && respects(condition, keys)).collect();
-        let mut want = Want { keys: want.keys.clone(), reduces: true, ..Want::default() };
+        let mut want = self.for_groups(input, (keys, &ids[keys.len()..]), want, share(conditions));
         if let ([], [aggregate]) = (&keys[..], &grouping.aggregates[..])
             && let Some(id) = aggregate.argument.as_ref().and_then(column)
             && matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max)
         {
             want.order = vec![(id, aggregate.collation, aggregate.kind == AggregateKind::Max)];
-            (want.first, want.rows) = (true, Some(1.0));
+            (want.first, want.rows, want.is_optional) = (true, Some(1.0), false);
         }
         // If all aggregates are DISTINCT of one value, the data nodes can remove the duplicates.
         if let Some(first) = grouping.aggregates.first().cloned()
@@ -432,11 +464,11 @@ impl<'o> Optimizer<'o> {
             grouping.aggregates.iter_mut().for_each(|aggregate| aggregate.distinct = false);
         }
         let input = self.input(input, below, &want);
-        *takes_first = input.ordered;
+        *takes_first = input.ordered && want.first;
         Estimate {
             rows: self.groups(keys, input.rows),
             cost: input.cost + input.rows * HANDLE_ROW,
-            ordered: false,
+            ordered: input.ordered && !want.first,
         }
     }
 
@@ -520,7 +552,7 @@ fn is_numbered_by(plan: &Plan, id: ColumnId) -> bool {
 
 /// The order to ask a scan for: the wanted one, if it consists of the table's columns under their own collations.
 pub(super) fn wish(scan: &Scan, want: &Want) -> Wish {
-    let own = |&(id, collation, descending): &(ColumnId, Collation, bool)| {
+    let own = |&(id, collation, descending): &OrderKey| {
         Some((scan.column(id).filter(|column| is_by_own(&scan.table, *column, collation))?, descending))
     };
     let order: Vec<_> = want.order.iter().map(own).collect::<Option<_>>().unwrap_or_default();

@@ -22,7 +22,7 @@ use super::{
     tree::{Block, Bounds, ColumnId, Node, Plan, Scan, Subquery},
 };
 use crate::{
-    bind::{Apply, BoundTable, Given, IndexHints, Modify, NewRows, Order, Statement},
+    bind::{Answer, Apply, BoundTable, Given, IndexHints, Modify, NewRows, Order, Statement},
     error::{SqlError, codes},
     expression::{Context, Expr},
     time_zone::TimeZone,
@@ -32,6 +32,8 @@ use crate::{
 
 /// The depth of a plan. Planning and execution recurse once for each level.
 const DEPTH_MAX: usize = 1024;
+/// Collecting this many values of a subquery takes about as long as looking one up.
+const SET_ROWS_PER_LOOKUP: f64 = 300.0;
 
 /// The assignments of an UPDATE; a value of `None` is the column's default.
 pub type Assignments = Vec<(usize, Option<Expr>)>;
@@ -245,6 +247,24 @@ impl Query {
         scans
     }
 
+    /// Whether an optimized query collects so many values for an IN that looking up its own few rows would be faster.
+    pub(crate) fn has_oversized_set(&self) -> bool {
+        let mut examined = 1.0;
+        self.root.each_node(&mut |plan| match &plan.node {
+            Node::Scan(scan) => examined += scan.examined,
+            Node::Recursive(_) | Node::Json { .. } | Node::System { .. } => examined = f64::MAX,
+            _ => {}
+        });
+        let is_oversized = |subquery: &Subquery| {
+            let rows =
+                subquery.plan.rows.filter(|_| subquery.answer == Answer::Set && subquery.tests_membership);
+            rows.is_some_and(|rows| rows > SET_ROWS_PER_LOOKUP * examined)
+        };
+        !self.footprint.is_write
+            && !self.footprint.has_locking_reads
+            && self.subqueries.iter().any(is_oversized)
+    }
+
     /// Chooses the join orders and methods, and makes the plan ready to run.
     ///
     /// Also returns whether statistics could have changed a choice. A plan for which they could not suits any values.
@@ -274,14 +294,19 @@ impl Query {
         finish(&mut self.root, &self.columns, None)?;
         self.slots = optimizer.slots;
         let (mut scans, mut repeats, mut discards) = (0, false, false);
-        self.root.each_node(&mut |plan| match plan.node {
+        self.root.each_node(&mut |plan| match &plan.node {
             Node::Scan(_) => scans += 1,
             Node::Join(_) | Node::Apply(_) | Node::Recursive(_) | Node::Redis { .. } => repeats = true,
             Node::Filter { .. } | Node::Distinct { .. } => discards = true,
-            Node::Aggregate(_) => self.footprint.has_aggregate = true,
+            // It reads on to the end of a run.
+            Node::Sort(sort) => discards |= !sort.requested && sort.bounds.limit.is_some(),
+            Node::Aggregate(aggregation) => {
+                self.footprint.has_aggregate = true;
+                discards |= !aggregation.grouping.keys.is_empty();
+            }
             _ => {}
         });
-        self.is_single_scan &= !repeats;
+        self.is_single_scan &= !repeats && scans == 1;
         self.footprint.is_single_read = scans == 1 && !repeats && self.subqueries.is_empty();
         self.footprint.has_exact_limit = !discards;
         Ok((self, optimizer.uses_statistics))

@@ -88,7 +88,7 @@ impl TableStatistics {
         let total = (total as f64).max(rows.len() as f64).max(1.0);
         let mut sets: Vec<Vec<u16>> = columns.iter().map(|column| vec![*column]).collect();
         for index in &schema.indexes {
-            let key = if index.columns.is_empty() { &schema.primary_key } else { &index.columns };
+            let key = schema.key_columns(index);
             sets.extend((2..=key.len()).map(|length| key[..length].to_vec()));
         }
         let mut distinct = BTreeMap::new();

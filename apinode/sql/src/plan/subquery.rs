@@ -4,6 +4,8 @@
 //! |---|---|
 //! | one that calls RAND or another volatile function | a plan that runs for each row |
 //! | IN, NOT IN, or a correlated [NOT] EXISTS, as a whole condition | a semi-join or an anti-join |
+//! | an uncorrelated IN or NOT IN that tests a constant | searches for that value and for NULL |
+//! | an uncorrelated ANY or ALL with `<` or `>` | searches for its least or greatest value and for NULL |
 //! | any other uncorrelated one | a constant that is computed before the statement |
 //! | IN or NOT IN whose values have not fit in memory | a join that yields a mark, and tests for NULL |
 //! | correlated by equalities, with aggregates | a left join with a grouped query |
@@ -77,7 +79,7 @@ pub(super) fn decorrelate(plan: &mut Plan) -> Option<Vec<Expr>> {
     None
 }
 
-fn is(operator: Unary, operand: Expr) -> Expr {
+pub(super) fn is(operator: Unary, operand: Expr) -> Expr {
     Expr::Unary(operator, Box::new(operand))
 }
 
@@ -221,13 +223,7 @@ impl Lowering<'_> {
     /// The conditions under which `of IN (plan)` is false, and not NULL, if nothing matches.
     fn no_nulls(&mut self, plan: &Plan, of: &Expr, value: &Expr) -> Vec<Expr> {
         let mut conditions = Vec::new();
-        if !self.is_not_null(value) {
-            let nulls = Block {
-                conditions: vec![is(Unary::IsNull, value.clone())],
-                ..Block::of(plan.clone(), false)
-            };
-            conditions.push(self.exists(nulls.into_plan()).negated(true));
-        }
+        conditions.extend(self.has_null(plan, value).map(|has_null| has_null.negated(true)));
         if !self.is_not_null(of) {
             let is_empty = self.exists(plan.clone()).negated(true);
             conditions.push(Expr::Any(vec![is(Unary::IsNull, of.clone()).negated(true), is_empty]));
@@ -235,27 +231,52 @@ impl Lowering<'_> {
         conditions
     }
 
+    /// Whether a value is NULL in a row of an uncorrelated plan; `None` if it cannot be.
+    pub(super) fn has_null(&mut self, plan: &Plan, value: &Expr) -> Option<Expr> {
+        (!self.is_not_null(value)).then(|| self.exists(plan.satisfying(is(Unary::IsNull, value.clone()))))
+    }
+
     /// The value of IN or NOT IN with an uncorrelated subquery, from a join that marks the rows with a match.
     fn marked_membership(
         &mut self,
         plan: Plan,
         value: Expr,
-        Quantified { of, all, collation, .. }: &Quantified,
+        comparison: &Quantified,
         block: &mut Block,
     ) -> Result<Expr, SqlError> {
-        let (mark, no_nulls) = (self.new_column()?, self.no_nulls(&plan, of, &value));
-        let collation = self.type_of(of).is_string().then_some(*collation);
-        let on = vec![Expr::binary(Binary::Equal, of.clone(), value).collated(collation)];
+        let mark = self.new_column()?;
+        let answer = self.membership(Expr::Column(mark, SqlType::BIGINT), &plan, &value, comparison);
+        let on = vec![self.equals(comparison, value)];
         block.items.push(Item { kind: JoinKind::Mark(mark), on, ..Item::inner(plan) });
-        let cases = vec![
-            (Expr::Column(mark, SqlType::BIGINT), integer((!all).into())),
-            (conjunction(no_nulls).unwrap_or_else(|| integer(1)), integer((*all).into())),
-        ];
-        Ok(Expr::Case(None, cases, None))
+        Ok(answer)
+    }
+
+    /// Whether a value of a subquery matches the operand of IN or NOT IN.
+    pub(super) fn equals(&self, Quantified { of, collation, .. }: &Quantified, value: Expr) -> Expr {
+        Expr::binary(Binary::Equal, of.clone(), value)
+            .collated(self.type_of(of).is_string().then_some(*collation))
+    }
+
+    /// The value of IN or NOT IN with an uncorrelated plan, given whether a row matches.
+    pub(super) fn membership(
+        &mut self,
+        matches: Expr,
+        plan: &Plan,
+        value: &Expr,
+        comparison: &Quantified,
+    ) -> Expr {
+        let no_nulls = conjunction(self.no_nulls(plan, &comparison.of, value)).unwrap_or_else(|| integer(1));
+        let cases =
+            vec![(matches, integer((!comparison.all).into())), (no_nulls, integer(comparison.all.into()))];
+        Expr::Case(None, cases, None)
     }
 
     fn is_not_null(&self, expr: &Expr) -> bool {
-        matches!(expr, Expr::Column(id, _) if self.columns[*id].not_null)
+        match expr {
+            Expr::Column(id, _) => self.columns[*id].not_null,
+            Expr::Constant(value, _) => !value.is_null(),
+            _ => false,
+        }
     }
 
     pub(super) fn new_slot(&mut self) -> usize {
@@ -264,7 +285,7 @@ impl Lowering<'_> {
     }
 
     /// Whether an uncorrelated plan has a row.
-    fn exists(&mut self, plan: Plan) -> Expr {
+    pub(super) fn exists(&mut self, plan: Plan) -> Expr {
         let slot = self.new_slot();
         self.subqueries.push(Subquery {
             slot,
@@ -336,6 +357,12 @@ impl Lowering<'_> {
         let value = ids.first().copied();
         if !varies && plan.free_columns().is_empty() {
             let tests_membership = comparison.as_ref().is_none_or(Quantified::tests_membership);
+            if !scope.keeps_slots
+                && let (Some(value), Some(comparison)) = (value, &comparison)
+                && let Some(answer) = self.searched(&plan, (value, value_type), comparison)
+            {
+                return Ok(answer);
+            }
             if self.joins_sets
                 && tests_membership
                 && let (Some(value), Some(comparison)) = (value, &comparison)

@@ -2,6 +2,7 @@
 
 use crate::{
     bind::{Conflict, Insert, NewRows},
+    counter::Counter,
     wire::result::Done,
 };
 
@@ -85,6 +86,16 @@ impl Tally {
         if matches!(insert.source, NewRows::Select(_)) && !id.is_generated() {
             self.largest_explicit = self.largest_explicit.max(id.unsigned());
         }
+    }
+
+    /// The numbers of rows that were inserted, updated and deleted, unless they are zero.
+    pub(crate) fn written(&self) -> impl Iterator<Item = (Counter, u64)> {
+        let all = [
+            (Counter::RowsInserted, self.inserted),
+            (Counter::RowsUpdated, self.updated),
+            (Counter::RowsDeleted, self.deleted),
+        ];
+        all.into_iter().filter(|(_, rows)| *rows > 0)
     }
 
     /// The reply. `found_rows` is CLIENT_FOUND_ROWS; `assigned_id` is the argument of the statement's last call of

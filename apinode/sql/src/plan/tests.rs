@@ -149,7 +149,7 @@ fn golden_plans() {
             "SELECT * FROM f WHERE bin IN ('A', 'a')",
             "bin (\"A\") (\"a\") | any(#1 Equal \"A\", #1 Equal \"a\") All | ",
         ),
-        ("SELECT * FROM f WHERE ci = 'A' COLLATE utf8mb4_bin", "scan |  Nothing | "),
+        ("SELECT * FROM f WHERE ci = 'A' COLLATE utf8mb4_bin", "PRIMARY [5f..60] |  Nothing | "),
         ("SELECT * FROM f WHERE ci = X'41'", "(\"a\") | #0 Equal \"A\" All | "),
         ("SELECT * FROM f WHERE ci = BINARY 'A'", "(\"a\") |  Nothing | "),
         // Longer texts may be equal to shorter ones.
@@ -171,16 +171,33 @@ fn golden_plans_by_index() {
         ("SELECT * FROM u WHERE a = 1", "ab [0180000001..0180000002]"),
         ("SELECT * FROM u WHERE a = 1 AND b > 2", "ab [018000000180000003..0180000002]"),
         ("SELECT * FROM u WHERE a = 1 AND b <= 2 AND b > -1", "ab [018000000180..018000000180000003]"),
-        ("SELECT * FROM u WHERE a IN (2, 1, 2)", "ab [0180000001..0180000002 0180000002..0180000003]"),
+        ("SELECT * FROM u WHERE a IN (3, 1, 3)", "ab [0180000001..0180000002 0180000003..0180000004]"),
+        // Ranges that touch are joined.
+        ("SELECT * FROM u WHERE a IN (2, 1)", "ab [0180000001..0180000003]"),
+        ("SELECT * FROM u WHERE a > 1 OR (a = 1 AND b > 2)", "ab [018000000180000003..02]"),
+        ("SELECT * FROM u WHERE (a, b) < (1, 2)", "ab [01..018000000180000002]"),
+        ("SELECT * FROM u WHERE a = 1 OR a IS NULL", "ab [00..01 0180000001..0180000002]"),
+        ("SELECT * FROM u WHERE a > 1 AND a > 3", "ab [0180000004..02]"),
+        ("SELECT * FROM u WHERE a = 1 AND a = 2", "ab []"),
+        ("SELECT * FROM u WHERE a < 1.5", "ab [01..0180000002]"),
+        ("SELECT * FROM u WHERE a = 1 OR b = 2", "scan"),
+        // Without statistics, an exclusion restricts only later columns.
+        ("SELECT * FROM u WHERE a <> 1", "scan"),
+        (
+            "SELECT * FROM u WHERE a = 1 AND b <> 2",
+            "ab [0180000001..018000000180000002 018000000180000003..0180000002]",
+        ),
+        ("SELECT * FROM f WHERE bin LIKE 'ab_%'", "bin [016162..016163]"),
+        ("SELECT * FROM f WHERE bin LIKE '%a'", "scan"),
         ("SELECT * FROM u WHERE a IS NULL AND b = 1", "ab [0080000001..0080000002]"),
         // NULL is not less than anything.
         ("SELECT * FROM u WHERE a < 1", "ab [01..0180000001]"),
-        ("SELECT * FROM u WHERE a BETWEEN 1 AND 2 AND b = 5", "ab [0180000001..0180000003]"),
+        ("SELECT * FROM u WHERE a BETWEEN 1 AND 2 AND b = 5", "ab [018000000180000005..018000000280000006]"),
         ("SELECT * FROM u WHERE id > 5", "PRIMARY [8000000500..]"),
-        // Nothing is equal to it; a bound that the column cannot hold is left to the filter.
+        // Nothing is equal to it; a bound that the column cannot hold is rounded.
         ("SELECT * FROM u WHERE a = 1.5", "ab []"),
-        ("SELECT * FROM u WHERE a > 9999999999", "scan"),
-        ("SELECT * FROM u WHERE f > 0.1", "scan"),
+        ("SELECT * FROM u WHERE a > 9999999999", "ab []"),
+        ("SELECT * FROM u WHERE f > 0.1", "f [01bdcccccd..02]"),
         ("SELECT * FROM u WHERE f > 0.5", "f [01bf000001..02]"),
         // By an index that says more of the rows, rather than by one that gives the order.
         (
@@ -191,14 +208,8 @@ fn golden_plans_by_index() {
         ("SELECT * FROM u WHERE a = 1 ORDER BY a, b DESC, id DESC", "ab descending [0180000001..0180000002]"),
         ("SELECT * FROM u WHERE a = 1 ORDER BY b DESC, id", "ab [0180000001..0180000002]"),
         ("SELECT * FROM u WHERE a = 1 ORDER BY f", "ab [0180000001..0180000002]"),
-        (
-            "SELECT * FROM u WHERE a IN (1, 2) ORDER BY a",
-            "ab ascending [0180000001..0180000002 0180000002..0180000003]",
-        ),
-        (
-            "SELECT * FROM u WHERE a IN (1, 2) ORDER BY b",
-            "ab [0180000001..0180000002 0180000002..0180000003]",
-        ),
+        ("SELECT * FROM u WHERE a IN (1, 2) ORDER BY a", "ab ascending [0180000001..0180000003]"),
+        ("SELECT * FROM u WHERE a IN (1, 2) ORDER BY b", "ab [0180000001..0180000003]"),
         ("SELECT * FROM u ORDER BY id LIMIT 1", "PRIMARY ascending [..]"),
         ("SELECT * FROM u ORDER BY a DESC, b DESC", "ab descending [..]"),
         ("SELECT * FROM u ORDER BY b", "scan"),

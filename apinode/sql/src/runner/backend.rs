@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 
 use twofold_cluster_client::{
     query::Query,
-    request::{Failure, Results},
+    request::{End, Failure, Results},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -16,7 +16,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Stop, counters,
+    Counter, Stop, counters,
     output::Output,
     run::{Outcome, Runner, uses_tables},
     transaction::metadata_locks::is_refusal,
@@ -54,7 +54,7 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         if uses_tables(statement) {
-            self.check_standby(statement)?;
+            self.check_cluster_writable(statement)?;
             self.check_table_locks(statement)?;
             self.touch(!matches!(**statement, Statement::Select(_)))?;
             self.check_names(statement)?;
@@ -78,7 +78,7 @@ impl Runner {
                 break result;
             };
             context.warnings.take();
-            context.variables.map(std::cell::RefCell::take);
+            context.restart();
             self.handle().sleep(delay).await;
         };
         match result {
@@ -133,6 +133,14 @@ impl Backend for Runner {
         self.transaction.next_request()
     }
 
+    fn count_rows(&self, counter: Counter, rows: u64) {
+        self.presence.count(counter, rows as i64);
+    }
+
+    fn round_trips(&self) -> u64 {
+        self.handle().round_trips()
+    }
+
     fn locked(&mut self) -> Option<Locked<'_>> {
         // A commit does not name the session's table locks, so an update that it carried would wait for them.
         let may_defer = self.transaction.is_open() && self.table_locks.is_none() && self.has_snapshots();
@@ -145,6 +153,10 @@ impl Backend for Runner {
 
     fn snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
         Box::pin(async move { Ok(self.open_snapshot(tables).await? as Rc<dyn Snapshot>) })
+    }
+
+    fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
+        Box::pin(async move { Ok(Rc::new(self.open_optimistic_snapshot(tables).await?) as Rc<dyn Snapshot>) })
     }
 
     fn enter(&mut self) -> Entered {
@@ -181,6 +193,10 @@ impl Backend for Runner {
                 return Err(Error::new(ErrorCode::RowTooLarge, text).into());
             }
             loop {
+                // It may have been killed while an earlier request waited for a lock.
+                if matches!(route, Route::Transaction(End::Commit)) && self.presence.check().is_err() {
+                    return Err(Error::new(ErrorCode::Timeout, "the statement was killed").into());
+                }
                 let result = self.send(operations, route, purpose).await;
                 let is_refused = self.metadata.binding.is_some()
                     && match &result {

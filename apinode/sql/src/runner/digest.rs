@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use super::Audited;
+use super::{Audited, Counter};
 use crate::parse::{Parsed, digest::digest_text};
 
 /// A default database and a normalized text.
@@ -19,6 +19,8 @@ pub struct Digest {
     /// A generation of the table, and the position in it.
     pub slot: Cell<Option<(u64, usize)>>,
     pub audited: Option<Audited>,
+    /// Counts the executions of statements of its kind.
+    pub(super) kind: Option<Counter>,
 }
 
 impl Digest {
@@ -27,6 +29,7 @@ impl Digest {
             key: Arc::new(DigestKey { database, text: digest_text(text, parsed) }),
             slot: Cell::new(None),
             audited: Audited::of(text, parsed),
+            kind: parsed.kind,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Requests and timers on top of a [`Host`].
 
 use std::{
+    cell::Cell,
     fmt,
     ops::Deref,
     pin::{Pin, pin},
@@ -64,6 +65,8 @@ pub(crate) struct Handle {
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle or scan has it.
     snapshot: Option<Rc<Name>>,
+    /// Shared with the handles and scans that derive from this one.
+    round_trips: Rc<Cell<u64>>,
 }
 
 impl fmt::Debug for Handle {
@@ -93,7 +96,12 @@ impl Handle {
     }
 
     pub fn new(host: Rc<dyn Host>) -> Handle {
-        Handle { host, scope: None, snapshot: None }
+        Handle { host, scope: None, snapshot: None, round_trips: Rc::default() }
+    }
+
+    /// How often its users have waited for the cluster. Requests that travel together count once.
+    pub fn round_trips(&self) -> u64 {
+        self.round_trips.get()
     }
 
     pub fn host(&self) -> Rc<dyn Host> {
@@ -112,10 +120,27 @@ impl Handle {
     /// See [`Request::OpenSnapshot`]. Returns a handle whose reads and scans see the snapshot, and its epoch.
     pub async fn open_snapshot(&self, tables: TableSet, is_exact: bool) -> Result<(Handle, Epoch), Failure> {
         let name = self.new_transaction();
-        match self.submit(Request::OpenSnapshot { handle: name.handle, tables, is_exact }).await {
+        let answer = self.submit(Request::OpenSnapshot { handle: name.handle, tables, is_exact }).await;
+        self.in_snapshot(name, answer)
+    }
+
+    /// Likewise for a [`Request::optimistic_snapshot`], which the cluster client answers itself.
+    pub async fn open_optimistic_snapshot(
+        &self,
+        tables: TableSet,
+        is_exact: bool,
+    ) -> Result<Handle, Failure> {
+        let name = self.new_transaction();
+        let request = Request::optimistic_snapshot(name.handle, tables, is_exact);
+        let answer = InFlight { host: &*self.host, ticket: Some(self.host.start(request, Admission::Wait)) };
+        Ok(self.in_snapshot(name, answer.await)?.0)
+    }
+
+    fn in_snapshot(&self, name: Name, answer: Answer) -> Result<(Handle, Epoch), Failure> {
+        match answer {
             Answer::Snapshot(epoch) => {
                 let scope = Some(Scope::Snapshot(name.handle));
-                Ok((Handle { host: self.host(), scope, snapshot: Some(Rc::new(name)) }, epoch))
+                Ok((Handle { scope, snapshot: Some(Rc::new(name)), ..self.clone() }, epoch))
             }
             Answer::Failed(failure) => Err(failure),
             other => {
@@ -147,15 +172,20 @@ impl Handle {
             Some(scope) => Request::Within(scope, Box::new(request)),
             None => request,
         };
+        self.round_trips.update(|count| count + 1);
         InFlight { host: &*self.host, ticket: Some(self.host.start(request, admission)) }
     }
 
     pub fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>> {
-        self.host.scan(scan, self.snapshot.clone())
+        self.counted(self.host.scan(scan, self.snapshot.clone()))
     }
 
     pub fn query(&self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
-        self.host.query(query, self.snapshot.clone())
+        self.counted(self.host.query(query, self.snapshot.clone()))
+    }
+
+    fn counted<T: 'static>(&self, replies: Box<dyn Replies<T>>) -> Box<dyn Replies<T>> {
+        Box::new(Counted { replies, own: 0, round_trips: self.round_trips.clone() })
     }
 
     /// The options of a request that must be answered by `deadline`.
@@ -178,6 +208,29 @@ impl Handle {
             Either::Left(result) => Some(result),
             Either::Right(()) => None,
         }
+    }
+}
+
+/// A scan that adds its round trips to those of its handle.
+struct Counted<T> {
+    replies: Box<dyn Replies<T>>,
+    own: u64,
+    round_trips: Rc<Cell<u64>>,
+}
+
+impl<T> Replies<T> for Counted<T> {
+    fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<T>, Failure>> {
+        Box::pin(async move {
+            let reply = self.replies.next(rows).await?;
+            let own = self.replies.round_trips().unwrap_or(self.own + u64::from(reply.is_some()));
+            self.round_trips.update(|count| count + own - self.own);
+            self.own = own;
+            Ok(reply)
+        })
+    }
+
+    fn is_finished(&self) -> bool {
+        self.replies.is_finished()
     }
 }
 

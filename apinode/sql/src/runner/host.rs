@@ -13,13 +13,14 @@ use twofold_cluster_client::{
     request::{Answer, CatalogVersion, Request, Results},
 };
 use twofold_proto::{
+    config::ClusterConfig,
     error::Error,
     format::ClusterVersion,
     ids::{NodeId, TableId},
     time::{ClusterTime, Time},
 };
 
-use super::{Name, Quota, Sizes, Tables, accounts::user::User, counters::CounterKey};
+use super::{Counts, Name, Quota, Sizes, Tables, accounts::user::User, counters::CounterKey};
 use crate::{
     account::Account,
     auto_increment::IdCache,
@@ -28,6 +29,7 @@ use crate::{
     expression::function,
     plan::statistics::TableStatistics,
     session::Identity,
+    system::lock_waits::Clients,
     value::Datum,
 };
 
@@ -129,10 +131,19 @@ pub enum Severity {
 }
 
 /// The counters of SHOW STATUS.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct NodeStatus {
-    pub statements: u64,
+    /// The sums over all sessions, including those that have ended.
+    pub counts: Counts,
+    /// The connections that have arrived.
+    pub accepted: u64,
+    /// Those of them that exceeded `max_connections`.
+    pub refused: u64,
+    /// The spill files that have been created.
+    pub spill_files: u64,
     pub connected: usize,
+    /// The largest value that `connected` has had.
+    pub most_connected: usize,
     /// The connections that are not idle.
     pub running: usize,
 }
@@ -169,12 +180,6 @@ pub trait Node {
     /// The quota of sessions without a user's limits.
     fn node_quota(&self) -> Rc<dyn Quota>;
 
-    /// Counts a statement that starts, including those of stored programs.
-    fn count_statement(&self);
-
-    /// Counts one that has failed.
-    fn count_error(&self);
-
     /// The node's counters.
     fn status(&self) -> NodeStatus;
 
@@ -184,8 +189,16 @@ pub trait Node {
     /// The rows of `twofold.api_memory` that a user may see. `own` is this node's ID.
     fn memory_rows(&self, own: NodeId, viewer: &Identity) -> Vec<Vec<Datum>>;
 
-    /// Ends a connection, or only its statement.
-    fn kill(&self, connection: u64, statement_alone: bool, by: &Identity) -> Result<(), SqlError>;
+    /// Ends a connection of any API node, or only its statement.
+    fn kill<'a>(
+        &'a self,
+        connection: u64,
+        statement_alone: bool,
+        by: &'a Identity,
+    ) -> Pending<'a, Result<(), SqlError>>;
+
+    /// Asks all API nodes whose their open transactions are.
+    fn transaction_clients<'a>(&'a self, config: &'a ClusterConfig) -> Pending<'a, Clients>;
 
     /// The rows of `performance_schema.events_statements_summary_by_digest`.
     fn digest_rows(&self) -> Vec<Vec<Datum>>;

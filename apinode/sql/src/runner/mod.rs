@@ -29,10 +29,10 @@ mod output;
 mod prepared;
 mod presence;
 mod programs;
+mod read_only;
 mod run;
 mod settings;
 mod show;
-mod standby;
 mod statement;
 mod table_locks;
 mod tasks;
@@ -60,7 +60,10 @@ pub use self::{
     thread::{NodeSettings, Thread},
 };
 use crate::error::SqlError;
-pub use crate::parse::audit::Audited;
+pub use crate::{
+    counter::{Counter, Counts},
+    parse::audit::Audited,
+};
 
 /// The database of our own tables.
 pub const SYSTEM_DATABASE: &str = "mysql";

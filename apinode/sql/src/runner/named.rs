@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Stop,
+    Counter, Stop,
     output::Output,
     prepared::PreparedStatements,
     run::{Outcome, Runner, error_warnings},
     statement::Source,
 };
 use crate::{
+    bind::variable_copies::charged_bytes,
     budget::Kept,
     error::{SqlError, codes},
     parse::named::{self, Action, Named},
@@ -49,6 +50,14 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Option<Result<Outcome, Stop>>, SqlError> {
         let Named { name, action } = named::parse(text)?;
+        // As in MySQL, each also counts as the corresponding command of the binary protocol.
+        let (own, command) = match action {
+            Action::Execute(_) => (Counter::ExecuteSql, Counter::StmtExecute),
+            Action::Deallocate => (Counter::DeallocSql, Counter::StmtClose),
+            Action::Prepare(_) | Action::PrepareVariable(_) => (Counter::PrepareSql, Counter::StmtPrepare),
+        };
+        self.count(own);
+        self.count(command);
         if name.chars().count() > crate::bind::NAME_MAX {
             return Err(SqlError::new(
                 codes::NAME_TOO_LONG,
@@ -71,13 +80,14 @@ impl Runner {
                     return Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to EXECUTE"));
                 }
                 // USING can name one large variable many times.
-                let mut memory = Kept::default();
+                let (mut memory, mut copied) =
+                    (Kept::with_limit(self.share.clone(), self.session.query_memory()), 0);
                 let read = |variable: &String| {
                     let value = self.session.user_variable(variable);
-                    memory.more(value.bytes()).map(|()| value)
+                    copied += value.bytes();
+                    memory.more(charged_bytes(copied) - memory.bytes()).map(|()| value)
                 };
                 let values: Vec<Datum> = variables.iter().map(read).collect::<Result<_, _>>()?;
-                drop(memory);
                 let executed = Box::pin(self.statement(Source::Prepared(prepared), &values, output)).await;
                 for (position, _, value) in std::mem::take(&mut self.programs.outputs) {
                     self.set_user(&variables[position], value)?;
@@ -97,7 +107,7 @@ impl Runner {
         if let Some(old) = known.numbers.remove(&key) {
             known.statements.close(old);
         }
-        let number = known.statements.add(&self.session.charsets.client.encode(&source), &self.session)?;
+        let number = known.statements.add(&self.session.charsets.client.encode(&source), self)?;
         let parsed = known.statements.get(number, "PREPARE")?.parsed.clone();
         self.bind(&parsed, &[]).await.inspect_err(|_| known.statements.close(number))?;
         known.numbers.insert(key, number);

@@ -89,6 +89,10 @@ impl<'c> Output<'c> {
 }
 
 impl ResultWriter for Output<'_> {
+    fn rewind(&mut self) -> bool {
+        Output::rewind(self)
+    }
+
     fn begin(&mut self, columns: &[ResultColumn]) {
         self.writer.begin(columns);
     }

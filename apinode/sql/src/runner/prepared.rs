@@ -1,16 +1,16 @@
 //! Prepared statements of a connection.
 
-use std::{collections::BTreeMap, rc::Rc};
+use std::{collections::BTreeMap, fmt, rc::Rc};
 
 use twofold_cluster_client::request::CatalogVersion;
 
-use super::{Digest, cursor::Cursor};
+use super::{Counter, Digest, Presence, Runner, cursor::Cursor};
 use crate::{
     bind::PlaceholderTypes,
     error::{SqlError, codes},
     exec::Compiled,
     parse::{Parsed, Syntax, parse_in, text},
-    session::{PACKET_MAX, PlanScope, Session},
+    session::{PACKET_MAX, PlanScope},
     wire::command::Parameters,
 };
 
@@ -32,6 +32,29 @@ pub struct Prepared {
     pub cursor: Option<Cursor>,
     /// Why a value that was sent ahead is incomplete. COM_STMT_SEND_LONG_DATA has no reply, so the next execution reports it.
     pub late_error: Option<SqlError>,
+    _counted: Counted,
+}
+
+/// Keeps a statement in `Prepared_stmt_count`, however its session ends.
+struct Counted(Rc<dyn Presence>);
+
+impl Counted {
+    fn new(presence: Rc<dyn Presence>) -> Counted {
+        presence.count(Counter::Prepared, 1);
+        Counted(presence)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.count(Counter::Prepared, -1);
+    }
+}
+
+impl fmt::Debug for Counted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Counted")
+    }
 }
 
 impl Prepared {
@@ -52,7 +75,8 @@ pub struct PreparedStatements {
 
 impl PreparedStatements {
     /// Prepares a statement, and gives its number.
-    pub fn add(&mut self, query: &[u8], session: &Session) -> Result<u32, SqlError> {
+    pub fn add(&mut self, query: &[u8], runner: &Runner) -> Result<u32, SqlError> {
+        let session = &runner.session;
         let mut script = text::Script::new(query, session.sql_mode)?;
         let first = script.next(session.sql_mode)?;
         let statement = match &first {
@@ -93,6 +117,7 @@ impl PreparedStatements {
             database: session.database.clone(),
             cursor: None,
             late_error: None,
+            _counted: Counted::new(runner.presence.clone()),
         };
         self.by_number.insert(self.last, prepared);
         Ok(self.last)
@@ -106,10 +131,15 @@ impl PreparedStatements {
         })
     }
 
+    /// The bytes of the values that were sent ahead of their executions.
+    #[doc(hidden)]
+    pub fn long_data_bytes(&self) -> usize {
+        self.by_number.values().map(|prepared| prepared.parameters.bytes()).sum()
+    }
+
     /// Adds to a value of a statement.
     pub fn append(&mut self, number: u32, parameter: u16, data: &[u8]) {
-        let others: usize = self.by_number.values().map(|prepared| prepared.parameters.bytes()).sum();
-        let room = BYTES_MAX.saturating_sub(others);
+        let room = BYTES_MAX.saturating_sub(self.long_data_bytes());
         let Some(prepared) = self.by_number.get_mut(&number) else { return };
         let own = prepared.parameters.bytes();
         if let Err(error) =

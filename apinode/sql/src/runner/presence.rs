@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use twofold_proto::{error::Error, time::Time};
 
-use super::{Audited, Digest, Guard, accounts::user::User};
+use super::{Audited, Counter, Counts, Digest, Guard, accounts::user::User};
 use crate::{budget::Allowance, error::SqlError, session::Identity};
 
 /// A session's connection, as the process list, KILL and the statement statistics know it.
@@ -26,6 +26,14 @@ pub trait Presence {
 
     /// Counts a statement that has just ended.
     fn record(&self, executed: &Executed);
+
+    /// Adds to a counter of the session and of its API node.
+    fn count(&self, _: Counter, _amount: i64) {}
+
+    /// The session's counters. They are zero if it has none, like the server's own sessions.
+    fn counts(&self) -> Counts {
+        Counts::default()
+    }
 
     /// Logs a statement that a stored program of this database is about to run.
     fn audit(&self, _: &Audited, _database: &str) {}

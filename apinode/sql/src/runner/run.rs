@@ -13,7 +13,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Presence, Quota, Stop, Thread, Watch,
+    Counter, Presence, Quota, Stop, Thread, Watch,
     accounts::revoked,
     ddl::{
         change_locks::ChangeLock, define, hidden::HiddenNames, rebuild::LAST_PASS_ROWS,
@@ -24,6 +24,7 @@ use super::{
     output::Output,
     presence::Unlisted,
     programs::Invocations,
+    read_only::is_read_only_setting,
     table_locks::TableLocks,
     transaction::{TransactionState, metadata_locks::Metadata},
     user_locks::UserLocks,
@@ -95,7 +96,7 @@ impl Runner {
         session.cluster_version = thread.handle.cluster_version();
         let (share, yielded) = (thread.handle.node_quota(), thread.handle.now());
         Runner {
-            handle: thread.handle.clone(),
+            handle: Handle::new(thread.handle.host()),
             thread,
             presence,
             session,
@@ -166,6 +167,11 @@ impl Runner {
     pub(super) fn set_user(&mut self, name: &str, value: Datum) -> Result<(), SqlError> {
         self.programs.side_effects += 1;
         self.session.set_user(name, value)
+    }
+
+    /// Counts one event of this session.
+    pub fn count(&self, counter: Counter) {
+        self.presence.count(counter, 1);
     }
 
     pub(super) fn handle(&self) -> &Handle {
@@ -240,13 +246,14 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         let host = self.handle().host();
-        host.count_statement();
         let (insert_id, lock_calls) = (Cell::new(None), user_lock::Calls::default());
         let variables = variable::Assigned::default();
         let generators = Generators::new(&*host);
-        let mut context = self
-            .session
-            .context(parameters, Kept::with_limit(self.share.clone(), self.session.query_memory()));
+        let memory = match &statement.extras.variable_copies {
+            Some(copies) => copies.statement_memory(),
+            None => Kept::with_limit(self.share.clone(), self.session.query_memory()),
+        };
+        let mut context = self.session.context(parameters, memory);
         context.insert_id = Some(&insert_id);
         context.user_locks = Some(&lock_calls);
         context.variables = Some(&variables);
@@ -279,6 +286,12 @@ impl Runner {
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
         }
+        if let Err(Stop::Failed(error)) = &mut result
+            && error.failure.as_ref().is_some_and(|failure| is_cancellation(&failure.error))
+            && let Err(interrupted) = self.presence.check()
+        {
+            *error = interrupted;
+        }
         self.programs.tables = outer_tables;
         (self.metadata.binding, self.metadata.holder) = (outer_binding, None);
         self.settle_temporary(&mut result);
@@ -299,7 +312,7 @@ impl Runner {
             warnings.count -= warnings.kept.extract_if(.., |(level, _)| *level == Level::Note).count();
         }
         if let Err(Stop::Failed(error)) = &result {
-            host.count_error();
+            self.count(Counter::Errors);
             warnings.push(Level::Error, error.clone());
             self.session.row_count = -1;
             if let Some(failure) = &error.failure
@@ -410,7 +423,7 @@ impl Runner {
                     self.commit().await?;
                 }
                 output.limit = self.select_limit().unwrap_or(u64::MAX);
-                self.show(show, context, output).await.map(|()| Outcome::Rows)
+                self.show(show, &statement.extras, context, output).await.map(|()| Outcome::Rows)
             }
             Statement::Account(statement) => {
                 if !matches!(**statement, AccountStatement::Show(_) | AccountStatement::ShowCreate(_)) {
@@ -419,7 +432,7 @@ impl Runner {
                 self.administer(statement, context, output).await
             }
             Statement::Kill { connection, statement_alone } => {
-                self.handle().kill(*connection, *statement_alone, &self.session.identity)?;
+                self.handle().kill(*connection, *statement_alone, &self.session.identity).await?;
                 // Who ends itself is told so.
                 self.presence.check()?;
                 Ok(Outcome::Done(Done::default()))
@@ -451,7 +464,12 @@ impl Runner {
             self.session.autocommit,
             (settings.len() > 1 && !settings.iter().all(is_local)).then(|| self.session.clone()),
         );
-        if let Err(error) = settings.iter().try_for_each(|setting| self.set(setting, row, context)) {
+        let mut of_session = settings.iter().filter(|setting| !is_read_only_setting(setting));
+        let mut result = of_session.try_for_each(|setting| self.set(setting, row, context));
+        if result.is_ok() && settings.iter().any(is_read_only_setting) {
+            result = Box::pin(self.set_read_only(settings, row, context)).await;
+        }
+        if let Err(error) = result {
             if let Some(before) = before {
                 self.session = before;
             }
@@ -504,6 +522,11 @@ impl Runner {
     pub(super) fn options(&self) -> Options {
         self.handle().options(self.session.durability, self.deadline)
     }
+}
+
+/// Whether this is how a commit fails that KILL QUERY has cancelled.
+fn is_cancellation(error: &Error) -> bool {
+    matches!(error.code, ErrorCode::Timeout | ErrorCode::TransactionFailed)
 }
 
 /// Whether a privilege on a database or on an object in it was missing.

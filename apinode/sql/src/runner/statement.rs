@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Digest, Executed, Presence, Stop,
+    Counter, Digest, Executed, Presence, Stop,
     accounts::revoked,
     ddl::{alter::was_overtaken, views::Bound},
     output::{Collected, Output},
@@ -22,7 +22,7 @@ use crate::{
     charset::Charset,
     error::{SqlError, codes},
     exec::{Compiled, Pending},
-    parse::{Parsed, named::is_named, parse, parse_in, rows::take_literals},
+    parse::{Parsed, named::is_named, parse, parse_in, template::Template},
     value::Datum,
 };
 
@@ -32,6 +32,8 @@ const BIND_ATTEMPTS: u32 = 32;
 /// is behind, and the error does not always say which.
 const CATALOG_WAITS: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(100), Duration::from_secs(1)];
+/// See [`Attempt::takeover_wait`]. All pauses together take about 2 s.
+const TAKEOVER_WAIT_STEP: Duration = Duration::from_millis(5);
 
 type Rows = Vec<Vec<Datum>>;
 
@@ -60,6 +62,11 @@ impl Attempt {
     /// The first one.
     pub fn new(version: CatalogVersion, in_transaction: bool, side_effects: u64) -> Attempt {
         Attempt { left: BIND_ATTEMPTS, waits: 0, version, in_transaction, side_effects }
+    }
+
+    /// The pause after a change of primary. It grows, so that a slow takeover does not use up the attempts.
+    fn takeover_wait(&self) -> Duration {
+        TAKEOVER_WAIT_STEP * (BIND_ATTEMPTS - 1 - self.left)
     }
 }
 
@@ -118,23 +125,25 @@ impl Runner {
         let (version, in_transaction) = (self.version(), self.transaction.is_open());
         let mut attempt = Attempt::new(version, in_transaction, self.programs.side_effects);
         let template = match &source {
-            Source::Text(text) if parameters.is_empty() => take_literals(text),
+            Source::Text(text) if parameters.is_empty() => Template::of(text),
             _ => None,
         };
         loop {
             let digest = &mut running.digest;
-            let (planned, values) = match &template {
-                Some((text, values)) => {
-                    let planned =
-                        self.planned(&mut Source::Text(text), values, attempt.version, digest).await;
-                    // What is wrong is told of the statement as it was written.
-                    match planned {
-                        Ok(statement) => (Ok(statement), &values[..]),
-                        Err(_) => (self.planned(&mut source, &[], attempt.version, digest).await, parameters),
-                    }
-                }
+            let shared = match &template {
+                Some(template) => self.shared_plan(template, attempt.version, digest).await,
+                None => None,
+            };
+            let (planned, values) = match shared.zip(template.as_ref()) {
+                Some((statement, template)) => (Ok(statement), &template.values[..]),
                 None => (self.planned(&mut source, parameters, attempt.version, digest).await, parameters),
             };
+            // A statement counts once, and also if it cannot be bound.
+            if attempt.left == BIND_ATTEMPTS
+                && let Some(kind) = running.digest.as_ref().and_then(|digest| digest.kind)
+            {
+                self.count(kind);
+            }
             let statement = planned.inspect_err(|error| {
                 self.session.warnings = error_warnings(error);
                 self.session.row_count = -1;
@@ -153,7 +162,13 @@ impl Runner {
                 self.time_limit = self.time_allowed(&statement, text).map(|time| running.began + time);
                 self.programs.forget_statement();
             }
+            let round_trips = self.handle().round_trips();
             let result = self.run(&statement, values, output).await;
+            // Those of a procedure's statements are counted with its CALL.
+            if self.programs.depth() == 0 {
+                let own = self.handle().round_trips().saturating_sub(round_trips);
+                self.presence.count(Counter::RoundTrips, own as i64);
+            }
             self.time_limit = None;
             if !self.again(&mut attempt, &statement, &result, output).await {
                 let result = match result {
@@ -206,6 +221,47 @@ impl Runner {
         }
     }
 
+    /// Plans are shared between character sets, but a latin1 string outside ASCII has bytes of its own.
+    fn may_share(&self, text: &str, values: &[Datum]) -> bool {
+        self.session.charsets.connection.charset != Charset::Latin1
+            || text.is_ascii()
+                && values.iter().all(|value| !matches!(value, Datum::Text(text) if !text.is_ascii()))
+    }
+
+    /// The plan of a template. `None` if the statement must be bound as it was written, which also reports its errors.
+    async fn shared_plan(
+        &mut self,
+        Template { text, values, compared }: &Template,
+        version: CatalogVersion,
+        digest: &mut Option<Rc<Digest>>,
+    ) -> Option<Rc<Compiled>> {
+        let known = self.thread.plan((self.session.plan_scope(), true, text), version);
+        let plan = match known.filter(|plan| plan.types.hold_for(values) && self.may_share(text, values)) {
+            Some(plan) => plan,
+            None => {
+                self.count(Counter::PlanCacheMisses);
+                let parsed = parse_in(text, self.session.sql_mode).ok()?;
+                check_values(parsed.placeholders(), values.len()).ok()?;
+                let (statement, types) = self.bind(&parsed, values).await.ok()?;
+                statement.replaces_literals.set(true);
+                let is_reusable = types.is_some();
+                let digest = Digest::new(self.session.database.clone(), text, &parsed);
+                let types = types.unwrap_or_default().into();
+                let plan =
+                    Plan { version, placeholders: values.len(), types, statement: Some(statement), digest };
+                if (is_reusable || !compared.is_empty()) && self.may_share(text, values) {
+                    // A statement for one execution can hold the values of user variables, and their memory charge.
+                    let kept =
+                        Plan { statement: plan.statement.clone().filter(|_| is_reusable), ..plan.clone() };
+                    self.thread.keep_plan((self.session.plan_scope(), true, text), kept);
+                }
+                plan
+            }
+        };
+        *digest = Some(plan.digest);
+        plan.statement.filter(|_| plan.types.compare_as_literals(compared, values))
+    }
+
     /// The statement under this version of the catalog, for these values. Sets `digest` even if binding fails.
     async fn planned(
         &mut self,
@@ -215,37 +271,32 @@ impl Runner {
         digest: &mut Option<Rc<Digest>>,
     ) -> Result<Rc<Compiled>, SqlError> {
         let scope = self.session.plan_scope();
-        // Plans are shared between character sets, but a latin1 string outside ASCII has bytes of its own.
-        let is_ascii = |text: &str| {
-            text.is_ascii()
-                && values.iter().all(|value| !matches!(value, Datum::Text(text) if !text.is_ascii()))
-        };
-        let is_latin1 = self.session.charsets.connection.charset == Charset::Latin1;
-        let is_shared = |text: &str| !is_latin1 || is_ascii(text);
         match source {
             Source::Text(text) => {
-                if let Some(plan) = self.thread.plan(scope, text, version)
+                if let Some(plan) = self.thread.plan((scope, false, text), version)
                     && plan.types.hold_for(values)
-                    && is_shared(text)
+                    && self.may_share(text, values)
+                    && let Some(statement) = plan.statement
                 {
                     *digest = Some(plan.digest);
                     check_values(plan.placeholders, values.len())?;
-                    return Ok(plan.statement);
+                    return Ok(statement);
                 }
+                self.count(Counter::PlanCacheMisses);
                 let parsed = parse_in(text, self.session.sql_mode)?;
                 let digest = digest.insert(Digest::new(self.session.database.clone(), text, &parsed)).clone();
                 let placeholders = parsed.placeholders();
                 check_values(placeholders, values.len())?;
                 let (statement, keep) = self.bind_to_run(&parsed, values).await?;
-                if let Some(types) = keep.filter(|_| is_shared(text)) {
+                if let Some(types) = keep.filter(|_| self.may_share(text, values)) {
                     let plan = Plan {
                         version,
                         placeholders,
                         types: types.into(),
-                        statement: statement.clone(),
+                        statement: Some(statement.clone()),
                         digest,
                     };
-                    self.thread.keep_plan(self.session.plan_scope(), text, plan);
+                    self.thread.keep_plan((self.session.plan_scope(), false, text), plan);
                 }
                 Ok(statement)
             }
@@ -255,7 +306,7 @@ impl Runner {
                     .bound
                     .as_ref()
                     .filter(|(of, at, types, _)| *of == scope && *at == version && types.hold_for(values));
-                if let Some((.., statement)) = known.filter(|_| is_shared(&prepared.text)) {
+                if let Some((.., statement)) = known.filter(|_| self.may_share(&prepared.text, values)) {
                     return Ok(statement.clone());
                 }
                 let current = std::mem::replace(&mut self.session.database, prepared.database.clone());
@@ -332,11 +383,11 @@ impl Runner {
         if error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::PrimaryChanged) {
             let has_left_nothing =
                 self.session.autocommit && !attempt.in_transaction && !self.transaction.is_open();
-            return attempt.left > 0
-                && uses_rows(statement)
-                && has_left_nothing
-                && self.presence.check().is_ok()
-                && output.rewind();
+            if attempt.left == 0 || !uses_rows(statement) || !has_left_nothing {
+                return false;
+            }
+            self.handle().sleep(attempt.takeover_wait()).await;
+            return self.presence.check().is_ok() && output.rewind();
         }
         if attempt.left == 0 || !(uses_rows(statement) && has_changed && !is_over || is_overtaken) {
             return false;

@@ -48,6 +48,9 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// How often, and how long, a lock is requested again while its table is closed or catalogs differ.
 const CATALOG_RETRY: Duration = Duration::from_millis(10);
 const CATALOG_PATIENCE: Duration = Duration::from_secs(30);
+/// How often, and how long, it is requested again after an overloaded data node has ended the transaction.
+const LAPSE_RETRY: Duration = Duration::from_millis(100);
+const LAPSE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The table locks of a session. Dropping them releases them.
 pub(crate) struct TableLocks {
@@ -322,7 +325,7 @@ impl Runner {
         gates: Gates,
         wait: &mut TableWait,
     ) -> Result<Open, SqlError> {
-        let (mut drain, mut stale_since) = (Duration::ZERO, None);
+        let (mut drain, mut stale_since, mut lost_since) = (Duration::ZERO, None, None);
         loop {
             let failure = match self.try_locks(tables, gates, drain, wait).await {
                 Ok(open) => return Ok(open),
@@ -340,6 +343,13 @@ impl Runner {
                 }
                 ErrorCode::Deadlock => drain = (2 * drain).clamp(DRAIN_MIN, DRAIN_MAX),
                 ErrorCode::PrimaryChanged if !wait.is_over() => self.handle().sleep(CATALOG_RETRY).await,
+                ErrorCode::TransactionFailed | ErrorCode::NoSuchTransaction
+                    if !wait.is_over()
+                        && self.handle().elapsed(*lost_since.get_or_insert(self.handle().now()))
+                            < LAPSE_PATIENCE =>
+                {
+                    self.handle().sleep(LAPSE_RETRY).await
+                }
                 _ => return Err(self.wait_failed(failure)),
             }
             self.presence.check()?;

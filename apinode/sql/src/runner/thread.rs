@@ -15,14 +15,17 @@ use super::{Digest, Host, ddl::hidden::sweep_hidden_tables, handle::Handle, prog
 use crate::{
     bind::PlaceholderTypes,
     exec::{Compiled, Pending},
+    parse::template,
     plan::query::Query,
     session::{ClusterSettings, PlanScope, ReplicationRole},
     value::Datum,
 };
 
-/// Plans that a thread keeps, and bytes of their statements' texts.
+/// Plans that a thread keeps.
 const PLANS_MAX: usize = 1024;
-const PLAN_TEXT_MAX: usize = 4096;
+
+/// What a plan holds for, whether its text is a template, and that text.
+pub(super) type PlanKey<'k> = (PlanScope, bool, &'k str);
 
 /// The constants of an API node.
 #[derive(Clone, Debug)]
@@ -45,7 +48,8 @@ pub(super) struct Plan {
     pub version: CatalogVersion,
     pub placeholders: usize,
     pub types: Rc<PlaceholderTypes>,
-    pub statement: Rc<Compiled>,
+    /// `None` for a template whose statements must each be bound as they were written.
+    pub statement: Option<Rc<Compiled>>,
     pub digest: Rc<Digest>,
 }
 
@@ -53,8 +57,8 @@ pub(super) struct Plan {
 pub struct Thread {
     pub(super) handle: Handle,
     pub(super) node: NodeSettings,
-    /// By what they hold for and their text.
-    plans: RefCell<BTreeMap<(PlanScope, String), Plan>>,
+    /// By their [`PlanKey`].
+    plans: RefCell<BTreeMap<(PlanScope, bool, String), Plan>>,
     /// Plans that were made with statistics, in the order in which they expire.
     pub(super) retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
     /// The cluster settings, and when they were read.
@@ -84,14 +88,18 @@ impl Thread {
     }
 
     /// The plan of this text, if it is known and still good.
-    pub(super) fn plan(&self, scope: PlanScope, text: &str, version: CatalogVersion) -> Option<Plan> {
-        let key = (scope, text.to_owned());
+    pub(super) fn plan(
+        &self,
+        (scope, is_template, text): PlanKey<'_>,
+        version: CatalogVersion,
+    ) -> Option<Plan> {
+        let key = (scope, is_template, text.to_owned());
         let plans = self.plans.borrow();
         plans.get(&key).filter(|plan| plan.version == version).cloned()
     }
 
-    pub(super) fn keep_plan(&self, scope: PlanScope, text: &str, plan: Plan) {
-        if text.len() > PLAN_TEXT_MAX {
+    pub(super) fn keep_plan(&self, (scope, is_template, text): PlanKey<'_>, plan: Plan) {
+        if text.len() > template::TEXT_MAX {
             return;
         }
         let mut plans = self.plans.borrow_mut();
@@ -99,6 +107,6 @@ impl Thread {
             // Who has so many different texts gains nothing from keeping them.
             plans.clear();
         }
-        plans.insert((scope, text.to_owned()), plan);
+        plans.insert((scope, is_template, text.to_owned()), plan);
     }
 }

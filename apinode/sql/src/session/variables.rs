@@ -41,7 +41,7 @@ impl Session {
     pub fn variable(&self, name: &str) -> Result<Datum, SqlError> {
         let name = name.to_lowercase();
         let name = match name.split_once('.') {
-            // SET GLOBAL changes nothing, so global values are the defaults.
+            // SET GLOBAL changes only `read_only`, so global values are the defaults.
             Some(("global", name)) if !name.contains('.') => {
                 return Session { connection: 0, ..self.with_defaults() }.variable(name);
             }
@@ -71,7 +71,7 @@ impl Session {
             }
             "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
             "transaction_read_only" | "tx_read_only" => self.read_only.into(),
-            "read_only" | "super_read_only" => self.replication.is_standby.into(),
+            "read_only" | "super_read_only" => self.is_cluster_read_only().into(),
             "auto_increment_increment" if self.replication.site.is_some() => Datum::Int(SITES_MAX.into()),
             "auto_increment_offset" if let Some(site) = self.replication.site => Datum::Int(site.into()),
             "durability" => match self.durability {
@@ -125,6 +125,7 @@ impl Session {
         let mut names: Vec<&str> = VARIABLES.iter().map(|(name, ..)| *name).chain(own).collect();
         names.extend(self.node_variables.iter().map(|(name, _)| *name));
         names.sort_unstable();
+        names.dedup();
         names.into_iter().filter_map(|name| Some((name, self.variable(name).ok()?))).collect()
     }
 
@@ -207,7 +208,8 @@ impl Session {
             "lc_time_names" => {
                 self.locale = value.map(Locale::find).transpose()?.filter(|locale| !locale.is_default())
             }
-            _ if self.node_variables.iter().any(|(known, _)| *known == name) => {
+            // Tools set `long_query_time` for their session, which only warns.
+            _ if name != "long_query_time" && self.node_variables.iter().any(|(known, _)| *known == name) => {
                 let text =
                     format!("Variable '{name}' is a GLOBAL variable, which is set when the API node starts");
                 return Err(SqlError::new(codes::GLOBAL_VARIABLE, text));
@@ -349,7 +351,7 @@ fn clamped(
 }
 
 /// ON or OFF.
-fn switch(value: &Datum) -> Option<bool> {
+pub(crate) fn switch(value: &Datum) -> Option<bool> {
     match value.text().to_lowercase().as_str() {
         "1" | "on" | "true" => Some(true),
         "0" | "off" | "false" => Some(false),

@@ -42,6 +42,7 @@ mod tests {
         for name in System::names() {
             let (system, columns) = System::definition(name).unwrap();
             assert_eq!(system.is_api_memory(columns.len()), name == NAME, "{name}");
+            assert_eq!(system.is_lock_waits(columns.len()), name == "lock_waits", "{name}");
         }
     }
 }

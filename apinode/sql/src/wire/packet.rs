@@ -123,6 +123,12 @@ impl Packets {
         self.input.is_empty() && self.parts.is_empty()
     }
 
+    /// The memory of the input that has not been taken, in bytes.
+    #[doc(hidden)]
+    pub fn input_capacity(&self) -> usize {
+        self.input.capacity() + self.parts.capacity()
+    }
+
     /// Sends a payload, which `write` appends.
     pub fn put(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.output.len();

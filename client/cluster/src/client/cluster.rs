@@ -37,6 +37,8 @@ pub(super) enum Peer {
         known: bool,
         /// The mark that it was told last; none yet on this link.
         marked: Option<u64>,
+        /// The epoch of its last frame.
+        epoch: Epoch,
     },
 }
 
@@ -184,16 +186,23 @@ impl Client {
         let (to, incarnation) = (link.peer(), link.incarnation());
         self.counters.links_renewed += 1;
         self.remove_link(id);
-        self.add_link(to, incarnation, Peer::Worker { life, known: false, marked: None });
+        self.add_link(
+            to,
+            incarnation,
+            Peer::Worker { life, known: false, marked: None, epoch: Epoch::default() },
+        );
         self.find_routes();
         self.reroute_snapshots(Some(id));
         self.calls_lost();
     }
 
     fn on_frame(&mut self, id: LinkId, header: &FrameHeader, payload: &[u8]) -> Result<(), Malformed> {
-        let Some(peer) = self.peers.get(&id) else { return Ok(()) };
+        let Some(peer) = self.peers.get_mut(&id) else { return Ok(()) };
         let is_worker = matches!(peer, Peer::Worker { .. });
         let received = self.links.receive(id, header)?;
+        if let Peer::Worker { epoch, .. } = peer {
+            *epoch = header.epoch;
+        }
         self.epoch = self.epoch.max(header.epoch);
         if received == Received::New {
             let mut ahead = Messages::new(payload);
@@ -395,7 +404,7 @@ impl Client {
     /// The cluster was begun anew: nothing of what the former one had is there. Of tables it hears when there are some.
     fn forget_cluster(&mut self) {
         self.catalog = Definitions::default();
-        self.epoch = Epoch::default();
+        (self.epoch, self.commit_epoch) = Default::default();
         self.lose_held();
         // Revisions of the node lists start again too.
         if let Some(config) = self.outdated_config.take().map(Arc::<ClusterConfig>::from) {
@@ -416,7 +425,11 @@ impl Client {
                 let to = Endpoint::new(member.node, WorkerId(worker));
                 if config.data_node(member.node).is_some() && self.links.to(to, member.incarnation).is_none()
                 {
-                    self.add_link(to, member.incarnation, Peer::Worker { life, known: false, marked: None });
+                    self.add_link(
+                        to,
+                        member.incarnation,
+                        Peer::Worker { life, known: false, marked: None, epoch: Epoch::default() },
+                    );
                 }
             }
         }

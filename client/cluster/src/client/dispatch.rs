@@ -126,8 +126,8 @@ impl Client {
         }
         let (pin, routes) = match call.within {
             Within::Snapshot(number) => {
-                let (pin, detour) = self.snapshots.reading(number).map_err(Blocked::Failed)?;
-                (Some(pin), detour.unwrap_or(&self.routes))
+                let (pin, optimistic, detour) = self.snapshots.reading(number).map_err(Blocked::Failed)?;
+                (Some((pin, optimistic)), detour.unwrap_or(&self.routes))
             }
             _ => (None, &self.routes),
         };
@@ -189,7 +189,7 @@ impl Client {
             Work::Query(_) => Kind::QueryReq,
             Work::Scan { .. } | Work::Question => Kind::ScanReq,
         };
-        let Some(pin) = pin else {
+        let Some((pin, optimistic)) = pin else {
             link.send_locking(kind, call.within.lock_options(), |out| call.encode(slot, out));
             return Ok(());
         };
@@ -198,6 +198,7 @@ impl Client {
             routes.partitions.iter().find(|partitions| is_spread && partitions.contains(call.partition));
         link.send(Kind::SnapshotReq as u8, 0, |out| {
             SnapshotReq::encode_head(pin, partitions, kind, out);
+            optimistic.iter().for_each(|snapshot| snapshot.encode(out));
             call.encode(slot, out);
         });
         Ok(())

@@ -42,6 +42,7 @@ mod durable;
 mod inspect;
 mod large;
 mod operations;
+mod origins;
 mod outcome;
 mod queries;
 mod ranges;
@@ -77,6 +78,7 @@ use twofold_proto::{
     view::View,
 };
 
+pub use self::origins::Origin;
 use crate::request::{Answer, CatalogVersion, Durability, HandedOut, Request, Scope};
 use calls::{Calls, Terms, Within};
 use catalog::Change;
@@ -291,6 +293,8 @@ pub struct Client {
     serves: bool,
     /// The newest that was seen in any frame.
     epoch: Epoch,
+    /// The newest epoch of its own commits.
+    commit_epoch: Epoch,
     now: Time,
     clock: ClusterClock,
     random: Random,
@@ -357,6 +361,7 @@ impl Client {
             snapshots: Snapshots::default(),
             serves: false,
             epoch: Epoch::default(),
+            commit_epoch: Epoch::default(),
             now: Time::default(),
             clock: ClusterClock::default(),
             random: Random::new(setup.seed),
@@ -541,6 +546,12 @@ impl Client {
             return self.answer_error(token, Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
         let (within, request) = match request {
+            Request::Within(Scope::Snapshot(_), request)
+                if let Request::OpenSnapshot { handle, tables, is_exact } = *request =>
+            {
+                let optimistic = self.optimistic_snapshot(is_exact);
+                return self.submit_snapshot(token, (handle, tables, is_exact), optimistic);
+            }
             Request::Within(scope, request) => match (self.resolve(scope, &request), *request) {
                 (Ok(within), request) => (within, request),
                 (Err(error), Request::Statement(statement)) => {
@@ -558,7 +569,7 @@ impl Client {
         match request {
             Request::Within(..) => unreachable!("`resolve` refuses nested scopes"),
             Request::OpenSnapshot { handle, tables, is_exact } => {
-                self.submit_snapshot(token, handle, tables, is_exact)
+                self.submit_snapshot(token, (handle, tables, is_exact), None)
             }
             Request::Independent { operations, options } => {
                 self.submit_independent(token, &operations, &options, within)
@@ -647,6 +658,9 @@ impl Machine for Client {
             Input::Submit { token, request } => self.submit(token, request),
             Input::Operation { token, durability, operation } => {
                 self.submit_single(token, durability, &operation)
+            }
+            Input::Abandon { handle } if origins::CANCELLED.contains(&handle) => {
+                self.cancel_commit(handle - origins::CANCELLED.start);
             }
             Input::Abandon { handle } => {
                 self.jobs.abandon(handle);

@@ -60,6 +60,11 @@ impl UnsentReads {
 }
 
 impl Batches {
+    /// The token of a batch's request.
+    pub fn token(&self, slot: u32) -> Option<u64> {
+        Some(self.slots.get(slot as usize)?.as_ref()?.token)
+    }
+
     fn insert(&mut self, batch: Batch) -> u32 {
         match self.free.pop() {
             Some(slot) => {
@@ -367,6 +372,7 @@ impl Client {
     /// Answers a committed write with its result, or reports that the result is lost.
     #[inline]
     pub(super) fn deliver_write(&mut self, slot: u32, epoch: Epoch, result: Option<&[u8]>) {
+        self.commit_epoch = self.commit_epoch.max(epoch);
         let &Call { owner, durability, .. } = self.calls.get(slot);
         let room = match result {
             Some(result) if durability == Durability::Disk && result.len() > SMALL_RESULT => {

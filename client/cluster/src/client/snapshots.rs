@@ -12,7 +12,7 @@ use twofold_proto::{
     format::ClusterVersion,
     ids::{Epoch, PartitionId, TableSet, ViewNumber},
     links::LinkId,
-    message::{Kind, PinConf, PinReq, Pinned, SealReq, TransactionState, put_control},
+    message::{Kind, Optimistic, PinConf, PinReq, Pinned, SealReq, TransactionState, put_control},
     placement::PartitionMap,
     time::{Duration, Time},
     view::{MemberState, View},
@@ -40,6 +40,8 @@ enum Stage {
     Pinning(Vec<(LinkId, Pinned)>),
     Sealing(Epoch),
     Open,
+    /// It is open, and has no pins.
+    Optimistic(Optimistic),
     Failed(Error),
 }
 
@@ -114,10 +116,13 @@ impl Snapshots {
         self.by_handle.get(&handle).copied().ok_or_else(|| too_old("it is not open"))
     }
 
-    /// The pin of an open snapshot, and its routes if they are not the usual ones.
-    pub fn reading(&self, number: u64) -> Result<(u64, Option<&Routes>), Error> {
+    /// What identifies an open snapshot in a request, and its routes if they are not the usual ones.
+    pub fn reading(&self, number: u64) -> Result<(u64, Option<Optimistic>, Option<&Routes>), Error> {
         match self.by_number.get(&number) {
-            Some(Snapshot { stage: Stage::Open, pin, detour, .. }) => Ok((*pin, detour.as_deref())),
+            Some(Snapshot { stage: Stage::Open, pin, detour, .. }) => Ok((*pin, None, detour.as_deref())),
+            Some(Snapshot { stage: Stage::Optimistic(snapshot), .. }) => {
+                Ok((Optimistic::PIN, Some(*snapshot), None))
+            }
             Some(Snapshot { stage: Stage::Failed(error), .. }) => Err(error.clone()),
             _ => Err(too_old("it is not open")),
         }
@@ -130,7 +135,29 @@ impl Snapshots {
 }
 
 impl Client {
-    pub(super) fn submit_snapshot(&mut self, token: u64, handle: u64, tables: TableSet, is_exact: bool) {
+    /// An optimistic snapshot that begins now, if the cluster has them.
+    pub(super) fn optimistic_snapshot(&self, is_exact: bool) -> Option<Optimistic> {
+        let before = |epoch: Epoch| epoch.0.checked_sub(1).map(Epoch);
+        let epoch = if is_exact {
+            let epoch_of = |link| match self.peers.get(link) {
+                Some(Peer::Worker { epoch, .. }) => *epoch,
+                _ => Epoch::default(),
+            };
+            before(self.routes.used.iter().map(epoch_of).min()?)?
+        } else {
+            // Reading the current epoch ends it, which is worthwhile only if it has this client's own commits.
+            before(self.epoch)?.max(self.commit_epoch)
+        };
+        let (time, view, catalog) = (self.clock.read(self.now)?, self.view.number, self.catalog.version);
+        (self.cluster_version >= ClusterVersion::V15).then_some(Optimistic { epoch, time, view, catalog })
+    }
+
+    pub(super) fn submit_snapshot(
+        &mut self,
+        token: u64,
+        (handle, tables, is_exact): (u64, TableSet, bool),
+        optimistic: Option<Optimistic>,
+    ) {
         if let Err(error) = self.require(ClusterVersion::V6, "snapshots") {
             return self.answer_error(token, error);
         }
@@ -141,12 +168,12 @@ impl Client {
             let text = format!("{} snapshots are already open on this client", snapshots.by_handle.len());
             return self.answer_error(token, Error::new(ErrorCode::TooMany, text));
         }
-        let number = *snapshots.fresh.get_or_insert_with(|| {
+        let number = snapshots.fresh.filter(|_| optimistic.is_none()).unwrap_or_else(|| {
             snapshots.next += 1;
             snapshots.next
         });
         let snapshot = snapshots.by_number.entry(number).or_insert_with(|| Snapshot {
-            stage: Stage::Unsent(self.now),
+            stage: optimistic.map_or(Stage::Unsent(self.now), Stage::Optimistic),
             pin: number << ATTEMPT_BITS,
             tables,
             is_exact,
@@ -160,10 +187,14 @@ impl Client {
             detour: None,
         });
         (snapshot.tables, snapshot.is_exact) = (snapshot.tables.union(tables), snapshot.is_exact || is_exact);
-        snapshot.waiting.push((token, handle));
         snapshot.users += 1;
         snapshots.by_handle.insert(handle, number);
+        if let Some(Optimistic { epoch, .. }) = optimistic {
+            return self.answer(token, Answer::Snapshot(epoch));
+        }
+        snapshot.waiting.push((token, handle));
         snapshots.opening.insert(number);
+        snapshots.fresh = Some(number);
     }
 
     pub(super) fn pin_fresh_snapshot(&mut self) {
@@ -350,7 +381,7 @@ impl Client {
         for number in self.snapshots.by_number.keys().copied().collect::<Vec<_>>() {
             let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { continue };
             match (&snapshot.stage, dropped) {
-                (Stage::Unsent(_) | Stage::Failed(_), _) => {}
+                (Stage::Unsent(_) | Stage::Optimistic(_) | Stage::Failed(_), _) => {}
                 (Stage::Pinning(_) | Stage::Sealing(_), _) => {
                     self.unpin(number);
                     self.send_pins(number);
@@ -411,6 +442,6 @@ impl Client {
     /// The routes for the requests of a scope.
     pub(super) fn routes_within(&self, within: Within) -> &Routes {
         let Within::Snapshot(number) = within else { return &self.routes };
-        self.snapshots.reading(number).ok().and_then(|(_, detour)| detour).unwrap_or(&self.routes)
+        self.snapshots.reading(number).ok().and_then(|(.., detour)| detour).unwrap_or(&self.routes)
     }
 }

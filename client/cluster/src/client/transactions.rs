@@ -66,6 +66,11 @@ pub(super) struct Interactive {
 }
 
 impl Interactive {
+    /// Its ID, once a statement has succeeded.
+    pub fn id(&self) -> Option<twofold_proto::ids::TransactionId> {
+        self.token.map(|token| token.transaction)
+    }
+
     /// Whether a statement more cannot run: the queue ends with a rollback.
     fn is_ending(&self) -> bool {
         self.queue.back().is_some_and(|(_, _, statement)| statement.end == End::Rollback)
@@ -623,8 +628,11 @@ impl Client {
     ) {
         let call = self.calls.get(slot);
         let writes = call.commits_writes();
-        if state == TransactionState::Committed && writes && call.durability == Durability::Disk {
-            return self.hold(slot, epoch, results);
+        if state == TransactionState::Committed && writes {
+            self.commit_epoch = self.commit_epoch.max(epoch);
+            if call.durability == Durability::Disk {
+                return self.hold(slot, epoch, results);
+            }
         }
         if state == TransactionState::Open {
             self.keep_transaction(slot);

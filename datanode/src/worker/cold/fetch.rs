@@ -22,6 +22,7 @@ use crate::{
         Effect, Worker,
         context::{BYTES_PER_UNIT, Context, ROW_WORK, check_statement_bytes},
         participant::Wait,
+        read::SnapshotRef,
     },
 };
 
@@ -37,7 +38,7 @@ pub(in crate::worker) enum Waiter {
     Request {
         client: LinkId,
         kind: Kind,
-        pin: Option<u64>,
+        snapshot: Option<SnapshotRef>,
         body: Vec<u8>,
     },
     Statement {
@@ -136,7 +137,7 @@ impl Cold {
         &mut self,
         cx: &mut Context,
         client: LinkId,
-        (kind, pin, body): (Kind, Option<u64>, &[u8]),
+        (kind, snapshot, body): (Kind, Option<SnapshotRef>, &[u8]),
         promotes: impl FnOnce(&Store) -> bool,
     ) -> Result<(), Error> {
         if !cx.store.has_accesses() {
@@ -145,7 +146,7 @@ impl Cold {
         self.await_rows(cx, promotes(&cx.store), || Waiter::Request {
             client,
             kind,
-            pin,
+            snapshot,
             body: body.to_vec(),
         })
         .map(drop)
@@ -301,10 +302,10 @@ impl Worker {
 
     fn run_waiter(&mut self, ticket: u64, waiter: Waiter) {
         match waiter {
-            Waiter::Request { client, kind, pin, body } => {
+            Waiter::Request { client, kind, snapshot, body } => {
                 self.cold.fetches.request_bytes -= body.len();
                 self.cx.peers.ended(client, 1);
-                self.repeat_request(client, kind, pin, &body);
+                self.repeat_request(client, kind, snapshot, &body);
             }
             Waiter::Statement { slot, transaction } => self.resume(slot, transaction, Wait::Rows(ticket)),
             Waiter::Copy(link) => self.resume_copies(link),

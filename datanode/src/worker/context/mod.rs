@@ -12,6 +12,7 @@ mod waits;
 use std::collections::BTreeMap;
 use std::{collections::VecDeque, sync::Arc};
 
+use twofold_expr::program::RowExpressions;
 #[cfg(feature = "mutations")]
 use twofold_proto::ids::{PartitionId, ViewNumber};
 use twofold_proto::{
@@ -68,6 +69,8 @@ pub(super) struct Context {
     pub counters: Counters,
     /// A buffer whose contents mean nothing between calls.
     pub scratch: Vec<u8>,
+    /// Evaluates the expressions of a write, whose cost must then be taken.
+    pub expressions: RowExpressions,
 
     pub membership: Membership,
     pub partitions: Partitions,
@@ -112,6 +115,7 @@ impl Context {
             tasks: VecDeque::new(),
             effects: Vec::new(),
             counters: Counters::default(),
+            expressions: RowExpressions::default(),
             scratch: Vec::new(),
             membership: Membership::new(&config),
             partitions: Partitions::new(config.partitions),

@@ -12,7 +12,7 @@ use twofold_proto::{
         TransactionConf, TransactionReq, TransactionState, UNDO, UndoOrd,
     },
     metadata_lock::MetadataRequest,
-    operation::{OperationKind, OperationRef},
+    operation::{LockMode, OperationKind, OperationRef},
     wire::{Malformed, Reader},
 };
 
@@ -25,15 +25,16 @@ use super::{
 };
 use crate::worker::{Worker, context::Context, tasks::Task};
 
-/// Whether a request asks only for metadata locks or table locks.
-fn locks_only_tables(request: &TransactionReq, operations: &[u8]) -> bool {
+/// Whether a request asks only for metadata locks and table locks or, if `allows_reads`, for shared locks.
+fn is_passive(request: &TransactionReq, operations: &[u8], allows_reads: bool) -> bool {
     let mut reader = Reader::new(operations, "operations");
-    let is_for_table = |operation: OperationRef<'_>| {
-        operation.kind == OperationKind::LockRange
-            && (request.timestamp == TABLE_LOCK_TIMESTAMP || MetadataRequest::of(&operation).is_some())
+    let is_passive = |operation: OperationRef<'_>| {
+        let is_for_table = operation.kind == OperationKind::LockRange
+            && (request.timestamp == TABLE_LOCK_TIMESTAMP || MetadataRequest::of(&operation).is_some());
+        is_for_table || allows_reads && !operation.writes() && operation.lock != LockMode::Exclusive
     };
     request.operations > 0
-        && (0..request.operations).all(|_| OperationRef::parse(&mut reader).is_ok_and(is_for_table))
+        && (0..request.operations).all(|_| OperationRef::parse(&mut reader).is_ok_and(is_passive))
 }
 
 impl Worker {
@@ -54,8 +55,11 @@ impl Worker {
             && !self.coordinator.coordinated.contains_key(&id)
             && !self.disowned.contains(id)
         {
-            // Reads and DROP TABLE must stay possible while writes are refused.
-            let is_unchecked = locks_only_tables(&request, operations);
+            // Reads and DROP TABLE must stay possible while writes are refused. A reader may write later, and is then
+            // aborted. Behind a disk that merely lags, it is therefore refused at once, when its client can still retry.
+            let allows_reads = self.redo.is_durability_late(&self.cx)
+                || request.has(COMMIT) && !self.redo.takes_writes(&self.cx);
+            let is_unchecked = is_passive(&request, operations, allows_reads);
             let checked = self.check_statement(client);
             if let Err(error) = checked
                 .and_then(|()| if is_unchecked { Ok(()) } else { self.redo.check_writes(&mut self.cx) })
@@ -83,7 +87,7 @@ impl Worker {
             return Err(Malformed("TransactionReq: the transaction is busy with another request"));
         }
         coordinated.last_used = now;
-        if coordinated.is_unchecked && request.operations > 0 && !locks_only_tables(&request, operations) {
+        if coordinated.is_unchecked && request.operations > 0 && !is_passive(&request, operations, true) {
             coordinated.is_unchecked = false;
             if let Err(error) = self.redo.check_writes(&mut self.cx) {
                 self.coordinator.abandon(&mut self.cx, id);

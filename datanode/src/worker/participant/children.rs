@@ -96,7 +96,12 @@ pub(in crate::worker) struct PendingIndex {
     entered: BTreeMap<PartitionId, usize>,
     /// [`Local::writes`] when it was last complete.
     complete_at: Option<u32>,
+    /// Its memory, as `transaction_memory` counts it.
+    bytes: usize,
 }
+
+/// The memory of an entry in a [`PendingIndex`], beyond its bytes.
+const PENDING_ENTRY_BYTES: usize = 64;
 
 impl PendingIndex {
     /// Notes that an undo has left so many pending versions in a partition.
@@ -123,6 +128,11 @@ pub(super) struct PendingEntry<'a> {
 }
 
 impl Local {
+    #[inline]
+    pub(super) fn pending_index_bytes(&self) -> usize {
+        self.extra.as_ref().map_or(0, |extra| extra.pending_indexes.values().map(|index| index.bytes).sum())
+    }
+
     /// The pending versions in a range.
     pub(super) fn pending_in<'a>(
         &'a self,
@@ -223,7 +233,13 @@ impl ParticipantState {
                 }
                 let entry = entry_of(schema, index, &here.image(write));
                 cx.pacing.charge(if entry.is_some() { ROW_WORK } else { 1 });
-                pending.entries.extend(entry.map(|entry| ((entry, *entered as u32), here.partition)));
+                if let Some(entry) = entry {
+                    let bytes = PENDING_ENTRY_BYTES + entry.len();
+                    if pending.entries.insert((entry, *entered as u32), here.partition).is_none() {
+                        pending.bytes += bytes;
+                        self.pending_index_bytes += bytes;
+                    }
+                }
                 *entered += 1;
             }
         }

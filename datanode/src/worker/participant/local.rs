@@ -53,7 +53,7 @@ pub(in crate::worker) struct LocalPartition {
     /// Its pending versions in order, and their encoded images. Both move to the write set at Prepare.
     pub writes: SmallVec<[PendingWrite; 1]>,
     pub images: Vec<u8>,
-    /// The size of those images, and the part of it that is reserved in `data_memory`. They count until the locks are released.
+    /// The size of those images, and what they reserve in `data_memory`. They count until the locks are released.
     pub bytes: u32,
     pub reserved: u32,
 }
@@ -162,8 +162,14 @@ pub(in crate::worker) struct PendingWrite {
     pub from: u32,
     /// The key's pending version before this one.
     pub previous: Option<u32>,
-    /// Whether it counts in [`LocalPartition::reserved`].
-    pub reserves: bool,
+    /// See [`reservation`].
+    pub index_bytes: Option<u16>,
+}
+
+/// The `data_memory` that a pending version reserves: its image and its index entries, or nothing if the row does not grow.
+#[inline]
+pub(in crate::worker) fn reservation(image_bytes: u32, index_bytes: Option<u16>) -> u32 {
+    index_bytes.map_or(0, |index_bytes| image_bytes + u32::from(index_bytes))
 }
 
 /// The state that few transactions need.

@@ -6,6 +6,8 @@ use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TransactionId,
+    message::LockReport,
+    operation::{LockMode, OperationKind},
     time::{Duration, Time},
 };
 use twofold_storage::{lock::LockId, range_lock::RangeId};
@@ -228,6 +230,53 @@ impl ParticipantState {
             }
             _ => SmallVec::new(),
         }
+    }
+
+    /// The answer to [`Subject::LOCK_WAITS`](twofold_proto::message::Subject::LOCK_WAITS), cut off at `most` entries.
+    pub fn report_waits(&self, cx: &Context, most: usize) -> Vec<LockReport> {
+        let waits = self
+            .lock_waits
+            .deadlines
+            .iter()
+            .filter_map(|&(_, slot)| Some((slot, self.requested_lock(cx, slot)?)));
+        let with_blockers = waits.flat_map(|(slot, request)| {
+            let blockers = self.blockers(slot).into_iter().filter_map(|blocker| self.locals.get(blocker));
+            let blocking = LockReport { key: None, granted: true, ..request };
+            std::iter::once(request).chain(
+                blockers.map(move |blocker| LockReport { transaction: blocker.id, ..blocking.clone() }),
+            )
+        });
+        with_blockers.take(most).collect()
+    }
+
+    /// The lock that a transaction waits for.
+    fn requested_lock(&self, cx: &Context, slot: u32) -> Option<LockReport> {
+        let local = self.locals.get(slot)?;
+        let operation = local.waiting_operation()?;
+        let mut request = LockReport {
+            table: operation.table,
+            partition: operation.hash.partition(cx.config.partitions),
+            key: Some(operation.key.to_vec()),
+            exclusive: operation.lock == LockMode::Exclusive || operation.writes(),
+            granted: false,
+            transaction: local.id,
+        };
+        match local.waiting()?.wait {
+            Wait::Lock(lock) => {
+                let key = self.locks.key(lock);
+                (request.table, request.partition, request.key) =
+                    (key.table, key.partition, Some(key.key.to_vec()));
+            }
+            Wait::Decision(ticket) => {
+                let is_metadata =
+                    matches!(self.lock_waits.blocked.get(&ticket)?.blockers[0].0, Blocker::Transaction(_));
+                if is_metadata || operation.kind == OperationKind::LockRange {
+                    (request.key, request.exclusive) = (None, is_metadata);
+                }
+            }
+            Wait::Turn | Wait::Memory | Wait::Rows(_) => return None,
+        }
+        Some(request)
     }
 
     fn owner(&self, blocker: Blocker) -> Option<Owner> {

@@ -45,7 +45,7 @@ use twofold_storage::{
 pub(super) use self::{
     answers::{decided_everywhere, send_prepare_conf},
     children::{Found, is_search, search},
-    local::{HeldTable, LOCKED_KEY_BYTES, Local, LocalPartition, Origin, Wait},
+    local::{HeldTable, LOCKED_KEY_BYTES, Local, LocalPartition, Origin, Wait, reservation},
     lock_wait::Blocker,
     locking::lock_mode,
     locking_scan::unexaminable,
@@ -77,9 +77,16 @@ pub(super) struct ParticipantState {
     /// Transactions that have lost what they had here, until their TCs have ended them; and why.
     refused: BTreeMap<TransactionId, (Coordinator, Error)>,
     spare_images: SpareBuffers,
+    /// The sum of [`Local::pending_index_bytes`].
+    pending_index_bytes: usize,
 }
 
 impl ParticipantState {
+    #[inline]
+    pub fn pending_index_bytes(&self) -> usize {
+        self.pending_index_bytes
+    }
+
     #[inline]
     pub fn locals(&self) -> &Slab<Local> {
         &self.locals
@@ -146,6 +153,12 @@ impl ParticipantState {
     pub fn check(&self) -> (usize, usize, usize) {
         self.locks.check();
         self.ranges.check();
+        let indexes = self.locals.iter().map(|(_, local)| local.pending_index_bytes());
+        assert_eq!(
+            indexes.sum::<usize>(),
+            self.pending_index_bytes,
+            "bytes of the indexes on pending versions"
+        );
         for slot in self.metadata.slots() {
             assert!(
                 self.locals.get(slot).is_some_and(|local| !local.has_ended),

@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 use twofold_storage::lock::LockId;
 
-use super::{ParticipantState, local::PendingWrite};
+use super::{ParticipantState, local::PendingWrite, reservation};
 use crate::worker::context::Context;
 
 impl ParticipantState {
@@ -46,7 +46,8 @@ impl ParticipantState {
             .get_or_insert(deadline);
     }
 
-    /// Appends a pending version of about `bytes` bytes, which [`crate::worker::Worker::pend`] has admitted.
+    /// Appends a pending version of about `bytes` bytes, which [`crate::worker::Worker::pend`] has admitted. `index_bytes` is
+    /// `None` if the row needs no more memory than the one that it replaces.
     #[inline]
     pub fn add_pending(
         &mut self,
@@ -55,7 +56,7 @@ impl ParticipantState {
         lock: LockId,
         (schema_version, row): (u16, Option<(ClusterTime, &[u8])>),
         notes: Notes<'_>,
-        (bytes, grows): (usize, bool),
+        (bytes, index_bytes): (usize, Option<u16>),
     ) {
         let key = self.locks.key(lock);
         let local = self.locals.get_mut(slot).expect("it runs");
@@ -72,7 +73,7 @@ impl ParticipantState {
         let image = Image { table: key.table, schema_version, tag: key.tag, key: key.key, row };
         RowChange { image, notes }.encode(&mut here.images);
         let bytes = here.images.len() as u32 - from;
-        let reserved = if grows { bytes } else { 0 };
+        let reserved = reservation(bytes, index_bytes);
         (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
         (local.bytes, local.writes) = (local.bytes + bytes as usize, local.writes + 1);
         cx.memory.add_pending(bytes as usize, reserved as usize);
@@ -82,7 +83,7 @@ impl ParticipantState {
             lock,
             from,
             previous: self.locks.pending(lock),
-            reserves: grows,
+            index_bytes,
         });
         self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
     }

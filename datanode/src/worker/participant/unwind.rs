@@ -10,7 +10,7 @@ use twofold_storage::lock::Mode;
 use super::local::Step;
 use super::{
     ParticipantState,
-    local::{FOR_INSERT, LOCKED_KEY_BYTES, LocalPartition, Origin, PendingWrite, Taken},
+    local::{FOR_INSERT, LOCKED_KEY_BYTES, LocalPartition, Origin, PendingWrite, Taken, reservation},
 };
 use crate::worker::{
     context::{BYTES_PER_UNIT, Context, Job, LOCK_WORK},
@@ -29,6 +29,7 @@ impl ParticipantState {
         self.end_statement(cx, write_sets, slot);
         let Some(local) = self.locals.get_mut(slot) else { return };
         let (id, origin) = (local.id, std::mem::take(&mut local.origin));
+        self.pending_index_bytes -= local.pending_index_bytes();
         (local.has_ended, local.extra) = (true, None);
         match origin {
             Origin::Independent { client, .. } => cx.peers.ended(client, 1),
@@ -218,7 +219,7 @@ impl ParticipantState {
         for index in local.extra.iter_mut().flat_map(|extra| extra.pending_indexes.values_mut()) {
             index.rewind(partition, here.writes.len());
         }
-        let reserved = if write.reserves { bytes } else { 0 };
+        let reserved = reservation(bytes, write.index_bytes);
         (here.bytes, here.reserved) = (here.bytes - bytes, here.reserved - reserved);
         (local.bytes, local.writes) = (local.bytes - bytes as usize, local.writes - 1);
         cx.memory.remove_pending(bytes as usize, reserved as usize);

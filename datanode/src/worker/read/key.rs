@@ -58,7 +58,7 @@ impl Worker {
         if let Some((lock, _)) = self.participant.undecided(&self.cx, &self.write_sets, &key) {
             let ticket = self.observers.observe(
                 &mut self.cx,
-                Observer { client, kind: Kind::ReadReq, pin: None, body: body.to_vec(), left: 1 },
+                Observer { client, kind: Kind::ReadReq, snapshot: None, body: body.to_vec(), left: 1 },
             );
             self.participant.observe_lock(lock, ticket);
             return Ok(());

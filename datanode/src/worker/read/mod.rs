@@ -10,6 +10,6 @@ mod stream;
 pub(super) use self::{
     observers::{Observer, Observers},
     query_scan::QueryScans,
-    snapshot::Snapshots,
+    snapshot::{SnapshotRef, Snapshots},
     stream::{CatalogMarks, answer_stream},
 };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{links::LinkId, message::Kind};
 
+use super::snapshot::SnapshotRef;
 use crate::worker::{context::Context, replica::WriteSets};
 
 /// A client's read or step of a scan that waits for write sets which may be committed already.
@@ -12,16 +13,26 @@ pub(in crate::worker) struct Observer {
     pub client: LinkId,
     pub kind: Kind,
     /// The snapshot of a step of a query scan.
-    pub pin: Option<u64>,
+    pub snapshot: Option<SnapshotRef>,
     pub body: Vec<u8>,
     /// How many of them are undecided.
     pub left: usize,
 }
 
-/// By ticket. Each counts as an open request of its client.
+/// An observer counts as one more open request for each so many bytes, so that the limits on those also bound its memory.
+const BYTES_PER_REQUEST: usize = 256;
+
+impl Observer {
+    fn requests(&self) -> usize {
+        1 + self.body.len() / BYTES_PER_REQUEST
+    }
+}
+
+/// By ticket. They count as open requests of their clients.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Observers {
     waiting: BTreeMap<u64, Observer>,
+    requests: usize,
 }
 
 impl Observers {
@@ -30,13 +41,20 @@ impl Observers {
         self.waiting.len()
     }
 
+    /// The open requests that they count as.
+    #[inline]
+    pub fn requests(&self) -> usize {
+        self.requests
+    }
+
     pub fn bodies_of(&self, kind: Kind) -> impl Iterator<Item = &[u8]> {
         self.waiting.values().filter(move |observer| observer.kind == kind).map(|observer| &observer.body[..])
     }
 
     pub(super) fn observe(&mut self, cx: &mut Context, observer: Observer) -> u64 {
         let ticket = cx.ticket();
-        cx.peers.opened(observer.client, 1);
+        cx.peers.opened(observer.client, observer.requests());
+        self.requests += observer.requests();
         self.waiting.insert(ticket, observer);
         ticket
     }
@@ -47,10 +65,11 @@ impl Observers {
         cx: &mut Context,
         write_sets: &mut WriteSets,
         client: LinkId,
-        (kind, pin, body): (Kind, Option<u64>, &[u8]),
+        (kind, snapshot, body): (Kind, Option<SnapshotRef>, &[u8]),
         slots: Vec<u32>,
     ) {
-        let ticket = self.observe(cx, Observer { client, kind, pin, body: body.to_vec(), left: slots.len() });
+        let ticket =
+            self.observe(cx, Observer { client, kind, snapshot, body: body.to_vec(), left: slots.len() });
         for slot in slots {
             write_sets.observe(slot, ticket);
         }
@@ -64,7 +83,8 @@ impl Observers {
             return None;
         }
         let observer = self.waiting.remove(&ticket)?;
-        cx.peers.ended(observer.client, 1);
+        cx.peers.ended(observer.client, observer.requests());
+        self.requests -= observer.requests();
         Some(observer)
     }
 }

@@ -13,7 +13,7 @@ use twofold_proto::{
 };
 use twofold_storage::store::{RangeStep, ScanLimit, ScanStep};
 
-use super::snapshot::{Moment, as_of};
+use super::snapshot::{Moment, as_of, check_unchanged};
 use crate::worker::{Worker, context::Context, participant::unexaminable, replica::Partitions};
 
 /// Rows that a step of a scan looks at, so that a filter that lets nothing through does not hold the worker up.
@@ -166,6 +166,7 @@ impl Worker {
         };
         let answered = match scanned {
             _ if self.cx.store.has_missed() => Ok(()),
+            _ if let Err(changed) = check_unchanged(&self.cx.store, moment) => Err(changed),
             Ok((rest, count)) => {
                 self.cx.counters.scanned_rows += u64::from(count);
                 if let Some(link) = self.cx.links.get_mut(client) {
@@ -214,7 +215,8 @@ pub(super) fn answer_scan(
         cx.scratch = rows;
         return Ok(());
     }
-    if let (Ok((cursor, count)), Some(link)) = (scanned, cx.links.get_mut(client)) {
+    let scanned = check_unchanged(&cx.store, moment).and(scanned.map_err(|refusal| in_program(&refusal)));
+    if let (&Ok((cursor, count)), Some(link)) = (&scanned, cx.links.get_mut(client)) {
         cx.counters.scanned_rows += u64::from(count);
         link.send(Kind::ScanConf as u8, 0, |out| {
             ScanConf { request, cursor, rows: count }.encode(out);
@@ -222,7 +224,7 @@ pub(super) fn answer_scan(
         });
     }
     cx.scratch = rows;
-    scanned.map(drop).map_err(|refusal| in_program(&refusal))
+    scanned.map(drop)
 }
 
 /// Runs a step of a scan for the keys of a partition that have changed after an epoch.

@@ -11,7 +11,9 @@ use twofold_proto::{
     hidden::is_hidden,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet, ViewNumber},
     links::LinkId,
-    message::{Kind, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through},
+    message::{
+        Kind, Optimistic, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through,
+    },
     operation::{LockMode, OperationKind, OperationRef},
     partition_set::PartitionSet,
     schema::Schema,
@@ -33,7 +35,7 @@ use crate::{
         Worker,
         context::Context,
         dispatch::MAX_EPOCH_LEAD,
-        replica::{Redo, WriteSet},
+        replica::{Redo, WriteSets},
         upkeep::Reclaim,
     },
 };
@@ -41,23 +43,48 @@ use crate::{
 /// Snapshots that one worker keeps for all clients.
 const SNAPSHOTS_MAX: usize = 16_384;
 
+/// The snapshot that a request reads.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::worker) enum SnapshotRef {
+    /// By its client's number for the pin.
+    Pinned(u64),
+    Optimistic(Optimistic),
+}
+
 /// The moment that a snapshot shows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     pub epoch: Epoch,
     pub time: ClusterTime,
+    /// Whether the snapshot has no retained versions. Its reads must then [find no later change](check_unchanged).
+    pub is_optimistic: bool,
 }
 
 impl Moment {
-    /// Whether an unapplied write set is, or may become, part of the snapshot.
-    pub fn awaits(self, write_set: &WriteSet) -> bool {
+    /// Whether a read waits for an unapplied write set, because that is or may become part of the snapshot. The epoch of an optimistic
+    /// snapshot can precede acknowledged commits, so its read also waits for those, unless it `has_waited` before.
+    pub fn awaits(self, cx: &Context, write_sets: &WriteSets, slot: u32, has_waited: bool) -> bool {
+        let Some(write_set) = write_sets.get(slot) else { return false };
         write_set.applying().map_or(write_set.header.stamp, |applying| applying.epoch) <= self.epoch
+            || self.is_optimistic && !has_waited && write_sets.may_be_committed(cx, slot)
+    }
+}
+
+/// Refuses the result of a read in an optimistic snapshot, if that has met a later change.
+pub(super) fn check_unchanged(store: &Store, moment: Option<Moment>) -> Result<(), Error> {
+    match moment.is_some_and(|moment| moment.is_optimistic) && store.has_met_change() {
+        true => Err(Error::new(ErrorCode::SnapshotTooOld, "a row has changed since the snapshot began")),
+        false => Ok(()),
     }
 }
 
 /// The versions of a table that a read uses.
 pub(super) fn as_of(store: &Store, table: TableId, moment: Option<Moment>) -> AsOf<'_> {
-    moment.map_or(AsOf::LATEST, |moment| store.versions().as_of(table, moment.epoch))
+    match moment {
+        Some(Moment { epoch, is_optimistic: true, .. }) => store.unchanged_since(epoch),
+        Some(Moment { epoch, .. }) => store.versions().as_of(table, epoch),
+        None => AsOf::LATEST,
+    }
 }
 
 #[derive(Debug)]
@@ -156,11 +183,8 @@ impl Snapshots {
         if epoch.0 > cx.epoch.0 + MAX_EPOCH_LEAD || !cx.store.versions_mut().seal(snapshot.pin, epoch) {
             return Err(Malformed("SealReq: epoch"));
         }
-        snapshot.moment = Some(Moment { epoch, time });
-        #[cfg(feature = "mutations")]
-        let epoch =
-            if cx.mutated(crate::mutation::Mutation::SealKeepsEpoch) { Epoch::default() } else { epoch };
-        cx.epoch = cx.epoch.max(epoch.next());
+        snapshot.moment = Some(Moment { epoch, time, is_optimistic: false });
+        close_epoch(cx, epoch);
         if let Some(link) = cx.client_link(client).filter(|_| confirm) {
             link.send(Kind::SealConf as u8, 0, |out| out.put_u64(pin));
         }
@@ -246,8 +270,17 @@ impl Snapshots {
         }
     }
 
-    /// The moment of a client's snapshot, if it can still be read here.
-    pub(super) fn moment(&self, cx: &Context, client: LinkId, pin: u64) -> Result<Moment, Error> {
+    /// Begins a read. Returns the moment of its snapshot, if that can still be read here.
+    pub(super) fn moment(
+        &self,
+        cx: &Context,
+        client: LinkId,
+        snapshot: SnapshotRef,
+    ) -> Result<Moment, Error> {
+        let pin = match snapshot {
+            SnapshotRef::Pinned(pin) => pin,
+            SnapshotRef::Optimistic(snapshot) => return watch_changes(cx, snapshot),
+        };
         let node = cx.own.node;
         let text = match self.open.get(&(client, pin)) {
             Some(Snapshot { pin, moment: Some(moment), .. }) if cx.store.versions().is_pinned(*pin) => {
@@ -274,10 +307,12 @@ impl Snapshots {
         &self,
         cx: &Context,
         client: LinkId,
-        pin: u64,
+        snapshot: SnapshotRef,
         table: TableId,
         index: Option<IndexId>,
     ) -> Result<(), Error> {
+        // An optimistic snapshot has this worker's catalog.
+        let SnapshotRef::Pinned(pin) = snapshot else { return Ok(()) };
         let snapshot = &self.open[&(client, pin)];
         let name = || cx.tables.get(table).map_or("", |schema| &schema.name);
         if !snapshot.tables.may_contain(table) {
@@ -305,6 +340,24 @@ impl Snapshots {
     }
 }
 
+/// Keeps the worker from stamping further write sets with this epoch.
+fn close_epoch(cx: &mut Context, epoch: Epoch) {
+    #[cfg(feature = "mutations")]
+    let epoch = if cx.mutated(crate::mutation::Mutation::SealKeepsEpoch) { Epoch::default() } else { epoch };
+    cx.epoch = cx.epoch.max(epoch.next());
+}
+
+/// Begins a read in an optimistic snapshot.
+fn watch_changes(cx: &Context, snapshot: Optimistic) -> Result<Moment, Error> {
+    let Optimistic { epoch, time, view, catalog } = snapshot;
+    if (view, catalog) != (cx.membership.view().number, cx.tables.catalog_version()) {
+        let text = format!("node {} has another membership view or catalog than the snapshot", cx.own.node);
+        return Err(Error::new(ErrorCode::SnapshotTooOld, text));
+    }
+    cx.store.watch_changes([time, cx.time]);
+    Ok(Moment { epoch, time, is_optimistic: true })
+}
+
 impl Worker {
     /// Promotes the batched writes that a read of these tables in a snapshot may have to wait for.
     pub(super) fn promote_for_snapshot(&mut self, tables: TableSet, moment: Moment) {
@@ -326,10 +379,20 @@ impl Worker {
         &mut self,
         client: LinkId,
         body: &[u8],
+        has_waited: bool,
     ) -> Result<(), Malformed> {
-        let request = SnapshotReq::parse(body)?;
+        let mut request = SnapshotReq::parse(body)?;
+        let mut snapshot = SnapshotRef::Pinned(request.pin);
+        if request.pin == Optimistic::PIN {
+            let (optimistic, message) = Optimistic::split(request.body)?;
+            if optimistic.epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD {
+                return Err(Malformed("SnapshotReq: epoch"));
+            }
+            close_epoch(&mut self.cx, optimistic.epoch);
+            (snapshot, request.body) = (SnapshotRef::Optimistic(optimistic), message);
+        }
         let (number, read) = match request.kind {
-            Kind::QueryReq => return self.on_query(client, request.body, Some(request.pin)),
+            Kind::QueryReq => return self.on_query(client, request.body, Some(snapshot)),
             Kind::ReadReq => {
                 let mut reader = Reader::new(request.body, "ReadReq");
                 let (number, operation) = (reader.u32()?, OperationRef::parse(&mut reader)?);
@@ -344,7 +407,7 @@ impl Worker {
             }
             _ => return Err(Malformed("SnapshotReq: kind")),
         };
-        let answered = self.read_snapshot(client, number, &read, &request, body);
+        let answered = self.read_snapshot((client, number), &read, (snapshot, &request), (body, has_waited));
         let promotes = |store: &Store| match read {
             Read::Key(_) => true,
             Read::Scan(_) => false,
@@ -363,11 +426,10 @@ impl Worker {
 
     fn read_snapshot(
         &mut self,
-        client: LinkId,
-        number: u32,
+        (client, number): (LinkId, u32),
         read: &Read<'_>,
-        request: &SnapshotReq<'_>,
-        body: &[u8],
+        (snapshot, request): (SnapshotRef, &SnapshotReq<'_>),
+        (body, has_waited): (&[u8], bool),
     ) -> Result<(), Error> {
         let (table, version, index, partition) = match read {
             Read::Key(key) => {
@@ -376,8 +438,11 @@ impl Worker {
             Read::Scan(scan) => (scan.table, scan.schema_version, None, scan.partition),
             Read::Range(range) => (range.table, range.schema_version, Some(range.index), range.partition),
         };
-        let moment = self.snapshots.moment(&self.cx, client, request.pin)?;
-        let through = if let Read::Scan(scan) = read { changes_through(scan.program) } else { None };
+        let moment = self.snapshots.moment(&self.cx, client, snapshot)?;
+        let through = match read {
+            Read::Scan(scan) if !moment.is_optimistic => changes_through(scan.program),
+            _ => None,
+        };
         if through.is_some() && self.reclaim.holds(partition) {
             let text =
                 format!("partition {partition} has moved to another node group since the snapshot began");
@@ -392,21 +457,19 @@ impl Worker {
         }
         self.check_load(client)?;
         let schema = self.cx.schema(table, version)?;
-        self.snapshots.check_target(&self.cx, client, request.pin, table, index)?;
+        self.snapshots.check_target(&self.cx, client, snapshot, table, index)?;
 
         self.promote_for_snapshot([table].into_iter().collect(), moment);
         let is_read = |other: PartitionId| partitions.map_or(other == partition, |all| all.contains(other));
-        let is_awaited =
-            |set: &WriteSet| is_read(set.header.partition) && moment.awaits(set) && set.may_write(table);
+        let is_awaited = |slot: &u32| {
+            self.write_sets
+                .get(*slot)
+                .is_some_and(|set| is_read(set.header.partition) && set.may_write(table))
+                && moment.awaits(&self.cx, &self.write_sets, *slot, has_waited)
+        };
         let awaited: Vec<u32> = match partitions {
-            Some(_) => {
-                self.write_sets.iter().filter(|(_, set)| is_awaited(set)).map(|(slot, _)| slot).collect()
-            }
-            None => self
-                .write_sets
-                .unapplied_in(&self.cx, partition)
-                .filter(|slot| self.write_sets.get(*slot).is_some_and(is_awaited))
-                .collect(),
+            Some(_) => self.write_sets.iter().map(|(slot, _)| slot).filter(is_awaited).collect(),
+            None => self.write_sets.unapplied_in(&self.cx, partition).filter(is_awaited).collect(),
         };
         #[cfg(feature = "mutations")]
         let awaited: Vec<u32> = awaited
@@ -443,8 +506,8 @@ impl Worker {
 
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let current = self.cx.store.read(table, partition, tag, operation.key);
-        let row =
-            self.cx.store.versions().as_of(table, moment.epoch).row(partition, tag, operation.key, current);
+        let row = as_of(&self.cx.store, table, Some(moment)).row(partition, tag, operation.key, current);
+        check_unchanged(&self.cx.store, Some(moment))?;
         let row = match row.filter(|_| self.cx.store.is_disk_table(table)) {
             Some(stored) => {
                 let Some(whole) = self.cx.store.whole(table, partition, stored) else { return Ok(()) };
@@ -472,7 +535,8 @@ enum Read<'a> {
     Range(RangeReq<'a>),
 }
 
-/// Checks that this worker knows every commit of the snapshot in a partition. A backup does once the epoch is complete.
+/// Checks that this worker knows every commit of the snapshot in a partition. A backup does once the epoch is complete,
+/// but cannot rule out later ones.
 fn check_complete(
     cx: &mut Context,
     reclaim: &Reclaim,
@@ -480,7 +544,8 @@ fn check_complete(
     moment: Moment,
 ) -> Result<(), Error> {
     let exists = partition.0 < cx.membership.map().partitions();
-    match exists && cx.complete >= moment.epoch && (cx.is_replica(partition) || reclaim.holds(partition)) {
+    let is_complete = !moment.is_optimistic && cx.complete >= moment.epoch;
+    match exists && is_complete && (cx.is_replica(partition) || reclaim.holds(partition)) {
         true => Ok(()),
         false => cx.check_serving(partition),
     }

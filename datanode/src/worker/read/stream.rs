@@ -146,7 +146,7 @@ fn await_export(
     cold.await_rows(cx, false, || Waiter::Request {
         client,
         kind: Kind::StreamReq,
-        pin: None,
+        snapshot: None,
         body: body.to_vec(),
     })
 }

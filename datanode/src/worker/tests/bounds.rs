@@ -558,3 +558,31 @@ fn a_message_for_an_unknown_partition_only_ends_the_session() {
         assert!(cluster.nodes[0].worker.cx.peers.clients().next().is_none(), "{kind:?}");
     }
 }
+
+#[test]
+fn reads_that_wait_for_a_decision_are_limited_by_their_size() {
+    let mut cluster = Cluster::new(2);
+    let name = |node| {
+        (0u32..)
+            .map(|number| format!("{number:0>2000}").into_bytes())
+            .find(|name| cluster.primary_of(&blob(OperationKind::Read, name, 0)) == node)
+    };
+    let names = [0, 1].map(|node| name(node).unwrap());
+    cluster.transaction(
+        0,
+        request(1, BEGIN | COMMIT),
+        &names.each_ref().map(|name| blob(OperationKind::Write, name, 1)),
+    );
+    while cluster.nodes[1].worker.write_sets.is_empty() {
+        cluster.carry(1, 0);
+        cluster.carry(0, 1);
+    }
+    let mut body = vec![0; 4];
+    blob(OperationKind::Read, &names[1], 0).encode(&mut body);
+    let is_refused = |_: &usize| {
+        cluster.send(1, Kind::ReadReq, &body);
+        !cluster.hear(1).is_empty()
+    };
+    let waiting = (0..).find(is_refused).unwrap();
+    assert!((10 * MIB..16 * MIB).contains(&(waiting * body.len())), "{waiting} reads");
+}

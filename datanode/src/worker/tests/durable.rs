@@ -110,6 +110,18 @@ fn writes_are_refused_while_disks_do_not_keep_up_and_reads_are_not() {
     order(&mut cluster, 6, 4, true);
     assert_eq!(refusal(&mut cluster, 2), Some(ErrorCode::Overloaded));
     assert_eq!(cluster.balance(key), Some(1), "what is there can be read");
+    let mut shared = read(key);
+    shared.lock = LockMode::Shared;
+    let runs = |cluster: &mut Cluster, request, operation: &Operation| {
+        cluster.transaction(0, request, std::slice::from_ref(operation));
+        cluster.settle();
+        cluster.hear(0).pop().expect("it is answered").0 == Kind::TransactionConf
+    };
+    assert!(runs(&mut cluster, request(100, BEGIN | COMMIT), &shared));
+    assert!(
+        !runs(&mut cluster, request(101, BEGIN), &shared),
+        "it may be a writer, which can retry only now"
+    );
     order(&mut cluster, 7, 4, false);
     assert_eq!(refusal(&mut cluster, 3), None);
     // Nothing becomes durable: two seconds of it may be lost, no more.
@@ -119,6 +131,10 @@ fn writes_are_refused_while_disks_do_not_keep_up_and_reads_are_not() {
     cluster.now = cluster.now + Duration::from_millis(200);
     order(&mut cluster, 9, 4, false);
     assert_eq!(refusal(&mut cluster, 5), Some(ErrorCode::Overloaded));
+    let statement = |statement| TransactionReq { statement, ..request(102, 0) };
+    assert!(runs(&mut cluster, request(102, BEGIN), &shared), "the disk has stalled");
+    assert!(runs(&mut cluster, statement(2), &shared));
+    assert!(!runs(&mut cluster, statement(3), &write(key, 9)));
     order(&mut cluster, 10, 9, false);
     assert_eq!(refusal(&mut cluster, 6), None);
 }

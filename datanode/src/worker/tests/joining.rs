@@ -79,3 +79,25 @@ fn epochs_wait_for_a_joining_node_once_it_was_sent_all_copies() {
     cluster.adopt(view);
     assert!(cluster.carry(1, 0).contains(&Kind::IncludeOrd));
 }
+
+/// The change stream would otherwise take the node's redo for complete from the epoch that it loaded.
+#[test]
+fn a_copy_counts_from_the_cut_if_the_worker_knows_no_later_epoch() {
+    let (mut cluster, cut) = (Cluster::new(2), Epoch::new(1, 50));
+    cluster.kill(0);
+    cluster.start_anew(0, Incarnation(200));
+    cluster.client[0] = twofold_proto::link::Link::new(endpoint(0), Incarnation(200));
+    cluster.tell(0, ToWorker::Catalog(Arc::new(catalog())));
+    let mut view = cluster.view.clone();
+    view.number = ViewNumber(view.number.0 + 1);
+    view.cuts.push(twofold_proto::view::Cut { restart: 1, epoch: cut });
+    let state = MemberState::Syncing;
+    view.members.insert(
+        0,
+        Member { node: NodeId(1), incarnation: Incarnation(200), state, workers: 1, restored: None },
+    );
+    cluster.adopt(view.clone());
+    cluster.settle();
+    cluster.epoch(60);
+    assert!(cluster.words.contains(&(0, Word::Copied(view.number, cut))), "{:?}", cluster.words);
+}

@@ -195,3 +195,16 @@ fn a_range_lock_stops_batched_writes_only_in_its_table() {
     cluster.write(6, &write(1, 12));
     assert_eq!((cluster.hear(0).len(), cluster.nodes[0].worker.counters().batched_writes), (0, 1));
 }
+
+#[test]
+fn the_index_on_uncommitted_rows_counts_as_transaction_memory() {
+    let mut cluster = cluster_with(&[]);
+    let used = |cluster: &Cluster| cluster.nodes[0].worker.transaction_bytes();
+    let writes: Vec<Operation> = (0..100).map(|id| write(id, 1)).collect();
+    assert!(cluster.statement((1, 1), 0, &writes));
+    let before = used(&cluster);
+    assert_eq!(cluster.candidates(Contended::AllVersions, false, 1000).len(), 100);
+    assert!(used(&cluster) >= before + 100 * 64);
+    assert!(cluster.statement((1, 2), COMMIT, &[]));
+    assert_eq!(used(&cluster), 0);
+}

@@ -1,6 +1,6 @@
 //! Writes when `data_memory` is full.
 
-use twofold_proto::message::TransactionRef;
+use twofold_proto::{ids::IndexId, message::TransactionRef, schema::Index};
 
 use super::*;
 
@@ -61,4 +61,20 @@ fn rows_that_do_not_grow_can_be_written_when_memory_is_full() {
         let store = &node.0.nodes[0].worker.cx.store;
         assert!(store.used_bytes() <= store.data_memory(), "{bytes} bytes");
     }
+}
+
+#[test]
+fn index_entries_are_reserved_before_the_commit() {
+    let mut node = Small::new();
+    let mut catalog = catalog();
+    let index = |id| Index { id: IndexId(id), ..Index::new(format!("balance {id}"), vec![1]) };
+    (catalog.version, catalog.next_table) = (catalog.version + 1, 100);
+    catalog.tables[0].indexes.extend((10..40).map(index));
+    node.0.tell(0, ToWorker::Catalog(Arc::new(catalog)));
+    // The rows take 0.4 MB, and their entries 4.8 MB in full leaves.
+    let rows: Vec<_> = (0..10_000).map(|id| write(id, id as i64)).collect();
+    assert_eq!(node.run(COMMIT, &rows), FULL);
+    assert_eq!(node.run(COMMIT, &rows[..3000]), Ok(()));
+    let store = &node.0.nodes[0].worker.cx.store;
+    assert!(store.used_bytes() <= store.data_memory());
 }

@@ -10,7 +10,7 @@ use twofold_expr::{
 use twofold_proto::{
     ids::IndexId,
     limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_EFFORT_MAX},
-    message::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepSource},
+    message::{ALL_TAGS, Optimistic, QueryConf, QueryRef, QueryReq, QueryTarget, SnapshotReq, StepSource},
     partition_set::PartitionSet,
 };
 
@@ -158,6 +158,35 @@ fn a_step_waits_for_a_writer_that_may_be_committed() {
     assert_eq!(cluster.nodes[1].worker.next_timeout(), Some(cluster.now));
     cluster.step(1, Input::Timer);
     assert_eq!(values(&QueryConf::parse(&cluster.hear(1)[0].1).unwrap()), [Datum::Int(20)]);
+}
+
+#[test]
+fn an_optimistic_read_does_not_pass_a_later_write_that_may_be_acknowledged() {
+    for kind in [Kind::QueryReq, Kind::ReadReq] {
+        let mut cluster = Cluster::new(2);
+        cluster.epoch(5);
+        let keys = keys_at(&cluster, &[0, 1]);
+        cluster.transaction(0, request(1, BEGIN | COMMIT), &[write(keys[0], 10), write(keys[1], 20)]);
+        while !cluster.carry(0, 1).contains(&Kind::PrepareReq) {
+            cluster.carry(1, 0);
+        }
+        let (cx, mut body) = (&cluster.nodes[1].worker.cx, Vec::new());
+        let (epoch, catalog) = (Epoch(cx.epoch.0 - 1), cx.tables.catalog_version());
+        SnapshotReq::encode_head(Optimistic::PIN, None, kind, &mut body);
+        Optimistic { epoch, time: cx.time, view: cluster.view.number, catalog }.encode(&mut body);
+        if kind == Kind::QueryReq {
+            cluster.first_step(1, &program(BALANCE, None)).encode(&mut body);
+        } else {
+            body.extend([0; 4]);
+            read(keys[1]).encode(&mut body);
+        }
+        cluster.send(1, Kind::SnapshotReq, &body);
+        assert_eq!(cluster.hear(1), [], "{kind:?}");
+        cluster.settle();
+        cluster.step(1, Input::Timer);
+        let [(_, refusal)] = &cluster.hear(1)[..] else { panic!("{kind:?} has no single answer") };
+        assert!(String::from_utf8_lossy(refusal).contains("a row has changed"), "{kind:?}: {refusal:?}");
+    }
 }
 
 #[test]

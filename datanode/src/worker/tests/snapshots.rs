@@ -8,6 +8,7 @@ use twofold_proto::{
 };
 
 use super::*;
+use crate::worker::read::SnapshotRef;
 
 #[test]
 fn a_snapshot_cannot_read_a_table_whose_publication_only_its_client_knows() {
@@ -22,7 +23,10 @@ fn a_snapshot_cannot_read_a_table_whose_publication_only_its_client_knows() {
     let client = cluster.link(0, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
     let check = |cluster: &Cluster| {
         let worker = &cluster.nodes[0].worker;
-        worker.snapshots.check_target(&worker.cx, client, 1, schema().id, None).map_err(|error| error.code)
+        worker
+            .snapshots
+            .check_target(&worker.cx, client, SnapshotRef::Pinned(1), schema().id, None)
+            .map_err(|error| error.code)
     };
     assert_eq!(check(&cluster), Ok(()));
 

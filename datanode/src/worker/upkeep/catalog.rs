@@ -50,6 +50,9 @@ impl Worker {
             self.cx.tables.remove(table);
             self.cx.store.drop_table(table);
         }
+        if catalog.sql_settings().is_read_only && !previous.sql_settings().is_read_only {
+            self.fail_writers();
+        }
         // Some may have been made and dropped before this worker heard of them.
         let heard =
             self.cx.tables.unheard.extract_if(.., |table| table.0 < catalog.next_table).collect::<Vec<_>>();
@@ -154,6 +157,33 @@ impl Worker {
                     partition,
                     Error::new(ErrorCode::StaleSchema, text.clone()),
                 );
+            }
+        }
+    }
+
+    /// `read_only` has been set, so writes that are not prepared must not commit.
+    fn fail_writers(&mut self) {
+        let mut writers = Vec::new();
+        for (slot, local) in
+            self.participant.locals().iter().filter(|(_, local)| !local.options().is_verbatim)
+        {
+            let refusals = local.partitions.iter().filter_map(|here| {
+                let mut tables =
+                    here.writes.iter().map(|write| self.participant.locks().key(write.lock).table);
+                let frozen =
+                    tables.find_map(|table| self.cx.tables.get(table).filter(|it| it.is_frozen()))?;
+                let Error { code, text } = frozen.refusal_to_write(&frozen.name)?;
+                Some((
+                    slot,
+                    here.partition,
+                    Error::new(code, format!("{text}, so the transaction was rolled back")),
+                ))
+            });
+            writers.extend(refusals.take(if local.prepared { usize::MAX } else { 1 }));
+        }
+        for (slot, partition, error) in writers {
+            if self.participant.locals().get(slot).is_some_and(|local| local.is_open(partition)) {
+                self.participant.take_locks(&mut self.cx, &mut self.write_sets, slot, partition, error);
             }
         }
     }

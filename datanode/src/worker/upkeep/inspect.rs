@@ -39,6 +39,10 @@ impl Worker {
                 None
             }
             Subject::Fragments(from) => report_fragments(&self.cx, from, &mut report),
+            Subject::LOCK_WAITS => {
+                report.locks = self.participant.report_waits(&self.cx, VISITED_MAX);
+                None
+            }
             Subject::Locks(from) => report_locks(&self.cx, &self.participant, from, &mut report),
             Subject::Transactions(from) => {
                 self.coordinator.report_transactions(&self.cx, from, VISITED_MAX, &mut report)

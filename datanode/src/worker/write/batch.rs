@@ -20,7 +20,7 @@ use twofold_proto::{
 };
 use twofold_redis::operation::is_command;
 use twofold_storage::{
-    evaluate::{Action as Change, CurrentRow, evaluate},
+    evaluate::{Action as Change, CurrentRow, evaluate_with},
     lock::LockKey,
     store::Place,
 };
@@ -30,7 +30,7 @@ use crate::worker::{
     Worker,
     ahead::prefetch_end,
     context::{Action, BYTES_PER_UNIT, Context, ROW_WORK, outstanding},
-    participant::{Origin, ParticipantState},
+    participant::{Origin, ParticipantState, reservation},
     replica::{Part, WriteSets},
     slab::Slab,
 };
@@ -57,15 +57,15 @@ struct BatchedWrite {
     start: u32,
     image_length: u32,
     result_length: u16,
-    /// Whether its image counts in `Memory::reserved_bytes`.
-    reserves: bool,
+    /// See [`reservation`].
+    index_bytes: Option<u16>,
     /// Whether it has left the batch.
     is_promoted: bool,
 }
 
 impl BatchedWrite {
     fn reserved(&self) -> u32 {
-        if self.reserves { self.image_length } else { 0 }
+        reservation(self.image_length, self.index_bytes)
     }
 }
 
@@ -353,9 +353,13 @@ impl Worker {
 
         let current = stored.map(|row| CurrentRow::stored(schema, row));
         let (body, result) = (&mut self.cx.scratch, &mut self.batches.result);
-        let row = match commanded
-            .map_or_else(|| evaluate(schema, operation, current.as_ref(), self.cx.time, body, result), Ok)
-        {
+        let (expressions, time) = (&self.cx.expressions, self.cx.time);
+        let change = commanded.map_or_else(
+            || evaluate_with(expressions, schema, operation, current.as_ref(), time, body, result),
+            Ok,
+        );
+        self.cx.pacing.charge((expressions.take_cost() / BYTES_PER_UNIT) as u64);
+        let row = match change {
             // A replica keeps no longer result.
             _ if result.len() > LONG_RESULTS_BYTES_MAX => {
                 *result = Vec::new();
@@ -375,9 +379,10 @@ impl Worker {
             former_key(&self.cx, plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
         let notes = Notes { key_values: &former_key, ..Notes::default() };
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
-        let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
+        let grows = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
+        let index_bytes = grows.then_some(plan.index_bytes);
         let bytes = Image::HEADER_BYTES + operation.key.len() + self.cx.scratch.len() + notes.bytes();
-        if !self.has_ample_memory(bytes, reserves)
+        if !self.has_ample_memory(bytes, index_bytes)
             || current.is_none() && self.cx.store.is_crowded(table, partition, tag)
         {
             return false;
@@ -402,7 +407,7 @@ impl Worker {
             start: start as u32,
             image_length: image_length as u32,
             result_length: result.len() as u16,
-            reserves,
+            index_bytes,
             is_promoted: false,
         };
         if let Some(link) = backup.and_then(|link| self.cx.links.get_mut(link)) {

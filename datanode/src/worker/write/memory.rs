@@ -25,21 +25,20 @@ pub(in crate::worker) fn may_grow(
 }
 
 impl Worker {
-    /// Memory of the locks and pending versions of all transactions.
+    /// Memory of the locks and pending versions of all transactions, and of the indexes on those.
     #[inline]
     pub(in crate::worker) fn transaction_bytes(&self) -> usize {
         self.cx.memory.pending_bytes()
+            + self.participant.pending_index_bytes()
             + (self.participant.locks().len() + self.batches.len()) * LOCKED_KEY_BYTES
     }
 
     /// Whether a single write of so many bytes is clear of both limits, without any of their exceptions.
     #[inline]
-    pub(super) fn has_ample_memory(&self, bytes: usize, grows: bool) -> bool {
+    pub(super) fn has_ample_memory(&self, bytes: usize, index_bytes: Option<u16>) -> bool {
         self.transaction_bytes() + LOCKED_KEY_BYTES + bytes <= self.cx.memory.transaction_share()
-            && (!grows
-                || self.cx.store.has_room(
-                    (self.cx.memory.reserved_bytes() + bytes) * usize::from(self.cx.config.replicas),
-                ))
+            && index_bytes
+                .is_none_or(|more| self.cx.store.has_room(self.cx.demand(bytes + usize::from(more)) as usize))
     }
 
     /// Checks that a transaction may take so many more bytes.

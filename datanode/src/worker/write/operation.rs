@@ -19,7 +19,7 @@ use twofold_proto::{
     message::Image,
     metadata_lock::{Binding, Intent},
     operation::{OperationKind, OperationRef, Refusal},
-    replication::{Role, read_only},
+    replication::Role,
     result::ResultCode,
     row::RowRef,
     schema::Schema,
@@ -29,7 +29,7 @@ use twofold_proto::{
 };
 use twofold_redis::operation::is_command;
 use twofold_storage::{
-    evaluate::{Action, CurrentRow, evaluate, evaluate_verbatim},
+    evaluate::{Action, CurrentRow, evaluate_verbatim, evaluate_with},
     fragment::row_tag,
     lock::{LockId, LockKey, Mode},
     range_lock::RangeId,
@@ -180,8 +180,11 @@ impl Worker {
         }
         let local = self.participant.locals().get(slot).expect("it runs");
         let op = RowOperation::new((slot, index), local, (operation, binding), &plan, partition);
-        if op.role == Role::ReadOnly && operation.writes() {
-            return Err((true, read_only(&format!("table `{}`", schema.name))));
+        if op.role == Role::ReadOnly
+            && operation.writes()
+            && let Some(refusal) = schema.refusal_to_write(&schema.name)
+        {
+            return Err((true, refusal));
         }
         self.run_on_row(&op).map_err(|error| (true, error))
     }
@@ -219,7 +222,8 @@ impl Worker {
 
         // 4. Make way.
         let barring = self.ranges_in_the_way(op, locked, before.row.as_ref(), &change);
-        self.cx.pacing.charge((change.replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
+        let bytes = change.replaced.map_or(0, |(bytes, _)| bytes) + self.cx.expressions.take_cost();
+        self.cx.pacing.charge((bytes / BYTES_PER_UNIT) as u64);
         let way = self.make_way_for(op, locked, &change, &barring, &mut follow_ups);
         if way.is_err() {
             results.truncate(frame);
@@ -322,7 +326,15 @@ impl Worker {
         let start = results.len();
         let action = match op.is_verbatim {
             true => evaluate_verbatim(schema, operation, before.row.is_some(), body, results),
-            false => evaluate(schema, operation, before.row.as_ref(), self.cx.time, body, results),
+            false => evaluate_with(
+                &self.cx.expressions,
+                schema,
+                operation,
+                before.row.as_ref(),
+                self.cx.time,
+                body,
+                results,
+            ),
         };
         let length = (results.len() - start) as u32;
         results[start - size_of::<u32>()..start].copy_from_slice(&length.to_le_bytes());
@@ -605,6 +617,7 @@ impl Worker {
                 format!("the transaction writes more than {TRANSACTION_BYTES_MAX} bytes in one partition");
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
+        let index_bytes = grows.then(|| self.cx.tables.plan(key.table).map_or(0, |plan| plan.index_bytes));
         if let Some(row) = row {
             let kept = |link| self.cx.links.get(link).map_or(0, |link| link.kept_bytes());
             let mut replicas = self.cx.partitions[key.partition].replicas(Part::Gets);
@@ -618,12 +631,19 @@ impl Worker {
                 self.cold.check_space(&self.cx, key.table, key.partition, grows)?;
             }
             self.check_transaction_memory(local, bytes)?;
-            if grows {
-                self.check_memory(&key, row, bytes, local)?;
+            if let Some(index_bytes) = index_bytes {
+                self.check_memory(&key, row, bytes + usize::from(index_bytes), local)?;
             }
         }
         let is_head = self.redis.has_heads(key.table);
-        self.participant.add_pending(&mut self.cx, slot, lock, (schema_version, row), notes, (bytes, grows));
+        self.participant.add_pending(
+            &mut self.cx,
+            slot,
+            lock,
+            (schema_version, row),
+            notes,
+            (bytes, index_bytes),
+        );
         if is_head {
             let LockKey { table, partition, tag, key } = self.participant.locks().key(lock);
             let key = SmallVec::<[u8; 64]>::from_slice(key);

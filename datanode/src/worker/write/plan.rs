@@ -52,12 +52,18 @@ pub(in crate::worker) struct WritePlan {
     /// The Redis database whose head rows it holds, going by its name.
     pub redis_database: Option<u8>,
     pub batching: Batching,
+    /// The memory to reserve for a new row's entries in ordered indexes.
+    pub index_bytes: u16,
 }
+
+/// An entry takes 16 bytes, in a leaf that may be half empty.
+const INDEX_ENTRY_BYTES: u16 = 32;
 
 impl WritePlan {
     /// `had_cold_rows` is that of the plan which this one replaces: rows stay on disk whatever later schemas say.
     pub fn compile(schema: Arc<Schema>, is_internal: bool, had_cold_rows: bool) -> WritePlan {
-        let (is_closed, role) = (schema.is_closed(), schema.role());
+        let (is_closed, role) =
+            (schema.is_closed(), if schema.is_frozen() { Role::ReadOnly } else { schema.role() });
         // Internal tables inherit the columns of their owner, but nobody computes their values.
         let has_generated_columns =
             !is_internal && schema.next().unwrap_or(&schema).attributes().has_generated_columns();
@@ -89,6 +95,7 @@ impl WritePlan {
             is_cache: schema.is_cache() && role == Role::Ordinary && !schema.is_hidden(),
             redis_database: layout::database_of(&schema.name),
             batching,
+            index_bytes: schema.indexes.len() as u16 * INDEX_ENTRY_BYTES,
             schema,
         }
     }
@@ -100,7 +107,7 @@ impl WritePlan {
             || self.copies.is_some()
             || self.is_cache
             || matches!(self.schema.attributes().purpose, Purpose::RedisKeys | Purpose::RedisInternal)
-            || matches!(self.role, Role::Active { .. })
+            || matches!(self.schema.role(), Role::Active { .. })
     }
 
     /// Whether a client that knows this schema version can use the table.

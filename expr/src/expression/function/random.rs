@@ -45,6 +45,11 @@ impl<'h> Generators<'h> {
     pub fn new(host: &'h dyn Host) -> Generators<'h> {
         Generators { host, unseeded: RefCell::default(), seeded: RefCell::default() }
     }
+
+    /// Starts the sequences of `RAND(seed)` again, for another attempt at the statement.
+    pub(crate) fn restart(&self) {
+        self.seeded.take();
+    }
 }
 
 /// The sequence of `RAND(seed)`, which applications expect to be the same as in MySQL.

@@ -1,5 +1,6 @@
 mod hostile;
 mod joins;
+mod writes;
 
 use proptest::prelude::*;
 use twofold_proto::{

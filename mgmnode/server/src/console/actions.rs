@@ -53,6 +53,17 @@ impl Console {
         }
     }
 
+    /// Ends the connection that the query names: `connection=210000007`.
+    pub(super) async fn kill(&self, query: Option<&str>) -> Response<Body> {
+        let Some(connection) = query.and_then(|query| query.strip_prefix("connection=")?.parse().ok()) else {
+            return answer(StatusCode::BAD_REQUEST, TEXT, "the query must be connection=ID");
+        };
+        match self.service.kill(connection).await {
+            Ok(()) => answer(StatusCode::OK, TEXT, ""),
+            Err(reason) => answer(StatusCode::CONFLICT, TEXT, reason),
+        }
+    }
+
     /// This is not part of the events, because it makes the data nodes measure every partition.
     pub(super) async fn groups(&self) -> Response<Body> {
         topology_response(self.service.get_topology(Request::new(GetTopologyRequest {})).await)

@@ -1,4 +1,4 @@
-//! The web console: a page that shows the cluster as it changes, restarts data nodes and controls partition moves.
+//! The web console: a page that shows the cluster as it changes, restarts data nodes, ends connections and controls partition moves.
 //!
 //! The page is in `../console`. Its overview comes as one JSON object (`state::State`), again and again, by server-sent events;
 //! the page keeps nothing, so any management node can go on where another was lost.
@@ -47,6 +47,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("../../console/index.html")),
     ("/console.css", "text/css", include_str!("../../console/console.css")),
     script!("/chart.js"),
+    script!("/confirm.js"),
     script!("/console.js"),
     script!("/dom.js"),
     script!("/format.js"),
@@ -56,6 +57,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("/views/charts.js"),
     script!("/views/disk.js"),
     script!("/views/groups.js"),
+    script!("/views/locks.js"),
     script!("/views/log.js"),
     script!("/views/nodes.js"),
     script!("/views/partitions.js"),
@@ -106,12 +108,14 @@ impl Console {
         let (request, body) = request.into_parts();
         let (path, query) = (request.uri.path(), request.uri.query());
         let mut response = match (&request.method, path) {
-            (&Method::POST, "/restart" | "/rebalance") if !is_own_page(&request.headers, &self.hosts) => {
+            (&Method::POST, "/restart" | "/rebalance" | "/kill")
+                if !is_own_page(&request.headers, &self.hosts) =>
+            {
                 let text = "The cluster can only be changed from the console's own page, opened by IP address or \
                             by a host name in twofold.toml.";
                 answer(StatusCode::FORBIDDEN, TEXT, text)
             }
-            (&Method::POST, "/restart" | "/rebalance")
+            (&Method::POST, "/restart" | "/rebalance" | "/kill")
                 if !self.credentials.permit_changes(&password(&request.headers).unwrap_or_default()) =>
             {
                 let text = "Log in with any user name, and with the cluster secret as the password.";
@@ -122,16 +126,22 @@ impl Console {
             }
             (&Method::POST, "/restart") => self.called_by(&request).restart(query).await,
             (&Method::POST, "/rebalance") => self.called_by(&request).rebalance(query, body).await,
+            (&Method::POST, "/kill") => self.called_by(&request).kill(query).await,
             (&Method::GET, "/groups") => self.groups().await,
             (&Method::GET, "/events") => self.events(),
             (&Method::GET | &Method::HEAD, "/health") => health(self.check_health().await),
-            (_, "/tables" | "/statements") if !self.may_read_reports(&request.headers) => {
+            (_, "/tables" | "/statements" | "/locks") if !self.may_read_reports(&request.headers) => {
                 let text = "Open the console by IP address or by a host name in twofold.toml.";
                 answer(StatusCode::FORBIDDEN, TEXT, text)
             }
             (&Method::GET, "/tables") => {
                 answer(StatusCode::OK, JSON, self.reports.tables(&self.api_nodes(), &self.credentials).await)
             }
+            (&Method::GET, "/locks") => answer(
+                StatusCode::OK,
+                JSON,
+                self.reports.lock_waits(&self.api_nodes(), &self.credentials).await,
+            ),
             (&Method::GET, "/statements") => answer(
                 StatusCode::OK,
                 JSON,

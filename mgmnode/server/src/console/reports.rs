@@ -1,4 +1,4 @@
-//! The reports on tables and statements. They are fetched from the API nodes only while a page shows them.
+//! The reports on tables, statements and lock waits. They are fetched from the API nodes only while a page shows them.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -14,9 +14,9 @@ use twofold_runtime::{Credentials, clock::wall_clock_ms, scrape};
 
 /// How long a report is reused, so that more viewers cause no more load.
 const REUSE_TIME: Duration = Duration::from_secs(4);
-/// The table report makes data nodes visit every fragment, so it is also reused for this multiple of its duration.
-const TABLES_REUSE_FACTOR: u32 = 10;
-const TABLES_TIMEOUT: Duration = Duration::from_secs(10);
+/// A report on the whole cluster makes all workers search, so it is also reused for this multiple of its duration.
+const CLUSTER_REUSE_FACTOR: u32 = 10;
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Names and metrics addresses of the API nodes.
@@ -40,18 +40,9 @@ impl Cached {
         *cached = Some((report.clone(), Instant::now() + REUSE_TIME.max(reuse_factor * began.elapsed())));
         report
     }
-}
 
-/// Each report is a JSON object with `rows`, `problems` that make them incomplete, and its time `at` in ms since 1970.
-#[derive(Debug, Default)]
-pub struct Reports {
-    tables: Cached,
-    statements: Cached,
-}
-
-impl Reports {
-    /// All tables, according to the first API node that reports itself healthy.
-    pub async fn tables(&self, nodes: &ApiNodes, credentials: &Credentials) -> Bytes {
+    /// The report of the first API node that reports itself healthy.
+    async fn of_any_node(&self, nodes: &ApiNodes, credentials: &Credentials, path: &str) -> Bytes {
         let (mut checks, mut problems) = (get_from_all(nodes, credentials, "/health"), Vec::new());
         while let Some(Ok((position, health))) = checks.join_next().await {
             let (name, address) = &nodes[position];
@@ -60,16 +51,36 @@ impl Reports {
                 continue;
             }
             let fetch = async {
-                let text = scrape::get(address, credentials, "/tables", TABLES_TIMEOUT).await;
+                let text = scrape::get(address, credentials, path, CLUSTER_TIMEOUT).await;
                 match text.and_then(|text| Ok(serde_json::from_str(&text)?)) {
                     Ok(report) => Value::Object(report),
                     Err(error) => json!({ "rows": [], "problems": [format!("{name}: {error}")] }),
                 }
             };
-            return self.tables.get(TABLES_REUSE_FACTOR, fetch).await;
+            return self.get(CLUSTER_REUSE_FACTOR, fetch).await;
         }
         problems.sort();
         json!({ "rows": [], "problems": problems, "at": wall_clock_ms() }).to_string().into()
+    }
+}
+
+/// Each report is a JSON object with `rows`, `problems` that make them incomplete, and its time `at` in ms since 1970.
+#[derive(Debug, Default)]
+pub struct Reports {
+    tables: Cached,
+    statements: Cached,
+    lock_waits: Cached,
+}
+
+impl Reports {
+    /// All tables.
+    pub async fn tables(&self, nodes: &ApiNodes, credentials: &Credentials) -> Bytes {
+        self.tables.of_any_node(nodes, credentials, "/tables").await
+    }
+
+    /// The statements that wait for locks, and their blockers.
+    pub async fn lock_waits(&self, nodes: &ApiNodes, credentials: &Credentials) -> Bytes {
+        self.lock_waits.of_any_node(nodes, credentials, "/locks").await
     }
 
     /// The statement statistics of all API nodes together.

@@ -131,8 +131,10 @@ async fn follow(
         let answer = scrape::read(&address, &credentials).await;
         let is_running = running.borrow().contains(&name);
         failures = if answer.is_err() && is_running { failures + 1 } else { 0 };
+        let revoked = answer.as_ref().err().and_then(|error| conditions::revoked(&name, error));
         let found = match &answer {
             Ok(answer) => Some(conditions::find(&name, &answer.text, wall_clock_ms())),
+            Err(_) if revoked.is_some() => Some(Vec::from_iter(revoked)),
             Err(_) if !is_running => Some(Vec::new()),
             Err(error) => {
                 (failures >= FAILURES_MAX).then(|| vec![conditions::unreadable(&name, &error.to_string())])
@@ -220,13 +222,17 @@ impl Scrapers {
         full.map(|(name, _)| name.clone()).collect()
     }
 
-    /// The conditions of the nodes that are running.
+    /// The conditions of the nodes that are running, and of those that a revoked certificate keeps out.
     fn conditions(&self, shown: &ShowResponse) -> Vec<Condition> {
         let running: BTreeSet<String> =
             shown.nodes.iter().filter(|node| show::is_good(node)).map(|node| node.name.clone()).collect();
         let scraped = self.scraped.lock().unwrap_or_else(PoisonError::into_inner);
-        let all =
+        let mut all =
             conditions::merge(running.iter().filter_map(|name| Some(&scraped.conditions.get(name)?[..])));
+        let absent = scraped.conditions.iter().filter(|(name, _)| !running.contains(*name));
+        all.extend(
+            absent.flat_map(|(_, found)| found).filter(|found| conditions::is_revocation(found)).cloned(),
+        );
         self.running.send_replace(running);
         all
     }

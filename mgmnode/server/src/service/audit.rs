@@ -13,13 +13,17 @@ pub(super) struct Command<'a> {
     /// `None` if it changes nothing.
     text: Option<String>,
     caller: &'a Peer,
-    error: Option<String>,
+    pub error: Option<String>,
 }
 
 impl<'a> Command<'a> {
     pub fn begin(command: &AdminCommand, caller: &'a Peer, config: &ClusterConfig) -> Command<'a> {
         let text = audit::is_enabled().then(|| describe(command, config)).flatten();
-        Command { text, caller, error: Some("the outcome is unknown".into()) }
+        Command::described(text, caller)
+    }
+
+    pub fn described(text: impl Into<Option<String>>, caller: &'a Peer) -> Command<'a> {
+        Command { text: text.into(), caller, error: Some("the outcome is unknown".into()) }
     }
 
     pub fn end(&mut self, reply: &AdminReply) {

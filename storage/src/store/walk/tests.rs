@@ -186,3 +186,89 @@ proptest! {
         }
     }
 }
+
+/// The keys of a walk in an optimistic snapshot of epoch 1; `None` if it has met a change.
+fn unchanged_keys(store: &Store, index: Option<u32>, source: StepSource<'_>) -> Option<Vec<Vec<u8>>> {
+    let step = QueryReq {
+        request: 0,
+        partitions: PartitionSet::all(PARTITIONS),
+        target: QueryTarget { table: TableId(1), schema_version: 1, index: index.map(IndexId) },
+        source,
+        cursor: &[],
+        effort: 0,
+        rows: 0,
+        counted: false,
+        program_id: 0,
+        program: &[],
+    };
+    let mut collector = Collector { keys: Vec::new(), work_left: u64::MAX };
+    store.watch_changes([ClusterTime(10), ClusterTime(20)]);
+    store.walk(store.unchanged_since(Epoch(1)), &schema(), &step, &[], &mut collector).unwrap();
+    collector.keys.sort();
+    (!store.has_met_change()).then_some(collector.keys)
+}
+
+/// Writes a row with this expiry time, or deletes it.
+fn commit(store: &mut Store, key: &[u8], expiry: Option<u64>, (epoch, number): (u64, u64)) {
+    let (schema, hash) = (schema(), hash(key));
+    let (key, body) = row(&schema, key);
+    let (tag, row) = (row_tag(&schema, &hash, &key), expiry.map(|expiry| (ClusterTime(expiry), &body[..])));
+    let image = Image { table: schema.id, schema_version: 1, tag, key: &key, row };
+    store.apply(hash.partition(PARTITIONS), Version { epoch: Epoch(epoch), number }, &image);
+}
+
+fn key_range<'k>(from: &'k [u8], to: &'k [u8]) -> StepSource<'k> {
+    StepSource::Ranges(vec![StepRange { from, to: Some(to), partition: None }])
+}
+
+proptest! {
+    /// The writes of epoch 1 split and join the leaves from which those of epoch 2 have removed entries.
+    #[test]
+    fn an_optimistic_read_fails_or_shows_its_epoch(
+        initial in vec(0..100u8, 0..100),
+        writes in vec((0..100u8, any::<bool>(), prop::bool::weighted(0.05)), 0..150),
+        bounds in (0..100u8, 0..30u8),
+    ) {
+        let (schema, key_of) = (schema(), |number: u8| vec![0, number]);
+        let mut old: BTreeSet<Vec<u8>> = initial.into_iter().map(key_of).collect();
+        let (mut store, mut changed) = (store(&schema, old.iter()), BTreeSet::new());
+        for ((number, puts, is_later), write_set) in writes.into_iter().zip(2..) {
+            let key = key_of(number);
+            let is_later = is_later || changed.contains(&key);
+            commit(&mut store, &key, puts.then_some(0), (1 + u64::from(is_later), write_set));
+            match (is_later, puts) {
+                (true, _) => changed.insert(key),
+                (false, true) => old.insert(key),
+                (false, false) => old.remove(&key),
+            };
+        }
+        let (from, to) = (key_of(bounds.0), key_of(bounds.0 + bounds.1));
+        let stored = |key: &Vec<u8>| row(&schema, key).0;
+        let asked: Vec<_> = (bounds.0..bounds.0 + bounds.1).map(key_of).map(|key| (hash(&key), stored(&key))).collect();
+        let by_key = StepSource::Keys(asked.iter().map(|(hash, key)| (*hash, &key[..])).collect());
+        let in_range: Vec<_> = old.range(from.clone()..to.clone()).map(stored).collect();
+        for (found, expected) in [
+            (unchanged_keys(&store, Some(1), key_range(&stored(&from), &stored(&to))), in_range.clone()),
+            (unchanged_keys(&store, None, by_key), in_range),
+            (unchanged_keys(&store, None, StepSource::Fragments(ALL_TAGS)), old.iter().map(stored).collect()),
+        ] {
+            prop_assert!(found.map_or(!changed.is_empty(), |found| found == expected));
+        }
+    }
+}
+
+#[test]
+fn an_optimistic_read_fails_only_near_a_change() {
+    let (schema, keys) = (schema(), (0..100).map(|number| vec![0, number]).collect::<Vec<_>>());
+    let mut store = store(&schema, keys.iter());
+    commit(&mut store, &keys[5], None, (2, 2));
+    commit(&mut store, &keys[25], Some(0), (2, 3));
+    for (at, expiry) in [(45, 15), (65, 10), (66, 21)] {
+        commit(&mut store, &keys[at], Some(expiry), (1, 4));
+    }
+    let is_read = |start: usize| {
+        let [from, to] = [start, start + 10].map(|at| row(&schema, &keys[at]).0);
+        unchanged_keys(&store, Some(1), key_range(&from, &to)).is_some()
+    };
+    assert_eq!([0, 20, 40, 60, 80].map(is_read), [false, false, false, true, true]);
+}

@@ -42,6 +42,7 @@ mod transactions;
 mod truncate;
 mod upgrade;
 mod user_locks;
+mod whole_rows;
 
 use std::thread;
 

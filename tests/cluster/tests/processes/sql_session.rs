@@ -12,6 +12,8 @@ pub const CLOSED: u32 = 2013;
 pub struct Session {
     requests: mpsc::Sender<pb::SqlRequest>,
     responses: Streaming<pb::SqlResponse>,
+    /// The message of the last error.
+    message: String,
 }
 
 impl Session {
@@ -20,7 +22,7 @@ impl Session {
         let mut client = TwofoldClient::new(Endpoint::try_from(address).unwrap().connect().await.unwrap());
         let (requests, receiver) = mpsc::channel(1);
         let responses = client.query_session(ReceiverStream::new(receiver)).await.unwrap().into_inner();
-        let mut session = Session { requests, responses };
+        let mut session = Session { requests, responses, message: String::new() };
         session.done("USE twofold").await;
         session
     }
@@ -47,7 +49,9 @@ impl Session {
                 },
             ));
             if let Some(outcome) = response.outcome {
-                return outcome.error.map_or(Ok(values.join(",")), |error| Err(error.mysql_number));
+                let Some(error) = outcome.error else { return Ok(values.join(",")) };
+                self.message = error.message;
+                return Err(error.mysql_number);
             }
         }
     }
@@ -59,6 +63,6 @@ impl Session {
 
     /// Runs a statement that must not fail.
     pub async fn done(&mut self, sql: &str) -> String {
-        self.query(sql).await.unwrap_or_else(|number| panic!("{sql}: error {number}"))
+        self.query(sql).await.unwrap_or_else(|number| panic!("{sql}: error {number}: {}", self.message))
     }
 }

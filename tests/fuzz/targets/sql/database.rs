@@ -14,7 +14,7 @@ use twofold_apinode::sql::{
     error::SqlError,
     exec::{self, Execution, Halt, Pending, ResultWriter},
     expression::{Context, Expr},
-    parse::{Parsed, parse, rows::take_literals, text},
+    parse::{Parsed, parse, template::Template, text},
     session::{Identity, PACKET_MAX, Session},
     value::Datum,
     wire::{
@@ -86,8 +86,8 @@ impl Database {
         for statement in text::cut(query)? {
             let text = text::decode(&statement, session.charsets.client)?;
             // The server first tries the statement with its literals replaced by placeholders.
-            if let Some((template, values)) = take_literals(&text) {
-                _ = self.statement(&template, &values, &mut session);
+            if let Some(template) = Template::of(&text) {
+                _ = self.statement(&template.text, &template.values, &mut session);
             }
             let values =
                 [Datum::Int(1), "a".into(), Datum::Null, Datum::Double(-1e300), Datum::UInt(u64::MAX)];

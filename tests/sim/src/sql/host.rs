@@ -449,10 +449,6 @@ impl Node for Port {
         Rc::new(NoQuota)
     }
 
-    fn count_statement(&self) {}
-
-    fn count_error(&self) {}
-
     fn status(&self) -> NodeStatus {
         unreachable!("the workloads read no system tables")
     }
@@ -465,8 +461,15 @@ impl Node for Port {
         unreachable!("the workloads read no system tables")
     }
 
-    fn kill(&self, _: u64, _: bool, _: &Identity) -> Result<(), SqlError> {
+    fn kill<'a>(&'a self, _: u64, _: bool, _: &'a Identity) -> Pending<'a, Result<(), SqlError>> {
         unreachable!("the workloads run no KILL")
+    }
+
+    fn transaction_clients<'a>(
+        &'a self,
+        _: &'a twofold_proto::config::ClusterConfig,
+    ) -> Pending<'a, twofold_apinode::sql::system::lock_waits::Clients> {
+        unreachable!("the workloads read no system tables")
     }
 
     fn digest_rows(&self) -> Vec<Vec<Datum>> {

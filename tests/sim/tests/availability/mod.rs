@@ -4,12 +4,15 @@ use std::env;
 
 use twofold_apinode::request::{Answer, Operations, Options, Request};
 use twofold_proto::{
+    catalog_delta::CatalogDelta,
     ids::Incarnation,
     message::CatalogChange,
     random::Random,
     schema::{ColumnType, Schema},
+    sql_profile::SqlSettings,
     time::Duration,
     value::ValueRef,
+    view::Leases,
 };
 use twofold_sim::{
     fault::{are_all_up, newest_view},
@@ -116,6 +119,16 @@ impl Cluster {
         self.write(PROMPT)
     }
 
+    fn set_read_only(&mut self, is_read_only: bool) {
+        let present =
+            self.world.processes()[API[0]].client_machine().expect("it runs").catalog().as_ref().clone();
+        let (first, mut wanted) = (self.requests, present.clone());
+        SqlSettings { is_read_only, ..SqlSettings::default() }.store(&mut wanted);
+        let patch = CatalogChange::Patch(CatalogDelta::between(&present, &wanted).to_bytes());
+        self.submit(API[0], Request::Change(patch));
+        assert!(self.run(RECOVERY, first, 1));
+    }
+
     /// The incarnations of the data nodes that are up.
     fn members(&self) -> Vec<Incarnation> {
         let view = newest_view(&self.world);
@@ -215,15 +228,15 @@ fn without_relays_cuts_stop_writes() {
     }
 }
 
-/// Pauses every node again and again, mostly briefly, for a time. Returns the number of new views.
-fn overload(cluster: &mut Cluster, random: &mut Random, span: Duration) -> u64 {
-    let (views, end) = (cluster.views(), cluster.world.now() + span);
+/// Pauses every node again and again, mostly briefly, for a time. Returns whether the same data nodes stayed up.
+fn overload(cluster: &mut Cluster, random: &mut Random, span: Duration) -> bool {
+    let (members, end) = (cluster.members(), cluster.world.now() + span);
     while cluster.world.now() < end {
         let pause = if random.one_in(25) { random.between(500, 1200) } else { random.between(20, 250) };
         cluster.world.pause(random.below(API[0] as u64) as usize, millis(pause));
         cluster.pass(millis(60));
     }
-    cluster.views() - views
+    members.len() == DATA.len() && cluster.members() == members
 }
 
 #[test]
@@ -232,9 +245,14 @@ fn evictions_stop_under_overload_and_resume_after_it() {
         let mut cluster = Cluster::start(seed, |world| world.adapts_failure_timeout = adapts);
         let mut random = Random::new(seed);
         overload(&mut cluster, &mut random, Duration::from_secs(30));
-        let views = overload(&mut cluster, &mut random, Duration::from_secs(90));
-        assert_eq!(views == 0, adapts, "seed {seed}: {views} views");
-        cluster.pass(Duration::from_secs(65));
+        assert_eq!(overload(&mut cluster, &mut random, Duration::from_secs(90)), adapts, "seed {seed}");
+        assert_eq!(
+            newest_view(&cluster.world).leases.held_ms,
+            if adapts { 2000 } else { 250 },
+            "seed {seed}"
+        );
+        cluster.pass(Duration::from_secs(70));
+        assert_eq!(newest_view(&cluster.world).leases, Leases::of(250), "seed {seed}");
         for round in 0..10 {
             cluster.until(are_all_up);
             cluster.pass(millis(1000));
@@ -244,5 +262,20 @@ fn evictions_stop_under_overload_and_resume_after_it() {
             assert!(cluster.views() > views, "seed {seed}: hang {round} is not noticed in time");
             cluster.pass(millis(1400));
         }
+    }
+}
+
+#[test]
+fn read_only_outlasts_failovers_and_a_system_restart() {
+    for (seed, victims) in [(1, &[DATA[0]][..]), (2, &[0, DATA[1]]), (3, &[0, 1, 2, DATA[0], DATA[1]])] {
+        let mut cluster = Cluster::start(seed, |_| {});
+        cluster.set_read_only(true);
+        victims.iter().for_each(|&victim| cluster.world.kill(victim, true));
+        assert!(!cluster.write(RECOVERY), "seed {seed}");
+        victims.iter().for_each(|&victim| cluster.world.start(victim));
+        cluster.until(are_all_up);
+        assert!(!cluster.write(RECOVERY) && !cluster.creates_table("u"), "seed {seed}");
+        cluster.set_read_only(false);
+        assert!(cluster.write(RECOVERY) && cluster.creates_table("u"), "seed {seed}");
     }
 }

@@ -87,6 +87,40 @@ fn a_connection_stalls_only_while_it_waits_and_writes_little() {
 }
 
 #[test]
+fn a_connection_stalls_while_it_receives_little_of_an_awaited_request() {
+    let node = node();
+    let held = reserve(&client(&node, None), RedisBuffers, 100 * PROGRESS_DIVISOR).unwrap();
+    let connection = &*held.account.connection;
+    let is_stalled_at = |received: usize| {
+        for _ in 0..STALL_TICKS {
+            connection.received(received);
+            node.tick();
+        }
+        connection.is_stalled()
+    };
+    assert!(!is_stalled_at(0));
+    let awaited = AwaitedRequest::new(connection);
+    assert_eq!([101, 100].map(is_stalled_at), [false, true]);
+    drop(awaited);
+    assert!(!connection.is_stalled());
+}
+
+#[test]
+fn requests_exceed_their_budget_by_at_most_one() {
+    let node = node();
+    node.budget(Pool::Only(GrpcRequests)).set_limit(100);
+    let [mut first, mut second, mut third] =
+        [(); 3].map(|()| Reservation::new(&client(&node, None), GrpcRequests));
+    assert!(first.resize_request(100).is_ok() && second.resize_request(1000).is_ok());
+    let refusal = Err(Refusal::Node(Pool::Only(GrpcRequests), 100));
+    assert_eq!([first.resize_request(101), third.resize_request(1)], [refusal; 2]);
+    assert!(second.resize_request(2000).is_ok(), "the last to grow can finish");
+    drop(second);
+    assert!(third.resize_request(1).is_ok());
+    assert_eq!(node.budget(Pool::Only(GrpcRequests)).used(), 101);
+}
+
+#[test]
 fn the_largest_stalled_connections_are_evicted_when_their_memory_is_needed() {
     let (node, ann) = (node(), user(usize::MAX));
     let held = stalled(&node, Some(&ann), Statements, &[LIMIT / 8, LIMIT / 2, LIMIT / 4]);
@@ -208,7 +242,7 @@ proptest! {
             let connections: Vec<_> = clients.iter().map(|held| held[0].account.connection.clone()).collect();
             let was_stalled: Vec<_> = connections.iter().map(|connection| connection.is_stalled()).collect();
             // Bytes of a pool, among the clients that pass a test.
-            let sum = |clients: &[[Reservation; 8]], pool: Pool, counts: &dyn Fn(usize) -> bool| -> usize {
+            let sum = |clients: &[[Reservation; Purpose::ALL.len()]], pool: Pool, counts: &dyn Fn(usize) -> bool| -> usize {
                 let held = (0..4).filter(|index| counts(*index)).flat_map(|index| &clients[index]);
                 held.filter(|held| pool.is_relieved_by(held.purpose)).map(Reservation::bytes).sum()
             };

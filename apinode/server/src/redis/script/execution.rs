@@ -1,5 +1,6 @@
 //! The transaction's end of a running script: it keeps the time and can stop the interpreter.
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use super::limits::{Abort, INTERPRETERS, LUA_TIME, Signal, TOTAL_TIME};
 use super::pool::{self, Event, Input, Job, Link};
 use super::source::Script;
 use super::{Caller, lock};
+use crate::memory::{Purpose, Reservation};
 
 const INTERPRETER_WAIT: Duration = Duration::from_secs(1);
 /// SCRIPT KILL spares younger scripts: unlike in Redis, healthy ones run beside the one that is stuck.
@@ -33,6 +35,8 @@ pub(super) struct Execution {
     signal: Arc<Signal>,
     started: Instant,
     lua_time: Duration,
+    /// Keeps the result charged.
+    _memory: Arc<Mutex<Reservation>>,
 }
 
 impl Execution {
@@ -53,21 +57,24 @@ impl Execution {
         let (event_sender, events) = unbounded_channel();
         let (replies, reply_receiver) = mpsc::channel();
         let signal = Arc::new(Signal::new());
+        let memory = Arc::new(Mutex::new(Reservation::new(caller.share().account(), Purpose::Scripts)));
         let link = Link {
             events: event_sender,
             replies: reply_receiver,
             signal: signal.clone(),
-            account: caller.share().account().clone(),
+            memory: memory.clone(),
+            headroom: caller.headroom().get(),
         };
         pool::start(Job { script, input, link }, permit)
             .map_err(|error| Fault::reply(format!("ERR cannot start a Lua thread: {error}")))?;
         let started = Instant::now();
         lock(&RUNNING).push(Running { user: caller.user().into(), started, signal: signal.clone() });
-        Ok(Execution { events, replies, signal, started, lua_time: Duration::ZERO })
+        Ok(Execution { events, replies, signal, started, lua_time: Duration::ZERO, _memory: memory })
     }
 
-    /// Fails on time even if the interpreter is inside a long operation, so that locks are released.
-    pub async fn next(&mut self) -> Result<Event, Fault> {
+    /// Fails on time even if the interpreter is inside a long operation, so that locks are released. Raises `headroom` if the script
+    /// needs more.
+    pub async fn next(&mut self, headroom: &Cell<usize>) -> Result<Event, Fault> {
         let resumed = Instant::now();
         let event = timeout(LUA_TIME.saturating_sub(self.lua_time), self.events.recv()).await;
         self.lua_time += resumed.elapsed();
@@ -79,6 +86,9 @@ impl Execution {
             _ if resumed - self.started > TOTAL_TIME => Abort::TotalTime,
             (_, Ok(Some(event))) => return Ok(event),
         };
+        if let Abort::Outgrown(bytes) = abort {
+            headroom.set(bytes);
+        }
         Err(abort.fault())
     }
 

@@ -14,7 +14,7 @@ pub(super) const INTERPRETERS: usize = 16;
 pub(super) const SOURCE_BYTES: usize = 512 << 10;
 /// One interpreter's Lua heap, including garbage.
 pub(super) const HEAP_BYTES: usize = 64 << 20;
-/// A heap is charged in whole steps of this size, rounded down, so that small scripts run when memory is short.
+/// This much of a script's memory is not charged, so that small scripts run when memory is short.
 pub(super) const HEAP_STEP: usize = 256 << 10;
 /// Data outside the Lua heap: arguments, a reply, an encoded document or all published messages.
 pub(super) const BUFFER_BYTES: usize = 32 << 20;
@@ -31,6 +31,8 @@ pub(super) enum Abort {
     LuaTime,
     TotalTime,
     Heap,
+    /// An allocation exceeded the reservation. The transaction runs again, and its scripts reserve this many bytes ahead.
+    Outgrown(usize),
     Buffer,
     /// The user's quota or the node's working memory is exhausted.
     Memory(Refusal),
@@ -50,6 +52,7 @@ impl Abort {
             Abort::TotalTime => format!("exceeded the time limit of {} s in total", TOTAL_TIME.as_secs()),
             Abort::Panicked => "hit an internal error, which the API node has logged".into(),
             Abort::Heap => format!("exceeded the memory limit of {} MiB", HEAP_BYTES >> 20),
+            Abort::Outgrown(_) => "outgrew the memory that was reserved for it".into(),
             Abort::Buffer => {
                 format!("exceeded the memory limit of {} MiB for arguments or a result", BUFFER_BYTES >> 20)
             }

@@ -10,6 +10,7 @@ mod lua;
 mod pool;
 mod source;
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use twofold_apinode::redis::{Engine, Stop, Transaction};
@@ -20,9 +21,10 @@ use twofold_redis::spec::Command;
 
 use self::calls::Calls;
 use self::execution::Execution;
-use self::limits::{Abort, BUFFER_BYTES};
+use self::limits::{Abort, BUFFER_BYTES, HEAP_STEP};
 use self::pool::{Event, Input};
 use self::source::Script;
+use crate::memory::{Purpose, Reservation};
 
 const HELP: [&str; 5] = [
     "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",
@@ -41,6 +43,10 @@ pub(crate) trait Caller {
 
     /// The quota to which the script's heap is charged.
     fn share(&self) -> &crate::limits::Share;
+
+    /// The bytes that the transaction's scripts reserve ahead of their heaps, or 0 in its first attempt. A script that needs more
+    /// raises this and fails, and the transaction must then run again.
+    fn headroom(&self) -> &Cell<usize>;
 
     /// Whether the user may flush scripts and kill those of other users.
     fn is_admin(&self) -> bool;
@@ -65,6 +71,7 @@ pub(crate) async fn run(
     caller: &mut impl Caller,
     out: &mut Output,
 ) -> Result<(), Stop> {
+    let headroom = caller.headroom().get();
     let result = if command.spec.name == "script" {
         manage(tx.engine(), &command.args, caller).await.map(|reply| out.reply(&reply))
     } else {
@@ -74,7 +81,7 @@ pub(crate) async fn run(
         }
     };
     match result {
-        Err(Stop::Fault(fault)) => out.error(fault.text()),
+        Err(Stop::Fault(fault)) if caller.headroom().get() == headroom => out.error(fault.text()),
         result => result?,
     }
     Ok(())
@@ -122,18 +129,23 @@ impl<'a> Invocation<'a> {
         caller: &mut impl Caller,
         out: &mut Output,
     ) -> Result<(), Stop> {
-        if self.keys.iter().chain(self.arguments).map(|arg| arg.len()).sum::<usize>() > BUFFER_BYTES {
+        let bytes: usize = self.keys.iter().chain(self.arguments).map(|arg| arg.len()).sum();
+        if bytes > BUFFER_BYTES {
             return Err(Abort::Buffer.fault().into());
         }
         let mut calls = Calls::new(caller, db, self.read_only);
         // Locking first keeps the scripts that queue for a busy key from occupying interpreters.
         calls.lock(tx, self.keys).await?;
 
+        let mut memory = Reservation::new(calls.caller.share().account(), Purpose::Scripts);
+        let copied = bytes + (self.keys.len() + self.arguments.len()) * size_of::<Vec<u8>>();
+        memory.grow(copied.saturating_sub(HEAP_STEP)).map_err(|refusal| Abort::Memory(refusal).fault())?;
         let copy = |args: &[&[u8]]| args.iter().map(|arg| arg.to_vec()).collect();
-        let input = Input { keys: copy(self.keys), arguments: copy(self.arguments), protocol: out.protocol };
+        let input =
+            Input { keys: copy(self.keys), arguments: copy(self.arguments), protocol: out.protocol, memory };
         let mut execution = Execution::start(self.script.clone(), Some(input), &*calls.caller).await?;
         let result = loop {
-            match execution.next().await? {
+            match execution.next(calls.caller.headroom()).await? {
                 Event::Call(args, protocol) => execution.reply(calls.call(tx, &args, protocol).await?),
                 Event::MayCall(args) => execution.reply(calls.may_call(&args)),
                 Event::Finished(result) => break result,
@@ -157,7 +169,8 @@ async fn manage(engine: &Engine, args: &[&[u8]], caller: &impl Caller) -> Result
     match (given.to_ascii_lowercase().as_str(), &args[2..]) {
         ("load", [text]) => {
             let script = Arc::new(Script::parse(text)?);
-            let compiled = Execution::start(script.clone(), None, caller).await?.next().await?;
+            let compiled =
+                Execution::start(script.clone(), None, caller).await?.next(caller.headroom()).await?;
             if let Event::Finished(Err(error)) = compiled {
                 return refuse(error);
             }

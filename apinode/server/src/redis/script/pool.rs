@@ -13,7 +13,7 @@ use super::limits::{Abort, INTERPRETERS, Signal};
 use super::lock;
 use super::lua::Interpreter;
 use super::source::Script;
-use crate::memory::Account;
+use crate::memory::Reservation;
 
 /// Enough for Lua's 200 nested C calls and `NESTING` levels of ours, even without optimization.
 const STACK_BYTES: usize = 32 << 20;
@@ -36,6 +36,8 @@ pub(super) struct Input {
     pub arguments: Vec<Vec<u8>>,
     /// The client's protocol, in which the result is encoded.
     pub protocol: Protocol,
+    /// Pays for the keys and arguments until they are in the heap.
+    pub memory: Reservation,
 }
 
 /// The interpreter's connection to the transaction. At most one message is in flight.
@@ -44,8 +46,10 @@ pub(super) struct Link {
     /// One RESP reply for each `Call` or `MayCall`.
     pub replies: mpsc::Receiver<Vec<u8>>,
     pub signal: Arc<Signal>,
-    /// Pays for the growth of the heap.
-    pub account: Arc<Account>,
+    /// Pays for the growth of the heap and for buffers outside it, and finally for the result.
+    pub memory: Arc<Mutex<Reservation>>,
+    /// See [`Caller::headroom`](super::Caller::headroom).
+    pub headroom: usize,
 }
 
 pub(super) enum Event {
@@ -62,6 +66,10 @@ pub(super) fn start(job: Job, permit: Permit) -> io::Result<()> {
     thread.send((job, permit)).map_err(|_| io::ErrorKind::BrokenPipe.into())
 }
 
+fn keep_only(memory: &mut Reservation, bytes: usize) {
+    memory.shrink(memory.bytes().saturating_sub(bytes));
+}
+
 fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
     let (sender, jobs) = mpsc::channel::<(Job, Permit)>();
     let this_thread = sender.clone();
@@ -69,6 +77,7 @@ fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
         let mut reusable = None;
         for (job, permit) in jobs {
             let (events, signal) = (job.link.events.clone(), job.link.signal.clone());
+            let memory = job.link.memory.clone();
             let result = match reusable.take().map_or_else(Interpreter::new, Ok) {
                 Ok(mut interpreter) => {
                     let run = || {
@@ -84,6 +93,8 @@ fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
                 }
                 Err(error) => Err(format!("ERR cannot create a Lua interpreter: {error}")),
             };
+            keep_only(&mut lock(&memory), result.as_ref().map_or(0, Vec::len));
+            drop(memory);
             // In this order, there are never more threads than permits.
             lock(&IDLE).push(this_thread.clone());
             drop(permit);

@@ -154,6 +154,10 @@ impl Replies<Vec<u8>> for Scan<QueryScan> {
         Box::pin(self.steps.next())
     }
 
+    fn round_trips(&self) -> Option<u64> {
+        Some(self.steps.round_trips())
+    }
+
     fn is_finished(&self) -> bool {
         self.steps.is_finished()
     }

@@ -1,13 +1,14 @@
 //! Presents a connection, its account and its quota to the runner.
 
 use std::{
+    rc::Rc,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use twofold_apinode::sql::{
-    error::SqlError,
-    runner::{self, Audited, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
+    error::{SqlError, codes},
+    runner::{self, Audited, Counter, Counts, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
     session::Identity,
 };
 use twofold_proto::{error::Error, time::Time};
@@ -19,6 +20,7 @@ use crate::{
     sql::{
         connections::Presence,
         digests::{DigestTable, Totals},
+        status::SessionCounters,
     },
 };
 
@@ -26,6 +28,9 @@ use crate::{
 pub(in crate::sql) struct Connected {
     pub presence: Arc<Presence>,
     pub digests: Arc<Mutex<DigestTable>>,
+    pub counters: Rc<SessionCounters>,
+    /// `long_query_time`.
+    pub long_query_ns: u64,
 }
 
 impl runner::Presence for Connected {
@@ -49,6 +54,14 @@ impl runner::Presence for Connected {
         self.presence.end();
     }
 
+    fn count(&self, counter: Counter, amount: i64) {
+        self.counters.add(counter, amount);
+    }
+
+    fn counts(&self) -> Counts {
+        self.counters.counts()
+    }
+
     fn audit(&self, audited: &Audited, database: &str) {
         let text = format!("/* attempted by a stored procedure */ {}", audited.text);
         self.presence.audit(&Audited { event: audited.event, text }, Some(database), None);
@@ -62,6 +75,13 @@ impl runner::Presence for Connected {
                 Some(Ok(rows)) if executed.sent_rows => execution.rows_sent = rows,
                 Some(Ok(rows)) => execution.rows_affected = rows,
                 _ => execution.errors = 1,
+            }
+            self.counters.add(Counter::RowsSent, execution.rows_sent as i64);
+            if ns > self.long_query_ns {
+                self.counters.add(Counter::SlowQueries, 1);
+            }
+            if matches!(&executed.end, Some(Err(error)) if error.code == codes::QUERY_TIMEOUT) {
+                self.counters.add(Counter::TimeLimitExceeded, 1);
             }
             lock(&self.digests).record(executed.digest.as_deref(), execution);
         }

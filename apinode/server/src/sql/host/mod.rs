@@ -8,7 +8,7 @@ use std::{
     fmt,
     pin::pin,
     rc::Rc,
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -25,10 +25,12 @@ use twofold_apinode::sql::{
         counters::CounterKey,
     },
     session::Identity,
+    system::lock_waits::Clients,
     value::Datum,
 };
 use twofold_client::handle::Handle;
 use twofold_proto::{
+    config::ClusterConfig,
     ids::{NodeId, TableId},
     time::Time,
 };
@@ -145,17 +147,14 @@ impl<F> Node for ThreadHost<F> {
         Rc::new(Share::default())
     }
 
-    fn count_statement(&self) {
-        self.server.statements.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn count_error(&self) {
-        self.server.errors.fetch_add(1, Ordering::Relaxed);
-    }
-
     fn status(&self) -> NodeStatus {
+        let [accepted, refused] = self.server.seats.counted();
         NodeStatus {
-            statements: self.server.statements.load(Ordering::Relaxed),
+            counts: self.server.status.totals(),
+            accepted,
+            refused,
+            spill_files: self.server.spill.created(),
+            most_connected: self.server.seats.most_taken(),
             connected: self.server.seats.taken(),
             running: self.server.connections.running(),
         }
@@ -169,8 +168,17 @@ impl<F> Node for ThreadHost<F> {
         crate::memory::rows(own, viewer)
     }
 
-    fn kill(&self, connection: u64, statement_alone: bool, by: &Identity) -> Result<(), SqlError> {
-        self.server.connections.kill(connection, statement_alone, by)
+    fn kill<'a>(
+        &'a self,
+        connection: u64,
+        statement_alone: bool,
+        by: &'a Identity,
+    ) -> Pending<'a, Result<(), SqlError>> {
+        Box::pin(self.server.kill(&self.handle, connection, statement_alone, by))
+    }
+
+    fn transaction_clients<'a>(&'a self, config: &'a ClusterConfig) -> Pending<'a, Clients> {
+        Box::pin(self.server.clients(&self.handle, config))
     }
 
     fn digest_rows(&self) -> Vec<Vec<Datum>> {

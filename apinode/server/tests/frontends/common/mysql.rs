@@ -112,6 +112,13 @@ impl Client {
         }
     }
 
+    /// All bytes that arrive until the server closes the connection.
+    pub fn until_closed(&mut self) -> Vec<u8> {
+        let mut received = Vec::new();
+        _ = self.stream.read_to_end(&mut received);
+        received
+    }
+
     /// Sends a command.
     pub fn command(&mut self, command: u8, rest: &[u8]) {
         self.packets.begin();

@@ -16,7 +16,7 @@ pub(super) fn exchange(client: &mut Client, command: u8, rest: &[u8]) -> Vec<Vec
     client.command(command, rest);
     client.send_raw(&[1, 0, 0, 0, 0x09]);
     std::iter::repeat_with(|| client.unnumbered_payload())
-        .take_while(|payload| !payload.starts_with(b"Connections"))
+        .take_while(|payload| !payload.starts_with(b"Uptime"))
         .collect()
 }
 

@@ -213,7 +213,7 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         self.check_writable()?;
-        self.check_standby(statement)?;
+        self.check_cluster_writable(statement)?;
         self.check_table_locks(statement)?;
         if let Define::Program(definition) = define
             && self.transaction.is_open()
@@ -278,12 +278,9 @@ impl Runner {
 
     /// The tables on which the user has a privilege.
     pub(crate) fn permitted_tables(&self) -> Vec<(TableName, Arc<Schema>)> {
-        let newest = self.handle().tables();
-        let table = |name: &str| Some((TableName::from_catalog(name), newest.table(name).ok()?.clone()));
-        let tables = newest.names().filter_map(table);
+        let mut tables = crate::system::lock_waits::all_tables(&self.handle().tables());
+        tables.retain(|(name, _)| self.session.identity.grants.shows_table(&name.database, &name.table));
         tables
-            .filter(|(name, _)| self.session.identity.grants.shows_table(&name.database, &name.table))
-            .collect()
     }
 
     /// Changes the catalog; how many rows or tables that concerns.

@@ -166,8 +166,10 @@ impl Runner {
 }
 
 fn is_temporary(error: &SqlError) -> bool {
+    use ErrorCode::{NoSuchTransaction, PrimaryChanged, TransactionFailed};
+    let code = error.failure.as_ref().map(|failure| failure.error.code);
     error.code == codes::TEMPORARY
-        || error.failure.as_ref().is_some_and(|it| it.error.code == ErrorCode::PrimaryChanged)
+        || matches!(code, Some(PrimaryChanged | TransactionFailed | NoSuchTransaction))
 }
 
 /// Words the error of a rebuild for the table that the user has named.

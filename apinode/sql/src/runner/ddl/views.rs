@@ -59,7 +59,8 @@ impl Runner {
         let binder = Binder::new(&find_table, &self.session, self.statement_time(), parsed)
             .with_values(values)
             .with_views(&views)
-            .with_programs(&programs);
+            .with_programs(&programs)
+            .with_allowance(self.share.clone());
         let bound = binder.bind().map(|statement| {
             let origin = Origin {
                 catalog: tables.version.number,

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     bind::{Setting, Statement},
     budget::Kept,
+    counter::Counter,
     error::{SqlError, codes as common},
     exec::{Backend, Compiled},
     expression::{Context, Expr, Function, Level, Warnings},
@@ -178,6 +179,7 @@ impl Runner {
                     return Err(program::dynamic_sql_forbidden().into());
                 }
                 self.programs.caught = None;
+                self.count(Counter::ProgramStatements);
                 let result = Box::pin(self.run_named(text, &mut Output::new(writer))).await;
                 self.refresh(invocation);
                 self.end_result(result?, invocation, writer).await?;
@@ -295,6 +297,10 @@ impl Runner {
         let (in_transaction, mut output) = (self.transaction.is_open(), Output::new(writer));
         let (mut attempt, mut statement): (_, Rc<Compiled>) =
             (Attempt::new(binding.version, in_transaction, self.programs.side_effects), binding.statement);
+        if let Some(kind) = invocation.loaded.program.statements[number].kind {
+            self.count(Counter::ProgramStatements);
+            self.count(kind);
+        }
         self.share.spend_operation();
         self.user_locks.check()?;
         loop {

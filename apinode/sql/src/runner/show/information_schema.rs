@@ -4,7 +4,7 @@ use crate::{
     bind::{TableName, with_local_defaults},
     error::SqlError,
     expression::{Context, Expr},
-    information::{Catalog, View, privileges, sizes},
+    information::{Catalog, View, added::GLOBAL_STATUS, privileges, sizes},
     runner::{counters, run::Runner},
     session::OWN_DATABASE,
     value::Datum,
@@ -23,6 +23,7 @@ impl Runner {
         let identity = &self.session.identity;
         match view {
             _ if view.is_empty() => return Ok(Vec::new()),
+            _ if GLOBAL_STATUS.is_source(view, is_read.len()) => return Ok(self.status_rows(true, &None)),
             View::Performance(table) => return self.performance_rows(table),
             View::Routines | View::Parameters | View::Triggers => {
                 return self.rows_about_programs(view).await;

@@ -2,6 +2,7 @@
 
 mod information_schema;
 pub(super) mod sizes;
+mod status;
 mod system;
 
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::{
     run::Runner,
 };
 use crate::{
-    bind::{Show, TableName, show_create_with_constraints, with_local_defaults},
+    bind::{Extras, Show, TableName, show_create_with_constraints, with_local_defaults},
     collation,
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
@@ -95,21 +96,27 @@ impl Runner {
     pub(crate) async fn show(
         &mut self,
         show: &Show,
+        extras: &Extras,
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<(), Stop> {
-        let rows = self.shown_rows(show, context).await?;
+        let rows = self.shown_rows(show, extras, context).await?;
         output.rows(&show.columns(), rows).await
     }
 
-    async fn shown_rows(&mut self, show: &Show, context: &Context<'_>) -> Result<Rows, SqlError> {
+    async fn shown_rows(
+        &mut self,
+        show: &Show,
+        extras: &Extras,
+        context: &Context<'_>,
+    ) -> Result<Rows, SqlError> {
         let quoting = Quoting::from(self.session.sql_mode);
         let definition =
             |name: &str, statement: String| vec![name.into(), Datum::Text(quoting.shown(statement))];
         Ok(match show {
             Show::Where(show, condition) => {
                 let mut rows = Vec::new();
-                for row in Box::pin(self.shown_rows(show, context)).await? {
+                for row in Box::pin(self.shown_rows(show, extras, context)).await? {
                     rows.extend(condition.holds(&row, context)?.then_some(row));
                 }
                 rows
@@ -188,7 +195,7 @@ impl Runner {
             Show::GlobalVariables(pattern) => {
                 named_values(self.session.with_defaults().shown_variables(), pattern)
             }
-            Show::Status(pattern) => named_values(self.status_variables(), pattern),
+            Show::Status(pattern) => self.status_rows(extras.shows_global, pattern),
             Show::Warnings => diagnostics(&self.session, false).collect(),
             Show::Diagnostics { errors_only, range } => {
                 let numbered = diagnostics(&self.session, *errors_only).zip(0..);
@@ -227,7 +234,7 @@ impl Runner {
             .collect();
         names.sort_unstable();
         if database == information::DATABASE {
-            let own = View::names().into_iter().filter(|name| is_like(name, pattern));
+            let own = View::listed_names().into_iter().filter(|name| is_like(name, pattern));
             names.extend(own.map(|name| (name.to_owned(), "SYSTEM VIEW")));
         }
         let row = |(name, kind): (String, &str)| {
@@ -244,23 +251,10 @@ impl Runner {
                 self.session.require(Privilege::Process)?;
                 return Ok(self.handle().digest_rows());
             }
-            Performance::Status => self.status_variables(),
+            Performance::Status => return Ok(self.status_rows(false, &None)),
             Performance::SessionVariables => self.session.shown_variables(),
             Performance::GlobalVariables => self.session.with_defaults().shown_variables(),
         };
         Ok(named_values(values, &None))
-    }
-
-    /// The rows of SHOW STATUS. The counters are those of this API node.
-    fn status_variables(&self) -> Vec<(&'static str, String)> {
-        let (node, [version, cipher]) = (self.handle().status(), self.cipher.clone().unwrap_or_default());
-        vec![
-            ("Queries", node.statements.to_string()),
-            ("Ssl_cipher", cipher),
-            ("Ssl_version", version),
-            ("Threads_connected", node.connected.to_string()),
-            ("Threads_running", node.running.to_string()),
-            ("Uptime", self.handle().uptime().as_secs().to_string()),
-        ]
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     expression::{Context, Expr, Level},
     privilege::Privilege,
     runner::run::Runner,
-    system::System,
+    system::{System, lock_waits},
     value::Datum,
 };
 
@@ -44,11 +44,14 @@ impl Runner {
         if matches!(system, System::Transactions | System::Locks | System::Backups | System::Replication) {
             self.session.require(Privilege::Process)?;
         }
-        let inspected = self.inspect(system.subject()).await?;
+        let subject = if system.is_lock_waits(width) { Some(Subject::LOCK_WAITS) } else { system.subject() };
+        let inspected = self.inspect(subject).await?;
+        let warn = |problem: String| {
+            let warning = Error::new(ErrorCode::NotServing, format!("{problem}; results are incomplete"));
+            context.warnings.borrow_mut().push(Level::Warning, warning.into());
+        };
         for (worker, _) in inspected.reports.iter().filter(|(_, report)| report.is_none()) {
-            let text = format!("{worker} did not respond; results are incomplete");
-            let warning = Error::new(ErrorCode::NotServing, text).into();
-            context.warnings.borrow_mut().push(Level::Warning, warning);
+            warn(format!("{worker} did not respond"));
         }
         let mut rows = KeptRows::new(context.keep());
         let mut take = |row: Vec<Datum>| -> Result<(), SqlError> {
@@ -57,6 +60,20 @@ impl Runner {
                 false => Ok(()),
             }
         };
+        if system.is_lock_waits(width) {
+            let (handle, waits) = (self.handle().clone(), lock_waits::waits(&inspected));
+            if !waits.is_empty() {
+                let clients = self.patiently(handle.transaction_clients(&inspected.config)).await?;
+                let open = self.inspect(System::Transactions.subject()).await?;
+                let open = open.reports.values().flatten().flat_map(|report| &report.transactions);
+                let ages = open.map(|open| (open.transaction, open.age_us / 1_000_000)).collect();
+                // As in MySQL, PROCESS is enough to see the waits in all tables.
+                let (tables, now) = (lock_waits::all_tables(&handle.tables()), handle.wall_clock());
+                lock_waits::rows(&waits, &tables, &clients, (&ages, now)).into_iter().try_for_each(take)?;
+                clients.problems.into_iter().for_each(warn);
+            }
+            return Ok(rows);
+        }
         if system.is_api_memory(width) {
             self.handle()
                 .memory_rows(inspected.own, &self.session.identity)

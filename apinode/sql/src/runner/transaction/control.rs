@@ -241,7 +241,10 @@ impl Runner {
         let over = self.transaction.open.as_ref().is_none_or(Open::has_ended);
         match succeeded {
             _ if over => self.transaction.open = None,
-            true if entered.own => self.commit().await?,
+            true if entered.own => {
+                self.presence.check().inspect_err(|_| self.transaction.open = None)?;
+                self.commit().await?
+            }
             // To drop it rolls it back.
             false if entered.own => self.transaction.open = None,
             true => {}

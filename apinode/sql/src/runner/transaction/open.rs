@@ -87,6 +87,17 @@ fn ended(failure: Failure) -> Failure {
     Failure { error, ..failure }
 }
 
+/// Like [`ended`], for a request after the transaction's first. The cluster client repeats the first until its partitions are
+/// served, but a later one fails at once if it meets a handover.
+fn ended_midway(failure: Failure) -> Failure {
+    match failure.error.code {
+        ErrorCode::NotServing => {
+            Failure { error: Error::new(ErrorCode::PrimaryChanged, failure.error.text), ..failure }
+        }
+        _ => ended(failure),
+    }
+}
+
 /// Whether an operation that has failed had passed the gates of its table.
 fn has_used_table(operation: &Operation, failure: &Failure) -> bool {
     use ErrorCode::*;
@@ -392,6 +403,7 @@ impl Open {
         };
         let number = undo.unwrap_or(self.number);
         self.number = number + 1;
+        let ended = if self.begin.is_some() { ended } else { ended_midway };
         let statement = Statement {
             handle: name.handle(),
             begin: self.begin.take(),
@@ -476,5 +488,13 @@ mod tests {
             assert_eq!(number(code), 1213, "{code:?}");
         }
         assert_eq!((number(ErrorCode::OutcomePending), number(ErrorCode::DuplicateKey)), (1180, 1062));
+    }
+
+    #[test]
+    fn a_handover_after_the_first_request_counts_as_a_change_of_primary() {
+        let refusal =
+            || Failure::from(Error::new(ErrorCode::NotServing, "node 14 is taking over partition 677"));
+        assert_eq!(ended_midway(refusal()).error.code, ErrorCode::PrimaryChanged);
+        assert_eq!(ended(refusal()).error.code, ErrorCode::TransactionFailed);
     }
 }

@@ -63,6 +63,20 @@ impl Runner {
         }
     }
 
+    /// A new optimistic snapshot for a statement.
+    pub(crate) async fn open_optimistic_snapshot(
+        &mut self,
+        tables: TableSet,
+    ) -> Result<OpenSnapshot, Failure> {
+        self.transaction.stay(&self.handle).await?;
+        let is_exact = self.read_consistency() != Consistency::Statement;
+        Ok(self.snapshot_of(self.handle().open_optimistic_snapshot(tables, is_exact).await?))
+    }
+
+    fn snapshot_of(&self, handle: Handle) -> OpenSnapshot {
+        OpenSnapshot { handle, deadline: self.deadline, is_admitted: self.transaction.open.is_some() }
+    }
+
     /// The transaction's snapshot if it reads one, or else a new one of these tables.
     pub(crate) async fn open_snapshot(&mut self, tables: TableSet) -> Result<Rc<OpenSnapshot>, Failure> {
         if let Some(open) = &mut self.transaction.open {
@@ -74,11 +88,7 @@ impl Runner {
         let consistency = self.read_consistency();
         let tables = if consistency == Consistency::Transaction { TableSet::ALL } else { tables };
         let (handle, _) = self.handle().open_snapshot(tables, consistency != Consistency::Statement).await?;
-        let snapshot = Rc::new(OpenSnapshot {
-            handle,
-            deadline: self.deadline,
-            is_admitted: self.transaction.open.is_some(),
-        });
+        let snapshot = Rc::new(self.snapshot_of(handle));
         if let Some(open) = self.transaction.open.as_mut().filter(|open| open.reads_snapshot) {
             open.snapshot = Some(snapshot.clone());
         }

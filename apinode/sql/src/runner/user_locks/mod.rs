@@ -10,6 +10,7 @@ mod rows;
 use std::{rc::Rc, time::Duration};
 
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
+use twofold_proto::ids::NodeId;
 
 pub(crate) use self::owner::OwnerLease;
 use self::{
@@ -36,7 +37,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const DEADLOCK_AFTER: Duration = Duration::from_millis(20);
 /// The most other sessions in a deadlock that is detected.
 const CYCLE_MAX: usize = 32;
-/// Added to the ID of a connection to another API node, which could otherwise equal the caller's CONNECTION_ID().
+/// Added to the ID of another process's connection if it could equal the caller's CONNECTION_ID(): that of an earlier incarnation of
+/// this API node, or of a node of release 0.1.1.
 const REMOTE_CONNECTION: u64 = 1 << 32;
 
 /// A session's user locks. Dropping this releases them.
@@ -131,7 +133,11 @@ impl Runner {
             Request::Release(name) => owner(&name).await?.map_or(Datum::Null, |_| Datum::Int(0)),
             Request::IsFree(name) => Datum::Int(owner(&name).await?.is_none().into()),
             Request::IsUsed(name) => owner(&name).await?.map_or(Datum::Null, |owner| {
-                let offset = if owner.process == self.thread.node.process { 0 } else { REMOTE_CONNECTION };
+                let (node, own) =
+                    (NodeId::of_connection(owner.connection), NodeId::of_connection(self.session.connection));
+                let is_unique =
+                    owner.process == self.thread.node.process || ![NodeId(0), own].contains(&node);
+                let offset = if is_unique { 0 } else { REMOTE_CONNECTION };
                 Datum::UInt(offset + u64::from(owner.connection))
             }),
             Request::ReleaseAll | Request::Sleep(_) => unreachable!("handled above"),

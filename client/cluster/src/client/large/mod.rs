@@ -104,6 +104,15 @@ impl Jobs {
         self.holder(handle).into_iter().for_each(|job| job.is_abandoned = true);
     }
 
+    /// The token of the request that the job with this ID completes.
+    pub fn token(&self, id: u64) -> Option<u64> {
+        self.running.get(&id).map(|job| job.token)
+    }
+
+    pub fn has_transaction(&self, handle: u64) -> bool {
+        self.running.values().any(|job| job.handle == Some(handle))
+    }
+
     fn holder(&mut self, handle: u64) -> Option<&mut Running> {
         self.running.values_mut().find(|job| job.handle == Some(handle))
     }

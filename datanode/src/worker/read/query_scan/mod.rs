@@ -25,7 +25,7 @@ use twofold_storage::store::Store;
 use self::cache::{Cache, Compiled};
 use super::{
     observers::Observers,
-    snapshot::{Moment, check_all_complete},
+    snapshot::{Moment, SnapshotRef, check_all_complete},
 };
 use crate::worker::{Worker, context::Context, replica::WriteSets};
 
@@ -51,8 +51,7 @@ pub(in crate::worker) struct QueryScans {
 #[derive(Debug)]
 struct Waiting {
     client: LinkId,
-    /// Its snapshot, if it has one.
-    pin: Option<u64>,
+    snapshot: Option<SnapshotRef>,
     body: Vec<u8>,
     /// Whether the step has already waited for the write sets that it must see.
     has_waited: bool,
@@ -83,8 +82,8 @@ impl QueryScans {
     }
 
     /// Queues a step again once the write sets that it waited for are decided.
-    pub fn resume(&mut self, client: LinkId, pin: Option<u64>, body: Vec<u8>) {
-        self.queue.push_front(Waiting { client, pin, body, has_waited: true });
+    pub fn resume(&mut self, client: LinkId, snapshot: Option<SnapshotRef>, body: Vec<u8>) {
+        self.queue.push_front(Waiting { client, snapshot, body, has_waited: true });
     }
 
     pub fn check_query_scans(&self, observers: &Observers) {
@@ -99,7 +98,7 @@ impl Worker {
         &mut self,
         client: LinkId,
         body: &[u8],
-        pin: Option<u64>,
+        snapshot: Option<SnapshotRef>,
     ) -> Result<(), Malformed> {
         let step = QueryReq::parse(body)?;
         let scans = &mut self.query_scans;
@@ -112,23 +111,23 @@ impl Worker {
                 Refusal(step.target, Error::new(ErrorCode::Overloaded, text)),
             );
         } else if scans.has_time() && !scans.has_queued() {
-            self.start_query(client, pin, step, body, false);
+            self.start_query(client, snapshot, step, body, false);
         } else {
             self.cx.counters.scans_queued += 1;
             scans.waiting_bytes += waiting_bytes(body);
-            scans.queue.push_back(Waiting { client, pin, body: body.to_vec(), has_waited: false });
+            scans.queue.push_back(Waiting { client, snapshot, body: body.to_vec(), has_waited: false });
         }
         Ok(())
     }
 
     pub(in crate::worker) fn run_queued_queries(&mut self) {
         while self.query_scans.has_time()
-            && let Some(Waiting { client, pin, body, has_waited }) = self.query_scans.queue.pop_front()
+            && let Some(Waiting { client, snapshot, body, has_waited }) = self.query_scans.queue.pop_front()
         {
             self.query_scans.waiting_bytes -= waiting_bytes(&body);
             if self.cx.links.get(client).is_some() {
                 let step = QueryReq::parse(&body).expect("it was parsed on arrival");
-                self.start_query(client, pin, step, &body, has_waited);
+                self.start_query(client, snapshot, step, &body, has_waited);
             }
         }
     }
@@ -136,7 +135,7 @@ impl Worker {
     pub(in crate::worker) fn start_query(
         &mut self,
         client: LinkId,
-        pin: Option<u64>,
+        snapshot: Option<SnapshotRef>,
         step: QueryReq<'_>,
         body: &[u8],
         has_waited: bool,
@@ -149,15 +148,15 @@ impl Worker {
             _ => step,
         };
         self.query_scans.work += STEP_WORK + (body.len() / BYTES_PER_UNIT) as u64;
-        let moment = pin
-            .map(|pin| self.snapshots.moment(&self.cx, client, pin))
+        let moment = snapshot
+            .map(|snapshot| self.snapshots.moment(&self.cx, client, snapshot))
             .transpose()
             .map_err(|error| Refusal(step.target, error));
         let admitted = moment.and_then(|moment| {
             let Some(compiled) = self.admit_query(client, &step, moment)? else { return Ok(None) };
             for &target in compiled.joined.iter().flatten().map(|(target, _)| target).chain([&step.target]) {
-                let checked = pin.map_or(Ok(()), |pin| {
-                    self.snapshots.check_target(&self.cx, client, pin, target.table, target.index)
+                let checked = snapshot.map_or(Ok(()), |snapshot| {
+                    self.snapshots.check_target(&self.cx, client, snapshot, target.table, target.index)
                 });
                 checked.map_err(|error| Refusal(target, error))?;
             }
@@ -172,7 +171,7 @@ impl Worker {
                 let undecided = if has_waited && moment.is_none() {
                     Vec::new()
                 } else {
-                    undecided_for(&self.cx, &self.write_sets, &step, &compiled, moment)
+                    undecided_for(&self.cx, &self.write_sets, &step, &compiled, (moment, has_waited))
                 };
                 if !undecided.is_empty() {
                     self.query_scans.waiting_bytes += waiting_bytes(body);
@@ -180,7 +179,7 @@ impl Worker {
                         &mut self.cx,
                         &mut self.write_sets,
                         client,
-                        (Kind::QueryReq, pin, body),
+                        (Kind::QueryReq, snapshot, body),
                         undecided,
                     );
                 }
@@ -188,7 +187,8 @@ impl Worker {
                 let is_void = self.cx.store.has_missed();
                 let promotes =
                     |store: &Store| !matches!(step.source, StepSource::Fragments(_)) && store.is_step_short();
-                match self.cold.finish_read(&mut self.cx, client, (Kind::QueryReq, pin, body), promotes) {
+                match self.cold.finish_read(&mut self.cx, client, (Kind::QueryReq, snapshot, body), promotes)
+                {
                     Ok(()) if is_void => return,
                     Ok(()) => conf,
                     Err(error) => Err(Refusal(step.target, error)),
@@ -295,7 +295,7 @@ fn undecided_for(
     write_sets: &WriteSets,
     step: &QueryReq<'_>,
     compiled: &Compiled,
-    moment: Option<Moment>,
+    (moment, has_waited): (Option<Moment>, bool),
 ) -> Vec<u32> {
     #[cfg(feature = "mutations")]
     if cx.mutated(crate::mutation::Mutation::QueryThroughPrepared) {
@@ -303,8 +303,10 @@ fn undecided_for(
     }
     let open = write_sets.iter().filter(|(slot, write_set)| {
         step.partitions.contains(write_set.header.partition)
-            && moment
-                .map_or_else(|| write_sets.may_be_committed(cx, *slot), |moment| moment.awaits(write_set))
+            && moment.map_or_else(
+                || write_sets.may_be_committed(cx, *slot),
+                |moment| moment.awaits(cx, write_sets, *slot, has_waited),
+            )
             && compiled.schemas().any(|schema| write_set.may_write(schema.id))
     });
     open.map(|(slot, _)| slot).collect()

@@ -61,12 +61,15 @@ impl<'a> JoinedTables<'a> {
                 None => Access::None,
                 Some((target, schema)) => match target.index {
                     None => Access::Key(schema, as_of(schema.id), RefCell::default()),
-                    Some(id) => match schema.index(id).zip(store.index_reader(schema.id, id)) {
-                        Some((index, reader)) => {
-                            Access::Index(schema, as_of(schema.id), index, RefCell::new(reader))
+                    Some(id) => {
+                        match schema.index(id).zip(store.index_reader_as_of(as_of(schema.id), schema.id, id))
+                        {
+                            Some((index, reader)) => {
+                                Access::Index(schema, as_of(schema.id), index, RefCell::new(reader))
+                            }
+                            None => return Err(unusable_index(schema, *target)),
                         }
-                        None => return Err(unusable_index(schema, *target)),
-                    },
+                    }
                 },
             });
         }

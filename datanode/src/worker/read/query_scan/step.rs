@@ -20,7 +20,7 @@ use twofold_storage::{arena::StoredRow, store::Visitor};
 use super::{QueryScans, Refusal, cache::Compiled, partners::JoinedTables, unusable_index};
 use crate::worker::{
     context::Context,
-    read::snapshot::{Moment, as_of},
+    read::snapshot::{Moment, as_of, check_unchanged},
 };
 
 struct Step<'a> {
@@ -154,6 +154,7 @@ impl QueryScans {
         if cx.store.has_missed() {
             return Ok(QueryConf::default());
         }
+        check_unchanged(&cx.store, moment).map_err(|changed| Refusal(request.target, changed))?;
         cx.counters.scans += 1;
         cx.counters.scanned_rows += runner.rows() as u64;
         let mut reply = Vec::new();

@@ -75,7 +75,7 @@ impl Redo {
         self.congested || self.begun.front().is_some_and(|(_, at)| cx.now.since(*at) > usual)
     }
 
-    fn is_durability_late(&self, cx: &Context) -> bool {
+    pub fn is_durability_late(&self, cx: &Context) -> bool {
         self.begun.front().is_some_and(|(_, at)| cx.now.since(*at) > DURABLE_WITHIN)
     }
 

@@ -239,7 +239,9 @@ impl Redo {
     /// Syncing: all is copied from the primaries of this view.
     pub(super) fn all_copied(&mut self, cx: &mut Context) {
         if self.copied.is_none_or(|(view, _)| view != cx.membership.view().number) {
-            let (view, epoch) = (cx.membership.view().number, cx.epoch);
+            // After a system restart, a copy can end before the first epoch has arrived. It has brought the state at the cut.
+            let cut = cx.membership.view().cuts.last().map(|cut| cut.epoch).unwrap_or_default();
+            let (view, epoch) = (cx.membership.view().number, cx.epoch.max(cut));
             self.copied = Some((view, epoch));
             #[cfg(feature = "mutations")]
             if cx.mutated(crate::mutation::Mutation::UpBeforeDurable) {

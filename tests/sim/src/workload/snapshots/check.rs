@@ -26,11 +26,20 @@ pub struct Write {
     pub answered: Time,
 }
 
+/// What decides whether a snapshot has a write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Criterion {
+    Epoch,
+    RealTime,
+    Both,
+}
+
 /// What one snapshot has shown.
 #[derive(Debug)]
 pub struct Seen {
     pub epoch: Epoch,
     pub is_exact: bool,
+    pub is_optimistic: bool,
     requested: Time,
     pub opened: Time,
     /// By table and row; `None` if the row was missing.
@@ -43,7 +52,20 @@ impl Seen {
     /// A snapshot that is being opened.
     pub fn new(requested: Time, is_exact: bool) -> Seen {
         let (values, ranges) = (BTreeMap::new(), Vec::new());
-        Seen { epoch: Epoch::default(), is_exact, requested, opened: requested, values, ranges }
+        Seen {
+            epoch: Epoch::default(),
+            is_exact,
+            is_optimistic: false,
+            requested,
+            opened: requested,
+            values,
+            ranges,
+        }
+    }
+
+    /// The same for an optimistic snapshot, if so specified.
+    pub fn optimistic(self, is_optimistic: bool) -> Seen {
+        Seen { is_optimistic, ..self }
     }
 
     /// The final state, as a snapshot that contains everything.
@@ -61,18 +83,20 @@ impl Seen {
         }
     }
 
-    fn must_contain(&self, write: &Write) -> bool {
-        write.answered <= self.requested || write.epoch.is_some_and(|epoch| epoch <= self.epoch)
+    fn must_contain(&self, write: &Write, by: Criterion) -> bool {
+        by != Criterion::Epoch && write.answered <= self.requested
+            || by != Criterion::RealTime && write.epoch.is_some_and(|epoch| epoch <= self.epoch)
     }
 
-    fn must_lack(&self, write: &Write) -> bool {
-        (self.is_exact && write.invoked >= self.opened) || write.epoch.is_some_and(|epoch| epoch > self.epoch)
+    fn must_lack(&self, write: &Write, by: Criterion) -> bool {
+        by != Criterion::Epoch && self.is_exact && write.invoked >= self.opened
+            || by != Criterion::RealTime && write.epoch.is_some_and(|epoch| epoch > self.epoch)
     }
 
     /// `writes` are those of this account.
-    fn check_row(&self, row: u64, writes: &BTreeMap<i64, Write>) -> Result<(), String> {
-        let last = writes.iter().rfind(|(_, write)| self.must_contain(write));
-        let next = writes.iter().find(|(_, write)| self.must_lack(write));
+    fn check_row(&self, row: u64, writes: &BTreeMap<i64, Write>, by: Criterion) -> Result<(), String> {
+        let last = writes.iter().rfind(|(_, write)| self.must_contain(write, by));
+        let next = writes.iter().find(|(_, write)| self.must_lack(write, by));
         let bounds = || format!("it must contain {last:?} and lack {next:?}");
         let mut counts = last.map_or(0, |(count, _)| *count)..next.map_or(UNIT, |(count, _)| *count);
         if counts.is_empty() {
@@ -106,7 +130,15 @@ impl Seen {
     }
 
     fn check(&self, writes: &[BTreeMap<i64, Write>]) -> Result<(), String> {
-        (0..).zip(writes).try_for_each(|(row, writes)| self.check_row(row, writes))?;
+        // The epoch of an optimistic snapshot can lack acknowledged writes, but not of the rows that it has shown.
+        let criteria = if self.is_optimistic {
+            &[Criterion::Epoch, Criterion::RealTime][..]
+        } else {
+            &[Criterion::Both]
+        };
+        for &by in criteria {
+            (0..).zip(writes).try_for_each(|(row, writes)| self.check_row(row, writes, by))?;
+        }
         for (table, bounds, found) in &self.ranges {
             for (&(_, row), value) in self.values.range((*table, 0)..(*table, ROWS)) {
                 if value.is_some_and(|value| bounds.contains(&value)) != found.contains(&row) {

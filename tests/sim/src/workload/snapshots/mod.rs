@@ -1,5 +1,5 @@
 //! Snapshots, read by key, by partition, by index and by query scan in tiny steps, while rows, indexes and columns change.
-//! Some are held for seconds, across failovers and rejoins. `check` compares them with the committed history.
+//! Some are held for seconds, across failovers and rejoins, and others are optimistic. `check` compares them with the committed history.
 //!
 //! Every write of an account increments a counter in its value, which orders the writes. Each account may have a note under
 //! the same key, which changes only together with the account.
@@ -148,16 +148,21 @@ impl Snapshots {
         let (handle, is_exact) = (user.fresh(), user.random.one_in(2));
         let tables: TableSet = TABLES.iter().map(|name| user.schema(name).id).collect();
         let pause_max = Duration::from_millis(*user.random.pick(&[0, 0, 0, 0, 0, 0, 5, 5, 60, 500]));
+        let is_optimistic = pause_max.is_zero() && handle % 2 == 0;
         let snapshot = Box::new(Snapshot {
             handle,
-            seen: Seen::new(user.now, is_exact),
+            seen: Seen::new(user.now, is_exact).optimistic(is_optimistic),
             pinned: user.client().view().up_members().cloned().collect(),
             links_renewed: user.client().counters().links_renewed,
             reads_left: user.random.between(2, 6),
             pause_max,
             next_read: user.now,
         });
-        user.ask(Waits::Open(snapshot), Request::OpenSnapshot { handle, tables, is_exact })
+        let request = match is_optimistic {
+            true => Request::optimistic_snapshot(handle, tables, is_exact),
+            false => Request::OpenSnapshot { handle, tables, is_exact },
+        };
+        user.ask(Waits::Open(snapshot), request)
     }
 
     /// Begins the next read of a snapshot, waits for its time, or closes it.
@@ -170,7 +175,7 @@ impl Snapshots {
             return user.rest(Waits::Hold(snapshot));
         }
         snapshot.reads_left -= 1;
-        let read = Box::new(Read::draw(self.config.partitions, user));
+        let read = Box::new(Read::draw(self.config.partitions, snapshot.seen.is_optimistic, user));
         self.step(snapshot, read, user)
     }
 
@@ -183,7 +188,9 @@ impl Snapshots {
             user.record
                 .blame("wrong snapshot", format!("{problem} at {:?}: {read:?} in {snapshot:?}", user.now));
         }
-        if snapshot.survivors(user).count() < snapshot.pinned.len() {
+        if snapshot.seen.is_optimistic {
+            user.record.mark("an optimistic snapshot was read");
+        } else if snapshot.survivors(user).count() < snapshot.pinned.len() {
             user.record.mark("a snapshot was read after a failover");
         }
         snapshot.next_read = user.now + snapshot.pause_max.mul_f64(user.random.unit());
@@ -194,6 +201,9 @@ impl Snapshots {
         assert_eq!(failure.error.code.class(), ErrorClass::Temporary, "{failure:?}");
         match failure.error.code {
             ErrorCode::TableChanged => user.record.mark("an index was newer than a snapshot"),
+            ErrorCode::SnapshotTooOld if snapshot.seen.is_optimistic => {
+                user.record.mark("an optimistic snapshot met a change")
+            }
             ErrorCode::SnapshotTooOld if self.must_survive(&snapshot, user) => {
                 user.record.blame("lost snapshot", format!("{failure:?} at {:?}: {snapshot:?}", user.now));
             }

@@ -40,6 +40,12 @@ enum Selection {
     Values(RangeInclusive<i64>),
 }
 
+impl Selection {
+    fn keys(&self) -> impl Iterator<Item = u64> {
+        (0..ROWS).filter(move |row| matches!(self, Selection::Rows(rows) if rows.contains(row)))
+    }
+}
+
 #[derive(Debug)]
 enum Method {
     /// Set once the keys have been read.
@@ -101,14 +107,15 @@ fn program(other: Option<&Schema>, random: &mut Random) -> Vec<u8> {
 }
 
 impl Read {
-    /// Draws a read.
-    pub fn draw(partitions: u16, user: &mut User<'_, Waits>) -> Read {
+    /// Draws a read. In an optimistic snapshot, one of many rows would seldom succeed.
+    pub fn draw(partitions: u16, is_optimistic: bool, user: &mut User<'_, Waits>) -> Read {
         let (table, number) = (user.random.below(2) as usize, user.fresh());
         let (schema, other) = (user.schema(TABLES[table]), user.schema(TABLES[1 - table]));
         let random = &mut *user.random;
         let all = || Selection::Rows((0..ROWS).collect());
         let (index, range, in_range) = draw_range(&schema, table, number, random);
         let (selection, method) = match random.below(12) {
+            0..3 if is_optimistic => (Selection::Rows([random.below(ROWS)].into()), Method::Keys(false)),
             0..4 => (all(), Method::Keys(false)),
             4 => (all(), Method::Scan(Cursor::rows(0..partitions))),
             5..8 => {
@@ -145,7 +152,8 @@ impl Read {
         let schema = user.schema(TABLES[self.table]);
         match &mut self.method {
             Method::Keys(is_done) => (!*is_done).then(|| {
-                let reads: Vec<_> = (0..ROWS).map(|row| rows::read(&schema, row, LockMode::None)).collect();
+                let reads: Vec<_> =
+                    self.selection.keys().map(|row| rows::read(&schema, row, LockMode::None)).collect();
                 Request::Independent { operations: rows::operations(&reads), options: Options::default() }
             }),
             Method::Scan(cursor) => {
@@ -179,7 +187,7 @@ impl Read {
             (_, Answer::Failed(failure)) => return Err(Box::new(Failure::clone(failure))),
             (Method::Keys(is_done), Answer::Operations(results)) => {
                 *is_done = true;
-                for (row, bytes) in (0..).zip(results.iter()) {
+                for (row, bytes) in self.selection.keys().zip(results.iter()) {
                     let read = rows::result(&schema, bytes.map_err(Failure::clone)?);
                     found.extend(read.before.map(|value| (row, value, read.version)));
                 }

@@ -72,7 +72,11 @@ fn ask(call: &Call<'_>, event: impl FnOnce(Vec<Vec<u8>>) -> Event) -> Result<Rep
     let (mut args, mut size) = (Vec::with_capacity(call.args.len()), 0);
     for value in &call.args {
         let arg = match (value, as_number(value)) {
-            (Value::String(text), _) => text.as_bytes().to_vec(),
+            (Value::String(text), _) => {
+                let bytes = text.as_bytes();
+                call.run.check_size(size + bytes.len())?;
+                bytes.to_vec()
+            }
             (_, Some(number)) => format_general(number, 17).into_bytes(),
             _ => {
                 return Ok(Reply::Error(
@@ -85,11 +89,19 @@ fn ask(call: &Call<'_>, event: impl FnOnce(Vec<Vec<u8>>) -> Event) -> Result<Rep
         args.push(arg);
     }
     let link = &call.run.link;
+    call.run.pause(call.lua);
     let resp = link.events.send(event(args)).ok().and_then(|()| link.replies.recv().ok());
-    match resp.map(|resp| Reply::parse(&resp)) {
-        Some(Ok(Some((reply, _)))) => Ok(reply),
-        _ => Err(call.run.abort(Abort::Abandoned)),
-    }
+    let resp = resp.ok_or_else(|| call.run.abort(Abort::Abandoned))?;
+    let parsed = resp.len() + elements_max(&resp) * size_of::<Reply>();
+    call.run.reserve(call.lua, resp.len() + parsed, 0)?;
+    let Ok(Some((reply, _))) = Reply::parse(&resp) else { return Err(call.run.abort(Abort::Abandoned)) };
+    drop(resp);
+    call.run.reserve(call.lua, parsed, 0).map(|()| reply)
+}
+
+/// An upper bound on the elements of a RESP reply, each of which has a line.
+fn elements_max(resp: &[u8]) -> usize {
+    if resp.starts_with(b"$") { 1 } else { memchr::memchr_iter(b'\r', resp).count() }
 }
 
 fn reply_table(call: &Call<'_>, tag: &str, content: impl Fn(&[u8]) -> Result<Value>) -> Result<Value> {

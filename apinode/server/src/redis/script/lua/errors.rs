@@ -7,7 +7,6 @@ use std::fmt::{self, Display};
 
 use mlua::{Error, Lua, Result, Value};
 
-use super::super::limits::Abort;
 use super::SCRIPT_NAME;
 use super::native::Call;
 use super::replies::tagged;
@@ -78,7 +77,7 @@ pub(super) fn located(line: Option<usize>, message: impl Display) -> String {
 /// Returns an error as a script may see it.
 pub(super) fn caught(call: &Call<'_>) -> Result<Value> {
     match call.value(1) {
-        error if is_out_of_memory(error) => Err(call.run.abort(Abort::Heap)),
+        error if is_out_of_memory(error) => Err(call.run.out_of_memory()),
         Value::Error(error) => match cause(error).downcast_ref::<ErrorReply>() {
             Some(reply) => tagged(call.lua, "err", reply.0.as_str()),
             None => call.lua.pack(message(error)),

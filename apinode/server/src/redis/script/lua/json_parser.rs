@@ -91,7 +91,7 @@ impl Parser<'_> {
     }
 
     fn token(&mut self) -> Result<Token> {
-        self.call.run.check()?;
+        self.call.run.expect(self.call.lua, 0)?;
         self.at += self.text[self.at..].iter().take_while(|byte| b" \t\r\n".contains(byte)).count();
         self.token_start = self.at;
         Ok(match self.text.get(self.at).copied() {

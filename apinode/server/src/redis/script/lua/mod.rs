@@ -3,6 +3,7 @@
 mod api;
 mod bit;
 mod errors;
+mod heap;
 mod json;
 mod json_parser;
 mod msgpack;
@@ -21,7 +22,7 @@ use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmSta
 use twofold_redis::resp::Output;
 
 use self::native::{Call, Library, Run};
-use super::limits::{Abort, HEAP_BYTES, HEAP_STEP};
+use super::limits::{HEAP_BYTES, HEAP_STEP};
 use super::pool::{Input, Job};
 use super::source::{self, Script};
 use crate::memory::{Purpose, Reservation, own_account};
@@ -30,6 +31,10 @@ use crate::memory::{Purpose, Reservation, own_account};
 const HOOK_INSTRUCTIONS: u32 = 200;
 /// An interpreter with a larger heap is discarded after its run. This also bounds the compiled scripts.
 const REUSABLE_BYTES: usize = 8 << 20;
+/// The size of an array element in the heap.
+const SLOT_BYTES: usize = 16;
+/// The heap that compiling takes for each byte of source, at most in usual scripts.
+const COMPILED_BYTES: usize = 16;
 const SCRIPT_NAME: &str = "@user_script";
 
 pub(super) struct Interpreter {
@@ -57,6 +62,7 @@ impl Interpreter {
 
         let native = Library::new(&lua)?;
         native.add("check", |call| call.run.check())?;
+        native.add("expect_growth", |call| call.run.expect(call.lua, call.number(1)? as usize))?;
         native.add("caught", errors::caught)?;
         native.add("describe", errors::describe)?;
         native.add("find_pattern", |call| strings::find(call, false))?;
@@ -81,10 +87,10 @@ impl Interpreter {
 
     /// Returns the content of `Event::Finished`.
     pub fn run(&self, job: Job) -> std::result::Result<Vec<u8>, String> {
-        let run = Rc::new(Run::new(job.link, job.script.clone(), self.lua.used_memory()));
+        let run = Rc::new(Run::new(job.link, job.script.clone(), &self.lua));
         self.lua.set_app_data(run.clone());
         self.json.take();
-        let result = self.function(&job.script).and_then(|function| match job.input {
+        let result = self.function(&run, &job.script).and_then(|function| match job.input {
             Some(input) => self.call(&run, function, input),
             None => Ok(Vec::new()),
         });
@@ -97,10 +103,12 @@ impl Interpreter {
         })
     }
 
-    fn function(&self, script: &Script) -> Result<Function> {
+    fn function(&self, run: &Run, script: &Script) -> Result<Function> {
+        run.check_heap(&self.lua)?;
         if let Some(function) = self.compiled.raw_get(script.sha.as_str())? {
             return Ok(function);
         }
+        run.expect(&self.lua, COMPILED_BYTES * script.code().len())?;
         let function = compile(&self.lua, script.code(), SCRIPT_NAME, self.environment.clone())?;
         self.compiled.raw_set(script.sha.as_str(), &function)?;
         Ok(function)
@@ -108,19 +116,21 @@ impl Interpreter {
 
     fn call(&self, run: &Run, function: Function, input: Input) -> Result<Vec<u8>> {
         let list = |items: Vec<Vec<u8>>| -> Result<Table> {
+            run.expect(&self.lua, items.len() * SLOT_BYTES)?;
             let table = self.lua.create_table_with_capacity(items.len(), 0)?;
             for item in items {
-                run.check()?;
+                run.expect(&self.lua, item.len())?;
                 table.raw_push(self.lua.create_string(item)?)?;
             }
             Ok(table)
         };
-        let (ok, result): (bool, Value) =
-            self.enter.call((function, list(input.keys)?, list(input.arguments)?))?;
+        let (keys, arguments) = (list(input.keys)?, list(input.arguments)?);
+        drop(input.memory);
+        let (ok, result): (bool, Value) = self.enter.call((function, keys, arguments))?;
         let mut out = Output::new(input.protocol);
         match result {
             // Lua skips the error handler when it is out of memory or stack.
-            _ if !ok && errors::is_out_of_memory(&result) => return Err(run.abort(Abort::Heap)),
+            _ if !ok && errors::is_out_of_memory(&result) => return Err(run.out_of_memory()),
             _ if !ok && !result.is_table() => out.error("ERR stack overflow in script"),
             _ => run.check_heap(&self.lua).and_then(|()| replies::write(run, &result, 0, &mut out))?,
         }
@@ -143,6 +153,7 @@ fn load_string(call: &Call<'_>) -> Result<mlua::MultiValue> {
     if let Err(fault) = source::check_length(&code) {
         return call.lua.pack_multi((Value::Nil, fault.text()));
     }
+    call.run.expect(call.lua, COMPILED_BYTES * code.len())?;
     match compile(call.lua, &code, &name, call.lua.convert(call.value(3))?) {
         Ok(function) => call.lua.pack_multi(function),
         Err(Error::SyntaxError { message, .. }) => call.lua.pack_multi((Value::Nil, message)),

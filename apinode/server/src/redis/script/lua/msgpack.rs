@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value> {
-        self.call.run.check()?;
+        self.call.run.expect(self.call.lua, 0)?;
         if depth > NESTING {
             return Err(self.call.error("Too many nested data structures in input."));
         }

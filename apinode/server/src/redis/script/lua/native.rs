@@ -6,15 +6,16 @@ use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
+use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value, WeakLua};
 use twofold_redis::resp::Protocol;
 use twofold_runtime::panics::catch;
 
-use super::super::limits::{Abort, BUFFER_BYTES, HEAP_STEP};
+use super::super::limits::{Abort, BUFFER_BYTES};
+use super::super::lock;
 use super::super::pool::Link;
 use super::super::source::Script;
 use super::errors;
-use crate::memory::{Purpose, Reservation};
+use super::heap::Heap;
 
 /// Lua's limit on the results of a C function.
 const MAX_RESULTS: usize = 8000;
@@ -28,16 +29,23 @@ pub(super) struct Run {
     /// The state of `math.random`.
     pub random: Cell<u64>,
     pub log_lines: Cell<u64>,
-    /// The size of the heap before the run, in bytes.
-    initial_heap: usize,
-    growth: RefCell<Reservation>,
+    lua: WeakLua,
+    heap: RefCell<Heap>,
 }
 
 impl Run {
-    pub fn new(link: Link, script: Arc<Script>, initial_heap: usize) -> Run {
+    pub fn new(link: Link, script: Arc<Script>, lua: &Lua) -> Run {
         let random = Cell::new(RandomState::new().hash_one(0));
-        let growth = RefCell::new(Reservation::new(&link.account, Purpose::Scripts));
-        Run { link, script, protocol: Cell::default(), random, log_lines: Cell::new(0), initial_heap, growth }
+        let heap = RefCell::new(Heap::new(lua, link.headroom));
+        Run {
+            link,
+            script,
+            protocol: Cell::default(),
+            random,
+            log_lines: Cell::new(0),
+            lua: lua.weak(),
+            heap,
+        }
     }
 
     pub fn current(lua: &Lua) -> Result<Rc<Run>> {
@@ -50,23 +58,44 @@ impl Run {
         self.link.signal.get().map_or(Ok(()), |abort| Err(self.abort(*abort)))
     }
 
-    /// Like `check`, and also charges the heap's growth. If that is refused, garbage is collected before the script is stopped.
-    pub fn check_heap(&self, lua: &Lua) -> Result<()> {
+    /// Like `check`, and also reserves memory: for `buffers` bytes outside the heap, and if possible for `expected` more inside it.
+    pub fn reserve(&self, lua: &Lua, buffers: usize, expected: usize) -> Result<()> {
         self.check()?;
-        let charge = || {
-            let growth = lua.used_memory().saturating_sub(self.initial_heap);
-            self.growth.borrow_mut().resize(growth / HEAP_STEP * HEAP_STEP)
-        };
-        if charge().is_ok() {
+        let mut heap = self.heap.borrow_mut();
+        if heap.is_settled(lua, buffers, expected) {
             return Ok(());
         }
-        lua.gc_collect()?;
-        charge().map_err(|refusal| self.abort(Abort::Memory(refusal)))
+        heap.adjust(lua, &mut lock(&self.link.memory), buffers, expected).map_err(|abort| self.abort(abort))
     }
 
-    /// Like `check`, and also stops the script if a buffer of this size is too large.
+    /// Like `check`, and also keeps the reservation ahead of the heap. For places where no library function has a buffer.
+    pub fn check_heap(&self, lua: &Lua) -> Result<()> {
+        self.reserve(lua, 0, 0)
+    }
+
+    /// Like `check`, before a library function allocates this many bytes in the heap. Without it, the script may have to run again.
+    pub fn expect(&self, lua: &Lua, bytes: usize) -> Result<()> {
+        let buffers = self.heap.borrow().buffers();
+        self.reserve(lua, buffers, bytes)
+    }
+
+    /// Like `check`, and also charges a buffer of this size until the library function has returned.
     pub fn check_size(&self, bytes: usize) -> Result<()> {
-        if bytes > BUFFER_BYTES { Err(self.abort(Abort::Buffer)) } else { self.check() }
+        match bytes {
+            _ if bytes > BUFFER_BYTES => Err(self.abort(Abort::Buffer)),
+            _ if self.heap.borrow().covers(bytes) => self.check(),
+            _ => self.reserve(&self.lua.upgrade(), bytes, 0),
+        }
+    }
+
+    /// See [`Heap::pause`].
+    pub fn pause(&self, lua: &Lua) {
+        self.heap.borrow_mut().pause(lua, &mut lock(&self.link.memory));
+    }
+
+    /// Stops the script after a failed allocation.
+    pub fn out_of_memory(&self) -> Error {
+        self.abort(self.heap.borrow().failure())
     }
 
     pub fn append(&self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
@@ -82,7 +111,7 @@ impl Run {
 
     /// Stops the script if the error is a failed allocation.
     pub fn note(&self, error: Error) -> Error {
-        if matches!(errors::cause(&error), Error::MemoryError(_)) { self.abort(Abort::Heap) } else { error }
+        if matches!(errors::cause(&error), Error::MemoryError(_)) { self.out_of_memory() } else { error }
     }
 }
 
@@ -161,6 +190,7 @@ impl Call<'_> {
     }
 
     pub fn string(&self, bytes: &[u8]) -> Result<Value> {
+        self.run.expect(self.lua, bytes.len())?;
         self.lua.create_string(bytes).map(Value::String)
     }
 

@@ -4,6 +4,7 @@ use mlua::{IntoLua, Lua, Result, Table, Value};
 use twofold_redis::resp::{Output, Protocol, Reply};
 
 use super::super::limits::NESTING;
+use super::SLOT_BYTES;
 use super::errors::excerpt;
 use super::native::{Call, Run, as_number};
 
@@ -14,7 +15,7 @@ pub(super) fn tagged(lua: &Lua, tag: &str, content: impl IntoLua) -> Result<Valu
 
 pub(super) fn to_lua(call: &Call<'_>, reply: Reply) -> Result<Value> {
     let lua = call.lua;
-    call.run.check()?;
+    call.run.expect(lua, 0)?;
     match reply {
         Reply::Simple(text) => tagged(lua, "ok", text),
         Reply::Error(text) => tagged(lua, "err", text),
@@ -30,6 +31,7 @@ pub(super) fn to_lua(call: &Call<'_>, reply: Reply) -> Result<Value> {
             tagged(lua, "verbatim_string", lua.create_table_from(fields)?)
         }
         Reply::Array(items) | Reply::Push(items) => {
+            call.run.expect(lua, items.len() * SLOT_BYTES)?;
             let table = lua.create_table_with_capacity(items.len(), 0)?;
             for (index, item) in items.into_iter().enumerate() {
                 table.raw_set(index + 1, to_lua(call, item)?)?;
@@ -56,7 +58,11 @@ pub(super) fn to_lua(call: &Call<'_>, reply: Reply) -> Result<Value> {
 /// Encodes a script's result, without calling metamethods.
 pub(super) fn write(run: &Run, value: &Value, depth: usize, out: &mut Output) -> Result<()> {
     match value {
-        Value::String(text) => out.bulk(&text.as_bytes()),
+        Value::String(text) => {
+            let bytes = text.as_bytes();
+            run.check_size(out.bytes.len() + bytes.len())?;
+            out.bulk(&bytes)
+        }
         Value::Integer(integer) => out.integer(*integer),
         Value::Number(number) if number.abs() < i64::MAX as f64 => out.integer(*number as i64),
         // What Redis returns on x86-64 for NaN and numbers out of range.

@@ -7,6 +7,7 @@
 
 local native = ...
 local caught, check, compile, describe = native.caught, native.check, native.compile, native.describe
+local expect_growth = native.expect_growth
 local error, next, pairs, pcall, rawget, rawset = error, next, pairs, pcall, rawget, rawset
 local select, setmetatable, tonumber, type, unpack = select, setmetatable, tonumber, type, unpack
 local concat, insert, remove, sort, getn = table.concat, table.insert, table.remove, table.sort, table.getn
@@ -15,6 +16,8 @@ local create, resume, rep, sub = coroutine.create, coroutine.resume, string.rep,
 local MAX_RESULTS = 8000
 -- No longer array fits the heap, but a sparse table can claim any length.
 local MAX_SHIFT = 2 ^ 22
+-- A long string is built from ever longer pieces, which take this many times its size.
+local BUILD_FACTOR = 5
 
 local globals = {}
 for _, name in ipairs {
@@ -192,8 +195,8 @@ local function text_of(value, position, name)
 end
 
 function string.rep(text, count)
-  check()
   count = integer(count, 2, "rep")
+  expect_growth(type(text) == "string" and BUILD_FACTOR * #text * count or 0)
   return rep(text, text == "" and 0 or count)
 end
 

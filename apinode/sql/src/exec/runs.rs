@@ -1,0 +1,70 @@
+//! Splits rows that come in the order of an index into runs with equal values of the ordered columns.
+
+use twofold_expr::{
+    batch::Batch,
+    key::{self, Folding},
+};
+
+use crate::{
+    plan::tree::{Node, Plan, Scan},
+    value::Datum,
+};
+
+/// The position in the current run.
+pub(super) struct Runs {
+    /// The positions of the ordered columns in a row, and how they compare.
+    columns: Vec<(usize, Folding)>,
+    /// Their folded values in the last row.
+    last: Option<Vec<Datum>>,
+}
+
+/// The scan whose order a plan's rows keep, provided that its operators report them as sorted.
+fn leading_scan(plan: &Plan) -> Option<&Scan> {
+    match &plan.node {
+        Node::Scan(scan) => Some(scan),
+        Node::Filter { input, .. } | Node::Project { input, .. } | Node::Distinct { input, .. } => {
+            leading_scan(input)
+        }
+        Node::Aggregate(aggregation) if !aggregation.grouping.keys.is_empty() => {
+            leading_scan(&aggregation.input)
+        }
+        Node::Join(join) if join.keeps_order => leading_scan(&join.inputs[0]),
+        Node::Apply(apply) => leading_scan(&apply.input),
+        _ => None,
+    }
+}
+
+impl Runs {
+    /// `None` unless the planner has asked this plan for an order.
+    pub fn of(plan: &Plan) -> Option<Runs> {
+        let scan = leading_scan(plan).filter(|scan| !scan.wish.order.is_empty() && !scan.wish.first)?;
+        let place = |&(column, _): &(usize, bool)| {
+            let folding =
+                Folding::of(scan.table.sql_type(column), scan.table.schema.columns[column].collation);
+            Some((plan.columns.iter().position(|id| *id == scan.first + column)?, folding))
+        };
+        Some(Runs { columns: scan.wish.order.iter().map(place).collect::<Option<_>>()?, last: None })
+    }
+
+    /// Whether the next row ends the previous row's run.
+    pub fn is_boundary(&mut self, row: &[Datum]) -> bool {
+        let values: Vec<Datum> = self.columns.iter().map(|(at, folding)| folding.apply(&row[*at])).collect();
+        let differs = self.last.as_ref().is_some_and(|last| !key::equal(last, &values));
+        self.last = Some(values);
+        differs
+    }
+
+    /// The next rows in parts that lie in one run, each with whether it ends the previous run.
+    pub fn split(&mut self, mut batch: Batch) -> Vec<(bool, Batch)> {
+        let mut parts: Vec<(bool, Batch)> = Vec::new();
+        for index in 0..batch.len() {
+            let is_boundary = self.is_boundary(batch.row(index));
+            if is_boundary || parts.is_empty() {
+                parts.push((is_boundary, Batch::new(batch.width())));
+            }
+            let (_, part) = parts.last_mut().expect("the first row begins a part");
+            part.push(batch.row_mut(index).iter_mut().map(std::mem::take));
+        }
+        parts
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the request or the handle behind each open transaction, so that a lock can be traced to a connection, and a
+//! connection's commit cancelled.
+
+use std::ops::Range;
+
+use twofold_proto::{ids::TransactionId, message::COMMIT};
+
+use super::{
+    Client, Input,
+    calls::{Call, Owner, Work},
+};
+
+/// What the frontend knows a transaction by.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    /// The token of a request in flight.
+    Request(u64),
+    /// The handle of an interactive transaction.
+    Handle(u64),
+}
+
+/// [`Input`] cannot get another variant, so a token is cancelled by abandoning this handle plus the token. No job's ID is as high.
+pub(super) const CANCELLED: Range<u64> = (1 << 63) + (1 << 47)..(1 << 63) + (1 << 48);
+
+impl Input<'_> {
+    /// Refuses what a request would commit, unless it is too late for that. The request is answered either way.
+    #[doc(hidden)]
+    pub fn cancel_commit(token: u64) -> Input<'static> {
+        Input::Abandon { handle: CANCELLED.start + token }
+    }
+}
+
+impl Client {
+    /// The calls that can lock rows, each with its slot and the token of the frontend's request.
+    fn locking_calls(&self) -> impl Iterator<Item = (u32, &Call, u64)> {
+        let calls =
+            self.calls.iter().filter(|(_, call)| matches!(call.work, Work::Write(_) | Work::Statement(_)));
+        calls.filter_map(|(slot, call)| {
+            let token = match call.owner {
+                Owner::Operation(token) | Owner::Request(token) => token,
+                Owner::Part { batch, .. } => self.batches.token(batch)?,
+                Owner::Nobody | Owner::Piece(_) => return None,
+            };
+            Some((slot, call, self.jobs.token(token).unwrap_or(token)))
+        })
+    }
+
+    /// See [`Input::cancel_commit`].
+    pub(super) fn cancel_commit(&mut self, request: u64) {
+        let commits = |call: &Call| match call.work {
+            // A job commits its own transaction without asking the frontend again.
+            Work::Statement(statement) => {
+                statement.has(COMMIT)
+                    || statement.handle.is_some_and(|handle| self.jobs.token(handle).is_some())
+            }
+            _ => true,
+        };
+        let calls = self.locking_calls().filter(|(_, call, token)| *token == request && commits(call));
+        for slot in calls.map(|(slot, ..)| slot).collect::<Vec<_>>() {
+            let call = self.calls.get_mut(slot);
+            (call.deadline, call.is_extensible) = (self.now, false);
+            self.next_sweep = self.now;
+        }
+    }
+
+    /// The transactions that may hold or await locks. One with a statement in flight can appear twice.
+    #[doc(hidden)]
+    pub fn origins(&self) -> Vec<(TransactionId, Origin)> {
+        let requests =
+            self.locking_calls().map(|(_, call, token)| (call.token.transaction, Origin::Request(token)));
+        let interactive = self.transactions.iter().filter_map(|(&handle, transaction)| {
+            Some((transaction.id()?, self.jobs.token(handle).map_or(Origin::Handle(handle), Origin::Request)))
+        });
+        requests.chain(interactive).collect()
+    }
+
+    /// Whether the interactive transaction with this handle is open, or about to begin.
+    #[doc(hidden)]
+    pub fn has_transaction(&self, handle: u64) -> bool {
+        self.transactions.contains_key(&handle) || self.jobs.has_transaction(handle)
+    }
+}
