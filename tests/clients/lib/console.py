@@ -11,6 +11,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
 from playwright.sync_api import expect, sync_playwright
@@ -239,6 +240,25 @@ def test_a_node_is_restarted_by_keyboard():
         expect(dialog).to_be_hidden()
         expect(row(page, "data2").locator(".state")).not_to_have_text("up")
         expect(page.locator("#health")).to_have_text("Cluster is healthy: 2 of 2 data nodes are up")
+
+
+def test_a_blocking_connection_is_killed():
+    blocker, waiter = sql("api1"), sql("api2")
+    for text in ["CREATE TABLE twofold.locked (id INT PRIMARY KEY)", "BEGIN", "INSERT INTO twofold.locked VALUES (1)"]:
+        blocker.execute(text)
+    waiter.execute("SET innodb_lock_wait_timeout = 120")
+    blocked = ThreadPoolExecutor(1).submit(waiter.execute, "INSERT INTO twofold.locked VALUES (1)")
+    page, connection = open_page(), blocker.connection.thread_id()
+    page.get_by_role("link", name="Lock waits").click()
+    expect(page.locator("#locks-list tr")).to_contain_text(f"SQL connection {connection} of root")
+    picture(page, "locks")
+    page.get_by_role("button", name="Kill…").click()
+    dialog = page.get_by_role("dialog", name=f"Kill connection {connection}?")
+    dialog.get_by_role("button", name="Kill").click()
+    expect(dialog).to_be_hidden()
+    assert blocked.result(60) == 1
+    expect(page.locator("#locks-list tr")).to_have_count(0)
+    waiter.execute("DROP TABLE twofold.locked")
 
 
 def test_other_pages_cannot_restart_nodes():

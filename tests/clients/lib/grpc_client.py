@@ -470,5 +470,23 @@ def test_defaults_and_generated_ids():
     session.close()
 
 
+def test_unknown_fields_are_ignored_and_malformed_requests_refused():
+    table = create("py_unknown_fields")
+    execute(insert(table, "ann", 1))
+    change = add(table, "ann", 1, return_new=tf.Columns(names=["balance"]))
+    # Field 15, with the value 1.
+    change.update.MergeFromString(b"\x78\x01")
+    assert execute(change).results[0].row.columns["balance"].int_value == 2
+    session = Session()
+    session.send(1, change, read(table, "ann"), begin=True, end=tf.COMMIT)
+    assert [result.row.columns["balance"].int_value for result in next(session.answers).results] == [3, 3]
+    session.close()
+
+    truncated = tf.ExecuteRequest(operations=[add(table, "ann", 1)] * 2).SerializeToString()[:-1]
+    call = CHANNEL.unary_unary("/twofold.v1.Twofold/Execute")
+    assert suite.raises(grpc.RpcError, lambda: call(truncated, timeout=PATIENCE)).code() == grpc.StatusCode.INTERNAL
+    assert balance(table, "ann") == 3
+
+
 if __name__ == "__main__":
     suite.run(sys.modules[__name__])

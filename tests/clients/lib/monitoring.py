@@ -17,8 +17,8 @@ import suite
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 PATIENCE = 60
-# These metrics need a backup or a link. The process test `monitor` checks their names.
-OPTIONAL = re.compile(r"twofold_(backup|replication|route)_")
+# These metrics need a backup, a link or a revoked certificate. The process test `monitor` and the client test `security` check their names.
+OPTIONAL = re.compile(r"twofold_((backup|replication|route)_|certificate_revoked)")
 
 
 def free_port():

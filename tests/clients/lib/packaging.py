@@ -1,5 +1,6 @@
 """Starts a cluster as packaging/compose.yaml says: by the same command lines, with other ports and folders."""
 
+import glob
 import json
 import os
 import re
@@ -85,6 +86,22 @@ def test_docker_takes_the_composition():
         text = re.sub(r"^name:.*\n", "", file.read(), flags=re.M)
     said = subprocess.run(["docker-compose", "-f", "-", "config", "-q"], input=text, cwd="packaging", capture_output=True, text=True)
     assert said.returncode == 0, said.stderr
+
+
+def test_the_image_and_the_debian_package_have_ca_certificates():
+    with open("packaging/Dockerfile") as file:
+        last_stage = file.read().replace("\\\n", " ").rpartition("\nFROM ")[2]
+    assert re.search(r"^RUN .*apt-get install [^&\n]*\bca-certificates\b", last_stage, flags=re.M), "the image lacks them"
+    with open("packaging/debian/control") as file:
+        assert "ca-certificates" in re.search(r"^Depends: (.*)", file.read(), flags=re.M)[1].split(", ")
+
+
+def test_no_architecture_is_hard_coded():
+    """The tests run on one architecture, so only the source shows this. Conditional compilation is allowed."""
+    sources = ["packaging", "scripts", *glob.glob("*/src"), *glob.glob("*/*/src")]
+    found = subprocess.run(["grep", "-rnIwE", "x86_64|amd64|aarch64|arm64", *sources], capture_output=True, text=True, check=False)
+    assert not found.stderr, found.stderr
+    assert not [line for line in found.stdout.splitlines() if "target_arch" not in line], found.stdout
 
 
 def test_one_cargo_package_has_every_program_and_its_dependencies():

@@ -314,6 +314,13 @@ def test_grpc_operations():
         reply = Api(user, 1).call(method, request)
         return list(reply) if method in ("Scan", "Query") else reply
 
+    # A table that one operation may use is checked again for the next.
+    read = tf.Operation(table=table, read=tf.Read(key=key))
+    operations = [read, tf.Operation(table=table, delete=tf.Delete(key=key)), read]
+    request = tf.ExecuteRequest(operations=operations, mode=tf.INDEPENDENT)
+    results = call(create_users([[f"SELECT ON {table}"]])[0], "Execute", request).results
+    assert [result.error.grpc_code for result in results] == [0, DENIED.value[0], 0], results
+
     for request, *needs in cases:
         for left_out in (*needs, None):
             found = status(call, users[without(needs, left_out)], *request)

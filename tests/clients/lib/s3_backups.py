@@ -1,11 +1,16 @@
 """The backup commands with an S3 location."""
 
+import asyncio
+import contextlib
 import json
 import os
 import select
 import socket
+import ssl
 import subprocess
 import sys
+import tempfile
+import threading
 
 import suite
 
@@ -73,6 +78,53 @@ def test_wrong_settings_leave_nothing():
             assert cause in error, error
     assert not any(listing("s3://bucket/refused").values())
     assert "NoSuchBucket" in twofold("backup", "list", "--from", "s3://missing", code=1)
+
+
+@contextlib.contextmanager
+def tls_proxy(certificate, key):
+    """Serves the S3 server over TLS, and yields the port."""
+
+    async def copy(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            while data := await reader.read(65536):
+                writer.write(data)
+                await writer.drain()
+
+    async def serve(reader, writer):
+        server_reader, server_writer = await asyncio.open_connection("127.0.0.1", os.environ["S3_PORT"])
+        await asyncio.gather(copy(reader, server_writer), copy(server_reader, writer))
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    loop = asyncio.new_event_loop()
+    server = loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", 0, ssl=context))
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    yield server.sockets[0].getsockname()[1]
+    loop.call_soon_threadsafe(server.close)
+
+
+def test_https_needs_the_certificate_of_its_authority():
+    with tempfile.TemporaryDirectory() as directory:
+        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+        extensions = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+        for command in (
+            f"{request} -subj /CN=authority -keyout ca.key -out ca.pem",
+            f"{request} -subj /CN=other -keyout other.key -out other.pem",
+            f"{request} -subj /CN=s3 -keyout s3.key -out s3.pem -CA ca.pem -CAkey ca.key {extensions}",
+        ):
+            subprocess.run(command.split(), cwd=directory, capture_output=True, check=True)
+        with tls_proxy(f"{directory}/s3.pem", f"{directory}/s3.key") as port:
+
+            def backup(*arguments, trusted, code=0):
+                # SSL_CERT_FILE replaces the system's certificates.
+                variables = {"AWS_ENDPOINT_URL": f"https://127.0.0.1:{port}", "AWS_ALLOW_HTTP": None, "SSL_CERT_FILE": trusted}
+                return twofold("backup", *arguments, "s3://bucket/https", code=code, **variables)
+
+            backup("create", "--to", trusted=f"{directory}/ca.pem")
+            backup("verify", "--from", trusted=f"{directory}/ca.pem")
+            assert len(listing("s3://bucket/https")["backups"]) == 1
+            assert "UnknownIssuer" in backup("list", "--from", trusted=f"{directory}/other.pem", code=1)
+            assert "No CA certificates" in backup("list", "--from", trusted="/dev/null", code=1)
 
 
 def test_missing_credentials_send_no_request():

@@ -6,6 +6,7 @@ import http.client
 import json
 import secrets
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
@@ -211,15 +212,163 @@ def test_tls_is_introduced_by_rolling_restarts():
     assert (entry["user"], entry["text"]) == ("client", "config unset idle_transaction_ms")
 
 
+def certified(directory, port):
+    """A connection to the first API node that presents a certificate."""
+    context = ssl.create_default_context(cafile=directory / "ca.pem")
+    context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
+    return context.wrap_socket(socket.create_connection(("127.0.0.1", NODES["api1"][port]), 60), server_hostname="localhost")
+
+
+SCHEMA_CHANGE = json.dumps({"sql": "DROP TABLE IF EXISTS d.missing"})
+GREETINGS = {
+    "redis_port": (b"PING\r\n", b"+PONG"),
+    "memcached_port": (b"version\r\n", b"VERSION"),
+    "http_port": (b"GET /v1/tables HTTP/1.1\r\nHost: localhost\r\n\r\n", b"HTTP/1.1 200"),
+}
+
+
+def is_served(stream, port):
+    request, reply = GREETINGS[port]
+    stream.sendall(request)
+    return stream.recv(10000).startswith(reply)
+
+
+def test_audit_entries_name_the_certificate():
+    def action():
+        for port in "redis_port", "memcached_port":
+            with certified(CERTS / "ops", port) as stream:
+                assert is_served(stream, port)
+        connection = http.client.HTTPConnection("localhost")
+        connection.sock = certified(CERTS / "ops", "http_port")
+        connection.request("POST", "/v1/sql", SCHEMA_CHANGE, {"Content-Type": "application/json"})
+        assert connection.getresponse().status == 200
+        fails("--tls", CERTS / "ops", "table", "drop", "d.missing")
+
+    succeeds("certs", "--dir", CERTS, "add", "ops")
+    entries = audited(action)
+    assert [(entry["event"], entry["protocol"], entry["user"]) for entry in entries] == [
+        ("login", "Redis", "ops"),
+        ("login", "memcached", "ops"),
+        ("login", "HTTP", "ops"),
+        ("ddl", "SQL", "ops"),
+        ("login", "gRPC", "ops"),
+        ("ddl", "gRPC", "ops"),
+    ], entries
+
+
+def test_revocation_closes_the_connections_of_that_certificate():
+    def open_all(name):
+        streams = {port: certified(CERTS / name, port) for port in GREETINGS}
+        assert all(is_served(stream, port) for port, stream in streams.items())
+        return streams
+
+    def is_closed(stream):
+        try:
+            while stream.recv(10000):
+                pass
+        except TimeoutError:
+            return False
+        except OSError:
+            pass
+        return True
+
+    def ports_of(process):
+        """The remote ports of its established connections."""
+        sockets = {str(descriptor.readlink()) for descriptor in Path(f"/proc/{process.pid}/fd").iterdir() if descriptor.exists()}
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+        return {int(row[2].split(":")[1], 16) for row in rows if row[3] == "01" and f"socket:[{row[9]}]" in sockets}
+
+    succeeds("certs", "--dir", CERTS, "add", "thief")
+    # The copy does not get the revocation list, so only the nodes can close its connections.
+    stolen = shutil.copytree(CERTS / "thief", DIR / "stolen")
+    revoked, others = open_all("thief"), open_all("client")
+    api = f"127.0.0.1:{NODES['api1']['grpc_port']}"
+    command = [BIN / "twofold", "--tls", stolen]
+    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    processes["grpc"] = subprocess.Popen([*command, "sql", "--api", api, "-e", "DO SLEEP(600)"], **quiet)
+    processes["native"] = subprocess.Popen([*command, "backup", "follow", "--mgm", MANAGEMENT, "--to", DIR / "archive"], **quiet)
+    data_ports = {node["port"] for node in CONFIG["data"]}
+    eventually(lambda: connect().execute("SELECT 1 FROM twofold.connections WHERE statement LIKE 'DO SLEEP%'"))
+    eventually(lambda: data_ports <= ports_of(processes["native"]))
+    # A stopped client neither reconnects nor leaves by itself.
+    processes["native"].send_signal(signal.SIGSTOP)
+
+    succeeds("certs", "--dir", CERTS, "revoke", "thief")
+    assert {port: is_closed(stream) for port, stream in revoked.items()} == dict.fromkeys(GREETINGS, True)
+    assert processes["grpc"].wait(60) != 0
+    eventually(lambda: not connect().execute("SELECT 1 FROM twofold.connections WHERE statement LIKE 'DO SLEEP%'"))
+    eventually(lambda: not ports_of(processes["native"]))
+    processes["native"].kill()
+    assert all(is_served(stream, port) for port, stream in others.items()) and is_ready(WITH_TLS)
+
+
+def conditions():
+    status = json.loads(twofold(*WITH_TLS, "status", "--json").stdout)
+    return [(condition["name"], condition["node"]) for condition in status["conditions"]]
+
+
+def test_a_node_with_a_revoked_certificate_is_cut_off_and_reported_until_it_has_a_new_one():
+    for name in "data2", "api2":
+        succeeds("certs", "--dir", CERTS, "revoke", name)
+    expected = [("TwofoldCertificateRevoked", "api2"), ("TwofoldCertificateRevoked", "data2")]
+    eventually(lambda: sorted(conditions()) == expected)
+    eventually(lambda: twofold(*WITH_TLS, "status").returncode != 0)
+    eventually(lambda: connect().execute("INSERT INTO d.t VALUES ('without data2')"))
+    # A node that starts with the certificate never opens its ports.
+    processes["api2"].kill()
+    processes["api2"].wait()
+    start("api2", ["--tls", CERTS / "api2"])
+    time.sleep(10)
+    for command in "status", "doctor":
+        report = twofold(*WITH_TLS, command).stdout
+        assert all(f"{name} uses a certificate that has been revoked" in report for name in ("data2", "api2")), report
+        assert "`twofold certs init`" in report, report
+    succeeds("certs", "--dir", CERTS, "init", DIR / "twofold.toml")
+    eventually(lambda: is_ready(WITH_TLS) and not conditions())
+    assert connect("api2").execute("SELECT 1 FROM d.t WHERE id = 'without data2'") == 1
+
+
+def test_a_node_whose_certificate_was_replaced_before_its_revocation_reconnects():
+    def reloads():
+        return (DIR / "data1.log").read_text().count("reloaded")
+
+    old, before = shutil.copy(CERTS / "data1/cert.pem", DIR / "old.pem"), reloads()
+    succeeds("certs", "--dir", CERTS, "add", "data1")
+    eventually(lambda: reloads() > before)
+    succeeds("certs", "--dir", CERTS, "revoke", old)
+    eventually(lambda: "closing the connections of 'data1'" in (DIR / "data2.log").read_text())
+    assert connect().execute("INSERT INTO d.t VALUES ('replaced')") == 1
+    eventually(lambda: is_ready(WITH_TLS) and not conditions())
+
+
+def test_a_node_that_starts_with_an_expired_certificate_picks_up_the_renewed_one():
+    def expire(directory):
+        """Certifies the key again, for this second only."""
+        request = ["openssl", "req", "-new", "-key", directory / "key.pem", "-subj", f"/CN={directory.name}"]
+        sign = ["openssl", "x509", "-req", "-days", "0", "-copy_extensions", "copy", "-set_serial", str(secrets.randbits(63))]
+        sign += ["-CA", CERTS / "ca/ca.pem", "-CAkey", CERTS / "ca/key.pem", "-out", directory / "cert.pem"]
+        subprocess.run(sign, input=subprocess.check_output([*request, "-addext", "subjectAltName=IP:127.0.0.1"]), check=True)
+        time.sleep(1.1)
+
+    names = "mgm3", "data2", "api2"
+    for name in names:
+        processes[name].terminate()
+        processes[name].wait()
+        expire(CERTS / name)
+        start(name, ["--tls", CERTS / name])
+    for name in "data2", "api2":
+        eventually(lambda name=name: "our certificate, which has expired" in (DIR / f"{name}.log").read_text())
+    assert not is_ready(WITH_TLS)
+    assert ", ".join(names) in succeeds("certs", "--dir", CERTS, "init", DIR / "twofold.toml")
+    eventually(lambda: is_ready(WITH_TLS))
+    assert [processes[name].poll() for name in names] == [None] * 3
+
+
 def test_a_revoked_certificate_is_refused_without_a_restart():
     def pings_redis(directory):
-        context = ssl.create_default_context(cafile=directory / "ca.pem")
-        context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
-        address = ("127.0.0.1", NODES["api1"]["redis_port"])
         try:
-            with context.wrap_socket(socket.create_connection(address), server_hostname="localhost") as redis:
-                redis.sendall(b"PING\r\n")
-                return redis.recv(100) == b"+PONG\r\n"
+            with certified(directory, "redis_port") as redis:
+                return is_served(redis, "redis_port")
         except OSError:
             return False
 

@@ -1,0 +1,196 @@
+"""Checks the round trips of short statements, and the sharing of their plans, on the API node at SQL_PORT."""
+
+import os
+import sys
+import threading
+import time
+from typing import Any
+
+import pymysql
+from suite import run
+
+# The statistics of a table take a round trip once a second, so the fewest of several executions count.
+EXECUTIONS = 8
+
+
+def connect() -> pymysql.Connection:
+    return pymysql.connect(host="127.0.0.1", port=int(os.environ["SQL_PORT"]), user="root", autocommit=True)
+
+
+connection = connect()
+
+
+def sql(statement: str) -> list[tuple[Any, ...]]:
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return list(cursor.fetchall())
+
+
+def status(variable: str) -> int:
+    return int(sql(f"SHOW SESSION STATUS LIKE '{variable}'")[0][1])
+
+
+def increase(variable: str, statement: str) -> int:
+    before = status(variable)
+    sql(statement)
+    return status(variable) - before
+
+
+def increases(variable: str, statement: str) -> list[int]:
+    """Runs a statement with several numbers in the place of `{n}`."""
+    return [increase(variable, statement.format(n=number)) for number in range(100, 100 + EXECUTIONS)]
+
+
+def create_tables() -> None:
+    numbers = "WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 99)"
+    for statement in [
+        "CREATE DATABASE plans",
+        "USE plans",
+        "CREATE TABLE users (id INT PRIMARY KEY, email VARCHAR(30) UNIQUE, name VARCHAR(30), hits INT, KEY (name))",
+        (
+            "CREATE TABLE posts (id INT PRIMARY KEY, author INT, editor INT, at DATETIME, views INT,"
+            " KEY (author), KEY (editor), KEY (at))"
+        ),
+        "CREATE TABLE tags (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(30) UNIQUE, uses INT DEFAULT 0)",
+        (
+            f"INSERT INTO users {numbers} SELECT id, CONCAT(id, '@x'), CONCAT('n', id), 0"
+            " FROM (SELECT a.i * 100 + b.i AS id FROM n a, n b WHERE a.i < 10) ids"
+        ),
+        (
+            f"INSERT INTO posts {numbers} SELECT id, id % 1000, id DIV 10, '2024-01-01' + INTERVAL id DIV 3 HOUR, 0"
+            " FROM (SELECT a.i * 100 + b.i AS id FROM n a, n b) ids"
+        ),
+        "ANALYZE TABLE users, posts",
+    ]:
+        sql(statement)
+
+
+# Each statement with its round trips.
+STATEMENTS = {
+    "SELECT * FROM users WHERE id = {n}": 1,
+    "SELECT * FROM users WHERE email = '{n}@x'": 2,
+    "SELECT * FROM posts WHERE author = {n}": 1,
+    "SELECT * FROM users WHERE name LIKE 'n{n}%' ORDER BY name LIMIT 10": 1,
+    "SELECT * FROM posts WHERE at > '2024-02-01' OR (at = '2024-02-01' AND id > {n}) ORDER BY at, id LIMIT 20": 1,
+    "SELECT * FROM posts WHERE author = {n} OR editor = {n}": 2,
+    "SELECT MIN(id), MAX(id) FROM posts WHERE id > {n}": 2,
+    (
+        "SELECT u.id, COUNT(p.id) FROM users u LEFT JOIN posts p ON p.author = u.id WHERE u.id > {n}"
+        " GROUP BY u.id ORDER BY u.id LIMIT 25"
+    ): 2,
+    "UPDATE users SET hits = hits + {n} WHERE id = {n}": 1,
+    "UPDATE users SET hits = COALESCE(hits, 0) + 1 WHERE id = {n}": 1,
+    "UPDATE users SET name = UPPER(name) WHERE id = {n} AND LENGTH(name) > 1": 1,
+    "UPDATE users SET hits = hits * 2 WHERE email = '{n}@x'": 2,
+    "UPDATE posts SET views = views + 1 WHERE author = {n}": 2,
+    "INSERT INTO posts (id, views) VALUES ({n}, 2) ON DUPLICATE KEY UPDATE views = views * VALUES(views)": 1,
+    "INSERT INTO users (id, email) VALUES ({n}, 'other') ON DUPLICATE KEY UPDATE hits = hits DIV 2": 1,
+    "INSERT INTO users (id) VALUES ({n}) ON DUPLICATE KEY UPDATE name = 'n{n}', hits = hits + {n}": 1,
+    "UPDATE users SET hits = hits + 1 WHERE id IN ({n}, 1, 2)": 1,
+    "DELETE FROM posts WHERE id = {n}": 1,
+}
+
+
+def test_statements_that_differ_in_literals_share_a_plan() -> None:
+    for statement in STATEMENTS:
+        misses = increases("Twofold_plan_cache_misses", statement)
+        assert misses == [1] + [0] * (EXECUTIONS - 1), (statement, misses)
+
+
+def test_round_trips() -> None:
+    found = {statement: min(increases("Twofold_round_trips", statement)) for statement in STATEMENTS}
+    assert found == STATEMENTS, found.items() - STATEMENTS.items()
+
+
+def test_a_range_is_deleted_in_two_round_trips() -> None:
+    counts = []
+    for _ in range(EXECUTIONS):
+        sql("INSERT INTO posts (id, editor) VALUES (40001, 8000), (40002, 8000), (40003, 8000)")
+        counts.append(increase("Twofold_round_trips", "DELETE FROM posts WHERE editor = 8000"))
+    assert min(counts) == 2, counts
+
+
+def test_an_upsert_by_unique_key_takes_two_round_trips() -> None:
+    # A busy table gets its AUTO_INCREMENT values in advance.
+    upsert = "INSERT INTO tags (name) VALUES ('tag') ON DUPLICATE KEY UPDATE uses = uses + {n}"
+    assert min(count for _ in range(50) for count in increases("Twofold_round_trips", upsert)) == 2
+
+
+def test_explain_analyze_shows_round_trips() -> None:
+    [(plan,)] = sql("EXPLAIN ANALYZE SELECT * FROM posts WHERE author = 5 OR editor = 5")
+    assert "using author" in plan and "using editor" in plan and plan.endswith("Round trips: 2\n"), plan
+
+
+def test_writes_to_other_rows_leave_a_read_at_one_round_trip() -> None:
+    stop = threading.Event()
+
+    def write() -> None:
+        with connect() as other, other.cursor() as cursor:
+            while not stop.is_set():
+                cursor.execute("INSERT INTO plans.posts (id, author, views) VALUES (20000, 5000, 0)")
+                cursor.execute("UPDATE plans.posts SET views = views + 1 WHERE id = 999")
+                cursor.execute("DELETE FROM plans.posts WHERE id = 20000")
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        read = "SELECT * FROM posts WHERE author = {n} AND views >= 0"
+        restarts = [count for _ in range(25) for count in increases("Twofold_snapshot_restarts", read)]
+    finally:
+        stop.set()
+        writer.join()
+    # The first reads can precede the end of the epoch in which other tests have written their rows.
+    assert sum(restarts) <= 5, restarts
+
+
+def test_a_result_that_cannot_be_held_back_starts_again() -> None:
+    query = "SELECT id, RAND(7), REPEAT('x', 500), @n := @n + 1 FROM posts WHERE id >= 5000 ORDER BY id LIMIT 1000"
+    sql("SET @n = 0")
+    before = status("Twofold_snapshot_restarts")
+    rows = sql(query)
+    assert status("Twofold_snapshot_restarts") == before + 1
+    assert [(row[0], row[3]) for row in rows] == [(5000 + n, n + 1) for n in range(1000)]
+    assert rows[0][1] == sql("SELECT RAND(7)")[0][0]
+
+
+def test_a_write_finds_a_row_that_moves_between_merged_indexes() -> None:
+    update = "UPDATE plans.posts SET views = 7777 WHERE author = 7005 OR editor = 7005"
+    [(plan,)] = sql(f"EXPLAIN FORMAT=TREE {update}")
+    assert "using author" in plan and "using editor" in plan, plan
+    sql("INSERT INTO posts (id, editor) VALUES (30001, 7005), (30002, 7005)")
+    with connect() as mover, mover.cursor() as moves, connect() as writer, writer.cursor() as writes:
+        moves.execute("BEGIN")
+        moves.execute("SELECT * FROM plans.posts WHERE id = 30001 FOR UPDATE")
+        waiting = threading.Thread(target=writes.execute, args=(update,))
+        waiting.start()
+        while waiting.is_alive() and not sql("SELECT * FROM sys.innodb_lock_waits"):
+            time.sleep(0.01)
+        moves.execute("UPDATE plans.posts SET author = 7005, editor = NULL WHERE id = 30001")
+        moves.execute("COMMIT")
+        waiting.join()
+        assert writes.rowcount == 2, writes.rowcount
+    assert sql("SELECT id FROM posts WHERE views = 7777 ORDER BY id") == [(30001,), (30002,)]
+
+
+def test_a_skip_scan_passes_two_columns() -> None:
+    sql("CREATE TABLE readings (site INT, sensor INT, seq INT, PRIMARY KEY (site, sensor, seq))")
+    for offset in range(0, 100_000, 10_000):
+        sql(f"INSERT INTO readings SELECT id % 2, id DIV 2 % 2, (id + {offset}) DIV 4 FROM posts WHERE id < 10000")
+    sql("ANALYZE TABLE readings")
+    query = "SELECT site, sensor FROM readings WHERE seq = 77"
+    assert "skip scan" in str(sql(f"EXPLAIN {query}"))
+    assert sorted(sql(query)) == [(0, 0), (0, 1), (1, 0), (1, 1)]
+
+
+def test_a_left_join_without_a_key_reads_each_table_once() -> None:
+    join = "SELECT COUNT(*) FROM users u LEFT JOIN users o ON o.hits <=> u.hits + {n} WHERE o.id IS NULL AND u.id < 500"
+    assert min(increases("Twofold_round_trips", join)) <= 5
+
+
+def test_a_literal_of_another_kind_is_bound_as_written() -> None:
+    misses = increases("Twofold_plan_cache_misses", "SELECT id FROM users WHERE id = 1 AND name = {n}")
+    assert misses[1:] == [1] * (EXECUTIONS - 1), misses
+
+
+create_tables()
+run(sys.modules[__name__])
