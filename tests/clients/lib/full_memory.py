@@ -71,7 +71,8 @@ SMALL_ROWS = fill("small", 200)
 
 
 def test_status_and_doctor_report_full_memory():
-    eventually(memory_conditions, "reported")
+    # Conditions come from the latest scrape of the metrics, which may have seen the table while it was filling.
+    eventually(lambda: re.search(r"uses 9\d%", str(memory_conditions())), "reported")
     status = twofold("status")
     assert status.returncode == 0 and "healthy" not in status.stdout, status
     assert twofold("status", "--strict").returncode == 1
