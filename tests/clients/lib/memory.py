@@ -319,6 +319,8 @@ def test_unfinished_memcached_values():
             stack.callback(unfinished("MEMCACHED", MEMCACHED_LOGIN, request[:-10]))
         until(lambda: closed() > before)
         assert memcached(request) == b"STORED\r\n"
+        # While values are still being admitted, the connections that they have evicted count too.
+        until(lambda: {state for _, state in held("memcached")} == {"stalled"})
         assert 16 * MIB < sum(size for size, _ in held("memcached")) <= 34 * MIB
     until(lambda: not held("memcached"))
 

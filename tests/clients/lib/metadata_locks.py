@@ -63,6 +63,12 @@ def until(condition):
         time.sleep(0.01)
 
 
+def await_column(session, table, column):
+    """Waits until a session's API node knows a column. It can learn of another node's change after that has returned."""
+    observer, condition = Session(session.node), f"table_name = '{table}' AND column_name = '{column}'"
+    until(lambda: observer(f"SELECT 1 FROM information_schema.columns WHERE table_schema = 'locks' AND {condition}"))
+
+
 def code(call):
     return suite.raises(pymysql.MySQLError, call).args[0]
 
@@ -127,6 +133,7 @@ def test_a_change_waits_for_each_kind_of_lock_until_its_timeout():
         holder("UNLOCK TABLES")
         holder("BEGIN")
         holder("SELECT * FROM t")
+        changer("SET lock_wait_timeout = 30")
         changer("DROP TABLE t")
 
 
@@ -170,6 +177,7 @@ def test_the_cut_over_of_gh_ost_passes_waiting_writers():
 def test_a_rename_gives_way_to_a_transaction_that_needs_its_other_table():
     with sessions(2) as (writer, renamer):
         writer("CREATE TABLE u LIKE t")
+        await_column(renamer, "u", "id")
         writer("BEGIN")
         writer("INSERT INTO t VALUES (3, 0)")
         rename = renamer.waits("RENAME TABLE t TO swap, u TO t, swap TO u")
@@ -272,6 +280,7 @@ def test_under_the_profile_every_change_waits_for_a_reader():
 def test_under_the_profile_a_savepoint_releases_later_tables():
     with sessions(2) as (reader, changer):
         reader("CREATE TABLE dumped LIKE t")
+        await_column(changer, "dumped", "id")
         for text in ["BEGIN", "SELECT * FROM t", "SAVEPOINT s", "SELECT * FROM dumped", "ROLLBACK TO s"]:
             reader(text)
         changer("DROP TABLE dumped")
@@ -281,6 +290,7 @@ def test_under_the_profile_a_savepoint_releases_later_tables():
             reader(text)
         truncation.result()
         changer("ALTER TABLE t ADD c INT")
+        await_column(reader, "t", "c")
         reader("INSERT INTO t VALUES (2, 2, 2)")
         reader("COMMIT")
         assert changer("SELECT * FROM t") == [(2, 2, 2)]

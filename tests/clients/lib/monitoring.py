@@ -19,14 +19,8 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families
 PATIENCE = 60
 # These metrics need a backup, a link or a revoked certificate. The process test `monitor` and the client test `security` check their names.
 OPTIONAL = re.compile(r"twofold_((backup|replication|route)_|certificate_revoked)")
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
-
-
-PORT = free_port()
+# Prometheus listens within the ports that start_cluster has reserved.
+PORT = int(os.environ["SQL_PORT"]) + 24
 
 
 def ask(path, **query):

@@ -74,14 +74,14 @@ def fresh_table():
     return admin
 
 
+def complete(rows, count=1):
+    """The waits, if there are so many and all name their clients. One that has just begun or ended can lack them."""
+    return len(rows) == count and all(row["waiting_protocol"] and row["blocking_protocol"] for row in rows) and rows
+
+
 def waits(observer, count=1):
-    """The rows of the view, once it has so many. A wait that has just begun or ended can lack its clients."""
-
-    def complete():
-        rows = observer("SELECT * FROM sys.innodb_lock_waits ORDER BY waiting_pid, blocking_pid")
-        return len(rows) == count and all(row["waiting_protocol"] and row["blocking_protocol"] for row in rows) and rows
-
-    return until(complete)
+    """The rows of the view, once they are complete."""
+    return until(lambda: complete(observer("SELECT * FROM sys.innodb_lock_waits ORDER BY waiting_pid, blocking_pid"), count))
 
 
 def pick(row, names):
@@ -148,11 +148,10 @@ def test_a_killed_autocommit_write_does_not_commit_later():
         blocked = waiter.start(write.format(table))
         waits(admin)
         admin(f"{kill} {waiter.id}")
-        if table == "plain":
+        # KILL QUERY does not interrupt a statement with several steps, but that must fail when its wait ends.
+        has_several_steps = table == "t" and write.startswith(("INSERT", "REPLACE"))
+        if kill == "KILL" or not has_several_steps:
             until(lambda: admin("SELECT * FROM twofold.lock_waits") == [])
-        else:
-            # KILL QUERY does not interrupt a statement with several steps, but that must fail when its wait ends.
-            time.sleep(0.2)
         blocker("ROLLBACK")
         assert blocked.exception(30).args[0] == code, (table, write, kill, blocked.exception())
         assert admin(f"SELECT id, v FROM {table} WHERE id <> 2 FOR UPDATE") == [{"id": 1, "v": 10}], (table, write, kill)
@@ -207,7 +206,7 @@ def test_the_console_shows_waits_without_values_and_kills():
     blocker = Session("api2")
     blocker("BEGIN", "UPDATE t SET v = 11 WHERE id = 1")
     blocked = Session().start("UPDATE t SET v = 424242 WHERE id = 1")
-    (row,) = until(lambda: json.load(urllib.request.urlopen(f"{CONSOLE}/locks"))["rows"])
+    (row,) = until(lambda: complete(json.load(urllib.request.urlopen(f"{CONSOLE}/locks"))["rows"]))
     assert pick(row, "waiting_query blocking_pid") == ["UPDATE t SET v = ? WHERE id = ?", blocker.id], row
     assert "locked_key" not in row
     kill = f"{CONSOLE}/kill?connection={blocker.id}"

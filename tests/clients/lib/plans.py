@@ -159,6 +159,7 @@ def test_a_write_finds_a_row_that_moves_between_merged_indexes() -> None:
     assert "using author" in plan and "using editor" in plan, plan
     sql("INSERT INTO posts (id, editor) VALUES (30001, 7005), (30002, 7005)")
     with connect() as mover, mover.cursor() as moves, connect() as writer, writer.cursor() as writes:
+        writes.execute("SET innodb_lock_wait_timeout = 60")
         moves.execute("BEGIN")
         moves.execute("SELECT * FROM plans.posts WHERE id = 30001 FOR UPDATE")
         waiting = threading.Thread(target=writes.execute, args=(update,))

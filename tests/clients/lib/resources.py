@@ -226,6 +226,9 @@ def test_memory_limits_are_honoured_or_refused():
                 assert text in cluster.log(node)
             cluster.start(node, limit=enough)
         cluster.await_up()
+        # Other tests share the cores, and a lapsed lease would abort the transactions below.
+        for setting in "failure_ms", "lease_ms":
+            cluster.run("config", "set", setting, 1500)
 
         with pymysql.connect(host="127.0.0.1", port=cluster.ports["api1"]["sql_port"], user="root") as connection:
             sql = connection.cursor().execute

@@ -2,6 +2,7 @@
 
 import atexit
 import base64
+import contextlib
 import http.client
 import json
 import secrets
@@ -274,7 +275,10 @@ def test_revocation_closes_the_connections_of_that_certificate():
 
     def ports_of(process):
         """The remote ports of its established connections."""
-        sockets = {str(descriptor.readlink()) for descriptor in Path(f"/proc/{process.pid}/fd").iterdir() if descriptor.exists()}
+        sockets = set()
+        for descriptor in Path(f"/proc/{process.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                sockets.add(str(descriptor.readlink()))
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
         return {int(row[2].split(":")[1], 16) for row in rows if row[3] == "01" and f"socket:[{row[9]}]" in sockets}
 
@@ -308,6 +312,10 @@ def conditions():
 
 
 def test_a_node_with_a_revoked_certificate_is_cut_off_and_reported_until_it_has_a_new_one():
+    def is_reported(command):
+        report = twofold(*WITH_TLS, command).stdout
+        return all(f"{name} uses a certificate that has been revoked" in report for name in ("data2", "api2")) and report
+
     for name in "data2", "api2":
         succeeds("certs", "--dir", CERTS, "revoke", name)
     expected = [("TwofoldCertificateRevoked", "api2"), ("TwofoldCertificateRevoked", "data2")]
@@ -318,10 +326,10 @@ def test_a_node_with_a_revoked_certificate_is_cut_off_and_reported_until_it_has_
     processes["api2"].kill()
     processes["api2"].wait()
     start("api2", ["--tls", CERTS / "api2"])
+    # This outlasts the condition that was found in its previous process.
     time.sleep(10)
     for command in "status", "doctor":
-        report = twofold(*WITH_TLS, command).stdout
-        assert all(f"{name} uses a certificate that has been revoked" in report for name in ("data2", "api2")), report
+        report = eventually(lambda command=command: is_reported(command))
         assert "`twofold certs init`" in report, report
     succeeds("certs", "--dir", CERTS, "init", DIR / "twofold.toml")
     eventually(lambda: is_ready(WITH_TLS) and not conditions())
