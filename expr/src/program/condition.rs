@@ -202,7 +202,7 @@ impl Test {
     }
 }
 
-fn direct(expr: &Expr, collation: Collation) -> Option<(usize, Test)> {
+pub(super) fn direct(expr: &Expr, collation: Collation) -> Option<(usize, Test)> {
     match expr {
         Expr::Collated(inner, collation) => direct(inner, *collation),
         Expr::Binary(Binary::Equal, of, constant)

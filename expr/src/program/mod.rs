@@ -17,6 +17,8 @@ mod row_check;
 mod row_expressions;
 mod run;
 mod sink;
+#[doc(hidden)]
+pub mod skip;
 mod source;
 mod stored_test;
 #[cfg(test)]

@@ -83,7 +83,7 @@ impl StoredTest {
     }
 }
 
-fn stored_bounds(form: Form, domain: Domain, low: i64, high: i64) -> Option<(i64, i64)> {
+pub(super) fn stored_bounds(form: Form, domain: Domain, low: i64, high: i64) -> Option<(i64, i64)> {
     match (form, domain) {
         (Form::Int, Domain::Exact(0)) | (Form::DateTime, Domain::Instant) => Some((low, high)),
         (Form::Decimal(stored), Domain::Exact(scale)) if stored == scale => Some((low, high)),

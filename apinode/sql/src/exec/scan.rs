@@ -29,6 +29,7 @@ use crate::{
         access::{Choice, choose},
         conditions::{contains, fold},
         estimate::{REQUEST, SHIP_ROW},
+        index_choice::workers_skip,
         push,
         range::{Ranges, columns_of, is_contradiction},
         tree::{Plan, Scan},
@@ -134,9 +135,12 @@ pub(super) fn open<'e>(
                 false
             }
             // An ordered scan of one short range costs less than setting up a program.
-            Path::Ranges { ranges, .. } => {
+            Path::Ranges { ranges, index, .. } => {
                 let is_long = !demand.visible && !way.is_lookup && scan.examined > SHORT_RANGE_ROWS;
+                let mut later =
+                    way.columns + 1..scan.table.schema.key_columns(&scan.table.schema.indexes[*index]).len();
                 ranges.len() > 1
+                    || later.any(|position| workers_skip(scan, (*index, position), &env.context))
                     || is_long
                     || pushed != Pushed::All
                     || demand.pushes

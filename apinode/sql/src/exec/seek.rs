@@ -1,13 +1,14 @@
 //! Reads a few places of an index instead of all rows: MySQL's skip scan and loose index scan, and MIN and MAX from the ends
 //! of indexes.
 //!
-//! Finding a value of the leading columns takes a request, so there must be few values.
+//! Finding a value of the leading columns takes a request, so there must be few values. Workers do some skip scans by themselves.
 
 use twofold_cluster_client::scan::{Ranges, program};
 use twofold_expr::{batch::Batch, key::Folding};
 use twofold_proto::{
     error::Error,
     filter::FilterBuilder,
+    format::ClusterVersion,
     ids::PartitionId,
     index::EntryRange,
     operation::{LockMode, ResultRef},
@@ -30,7 +31,7 @@ use crate::{
         access::{Choice, choose, is_by_own},
         conditions::{all_columns, column},
         estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, matching_rows},
-        index_choice::skipped_index,
+        index_choice::{skipped_index, workers_skip},
         intervals::Derivation,
         push,
         range::{RANGES_MAX, columns_of, direction, fixed_among},
@@ -85,6 +86,11 @@ pub(super) fn skip_scan<'e>(
         skipped_index(scan).filter(|_| is_plain(scan, demand, env) && scan::can_query(scan, env))?;
     let (mut values, demand) = (LeadingValues::new(scan, index, depth, env).ok()?, demand.clone());
     report(plan, scan, index, "Using index for skip scan", env);
+    if env.backend.cluster().version >= ClusterVersion::V15
+        && workers_skip(scan, (index, depth), &env.context)
+    {
+        return Some(scan::query_ranges(plan, scan, (index, vec![EntryRange::default()]), &demand, env));
+    }
     Some(Opened::new(async move |env, sink| {
         let mut ranges = Vec::new();
         loop {

@@ -1,14 +1,15 @@
-//! Makes a semi-join of a join whose further matches cannot change the result, as in `SELECT DISTINCT a.x FROM a JOIN b ON …`.
+//! Avoids the matches of a join that cannot change the result, as in `SELECT DISTINCT a.x FROM a JOIN b ON …`.
 
 use twofold_proto::operation::LockMode;
 
 use super::{
-    conditions::{column, correlation, reads_any, reads_only},
+    conditions::{column, correlation, integer, reads_any, reads_only},
+    lower::sorted,
     per_row::lone_scan,
-    tree::{Block, Item, JoinKind},
+    tree::{Block, Bounds, Item, JoinKind, Node},
 };
 use crate::{
-    bind::{Aggregate, AggregateKind},
+    bind::{Aggregate, AggregateKind, Order},
     expression::Expr,
     value::Datum,
 };
@@ -20,7 +21,48 @@ pub(super) fn ignores_duplicates(aggregate: &Aggregate) -> bool {
     (is_idempotent || aggregate.distinct) && aggregate.concat.is_none()
 }
 
-/// Converts the tables of a block that none of the `wanted` expressions reads.
+/// For MIN and MAX without groups, reduces each table that no condition joins to the one row that decides its aggregate.
+pub(super) fn keep_extremes(block: &mut Block, aggregates: &[Aggregate]) {
+    let is_extreme =
+        |aggregate: &Aggregate| matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
+    let is_plain = |item: &mut Item| {
+        item.kind == JoinKind::Inner
+            && item.on.is_empty()
+            && matches!(&item.plan.node, Node::Scan(scan) if scan.lock == LockMode::None)
+    };
+    if block.items.len() < 2
+        || !aggregates.iter().all(is_extreme)
+        || !block.items.iter_mut().all(is_plain)
+        || block.conditions.iter().any(Expr::is_volatile)
+    {
+        return;
+    }
+    for item in &mut block.items {
+        let (Node::Scan(scan), columns) = (&item.plan.node, item.plan.defined()) else { continue };
+        let mut readers =
+            aggregates.iter().filter(|own| own.argument.iter().any(|value| reads_any(value, &columns)));
+        let (Some(aggregate @ Aggregate { argument: Some(value), .. }), None) =
+            (readers.next(), readers.next())
+        else {
+            continue;
+        };
+        let Some(own) = column(value).and_then(|id| scan.column(id)) else { continue };
+        let (descending, sql_type) = (aggregate.kind == AggregateKind::Max, scan.table.sql_type(own));
+        // NULL sorts first, and some other types sort differently than MIN and MAX compare them.
+        let is_first = (descending || !scan.table.schema.columns[own].nullable)
+            && (sql_type.is_integer() || sql_type.is_temporal());
+        let is_joined =
+            block.conditions.iter().any(|part| reads_any(part, &columns) && !reads_only(part, &columns));
+        if is_first && !is_joined {
+            let conditions = block.conditions.extract_if(.., |part| reads_any(part, &columns)).collect();
+            let rows = Block { conditions, ..Block::of(item.plan.clone(), false) }.into_plan();
+            let order = vec![Order { expr: value.clone(), descending }];
+            item.plan = sorted(rows, order, Bounds { limit: Some(integer(1)), offset: None });
+        }
+    }
+}
+
+/// Makes semi-joins of the tables of a block that none of the `wanted` expressions reads.
 pub(super) fn apply(block: &mut Block, wanted: &[&Expr], parameters: &[Datum]) {
     if block.items.len() < 2 {
         return;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use twofold_expr::program::skip::skipping_column;
 use twofold_proto::{index::truncation, operation::LockMode};
 
 use super::{
     Access, Wish,
     access::{Choice, KEYS_MAX, choose},
-    conditions::{implied, reads_column, reads_only},
+    conditions::{fold, implied, reads_column, reads_only},
     estimate::{
         FETCH_ROW, REQUEST, SCAN_ROW, SEEK, UNKNOWN_ROWS, locking, matching_rows, selectivity,
         without_effects,
@@ -23,6 +24,9 @@ use crate::expression::{Binary, Context, Expr};
 
 /// Matching rows are often spread unevenly along an index, so a scan in its order is assumed to read this many times more.
 const UNEVENNESS: f64 = 4.0;
+
+/// The cost for all workers of skipping through one value of an index's leading columns.
+const WORKER_SKIP: f64 = 16.0 * SEEK;
 
 /// What a scan is expected to do.
 pub struct ScanEstimate {
@@ -138,6 +142,19 @@ pub fn skipped_index(scan: &Scan) -> Option<(usize, usize)> {
     let index = &scan.table.schema.indexes[place];
     let depth = unread_columns(scan, scan.filter.as_ref()?, place)?;
     direction(&scan.table, index, &[], &scan.wish).is_none().then_some((place, depth))
+}
+
+/// Whether the workers can skip through an index by themselves, because of a condition on its column at this position.
+pub fn workers_skip(scan: &Scan, (index, position): (usize, usize), context: &Context<'_>) -> bool {
+    let schema = &scan.table.schema;
+    let Some(column) =
+        schema.key_columns(&schema.indexes[index]).get(position).map(|column| usize::from(*column))
+    else {
+        return false;
+    };
+    let mut conditions =
+        scan.filter.iter().flat_map(Expr::conjuncts).filter(|part| reads_column(part, column));
+    conditions.any(|condition| skipping_column(&fold(condition.clone(), context)) == Some(column))
 }
 
 /// The number of an index's columns before the first that a filter reads, if there are any.
@@ -306,11 +323,13 @@ impl<'a> Analysis<'a> {
         Path { preference: Preference::Index(ordering.index), examined, cost: examined * FETCH_ROW }
     }
 
-    /// A scan of ranges for each value of an index's first `depth` columns. Finding a value takes a request.
+    /// A scan of ranges for each value of an index's first `depth` columns. Finding a value takes a request, unless the workers do it.
     fn skipping(&self, statistics: &TableStatistics, (index, depth): (usize, usize), matching: f64) -> Path {
         let columns: Vec<usize> = self.columns(index).take(depth + 1).collect();
         let examined = self.rows_within(statistics, &columns, matching);
-        let cost = (statistics.distinct(&columns[..depth]) + 1.0) * REQUEST + examined * FETCH_ROW;
+        let per_value =
+            if workers_skip(self.scan, (index, depth), self.context) { WORKER_SKIP } else { REQUEST };
+        let cost = (statistics.distinct(&columns[..depth]) + 1.0) * per_value + examined * FETCH_ROW;
         Path { preference: Preference::Index(index), examined, cost }
     }
 }

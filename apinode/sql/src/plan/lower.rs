@@ -562,6 +562,9 @@ impl Lowering<'_> {
             let arguments = aggregates.iter().flat_map(|aggregate| &aggregate.argument);
             let wanted: Vec<&Expr> = keys.iter().map(|(key, _)| key).chain(arguments).collect();
             first_match::apply(&mut block, &wanted, self.parameters);
+            if keys.is_empty() {
+                first_match::keep_extremes(&mut block, &aggregates);
+            }
         }
         let (mut input, needs_order) = (block.into_plan(), aggregates.iter().any(follows_input));
         if needs_order {

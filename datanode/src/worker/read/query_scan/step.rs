@@ -3,25 +3,32 @@
 //! A cursor is empty at the start of an item. Otherwise it is a block with the walk's position, followed by the runner's
 //! position among the partners of the row there, if the last step ended within that row.
 
-use twofold_expr::program::{Limits, Partners, Pushed, Runner};
+use twofold_expr::program::{Limits, Partners, Pushed, Runner, skip::Skipper};
 use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::CurrentRow,
     ids::PartitionId,
     large::IN_PARTS,
     limits::{QUERY_EFFORT_MAX, QUERY_REPLY_BYTES},
-    message::{QueryConf, QueryReq},
+    message::{QueryConf, QueryReq, StepSource},
     row::RowRef,
     schema::Schema,
     wire::{Malformed, Reader, Writer},
 };
-use twofold_storage::{arena::StoredRow, store::Visitor};
+use twofold_storage::{
+    arena::StoredRow,
+    store::{Stop, Store, Visitor},
+    versions::AsOf,
+};
 
 use super::{QueryScans, Refusal, cache::Compiled, partners::JoinedTables, unusable_index};
 use crate::worker::{
     context::Context,
     read::snapshot::{Moment, as_of, check_unchanged},
 };
+
+/// The work of starting a walk again, in units of about 10 ns.
+const SKIP_WORK: u64 = 200;
 
 struct Step<'a> {
     runner: Runner<'a>,
@@ -34,6 +41,9 @@ struct Step<'a> {
     examined: u64,
     /// The result for the last row.
     pushed: Result<Pushed, Malformed>,
+    skipper: Option<Skipper<'a>>,
+    /// The entry to which the last row has let the scan skip.
+    skips_to: Option<Vec<u8>>,
 }
 
 impl<'a> Visitor<'a> for Step<'a> {
@@ -82,10 +92,38 @@ impl<'a> Step<'a> {
             self.runner.push(&row, &self.tables)
         };
         if matches!(pushed, Ok(Pushed::Done)) {
-            return true;
+            let Some(skipper) = &mut self.skipper else { return true };
+            self.skips_to = skipper.observe(&row);
+            return self.skips_to.is_none();
         }
         self.pushed = pushed;
         false
+    }
+
+    /// Like [`Store::walk`], and continues after each skip for as long as the step may.
+    fn walk(
+        &mut self,
+        store: &'a Store,
+        as_of: AsOf<'a>,
+        request: &QueryReq<'_>,
+        from: &[u8],
+    ) -> Option<Stop> {
+        let (schema, mut rest) = (self.schema, None::<QueryReq<'_>>);
+        let mut stop = store.walk(as_of, schema, request, from, self)?;
+        while let Some(entry) = self.skips_to.take().filter(|entry| *entry > stop.position) {
+            (stop.position, self.paused) = (entry, &[]);
+            self.charge(SKIP_WORK);
+            if self.is_full() {
+                break;
+            }
+            let rest = rest.get_or_insert_with(|| request.clone());
+            if let StepSource::Ranges(ranges) = &mut rest.source {
+                ranges.drain(..ranges.len() + stop.finished - request.source.items());
+            }
+            let next = store.walk(as_of, schema, rest, &stop.position, self)?;
+            stop = Stop { finished: stop.finished + next.finished, ..next };
+        }
+        Some(stop)
     }
 }
 
@@ -120,6 +158,8 @@ impl QueryScans {
         };
         let as_of = |table| as_of(&cx.store, table, moment);
         let time = moment.map_or(cx.time.max(compiled.client_time), |moment| moment.time);
+        let index = request.target.index.filter(|_| matches!(request.source, StepSource::Ranges(_)));
+        let index = index.and_then(|id| compiled.schema.indexes.iter().find(|index| index.id == id));
         let mut step = Step {
             runner: Runner::new(&compiled.prepared, limits),
             schema: &compiled.schema,
@@ -131,8 +171,10 @@ impl QueryScans {
             ),
             examined: 0,
             pushed: Ok(Pushed::Done),
+            skipper: index.and_then(|index| Skipper::new(&compiled.prepared, &compiled.schema, index)),
+            skips_to: None,
         };
-        let stop = cx.store.walk(as_of(step.schema.id), step.schema, request, from, &mut step);
+        let stop = step.walk(&cx.store, as_of(compiled.schema.id), request, from);
         let stop = stop.ok_or_else(|| unusable_index(step.schema, request.target))?;
 
         let Step { runner, examined, pushed, .. } = step;

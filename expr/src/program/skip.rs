@@ -1,0 +1,142 @@
+//! Lets a scan of an index seek past the entries that its filter rejects because of a later column of the index.
+//!
+//! With an index on `(site, seq)` and the condition `seq = 77`, a worker reads a few entries of each site instead of all. It decides
+//! from the rows that it meets, so the request needs nothing but the filter.
+
+use std::ops::Bound;
+
+use twofold_proto::{
+    collation::Collation,
+    index::{EntryRange, truncation},
+    row::RowRef,
+    schema::{Index, Schema},
+    value::ValueRef,
+};
+
+use super::{
+    Prepared,
+    condition::{Domain, Test, direct},
+    source::{Form, Source},
+    stored_test::stored_bounds,
+};
+use crate::expression::Expr;
+
+/// The rejected rows after which the first place to seek to is computed. A seek follows once two of them agree.
+const GAP_MIN: u32 = 2;
+const GAP_MAX: u32 = 4096;
+/// The gap grows by one after so many seeks, because a seek costs as much as reading dozens of rows.
+const SEEKS_PER_GAP: u32 = 8;
+
+/// The column that a condition confines to one range, and the inclusive bounds. The extreme values mean an open end.
+fn range_of(condition: &Expr) -> Option<(usize, Domain, i64, i64)> {
+    let (column, Test::Range { domain, low, high, inside }) = direct(condition, Collation::default())? else {
+        return None;
+    };
+    match (inside, low, high) {
+        (true, ..) => Some((column, domain, low, high)),
+        (false, i64::MIN, _) => Some((column, domain, high.checked_add(1)?, i64::MAX)),
+        (false, _, i64::MAX) => Some((column, domain, i64::MIN, low.checked_sub(1)?)),
+        _ => None,
+    }
+}
+
+/// The column by which a worker can skip entries for a condition whose values are constants.
+pub fn skipping_column(condition: &Expr) -> Option<usize> {
+    range_of(condition).map(|(column, ..)| column)
+}
+
+#[derive(Debug)]
+struct Bounds {
+    /// The column's position in the index.
+    position: usize,
+    source: Source,
+    /// In the column's stored unit.
+    low: i64,
+    high: i64,
+}
+
+/// Watches the rows of one step.
+#[derive(Debug)]
+pub struct Skipper<'s> {
+    schema: &'s Schema,
+    index: &'s Index,
+    /// By ascending position.
+    bounds: Vec<Bounds>,
+    /// The consecutive rows that were out of bounds since `target` was computed.
+    rejected: u32,
+    gap: u32,
+    seeks: u32,
+    target: Option<Vec<u8>>,
+}
+
+impl<'s> Skipper<'s> {
+    /// `None` unless the program's filter bounds a column of the index other than the first.
+    pub fn new(prepared: &Prepared, schema: &'s Schema, index: &'s Index) -> Option<Skipper<'s>> {
+        let (program, columns) = (prepared.program(), schema.key_columns(index));
+        let bounds = |condition| {
+            let (at, domain, low, high) = range_of(condition)?;
+            let column = *program.columns.get(at)?;
+            let position =
+                columns.iter().position(|own| *own == column.0).filter(|position| *position > 0)?;
+            let source = Source::all(schema, &[column], 0).ok()?.pop()?;
+            let form = if source.form == Form::UInt { Form::Int } else { source.form };
+            stored_bounds(form, domain, low, high).map(|(low, high)| Bounds { position, source, low, high })
+        };
+        let mut bounds: Vec<Bounds> =
+            program.filter.iter().filter(|_| columns.len() > 1).filter_map(bounds).collect();
+        bounds.sort_by_key(|bounds| bounds.position);
+        let is_usable = !bounds.is_empty() && truncation(schema, index).is_none();
+        is_usable.then_some(Skipper {
+            schema,
+            index,
+            bounds,
+            rejected: 0,
+            gap: GAP_MIN,
+            seeks: 0,
+            target: None,
+        })
+    }
+
+    /// Takes the next row. Returns the entry at which the scan should continue, if it should skip. No row before that entry and
+    /// after this one passes the filter.
+    #[inline]
+    pub fn observe(&mut self, row: &RowRef<'_>) -> Option<Vec<u8>> {
+        let violation = self.bounds.iter().find_map(|bounds| {
+            let value = bounds.source.accessor.integer(row)?;
+            let value = if value < 0 && bounds.source.form == Form::UInt { i64::MAX } else { value };
+            let low = (value < bounds.low).then_some(bounds.low);
+            (low.is_some() || value > bounds.high).then_some((bounds.position, low))
+        });
+        let Some((position, low)) = violation else {
+            (self.rejected, self.target) = (0, None);
+            return None;
+        };
+        self.rejected += 1;
+        if self.rejected < self.gap {
+            return None;
+        }
+        self.rejected = 0;
+        let target = self.next_entry(row, position, low);
+        if target.is_some() && target == self.target {
+            self.seeks += 1;
+            (self.gap, self.target) = (GAP_MAX.min(GAP_MIN + self.seeks / SEEKS_PER_GAP), None);
+            return target;
+        }
+        if target.is_none() || self.target.is_some() {
+            // The leading columns change too often for a seek to pay.
+            self.gap = GAP_MAX.min(2 * self.gap);
+        }
+        self.target = target;
+        None
+    }
+
+    /// The first entry with the row's columns before `position` and at least `low` there, or else the first with greater columns.
+    fn next_entry(&self, row: &RowRef<'_>, position: usize, low: Option<i64>) -> Option<Vec<u8>> {
+        let leading =
+            self.schema.key_columns(self.index)[..position].iter().map(|column| row.get(*column).ok());
+        let (leading, low) = (leading.collect::<Option<Vec<_>>>()?, low.map(ValueRef::Int));
+        let lower = low.as_ref().map_or(Bound::Unbounded, Bound::Included);
+        let range = EntryRange::new(self.schema, self.index, &leading, lower, Bound::Unbounded).ok()?;
+        if low.is_some() { Some(range.from) } else { range.to }
+    }
+}
