@@ -72,7 +72,7 @@ STATEMENTS = {
     "SELECT * FROM posts WHERE author = {n}": 1,
     "SELECT * FROM users WHERE name LIKE 'n{n}%' ORDER BY name LIMIT 10": 1,
     "SELECT * FROM posts WHERE at > '2024-02-01' OR (at = '2024-02-01' AND id > {n}) ORDER BY at, id LIMIT 20": 1,
-    "SELECT * FROM posts WHERE author = {n} OR editor = {n}": 2,
+    "SELECT * FROM posts WHERE author = {n} OR editor = {n}": 1,
     "SELECT MIN(id), MAX(id) FROM posts WHERE id > {n}": 2,
     (
         "SELECT u.id, COUNT(p.id) FROM users u LEFT JOIN posts p ON p.author = u.id WHERE u.id > {n}"
@@ -118,7 +118,7 @@ def test_an_upsert_by_unique_key_takes_two_round_trips() -> None:
 
 def test_explain_analyze_shows_round_trips() -> None:
     [(plan,)] = sql("EXPLAIN ANALYZE SELECT * FROM posts WHERE author = 5 OR editor = 5")
-    assert "using author" in plan and "using editor" in plan and plan.endswith("Round trips: 2\n"), plan
+    assert "using author" in plan and "using editor" in plan and plan.endswith("Round trips: 1\n"), plan
 
 
 def test_writes_to_other_rows_leave_a_read_at_one_round_trip() -> None:

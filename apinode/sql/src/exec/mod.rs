@@ -51,6 +51,7 @@ mod stored_call;
 mod trace;
 mod transaction;
 mod trigger;
+mod union;
 mod unique;
 mod update;
 mod upsert;
@@ -312,7 +313,7 @@ fn open<'a, 'e>(
                 redis::open(plan, open(input, env, demand).await?, decoding)
             }
             Node::Limit { input, bounds } => Box::pin(rows::limit(input, bounds, env, demand)).await?,
-            Node::Union { inputs } => rows::union(plan, inputs, demand),
+            Node::Union { inputs } => union::union(plan, inputs, demand),
             Node::Sort(sort) => Box::pin(sort::open(plan, sort, env, demand)).await?,
             Node::Distinct { input, keys } => {
                 Box::pin(distinct::open(plan, input, keys, env, demand)).await?

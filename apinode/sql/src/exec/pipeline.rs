@@ -10,7 +10,9 @@ use twofold_expr::{
 };
 use twofold_proto::format::ClusterVersion;
 
-use super::{Env, Flow, Opened, Sink, isolation::Extent, range_locks::RangeLocks, sample, trace::timed};
+use super::{
+    Env, Flow, Opened, Replies, Sink, isolation::Extent, range_locks::RangeLocks, sample, trace::timed,
+};
 use crate::{
     error::SqlError,
     expression::{Context, Expr},
@@ -35,7 +37,7 @@ pub(super) const TIDY_BYTES_MAX: usize = 1 << 20;
 /// The estimated rows up to which their order is worth more than grouping them on the data nodes. It allows for a poor estimate.
 const UNGROUPED_ROWS_MAX: f64 = 4.0 * TIDY_ROWS_MAX as f64;
 
-/// A scan that has not started.
+/// A scan whose rows have not been read.
 pub(super) struct Pipeline<'e> {
     /// The node of the scan, and the last node that the program includes.
     pub bottom: &'e Plan,
@@ -62,6 +64,8 @@ pub(super) struct Pipeline<'e> {
     pub index_order: Vec<Expr>,
     /// Whether the program's output has been set to something other than `values`.
     pub is_closed: bool,
+    /// The replies, if a union has sent the request already.
+    pub started: Option<Box<dyn Replies<Vec<u8>>>>,
 }
 
 /// Whether the data nodes accept a program.
@@ -166,46 +170,52 @@ impl<'e> Pipeline<'e> {
         timed(top, Opened::new(async move |env, sink| self.stream(env, sink).await)).run(env, sink).await
     }
 
-    /// Runs it without counting its rows for EXPLAIN.
-    pub async fn stream(self: Box<Self>, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
-        let Pipeline {
-            bottom,
-            scan,
-            source,
-            locks,
-            extent,
-            is_filtered,
-            mut program,
-            key_filters,
-            values,
-            rows,
-            mut index_order,
-            is_closed,
-            ..
-        } = *self;
-        locks.take(scan, env).await?;
-        let width = values.len();
-        if is_closed {
-            index_order.clear();
+    /// Whether it may read many rows.
+    pub fn is_long(&self) -> bool {
+        matches!(self.source, QuerySource::Table)
+            || self.scan.statistics.is_some() && self.scan.examined > LONG_SCAN_ROWS
+    }
+
+    /// The rows that a step should return at most, or 0.
+    fn limit(&self) -> u32 {
+        self.rows.filter(|_| !self.is_closed).map_or(0, |rows| rows.clamp(1, u32::MAX.into()) as u32)
+    }
+
+    /// Completes the program, and moves it and the source into a request.
+    pub fn take_query(&mut self) -> Query {
+        if self.is_closed {
+            self.index_order.clear();
         } else {
-            program.output = Output::Rows([values, index_order.clone()].concat());
+            self.program.output = Output::Rows([&self.values[..], &self.index_order].concat());
         }
-        program.key_filters = key_filters;
-        let mut encoded = Vec::new();
-        program.encode(&mut encoded);
-        let limit = rows.filter(|_| !is_closed).map_or(0, |rows| rows.clamp(1, u32::MAX.into()) as u32);
-        let is_long = matches!(source, QuerySource::Table)
-            || scan.statistics.is_some() && scan.examined > LONG_SCAN_ROWS;
-        if let Some(attempt) = env.attempt.filter(|_| is_long && limit == 0) {
-            attempt.forgo();
-        }
-        let query = Query { schema: scan.table.schema.clone(), source, program: encoded, limit };
-        // A trial starts without a snapshot, and restarts in one unless the first reply completes it.
-        let (mut replies, mut repeat) = match env.is_consistent() {
-            false => (env.backend.query(query), None),
-            true if env.may_skip_snapshot(extent) => (env.backend.query(query.clone()), Some(query)),
-            true => (env.snapshot().await?.query(query), None),
+        self.program.key_filters = std::mem::take(&mut self.key_filters);
+        let (source, mut program) = (std::mem::replace(&mut self.source, QuerySource::Table), Vec::new());
+        self.program.encode(&mut program);
+        Query { schema: self.scan.table.schema.clone(), source, program, limit: self.limit() }
+    }
+
+    /// Runs it without counting its rows for EXPLAIN.
+    pub async fn stream(mut self: Box<Self>, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        let (width, limit) = (self.values.len(), self.limit());
+        let (mut replies, mut repeat) = match self.started.take() {
+            Some(replies) => (replies, None),
+            None => {
+                std::mem::take(&mut self.locks).take(self.scan, env).await?;
+                if let Some(attempt) = env.attempt.filter(|_| self.is_long() && limit == 0) {
+                    attempt.forgo();
+                }
+                let query = self.take_query();
+                // A trial starts without a snapshot, and restarts in one unless the first reply completes it.
+                match env.is_consistent() {
+                    false => (env.backend.query(query), None),
+                    true if env.may_skip_snapshot(self.extent) => {
+                        (env.backend.query(query.clone()), Some(query))
+                    }
+                    true => (env.snapshot().await?.query(query), None),
+                }
+            }
         };
+        let Pipeline { bottom, scan, is_filtered, index_order, .. } = *self;
         let is_limited =
             limit > 0 && is_filtered && env.footprint.has_exact_limit && scan.wish.order.is_empty();
         let mut held = (!index_order.is_empty()).then(|| Batch::new(width + index_order.len()));

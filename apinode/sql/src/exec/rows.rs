@@ -1,4 +1,4 @@
-//! Operators that hold no rows: filter, projection, repetition, limit and union, and the sources that need no scan.
+//! Operators that hold no rows: filter, projection, repetition and limit, and the sources that need no scan.
 
 use twofold_expr::batch::Batch;
 
@@ -233,22 +233,4 @@ pub(super) fn first_rows(input: Opened<'_>, skip: u64, last: u64) -> Opened<'_> 
             .await;
         finished(flow, is_done)
     })
-}
-
-pub(super) fn union<'e>(plan: &'e Plan, inputs: &'e [(Plan, Vec<ColumnId>)], demand: Demand) -> Opened<'e> {
-    Opened::new(async move |env, sink| {
-        for (input, ids) in inputs {
-            open(input, env, union_demand(plan, ids, &demand)).await?.run(env, sink).await?;
-        }
-        Ok(())
-    })
-}
-
-/// A union's demand, for the input with these columns.
-pub(super) fn union_demand(plan: &Plan, ids: &[ColumnId], demand: &Demand) -> Demand {
-    let mut demand = Demand { pushes: false, ..demand.clone() };
-    for part in demand.keys.iter_mut().flat_map(|set| &mut set.parts) {
-        part.id = plan.columns.iter().position(|id| *id == part.id).map_or(part.id, |at| ids[at]);
-    }
-    demand
 }

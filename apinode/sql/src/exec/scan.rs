@@ -472,6 +472,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         rows,
         index_order,
         is_closed: false,
+        started: None,
     };
     let pipeline = Box::new(pipeline);
     if residual.is_empty() {

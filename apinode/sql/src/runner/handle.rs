@@ -221,9 +221,10 @@ struct Counted<T> {
 impl<T> Replies<T> for Counted<T> {
     fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<T>, Failure>> {
         Box::pin(async move {
-            let reply = self.replies.next(rows).await?;
+            let (before, reply) = (self.round_trips.get(), self.replies.next(rows).await?);
             let own = self.replies.round_trips().unwrap_or(self.own + u64::from(reply.is_some()));
-            self.round_trips.update(|count| count + own - self.own);
+            // Scans that wait at the same time share their round trips.
+            self.round_trips.update(|count| count.max(before + own - self.own));
             self.own = own;
             Ok(reply)
         })
