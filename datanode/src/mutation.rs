@@ -181,6 +181,8 @@ pub enum Mutation {
     KeepHolders,
     /// A read in an optimistic snapshot overlooks deleted rows and removed index entries.
     OptimisticIgnoresRemovals,
+    /// The statements of a routine share one number, so that the failure of one undoes the earlier ones.
+    UndoWholeRoutine,
 }
 
 impl Mutation {
@@ -273,5 +275,6 @@ impl Mutation {
         Mutation::AcceptStaleBindings,
         Mutation::KeepHolders,
         Mutation::OptimisticIgnoresRemovals,
+        Mutation::UndoWholeRoutine,
     ];
 }

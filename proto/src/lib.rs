@@ -47,6 +47,8 @@ pub mod reply;
 pub mod result;
 #[doc(hidden)]
 pub mod route;
+#[doc(hidden)]
+pub mod routine;
 pub mod row;
 pub mod schema;
 pub mod sql_profile;

@@ -13,6 +13,8 @@ mod encoding;
 mod expr_codec;
 mod prepared;
 mod reply;
+#[doc(hidden)]
+pub mod routine;
 mod row_check;
 mod row_expressions;
 mod run;

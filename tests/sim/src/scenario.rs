@@ -530,6 +530,7 @@ impl Scenario {
                 self.mix = vec![(Mix::Seals, 4), (Mix::Registers(1000), 8)];
                 self.config.epoch_ms = 50;
             }
+            Mutation::UndoWholeRoutine => self.use_sql(sql::Style::Schedules),
             Mutation::RevisitOwnWrites => {
                 (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
             }
@@ -599,6 +600,7 @@ impl Scenario {
             | Mutation::ShareRanges
             | Mutation::WaitForCongestion
             | Mutation::RevisitOwnWrites
+            | Mutation::UndoWholeRoutine
             | Mutation::OvertakeUnapplied => Profile::Calm,
             Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::LockPastBatch => {
                 Profile::Calm

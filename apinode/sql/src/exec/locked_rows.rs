@@ -96,6 +96,16 @@ impl LockedRows {
         &self.deferred[self.carriers.len()..]
     }
 
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.unsent().is_empty()
+    }
+
+    /// Accounts for the writes of a routine, which may have changed any row.
+    pub(crate) fn note_routine(&mut self, bytes: usize, writes: usize) {
+        self.bytes += bytes + writes * OVERHEAD;
+        self.rows.clear();
+    }
+
     /// Whether the deferred updates must be sent in a request of their own, before these operations.
     pub fn must_flush_before(&self, operations: &[Operation]) -> bool {
         let unsent = self.unsent();

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, ops::Bound, rc::Rc};
 
 use twofold_cluster_client::request::Results;
 use twofold_proto::{
-    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, schema::Schema,
+    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, routine::RoutineResult,
+    schema::Schema,
 };
 
 use super::transaction::head;
@@ -57,6 +58,11 @@ impl Written {
                 }
             }
         }
+    }
+
+    /// Likewise for a routine, whose first statement has this number. No undo can begin between its statements.
+    pub(crate) fn record_routine(&mut self, request: u32, result: RoutineResult<'_>) {
+        result.changes().for_each(|write| self.insert(request, write.table, write.key));
     }
 
     pub(super) fn insert(&mut self, request: u32, table: TableId, key: &[u8]) {

@@ -26,8 +26,9 @@ impl Point {
         let (mut values, mut is_exact) =
             (Vec::with_capacity(columns.len()), conditions.len() == columns.len());
         for column in columns.iter().map(|column| usize::from(*column)) {
-            let operand =
-                conditions.iter().find_map(|condition| equated(as_own(table, condition), column))?;
+            let operand = conditions
+                .iter()
+                .find_map(|condition| equated(as_own(table, condition), column, is_value))?;
             let (datum, sql_type) = (operand.evaluate(&[], context).ok()?, table.sql_type(column));
             match datum {
                 Datum::Int(_) | Datum::UInt(_) if sql_type.is_integer() => {}
@@ -47,7 +48,7 @@ impl Point {
 }
 
 /// The value that a condition equates a column with.
-fn equated(condition: &Expr, column: usize) -> Option<&Expr> {
+pub(crate) fn equated(condition: &Expr, column: usize, is_value: fn(&Expr) -> bool) -> Option<&Expr> {
     let Expr::Binary(Binary::Equal, left, right) = condition else { return None };
     match (&**left, &**right) {
         (Expr::Column(own, _), value) | (value, Expr::Column(own, _))

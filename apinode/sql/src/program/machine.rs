@@ -2,6 +2,8 @@
 
 use std::{ops::Range, rc::Rc};
 
+use twofold_expr::program::routine::Frame;
+
 use super::{Action, CLOCK_SLOT, Program, Variable, codes, condition::Caught};
 use crate::{
     budget::Kept,
@@ -100,6 +102,20 @@ impl<'p> Machine<'p> {
         context: &Context<'_>,
     ) -> Result<(), SqlError> {
         self.load(variable.slot, variable.convert(value, context)?)
+    }
+
+    /// The position of the current instruction.
+    pub(crate) fn position(&self) -> usize {
+        self.position
+    }
+
+    /// Continues from the state that a routine has reached.
+    ///
+    /// # Errors
+    /// As [`Machine::load`].
+    pub(crate) fn restore(&mut self, frame: Frame) -> Result<(), SqlError> {
+        self.position = frame.position;
+        (0..self.values.len()).zip(frame.values).try_for_each(|(slot, value)| self.load(slot, value))
     }
 
     /// Takes the value of a slot, after the program has ended.

@@ -8,6 +8,7 @@ pub mod codes;
 mod compile;
 pub mod condition;
 mod machine;
+pub(crate) mod routine;
 mod statements;
 mod variable;
 
@@ -132,6 +133,14 @@ struct Handler {
 }
 
 impl Program {
+    /// The number of the statement that the instruction at this position runs, if it runs one.
+    pub(crate) fn statement_at(&self, position: usize) -> Option<usize> {
+        match self.instructions.get(position)?.action {
+            Action::Run(statement) => Some(statement),
+            _ => None,
+        }
+    }
+
     /// The refusals that its unsupported statements will raise when they run.
     pub fn refusals(&self) -> impl Iterator<Item = &SqlError> {
         self.instructions.iter().filter_map(|instruction| match &instruction.action {

@@ -16,6 +16,11 @@ use crate::{
     wire::result::{Done, ResultColumn},
 };
 
+/// Condition 1329.
+pub(super) fn no_data() -> SqlError {
+    SqlError::new(codes::NO_DATA, "No data - zero rows fetched, selected, or processed")
+}
+
 impl Runner {
     /// Runs `statement`, which is `select`, and delivers its rows as it specifies.
     pub(super) async fn deliver(
@@ -50,13 +55,7 @@ impl Runner {
                 }
                 match first.0 {
                     Some(row) => self.set_all(settings, &row, context).await?,
-                    None => {
-                        let warning = SqlError::new(
-                            codes::NO_DATA,
-                            "No data - zero rows fetched, selected, or processed",
-                        );
-                        context.warnings.borrow_mut().push(Level::Warning, warning);
-                    }
+                    None => context.warnings.borrow_mut().push(Level::Warning, no_data()),
                 }
                 let affected = if statement.extras.is_evaluation { 0 } else { found };
                 Ok(Outcome::Done(Done { affected, ..Done::default() }))

@@ -525,7 +525,7 @@ impl Runner {
 }
 
 /// Whether this is how a commit fails that KILL QUERY has cancelled.
-fn is_cancellation(error: &Error) -> bool {
+pub(super) fn is_cancellation(error: &Error) -> bool {
     matches!(error.code, ErrorCode::Timeout | ErrorCode::TransactionFailed)
 }
 

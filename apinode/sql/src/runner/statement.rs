@@ -402,9 +402,14 @@ impl Runner {
 
     /// Whether a schema change has cost the session its transaction.
     pub(super) fn is_rolled_back_by(&self, statement: &Statement, error: &SqlError) -> bool {
+        (uses_rows(statement) || matches!(statement, Statement::Transaction(_)))
+            && self.is_rolled_back_by_schema_change(error)
+    }
+
+    /// Likewise, for the error of a statement that uses rows.
+    pub(super) fn is_rolled_back_by_schema_change(&self, error: &SqlError) -> bool {
         [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code)
             && error.failure.is_some()
-            && (uses_rows(statement) || matches!(statement, Statement::Transaction(_)))
             && !self.transaction.is_alive()
     }
 

@@ -13,6 +13,7 @@ use twofold_proto::{
         TransactionState, UNDO,
     },
     operation::{LockMode, OperationRef},
+    routine::{self, RoutineResult},
     time::{Duration, Time},
     wire::{Malformed, Reader, Writer},
 };
@@ -69,6 +70,16 @@ impl Interactive {
     /// Its ID, once a statement has succeeded.
     pub fn id(&self) -> Option<twofold_proto::ids::TransactionId> {
         self.token.map(|token| token.transaction)
+    }
+
+    /// Records the tables that these operations write.
+    fn keep_tables(&mut self, operations: &[u8]) {
+        let mut reader = Reader::new(operations, "operations");
+        for operation in std::iter::from_fn(|| OperationRef::parse(&mut reader).ok()) {
+            if operation.writes() && !self.tables.contains(&operation.table) {
+                self.tables.push(operation.table);
+            }
+        }
     }
 
     /// Whether a statement more cannot run: the queue ends with a rollback.
@@ -419,11 +430,16 @@ impl Client {
         else {
             return;
         };
-        let mut reader = Reader::new(&self.calls.get(slot).body, "operations");
-        for operation in std::iter::from_fn(|| OperationRef::parse(&mut reader).ok()) {
-            if operation.writes() && !interactive.tables.contains(&operation.table) {
-                interactive.tables.push(operation.table);
-            }
+        interactive.keep_tables(&self.calls.get(slot).body);
+    }
+
+    /// Records the writes that the TC has made for a routine, as if this client had sent them.
+    fn keep_routine_writes(&mut self, slot: u32, result: RoutineResult<'_>) {
+        let partitions = self.map.partitions();
+        if let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+        {
+            interactive.locked = locks(interactive.locked, result.writes, result.count, false, partitions);
+            interactive.keep_tables(result.writes);
         }
     }
 
@@ -553,7 +569,11 @@ impl Client {
         let results = (0..conf.results).map(|_| reader.block().map(Some)).collect::<Result<Vec<_>, _>>()?;
         reader.finish()?;
         if call.owner != Owner::Nobody {
-            if conf.state == TransactionState::Open && statement.writes {
+            if let [Some(result)] = results[..]
+                && routine::call_in(statement.operations, &call.body).is_some()
+            {
+                self.keep_routine_writes(slot, RoutineResult::parse(result)?);
+            } else if conf.state == TransactionState::Open && statement.writes {
                 self.keep_tables(slot);
             }
             self.deliver_statement(slot, conf.state, conf.epoch, &results);

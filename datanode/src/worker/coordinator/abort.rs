@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, Incarnation, PartitionId, TransactionId},
+    links::LinkId,
     message::{Kind, Outcome, TransactionState, WoundOrd},
     time::Duration,
 };
@@ -27,9 +28,29 @@ impl CoordinatorState {
         }
         let client = coordinated.client;
         if let Some(statement) = self.abandon(cx, id) {
-            refuse_statement_of(cx, client, &statement, TransactionState::Aborted, None, error);
+            self.answer_aborted(cx, (client, id), statement, None, error);
         } else {
             self.failed.insert(id, (cx.now, error));
+        }
+    }
+
+    /// Answers the statement of a transaction that has been abandoned.
+    pub(super) fn answer_aborted(
+        &mut self,
+        cx: &mut Context,
+        (client, id): (LinkId, TransactionId),
+        mut statement: Statement,
+        operation: Option<u16>,
+        error: Error,
+    ) {
+        // A procedure's handlers must meet the error at the statement that was running. A client repeats a first request by
+        // itself, and one that has cancelled expects a refusal.
+        match statement.routine.take().filter(|_| !statement.begins && error.code != ErrorCode::Timeout) {
+            Some(routine) => {
+                routine.answer(cx, client);
+                self.failed.insert(id, (cx.now, error));
+            }
+            None => refuse_statement_of(cx, client, &statement, TransactionState::Aborted, operation, error),
         }
     }
 

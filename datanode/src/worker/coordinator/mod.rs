@@ -7,6 +7,7 @@
 //! | `requests`, `answers` | what clients ask, and are told |
 //! | `statement`, `rounds`, `segments` | sending operations, in one round or several |
 //! | `entries`, `foreign_keys` | the follow-ups that primaries report |
+//! | `routines` | the statements of a stored procedure that one request runs |
 //! | `commit`, `abort` | the end of a transaction |
 //! | `backfill` | the worker's own transactions that give existing rows their entries and copies |
 
@@ -18,6 +19,7 @@ mod entries;
 mod foreign_keys;
 mod requests;
 mod rounds;
+mod routines;
 mod segments;
 mod statement;
 
@@ -26,19 +28,23 @@ use std::{
     ops::Bound,
 };
 
+use twofold_expr::program::routine::RoutineCache;
 use twofold_proto::{
     error::Error,
     ids::{Endpoint, Epoch, PartitionId, TransactionId},
     links::LinkId,
     message::{
-        ExecuteRef, Kind, LockOptions, Outcome, Report, Subject, TABLE_LOCK_TIMESTAMP, TransactionReport,
-        TransactionStage,
+        BEGIN, COMMIT, ExecuteRef, Kind, LockOptions, Outcome, Report, Subject, TABLE_LOCK_TIMESTAMP,
+        TransactionReport, TransactionReq, TransactionStage,
     },
     partition_set::PartitionSet,
     time::Time,
 };
 
-use self::{answers::Reply, backfill::Entering, entries::Entries, rounds::Round, segments::Segments};
+use self::{
+    answers::Reply, backfill::Entering, entries::Entries, rounds::Round, routines::Running,
+    segments::Segments,
+};
 use super::{context::Context, tasks::Task};
 
 /// A participant, as its TC sees it.
@@ -86,15 +92,38 @@ struct Statement {
     /// The position of the first of the operations that are being sent.
     first: u16,
     segments: Option<Box<Segments>>,
+    /// The routine of which it is a step.
+    routine: Option<Box<Running>>,
 }
 
 impl Statement {
+    fn new(request: &TransactionReq, options: LockOptions) -> Statement {
+        Statement {
+            request: request.request,
+            number: request.statement,
+            commit: request.has(COMMIT),
+            begins: request.has(BEGIN),
+            waits: BTreeSet::new(),
+            results: vec![None; usize::from(request.operations)],
+            result_bytes: 0,
+            failure: None,
+            alone: false,
+            entries: Entries::default(),
+            options,
+            round: None,
+            first: 0,
+            segments: None,
+            routine: None,
+        }
+    }
+
     /// Bytes that are held for it.
     fn held(&self) -> usize {
         self.result_bytes
             + self.results.len() * size_of::<Option<Vec<u8>>>()
             + self.round.as_ref().map_or(0, |round| round.operations.len())
             + self.segments.as_ref().map_or(0, |segments| segments.operations.len())
+            + self.routine.as_ref().map_or(0, |routine| routine.bytes)
     }
 
     /// Whether foreign keys make it take any number of rounds.
@@ -107,7 +136,7 @@ impl Statement {
         let held = self.held();
         (self.results, self.result_bytes, self.round, self.failure) = (Vec::new(), 0, None, Some(failure));
         self.segments = None;
-        held
+        held - self.held()
     }
 }
 
@@ -194,6 +223,7 @@ pub(super) struct CoordinatorState {
     /// Whether all workers can yield locks, so that statements can take theirs in [order](rounds).
     orders_locks: bool,
     entering: Entering,
+    routines: RoutineCache,
 }
 
 impl CoordinatorState {

@@ -13,13 +13,13 @@ use twofold_proto::{
     },
     metadata_lock::MetadataRequest,
     operation::{LockMode, OperationKind, OperationRef},
+    routine,
     wire::{Malformed, Reader},
 };
 
 use super::{
     Coordinated, CoordinatorState, Stage, Statement,
     answers::{Reply, answer_transaction, refuse_transaction},
-    entries::Entries,
     segments::Segments,
     tell_worker,
 };
@@ -132,6 +132,9 @@ impl Worker {
             let coordinated = self.coordinator.coordinated.get_mut(&id).expect("checked above");
             coordinated.commit_number = request.commit_number;
         }
+        if let Some(call) = routine::call_in(request.operations, operations) {
+            return self.coordinator.begin_routine(&mut self.cx, id, request, options, call);
+        }
         self.coordinator.begin_statement(&mut self.cx, id, &request, operations, false, options)
     }
 }
@@ -207,20 +210,9 @@ impl CoordinatorState {
         let may_split = cx.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
         let split = || Segments::split(operations, request.operations, request.has(COMMIT), &cx.tables);
         let statement = Statement {
-            request: request.request,
-            number: request.statement,
-            commit: request.has(COMMIT),
-            begins: request.has(BEGIN),
-            waits: BTreeSet::new(),
-            results: vec![None; usize::from(request.operations)],
-            result_bytes: 0,
-            failure: None,
             alone,
-            entries: Entries::default(),
-            options,
-            round: None,
-            first: 0,
             segments: may_split.then(split).flatten(),
+            ..Statement::new(request, options)
         };
         if statement.segments.is_some() {
             self.continue_statement(cx, id, statement);

@@ -177,6 +177,7 @@ impl CoordinatorState {
             open: true,
             error,
         });
+        cx.memory.hold_for_statement(statement.held());
         self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
         self.statement_answered(cx, id);
     }

@@ -128,7 +128,7 @@ impl CoordinatorState {
             self.abandon(cx, id);
             let error =
                 Error::new(ErrorCode::NotServing, format!("no node is serving partition {partition}"));
-            refuse_statement_of(cx, client, &statement, TransactionState::Aborted, None, error);
+            self.answer_aborted(cx, (client, id), statement, None, error);
             return Ok(());
         }
         coordinated.workers.extend(parts.keys());
@@ -159,7 +159,7 @@ impl CoordinatorState {
             | flag(statement.alone || of_entries, ALONE)
             | flag(!of_entries && self.entering.is_under_way(id), ENTER);
         let (timestamp, number) = (coordinated.timestamp, statement.number);
-        let paced = flag(statement.is_stepwise(), PACED);
+        let paced = flag(statement.is_stepwise() || statement.routine.is_some(), PACED);
         cx.memory.hold_for_statement(statement.held());
         coordinated.statement = Some(statement);
         for (worker, (count, operations)) in parts {
@@ -293,18 +293,26 @@ impl CoordinatorState {
         cx.memory.release_from_statement(statement.held());
         let client = coordinated.client;
         if let Some(failure) = statement.failure.take() {
-            let whole = !failure.open || (statement.begins && statement.commit);
-            if whole {
+            if !failure.open || (statement.begins && statement.commit) {
                 self.cannot_enter(cx, id, statement.entries.fault, &failure.error);
                 self.abandon(cx, id);
-            } else {
-                let undo = UndoOrd { transaction: id, statement: statement.number };
-                for worker in coordinated.workers.clone() {
-                    tell_worker(cx, worker, Kind::UndoOrd, &undo, Task::Undo(cx.coordinator_here(), undo));
-                }
+                return self.answer_aborted(cx, (client, id), statement, failure.operation, failure.error);
             }
-            let state = if whole { TransactionState::Aborted } else { TransactionState::Open };
-            return refuse_statement_of(cx, client, &statement, state, failure.operation, failure.error);
+            let undo = UndoOrd { transaction: id, statement: statement.number };
+            for worker in coordinated.workers.clone() {
+                tell_worker(cx, worker, Kind::UndoOrd, &undo, Task::Undo(cx.coordinator_here(), undo));
+            }
+            return match statement.routine {
+                Some(routine) => routine.fail(cx, client, &failure.error),
+                None => refuse_statement_of(
+                    cx,
+                    client,
+                    &statement,
+                    TransactionState::Open,
+                    failure.operation,
+                    failure.error,
+                ),
+            };
         }
         let Some(statement) = self.after_round(cx, id, statement) else { return };
         let Some(statement) = self.end_foreign_key_round(cx, id, statement) else { return };
@@ -322,7 +330,15 @@ impl CoordinatorState {
         if statement.entries.are_to_be_changed() {
             return self.change_entries(cx, id, statement);
         }
-        let Some(statement) = self.continue_statement(cx, id, statement) else { return };
+        let Some(mut statement) = self.continue_statement(cx, id, statement) else { return };
+        if let Some(routine) = statement.routine.take() {
+            return self.continue_routine(
+                cx,
+                id,
+                routine,
+                &statement.results.pop().flatten().unwrap_or_default(),
+            );
+        }
         let (held, coordinated) =
             (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
         if !statement.entries.have_changed && self.entering.end_unless_deleting(id) {

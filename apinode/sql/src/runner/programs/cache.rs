@@ -13,6 +13,7 @@ use twofold_proto::{
     stored_program::{ProgramKey, StoredProgram},
 };
 
+use super::translation::Translated;
 use crate::{
     bind::Programs, error::SqlError, exec::Compiled, program::Program, runner::Tables, session::PlanScope,
 };
@@ -35,11 +36,23 @@ pub(super) struct Loaded {
     pub program: Rc<Program>,
     /// By the number of the statement.
     pub bindings: Vec<RefCell<Option<Binding>>>,
+    /// How often one of those has been replaced.
+    pub generation: Cell<u64>,
+    /// The routine that was last made of them.
+    pub routine: RefCell<Option<Rc<Translated>>>,
     /// The latest copies of the definition and of a trigger's table that are known to equal those of `program`.
     sources: RefCell<(Arc<StoredProgram>, Option<Arc<Schema>>)>,
 }
 
 impl Loaded {
+    /// A statement, if it is bound for this catalog and scope.
+    pub fn binding(&self, number: usize, version: CatalogVersion, scope: &Rc<PlanScope>) -> Option<Binding> {
+        let is_valid = |known: &&Binding| {
+            known.version == version && (Rc::ptr_eq(&known.scope, scope) || known.scope == *scope)
+        };
+        self.bindings[number].borrow().as_ref().filter(is_valid).cloned()
+    }
+
     /// Each version of the catalog has its own copies, so the first use after any schema change compares the contents.
     fn is_of(&self, stored: &Arc<StoredProgram>, table: Option<&Arc<Schema>>) -> bool {
         let mut known = self.sources.borrow_mut();
@@ -75,8 +88,14 @@ impl ProgramCache {
         }
         let program = Rc::new(Program::load(stored.clone(), table.cloned())?);
         let bindings = vec![RefCell::new(None); program.statements.len()];
-        let loaded =
-            Rc::new(Loaded { program, bindings, sources: RefCell::new((stored.clone(), table.cloned())) });
+        let sources = RefCell::new((stored.clone(), table.cloned()));
+        let loaded = Rc::new(Loaded {
+            program,
+            bindings,
+            generation: Cell::new(0),
+            routine: RefCell::default(),
+            sources,
+        });
         if self.bytes.get() + stored.bytes() > CACHED_BYTES_MAX {
             programs.clear();
             self.bytes.set(0);

@@ -37,7 +37,11 @@ fn failure(stop: Stop) -> SqlError {
 
 impl Runner {
     /// The routine that a bound statement calls. It may have been replaced since by one that no longer `fits` the arguments.
-    fn routine(&self, key: &ProgramKey, fits: impl FnOnce(&Loaded) -> bool) -> Result<Rc<Loaded>, SqlError> {
+    pub(super) fn routine(
+        &self,
+        key: &ProgramKey,
+        fits: impl FnOnce(&Loaded) -> bool,
+    ) -> Result<Rc<Loaded>, SqlError> {
         let missing = || program::missing(key.kind, format_args!("{}.{}", key.database, key.name));
         let catalog = self.handle().tables();
         let loaded = self.thread.programs.load(catalog.program(key).ok_or_else(missing)?, None)?;
@@ -48,7 +52,7 @@ impl Runner {
     /// last statement go to `context`.
     async fn run_routine<'p>(
         &mut self,
-        loaded: &'p Loaded,
+        loaded: &'p Rc<Loaded>,
         arguments: &Values,
         caller: Option<Account>,
         context: &Context<'_>,
@@ -96,8 +100,12 @@ impl Runner {
         }
         let arguments = std::mem::take(&mut self.programs.assigned);
         let mut positions = arguments.iter().map(|(at, _)| at).chain(call.receivers.iter().map(|(at, _)| at));
-        let loaded =
-            self.routine(&call.key, |loaded| positions.all(|at| *at < loaded.program.parameters.len()))?;
+        let loaded = match self.programs.resumed.as_ref().and_then(|resumed| resumed.callee()) {
+            Some(callee) => callee.loaded.clone(),
+            None => {
+                self.routine(&call.key, |loaded| positions.all(|at| *at < loaded.program.parameters.len()))?
+            }
+        };
         self.session.row_count = 0;
         let mut machine = self.run_routine(&loaded, &arguments, None, context, &mut *output.writer).await?;
         let (mut assigned, mut outputs) = (Vec::new(), Vec::new());
@@ -223,7 +231,7 @@ impl Runner {
     /// As in MySQL, a trigger that succeeds leaves no warnings.
     async fn run_trigger(
         &mut self,
-        loaded: &Loaded,
+        loaded: &Rc<Loaded>,
         table: &TableName,
         firing: &mut Firing<'_>,
     ) -> Result<(), SqlError> {

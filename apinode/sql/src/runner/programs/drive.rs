@@ -7,6 +7,7 @@ use twofold_cluster_client::request::CatalogVersion;
 use super::{
     cache::{Binding, Loaded},
     cursor::Rows,
+    remote::Remainder,
 };
 use crate::{
     bind::{Setting, Statement},
@@ -18,8 +19,8 @@ use crate::{
     plan::conditions::contains,
     program::{self, Machine, Task, Values, codes},
     runner::{
-        Outcome, Output, Runner, Stop, Writer, accounts::revoked, output::Collected, run::error_warnings,
-        statement::Attempt,
+        Outcome, Output, Runner, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,
+        run::error_warnings, statement::Attempt,
     },
     session::PlanScope,
     sql_mode::SqlMode,
@@ -30,15 +31,17 @@ use crate::{
 const PAUSE_EVERY: u32 = 64;
 
 /// The state of one invocation beside its machine.
-struct Invocation<'i> {
-    loaded: &'i Loaded,
+pub(super) struct Invocation<'i> {
+    pub loaded: &'i Rc<Loaded>,
     cursors: Vec<Option<Rows>>,
-    memory: Kept,
+    pub memory: Kept,
     /// Whether the client can read result sets of a procedure.
     accepts_results: bool,
     /// What bound statements must have been bound for. Only statements change the scope.
-    scope: Rc<PlanScope>,
-    version: CatalogVersion,
+    pub scope: Rc<PlanScope>,
+    pub version: CatalogVersion,
+    /// How often it has translated its procedure into a routine.
+    pub translations: u8,
 }
 
 /// Whether a statement is one expression that has no effects and needs no state of a running statement.
@@ -72,22 +75,45 @@ impl Runner {
     /// Runs a program, whose frame has been pushed, to its end. Its result sets go to `writer`.
     pub(super) async fn drive(
         &mut self,
-        loaded: &Loaded,
+        loaded: &Rc<Loaded>,
         machine: &mut Machine<'_>,
         memory: Kept,
         writer: &mut dyn Writer,
     ) -> Result<(), Stop> {
         let cursors = std::iter::repeat_with(|| None).take(loaded.program.cursors).collect();
         let (scope, version) = (Rc::new(self.session.plan_scope()), self.version());
-        let mut invocation =
-            Invocation { loaded, cursors, memory, accepts_results: writer.begin_results(), scope, version };
-        let mut steps = 0u32;
+        let mut invocation = Invocation {
+            loaded,
+            cursors,
+            memory,
+            accepts_results: writer.begin_results(),
+            scope,
+            version,
+            translations: 0,
+        };
+        let (mut steps, mut remainder) = (0u32, self.resume_callee(machine)?);
         while let Some(task) = machine.task() {
-            if steps.is_multiple_of(PAUSE_EVERY) {
-                Backend::pause(self).await?;
+            if remainder.is_none() {
+                if steps.is_multiple_of(PAUSE_EVERY) {
+                    Backend::pause(self).await?;
+                }
+                steps = steps.wrapping_add(1);
+                if let Some(routine) = self.routine_at(&mut invocation, machine) {
+                    // It may have taken long, so the next instruction after its remainder pauses.
+                    (steps, remainder) = (0, Some(Box::pin(self.run_remotely(routine, machine)).await?));
+                    continue;
+                }
             }
-            steps = steps.wrapping_add(1);
-            let error = match self.step(task, &mut invocation, machine, writer).await {
+            let result = match remainder.take() {
+                None | Some(Remainder::Whole) => self.step(task, &mut invocation, machine, writer).await,
+                Some(Remainder::NoRow) => self.finish_remote(None, &invocation, machine).map_err(Stop::from),
+                Some(Remainder::Failed(failure)) => {
+                    self.finish_remote(Some(failure), &invocation, machine).map_err(Stop::from)
+                }
+            };
+            // A CALL can fail before its procedure resumes.
+            self.programs.resumed = None;
+            let error = match result {
                 Ok(()) => continue,
                 Err(Stop::Failed(error)) => error,
                 Err(gone) => return Err(gone),
@@ -160,7 +186,10 @@ impl Runner {
                 if let Some(audited) = program.audited.get(&number) {
                     self.presence.audit(audited, &program.stored.database);
                 }
-                let binding = self.binding(number, invocation, machine).await?;
+                let binding = match self.programs.resumed.as_ref().and_then(|resumed| resumed.callee()) {
+                    Some(callee) => callee.call.clone(),
+                    None => self.binding(number, invocation, machine).await?,
+                };
                 let is_diagnostic = binding.statement.is_diagnostic();
                 if binding.statement.returns_rows() {
                     self.check_result(invocation)?;
@@ -205,8 +234,6 @@ impl Runner {
                         SqlError::new(codes::FETCH_COUNT, "Incorrect number of FETCH variables").into()
                     );
                 }
-                let no_data =
-                    || SqlError::new(common::NO_DATA, "No data - zero rows fetched, selected, or processed");
                 values.extend(
                     rows.next().await?.ok_or_else(no_data)?.iter_mut().map(std::mem::take).enumerate(),
                 );
@@ -280,8 +307,19 @@ impl Runner {
         let (statement, keep) = Box::pin(self.bind_to_run(parsed, machine.values())).await?;
         let (scope, version) = (Rc::new(self.session.plan_scope()), invocation.version);
         let binding = Binding { scope, version, is_plain: is_plain(&statement), statement };
-        cell.replace(keep.map(|_| binding.clone()));
+        if cell.replace(keep.map(|_| binding.clone())).is_some() || cell.borrow().is_some() {
+            invocation.loaded.generation.update(|generation| generation + 1);
+        }
         Ok(binding)
+    }
+
+    /// Counts a statement of this kind, or an expression.
+    pub(super) fn count_statement(&self, kind: Option<Counter>) {
+        if let Some(kind) = kind {
+            self.count(Counter::ProgramStatements);
+            self.count(kind);
+        }
+        self.share.spend_operation();
     }
 
     /// Runs a statement of the program, and binds it again if its tables change. It leaves its assignments in
@@ -297,11 +335,7 @@ impl Runner {
         let (in_transaction, mut output) = (self.transaction.is_open(), Output::new(writer));
         let (mut attempt, mut statement): (_, Rc<Compiled>) =
             (Attempt::new(binding.version, in_transaction, self.programs.side_effects), binding.statement);
-        if let Some(kind) = invocation.loaded.program.statements[number].kind {
-            self.count(Counter::ProgramStatements);
-            self.count(kind);
-        }
-        self.share.spend_operation();
+        self.count_statement(invocation.loaded.program.statements[number].kind);
         self.user_locks.check()?;
         loop {
             self.check_substatement(&statement)?;

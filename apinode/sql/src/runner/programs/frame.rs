@@ -31,7 +31,7 @@ pub(crate) fn stack_position() -> usize {
 
 /// A running program, and the state to restore after it.
 pub(super) struct Frame {
-    program: Rc<Program>,
+    pub program: Rc<Program>,
     database: Option<String>,
     database_collation: Collation,
     sql_mode: SqlMode,

@@ -7,15 +7,17 @@ mod define;
 mod diagnostics;
 mod drive;
 mod frame;
+mod remote;
+mod translation;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
-use self::frame::Frame;
 pub(crate) use self::{
     cache::{Lookup, ProgramCache},
     define::check_body,
     frame::{no_such_definer, stack_position},
 };
+use self::{frame::Frame, remote::Resumed};
 use crate::{
     account::{Account, Grants},
     budget::Kept,
@@ -42,6 +44,8 @@ pub(crate) struct Invocations {
     pub outputs: Vec<(usize, ResultColumn, Datum)>,
     /// The condition of the handler that the running statement belongs to.
     caught: Option<Rc<Caught>>,
+    /// The state in which the procedure that is being called continues, after the TC has run its first part.
+    resumed: Option<Box<Resumed>>,
     /// The privileges of the definers that the client's statement has needed so far.
     definers: BTreeMap<Account, Arc<Grants>>,
     /// The budget that the variables and cursors of all running programs share.

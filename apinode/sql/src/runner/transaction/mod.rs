@@ -3,6 +3,7 @@
 mod control;
 pub(super) mod metadata_locks;
 mod open;
+mod routine;
 mod send;
 mod serializable;
 pub(super) mod snapshot;

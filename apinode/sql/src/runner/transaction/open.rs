@@ -5,6 +5,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use twofold_cluster_client::request::{
     Answer, Begin, Durability, End, Failure, Isolation, Operations, Request, Results, Statement,
 };
+use twofold_expr::program::routine::{Ending, Outcome};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
@@ -12,6 +13,7 @@ use twofold_proto::{
     metadata_lock::MetadataRequest,
     operation::{LockMode, Operation},
     placement::KeyHash,
+    routine::RoutineResult,
     schema::Schema,
     time::Time,
 };
@@ -208,6 +210,56 @@ impl Open {
                 result => return result,
             }
         }
+    }
+
+    /// Whether a routine can be its next request. Deferred updates need another one to carry them.
+    pub(super) fn can_call_routine(&self) -> bool {
+        !self.has_ended() && !self.read_only && !self.locked.has_unsent()
+    }
+
+    /// See [`Runner::call_routine`](crate::runner::Runner::call_routine).
+    pub(super) async fn call_routine(
+        &mut self,
+        handle: &Handle,
+        request: Operation,
+        encoder: Encoder<'_>,
+    ) -> Result<Option<Outcome>, Failure> {
+        let (first, had_work) = (self.number, std::mem::replace(&mut self.has_work, true));
+        let encoded = encoder.encode([&request].into_iter(), &self.held);
+        let results = match self.send(handle, encoded, End::Stay, None).await {
+            Ok(results) => results,
+            Err(failure) => {
+                self.has_work = had_work;
+                // The first statement would run again after these, once it has its tables or has been bound again.
+                let is_repeated = matches!(
+                    failure.error.code,
+                    ErrorCode::TableChanged | ErrorCode::StaleSchema | ErrorCode::NoSuchTable
+                );
+                let is_open = !self.has_ended()
+                    || is_repeated && self.restart_if_ended(handle)
+                    || !self.held.is_empty() && self.survives(handle, &failure);
+                return if is_open { Ok(None) } else { Err(failure) };
+            }
+        };
+        let parsed = results.get(0).map_err(|failure| failure.error.clone()).and_then(|result| {
+            let result = RoutineResult::parse(result)?;
+            Ok((result, Outcome::decode(result.outcome)?))
+        });
+        let (result, mut outcome) = parsed.map_err(|error| {
+            // Dropping its name rolls it back.
+            self.name = None;
+            Error::new(
+                ErrorCode::TransactionFailed,
+                format!("the result of a procedure's statements was lost: {error}"),
+            )
+        })?;
+        // A statement that runs again keeps its number, and so can release the locks of its first attempt.
+        let is_finished = matches!(outcome.ending, Ending::NoRow | Ending::LockTimeout(_));
+        self.number = first.saturating_add(outcome.tally.row_statements()).saturating_add(is_finished.into());
+        self.held = std::mem::take(&mut outcome.held);
+        self.locked.note_routine(outcome.tally.bytes_written as usize, result.count.into());
+        self.written.record_routine(first, result);
+        Ok(Some(outcome))
     }
 
     /// The tables that it holds.

@@ -702,3 +702,31 @@ fn a_transaction_does_not_commit_across_the_drop_of_a_table_that_it_has_written(
         }
     }
 }
+
+#[test]
+fn the_writes_of_a_routine_make_its_transaction_one_that_writes() {
+    use twofold_proto::{metadata_lock::Binding, operation::Operation, routine, schema::Schema};
+
+    let schema = Schema::new(Table { id: TableId(1), ..table("t") }).unwrap();
+    let in_partition = |partition| {
+        let all = twofold_proto::range_lock::LockedRange { everywhere: false, of_index: None };
+        Operation::lock_range(&schema, hash(partition), &all)
+    };
+    let mut request = Operations { bytes: Vec::new(), count: 1 };
+    Binding::default().encode(&routine::request(&in_partition(0), true, b"call"), &mut request.bytes);
+    let mut net = Net::ready(1);
+    net.submit(1, Request::Statement(Statement { operations: request, ..statement(1, &[], End::Stay) }));
+    let (sent, mut write, mut writes) = (net.one_statement(11), in_partition(3), routine::Writes::default());
+    write.kind = OperationKind::Delete;
+    writes.push(&write, true);
+    let mut result = Vec::new();
+    writes.encode(&mut result);
+    conf(&mut net, 11, sent.request, Open, &[&result]);
+    assert!(matches!(net.answer(), Answer::Statement { state: Open, .. }));
+
+    net.submit(2, Request::Statement(statement(2, &[], End::Commit)));
+    let sent = net.one_statement(11);
+    conf(&mut net, 11, sent.request, Committed, &[]);
+    let Answer::Statement { token: Some(token), .. } = net.answer() else { panic!("it has no token") };
+    assert_eq!(token.partition, twofold_proto::ids::PartitionId(3), "the participant that knows its outcome");
+}

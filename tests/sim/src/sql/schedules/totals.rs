@@ -12,14 +12,22 @@ use crate::{
 };
 
 const PURSES: u64 = 4;
-const PROCEDURE: &str = "CREATE PROCEDURE pay(source INT, target INT, amount INT) BEGIN
+/// The TC runs most statements of these procedures. The duplicate ends its run inside a call, after a write that must stay.
+const CREDIT: &str = "CREATE PROCEDURE credit(target INT, INOUT amount INT) BEGIN
+    DECLARE CONTINUE HANDLER FOR 1062 BEGIN END;
+    IF amount > 6 THEN INSERT INTO purses (id, balance) VALUES (target, 1000); END IF;
+    UPDATE purses SET balance = balance + amount WHERE id = target;
+    SET amount = 0;
+END";
+const PAY: &str = "CREATE PROCEDURE pay(source INT, target INT, amount INT) BEGIN
     DECLARE old_balance BIGINT;
     DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
     START TRANSACTION;
     SELECT balance INTO old_balance FROM purses WHERE id = source FOR UPDATE;
     IF old_balance IS NOT NULL THEN
         UPDATE purses SET balance = old_balance - amount WHERE id = source;
-        UPDATE purses SET balance = balance + amount WHERE id = target;
+        CALL credit(target, amount);
+        UPDATE purses SET balance = balance + 1000 * amount WHERE id = source;
     END IF;
     COMMIT;
 END";
@@ -71,7 +79,8 @@ impl Work for Totals {
     fn definitions(&self) -> Vec<String> {
         vec![
             "CREATE TABLE purses (id BIGINT UNSIGNED PRIMARY KEY, balance BIGINT NOT NULL)".into(),
-            PROCEDURE.into(),
+            CREDIT.into(),
+            PAY.into(),
         ]
     }
 
