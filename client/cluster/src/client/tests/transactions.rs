@@ -1,8 +1,12 @@
 //! Transactions in one request, and interactive ones.
 
-use twofold_proto::message::{
-    BEGIN, COMMIT, Outcome, ROLLBACK, SERIALIZABLE, Status, StatusConf, TransactionConf, TransactionRef,
-    TransactionState, UNDO,
+use twofold_proto::{
+    message::{
+        BEGIN, COMMIT, Outcome, ROLLBACK, SERIALIZABLE, Status, StatusConf, TransactionConf, TransactionRef,
+        TransactionState, UNDO,
+    },
+    metadata_lock::{Binding, MetadataRequest},
+    routine,
 };
 
 use super::*;
@@ -705,13 +709,8 @@ fn a_transaction_does_not_commit_across_the_drop_of_a_table_that_it_has_written(
 
 #[test]
 fn the_writes_of_a_routine_make_its_transaction_one_that_writes() {
-    use twofold_proto::{metadata_lock::Binding, operation::Operation, routine, schema::Schema};
-
-    let schema = Schema::new(Table { id: TableId(1), ..table("t") }).unwrap();
-    let in_partition = |partition| {
-        let all = twofold_proto::range_lock::LockedRange { everywhere: false, of_index: None };
-        Operation::lock_range(&schema, hash(partition), &all)
-    };
+    // Only the table and the hash of these operations matter.
+    let in_partition = |partition| MetadataRequest::Drain.operation(TableId(1), 1, hash(partition));
     let mut request = Operations { bytes: Vec::new(), count: 1 };
     Binding::default().encode(&routine::request(&in_partition(0), true, b"call"), &mut request.bytes);
     let mut net = Net::ready(1);
