@@ -88,6 +88,7 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::DeleteRowFilesEarly, 6),
     (Mutation::ReleaseUnderReads, 3),
     (Mutation::DropLostRows, 4),
+    (Mutation::UndoWholeRoutine, 21),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
