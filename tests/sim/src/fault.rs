@@ -63,6 +63,8 @@ pub struct Faults {
     /// All are to die as soon as nobody is in the view any more whose disk was damaged.
     all_to_die: bool,
     clocks_set: u64,
+    /// Milliseconds by which wall clocks were set back before cluster time had started from one of them.
+    pub initial_clock_lag: u64,
     /// Above all, the register is lost with the last of a group.
     strand: bool,
     /// Whether the first faults are orderly shutdowns.
@@ -126,6 +128,7 @@ impl Faults {
             leave_alone: scenario.leave_alone,
             all_to_die: false,
             clocks_set: 0,
+            initial_clock_lag: 0,
             strand: scenario.strand,
             stops: scenario.mutation == Some(twofold_datanode::mutation::Mutation::HideSealedEpochs),
             silence: scenario.silence,
@@ -705,8 +708,9 @@ impl Faults {
         self.clocks_set += 1;
         // The first stamp can only trust the wall clock.
         let has_started = |node: &Node| node.complete().counter() > 0;
-        let mut nodes = world.processes().iter().filter_map(Process::node_machine);
-        if nodes.all(has_started) && self.random.one_in(2) {
+        let nodes = || world.processes().iter().filter_map(Process::node_machine);
+        let is_stamped = nodes().any(has_started);
+        if nodes().all(has_started) && self.random.one_in(2) {
             world.jump_wall_clocks(WALL_CLOCK_JUMP_LASTS);
             return Some("wall clocks jump an hour ahead");
         }
@@ -714,7 +718,11 @@ impl Faults {
         // Cluster time never goes back, so it does not matter by how much a clock does.
         let back = self.random.one_in(2);
         let most = if back { WALL_CLOCK_BACK_MAX } else { WALL_CLOCK_STEP_MAX };
-        world.set_wall_clock(place, back, Duration::from_millis(self.random.below(most)));
+        let millis = self.random.below(most);
+        if back && !is_stamped {
+            self.initial_clock_lag += millis;
+        }
+        world.set_wall_clock(place, back, Duration::from_millis(millis));
         Some("wall clock is set")
     }
 

@@ -881,7 +881,7 @@ impl Run<'_> {
     fn check_time(&self) -> Result<(), Violation> {
         let now = self.world.now();
         let (truth, elapsed) = (expiry::millis(now), now.since(Time(0)).as_millis() as u64);
-        let allowed = truth - elapsed / 10 - 1000..=truth + CLOCKS_AHEAD;
+        let allowed = truth - self.faults.initial_clock_lag - elapsed / 10 - 1000..=truth + CLOCKS_AHEAD;
         let times: Vec<u64> = self.world.client_times().collect();
         if !times.is_empty() && times.iter().all(|time| allowed.contains(time)) {
             return Ok(());
