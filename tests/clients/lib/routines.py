@@ -1,6 +1,7 @@
 """Checks procedures whose statements run at the transaction coordinator. The server at SQL_PORT has DBT2's tables and procedures."""
 
 import os
+import subprocess
 import sys
 import threading
 import time
@@ -51,6 +52,14 @@ for definition in [
          DECLARE EXIT HANDLER FOR 1213 SET caught = 1213;
          UPDATE t SET n = n + 1 WHERE id = target;
        END""",
+    "CREATE TABLE rates (id INT PRIMARY KEY, rate INT)",
+    "INSERT INTO rates VALUES (1, 5)",
+    """CREATE PROCEDURE charge() BEGIN
+         DECLARE amount INT;
+         UPDATE t SET n = 0 WHERE id = 1;
+         SELECT rate INTO amount FROM rates WHERE id = 1;
+         UPDATE t SET n = amount WHERE id = 1;
+       END""",
     """CREATE PROCEDURE three(a INT, b INT, c INT) BEGIN
          DECLARE caught INT;
          UPDATE t SET n = n + 1 WHERE id = a;
@@ -71,6 +80,29 @@ def prepared() -> Session:
     session("UPDATE t SET n = 0")
     session("BEGIN")
     return session
+
+
+def under_profile(database: str = "routines") -> Session:
+    """Turns the InnoDB profile on for good, and returns a session at READ COMMITTED."""
+    management = f"127.0.0.1:{int(os.environ['SQL_PORT']) - 3306 + 1186}"
+    subprocess.run([os.environ["TWOFOLD"], "config", "set", "sql_profile", "innodb", "--mgm", management], check=True)
+    session = Session(database)
+    while session("SELECT @@sql_profile") != [("innodb",)]:
+        time.sleep(0.01)
+    session("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+    return session
+
+
+def waiting_for_table(statement: str, session: Session) -> threading.Thread:
+    """Starts a statement, and returns when it waits for a metadata lock."""
+    [(connection,)] = session("SELECT CONNECTION_ID()")
+    thread = threading.Thread(target=session, args=(statement,))
+    thread.start()
+    state = f"SELECT state FROM information_schema.processlist WHERE id = {connection}"
+    while sql(state) != [("Waiting for table metadata lock",)]:
+        assert thread.is_alive(), f"{statement} has not waited"
+        time.sleep(0.01)
+    return thread
 
 
 def waiting(action: Callable[[], object]) -> threading.Thread:
@@ -133,6 +165,37 @@ def test_a_savepoint_undoes_a_run() -> None:
     session("ROLLBACK TO s")
     session("COMMIT")
     assert sql("SELECT n FROM t ORDER BY id") == [(2,), (1,), (0,), (0,)]
+
+
+def test_new_order_takes_two_round_trips_under_the_profile() -> None:
+    lines = ", ".join(f"{item}, 1, 5" for item in range(1, 16))
+    assert under_profile(DBT2).round_trips(f"CALL new_order(1, 1, 1, NOW(), 15, 1, {lines})") == 2
+
+
+def test_a_run_holds_the_tables_that_it_reads_and_waits_behind_a_schema_change() -> None:
+    holder, newcomer = under_profile(), under_profile()
+    for session in (holder, newcomer):
+        counts = []
+        for _ in range(CALLS):
+            session("BEGIN")
+            counts.append(session.increase("Twofold_round_trips", "CALL charge()"))
+            session("ROLLBACK")
+        assert min(counts) == 1, counts
+
+    holder("LOCK TABLES rates WRITE")
+    newcomer("BEGIN")
+    call = waiting_for_table("CALL charge()", newcomer)
+    holder("UPDATE rates SET rate = 6")
+    holder("UNLOCK TABLES")
+    call.join()
+    newcomer("COMMIT")
+    assert sql("SELECT n FROM t WHERE id = 1") == [(6,)]
+
+    holder("BEGIN")
+    holder("CALL charge()")
+    change = waiting_for_table("ALTER TABLE rates ADD note INT", under_profile())
+    holder("COMMIT")
+    change.join()
 
 
 run(sys.modules[__name__])

@@ -8,8 +8,9 @@ use std::{sync::Arc, time::Duration};
 use twofold_proto::{
     error::{Error, ErrorCode},
     key::encode_key,
-    metadata_lock::{Binding, Intent},
+    metadata_lock::{Binding, Intent, MetadataRequest},
     operation::{Change, Columns, LockMode, Operation, OperationKind, ResultCode, ResultRef},
+    placement::KeyHash,
     routine::Writes,
     row::encode_row,
     schema::{Column, ColumnType},
@@ -66,6 +67,8 @@ pub struct Run {
     writes: Writes,
     /// The operation whose result is due, and whether it is a trial.
     sent: Option<(Operation, bool)>,
+    /// The hash of the first operation. Tables are held there, which adds no participant to the commit.
+    first_hash: Option<KeyHash>,
     /// The time of the current statement, in microseconds since 1970.
     now: i64,
     cost: u64,
@@ -166,6 +169,7 @@ impl Run {
             is_serializable,
             writes: Writes::default(),
             sent: None,
+            first_hash: None,
             now: settings.now,
             cost: 0,
         })
@@ -208,7 +212,10 @@ impl Run {
         };
         // These choices are those of the API node's executor.
         let schema = &routine.tables[&operation.table].schema;
-        let is_trial = operation.kind == OperationKind::Insert && schema.has_unique();
+        // Only the API node can show a wait for a table, and limit it by `lock_wait_timeout`.
+        let is_trial = operation.kind == OperationKind::Insert && schema.has_unique()
+            || MetadataRequest::is_hold(&operation);
+        self.first_hash.get_or_insert(operation.hash);
         let intent = match operation.kind {
             OperationKind::Read if self.row_statement(&routine)?.kind.writes() => Intent::Row,
             OperationKind::Read => Intent::Any,
@@ -341,7 +348,7 @@ impl Run {
         Some(())
     }
 
-    /// The insert of a statement, or the read with which any other begins.
+    /// The insert of a statement, the read with which any other begins, or the hold request that must precede that read.
     fn first_operation(
         &mut self,
         statement: &RowStatement,
@@ -352,13 +359,20 @@ impl Run {
             return self.insert(statement, table, context);
         }
         let lock = if statement.kind.writes() { LockMode::Exclusive } else { statement.lock };
-        // Under the InnoDB profile, a read without a lock needs a request that holds its table.
-        let must_hold = self.binding.waits_to_read && !self.outcome.held.contains(&statement.table);
-        if lock == LockMode::None && (self.settings.reads_snapshot || must_hold) {
+        if lock == LockMode::None && self.settings.reads_snapshot {
             return None;
         }
         let key = key_of(statement, table, &self.frame().values, context)?;
         let mut read = Operation::new(OperationKind::Read, &table.schema, key).ok()?;
+        // Under the InnoDB profile, a read without a lock needs a request that holds its table.
+        if lock == LockMode::None && self.binding.waits_to_read && !self.outcome.held.contains(&read.table) {
+            let hash = self.first_hash.unwrap_or(read.hash);
+            return Some(MetadataRequest::Hold { writes: false }.operation(
+                read.table,
+                read.schema_version,
+                hash,
+            ));
+        }
         (read.lock, read.before) = (lock, Columns::List(statement.columns.clone()));
         Some(read)
     }
@@ -399,13 +413,18 @@ impl Run {
         context: &Context<'_>,
     ) -> Option<Option<Operation>> {
         self.note_held(sent);
+        if MetadataRequest::is_hold(sent) {
+            // The instruction starts again.
+            return Some(None);
+        }
         let statement = self.row_statement(routine)?;
         let result = ResultRef::parse(&mut Reader::new(result, "result")).ok()?;
         if sent.kind.writes() {
             self.writes.push(sent, result.head.changed);
             self.outcome.tally.bytes_written += (sent.key.len() + sent.body_bytes()) as u32;
             return (result.head.code == ResultCode::Ok)
-                .then(|| self.complete(sent.kind, true, result.head.changed));
+                .then(|| self.complete(sent.kind, true, result.head.changed))
+                .map(|()| None);
         }
         let Some(found) = result.before else {
             if result.head.code != ResultCode::NotFound {
@@ -415,7 +434,11 @@ impl Run {
             if statement.kind == OperationKind::Read && statement.lock != LockMode::Shared {
                 self.outcome.ending = Ending::NoRow;
             }
-            return statement.kind.writes().then(|| self.complete(statement.kind, false, false));
+            return statement
+                .kind
+                .writes()
+                .then(|| self.complete(statement.kind, false, false))
+                .map(|()| None);
         };
         let (table, procedure) =
             (&routine.tables[&statement.table], &routine.procedures[self.frame().procedure]);
@@ -448,7 +471,8 @@ impl Run {
             Effect::Write(write) => Some(write),
             Effect::Assign(values) => {
                 self.assign(values);
-                self.complete(OperationKind::Read, true, false)
+                self.complete(OperationKind::Read, true, false);
+                None
             }
         })
     }
@@ -489,8 +513,8 @@ impl Run {
         Some(write)
     }
 
-    /// Counts a row statement and moves past it. It needs no further operation.
-    fn complete(&mut self, kind: OperationKind, has_found: bool, has_changed: bool) -> Option<Operation> {
+    /// Counts a row statement and moves past it.
+    fn complete(&mut self, kind: OperationKind, has_found: bool, has_changed: bool) {
         let tally = &mut self.outcome.tally;
         match kind {
             OperationKind::Insert => tally.inserts += 1,
@@ -507,7 +531,6 @@ impl Run {
         let counts_changes = kind == OperationKind::Update && !self.settings.counts_found_rows;
         self.outcome.row_count = Some(if counts_changes { has_changed } else { has_found });
         self.frame().position += 1;
-        None
     }
 }
 

@@ -1,7 +1,8 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
-    metadata_lock::Binding,
+    error::{Error, ErrorCode},
+    metadata_lock::{Binding, MetadataRequest},
     operation::{ResultCode, ResultHead},
     routine::RoutineResult,
     schema::{Column, ColumnType, Schema, Table},
@@ -95,6 +96,40 @@ fn an_instruction_that_would_warn_changes_nothing() {
     let outcome = run(vec![increment(), Instruction::Assign(vec![(2, number()), (1, text)])], Duration::ZERO);
     let frame = &outcome.frames[0];
     assert_eq!((frame.position, &frame.values[1..]), (1, &[Datum::Int(1), "x".into()][..]));
+}
+
+#[test]
+fn a_read_without_a_lock_first_holds_its_table_under_the_profile() {
+    let start = || {
+        let read = RowStatement {
+            kind: OperationKind::Read,
+            key: vec![number()],
+            assignments: Vec::new(),
+            ..insert()
+        };
+        let call = call(vec![Instruction::Row(Box::new(read))]);
+        let routine = RoutineCache::default().find(&call, &schemas).unwrap();
+        let mut run =
+            Run::new(routine, call, Binding { waits_to_read: true, ..Binding::default() }, false).unwrap();
+        let step = run.advance(&[], Duration::ZERO).unwrap();
+        assert!(MetadataRequest::is_hold(step.operation) && step.is_trial && !step.binding.holds_table);
+        run
+    };
+    let outcome =
+        |run: Run| Outcome::decode(RoutineResult::parse(&run.to_result()).unwrap().outcome).unwrap();
+
+    let mut granted = start();
+    let step = granted.advance(&[], Duration::ZERO).unwrap();
+    assert_eq!(
+        (step.operation.kind, step.binding.holds_table, step.completed),
+        (OperationKind::Read, true, 0)
+    );
+    assert_eq!(outcome(granted).held, [TableId(1)]);
+
+    let mut refused = start();
+    refused.fail(&Error::new(ErrorCode::LockWaitTimeout, "a schema change has set a gate"));
+    let Outcome { ending, held, frames, .. } = outcome(refused);
+    assert!(matches!(ending, Ending::Exit) && held.is_empty() && frames[0].position == 0);
 }
 
 #[test]

@@ -20,9 +20,10 @@ const CREDIT: &str = "CREATE PROCEDURE credit(target INT, INOUT amount INT) BEGI
     SET amount = 0;
 END";
 const PAY: &str = "CREATE PROCEDURE pay(source INT, target INT, amount INT) BEGIN
-    DECLARE old_balance BIGINT;
+    DECLARE old_balance, unlocked_balance BIGINT;
     DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
     START TRANSACTION;
+    IF amount < 4 THEN SELECT balance INTO unlocked_balance FROM purses WHERE id = target; END IF;
     SELECT balance INTO old_balance FROM purses WHERE id = source FOR UPDATE;
     IF old_balance IS NOT NULL THEN
         UPDATE purses SET balance = old_balance - amount WHERE id = source;
