@@ -12,6 +12,7 @@ use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     env,
+    ops::RangeInclusive,
     rc::Rc,
     thread,
     time::{SystemTime, UNIX_EPOCH},
@@ -47,6 +48,10 @@ const STREAM_SEEDS: u64 = SEEDS + 800;
 const FIRST_FEATURE_SEEDS: u64 = SEEDS + 30;
 /// Quick seeds with disk tables that reach their rare paths together. Others follow only if they no longer do.
 const SHORT_DISK_SEEDS: &[u64] = &[1_500_000, 1_500_015, 1_500_018, 2_000_023, 2_000_081, 2_000_112];
+/// The first seed with isolation checks in which a node dies between two slices. It runs ahead of its turn.
+const RARE_ISOLATION_SEED: u64 = 690;
+/// Likewise, the first seed that removes the first node group.
+const RARE_MOVE_SEED: u64 = 100_065;
 /// Fresh ones, besides.
 const FRESH: u64 = 20;
 /// So many fresh seeds are searched for the workloads that those lack.
@@ -55,40 +60,43 @@ const FRESH_CANDIDATES: u64 = 10_000;
 const MUTATION_SEEDS: u64 = 100;
 /// The seed that finds each deliberate fault, unless that is seed 1. The others are tried only if it no longer does.
 const RECORDED_SEEDS: &[(Mutation, u64)] = &[
-    (Mutation::SkipFence, 8),
-    (Mutation::ServeBeforeReconciling, 2),
-    (Mutation::CommitAtFirstReplica, 19),
-    (Mutation::CommitOnFirstConfirmation, 7),
+    (Mutation::ServeBeforeReconciling, 5),
+    (Mutation::SkipFence, 5),
+    (Mutation::CommitOnFirstConfirmation, 6),
+    (Mutation::CommitAtFirstReplica, 10),
     (Mutation::NotFoundMeansAborted, 2),
-    (Mutation::ForgetOutcomes, 5),
     (Mutation::LoseRangeLocks, 6),
-    (Mutation::ReadThroughPrepared, 5),
-    (Mutation::ScanUnderAnyView, 18),
-    (Mutation::ConfirmBySlotAlone, 10),
-    (Mutation::DurableBeforeFlush, 4),
-    (Mutation::RestorePastCut, 3),
-    (Mutation::CheckpointTooNew, 33),
+    (Mutation::ScanUnderAnyView, 2),
+    (Mutation::SkipOldRows, 2),
+    (Mutation::ConfirmBySlotAlone, 11),
+    (Mutation::DurableBeforeFlush, 9),
+    (Mutation::RestorePastCut, 4),
+    (Mutation::ReadThroughPrepared, 75),
     (Mutation::UpBeforeDurable, 17),
+    (Mutation::CheckpointTooNew, 32),
     (Mutation::ForgetReplies, 8),
-    (Mutation::GuessReplies, 40),
     (Mutation::FollowClockJumps, 2),
+    (Mutation::GuessReplies, 8),
     (Mutation::ReadNewIndex, 2),
-    (Mutation::HideSealedEpochs, 2),
+    (Mutation::SkipCycleConfirmation, 5),
+    (Mutation::CopyUnapplied, 2),
     (Mutation::SkipFirstChanges, 2),
     (Mutation::WriteClosedTable, 3),
-    (Mutation::SwapBeforeDurable, 9),
+    (Mutation::HideSealedEpochs, 12),
     (Mutation::SearchPastWriters, 2),
-    (Mutation::KeepBatchesAtView, 11),
-    (Mutation::StreamCopiedEpochs, 2),
+    (Mutation::SwapBeforeDurable, 9),
+    (Mutation::LockPastBatch, 2),
     (Mutation::KeepCatalogMarks, 4),
-    (Mutation::SkipMoveBarrier, 2),
+    (Mutation::StreamCopiedEpochs, 2),
+    (Mutation::SkipMoveBarrier, 4),
     (Mutation::SkipPartitionReset, 2),
-    (Mutation::ReadUnfilledCopies, 9),
     (Mutation::SkipRowFileFlush, 2),
     (Mutation::DeleteRowFilesEarly, 6),
-    (Mutation::ReleaseUnderReads, 3),
+    (Mutation::ReleaseUnderReads, 2),
     (Mutation::DropLostRows, 4),
+    (Mutation::KeepHolders, 3),
     (Mutation::UndoWholeRoutine, 21),
+    (Mutation::ReadUnfilledCopies, 24),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
@@ -258,6 +266,12 @@ fn run_until(
     covered
 }
 
+/// These seeds in order, except that `rare` follows `after`. That spares a search for its rare path, as long as it still takes it.
+fn with_rare_seed(seeds: RangeInclusive<u64>, after: u64, rare: u64) -> impl Iterator<Item = u64> + Send {
+    let (first, last) = seeds.into_inner();
+    (first..=after).chain([rare]).chain((after + 1..=last).filter(move |&seed| seed != rare))
+}
+
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
     run_until(seeds, |_, _| false)
 }
@@ -288,7 +302,8 @@ fn the_fixed_set_of_seeds_with_queries() {
 
 #[test]
 fn the_fixed_set_of_seeds_with_isolation_checks() {
-    let seeds = (1..=2 * ISOLATION_SEEDS).filter(|&seed| has_isolation_checks(seed));
+    let seeds = with_rare_seed(1..=2 * ISOLATION_SEEDS, ISOLATION_SEEDS, RARE_ISOLATION_SEED)
+        .filter(|&seed| has_isolation_checks(seed));
     run_until(seeds, |seed, covered| seed >= ISOLATION_SEEDS && covered.missed(RARE_IN_ISOLATION).is_empty())
         .assert_passed_through(RARE_IN_ISOLATION);
 }
@@ -431,7 +446,9 @@ fn the_fixed_set_of_seeds_with_moves() {
         rare.push("a single partition was moved".into());
     }
     let rare: Vec<&str> = rare.iter().map(String::as_str).collect();
-    let seeds = (FIRST_MOVE_SEED..FIRST_MOVE_SEED + 2000).filter(|&seed| has_moves(seed));
+    let seeds =
+        with_rare_seed(FIRST_MOVE_SEED..=FIRST_MOVE_SEED + 1999, FIRST_MOVE_SEED + 20, RARE_MOVE_SEED)
+            .filter(|&seed| has_moves(seed));
     run_until(seeds, |seed, covered| seed >= FIRST_MOVE_SEED + 20 && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
 }

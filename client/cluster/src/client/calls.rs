@@ -207,11 +207,6 @@ impl Calls {
         self.slots[slot as usize].sharers = sharers;
     }
 
-    /// All who are told of calls.
-    pub fn owners(&self) -> impl Iterator<Item = Owner> {
-        self.iter().flat_map(|(_, call)| std::iter::once(call.owner).chain(call.sharers.iter().copied()))
-    }
-
     pub fn iter(&self) -> impl Iterator<Item = (u32, &Call)> {
         let slots = self.slots.iter().enumerate().map(|(slot, call)| (slot as u32, call));
         slots.filter(|(_, call)| call.stage != Stage::Free)

@@ -582,8 +582,12 @@ impl Client {
     }
 
     pub(super) fn check_calls(&self) {
-        let (mut committing, mut timers, mut sharers) = (0, 0, 0);
+        let (mut committing, mut timers, mut sharers, mut held) = (0, 0, 0, 0);
+        // The simulator runs this after every step, so it passes over the slots only once.
+        let mut owners = Vec::with_capacity(self.calls.len() + self.calls.sharers);
         for (slot, call) in self.calls.iter() {
+            owners.push(call.owner);
+            owners.extend_from_slice(&call.sharers);
             let shared = matches!(call.work, Work::Read) && call.owner != Owner::Nobody;
             assert!(shared || call.sharers.is_empty(), "call {slot} is shared: {call:?}");
             sharers += call.sharers.len();
@@ -599,7 +603,7 @@ impl Client {
                     timers += 1;
                     assert!(self.timers.contains(&(at, slot)), "call {slot} has no timer: {call:?}");
                 }
-                Stage::Held(_) => {}
+                Stage::Held(_) => held += 1,
                 Stage::New | Stage::Free => panic!("call {slot} waits for nothing: {call:?}"),
             }
             let swept =
@@ -614,8 +618,9 @@ impl Client {
             self.session.mark()
         );
         assert_eq!(sharers, self.calls.sharers, "those who share reads");
-        self.batches.check(self.calls.owners());
-        self.ranges.check(self.calls.owners());
+        self.batches.check(owners.iter().copied());
+        self.ranges.check(owners.into_iter());
+        self.check_held(held);
     }
 }
 

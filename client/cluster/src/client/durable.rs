@@ -197,13 +197,12 @@ impl Client {
         self.held.asked = Some((id, epoch));
     }
 
-    pub(super) fn check_held(&self) {
+    pub(super) fn check_held(&self, held: usize) {
         let bytes: usize = self.held.results.values().map(Results::bytes).sum();
         assert_eq!(self.held.bytes, bytes, "bytes of results that wait for the disks");
         for &(epoch, slot) in self.held.results.keys() {
             assert_eq!(self.calls.get(slot).stage, Stage::Held(epoch), "call {slot}");
         }
-        let held = self.calls.iter().filter(|(_, call)| matches!(call.stage, Stage::Held(_))).count();
         assert_eq!(held, self.held.results.len(), "calls that wait for the disks");
     }
 }

@@ -716,7 +716,6 @@ impl Machine for Client {
 
     fn check(&self) {
         self.check_calls();
-        self.check_held();
         self.check_transactions();
         for (id, link) in self.routes.links.iter().map(|&id| (id, self.links.get(id))) {
             assert_eq!(link.is_none(), id == LinkId::NONE, "a route over {id:?}, which is gone");

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{
     ids::{Epoch, ViewNumber},
     links::LinkId,
+    view::MemberState,
 };
 
 use crate::{
@@ -88,12 +89,14 @@ pub(super) fn ask_for_acknowledgements(cx: &mut Context) {
 
 /// Links to joining nodes for which nobody waits yet: they know what they have not taken in.
 fn excluded(cx: &Context) -> BTreeSet<LinkId> {
+    // This runs after every step while a commit waits for the disks.
+    if cx.membership.view().members.iter().all(|member| member.state != MemberState::Syncing) {
+        return BTreeSet::new();
+    }
     let mut joining: BTreeSet<LinkId> = cx.joining().collect();
-    if !joining.is_empty() {
-        let led = cx.partitions.iter().filter(|partition| partition.primary == Some(cx.own));
-        for link in led.flat_map(|partition| partition.replicas(Part::Included)) {
-            joining.remove(&link);
-        }
+    let led = cx.partitions.iter().filter(|partition| partition.primary == Some(cx.own));
+    for link in led.flat_map(|partition| partition.replicas(Part::Included)) {
+        joining.remove(&link);
     }
     joining
 }

@@ -93,6 +93,10 @@ pub struct Driver {
     failed: VecDeque<Failed>,
     broken: VecDeque<LinkId>,
     unwritten: Vec<LinkId>,
+    /// Empty buffers, which spare each turn its allocations.
+    sources: Vec<Source>,
+    effects: Vec<Effect>,
+    dirty: Vec<LinkId>,
     /// Of a worker: how many confirmed write sets were looked at.
     confirmations: u64,
     /// Of a worker: its current lock waits.
@@ -122,6 +126,9 @@ impl Driver {
             failed: VecDeque::new(),
             broken: VecDeque::new(),
             unwritten: Vec::new(),
+            sources: Vec::new(),
+            effects: Vec::new(),
+            dirty: Vec::new(),
             confirmations: 0,
             edges: Vec::new(),
             work: 0,
@@ -219,16 +226,15 @@ impl World {
     /// One turn of a machine: steps it with what is there. What it wrote leaves now or a little later.
     pub(super) fn turn(&mut self, id: MachineId, driver: &mut Driver) {
         self.take_broken(id, driver);
-        let mut sources: Vec<Source> = (0..driver.mail.len())
-            .filter(|&sender| driver.mail[sender].front().is_some_and(|(due, _)| *due <= self.now))
-            .map(Source::Mail)
-            .collect();
+        let mut sources = std::mem::take(&mut driver.sources);
+        let has_mail = |&sender: &usize| driver.mail[sender].front().is_some_and(|(due, _)| *due <= self.now);
+        sources.extend((0..driver.mail.len()).filter(has_mail).map(Source::Mail));
         sources.extend(driver.readable.iter().copied().map(Source::End));
         if !driver.failed.is_empty() {
             sources.push(Source::Failed);
         }
         self.random.shuffle(&mut sources);
-        for source in sources {
+        for source in sources.drain(..) {
             match source {
                 Source::Mail(sender) => {
                     while let Some((_, message)) =
@@ -254,6 +260,7 @@ impl World {
                 return;
             }
         }
+        driver.sources = sources;
         self.take_broken(id, driver);
         let local = self.local(id);
         if driver.actor.next_timeout().is_some_and(|due| due <= local) {
@@ -324,11 +331,11 @@ impl World {
     pub(super) fn flush(&mut self, id: MachineId, driver: &mut Driver) {
         driver.flush_at = None;
         let local = self.local(id);
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut driver.effects);
         driver.actor.end_turn(local, &mut effects);
         self.carry_out(id, driver, effects);
         driver.actor.check();
-        let mut dirty = Vec::new();
+        let mut dirty = std::mem::take(&mut driver.dirty);
         driver.actor.links().take_dirty(&mut dirty);
         dirty.append(&mut driver.unwritten);
         if self.dies_here(id, driver, &dirty) {
@@ -340,9 +347,10 @@ impl World {
             self.mark("died between or in the middle of writes");
             return self.died_here(id);
         }
-        for link in dirty {
+        for link in dirty.drain(..) {
             self.write(driver, link, None);
         }
+        driver.dirty = dirty;
         self.plan_turn(id, driver);
     }
 
@@ -382,7 +390,7 @@ impl World {
     fn step(&mut self, id: MachineId, driver: &mut Driver, input: Input<'_>) {
         let local = self.local(id);
         self.record(id, &input);
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut driver.effects);
         driver.actor.step(local, input, &mut effects);
         if let Actor::Worker(worker) = &driver.actor
             && worker.confirmations() > driver.confirmations
@@ -397,13 +405,11 @@ impl World {
             driver.edges = observed.edges;
         }
         self.carry_out(id, driver, effects);
-        if self.trace.steps.is_multiple_of(self.check_every) {
-            driver.actor.check();
-        }
+        driver.actor.check();
     }
 
-    fn carry_out(&mut self, id: MachineId, driver: &mut Driver, effects: Vec<Effect>) {
-        for mut effect in effects {
+    fn carry_out(&mut self, id: MachineId, driver: &mut Driver, mut effects: Vec<Effect>) {
+        for mut effect in effects.drain(..) {
             if !self.admit_effect(id, &driver.actor, &mut effect) {
                 continue;
             }
@@ -439,6 +445,7 @@ impl World {
                 Effect::Note(text) => self.trace.say(self.now, || format!("{id} says: {text}")),
             }
         }
+        driver.effects = effects;
     }
 
     fn carry_out_link(&mut self, id: MachineId, driver: &mut Driver, effect: LinkEffect) {

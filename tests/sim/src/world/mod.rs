@@ -233,7 +233,6 @@ pub struct World {
     /// Applies to workers that start from now on.
     pub speed: Speed,
     waits: wait_graph::WaitGraph,
-    check_every: u64,
     outputs: Vec<Output>,
     totals: Totals,
     /// The newest view of the register that was lost, until another one is rebuilt.
@@ -277,7 +276,6 @@ impl World {
             disk_tables: None,
             speed: Speed::default(),
             waits: wait_graph::WaitGraph::default(),
-            check_every: 1,
             outputs: Vec::new(),
             totals: Totals::default(),
             lost_view: None,
