@@ -197,15 +197,7 @@ impl Partitions {
     }
 
     pub fn check(&self) {
-        let agrees = |(partition, number): (&Partition, u16)| {
-            partition.serving == self.served.contains(PartitionId(number))
-        };
-        assert!(
-            self.list.iter().zip(0..).all(agrees),
-            "served: {:?}, flagged: {:?}",
-            self.served,
-            self.flagged()
-        );
+        assert_eq!(self.served, self.flagged(), "the set of served partitions");
     }
 }
 

@@ -67,7 +67,7 @@ pub struct Run {
     writes: Writes,
     /// The operation whose result is due, and whether it is a trial.
     sent: Option<(Operation, bool)>,
-    /// The hash of the first operation. Tables are held there, which adds no participant to the commit.
+    /// The hash of the first operation. Tables are held there, which adds at most one participant to the commit.
     first_hash: Option<KeyHash>,
     /// The time of the current statement, in microseconds since 1970.
     now: i64,
@@ -422,9 +422,11 @@ impl Run {
         if sent.kind.writes() {
             self.writes.push(sent, result.head.changed);
             self.outcome.tally.bytes_written += (sent.key.len() + sent.body_bytes()) as u32;
-            return (result.head.code == ResultCode::Ok)
-                .then(|| self.complete(sent.kind, true, result.head.changed))
-                .map(|()| None);
+            if result.head.code != ResultCode::Ok {
+                return None;
+            }
+            self.complete(sent.kind, true, result.head.changed);
+            return Some(None);
         }
         let Some(found) = result.before else {
             if result.head.code != ResultCode::NotFound {
@@ -434,11 +436,11 @@ impl Run {
             if statement.kind == OperationKind::Read && statement.lock != LockMode::Shared {
                 self.outcome.ending = Ending::NoRow;
             }
-            return statement
-                .kind
-                .writes()
-                .then(|| self.complete(statement.kind, false, false))
-                .map(|()| None);
+            if !statement.kind.writes() {
+                return None;
+            }
+            self.complete(statement.kind, false, false);
+            return Some(None);
         };
         let (table, procedure) =
             (&routine.tables[&statement.table], &routine.procedures[self.frame().procedure]);

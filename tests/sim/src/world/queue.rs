@@ -9,9 +9,8 @@ use super::Event;
 /// Most events are due within this span. A heap of their own spares them from sifting past the many timers.
 const SOON: Duration = Duration::from_millis(1);
 
-/// Due time, insertion number and index into `Queue::slots`, as one number that compares without branches.
-type Key = Reverse<u128>;
-const SLOT_BITS: u32 = 24;
+/// Due time, insertion number and index into `Queue::slots`.
+type Key = Reverse<(Time, u64, usize)>;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -32,17 +31,13 @@ impl Queue {
         self.slots[slot] = Some(event);
         self.inserted += 1;
         let heap = if at <= now + SOON { &mut self.soon } else { &mut self.later };
-        assert!(slot < 1 << SLOT_BITS, "too many events are pending");
-        heap.push(Reverse(
-            u128::from(at.max(now).0) << 64 | u128::from(self.inserted << SLOT_BITS | slot as u64),
-        ));
+        heap.push(Reverse((at.max(now), self.inserted, slot)));
     }
 
     /// Removes the first event, unless it is due after `until`.
     pub(super) fn pop(&mut self, until: Time) -> Option<(Time, Event)> {
         let heap = if self.soon.peek() > self.later.peek() { &mut self.soon } else { &mut self.later };
-        let &Reverse(key) = heap.peek()?;
-        let (at, slot) = (Time((key >> 64) as u64), key as usize % (1 << SLOT_BITS));
+        let &Reverse((at, _, slot)) = heap.peek()?;
         if at > until {
             return None;
         }
