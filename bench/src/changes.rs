@@ -123,9 +123,7 @@ fn connected<T>(
     arguments: &Arguments,
     work: impl AsyncFnOnce(&Cluster) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let ClusterArguments { mgm, tls, secret_file, connect_seconds, .. } = &arguments.cluster;
-    let builder = Cluster::builder(mgm).patience(Duration::from_secs(*connect_seconds));
-    let builder = builder.credentials(&crate::native::credentials(tls, secret_file)?);
+    let builder = arguments.cluster.builder();
     run_local(|| async {
         let cluster = builder.connect_here().await?;
         let result = work(&cluster).await;

@@ -70,6 +70,15 @@ impl Schedule {
         Schedule { interval: after(senders), due: start + after(number), timer_lag: Duration::ZERO }
     }
 
+    /// The schedule of sender `number`, if `senders` take turns to follow this one.
+    pub fn share(self, number: usize, senders: usize) -> Schedule {
+        Schedule {
+            interval: self.interval * senders as u32,
+            due: self.due + self.interval * number as u32,
+            ..self
+        }
+    }
+
     /// When the next request is due.
     pub fn due(&self) -> Time {
         self.due

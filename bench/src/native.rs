@@ -70,6 +70,19 @@ pub struct ClusterArguments {
 }
 
 impl ClusterArguments {
+    /// An ordinary client of this cluster.
+    pub fn builder(&self) -> twofold_client::Builder {
+        let mut builder =
+            twofold_client::Cluster::builder(&self.mgm).patience(Duration::from_secs(self.connect_seconds));
+        if let Some(directory) = &self.tls {
+            builder = builder.tls(directory);
+        }
+        if let Some(file) = &self.secret_file {
+            builder = builder.secret_file(file);
+        }
+        builder
+    }
+
     /// How many threads.
     pub fn threads(&self) -> usize {
         let cores = || available_parallelism().map_or(1, |cores| cores.get().min(usize::from(THREADS_MAX)));

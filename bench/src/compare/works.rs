@@ -191,7 +191,7 @@ const MEMCACHED: Work = Work { part: Part::Memcached, versus: "memcached", ..LOO
 
 const INSERTS: Work = Work {
     name: "inserts in batches",
-    ours: native("--definers 16 --in-flight 1600 --batch-limit 400 --phases insert"),
+    ours: native("--interface table --definers 16 --in-flight 1600 --phases insert"),
     theirs: redis("--connections 16 --pipeline 100 --phases fill"),
     versus: "Redis SET, new keys, pipelined",
     reference: Some(655e3),
@@ -200,29 +200,42 @@ const INSERTS: Work = Work {
 
 const UPDATES: Work = Work {
     name: "updates in batches",
-    ours: native("--definers 16 --in-flight 1600 --batch-limit 400 --phases update"),
+    ours: native("--interface table --definers 16 --in-flight 1600 --phases update"),
     theirs: redis("--connections 16 --pipeline 100 --phases set"),
     versus: "Redis SET pipelined",
     target: Some(1.3),
     reference: Some(489e3),
-    cpu_most: Some(3.0),
     ..LOOKUP
+};
+
+const EMBEDDED_UPDATES: Work = Work {
+    name: "updates in batches, embed",
+    ours: native("--definers 16 --in-flight 1600 --batch-limit 400 --phases update"),
+    cpu_most: Some(3.0),
+    ..UPDATES
 };
 
 const READS: Work = Work {
     name: "reads in batches",
-    ours: native("--definers 16 --in-flight 1600 --phases read"),
+    ours: native("--interface table --definers 16 --in-flight 1600 --phases read"),
     theirs: redis("--connections 16 --multi-get 100 --phases get"),
     versus: "Redis MGET",
-    target: Some(3.0),
+    target: Some(2.0),
     reference: Some(722e3),
-    cpu_most: Some(0.9),
     ..LOOKUP
+};
+
+const EMBEDDED_READS: Work = Work {
+    name: "reads in batches, embed",
+    ours: native("--definers 16 --in-flight 1600 --phases read"),
+    target: Some(3.0),
+    cpu_most: Some(0.9),
+    ..READS
 };
 
 const CALLERS_READS: Work = Work {
     name: "reads, 50 callers",
-    ours: native("--mode callers --callers 50 --phases read"),
+    ours: native("--interface table --mode callers --callers 50 --phases read"),
     theirs: redis(GETS_BY_50),
     versus: "Redis GET, 50 connections",
     target: Some(3.0),
@@ -232,7 +245,7 @@ const CALLERS_READS: Work = Work {
 
 const CALLERS_UPDATES: Work = Work {
     name: "updates, 50 callers",
-    ours: native("--mode callers --callers 50 --phases update"),
+    ours: native("--interface table --mode callers --callers 50 --phases update"),
     theirs: redis(SETS_BY_50),
     versus: "Redis SET, 50 connections",
     target: Some(2.0),
@@ -257,20 +270,22 @@ const LOAD: Work = {
 
 /// All of them, in an order in which each finds the rows and items that it needs. Consecutive ones with the same side of
 /// Twofold share its measurements.
-pub const WORKS: [Work; 36] = [
+pub const WORKS: [Work; 38] = [
     INSERTS,
     valkey(INSERTS, "Valkey SET, new keys, pipelined"),
     UPDATES,
     valkey(UPDATES, "Valkey SET pipelined"),
+    EMBEDDED_UPDATES,
     READS,
     valkey(READS, "Valkey MGET"),
+    EMBEDDED_READS,
     CALLERS_READS,
     valkey(CALLERS_READS, "Valkey GET, 50 connections"),
     CALLERS_UPDATES,
     valkey(CALLERS_UPDATES, "Valkey SET, 50 connections"),
     Work {
         name: "read, one caller: median",
-        ours: native("--mode single --phases read"),
+        ours: native("--interface table --mode single --phases read"),
         theirs: memcached("--connections 1 --phases get"),
         versus: "memcached get",
         quantity: Quantity::Median,
@@ -280,7 +295,7 @@ pub const WORKS: [Work; 36] = [
     },
     Work {
         name: "update, one caller: median",
-        ours: native("--mode single --phases update"),
+        ours: native("--interface table --mode single --phases update"),
         theirs: memcached("--connections 1 --phases get"),
         versus: "memcached get",
         quantity: Quantity::Median,
@@ -292,7 +307,7 @@ pub const WORKS: [Work; 36] = [
         name: "get, 50 connections",
         ours: frontend(GETS_BY_50),
         theirs: memcached(GETS_BY_50),
-        target: Some(0.75),
+        target: Some(0.9),
         reference: Some(98e3),
         ..MEMCACHED
     },
@@ -300,7 +315,7 @@ pub const WORKS: [Work; 36] = [
         name: "set, 50 connections",
         ours: frontend(SETS_BY_50),
         theirs: memcached(SETS_BY_50),
-        target: Some(0.6),
+        target: Some(0.8),
         reference: Some(102e3),
         ..MEMCACHED
     },
@@ -320,7 +335,7 @@ pub const WORKS: [Work; 36] = [
         name: "get pipelined by 100",
         ours: frontend("--connections 16 --pipeline 100 --protocol meta --phases get"),
         theirs: memcached("--connections 16 --pipeline 100 --protocol meta --phases get"),
-        target: Some(0.6),
+        target: Some(1.2),
         reference: Some(952e3),
         ..MEMCACHED
     },
@@ -328,7 +343,7 @@ pub const WORKS: [Work; 36] = [
         name: "set pipelined by 100",
         ours: frontend("--connections 16 --pipeline 100 --protocol meta --phases set"),
         theirs: memcached("--connections 16 --pipeline 100 --protocol meta --phases set"),
-        target: Some(0.35),
+        target: Some(0.8),
         reference: Some(610e3),
         ..MEMCACHED
     },
@@ -336,7 +351,7 @@ pub const WORKS: [Work; 36] = [
         name: "get of 100 keys",
         ours: frontend("--connections 16 --multi-get 100 --phases get"),
         theirs: memcached("--connections 16 --multi-get 100 --phases get"),
-        target: Some(0.4),
+        target: Some(1.0),
         reference: Some(1498e3),
         ..MEMCACHED
     },
@@ -370,7 +385,7 @@ pub const WORKS: [Work; 36] = [
     sysbench("oltp_insert", 1.5),
     postgresql("oltp_insert"),
     LOAD,
-    dbt2("DBT2 by SQL", "--driver sql", 1.0),
+    dbt2("DBT2 by SQL", "--driver sql", 1.2),
     PROCEDURES,
     dbt2("DBT2, native client", NATIVE_DRIVER, 5.0),
 ];

@@ -128,13 +128,13 @@ impl Definers {
 }
 
 /// The code and its name.
-fn name(code: ErrorCode) -> String {
+pub(super) fn name(code: ErrorCode) -> String {
     format!("{code} {code:?}")
 }
 
 impl Plan {
     /// How many operations the next batch has.
-    fn next_batch(&self, now: Time) -> u32 {
+    pub(super) fn next_batch(&self, now: Time) -> u32 {
         match &self.draw {
             Draw::Pass(left) => u32::try_from(left.end - left.start).unwrap_or(u32::MAX).min(self.batch),
             Draw::Drawn(_) if now < self.window.end => self.batch,
@@ -150,7 +150,7 @@ impl Plan {
 
 impl Draw {
     #[inline]
-    fn next(&mut self) -> Option<u64> {
+    pub(super) fn next(&mut self) -> Option<u64> {
         match self {
             Draw::Pass(left) => left.next(),
             Draw::Drawn(keys) => Some(keys.next()),

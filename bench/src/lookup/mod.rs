@@ -3,6 +3,7 @@
 pub mod definers;
 pub mod rows;
 mod shares;
+mod tasks;
 
 use std::{
     path::PathBuf,
@@ -33,6 +34,7 @@ use crate::{
 use definers::{DEFINERS_MAX, Definers, Draw, KEYS_MAX, Outcome, Plan};
 use rows::{COLUMN_BYTES, Operations, Phase};
 use shares::{Order, Share};
+use tasks::Tasks;
 
 /// The table, if none is named.
 const TABLE: &str = "bench_lookup";
@@ -58,6 +60,15 @@ enum Mode {
     Single,
 }
 
+/// The interface of the native client that is measured.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Interface {
+    /// Encoded operations and results, through the embed module
+    Embed,
+    /// Named columns and decoded rows, through Table and Cluster::batch
+    Table,
+}
+
 /// Inserts, updates, reads and deletes single rows by primary key through the native client, like NDB's
 /// flexAsynch.
 ///
@@ -73,6 +84,10 @@ pub struct Arguments {
     /// How operations are submitted
     #[arg(long, env = "TWOFOLD_BENCH_MODE", value_enum, default_value_t = Mode::Batch)]
     mode: Mode,
+
+    /// Interface of the native client
+    #[arg(long, env = "TWOFOLD_BENCH_INTERFACE", value_enum, default_value_t = Interface::Embed)]
+    interface: Interface,
 
     /// Phases to run, in order; if insert is included, the table is dropped and recreated
     #[arg(long, env = "TWOFOLD_BENCH_PHASES", value_enum, value_delimiter = ',')]
@@ -115,7 +130,7 @@ pub struct Arguments {
     #[arg(long, hide = true, default_value_t = 0)]
     share: u16,
 
-    /// Maximum operations a thread submits per event-loop iteration [default: no limit]
+    /// Maximum operations a thread submits per event-loop iteration (--interface embed) [default: no limit]
     #[arg(long, env = "TWOFOLD_BENCH_BATCH_LIMIT", value_parser = clap::value_parser!(u32).range(1..))]
     batch_limit: Option<u32>,
 
@@ -195,6 +210,7 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 #[derive(Clone, Debug, Serialize)]
 struct Settings {
     mode: String,
+    interface: String,
     rows: u64,
     row_size: u16,
     keys: String,
@@ -259,6 +275,8 @@ struct Bench<'a> {
     /// The number of this process's first thread.
     first: usize,
     threads: Vec<Thread<Plan>>,
+    /// With [`Interface::Table`], these produce the load, and `threads` only manage the table.
+    tasks: Vec<Tasks>,
     /// The other processes, in the first.
     shares: Vec<Share>,
     outcomes: Receiver<Outcome>,
@@ -277,6 +295,9 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     if usize::from(arguments.processes) > load.threads {
         return Err(format!("--processes cannot exceed the number of threads ({})", load.threads).into());
     }
+    if arguments.batch_limit.is_some() && arguments.interface != Interface::Embed {
+        return Err("--batch-limit requires --interface embed".into());
+    }
     let cluster = Cluster::find(&arguments.cluster)?;
     let mut processes = Processes::find(&arguments.server_pids, cluster.found.servers())?;
     let (sender, outcomes) = channel();
@@ -287,12 +308,27 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
         cluster.start(number as u16, move || Definers::new(sender, progress))
     };
     let threads = own.clone().zip(&progress).map(start).collect::<Result<Vec<_>, _>>()?;
+    let start = |progress: &Arc<AtomicU64>| {
+        Tasks::start(arguments.cluster.builder(), arguments.table.clone(), sender.clone(), progress.clone())
+    };
+    let tasks = progress.iter().filter(|_| arguments.interface == Interface::Table).map(start);
+    let tasks = tasks.collect::<Result<Vec<_>, _>>()?;
     let others = if arguments.share == 0 { 1..arguments.processes } else { 0..0 };
     let shares = others.map(|number| Share::start(number, sender.clone())).collect::<Result<Vec<_>, _>>()?;
     processes.clients = shares.iter().map(Share::pid).collect();
     let seed = arguments.seed.unwrap_or_else(clock::random_seed);
-    let mut bench =
-        Bench { arguments, load, seed, first: own.start, threads, shares, outcomes, progress, processes };
+    let mut bench = Bench {
+        arguments,
+        load,
+        seed,
+        first: own.start,
+        threads,
+        tasks,
+        shares,
+        outcomes,
+        progress,
+        processes,
+    };
     if arguments.share > 0 {
         shares::serve(|order| bench.run_share(&order))?;
         return Ok(Verdict::Fine);
@@ -300,6 +336,7 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     let results = bench.run()?;
     let settings = Settings {
         mode: format!("{:?}", arguments.mode).to_lowercase(),
+        interface: format!("{:?}", arguments.interface).to_lowercase(),
         rows: arguments.rows,
         row_size: arguments.row_size,
         keys: format!("{:?}", arguments.keys).to_lowercase(),
@@ -428,7 +465,7 @@ impl Bench<'_> {
                     Draw::Drawn(Keys::new(arguments.keys, keys, arguments.zipf, first, random.fork()))
                 }
             };
-            thread.tell(Plan {
+            let plan = Plan {
                 operations: Operations::new(phase, schema, usize::from(arguments.assign)),
                 durability: arguments.durability.into(),
                 draw,
@@ -439,7 +476,11 @@ impl Bench<'_> {
                 schedule: arguments.rate.map(|rate| {
                     Schedule::new(window.start, rate / f64::from(self.load.batch), number, self.load.threads)
                 }),
-            });
+            };
+            match self.tasks.get(number - self.first) {
+                Some(tasks) => tasks.tell(plan),
+                None => thread.tell(plan),
+            }
         }
     }
 

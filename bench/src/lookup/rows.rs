@@ -1,5 +1,6 @@
 //! The table, and the operations on its rows.
 
+use twofold_client::{Error, Operation, Outcome};
 use twofold_proto::{
     ids::TableId,
     operation::{
@@ -12,6 +13,8 @@ use twofold_proto::{
     value::ValueRef,
     wire::Reader,
 };
+
+use super::definers::name;
 
 /// Bytes of a column of a row.
 pub const COLUMN_BYTES: usize = 4;
@@ -74,6 +77,7 @@ pub struct Operations {
     changing: Option<usize>,
     counter: u32,
     columns: usize,
+    assigned: usize,
 }
 
 impl Operations {
@@ -118,7 +122,18 @@ impl Operations {
             }
         }
         let (table, schema_version) = (schema.id, schema.version);
-        Operations { kind, table, schema_version, key: [0; 8], body, first, changing, counter: 0, columns }
+        Operations {
+            kind,
+            table,
+            schema_version,
+            key: [0; 8],
+            body,
+            first,
+            changing,
+            counter: 0,
+            columns,
+            assigned,
+        }
     }
 
     #[cfg(test)]
@@ -145,6 +160,50 @@ impl Operations {
             hash,
             key: &self.key,
             body: &self.body,
+        }
+    }
+
+    /// Whether this is the table that the operations were made for.
+    pub fn is_for(&self, table: &twofold_client::Table) -> bool {
+        table.definition().id == self.table
+    }
+
+    /// The operation of [`Operations::with_hash`], as a program builds it with the ordinary client.
+    pub fn by_names(&mut self, table: &twofold_client::Table, key: u64) -> Operation {
+        self.counter = self.counter.wrapping_add(1);
+        let value = |index: usize| match index {
+            0 => key,
+            1 => u64::from(key as u32),
+            _ if index == self.columns => self.counter.into(),
+            _ => index as u64,
+        };
+        let row = table.definition().columns.iter().enumerate();
+        let row = row.map(|(index, column)| (column.name.as_str(), ValueRef::UInt(value(index))));
+        match self.kind {
+            OperationKind::Read => table.read([key]),
+            OperationKind::Insert => table.insert(row),
+            OperationKind::Write => table.write(row),
+            OperationKind::Update => row
+                .skip(self.columns + 1 - self.assigned)
+                .fold(table.update([key]), |update, (column, value)| update.set(column, value)),
+            OperationKind::Delete | OperationKind::LockRange => table.delete([key]),
+        }
+    }
+
+    /// Like [`Operations::check`], for a result of the ordinary client.
+    ///
+    /// # Errors
+    /// Describes a failure or a wrong result.
+    pub fn check_outcome(&self, key: u64, result: &Result<Outcome, Error>) -> Result<(), String> {
+        let outcome = result.as_ref().map_err(|error| name(error.code()))?;
+        match (self.kind, &outcome.row) {
+            (OperationKind::Read, Some(row)) if row["c1"] == ValueRef::UInt(u64::from(key as u32)) => Ok(()),
+            (OperationKind::Read, Some(_)) => Err("wrong row returned".into()),
+            (OperationKind::Read | OperationKind::Write, _) if !outcome.existed => {
+                Err("row did not exist".into())
+            }
+            (OperationKind::Read, None) => Err("no row in the response".into()),
+            _ => Ok(()),
         }
     }
 
