@@ -6,6 +6,8 @@ use smallvec::{Array, SmallVec};
 #[derive(Debug)]
 pub(super) struct Slab<T> {
     slots: Vec<Option<Box<T>>>,
+    /// One bit for each slot that has a value. A large transaction leaves thousands of empty slots, and every scan lists the others.
+    occupied: Vec<u64>,
     free: Vec<u32>,
     spare: Vec<Box<T>>,
 }
@@ -51,7 +53,7 @@ pub(super) fn spare_list<A: Array>(list: &mut SmallVec<A>) {
 
 impl<T> Default for Slab<T> {
     fn default() -> Slab<T> {
-        Slab { slots: Vec::new(), free: Vec::new(), spare: Vec::new() }
+        Slab { slots: Vec::new(), occupied: Vec::new(), free: Vec::new(), spare: Vec::new() }
     }
 }
 
@@ -62,20 +64,19 @@ impl<T: Default> Slab<T> {
     }
 
     pub fn insert(&mut self, value: Box<T>) -> u32 {
-        match self.free.pop() {
-            Some(slot) => {
-                self.slots[slot as usize] = Some(value);
-                slot
-            }
-            None => {
-                self.slots.push(Some(value));
-                (self.slots.len() - 1) as u32
-            }
-        }
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.occupied.resize(self.slots.len().div_ceil(64), 0);
+            (self.slots.len() - 1) as u32
+        });
+        self.slots[slot as usize] = Some(value);
+        self.occupied[slot as usize / 64] |= 1 << (slot % 64);
+        slot
     }
 
     pub fn remove(&mut self, slot: u32) -> Option<Box<T>> {
         let value = self.slots.get_mut(slot as usize)?.take()?;
+        self.occupied[slot as usize / 64] &= !(1 << (slot % 64));
         self.free.push(slot);
         Some(value)
     }
@@ -97,8 +98,18 @@ impl<T: Default> Slab<T> {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
     }
 
+    /// The values in the order of their slots.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        self.slots.iter().enumerate().filter_map(|(slot, value)| Some((slot as u32, value.as_deref()?)))
+        let (mut words, mut end, mut bits, mut left) = (self.occupied.iter(), 0, 0, self.len());
+        std::iter::from_fn(move || {
+            left = left.checked_sub(1)?;
+            while bits == 0 {
+                (bits, end) = (*words.next()?, end + 64);
+            }
+            let slot = end - 64 + u64::trailing_zeros(bits);
+            bits &= bits - 1;
+            Some((slot, self.get(slot)?))
+        })
     }
 
     pub fn len(&self) -> usize {
@@ -107,5 +118,24 @@ impl<T: Default> Slab<T> {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_lists_exactly_the_occupied_slots() {
+        let mut slab = Slab::<u32>::default();
+        for value in 0..300 {
+            assert_eq!(slab.insert(Box::new(value)), value);
+        }
+        let kept = [0, 63, 64, 257, 299];
+        (0..300).filter(|slot| !kept.contains(slot)).for_each(|slot| drop(slab.remove(slot)));
+        assert_eq!(slab.iter().map(|(slot, value)| (slot, *value)).collect::<Vec<_>>(), kept.map(|n| (n, n)));
+        assert!(slab.remove(1).is_none());
+        assert_eq!(slab.insert(Box::new(7)), 298);
+        assert_eq!(slab.iter().map(|(_, value)| *value).collect::<Vec<_>>(), [0, 63, 64, 257, 7, 299]);
     }
 }
