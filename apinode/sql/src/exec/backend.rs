@@ -38,6 +38,11 @@ pub trait Backend {
     /// The properties of the cluster that plans depend on.
     fn cluster(&self) -> ClusterState;
 
+    /// The number of workers that a scan of all partitions asks.
+    fn scanned_workers(&self) -> usize {
+        usize::MAX
+    }
+
     /// The session's open transaction.
     fn transaction(&self) -> Option<Transaction<'_>>;
 

@@ -22,7 +22,10 @@ use super::{
     constraint::is_violation,
     duplicate_entry::duplicate_entry,
     insert_order::has_row,
-    isolation::ReadMode,
+    isolation::{Extent, ReadMode},
+    optimistic::Attempt,
+    read::Path,
+    scan::may_read_parts,
     transaction::{duplicate, failed},
 };
 use crate::{
@@ -30,15 +33,20 @@ use crate::{
     error::{SqlError, codes},
     expression::{Expr, Level},
     plan::{
-        access::{Held, held},
+        Unique, Wish,
+        access::{Choice, Held, held},
+        range::of_index,
         rows,
         tally::Effect,
+        tree::Scan,
     },
     value::Datum,
 };
 
 /// How often entries are looked up whose rows have others by the time that they are read.
 const LOOKUPS_MAX: usize = 10;
+/// With more workers, asking all of them for a value costs more than a second round trip.
+const SCANNED_WORKERS_MAX: usize = 4;
 /// How often an upsert looks for its conflicts. The last time, it keeps its keys while it waits for a range.
 const PLACEMENTS_MAX: u32 = 3;
 
@@ -87,6 +95,26 @@ pub(super) fn entry_of(table: &BoundTable, index: usize, row: &[Datum]) -> Optio
     let values: Vec<Value> = values.collect::<Option<_>>()?;
     encode_entry_key(&table.schema, index, values, &mut entry).ok().filter(|has| *has)?;
     Some(entry)
+}
+
+/// The range of the ordered index that has the row of a plain lookup, if scanning it is faster than reading the entry and then the row.
+pub(super) fn as_range(scan: &Scan, unique: &Unique, env: &Env<'_>) -> Result<Option<Path>, SqlError> {
+    // A scan needs a snapshot, which must not cost the round trip that it saves.
+    let has_free_snapshot =
+        || env.attempt.is_some_and(Attempt::is_active) || !env.may_skip_snapshot(Extent::Lookup);
+    if unique.entries.len() != 1
+        || env.backend.scanned_workers() > SCANNED_WORKERS_MAX
+        || !env.is_consistent()
+        || !has_free_snapshot()
+        || may_read_parts(scan)
+    {
+        return Ok(None);
+    }
+    let (table, filter, index) = (&scan.table, scan.filter.as_ref(), unique.index);
+    let mut found = of_index(table, index, filter, &Wish::default(), Choice::default(), &env.context)?;
+    let is_point = found.ranges.len() == 1 && found.columns >= table.schema.indexes[index].columns.len();
+    let range = found.ranges.pop().filter(|_| is_point);
+    Ok(range.map(|range| Path::Ranges { index, ranges: vec![(range, None)], descending: false }))
 }
 
 impl Env<'_> {

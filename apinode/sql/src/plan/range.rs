@@ -146,7 +146,7 @@ pub(crate) fn columns_of<'t>(table: &'t BoundTable, index: &'t Index) -> impl It
     index.columns.iter().chain(&table.schema.primary_key).map(|&column| usize::from(column))
 }
 
-fn of_index(
+pub(crate) fn of_index(
     table: &BoundTable,
     place: usize,
     filter: Option<&Expr>,

@@ -117,6 +117,10 @@ impl Backend for Runner {
         }
     }
 
+    fn scanned_workers(&self) -> usize {
+        self.handle().scanned_workers()
+    }
+
     fn transaction(&self) -> Option<Transaction<'_>> {
         self.transaction.for_executor()
     }

@@ -425,6 +425,12 @@ impl Client {
         self.cluster_version
     }
 
+    /// The number of workers that a scan of all partitions asks.
+    #[doc(hidden)]
+    pub fn scanned_workers(&self) -> usize {
+        self.routes.used.len()
+    }
+
     /// The view that it has adopted; number 0 before the first.
     pub fn view(&self) -> &Arc<View> {
         &self.view

@@ -86,6 +86,7 @@ pub struct Port {
     wall_clock: Cell<i64>,
     cluster_time: Cell<ClusterTime>,
     version: Cell<ClusterVersion>,
+    scanned_workers: Cell<usize>,
     tables: RefCell<Arc<Tables>>,
     catalog_waiters: RefCell<Vec<Waker>>,
     commands: RefCell<Vec<Command>>,
@@ -118,6 +119,7 @@ impl Port {
             wall_clock: Cell::default(),
             cluster_time: Cell::default(),
             version: Cell::default(),
+            scanned_workers: Cell::default(),
             tables: RefCell::new(Arc::new(
                 Tables::new(0, &Catalog::default(), partitions).expect("it is empty"),
             )),
@@ -142,6 +144,7 @@ impl Port {
     pub fn read_catalog(&self, process: &Process) {
         let Some(client) = process.client_machine() else { return };
         self.version.set(client.cluster_version());
+        self.scanned_workers.set(client.scanned_workers());
         let version =
             CatalogVersion { begun: client.view().number.begun(), number: client.catalog().version };
         if version > self.tables.borrow().version {
@@ -310,6 +313,10 @@ impl Cluster for Port {
 
     fn cluster_version(&self) -> ClusterVersion {
         self.version.get()
+    }
+
+    fn scanned_workers(&self) -> usize {
+        self.scanned_workers.get()
     }
 
     fn cluster_time(&self) -> ClusterTime {
