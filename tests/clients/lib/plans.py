@@ -68,8 +68,9 @@ def create_tables() -> None:
 # Each statement with its round trips.
 STATEMENTS = {
     "SELECT * FROM users WHERE id = {n}": 1,
-    "SELECT * FROM users WHERE email = '{n}@x'": 2,
+    "SELECT * FROM users WHERE email = '{n}@x'": 1,
     "SELECT * FROM posts WHERE author = {n}": 1,
+    "SELECT EXISTS(SELECT * FROM posts WHERE author = {n}) AS found": 1,
     "SELECT * FROM users WHERE name LIKE 'n{n}%' ORDER BY name LIMIT 10": 1,
     "SELECT * FROM posts WHERE at > '2024-02-01' OR (at = '2024-02-01' AND id > {n}) ORDER BY at, id LIMIT 20": 1,
     "SELECT * FROM posts WHERE author = {n} OR editor = {n}": 1,
@@ -100,6 +101,28 @@ def test_statements_that_differ_in_literals_share_a_plan() -> None:
 def test_round_trips() -> None:
     found = {statement: min(increases("Twofold_round_trips", statement)) for statement in STATEMENTS}
     assert found == STATEMENTS, found.items() - STATEMENTS.items()
+
+
+def test_a_unique_value_that_keeps_changing_rows_is_always_found_once() -> None:
+    stop = threading.Event()
+
+    def move() -> None:
+        with connect() as other, other.cursor() as cursor:
+            while not stop.is_set():
+                for source, target in [(900, 901), (901, 900)]:
+                    cursor.execute("BEGIN")
+                    cursor.execute(f"UPDATE plans.users SET email = NULL WHERE id = {source}")
+                    cursor.execute(f"UPDATE plans.users SET email = '900@x' WHERE id = {target}")
+                    cursor.execute("COMMIT")
+
+    mover = threading.Thread(target=move)
+    mover.start()
+    try:
+        found = {tuple(sql("SELECT id FROM users WHERE email = '900@X'")) for _ in range(300)}
+    finally:
+        stop.set()
+        mover.join()
+    assert found <= {((900,),), ((901,),)}, found
 
 
 def test_a_range_is_deleted_in_two_round_trips() -> None:

@@ -107,6 +107,7 @@ impl Builder<'_> {
             } else if self.scanner.take("(") {
                 outer.push(clause);
                 clause = match clause {
+                    Clause::Output if self.is_aliased() => Clause::Other,
                     Clause::Output => Clause::NestedOutput,
                     Clause::Assignments => Clause::Other,
                     // The arguments of a function may have to match an indexed expression.
@@ -136,6 +137,16 @@ impl Builder<'_> {
             }
         }
         Some(())
+    }
+
+    /// Whether AS follows the parenthesis that has just been opened. Its literals are then not part of a column's name.
+    fn is_aliased(&self) -> bool {
+        let (mut ahead, mut depth) = (self.scanner, 1);
+        while depth > 0 && !ahead.is_at_end() && ahead.start - self.scanner.start < TEXT_MAX {
+            depth = depth + usize::from(ahead.is("(")) - usize::from(ahead.is(")"));
+            ahead.advance();
+        }
+        depth == 0 && ahead.is("AS")
     }
 
     /// Passes a name, which may be qualified.
@@ -250,6 +261,10 @@ mod tests {
             (
                 "SELECT a FROM t WHERE a BETWEEN 1 AND 2 GROUP BY a = 3 HAVING a > 4 ORDER BY 1 LIMIT 5 OFFSET 6",
                 "SELECT a FROM t WHERE a BETWEEN ? AND ? GROUP BY a = 3 HAVING a > 4 ORDER BY 1 LIMIT 5 OFFSET ?",
+            ),
+            (
+                "SELECT EXISTS(SELECT a = 1 FROM u WHERE b = 2) AS x, IF(a = 3, 4, 5) AS y, (SELECT (6) AS z WHERE b = 7)",
+                "SELECT EXISTS(SELECT a = 1 FROM u WHERE b = ?) AS x, IF(a = 3, 4, 5) AS y, (SELECT (6) AS z WHERE b = 7)",
             ),
             ("SELECT a FROM t LIMIT 5, 6", "SELECT a FROM t LIMIT ?, 6"),
             (
