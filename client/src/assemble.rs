@@ -13,14 +13,20 @@ use twofold_proto::{
     hidden::is_hidden,
     key::{encode_key, hash_distribution_key},
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    operation::{Change, Columns, LockMode, Operation, OperationKind, Refusal, ResultCode},
+    operation::{
+        Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode,
+        WHOLE_ROW_BODY,
+    },
     placement::KeyHash,
     row::encode_row,
     schema::{Column, Index, Schema, Table},
     value::ValueRef,
 };
 
-use crate::hashing::{self, Unhashed};
+use crate::{
+    draft::Draft,
+    hashing::{self, Unhashed},
+};
 
 /// The capacity that a request starts with for each operation.
 const TYPICAL_OPERATION_BYTES: usize = 96;
@@ -150,27 +156,34 @@ fn row<'v>(
     schema: &Schema,
     named: impl Iterator<Item = Result<(&'v str, ValueRef<'v>), Error>>,
 ) -> Result<(Vec<u8>, Vec<u8>), Error> {
-    let mut values: Vec<Option<ValueRef<'v>>> = vec![None; schema.columns.len()];
+    // The leading columns, as long as they are named in their order, and then the others.
+    let (mut values, mut others) = (Vec::with_capacity(schema.columns.len()), Vec::new());
     for given in named {
         let (name, value) = given?;
+        if others.is_empty() && schema.columns.get(values.len()).is_some_and(|next| next.name == name) {
+            values.push(value);
+            continue;
+        }
         let index = column(schema, name)?;
-        if values[usize::from(index)].replace(value).is_some() {
+        others.resize(schema.columns.len() - values.len(), None);
+        if usize::from(index).checked_sub(values.len()).is_none_or(|at| others[at].replace(value).is_some()) {
             return twice(schema, index);
         }
     }
-    let filled = values.into_iter().zip(&schema.columns).enumerate().map(|(index, (given, column))| {
-        let in_key = schema.primary_key.contains(&(index as u16));
-        match given {
-            Some(value) => Ok(value),
-            None if in_key || column.default.is_none() && !column.nullable => {
+    let mut others = others.into_iter();
+    for (index, column) in schema.columns.iter().enumerate().skip(values.len()) {
+        values.push(match others.next().flatten() {
+            Some(value) => value,
+            None if schema.primary_key.contains(&(index as u16))
+                || column.default.is_none() && !column.nullable =>
+            {
                 let text =
                     format!("a row of table `{}` needs a value for column `{}`", schema.name, column.name);
-                error(ErrorCode::BadValue, text)
+                return error(ErrorCode::BadValue, text);
             }
-            None => Ok(column.default_value()),
-        }
-    });
-    let values: Vec<ValueRef<'_>> = filled.collect::<Result<_, _>>()?;
+            None => column.default_value(),
+        });
+    }
     encode_row(schema, &values).map_err(|refusal| {
         match refusal.column.and_then(|index| values.get(usize::from(index))) {
             Some(value) => refusal.error_of_value(schema, value),
@@ -437,6 +450,17 @@ impl Assembled {
     /// # Errors
     /// The first one that is wrong, and how; or that they are too many or too large.
     pub fn new(given: impl ExactSizeIterator<Item = Result<Assembly, Error>>) -> Result<Assembled, Failure> {
+        Assembled::of_drafts(given.map(|assembly| assembly.map(Draft::from)))
+    }
+
+    /// Like [`Assembled::new`], for drafts.
+    ///
+    /// # Errors
+    /// As [`Assembled::new`].
+    #[doc(hidden)]
+    pub fn of_drafts(
+        given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
+    ) -> Result<Assembled, Failure> {
         Assembled::gather(given, |index, error| Err(failure_of(index, error)))
     }
 
@@ -447,6 +471,17 @@ impl Assembled {
     pub fn independent(
         given: impl ExactSizeIterator<Item = Result<Assembly, Error>>,
     ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
+        Assembled::of_independent_drafts(given.map(|assembly| assembly.map(Draft::from)))
+    }
+
+    /// Like [`Assembled::independent`], for drafts.
+    ///
+    /// # Errors
+    /// As [`Assembled::independent`].
+    #[doc(hidden)]
+    pub fn of_independent_drafts(
+        given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
+    ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
         let mut wrong = vec![None; given.len().min(REQUEST_OPERATIONS_MAX)];
         let assembled = Assembled::gather(given, |index, error| {
             wrong[index] = Some(error);
@@ -456,7 +491,7 @@ impl Assembled {
     }
 
     fn gather(
-        given: impl ExactSizeIterator<Item = Result<Assembly, Error>>,
+        given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
         mut is_wrong: impl FnMut(usize, Error) -> Result<(), Failure>,
     ) -> Result<Assembled, Failure> {
         if given.len() > REQUEST_OPERATIONS_MAX {
@@ -465,32 +500,23 @@ impl Assembled {
             return Err(Error::new(ErrorCode::TooLarge, text).into());
         }
         let (mut assembled, mut most) = (Assembled::default(), TRANSACTION_BYTES_MAX);
-        let mut unhashed = Unhashed::default();
+        let mut unhashed = Unhashed::with_capacity(given.len());
         assembled.shapes.reserve(given.len());
         assembled.operations.bytes.reserve(given.len() * TYPICAL_OPERATION_BYTES);
-        for (index, assembly) in given.enumerate() {
-            let assembly = match assembly {
-                Ok(assembly) => assembly,
-                Err(error) => {
-                    is_wrong(index, error)?;
-                    continue;
-                }
-            };
-            if let Err(error) = assembly.fits() {
-                is_wrong(index, error)?;
-                continue;
+        for (index, draft) in given.enumerate() {
+            match draft {
+                Ok(Draft::Read(schema, key)) => assembled.push_read(schema, &key, &mut unhashed),
+                Ok(Draft::Assembly(assembly)) => match assembly.fits() {
+                    Ok(()) => {
+                        if assembly.bytes > ROW_BYTES_MAX && assembly.shape.schema.owns_parts() {
+                            most = LARGE_REQUEST_BYTES_MAX;
+                        }
+                        assembled.push(assembly, &mut unhashed);
+                    }
+                    Err(error) => is_wrong(index, error)?,
+                },
+                Err(error) => is_wrong(index, error)?,
             }
-            assembled.locks |= assembly.locks();
-            let Assembly { operation, shape, bytes, is_hashed, .. } = assembly;
-            if bytes > ROW_BYTES_MAX && shape.schema.owns_parts() {
-                most = LARGE_REQUEST_BYTES_MAX;
-            }
-            if !is_hashed {
-                unhashed.push(assembled.operations.bytes.len(), &operation);
-            }
-            operation.encode(&mut assembled.operations.bytes);
-            assembled.operations.count += 1;
-            assembled.shapes.push(shape);
             if assembled.operations.bytes.len() > most {
                 let text = format!("the request's operations exceed {most} bytes");
                 return Err(failure_of(index, Error::new(ErrorCode::TooLarge, text)));
@@ -498,5 +524,25 @@ impl Assembled {
         }
         unhashed.complete(&mut assembled.operations.bytes);
         Ok(assembled)
+    }
+
+    fn push(&mut self, assembly: Box<Assembly>, unhashed: &mut Unhashed) {
+        self.locks |= assembly.locks();
+        if !assembly.is_hashed {
+            unhashed.push(self.operations.bytes.len(), &assembly.operation.key);
+        }
+        assembly.operation.encode(&mut self.operations.bytes);
+        self.operations.count += 1;
+        self.shapes.push(assembly.shape);
+    }
+
+    fn push_read(&mut self, schema: Arc<Schema>, key: &[u8], unhashed: &mut Unhashed) {
+        let (kind, lock, hash) = (OperationKind::Read, LockMode::None, KeyHash(Default::default()));
+        let (table, schema_version) = (schema.id, schema.version);
+        unhashed.push(self.operations.bytes.len(), key);
+        OperationRef { kind, lock, table, schema_version, hash, key, body: &WHOLE_ROW_BODY }
+            .encode(&mut self.operations.bytes);
+        self.operations.count += 1;
+        self.shapes.push(Shape { schema, kind, before: Vec::new(), after: Vec::new() });
     }
 }

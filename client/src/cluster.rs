@@ -644,7 +644,7 @@ pub(crate) fn assembled(
 ) -> Result<Assembled, Error> {
     let operations: Vec<Operation> = operations.into_iter().collect();
     let resolved = operations.into_iter().map(|operation| operation.resolve(|| handle.cluster_time()));
-    let mut assembled = Assembled::new(resolved)?;
+    let mut assembled = Assembled::of_drafts(resolved)?;
     redirect(&mut assembled.operations, &assembled.shapes, &handle.tables().newest());
     Ok(assembled)
 }

@@ -22,6 +22,7 @@ static BLANK: LazyLock<Operation> = LazyLock::new(|| {
 });
 
 /// Whether the hash of a table's operations is [`KeyHash::of`] their keys.
+#[inline]
 pub(crate) fn is_batched(schema: &Schema) -> bool {
     !schema.groups_rows() && !schema.is_spread()
 }
@@ -41,14 +42,18 @@ pub(crate) fn unhashed(kind: OperationKind, schema: &Schema, key: Vec<u8>) -> Op
 }
 
 /// The keys of the encoded operations that lack their hash, as positions in the request's bytes.
-#[derive(Default)]
 pub(crate) struct Unhashed(Vec<Range<usize>>);
 
 impl Unhashed {
-    /// Records an operation that is encoded at `start`.
-    pub fn push(&mut self, start: usize, operation: &Operation) {
-        let key = start + OPERATION_HEADER;
-        self.0.push(key..key + operation.key.len());
+    pub fn with_capacity(operations: usize) -> Unhashed {
+        Unhashed(Vec::with_capacity(operations))
+    }
+
+    /// Records an operation with this key that is encoded at `start`.
+    #[inline]
+    pub fn push(&mut self, start: usize, key: &[u8]) {
+        let start = start + OPERATION_HEADER;
+        self.0.push(start..start + key.len());
     }
 
     /// Writes the missing hashes.

@@ -62,6 +62,8 @@ pub mod changes;
 mod clock;
 mod cluster;
 pub mod connect;
+#[doc(hidden)]
+pub mod draft;
 pub mod embed;
 mod error;
 pub mod find;

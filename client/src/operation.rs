@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use smallvec::SmallVec;
 use twofold_proto::{
     disk_table::Storage,
     error::{self, ErrorCode},
@@ -16,7 +17,10 @@ use twofold_proto::{
     value::{Value, ValueRef},
 };
 
-use crate::assemble::{self, Assembly, NewIndex, column, compare};
+use crate::{
+    assemble::{self, Assembly, NewIndex, column, compare},
+    draft::Draft,
+};
 use OperationKind::{Delete, Insert, Read, Update, Write};
 
 /// A table, as it was when [`Cluster::table`](crate::Cluster::table) was asked for it. It stays valid when the table is
@@ -60,8 +64,11 @@ impl Table {
         kind: OperationKind,
         key: impl IntoIterator<Item = impl Into<ValueRef<'v>>>,
     ) -> Operation {
-        let values: Vec<ValueRef<'v>> = key.into_iter().map(Into::into).collect();
-        Operation(assemble::key(&self.0, &values).and_then(|key| Assembly::unhashed(kind, &self.0, key)))
+        let values: SmallVec<[ValueRef<'v>; 2]> = key.into_iter().map(Into::into).collect();
+        Operation(assemble::key(&self.0, &values).and_then(|key| match kind {
+            Read => Draft::read(&self.0, key),
+            _ => Assembly::unhashed(kind, &self.0, key).map(Draft::from),
+        }))
     }
 
     fn of_row<'v>(
@@ -69,7 +76,7 @@ impl Table {
         kind: OperationKind,
         row: impl IntoIterator<Item = (&'v str, ValueRef<'v>)>,
     ) -> Operation {
-        Operation(Assembly::unhashed_row(kind, &self.0, row.into_iter().map(Ok)))
+        Operation(Assembly::unhashed_row(kind, &self.0, row.into_iter().map(Ok)).map(Draft::from))
     }
 }
 
@@ -173,20 +180,20 @@ pub type Lock = LockMode;
 /// One operation on one row. What is wrong with it is said when it is run.
 #[derive(Clone, Debug)]
 #[must_use = "an operation does nothing until it is run"]
-pub struct Operation(pub(crate) Result<Assembly, error::Error>);
+pub struct Operation(pub(crate) Result<Draft, error::Error>);
 
 impl Operation {
     /// The operation as it is sent. `now` supplies cluster time if the expiry time is relative.
-    pub(crate) fn resolve(self, now: impl FnOnce() -> ClusterTime) -> Result<Assembly, error::Error> {
-        let mut assembly = self.0?;
-        if assembly.shape.kind == Read && assembly.shape.before.is_empty() {
-            assembly.return_whole_row();
-        }
-        if let Some(time) = assembly.time_to_live {
+    #[inline]
+    pub(crate) fn resolve(self, now: impl FnOnce() -> ClusterTime) -> Result<Draft, error::Error> {
+        let mut draft = self.0?;
+        if let Draft::Assembly(assembly) = &mut draft
+            && let Some(time) = assembly.time_to_live
+        {
             let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             assembly.operation.expiry = Some(ClusterTime(now().0.saturating_add(millis)));
         }
-        Ok(assembly)
+        Ok(draft)
     }
 
     /// A part that operations of these kinds alone have.
@@ -209,13 +216,9 @@ impl Operation {
         self.part(&[Update, Write], "assignments", |assembly| assembly.assign(column, change))
     }
 
-    fn then(mut self, change: impl FnOnce(&mut Assembly) -> Result<(), error::Error>) -> Operation {
-        if let Ok(assembly) = &mut self.0
-            && let Err(error) = change(assembly)
-        {
-            self.0 = Err(error);
-        }
-        self
+    fn then(self, change: impl FnOnce(&mut Assembly) -> Result<(), error::Error>) -> Operation {
+        let assembly = self.0.and_then(Draft::into_assembly);
+        Operation(assembly.and_then(|mut assembly| change(&mut assembly).map(|()| Draft::Assembly(assembly))))
     }
 
     /// Of a read: returns these columns; all, if there are none.

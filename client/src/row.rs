@@ -29,8 +29,19 @@ impl Row {
         key: &[u8],
         returned: &ReturnedRow<'_>,
     ) -> Result<Row, Error> {
+        Row::of_listed(schema, columns, columns, key, returned)
+    }
+
+    /// `listed` are the columns as the operation has named them: none for a whole row.
+    fn of_listed(
+        schema: &Arc<Schema>,
+        columns: &Arc<[u16]>,
+        listed: &[u16],
+        key: &[u8],
+        returned: &ReturnedRow<'_>,
+    ) -> Result<Row, Error> {
         let mut values: Vec<Value> = Vec::with_capacity(columns.len());
-        visit_columns(schema, columns, key, returned, |_, value| values.push(value.into_owned()))
+        visit_columns(schema, listed, key, returned, |_, value| values.push(value.into_owned()))
             .map_err(|_| Error::new(ErrorCode::Internal, "a row was returned with unexpected columns"))?;
         Ok(Row { schema: schema.clone(), columns: columns.clone(), values })
     }
@@ -120,7 +131,8 @@ impl Outcome {
         }
         let mut row = |columns: &[u16], returned: Option<ReturnedRow<'_>>| {
             let schema = &shape.schema;
-            returned.map(|returned| Row::new(schema, shared.get(schema, columns), key, &returned)).transpose()
+            let row = |returned| Row::of_listed(schema, shared.get(schema, columns), columns, key, &returned);
+            returned.map(row).transpose()
         };
         let (before, after) = (row(&shape.before, result.before)?, row(&shape.after, result.after)?);
         let (old_row, row) = if is_read { (None, before) } else { (before, after) };

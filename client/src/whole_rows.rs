@@ -64,6 +64,9 @@ pub fn visit_columns(
     returned: &ReturnedRow<'_>,
     mut visit: impl FnMut(u16, ValueRef<'_>),
 ) -> Result<(), Malformed> {
+    if let (ReturnedRow::Whole { schema_version, body }, []) = (*returned, columns) {
+        return RowRef::new(schema, schema_version, key, body)?.visit(visit);
+    }
     let all = 0..if columns.is_empty() { schema.columns.len() as u16 } else { 0 };
     let mut columns = columns.iter().copied().chain(all);
     if let ReturnedRow::Whole { schema_version, body } = *returned {

@@ -144,6 +144,7 @@ impl<'a> OperationRef<'a> {
     }
 
     /// Like [`OperationRef::parse`], for a body of up to [`LARGE_OPERATION_BODY_MAX`].
+    #[inline]
     pub fn parse_large(reader: &mut Reader<'a>) -> Result<OperationRef<'a>, Malformed> {
         OperationRef::parse_up_to(reader, LARGE_OPERATION_BODY_MAX)
     }
@@ -186,6 +187,7 @@ impl<'a> OperationRef<'a> {
         out.put(self.body);
     }
 
+    #[inline]
     fn encode_head(&self, body_length: usize, out: &mut Vec<u8>) {
         assert!(self.key.len() <= KEY_BYTES_MAX, "a key of {} bytes", self.key.len());
         assert!(body_length <= LARGE_OPERATION_BODY_MAX, "an operation with a body of {body_length} bytes");

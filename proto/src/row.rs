@@ -97,13 +97,36 @@ impl<'a> RowRef<'a> {
             }
             Place::Variable { rank, .. } => {
                 let bytes = &self.body[variable_range(self.layout, self.body, rank)?.content];
-                if self.column_type(column).family() == Family::Binary {
-                    return Ok(ValueRef::Binary(Cow::Borrowed(bytes)));
-                }
-                let text = std::str::from_utf8(bytes).map_err(|_| Malformed("row: text is not UTF-8"))?;
-                Ok(ValueRef::Text(Cow::Borrowed(text)))
+                variable_value(self.column_type(column), bytes)
             }
         }
+    }
+
+    /// Calls `visit` with the index and value of every column, in one pass over the row.
+    ///
+    /// # Errors
+    /// As [`RowRef::get`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn visit(&self, mut visit: impl FnMut(u16, ValueRef<'a>)) -> Result<(), Malformed> {
+        let mut variable = Reader::new(&self.body[self.layout.variable_start..], "row");
+        for (index, (column, place)) in (0..).zip(self.schema.columns.iter().zip(&self.layout.places)) {
+            match *place {
+                Place::Fixed { bit, offset, width } if !is_null(self.body, bit) => {
+                    visit(index, column.column_type.read_fixed(&self.body[offset..offset + width])?);
+                }
+                Place::Variable { bit, .. } => {
+                    let length = variable.varint()?;
+                    let bytes = variable.bytes(length as usize)?;
+                    match is_null(self.body, bit) {
+                        true => visit(index, self.get(index)?),
+                        false => visit(index, variable_value(column.column_type, bytes)?),
+                    }
+                }
+                _ => visit(index, self.get(index)?),
+            }
+        }
+        self.later_columns().try_for_each(|index| self.get(index).map(|value| visit(index, value)))
     }
 
     /// The columns that it lacks, as they were added later.
@@ -168,20 +191,32 @@ impl<'a> RowRef<'a> {
     /// # Errors
     /// As [`RowRef::get`].
     pub fn values(&self) -> Result<Vec<Value>, Malformed> {
-        (0..self.schema.columns.len() as u16)
-            .map(|column| self.get(column).map(ValueRef::into_owned))
-            .collect()
+        let mut values = Vec::with_capacity(self.schema.columns.len());
+        self.visit(|_, value| values.push(value.into_owned()))?;
+        Ok(values)
     }
 
+    #[inline]
     fn column_type(&self, column: u16) -> ColumnType {
         self.schema.columns[usize::from(column)].column_type
     }
 }
 
+#[inline]
+fn variable_value(column_type: ColumnType, bytes: &[u8]) -> Result<ValueRef<'_>, Malformed> {
+    if column_type.family() == Family::Binary {
+        return Ok(ValueRef::Binary(Cow::Borrowed(bytes)));
+    }
+    let text = std::str::from_utf8(bytes).map_err(|_| Malformed("row: text is not UTF-8"))?;
+    Ok(ValueRef::Text(Cow::Borrowed(text)))
+}
+
+#[inline]
 fn is_null(body: &[u8], bit: usize) -> bool {
     body[bit / 8] & (1 << (bit % 8)) != 0
 }
 
+#[inline]
 fn set_null(body: &mut [u8], bit: usize, null: bool) {
     let mask = 1 << (bit % 8);
     if null {

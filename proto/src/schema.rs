@@ -105,6 +105,7 @@ impl ColumnType {
         matches!(self, ColumnType::F32 | ColumnType::F64)
     }
 
+    #[inline]
     pub(crate) fn family(self) -> Family {
         use ColumnType::*;
         match self {
@@ -187,6 +188,7 @@ impl ColumnType {
     ///
     /// # Errors
     /// [`ResultCode::WrongType`], [`ResultCode::OutOfRange`] or [`ResultCode::ValueTooLong`].
+    #[inline]
     pub fn fit<'a>(self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
         match (self.family(), value) {
             (_, ValueRef::Null) => Ok(ValueRef::Null),
@@ -256,10 +258,14 @@ impl ColumnType {
     }
 
     /// Reads a fixed-width value from its place in a row.
+    #[inline]
     pub(crate) fn read_fixed(self, bytes: &[u8]) -> Result<Value, Malformed> {
-        let mut wide = [0; 8];
-        wide[..bytes.len()].copy_from_slice(bytes);
-        let bits = u64::from_le_bytes(wide);
+        // A copy of variable length would be a call of memcpy.
+        let bits = match *bytes {
+            [a, b, c, d, e, f, g, h] => u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+            [a, b, c, d] => u32::from_le_bytes([a, b, c, d]).into(),
+            _ => bytes.iter().rev().fold(0, |bits, &byte| bits << 8 | u64::from(byte)),
+        };
         let unused = 64 - 8 * bytes.len() as u32;
         let float = match self.family() {
             Family::Bool if bits <= 1 => return Ok(ValueRef::Bool(bits == 1)),
@@ -277,6 +283,7 @@ impl ColumnType {
     }
 
     /// Writes a fixed-width value to its place in a row. The value is one that [`ColumnType::fit`] gave, no NULL.
+    #[inline]
     pub(crate) fn write_fixed(self, value: &ValueRef<'_>, bytes: &mut [u8]) {
         let bits = match *value {
             ValueRef::Bool(value) => u64::from(value),
@@ -286,7 +293,11 @@ impl ColumnType {
             ValueRef::Float(value) => value.to_bits(),
             ref value => panic!("{value:?} is no value of a {self:?} column"),
         };
-        bytes.copy_from_slice(&bits.to_le_bytes()[..bytes.len()]);
+        match bytes.len() {
+            8 => bytes.copy_from_slice(&bits.to_le_bytes()),
+            4 => bytes.copy_from_slice(&(bits as u32).to_le_bytes()),
+            width => bytes.copy_from_slice(&bits.to_le_bytes()[..width]),
+        }
     }
 }
 
@@ -369,6 +380,7 @@ impl Column {
     ///
     /// # Errors
     /// [`ResultCode::NullValue`], [`ResultCode::WrongType`] for a character outside the column's character set, and those of [`ColumnType::fit`].
+    #[inline]
     pub fn fit<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
         if value.is_null() && !self.nullable {
             return Err(ResultCode::NullValue);

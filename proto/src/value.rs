@@ -54,6 +54,7 @@ const TAG_BINARY: u8 = 7;
 
 impl<'a> ValueRef<'a> {
     /// The value with bytes of its own.
+    #[inline]
     pub fn into_owned(self) -> Value {
         match self {
             ValueRef::Null => ValueRef::Null,
@@ -67,6 +68,7 @@ impl<'a> ValueRef<'a> {
     }
 
     /// The value, borrowing the bytes of this one.
+    #[inline]
     pub fn borrowed(&self) -> ValueRef<'_> {
         match self {
             ValueRef::Text(text) => ValueRef::Text(Cow::Borrowed(text)),

@@ -434,7 +434,12 @@ impl Results {
     /// # Panics
     /// Panics if there is no such operation, or it was answered before.
     pub fn set(&mut self, operation: usize, result: &[u8]) {
+        /// The results of a request tend to have the size of the first, but a large one is no reason to reserve more than this.
+        const RESERVED_BYTES_MAX: usize = 32 << 10;
         let start = self.bytes.len();
+        if start == 0 {
+            self.bytes.reserve((result.len() * self.slots.len()).min(RESERVED_BYTES_MAX));
+        }
         self.bytes.extend_from_slice(result);
         self.fill(operation, Slot::Done { start, length: result.len() });
     }
@@ -472,6 +477,7 @@ impl Results {
     ///
     /// # Panics
     /// Panics if there is no such operation, or it has not been answered.
+    #[inline]
     pub fn get(&self, operation: usize) -> Result<&[u8], &Failure> {
         match &self.slots[operation] {
             Slot::Done { start, length } => Ok(&self.bytes[*start..][..*length]),
@@ -485,9 +491,10 @@ impl Results {
         (0..self.slots.len()).map(|operation| self.get(operation))
     }
 
+    #[inline]
     fn fill(&mut self, operation: usize, slot: Slot) {
         let place = &mut self.slots[operation];
-        assert_eq!(*place, Slot::Missing, "operation {operation} is answered twice: now {slot:?}");
+        assert!(matches!(place, Slot::Missing), "operation {operation} is answered twice: now {slot:?}");
         *place = slot;
     }
 }

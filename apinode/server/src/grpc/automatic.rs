@@ -60,11 +60,11 @@ impl<'a> Automatic<'a> {
     }
 
     /// Assembles the operation with this index. An invalid one leaves the counters alone.
-    pub(super) fn operation(
+    pub(super) fn operation<T>(
         &mut self,
         index: usize,
-        assemble: impl FnOnce(&mut Self) -> Result<Assembly, Error>,
-    ) -> Result<Assembly, Error> {
+        assemble: impl FnOnce(&mut Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         self.operation = index;
         self.supplied.clear();
         assemble(self).inspect_err(|_| self.ids.forget(index))

@@ -5,7 +5,10 @@ use twofold_apinode::{
     request::{Durability, Failure, Isolation, Options},
     sql::privilege::{Privilege, Privileges},
 };
-use twofold_client::assemble::{self, Assembled, Assembly, column};
+use twofold_client::{
+    assemble::{self, Assembled, Assembly, column},
+    draft::Draft,
+};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -178,11 +181,14 @@ pub(super) fn operation(
     now: ClusterTime,
     given: &Operation<'_>,
     automatic: Option<&mut Automatic<'_>>,
-) -> Result<Assembly, Error> {
+) -> Result<Draft, Error> {
     let table = tables.table(given.table, |held| needed(held, given))?;
+    if given.is_plain_read() {
+        return Draft::read(table.schema, key(table.schema, given)?);
+    }
     let Some(kind) = given.kind else { return error(ErrorCode::Malformed, "the operation kind is not set") };
     let (schema, mut automatic) = (table.schema, automatic.filter(|_| automatic::applies(&table, given)));
-    let mut assembly = match (kind, automatic.as_deref_mut()) {
+    let mut assembly = Box::new(match (kind, automatic.as_deref_mut()) {
         (OperationKind::Insert | OperationKind::Write, Some(automatic)) => {
             automatic.new_row(kind, schema, given)?
         }
@@ -191,7 +197,7 @@ pub(super) fn operation(
             Assembly::unhashed_row(kind, schema, row)?
         }
         _ => Assembly::unhashed(kind, schema, key(schema, given)?)?,
-    };
+    });
     if !given.conditions.is_empty() {
         assembly.conditions(conditions(schema, &given.conditions)?);
     }
@@ -229,7 +235,7 @@ pub(super) fn operation(
     if let Some(automatic) = automatic {
         automatic.finish(&mut assembly, given)?;
     }
-    Ok(assembly)
+    Ok(Draft::Assembly(assembly))
 }
 
 /// Assembles operations for callers outside this crate, which expect every shape to list its columns.
@@ -237,14 +243,14 @@ fn with_listed_columns(
     tables: &Permitted<'_>,
     now: ClusterTime,
     given: &[pb::Operation],
-) -> impl ExactSizeIterator<Item = Result<Assembly, Error>> {
+) -> impl ExactSizeIterator<Item = Result<Draft, Error>> {
     let mut tables = Resolver::new(tables);
     given.iter().map(move |given| {
-        let mut assembly = operation(&mut tables, now, &given.into(), None)?;
+        let mut assembly = operation(&mut tables, now, &given.into(), None)?.into_assembly()?;
         if assembly.operation.before == Columns::All {
             assembly.before(&[])?;
         }
-        Ok(assembly)
+        Ok(Draft::Assembly(assembly))
     })
 }
 
@@ -257,7 +263,7 @@ pub fn operations(
     now: ClusterTime,
     given: &[pb::Operation],
 ) -> Result<Assembled, Failure> {
-    Assembled::new(with_listed_columns(tables, now, given))
+    Assembled::of_drafts(with_listed_columns(tables, now, given))
 }
 
 /// Those of independent operations that are right, and for each of the request what is wrong with it.
@@ -269,17 +275,17 @@ pub fn independent(
     now: ClusterTime,
     given: &[pb::Operation],
 ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
-    Assembled::independent(with_listed_columns(tables, now, given).map(|one| one.and_then(alone)))
+    Assembled::of_independent_drafts(with_listed_columns(tables, now, given).map(|one| one.and_then(alone)))
 }
 
 /// Checks that an operation can run outside a transaction.
 #[inline]
-pub(super) fn alone(assembly: Assembly) -> Result<Assembly, Error> {
-    match assembly.locks() {
+pub(super) fn alone(draft: Draft) -> Result<Draft, Error> {
+    match draft.locks() {
         true => {
             error(ErrorCode::Malformed, "an independent read cannot take a lock; run it in a TRANSACTION")
         }
-        false => Ok(assembly),
+        false => Ok(draft),
     }
 }
 

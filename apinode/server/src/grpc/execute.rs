@@ -8,7 +8,8 @@ use twofold_apinode::{
     sql::session::Identity,
 };
 use twofold_client::{
-    assemble::{Assembled, Assembly, Shape},
+    assemble::{Assembled, Shape},
+    draft::Draft,
     handle::{Handle, Held},
     whole_rows::Keys,
 };
@@ -42,7 +43,7 @@ pub(crate) trait Assemble: Sync {
         tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
-    ) -> Result<Assembly, Error>;
+    ) -> Result<Draft, Error>;
 }
 
 impl Assemble for Operation<'_> {
@@ -51,7 +52,7 @@ impl Assemble for Operation<'_> {
         tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
-    ) -> Result<Assembly, Error> {
+    ) -> Result<Draft, Error> {
         convert::operation(tables, now, self, Some(automatic))
     }
 }
@@ -62,7 +63,7 @@ impl Assemble for pb::Operation {
         tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
-    ) -> Result<Assembly, Error> {
+    ) -> Result<Draft, Error> {
         Operation::from(self).assemble(tables, now, automatic)
     }
 }
@@ -73,7 +74,7 @@ pub(super) fn assemblies<'a>(
     tables: &'a Permitted<'_>,
     handle: &Handle,
     ids: &'a mut Ids,
-) -> impl ExactSizeIterator<Item = Result<Assembly, Error>> {
+) -> impl ExactSizeIterator<Item = Result<Draft, Error>> {
     let (now, mut automatic) =
         (handle.cluster_time(), Automatic::new(tables.identity, handle.cluster_version(), ids));
     let mut tables = Resolver::new(tables);
@@ -247,9 +248,9 @@ impl Twofold {
                 let assemblies = assemblies(operations, &tables, &self.handle, ids);
                 match batch.mode {
                     pb::Mode::Independent => {
-                        Assembled::independent(assemblies.map(|one| one.and_then(convert::alone)))?
+                        Assembled::of_independent_drafts(assemblies.map(|one| one.and_then(convert::alone)))?
                     }
-                    _ => (Assembled::new(assemblies)?, Vec::new()),
+                    _ => (Assembled::of_drafts(assemblies)?, Vec::new()),
                 }
             };
             if !ids.is_incomplete() {

@@ -151,6 +151,16 @@ impl<'a> Operation<'a> {
         }
     }
 
+    /// Whether it reads a whole row, and asks for nothing else.
+    #[inline]
+    pub(super) fn is_plain_read(&self) -> bool {
+        self.kind == Some(OperationKind::Read)
+            && self.lock == pb::Lock::None as i32
+            && !self.version
+            && self.conditions.is_empty()
+            && self.fields.iter().all(|field| field.part == Part::Key)
+    }
+
     pub(super) fn part(&self, part: Part) -> impl Iterator<Item = &Field<'a>> {
         self.fields.iter().filter(move |field| field.part == part)
     }

@@ -34,6 +34,10 @@ pub(super) const SNAPSHOT_RESULTS: u8 = 2;
 /// Columns whose names a thread keeps encoded. Beyond that it starts again, which also forgets dropped tables.
 const COLUMNS_KEPT_MAX: usize = 16_384;
 const VARINT_BYTES_MAX: usize = 10;
+/// The size of an integer column's template. It is fixed, so that copying it takes no call.
+const INTEGER_ENTRY_BYTES: usize = 48;
+/// The most bytes that a response reserves by the size of its first result.
+const RESERVED_BYTES_MAX: usize = 256 << 10;
 
 /// A first guess at the size of a response whose results take `bytes` in the cluster's encoding.
 pub(super) fn capacity(results: usize, bytes: usize) -> usize {
@@ -104,8 +108,8 @@ struct Column {
     template: Box<[u8]>,
     /// The position of the value's length in `template`.
     value_at: usize,
-    /// Set for an integer column whose entries are so short that their length takes one byte.
-    integer: Option<Accessor>,
+    /// For an integer column with a short name: how to read it, and `template` with padding.
+    integer: Option<(Accessor, [u8; INTEGER_ENTRY_BYTES])>,
     is_signed: bool,
 }
 
@@ -122,15 +126,17 @@ impl Column {
         let value_at = template.len();
         template.extend([0, if is_signed { INT } else { UINT }]);
         template.extend([0; VARINT_BYTES_MAX]);
-        let integer = (is_integer && template.len() < 0x80).then(|| Accessor::new(schema, index));
+        let padded = || std::array::from_fn(|at| template.get(at).copied().unwrap_or(0));
+        let is_short = template.len() <= INTEGER_ENTRY_BYTES;
+        let integer = (is_integer && is_short).then(|| (Accessor::new(schema, index), padded()));
         Column { template: template.into(), value_at, integer, is_signed }
     }
 
     /// Writes a value that [`Column::integer`] has read.
     #[inline]
-    fn put_integer(&self, out: &mut Vec<u8>, value: i64) {
+    fn put_integer(&self, out: &mut Vec<u8>, template: &[u8; INTEGER_ENTRY_BYTES], value: i64) {
         let start = out.len();
-        out.extend_from_slice(&self.template);
+        out.extend_from_slice(template);
         let entry = &mut out[start..];
         let mut rest = if self.is_signed { zigzag(value) } else { value as u64 };
         let mut last = self.value_at + 2;
@@ -196,6 +202,7 @@ impl Writer {
         results: impl Iterator<Item = Result<Option<Done<'r>>, Failure>>,
         sign: impl Fn(&mut Bytes),
     ) {
+        let mut expected = results.size_hint().0;
         for result in results {
             let (before, start) = (out.len(), begin_message(out, number));
             let written = match result {
@@ -204,7 +211,11 @@ impl Writer {
                 Err(failure) => Err(failure),
             };
             match written {
-                Ok(()) => end_message(out, start),
+                Ok(()) => {
+                    end_message(out, start);
+                    let bytes = (out.len() - before) * std::mem::take(&mut expected);
+                    out.reserve(bytes.min(RESERVED_BYTES_MAX));
+                }
                 Err(failure) => {
                     let mut result = failed(&failure);
                     sign(&mut result.token);
@@ -254,9 +265,11 @@ impl Writer {
         if let (ReturnedRow::Whole { schema_version, body }, []) = (*returned, listed) {
             let row = RowRef::new(schema, schema_version, key, body)?;
             for (index, column) in columns.iter().enumerate() {
-                match column.integer.as_ref().and_then(|accessor| accessor.integer(&row)) {
-                    Some(value) => column.put_integer(out, value),
-                    None => column.put(out, &row.get(index as u16)?),
+                match &column.integer {
+                    Some((accessor, template)) if let Some(value) = accessor.integer(&row) => {
+                        column.put_integer(out, template, value)
+                    }
+                    _ => column.put(out, &row.get(index as u16)?),
                 }
             }
         } else {

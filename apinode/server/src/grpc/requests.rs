@@ -23,6 +23,8 @@ const DELIMITED: u8 = 2;
 /// enforce that limit here, because it decodes the condition without the messages around it.
 const CONDITION_BYTES_MAX: usize = 190;
 
+const RESERVED_OPERATIONS_MAX: usize = 256;
+
 /// A message with a list of operations.
 pub(super) trait Request: Message + Default {
     /// The number of that field.
@@ -57,8 +59,13 @@ pub(super) fn decode<R: Request>(encoded: &[u8]) -> Option<(R, Vec<Operation<'_>
     while let Some((&key, rest)) = input.0.split_first() {
         if key == R::OPERATIONS << 3 | DELIMITED {
             input.0 = rest;
+            let message = input.message()?;
+            if operations.is_empty() {
+                // Operations are large to move, and those of a request tend to have the same size.
+                operations.reserve((encoded.len() / (message.0.len() + 1)).min(RESERVED_OPERATIONS_MAX));
+            }
             operations.push(Operation::default());
-            operation(input.message()?, operations.last_mut()?)?;
+            operation(message, operations.last_mut()?)?;
         } else {
             let (number, wire_type) = decode_key(&mut input.0).ok()?;
             request.merge_field(number, wire_type, &mut input.0, DecodeContext::default()).ok()?;

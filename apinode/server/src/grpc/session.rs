@@ -303,7 +303,7 @@ impl Session {
         let mut retry = 0;
         loop {
             ids.reserve(handle, counters).await;
-            let assembled = Assembled::new(assemblies(operations.iter(), tables, handle, ids))?;
+            let assembled = Assembled::of_drafts(assemblies(operations.iter(), tables, handle, ids))?;
             if ids.is_incomplete() {
                 continue;
             }
@@ -326,7 +326,7 @@ impl Session {
         let tables = self.handle.tables().newest();
         let tables = Permitted { tables: &tables, identity: &self.identity };
         let (options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
-        let mut converted = Assembled::new(assemblies(operations.iter(), &tables, &self.handle, ids))?;
+        let mut converted = Assembled::of_drafts(assemblies(operations.iter(), &tables, &self.handle, ids))?;
         if ids.is_incomplete() {
             converted = Box::pin(self.with_ids(operations, &tables, ids)).await?;
         }

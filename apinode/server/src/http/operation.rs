@@ -7,7 +7,7 @@ use twofold_apinode::sql::{
     session::OWN_DATABASE,
     types::{Declared, SqlType},
 };
-use twofold_client::assemble::{self, Assembly};
+use twofold_client::{assemble, draft::Draft};
 use twofold_grpc::v1::{self as pb, Comparator, condition::Kind as Test, operation::Kind};
 use twofold_proto::{
     error::{Error, ErrorCode, counted},
@@ -328,7 +328,7 @@ impl<F: Fn(&Schema) -> Result<Kind, Error> + Sync> Assemble for OnTable<'_, F> {
         tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
-    ) -> Result<Assembly, Error> {
+    ) -> Result<Draft, Error> {
         let table = catalog_name(self.0);
         let kind = self.1(tables.table(table, |_| Privileges::NONE)?.schema)?;
         Operation::new(table, Some(&kind)).assemble(tables, now, automatic)
@@ -341,7 +341,7 @@ impl Assemble for Json<'_> {
         tables: &mut Resolver<'_>,
         now: ClusterTime,
         automatic: &mut Automatic<'_>,
-    ) -> Result<Assembly, Error> {
+    ) -> Result<Draft, Error> {
         let text = |name: &str| {
             let member = self
                 .members("operation")?
