@@ -183,6 +183,8 @@ pub enum Mutation {
     OptimisticIgnoresRemovals,
     /// The statements of a routine share one number, so that the failure of one undoes the earlier ones.
     UndoWholeRoutine,
+    /// A range write does not wait for prepared transactions that put rows into its range.
+    WriteRangePastPrepared,
 }
 
 impl Mutation {
@@ -276,5 +278,6 @@ impl Mutation {
         Mutation::KeepHolders,
         Mutation::OptimisticIgnoresRemovals,
         Mutation::UndoWholeRoutine,
+        Mutation::WriteRangePastPrepared,
     ];
 }

@@ -435,6 +435,19 @@ pub fn holds(filter: &Filter<'_>, current: Option<&CurrentRow<'_>>) -> Result<bo
     all_hold(&NoExpressions, filter, current, FILTER_DEPTH_MAX)
 }
 
+/// Like [`holds`], for a filter that may carry expressions.
+///
+/// # Errors
+/// As there, and [`DECLINED`].
+#[doc(hidden)]
+pub fn holds_with(
+    expressions: &dyn Expressions,
+    filter: &Filter<'_>,
+    row: &CurrentRow<'_>,
+) -> Result<bool, Refusal> {
+    all_hold(expressions, filter, Some(row), FILTER_DEPTH_MAX)
+}
+
 fn all_hold(
     expressions: &dyn Expressions,
     filter: &Filter<'_>,

@@ -100,7 +100,7 @@ pub(crate) fn encode_column(column: &Column, value: &ValueRef<'_>, out: &mut Vec
 }
 
 /// The entries of an index that are not less than `from` and less than `to`.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct EntryRange {
     /// Where it begins.
     pub from: Vec<u8>,

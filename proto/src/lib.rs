@@ -41,6 +41,8 @@ pub mod placement;
 pub mod prefetch;
 pub mod random;
 pub mod range_lock;
+#[doc(hidden)]
+pub mod range_write;
 pub mod redefine;
 pub mod replication;
 pub mod reply;

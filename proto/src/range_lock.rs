@@ -16,6 +16,7 @@ use crate::{
     metadata_lock::{MetadataRequest, REQUEST_MARK},
     operation::{Operation, OperationKind, OperationRef},
     placement::KeyHash,
+    range_write,
     schema::Schema,
     wire::{Malformed, Reader, Writer},
 };
@@ -56,6 +57,7 @@ impl LockedRange {
         let (of_index, gate) = match reader.u8()? {
             0 => (None, None),
             RELEASE => return Ok((LockedRange { everywhere, of_index: None }, None)),
+            range_write::REQUEST_MARK => return Err(Malformed("a range write must be alone in its request")),
             GATE => (None, Some(reader.u64()?)),
             REQUEST_MARK => MetadataRequest::parse(&mut reader).map(|_| (None, None))?,
             _ => (Some((IndexId(reader.u32()?), EntryRange::parse(&mut reader)?)), None),

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, ops::Bound};
 
-use twofold_proto::{ids::PartitionId, prefetch};
+use twofold_proto::{ids::PartitionId, index::EntryRange, prefetch};
 
 use super::{Entry, OrderedIndex, Separator, prefix};
 use crate::{
@@ -127,6 +127,38 @@ impl<'a> IndexReader<'a> {
             }
             if run.is_empty() || !self.is_at_end_of_leaf() {
                 return;
+            }
+        }
+    }
+
+    /// Calls `visit` for each entry of a range, with its partition and row if the partition passes `is_read`. Returns the key of the
+    /// entry for which it has returned false.
+    #[doc(hidden)]
+    pub fn scan(
+        &mut self,
+        range: &EntryRange,
+        is_read: impl Fn(PartitionId) -> bool,
+        mut visit: impl FnMut(Option<(PartitionId, StoredRow<'a>)>) -> bool,
+    ) -> Option<Vec<u8>> {
+        let arena = self.arena;
+        self.seek(&range.from);
+        loop {
+            let run = self.next_run(range.to.as_deref());
+            let read = run.iter().filter(|entry| is_read(entry.partition));
+            let mut ahead = read.map(|entry| prefetch::lines(arena.cell(entry.row)));
+            ahead.by_ref().take(ROWS_AHEAD).for_each(drop);
+            for entry in run {
+                let row = is_read(entry.partition).then(|| {
+                    ahead.next();
+                    self.index.count_read();
+                    (entry.partition, arena.row(entry.row))
+                });
+                if !visit(row) {
+                    return Some(self.key(entry.row).to_vec());
+                }
+            }
+            if run.is_empty() || !self.is_at_end_of_leaf() {
+                return None;
             }
         }
     }

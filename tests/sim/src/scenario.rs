@@ -530,7 +530,9 @@ impl Scenario {
                 self.mix = vec![(Mix::Seals, 4), (Mix::Registers(1000), 8)];
                 self.config.epoch_ms = 50;
             }
-            Mutation::UndoWholeRoutine => self.use_sql(sql::Style::Schedules),
+            Mutation::UndoWholeRoutine | Mutation::WriteRangePastPrepared => {
+                self.use_sql(sql::Style::Schedules)
+            }
             Mutation::RevisitOwnWrites => {
                 (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
             }
@@ -606,7 +608,9 @@ impl Scenario {
                 Profile::Calm
             }
             Mutation::KeepBatchesAtView => Profile::Deaths,
-            Mutation::AcceptStaleBindings | Mutation::KeepHolders => Profile::Slow,
+            Mutation::AcceptStaleBindings | Mutation::KeepHolders | Mutation::WriteRangePastPrepared => {
+                Profile::Slow
+            }
             Mutation::SkipParentLock | Mutation::ForgetOwnChildren | Mutation::StampByClock => Profile::Calm,
             Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,

@@ -95,7 +95,8 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::ReleaseUnderReads, 2),
     (Mutation::DropLostRows, 4),
     (Mutation::KeepHolders, 3),
-    (Mutation::UndoWholeRoutine, 21),
+    (Mutation::UndoWholeRoutine, 3),
+    (Mutation::WriteRangePastPrepared, 2),
     (Mutation::ReadUnfilledCopies, 24),
 ];
 
@@ -351,6 +352,7 @@ fn the_fixed_set_of_seeds_with_sql_schedules() {
         "a child table was dropped and created again",
         "a job was claimed",
         "two queues were exchanged",
+        "a range was updated and deleted",
         "an SQL statement waited for a metadata lock",
         "an SQL statement lost its connection",
     ];

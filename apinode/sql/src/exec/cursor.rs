@@ -140,6 +140,10 @@ pub(super) async fn run<'e>(
         Path::Ranges { ranges, descending, .. } => (ranges, descending),
         _ => (vec![(EntryRange::default(), None)], false),
     };
+    let place = (scan.table.schema.indexes[index].id, &ranges[..]);
+    if env.range_write.is_some() && Box::pin(env.write_at_workers(&reader, place, contended)).await? {
+        return Ok(());
+    }
     if descending {
         ranges.reverse();
     }

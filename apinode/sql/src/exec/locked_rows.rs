@@ -13,6 +13,7 @@ use twofold_proto::{
     ids::{TableId, Version},
     operation::{Change, Operation, OperationKind, OperationRef, ResultRef, ReturnedRow},
     range_lock::Release,
+    range_write,
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
@@ -100,8 +101,8 @@ impl LockedRows {
         !self.unsent().is_empty()
     }
 
-    /// Accounts for the writes of a routine, which may have changed any row.
-    pub(crate) fn note_routine(&mut self, bytes: usize, writes: usize) {
+    /// Accounts for the writes of a routine or a range write, which may have changed any row.
+    pub(crate) fn note_remote_writes(&mut self, bytes: usize, writes: usize) {
         self.bytes += bytes + writes * OVERHEAD;
         self.rows.clear();
     }
@@ -117,7 +118,7 @@ impl LockedRows {
         !unsent.is_empty()
             && (operations.len() > CARRIER_MAX.0
                 || operations.iter().map(size).sum::<usize>() > CARRIER_MAX.1
-                || operations.iter().any(overwrites))
+                || operations.iter().any(|later| overwrites(later) || range_write::is_request(later)))
     }
 
     /// Starts a request. Returns the updates that must precede its operations.

@@ -169,6 +169,7 @@ fn reads_local_time(expr: &Expr, env: &Env<'_>) -> bool {
 }
 
 /// An UPDATE or DELETE of one table, whose rows can be changed in any order and without a look at them.
+#[derive(Clone, Copy)]
 pub(super) struct PlainWrite<'s> {
     pub table: &'s BoundTable,
     filter: Option<&'s Expr>,
@@ -230,6 +231,15 @@ impl<'s> PlainWrite<'s> {
         self.assignments.map_or(Some(None), |list| RowChanges::of(self.table, list, None, now, env).map(Some))
     }
 
+    /// The whole filter as one condition, if primaries can evaluate it.
+    pub fn filter_as_expression(&self, env: &Env<'_>) -> Option<FilterBuilder> {
+        let filter = self.filter.filter(|filter| !reads_local_time(filter, env))?;
+        let expression = encoded(self.table, &for_workers(filter, &env.context), env)?;
+        let mut conditions = FilterBuilder::new();
+        conditions.compare(EXPRESSION_COLUMN, Comparison::Equal, &expression.into());
+        Some(conditions)
+    }
+
     /// The write that does the whole statement, if that names its rows and their primaries can evaluate it.
     pub fn direct(&self, now: i64, env: &Env<'_>) -> Result<Option<DirectWrite>, SqlError> {
         let (&PlainWrite { table, filter, .. }, context) = (self, &env.context);
@@ -250,10 +260,8 @@ impl<'s> PlainWrite<'s> {
                     _ => return Ok(None),
                 };
                 if push(table, filter, context, &mut conditions)? != Pushed::All {
-                    let encode = |filter| encoded(table, &for_workers(filter, context), env);
-                    let Some(expression) = filter.and_then(encode) else { return Ok(None) };
-                    (conditions, may_be_declined) = (FilterBuilder::new(), true);
-                    conditions.compare(EXPRESSION_COLUMN, Comparison::Equal, &expression.into());
+                    let Some(expression) = self.filter_as_expression(env) else { return Ok(None) };
+                    (conditions, may_be_declined) = (expression, true);
                 }
                 address
             }

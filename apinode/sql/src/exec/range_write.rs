@@ -1,45 +1,76 @@
-//! Changes the rows that a locking scan has found free, without reading them under a lock first.
+//! Changes the rows of a range without reading them. See `docs/internals/range-writes.md`.
 //!
-//! The scan returns keys and versions. Each write locks its row without waiting, and requires that version. If all writes of a batch
-//! succeed, nothing has happened to their rows since the scan, which therefore need not be repeated. Otherwise the batch is undone,
-//! and the scan locks and returns its rows as usual. A list of keys needs no scan: its writes require the statement's filter.
+//! The workers find and write the rows if they can. Otherwise a locking scan returns keys and versions. Each write then locks its row
+//! without waiting, and requires that version. If all writes of a batch succeed, nothing has happened to their rows since the scan,
+//! which therefore need not be repeated. Otherwise the batch is undone, and the scan locks and returns its rows as usual. A list of
+//! keys needs no scan: its writes require the statement's filter.
 
 use twofold_cluster_client::request::End;
 use twofold_proto::{
+    error::{Error, ErrorCode},
     filter::{Comparison, FilterBuilder},
     format::ClusterVersion,
-    ids::Version,
+    ids::{IndexId, PartitionId, Version},
+    index::EntryRange,
+    limits::ROW_BYTES_MAX,
+    locking_scan::Contended,
+    operation::{LockMode, Operation, OperationKind},
+    placement::KeyHash,
+    range_write::{self, RangeResult},
 };
 
 use super::{
     Env, Halt, LockUse, Route,
     pushed_write::{PlainWrite, RowChanges, write_of},
-    transaction::{REQUEST_BYTES, failed, head},
+    read::Reader,
+    transaction::{LARGE_REQUEST_ROWS, REQUEST_BYTES, failed, head},
 };
 use crate::{
-    bind::BoundTable,
+    error::SqlError,
     expression::Expr,
     plan::tree::{Node, Plan},
 };
 
+/// The most bytes of the ranges and the write that are sent to every worker.
+const WORKER_REQUEST_BYTES: usize = 64 << 10;
+
+/// How a statement's rows are written. Each method falls back on a later one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Method {
+    /// The workers write all rows at once.
+    OneRequest,
+    /// They take as many requests as they need. Only for a statement that has its own transaction, because no keys are returned.
+    Resumable,
+    /// The scan returns keys.
+    Keys,
+}
+
+/// Why the scan of a statement that has its own transaction has stopped with [`Halt::Enough`].
+#[derive(Clone, Copy)]
+pub(super) enum Ending {
+    Committed,
+    /// The statement must be rolled back and run again, by this method or else by locking and reading its rows.
+    Repeat(Option<Method>),
+}
+
 /// The progress of a statement whose scan may write.
 pub(super) struct RangeWrite<'e> {
-    table: &'e BoundTable,
+    write: PlainWrite<'e>,
+    method: Method,
     /// `None` for a DELETE.
     changes: Option<RowChanges>,
     /// Whether rows may be written before the scan has found all of them.
     is_streamed: bool,
     /// The rows that it has found and changed, until the statement takes them over.
     pub rows: (u64, u64),
-    /// Whether the last batch has committed the statement's own transaction, or has rolled it back. The scan then stops with
-    /// [`Halt::Enough`].
-    pub committed: Option<bool>,
+    pub ending: Option<Ending>,
 }
 
 impl<'e> RangeWrite<'e> {
     /// `None` unless each row of the plan's only scan gets the same write.
     pub fn of(
-        write: &PlainWrite<'e>,
+        write: PlainWrite<'e>,
+        method: Method,
         plan: &Plan,
         (now, is_streamed): (i64, bool),
         env: &Env<'_>,
@@ -58,11 +89,133 @@ impl<'e> RangeWrite<'e> {
             return None;
         }
         let changes = write.changes(now, env)?;
-        Some(Box::new(RangeWrite { table: write.table, changes, is_streamed, rows: (0, 0), committed: None }))
+        Some(Box::new(RangeWrite { write, method, changes, is_streamed, rows: (0, 0), ending: None }))
+    }
+
+    /// Whether the actions of foreign keys can depend on the order of its rows, or change rows of its own table.
+    fn needs_order(&self) -> bool {
+        let schema = &self.write.table.schema;
+        let constraints = schema.constraints();
+        let mut assigned = self.write.assignments.into_iter().flatten();
+        assigned.any(|(column, _)| constraints.is_referenced_column(*column as u16))
+            || constraints
+                .to_parents
+                .iter()
+                .any(|key| key.parent.as_ref().is_some_and(|parent| parent.table == schema.id))
+    }
+
+    /// The write of each row that passes these conditions.
+    fn template(&self, conditions: FilterBuilder) -> Operation {
+        let kind = if self.changes.is_some() { OperationKind::Update } else { OperationKind::Delete };
+        let mut write = range_write::template(kind, &self.write.table.schema);
+        write.conditions = conditions;
+        self.changes.iter().for_each(|changes| changes.add_to(&mut write));
+        write
     }
 }
 
-impl Env<'_> {
+impl<'e> Env<'e> {
+    /// Has the workers write the rows of a scan. Returns false if the scan must find them.
+    pub(super) async fn write_at_workers(
+        &mut self,
+        reader: &Reader<'e>,
+        (index, ranges): (IndexId, &[(EntryRange, Option<PartitionId>)]),
+        contended: Contended,
+    ) -> Result<bool, Halt> {
+        let Some((mut request, hash)) = self.request_for(reader, index, ranges) else { return Ok(false) };
+        request.sees_pending = contended == Contended::AllVersions;
+        let (mark, mut rows) = (self.backend.next_request(), (0, 0));
+        let commits = !self.is_interactive && !request.is_resumable;
+        let route = Route::Transaction(if commits { End::Commit } else { End::Stay });
+        let ending = loop {
+            let operation = request.operation(&request.template().map_err(Error::from)?, hash, commits);
+            if operation.body_bytes() > ROW_BYTES_MAX {
+                break Some(Ending::Repeat(Some(Method::Keys)));
+            }
+            let result = match self.backend.execute_for(&[operation], route, LockUse::TRIAL).await {
+                Ok(results) => RangeResult::parse(results.get(0)?).map_err(Error::from)?,
+                // A failure that names an operation has come before the commit.
+                Err(failure) if commits && failure.operation.is_some() && failure.token.is_none() => {
+                    break Some(match failure.error.code {
+                        ErrorCode::NoSuchRow => Ending::Committed,
+                        ErrorCode::TooLarge => Ending::Repeat(Some(Method::Resumable)),
+                        _ => Ending::Repeat(Some(Method::Keys)),
+                    });
+                }
+                Err(failure) => return Err(SqlError::from(failure).into()),
+            };
+            if result.is_declined && self.is_interactive {
+                // The scan must not hold later rows while it waits for one.
+                let keys: Vec<Vec<u8>> = result.keys.into_iter().map(|(key, _)| key).collect();
+                for some in keys.chunks(LARGE_REQUEST_ROWS) {
+                    self.release(&reader.scan.table.schema, some, mark).await?;
+                }
+                return Ok(false);
+            }
+            if result.is_declined {
+                break Some(Ending::Repeat(Some(Method::Keys)));
+            }
+            rows = (rows.0 + u64::from(result.found), rows.1 + u64::from(result.changed));
+            if result.rest.cursors.is_empty() {
+                break commits.then_some(Ending::Committed);
+            }
+            request.rest = result.rest;
+            self.pause().await?;
+        };
+        let write = self.range_write.as_mut().expect("it has made a request");
+        write.ending = ending;
+        if !matches!(ending, Some(Ending::Repeat(_))) {
+            write.rows = rows;
+        }
+        if ending.is_some() { Err(Halt::Enough) } else { Ok(true) }
+    }
+
+    /// The request for the workers, and the hash that selects its TC, unless the scan needs something that they cannot do.
+    fn request_for(
+        &mut self,
+        reader: &Reader<'e>,
+        index: IndexId,
+        ranges: &[(EntryRange, Option<PartitionId>)],
+    ) -> Option<(range_write::RangeWrite, KeyHash)> {
+        // Deferred updates would need a request of their own.
+        let has_deferred = self.backend.locked().is_some_and(|locked| locked.rows.has_unsent());
+        let (write, scan) = (self.range_write.as_ref()?, reader.scan);
+        if write.method == Method::Keys
+            || write.needs_order()
+            || has_deferred
+            || !(scan.returns_key() && reader.locks && reader.key_filters.is_empty() && reader.rows.is_none())
+            || self.range_lock(scan) != LockMode::None
+            || self.may_have_written(scan.table.schema.id)
+            || scan.table.schema.is_on_disk()
+            || !self.is_interactive && !self.is_repeatable(Route::Transaction(End::Commit))
+            || self.backend.cluster().version < ClusterVersion::V15
+        {
+            return None;
+        }
+        let conditions = match reader.is_filtered {
+            true => reader.conditions.clone(),
+            false => write.write.filter_as_expression(self)?,
+        };
+        let template = write.template(conditions);
+        let ranges = ranges.iter().filter(|(range, _)| !range.is_empty());
+        let bytes = |(range, _): &(EntryRange, _)| range.from.len() + range.to.as_ref().map_or(0, Vec::len);
+        if template.body_bytes() + ranges.clone().map(bytes).sum::<usize>() > WORKER_REQUEST_BYTES {
+            return None;
+        }
+        let partition =
+            ranges.clone().next()?.1.filter(|first| ranges.clone().all(|(_, own)| *own == Some(*first)));
+        let request = range_write::RangeWrite {
+            index,
+            ranges: ranges.map(|(range, _)| range.clone()).collect(),
+            is_everywhere: partition.is_none(),
+            is_resumable: write.method == Method::Resumable,
+            write: template.to_bytes(),
+            ..range_write::RangeWrite::default()
+        };
+        let any = || KeyHash::of(&self.backend.transaction_handle().unwrap_or_default().to_le_bytes());
+        request.has_ordered_ranges().then(|| (request, partition.map_or_else(any, KeyHash::in_partition)))
+    }
+
     /// Writes the first of these rows, and returns their number, or 0 if the scan must lock them. `is_whole` tells that the statement
     /// has no other rows.
     pub(super) async fn write_free_rows(
@@ -96,7 +249,7 @@ impl Env<'_> {
         may_split: bool,
     ) -> Result<usize, Halt> {
         let Some(write) = self.range_write.as_ref().filter(|_| is_whole || may_split) else { return Ok(0) };
-        let (table, count, mut bytes) = (write.table, rows.len(), 0);
+        let (table, count, mut bytes) = (write.write.table, rows.len(), 0);
         let mut writes = Vec::with_capacity(count);
         for (key, conditions) in rows {
             let mut operation = write_of(table, key.to_vec(), write.changes.as_ref())?;
@@ -129,7 +282,7 @@ impl Env<'_> {
             Err(failure) => return Err(failed(table, &writes, failure).into()),
         };
         if commits {
-            write.committed = Some(written);
+            write.ending = Some(if written { Ending::Committed } else { Ending::Repeat(None) });
             return Err(Halt::Enough);
         }
         if !written {

@@ -14,7 +14,7 @@ use super::{
     isolation::is_indexed,
     open,
     pushed_write::{Address, DirectWrite, PlainWrite, write_of},
-    range_write::RangeWrite,
+    range_write::{Ending, Method, RangeWrite},
     spill::{Spool, replay},
     transaction::refused,
     trigger::Assignment,
@@ -62,7 +62,7 @@ pub(super) async fn change<'e>(
 ) -> Result<Done, Halt> {
     let (mut counts, is_delete) = (Counts::default(), query.targets[0].assignments.is_none());
     counts.skips_conflicts = statement.has_ignore();
-    let (mut plain, now) = (PlainWrite::of(statement, env), execution.now);
+    let (plain, now, mut method) = (PlainWrite::of(statement, env), execution.now, Some(Method::OneRequest));
     let mut direct = plain.as_ref().map(|write| write.direct(now, env)).transpose()?.flatten();
     let single = direct.take_if(|write| !matches!(write.address, Address::Keys(_)));
     let mut is_done = match single {
@@ -72,8 +72,9 @@ pub(super) async fn change<'e>(
     while !is_done {
         let entered = env.backend.enter();
         let is_streamed = is_streamed(statement, query, env);
-        env.range_write =
-            plain.take().and_then(|write| RangeWrite::of(&write, &query.root, (now, is_streamed), env));
+        env.range_write = plain
+            .zip(method)
+            .and_then(|(write, method)| RangeWrite::of(write, method, &query.root, (now, is_streamed), env));
         let result = Box::pin(async {
             if let Some(DirectWrite { address: Address::Keys(keys), conditions, .. }) = direct.take()
                 && env.write_keys(&keys, &conditions).await?
@@ -84,10 +85,13 @@ pub(super) async fn change<'e>(
         })
         .await;
         counts.add_written(env);
-        let committed = env.range_write.take().and_then(|write| write.committed);
-        is_done = committed != Some(false);
-        env.backend.leave(entered, is_done && (result.is_ok() || committed.is_some())).await?;
-        finished(result, committed.is_some())?;
+        let ending = env.range_write.take().and_then(|write| write.ending);
+        (is_done, method) = match ending {
+            Some(Ending::Repeat(method)) => (false, method),
+            Some(Ending::Committed) | None => (true, None),
+        };
+        env.backend.leave(entered, is_done && (result.is_ok() || ending.is_some())).await?;
+        finished(result, ending.is_some())?;
     }
     let (Counts { found, changed, .. }, warnings) = (counts, env.context.warnings.borrow().count);
     env.backend.count_rows(if is_delete { Counter::RowsDeleted } else { Counter::RowsUpdated }, changed);

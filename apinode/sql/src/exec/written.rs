@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, ops::Bound, rc::Rc};
 
 use twofold_cluster_client::request::Results;
 use twofold_proto::{
-    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, routine::RoutineResult,
-    schema::Schema,
+    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, range_write::RangeResult,
+    routine::RoutineResult, schema::Schema,
 };
 
 use super::transaction::head;
@@ -50,17 +50,40 @@ impl Written {
             let is_unchanged = || result.is_ok_and(|result| matches!(head(result), Ok((_, _, false))));
             if operation.kind.writes() && !is_unchanged() {
                 self.insert(request, operation.table, &operation.key);
-                for CascadedRow { table, key } in result.into_iter().flat_map(CascadedRow::all) {
-                    match key {
-                        Some(key) => self.insert(request, table, key),
-                        None => _ = self.incomplete.entry(table).or_insert(request),
-                    }
-                }
+                result.into_iter().for_each(|result| self.record_cascaded(request, result));
             }
         }
     }
 
-    /// Likewise for a routine, whose first statement has this number. No undo can begin between its statements.
+    fn record_cascaded(&mut self, request: u32, result: &[u8]) {
+        for CascadedRow { table, key } in CascadedRow::all(result) {
+            match key {
+                Some(key) => self.insert(request, table, key),
+                None => _ = self.incomplete.entry(table).or_insert(request),
+            }
+        }
+    }
+
+    /// Like [`Written::record`] for a range write, given its result both decoded and encoded.
+    pub(crate) fn record_range_write(
+        &mut self,
+        request: u32,
+        table: TableId,
+        result: &RangeResult,
+        encoded: &[u8],
+    ) {
+        if result.keys.len() < result.found as usize {
+            self.incomplete.entry(table).or_insert(request);
+        }
+        result
+            .keys
+            .iter()
+            .filter(|(_, has_changed)| *has_changed)
+            .for_each(|(key, _)| self.insert(request, table, key));
+        self.record_cascaded(request, encoded);
+    }
+
+    /// Like [`Written::record`] for a routine, whose first statement has this number. No undo can begin between its statements.
     pub(crate) fn record_routine(&mut self, request: u32, result: RoutineResult<'_>) {
         result.changes().for_each(|write| self.insert(request, write.table, write.key));
     }

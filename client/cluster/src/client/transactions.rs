@@ -13,6 +13,7 @@ use twofold_proto::{
         TransactionState, UNDO,
     },
     operation::{LockMode, OperationRef},
+    range_write::{self, RangeResult},
     routine::{self, RoutineResult},
     time::{Duration, Time},
     wire::{Malformed, Reader, Writer},
@@ -104,9 +105,9 @@ fn locks(
         }
         let operation = OperationRef::parse(&mut reader).expect("operations were checked");
         let locks = serializable || operation.lock != LockMode::None;
-        if operation.writes() || (locks && best.is_none()) {
-            best =
-                Some(Locked { partition: operation.hash.partition(partitions), writes: operation.writes() });
+        let writes = operation.writes() || range_write::is_anchor(&operation);
+        if writes || (locks && best.is_none()) {
+            best = Some(Locked { partition: operation.hash.partition(partitions), writes });
         }
     }
     best
@@ -443,6 +444,19 @@ impl Client {
         }
     }
 
+    /// Likewise for the rows that a range write has locked in this table.
+    fn keep_range_write(&mut self, slot: u32, table: TableId, result: &RangeResult) {
+        if let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+            && let Some(&partition) = result.partitions.first()
+        {
+            let earlier = interactive.locked.filter(|locked| locked.writes);
+            interactive.locked = earlier.or(Some(Locked { partition, writes: true }));
+            if !interactive.tables.contains(&table) {
+                interactive.tables.push(table);
+            }
+        }
+    }
+
     /// Sends a statement, or answers it if there is nothing to send.
     fn start_statement(&mut self, token: u64, terms: Terms, statement: request::Statement) {
         if needs_job(&statement.operations) && statement.end != End::Rollback {
@@ -573,6 +587,11 @@ impl Client {
                 && routine::call_in(statement.operations, &call.body).is_some()
             {
                 self.keep_routine_writes(slot, RoutineResult::parse(result)?);
+            } else if let [Some(result)] = results[..]
+                && let Some(OperationRef { table, .. }) =
+                    range_write::request_in(statement.operations, &call.body)
+            {
+                self.keep_range_write(slot, table, &RangeResult::parse(result)?);
             } else if conf.state == TransactionState::Open && statement.writes {
                 self.keep_tables(slot);
             }

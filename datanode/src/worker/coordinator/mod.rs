@@ -7,6 +7,7 @@
 //! | `requests`, `answers` | what clients ask, and are told |
 //! | `statement`, `rounds`, `segments` | sending operations, in one round or several |
 //! | `entries`, `foreign_keys` | the follow-ups that primaries report |
+//! | `range_write` | a write whose rows the workers find |
 //! | `routines` | the statements of a stored procedure that one request runs |
 //! | `commit`, `abort` | the end of a transaction |
 //! | `backfill` | the worker's own transactions that give existing rows their entries and copies |
@@ -17,6 +18,7 @@ mod backfill;
 mod commit;
 mod entries;
 mod foreign_keys;
+mod range_write;
 mod requests;
 mod rounds;
 mod routines;
@@ -42,8 +44,8 @@ use twofold_proto::{
 };
 
 use self::{
-    answers::Reply, backfill::Entering, entries::Entries, rounds::Round, routines::Running,
-    segments::Segments,
+    answers::Reply, backfill::Entering, entries::Entries, range_write::Collected, rounds::Round,
+    routines::Running, segments::Segments,
 };
 use super::{context::Context, tasks::Task};
 
@@ -94,6 +96,7 @@ struct Statement {
     segments: Option<Box<Segments>>,
     /// The routine of which it is a step.
     routine: Option<Box<Running>>,
+    range_write: Option<Box<Collected>>,
 }
 
 impl Statement {
@@ -114,6 +117,7 @@ impl Statement {
             first: 0,
             segments: None,
             routine: None,
+            range_write: None,
         }
     }
 
@@ -185,6 +189,12 @@ struct Coordinated {
 }
 
 impl Coordinated {
+    /// Counts an operation in a partition, and so makes that a participant.
+    fn count_operation(&mut self, partition: PartitionId, primary: Endpoint) {
+        let fresh = Part { operations: 0, endpoint: primary, stamp: None, knows: false };
+        self.parts.entry(partition).or_insert(fresh).operations += 1;
+    }
+
     /// Whether a switch of the `moving` partitions would abort it, and it began by `since` or holds table locks.
     fn deserves_grace(&self, moving: &PartitionSet, since: Time) -> bool {
         self.stage == Stage::Executing

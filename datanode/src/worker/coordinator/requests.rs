@@ -13,6 +13,7 @@ use twofold_proto::{
     },
     metadata_lock::MetadataRequest,
     operation::{LockMode, OperationKind, OperationRef},
+    range_write::{self, is_range_write},
     routine,
     wire::{Malformed, Reader},
 };
@@ -31,7 +32,9 @@ fn is_passive(request: &TransactionReq, operations: &[u8], allows_reads: bool) -
     let is_passive = |operation: OperationRef<'_>| {
         let is_for_table = operation.kind == OperationKind::LockRange
             && (request.timestamp == TABLE_LOCK_TIMESTAMP || MetadataRequest::of(&operation).is_some());
-        is_for_table || allows_reads && !operation.writes() && operation.lock != LockMode::Exclusive
+        let is_read =
+            !operation.writes() && operation.lock != LockMode::Exclusive && !is_range_write(&operation);
+        is_for_table || allows_reads && is_read
     };
     request.operations > 0
         && (0..request.operations).all(|_| OperationRef::parse(&mut reader).is_ok_and(is_passive))
@@ -134,6 +137,14 @@ impl Worker {
         }
         if let Some(call) = routine::call_in(request.operations, operations) {
             return self.coordinator.begin_routine(&mut self.cx, id, request, options, call);
+        }
+        if let Some(write) = range_write::request_in(request.operations, operations) {
+            return self.coordinator.begin_range_write(
+                &mut self.cx,
+                id,
+                Statement::new(&request, options),
+                &write,
+            );
         }
         self.coordinator.begin_statement(&mut self.cx, id, &request, operations, false, options)
     }

@@ -8,8 +8,8 @@ use twofold_proto::{
     ids::{Endpoint, PartitionId, TransactionId},
     limits::TRANSACTION_BYTES_MAX,
     message::{
-        ALONE, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Kind, SERIALIZABLE, TENTATIVE, TransactionConf,
-        TransactionState, UndoOrd, WhenLocked,
+        ALONE, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Kind, LockOptions, SERIALIZABLE, TENTATIVE,
+        TransactionConf, TransactionState, UndoOrd, WhenLocked,
     },
     metadata_lock::{Binding, Intent},
     operation::{OperationKind, OperationRef},
@@ -21,7 +21,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Committing, CoordinatorState, Part, Statement,
+    Committing, CoordinatorState, Statement,
     answers::{answer_transaction, refuse_statement_of},
     entries::nearest,
     rounds::{Round, Selection},
@@ -112,9 +112,7 @@ impl CoordinatorState {
                 }
                 coordinated.wrote |= operation.writes();
                 if is_locked {
-                    let fresh = Part { operations: 0, endpoint: primary, stamp: None, knows: false };
-                    let part = coordinated.parts.entry(partition).or_insert(fresh);
-                    part.operations += 1;
+                    coordinated.count_operation(partition, primary);
                     locks_at_several |= *locking.get_or_insert(primary) != primary;
                 }
             }
@@ -131,8 +129,6 @@ impl CoordinatorState {
             self.answer_aborted(cx, (client, id), statement, None, error);
             return Ok(());
         }
-        coordinated.workers.extend(parts.keys());
-        statement.waits = parts.keys().copied().collect();
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         let of_entries = statement.entries.under_way() || statement.entries.foreign_key_round().is_some();
         let mut options = statement.options;
@@ -158,8 +154,24 @@ impl CoordinatorState {
             | flag(is_tentative, TENTATIVE)
             | flag(statement.alone || of_entries, ALONE)
             | flag(!of_entries && self.entering.is_under_way(id), ENTER);
+        self.dispatch(cx, id, statement, parts, (flags, options));
+        Ok(())
+    }
+
+    /// Sends each worker its number of operations and their bytes, and makes the statement wait for the answers.
+    pub(super) fn dispatch(
+        &mut self,
+        cx: &mut Context,
+        id: TransactionId,
+        mut statement: Statement,
+        parts: BTreeMap<Endpoint, (u16, Vec<u8>)>,
+        (flags, options): (u8, LockOptions),
+    ) {
+        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
+        coordinated.workers.extend(parts.keys());
+        statement.waits = parts.keys().copied().collect();
         let (timestamp, number) = (coordinated.timestamp, statement.number);
-        let paced = flag(statement.is_stepwise() || statement.routine.is_some(), PACED);
+        let paced = if statement.is_stepwise() || statement.routine.is_some() { PACED } else { 0 };
         cx.memory.hold_for_statement(statement.held());
         coordinated.statement = Some(statement);
         for (worker, (count, operations)) in parts {
@@ -178,7 +190,6 @@ impl CoordinatorState {
             }
         }
         self.statement_answered(cx, id);
-        Ok(())
     }
 
     /// A worker has run its part (`ExecuteConf`), or the start of it (`BlockedConf`).
@@ -206,10 +217,16 @@ impl CoordinatorState {
         blocked: Option<u16>,
     ) -> Result<(), Malformed> {
         let Some(coordinated) = self.coordinated.get_mut(&id) else { return Ok(()) };
-        let Some(statement) = coordinated.statement.as_mut().filter(|statement| statement.number == number)
-        else {
+        if coordinated.statement.as_ref().is_none_or(|statement| statement.number != number) {
             return Ok(());
-        };
+        }
+        if let Some((_, result)) = results.first()
+            && let Err(error) = coordinated.collect(cx, sender, result)
+        {
+            self.fail_coordinated(cx, id, error);
+            return Ok(());
+        }
+        let statement = coordinated.statement.as_mut().expect("it was just seen");
         if let Some(round) = &mut statement.round {
             round.blocked =
                 round.blocked.into_iter().chain(blocked.map(|operation| (operation, sender))).min();
@@ -302,6 +319,9 @@ impl CoordinatorState {
             for worker in coordinated.workers.clone() {
                 tell_worker(cx, worker, Kind::UndoOrd, &undo, Task::Undo(cx.coordinator_here(), undo));
             }
+            if let Some(collected) = statement.range_write {
+                return collected.decline(cx, client, statement.request);
+            }
             return match statement.routine {
                 Some(routine) => routine.fail(cx, client, &failure.error),
                 None => refuse_statement_of(
@@ -314,6 +334,7 @@ impl CoordinatorState {
                 ),
             };
         }
+        let Some(statement) = self.end_range_steps(cx, id, statement) else { return };
         let Some(statement) = self.after_round(cx, id, statement) else { return };
         let Some(statement) = self.end_foreign_key_round(cx, id, statement) else { return };
         if statement.alone

@@ -261,20 +261,7 @@ impl ParticipantState {
         let blocker =
             |slot| Some(Blocker::Lock(self.locals.get(slot)?.pending_in(index.id, range).next()?.lock, slot));
         let mut blockers: Vec<Blocker> = open.filter_map(blocker).collect();
-        let mut examined = 0;
-        let prepared = write_sets.iter().find(|(_, write_set)| {
-            let is_in_range =
-                |image| entry_of(schema, index, &image).is_some_and(|entry| range.contains(&entry));
-            if !cx.partitions.serves(write_set.header.partition) || !write_set.may_write(schema.id) {
-                return false;
-            }
-            examined += write_set.header.images;
-            examined > IMAGES_EXAMINED_MAX
-                || write_set.applying().is_some()
-                || write_set.images().any(is_in_range)
-        });
-        blockers.extend(prepared.map(|(number, _)| Blocker::WriteSet(number)));
-        cx.pacing.charge(u64::from(examined.min(IMAGES_EXAMINED_MAX)) * LOCK_WORK);
+        blockers.extend(prepared_putting(cx, write_sets, schema, index, |entry| range.contains(entry)));
         blockers
     }
 
@@ -316,4 +303,27 @@ impl ParticipantState {
         cx.pacing.charge(work);
         found
     }
+}
+
+/// A prepared write set that may put a row at one of these entries.
+pub(super) fn prepared_putting(
+    cx: &mut Context,
+    write_sets: &WriteSets,
+    schema: &Schema,
+    index: &Index,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Option<Blocker> {
+    let mut examined = 0;
+    let prepared = write_sets.iter().find(|(_, write_set)| {
+        let is_in_range = |image| entry_of(schema, index, &image).is_some_and(|entry| is_wanted(&entry));
+        if !cx.partitions.serves(write_set.header.partition) || !write_set.may_write(schema.id) {
+            return false;
+        }
+        examined += write_set.header.images;
+        examined > IMAGES_EXAMINED_MAX
+            || write_set.applying().is_some()
+            || write_set.images().any(is_in_range)
+    });
+    cx.pacing.charge(u64::from(examined.min(IMAGES_EXAMINED_MAX)) * LOCK_WORK);
+    prepared.map(|(number, _)| Blocker::WriteSet(number))
 }

@@ -21,7 +21,7 @@ use twofold_storage::{
     range_lock::RangeId,
 };
 
-use super::children::PendingIndex;
+use super::{children::PendingIndex, range_write::RangeStep};
 use crate::worker::slab::spare_list;
 
 /// Memory that a locked key takes in the lock table and in its transaction's lists, about.
@@ -189,6 +189,8 @@ pub(in crate::worker) struct Extra {
     pub commit_by: Option<ClusterTime>,
     /// Its pending versions in the indexes that foreign keys or locking scans have searched.
     pub pending_indexes: BTreeMap<IndexId, PendingIndex>,
+    /// The step of a range write, while it waits.
+    pub range_step: Option<Box<RangeStep>>,
 }
 
 /// How to take back one operation of a tentative request.
@@ -386,6 +388,7 @@ impl Local {
             let extra = self.extra.get_or_insert_default();
             extra.options = options;
             extra.steps.clear();
+            extra.range_step = None;
         }
     }
 

@@ -5,6 +5,7 @@ use twofold_proto::{
     ids::PartitionId,
     message::{Kind, WhenLocked, WoundOrd},
     operation::{LockMode, OperationRef},
+    range_write::is_range_write,
 };
 use twofold_storage::lock::{Acquired, LockId, LockKey, Mode};
 
@@ -154,7 +155,7 @@ impl ParticipantState {
 pub(in crate::worker) fn lock_mode(operation: &OperationRef<'_>, serializable: bool) -> Option<Mode> {
     match operation.lock {
         _ if operation.writes() => Some(Mode::Exclusive),
-        LockMode::Shared if is_search(operation) => None,
+        LockMode::Shared if is_search(operation) || is_range_write(operation) => None,
         LockMode::Exclusive => Some(Mode::Exclusive),
         LockMode::Shared => Some(Mode::Shared),
         LockMode::None => serializable.then_some(Mode::Shared),

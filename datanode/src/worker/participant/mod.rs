@@ -9,6 +9,7 @@
 //! | `locking`, `intents`, `release` | key locks: taking them, taking weaker ones, and giving them up early |
 //! | `ranges`, `metadata_locks` | locks on ranges and on tables |
 //! | `locking_scan`, `children` | scans that see locked and uncommitted rows |
+//! | `range_write` | writes of the rows that the worker finds in an index |
 //! | `lock_wait`, `deadlock` | statements that wait |
 //! | `pending` | results, follow-ups and pending versions |
 //! | `prepare`, `answers` | Prepare and the decision |
@@ -29,6 +30,7 @@ mod locking_scan;
 mod metadata_locks;
 mod pending;
 mod prepare;
+mod range_write;
 mod ranges;
 mod release;
 mod statement;

@@ -28,7 +28,7 @@ use crate::worker::{
 };
 
 /// Bytes before each result of a statement: u16 index, u32 length.
-const RESULT_FRAME: usize = 6;
+pub(super) const RESULT_FRAME: usize = 6;
 /// A flag of an `ExecuteReq` that a TC gives to its own worker: the request is one of a long series, and must not start in an
 /// event-loop iteration that has used up its time. The bit has no other meaning in that message.
 pub(in crate::worker) const PACED: u8 = message::COMMIT;
@@ -356,7 +356,10 @@ impl ParticipantState {
         error: Error,
     ) {
         let statement = self.end_statement(cx, write_sets, slot).expect("it failed");
-        let &Local { id, origin, .. } = self.locals.get(slot).expect("its statement failed");
+        let &Local { id, origin, ref extra, .. } = self.locals.get(slot).expect("its statement failed");
+        // The TC would never learn of those partitions, and so could not release their locks at a commit.
+        let step = extra.as_ref().and_then(|extra| extra.range_step.as_ref());
+        let open = open && !step.is_some_and(|step| step.has_operations());
         self.wake(cx);
         match origin {
             Origin::Coordinated(coordinator) => {

@@ -19,6 +19,7 @@ use twofold_proto::{
     message::Image,
     metadata_lock::{Binding, Intent},
     operation::{OperationKind, OperationRef, Refusal},
+    range_write::is_range_write,
     replication::Role,
     result::ResultCode,
     row::RowRef,
@@ -149,7 +150,8 @@ impl Worker {
         binding: Option<Binding>,
     ) -> Result<Progress, (bool, Error)> {
         let partition = operation.hash.partition(self.cx.config.partitions);
-        self.cx.check_serving(partition).map_err(|error| (false, error))?;
+        // The partition of a range write only selects the worker.
+        self.cx.check_serving(partition).map_err(|error| (is_range_write(operation), error))?;
         let plan = self.cx.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
         let schema = &*plan.schema;
         if plan.is_closed {
@@ -166,6 +168,9 @@ impl Worker {
             return Ok(progress);
         }
         if operation.kind == OperationKind::LockRange {
+            if is_range_write(operation) {
+                return self.write_range((slot, index), schema, operation, binding);
+            }
             return match is_search(operation) {
                 true => self.participant.search_children(
                     &mut self.cx,

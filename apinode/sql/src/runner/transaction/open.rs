@@ -13,6 +13,7 @@ use twofold_proto::{
     metadata_lock::MetadataRequest,
     operation::{LockMode, Operation},
     placement::KeyHash,
+    range_write::{self, RangeResult},
     routine::RoutineResult,
     schema::Schema,
     time::Time,
@@ -257,7 +258,7 @@ impl Open {
         let is_finished = matches!(outcome.ending, Ending::NoRow | Ending::LockTimeout(_));
         self.number = first.saturating_add(outcome.tally.row_statements()).saturating_add(is_finished.into());
         self.held = std::mem::take(&mut outcome.held);
-        self.locked.note_routine(outcome.tally.bytes_written as usize, result.count.into());
+        self.locked.note_remote_writes(outcome.tally.bytes_written as usize, result.count.into());
         self.written.record_routine(first, result);
         Ok(Some(outcome))
     }
@@ -335,11 +336,36 @@ impl Open {
                 failure
             }
         })?;
-        if end == End::Stay {
-            self.written.record(number, operations, &results);
-            operations.iter().for_each(|operation| self.note_held(operation, encoder));
+        match operations {
+            _ if end != End::Stay => {}
+            [request] if range_write::is_request(request) => {
+                self.note_range_write(number, request, &results, encoder)
+            }
+            _ => {
+                self.written.record(number, operations, &results);
+                operations.iter().for_each(|operation| self.note_held(operation, encoder));
+            }
         }
         Ok(results)
+    }
+
+    /// Records the rows that a range write has changed. If its result is unreadable, its statement fails and is undone.
+    fn note_range_write(
+        &mut self,
+        number: u32,
+        request: &Operation,
+        results: &Results,
+        encoder: Encoder<'_>,
+    ) {
+        let Some((bytes, Ok(result))) = results.get(0).ok().map(|bytes| (bytes, RangeResult::parse(bytes)))
+        else {
+            return;
+        };
+        if !result.is_declined && result.found > 0 {
+            self.locked.note_remote_writes(0, result.found as usize);
+            self.written.record_range_write(number, request.table, &result, bytes);
+            self.note_held(request, encoder);
+        }
     }
 
     /// Records that the transaction holds the table of an operation that has run, if it does.

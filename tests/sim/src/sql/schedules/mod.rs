@@ -3,6 +3,7 @@
 mod books;
 mod families;
 mod jobs;
+mod piles;
 mod totals;
 mod triggers;
 
@@ -15,7 +16,7 @@ use crate::history::SystemRestart;
 const CHANGE_ODDS: u64 = 10;
 
 /// The workload.
-pub struct Schedules([Box<dyn Work>; 5]);
+pub struct Schedules([Box<dyn Work>; 6]);
 
 impl Default for Schedules {
     fn default() -> Schedules {
@@ -25,6 +26,7 @@ impl Default for Schedules {
             Box::<triggers::Triggers>::default(),
             Box::new(families::Families),
             Box::<jobs::Jobs>::default(),
+            Box::<piles::Piles>::default(),
         ])
     }
 }
