@@ -171,6 +171,16 @@ impl<'p> Runner<'p> {
         self.sink.len()
     }
 
+    /// The number of rows that have been added to an existing group.
+    #[doc(hidden)]
+    pub fn duplicates(&self) -> usize {
+        if let Sink::Groups { groups, added, .. } = &self.sink {
+            added.saturating_sub(groups.len())
+        } else {
+            0
+        }
+    }
+
     /// Whether the reply would have no rows, warnings or error.
     pub fn is_empty(&self) -> bool {
         self.rows() == 0 && self.error.is_none() && self.context.warnings.borrow().count == 0

@@ -1,7 +1,8 @@
 //! Lets a scan of an index seek past the entries that its filter rejects because of a later column of the index.
 //!
 //! With an index on `(site, seq)` and the condition `seq = 77`, a worker reads a few entries of each site instead of all. It decides
-//! from the rows that it meets, so the request needs nothing but the filter.
+//! from the rows that it meets, so the request needs nothing but the filter. Likewise, it seeks past the entries that would only repeat
+//! a distinct value of the leading columns.
 
 use std::ops::Bound;
 
@@ -14,18 +15,21 @@ use twofold_proto::{
 };
 
 use super::{
-    Prepared,
+    Output, Prepared,
     condition::{Domain, Test, direct},
     source::{Form, Source},
     stored_test::stored_bounds,
 };
-use crate::expression::Expr;
+use crate::{expression::Expr, group::Grouping, key::Folding};
 
 /// The rejected rows after which the first place to seek to is computed. A seek follows once two of them agree.
 const GAP_MIN: u32 = 2;
 const GAP_MAX: u32 = 4096;
 /// The gap grows by one after so many seeks, because a seek costs as much as reading dozens of rows.
 const SEEKS_PER_GAP: u32 = 8;
+
+/// A scan for distinct values seeks at its first duplicate. That gap grows likewise, up to this.
+const DUPLICATES_MAX: u32 = 32;
 
 /// The column that a condition confines to one range, and the inclusive bounds. The extreme values mean an open end.
 fn range_of(condition: &Expr) -> Option<(usize, Domain, i64, i64)> {
@@ -43,6 +47,23 @@ fn range_of(condition: &Expr) -> Option<(usize, Domain, i64, i64)> {
 /// The column by which a worker can skip entries for a condition whose values are constants.
 pub fn skipping_column(condition: &Expr) -> Option<usize> {
     range_of(condition).map(|(column, ..)| column)
+}
+
+/// How many leading columns of an index determine a row's group, if the program returns nothing but the keys of its groups.
+fn distinct_depth(prepared: &Prepared, schema: &Schema, index: &Index) -> Option<usize> {
+    let program = prepared.program();
+    let Output::Groups(Grouping { keys, aggregates }) = &program.output else { return None };
+    if !aggregates.is_empty() || !program.joins.is_empty() || schema.has_prefix(index) {
+        return None;
+    }
+    let depth = |(key, folding): &(Expr, Folding)| {
+        let Expr::Column(at, _) = key else { return None };
+        let &(column, sql_type) = program.columns.get(*at)?;
+        let position = schema.key_columns(index).iter().position(|own| *own == column)?;
+        (*folding == Folding::of(sql_type, schema.columns[usize::from(column)].collation))
+            .then_some(position + 1)
+    };
+    keys.iter().try_fold(0, |deepest, key| Some(depth(key)?.max(deepest))).filter(|depth| *depth > 0)
 }
 
 #[derive(Debug)]
@@ -67,10 +88,14 @@ pub struct Skipper<'s> {
     gap: u32,
     seeks: u32,
     target: Option<Vec<u8>>,
+    /// See [`distinct_depth`].
+    distinct_depth: Option<usize>,
+    /// The step's duplicates at its last seek past a group.
+    duplicates: usize,
 }
 
 impl<'s> Skipper<'s> {
-    /// `None` unless the program's filter bounds a column of the index other than the first.
+    /// `None` unless the program's filter bounds a column of the index other than the first, or it returns distinct values of the index.
     pub fn new(prepared: &Prepared, schema: &'s Schema, index: &'s Index) -> Option<Skipper<'s>> {
         let (program, columns) = (prepared.program(), schema.key_columns(index));
         let bounds = |condition| {
@@ -85,7 +110,9 @@ impl<'s> Skipper<'s> {
         let mut bounds: Vec<Bounds> =
             program.filter.iter().filter(|_| columns.len() > 1).filter_map(bounds).collect();
         bounds.sort_by_key(|bounds| bounds.position);
-        let is_usable = !bounds.is_empty() && truncation(schema, index).is_none();
+        let distinct_depth = distinct_depth(prepared, schema, index);
+        let is_usable =
+            (!bounds.is_empty() || distinct_depth.is_some()) && truncation(schema, index).is_none();
         is_usable.then_some(Skipper {
             schema,
             index,
@@ -94,13 +121,22 @@ impl<'s> Skipper<'s> {
             gap: GAP_MIN,
             seeks: 0,
             target: None,
+            distinct_depth,
+            duplicates: 0,
         })
     }
 
-    /// Takes the next row. Returns the entry at which the scan should continue, if it should skip. No row before that entry and
-    /// after this one passes the filter.
+    /// Takes the next row, and the [`Runner::duplicates`](super::Runner::duplicates) after it. Returns the entry at which the scan
+    /// should continue, if it should skip. No row before that entry and after this one would change the result.
     #[inline]
-    pub fn observe(&mut self, row: &RowRef<'_>) -> Option<Vec<u8>> {
+    pub fn observe(&mut self, row: &RowRef<'_>, duplicates: usize) -> Option<Vec<u8>> {
+        // The count has grown with this row, so its group is in the result.
+        if let Some(depth) = self.distinct_depth
+            && duplicates > self.duplicates + DUPLICATES_MAX.min(self.seeks / SEEKS_PER_GAP) as usize
+        {
+            (self.duplicates, self.seeks) = (duplicates, self.seeks + 1);
+            return self.next_entry(row, depth, None);
+        }
         let violation = self.bounds.iter().find_map(|bounds| {
             let value = bounds.source.accessor.integer(row)?;
             let value = if value < 0 && bounds.source.form == Form::UInt { i64::MAX } else { value };

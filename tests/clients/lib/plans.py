@@ -60,6 +60,7 @@ def create_tables() -> None:
             f"INSERT INTO posts {numbers} SELECT id, id % 1000, id DIV 10, '2024-01-01' + INTERVAL id DIV 3 HOUR, 0"
             " FROM (SELECT a.i * 100 + b.i AS id FROM n a, n b) ids"
         ),
+        "CREATE TABLE numbers (id INT PRIMARY KEY) SELECT id FROM posts",
         "ANALYZE TABLE users, posts",
     ]:
         sql(statement)
@@ -83,7 +84,9 @@ STATEMENTS = {
     "UPDATE users SET hits = COALESCE(hits, 0) + 1 WHERE id = {n}": 1,
     "UPDATE users SET name = UPPER(name) WHERE id = {n} AND LENGTH(name) > 1": 1,
     "UPDATE users SET hits = hits * 2 WHERE email = '{n}@x'": 2,
-    "UPDATE posts SET views = views + 1 WHERE author = {n}": 2,
+    "UPDATE posts SET views = views + 1 WHERE author = {n}": 1,
+    "UPDATE posts SET views = views + 1 WHERE author IN ({n}, 3) AND views % 7 < 7": 1,
+    "DELETE FROM posts WHERE author = {n} AND views < 0": 1,
     "INSERT INTO posts (id, views) VALUES ({n}, 2) ON DUPLICATE KEY UPDATE views = views * VALUES(views)": 1,
     "INSERT INTO users (id, email) VALUES ({n}, 'other') ON DUPLICATE KEY UPDATE hits = hits DIV 2": 1,
     "INSERT INTO users (id) VALUES ({n}) ON DUPLICATE KEY UPDATE name = 'n{n}', hits = hits + {n}": 1,
@@ -125,12 +128,119 @@ def test_a_unique_value_that_keeps_changing_rows_is_always_found_once() -> None:
     assert found <= {((900,),), ((901,),)}, found
 
 
-def test_a_range_is_deleted_in_two_round_trips() -> None:
+def test_a_range_is_deleted_in_one_round_trip() -> None:
     counts = []
     for _ in range(EXECUTIONS):
         sql("INSERT INTO posts (id, editor) VALUES (40001, 8000), (40002, 8000), (40003, 8000)")
         counts.append(increase("Twofold_round_trips", "DELETE FROM posts WHERE editor = 8000"))
-    assert min(counts) == 2, counts
+    assert min(counts) == 1, counts
+
+
+def affected(statement: str) -> int:
+    with connection.cursor() as cursor:
+        return cursor.execute(statement)
+
+
+def test_a_range_write_in_a_transaction_takes_one_round_trip_and_is_seen_by_scans() -> None:
+    counts = []
+    for _ in range(EXECUTIONS):
+        sql("BEGIN")
+        counts.append(increase("Twofold_round_trips", "UPDATE posts SET editor = 9000 WHERE author = 77"))
+        assert sql("SELECT COUNT(*), MIN(id) FROM posts WHERE editor = 9000") == [(10, 77)]
+        sql("ROLLBACK")
+    assert min(counts) == 1, counts
+    assert sql("SELECT COUNT(*) FROM posts WHERE editor = 9000") == [(0,)]
+
+
+def test_a_large_range_is_written_in_few_round_trips() -> None:
+    sql("CREATE TABLE events (id INT PRIMARY KEY, serial INT UNIQUE, kind INT, seen INT NOT NULL, KEY (kind))")
+    for offset in range(0, 50_000, 10_000):
+        sql(f"INSERT INTO events SELECT id + {offset}, id + {offset}, id % 2, 0 FROM numbers")
+    before = status("Twofold_round_trips")
+    assert affected("UPDATE events SET kind = kind + 1, seen = seen + 1 WHERE kind < 5") == 50_000
+    assert status("Twofold_round_trips") - before <= 12
+    assert sql("SELECT MIN(seen), MAX(seen), SUM(kind) FROM events") == [(1, 1, 75_000)]
+    assert affected("DELETE FROM events WHERE id % 10 > 0") == 45_000
+    assert affected("INSERT INTO events VALUES (-1, 49999, 0, 0)") == 1
+
+
+def test_a_range_write_that_fails_at_its_last_row_changes_nothing() -> None:
+    sql("CREATE TABLE counters (id INT PRIMARY KEY, n TINYINT)")
+    sql("INSERT INTO counters SELECT id, IF(id = 9999, 127, 0) FROM numbers")
+    for begin, first in ("DO 0", 0), ("DO 0", 9990), ("BEGIN", 9990):
+        sql(begin)
+        try:
+            sql(f"UPDATE counters SET n = n + 1 WHERE id >= {first}")
+            raise AssertionError("the value is out of range")
+        except pymysql.DataError as error:
+            assert error.args[0] == 1264, error
+        sql("COMMIT")
+        assert sql("SELECT SUM(n) FROM counters") == [(127,)]
+
+
+def test_a_range_write_waits_for_a_row_without_holding_later_ones() -> None:
+    with connect() as holder, holder.cursor() as holds, connect() as writer, writer.cursor() as writes:
+        holds.execute("BEGIN")
+        holds.execute("SELECT * FROM plans.posts WHERE id = 88 FOR UPDATE")
+        writes.execute("SET innodb_lock_wait_timeout = 60")
+        writes.execute("BEGIN")
+        waiting = threading.Thread(target=writes.execute, args=("DELETE FROM plans.posts WHERE author = 88",))
+        waiting.start()
+        while waiting.is_alive() and not sql("SELECT * FROM sys.innodb_lock_waits"):
+            time.sleep(0.01)
+        assert holds.execute("SELECT * FROM plans.posts WHERE author = 88 FOR UPDATE NOWAIT") == 10
+        holds.execute("COMMIT")
+        waiting.join()
+        assert writes.rowcount == 10, writes.rowcount
+        writes.execute("ROLLBACK")
+
+
+def rows_read(statement: str) -> int:
+    total = "SELECT SUM(`reads`) FROM twofold.tables WHERE table_schema = 'plans'"
+    [(before,)] = sql(total)
+    sql(statement)
+    return int(sql(total)[0][0] - before)
+
+
+def test_workers_seek_past_duplicates() -> None:
+    sql("CREATE TABLE jobs (id INT PRIMARY KEY, queue VARCHAR(20), KEY (queue))")
+    sql("INSERT INTO jobs SELECT id, ELT(1 + id % 4, 'mail', 'Images', 'default') FROM numbers")
+    sql("ANALYZE TABLE jobs")
+    query = "SELECT DISTINCT queue FROM jobs"
+    assert sql(query) == [(None,), ("default",), ("Images",), ("mail",)]
+    assert min(increases("Twofold_round_trips", query)) == 1
+    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 500
+    sql("INSERT INTO jobs VALUES (-1, 'MAIL')")
+    assert sql(query)[-1] == ("MAIL",)
+
+
+def test_an_index_on_the_date_of_a_timestamp_serves_only_utc() -> None:
+    sql("CREATE TABLE visits (id INT PRIMARY KEY, at TIMESTAMP, day DATE AS (DATE(at)), KEY (day))")
+    sql("INSERT INTO visits (id, at) SELECT id, '2024-01-01' + INTERVAL id HOUR FROM numbers")
+    query = "SELECT MIN(id), COUNT(*) FROM visits WHERE DATE(at) = '2024-01-02'"
+    assert sql(query) == [(24, 24)]
+    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 100
+    sql("SET time_zone = '+10:00'")
+    try:
+        assert sql(query) == [(14, 24)]
+    finally:
+        sql("SET time_zone = DEFAULT")
+
+
+def test_a_sort_precedes_the_lookups_that_a_limit_spares() -> None:
+    sql("CREATE TABLE labels (post INT, label INT, PRIMARY KEY (post, label), KEY (label))")
+    sql("INSERT INTO labels SELECT id, id % 40 FROM numbers")
+    sql("CREATE TABLE label_names (id INT PRIMARY KEY, name VARCHAR(9) UNIQUE)")
+    sql("INSERT INTO label_names SELECT id, CONCAT('l', id) FROM numbers WHERE id < 40")
+    sql("CREATE TABLE pages (number INT PRIMARY KEY, post INT UNIQUE, title VARCHAR(9))")
+    sql("INSERT INTO pages SELECT id, id, CONCAT('t', id) FROM numbers")
+    sql("ANALYZE TABLE labels, label_names, pages")
+    query = (
+        "SELECT p.title FROM pages p JOIN labels l ON l.post = p.post JOIN label_names n ON n.id = l.label"
+        " WHERE n.name = 'l7' ORDER BY p.post DESC LIMIT 20"
+    )
+    assert sql(query) == [(f"t{post}",) for post in range(9967, 9167, -40)]
+    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 250 + 100
 
 
 def test_an_upsert_by_unique_key_takes_two_round_trips() -> None:

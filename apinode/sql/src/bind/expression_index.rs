@@ -203,7 +203,8 @@ impl Binder<'_> {
             let source = &sources[*source];
             let Some(table) = source.table() else { continue };
             for at in (0..table.columns.len()).filter(|&at| table.columns[at].is_generated()) {
-                let Some(expr) = self.indexed_expression(table, at)?.filter(is_stored_exactly) else {
+                let is_exact = |expr: &Expr| is_stored_exactly(expr, self.session.time_zone().is_utc());
+                let Some(expr) = self.indexed_expression(table, at)?.filter(is_exact) else {
                     continue;
                 };
                 let expr = without_collate(&expr)
@@ -242,12 +243,13 @@ impl Binder<'_> {
     }
 }
 
-/// Whether a generated column has the value that the expression has in any session. A quotient has more digits than its column,
-/// and a TIMESTAMP is read in the session's time zone.
-fn is_stored_exactly(expr: &Expr) -> bool {
+/// Whether a generated column has the value that the expression has in this session. A quotient has more digits than its column,
+/// and a column is generated from a TIMESTAMP in UTC.
+fn is_stored_exactly(expr: &Expr, is_utc: bool) -> bool {
     !expr.is_constant()
         && !contains(expr, &|part| {
-            matches!(part, Expr::Binary(Binary::Divide, ..) | Expr::Column(_, SqlType::Timestamp(_)))
+            matches!(part, Expr::Binary(Binary::Divide, ..))
+                || !is_utc && matches!(part, Expr::Column(_, SqlType::Timestamp(_)))
         })
 }
 

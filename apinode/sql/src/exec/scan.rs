@@ -219,13 +219,23 @@ pub(super) fn query_ranges<'e>(
     demand: &Demand,
     env: &mut Env<'e>,
 ) -> Opened<'e> {
-    let ranges = ranges.into_iter().map(|range| (range, None)).collect();
-    match query(plan, scan, Way::of(Path::Ranges { index, ranges, descending: false }, 2), demand, env).source
-    {
+    match open_ranges(plan, scan, (index, ranges), demand, env).source {
         // The caller counts the rows for EXPLAIN.
         Source::Remote(pipeline) => Opened::new(async move |env, sink| pipeline.stream(env, sink).await),
         source => Opened { source, sorted: false },
     }
+}
+
+/// Like [`query_ranges`], but the caller can still add work for the data nodes.
+pub(super) fn open_ranges<'e>(
+    plan: &'e Plan,
+    scan: &'e Scan,
+    (index, ranges): (usize, Vec<EntryRange>),
+    demand: &Demand,
+    env: &mut Env<'e>,
+) -> Opened<'e> {
+    let ranges = ranges.into_iter().map(|range| (range, None)).collect();
+    query(plan, scan, Way::of(Path::Ranges { index, ranges, descending: false }, 2), demand, env)
 }
 
 /// The order that the consumer wants, by positions in [`Scan::read`], if it needs only so many of the first rows.

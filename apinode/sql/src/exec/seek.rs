@@ -1,10 +1,17 @@
 //! Reads a few places of an index instead of all rows: MySQL's skip scan and loose index scan, and MIN and MAX from the ends
 //! of indexes.
 //!
-//! Finding a value of the leading columns takes a request, so there must be few values. Workers do some skip scans by themselves.
+//! Finding a value of the leading columns takes a request, so there must be few values. Workers do some skip scans by themselves,
+//! and the loose index scans that have no aggregates.
 
 use twofold_cluster_client::scan::{Ranges, program};
-use twofold_expr::{batch::Batch, key::Folding};
+use twofold_expr::{
+    batch::Batch,
+    group::Grouping,
+    key::{self, Folding},
+    program::Output,
+    sort::{SortKey, compare_rows},
+};
 use twofold_proto::{
     error::Error,
     filter::FilterBuilder,
@@ -17,7 +24,8 @@ use twofold_proto::{
 };
 
 use super::{
-    Demand, Env, Flow, Halt, IndexScan, Opened, Sink, finished,
+    Demand, Env, Flow, Halt, IndexScan, Opened, Sink, Source, finished,
+    pipeline::{TIDY_BYTES_MAX, TIDY_ROWS_MAX, leading_columns},
     read::{Path, Reader, union_of},
     sample, scan,
     trace::{AccessReport, measured},
@@ -155,7 +163,7 @@ pub(super) async fn deciding_rows<'e>(
     };
     Ok(seek.map(|seek| {
         report(input, scan, seek.probes[0].index, note, env);
-        measured(input, Opened::new(async move |env, sink| Box::pin(seek.run(env, sink)).await), env)
+        measured(input, Opened::new(async move |env, sink| Box::pin(seek.run(input, env, sink)).await), env)
     }))
 }
 
@@ -231,17 +239,74 @@ impl<'e> Seek<'e> {
         Ok(None)
     }
 
-    async fn run(self, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+    async fn run(self, plan: &'e Plan, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
         if self.depth == 0 {
             // All probes must see one snapshot.
             env.footprint.is_single_read = false;
             return self.visit(&[], env, sink).await;
+        }
+        if let Some(groups) = self.groups_at_workers(plan, env).await? {
+            return sink.push(env, groups).await;
         }
         let mut values = LeadingValues::new(self.scan, self.probes[0].index, self.depth, env)?;
         while let Some(values) = values.next(env).await? {
             self.visit(&values, env, sink).await?;
         }
         Ok(())
+    }
+
+    /// The distinct rows in the order of the index, from one query scan in which the workers seek past duplicates.
+    async fn groups_at_workers(&self, plan: &'e Plan, env: &mut Env<'e>) -> Result<Option<Batch>, Halt> {
+        let (scan, probe, schema) = (self.scan, self.probes[0], &self.scan.table.schema);
+        if probe.not_null.is_some()
+            || !scan::can_query(scan, env)
+            || env.backend.cluster().version < ClusterVersion::V15
+        {
+            return Ok(None);
+        }
+        let ranges = derivation(scan, probe, env).of(scan.filter.as_ref())?.ranges;
+        if ranges.is_empty() {
+            return Ok(None);
+        }
+        let opened = scan::open_ranges(plan, scan, (probe.index, ranges), &Demand::default(), env);
+        let Source::Remote(mut pipeline) = opened.source else { return Ok(None) };
+        let columns: Vec<u16> = scan.output.iter().map(|at| scan.read[*at]).collect();
+        let folding = |column: &u16| {
+            Folding::of(scan.table.sql_type((*column).into()), schema.columns[usize::from(*column)].collation)
+        };
+        let foldings: Vec<Folding> = columns.iter().map(folding).collect();
+        let keys = pipeline.values.iter().cloned().zip(foldings.iter().copied()).collect();
+        if !pipeline.close(Output::Groups(Grouping { keys, aggregates: Vec::new() })) {
+            return Ok(None);
+        }
+        // Each row is followed by its folded values.
+        let (width, mut is_too_large) = (columns.len(), false);
+        let mut rows = Batch::new(2 * width);
+        let mut collect = async |_: &mut Env<'e>, batch: Batch| {
+            for row in batch.rows() {
+                let folded = row.iter().zip(&foldings).map(|(value, folding)| folding.apply(value));
+                rows.push(row.iter().cloned().chain(folded));
+            }
+            is_too_large = rows.len() > 8 * TIDY_ROWS_MAX || rows.bytes() > 8 * TIDY_BYTES_MAX;
+            if is_too_large { Err(Halt::Enough) } else { Ok(()) }
+        };
+        let flow = pipeline.stream(env, &mut collect).await;
+        finished(flow, is_too_large)?;
+        let leading = schema.key_columns(&schema.indexes[probe.index]).iter();
+        let places = leading.filter_map(|own| columns.iter().position(|column| column == own));
+        let by_index: Vec<SortKey> =
+            places.map(|at| SortKey { column: width + at, descending: false }).collect();
+        let mut order: Vec<usize> = (0..rows.len()).collect();
+        order.sort_by(|a, b| compare_rows(rows.row(*a), rows.row(*b), &by_index));
+        // If workers spell a value differently, only a probe can tell which row is the first.
+        let mut is_ambiguous = false;
+        order.dedup_by(|a, b| {
+            let (a, b) = (rows.row(*a), rows.row(*b));
+            let is_same_group = key::equal(&a[width..], &b[width..]);
+            is_ambiguous |= is_same_group && a[..width] != b[..width];
+            is_same_group
+        });
+        Ok((!is_too_large && !is_ambiguous).then(|| leading_columns(&mut rows, Some(&order), width)))
     }
 
     /// Runs the probes for one value of the leading columns.

@@ -11,7 +11,8 @@ use super::{
     join_order::{Method, Order, Step},
     optimize::{Optimizer, Planned, Want, wish},
     per_row,
-    tree::{Apply, Block, ColumnId, Item, Join, JoinKey, JoinKind, Node, Plan},
+    sort_ahead::SortAhead,
+    tree::{Apply, Block, Bounds, ColumnId, Item, Join, JoinKey, JoinKind, Node, Plan, Sort},
 };
 use crate::{
     expression::{Binary, Expr, Unary},
@@ -164,7 +165,8 @@ impl Optimizer<'_> {
             scan.preference = self.ordering_preference(scan, want).unwrap_or(scan.preference);
             scan.wish = wish(scan, want);
         }
-        self.join_all(graph, &order)
+        let ahead = (!order.keeps_order).then(|| SortAhead::of(&graph, &order.steps, want)).flatten();
+        self.join_all(graph, &order, ahead)
     }
 
     fn graph(&mut self, mut block: Block, want: &Want) -> Graph {
@@ -274,11 +276,17 @@ impl Optimizer<'_> {
     }
 
     /// Builds the chain of joins.
-    fn join_all(&mut self, graph: Graph, order: &Order) -> Planned {
+    fn join_all(&mut self, graph: Graph, order: &Order, mut ahead: Option<SortAhead>) -> Planned {
         let Graph { inputs, conditions, .. } = graph;
+        let mut is_sorted = false;
         let mut inputs: Vec<Option<Input>> = inputs.into_iter().map(Some).collect();
         let (mut plan, mut rows) = (Plan::from(Node::Single), 1.0);
-        for step in &order.steps {
+        for (position, step) in order.steps.iter().enumerate() {
+            if let Some(SortAhead { order, .. }) = ahead.take_if(|ahead| ahead.steps == position) {
+                let sort = Sort { input: plan, order, bounds: Bounds::default(), requested: false };
+                (plan, is_sorted) =
+                    (Plan { rows: self.shown(rows), ..Node::Sort(Box::new(sort)).into() }, true);
+            }
             let input = inputs[step.input].take().expect("each input is joined once");
             let exprs =
                 |positions: &[usize]| positions.iter().map(|at| conditions[*at].expr.clone()).collect();
@@ -317,7 +325,7 @@ impl Optimizer<'_> {
                         keys,
                         on,
                         method,
-                        keeps_order: order.keeps_order,
+                        keeps_order: order.keeps_order || is_sorted,
                         pushdown,
                         output: Vec::new(),
                     }))
@@ -332,7 +340,7 @@ impl Optimizer<'_> {
             rows,
             cost: order.cost,
             remote: order.driver.is_some(),
-            ordered: order.gives_wanted_order,
+            ordered: order.gives_wanted_order || is_sorted,
         }
     }
 

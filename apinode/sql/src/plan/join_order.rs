@@ -86,7 +86,7 @@ impl Order {
     }
 }
 
-fn scan_of(graph: &Graph, input: usize) -> Option<&Scan> {
+pub(super) fn scan_of(graph: &Graph, input: usize) -> Option<&Scan> {
     if let Node::Scan(scan) = &graph.inputs[input].planned.plan.node { Some(scan) } else { None }
 }
 

@@ -38,6 +38,7 @@ mod resolve;
 pub mod rows;
 pub(crate) mod sequence;
 mod simplify;
+mod sort_ahead;
 mod span;
 pub mod statistics;
 mod stored_calls;

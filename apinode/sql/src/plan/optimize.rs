@@ -21,6 +21,7 @@ use super::{
     range::columns_of,
     sequence::{SequenceKeys, ascending},
     simplify::{normal_form, propagate_constants},
+    sort_ahead::is_sorted_ahead,
     statistics::TableStatistics,
     tree::{Aggregation, Bounds, ColumnId, JoinKind, Node, Plan, Preference, Scan, Sort},
 };
@@ -80,7 +81,7 @@ pub(super) struct Planned {
     pub cost: f64,
     /// Its rows are still on the data nodes: `cost` does not include sending them.
     pub remote: bool,
-    /// Its scan was asked for the wanted order, and the nodes above it keep that order.
+    /// Its first scan was asked for the wanted order, or a sort establishes it, and the nodes above keep that order.
     pub ordered: bool,
 }
 
@@ -371,6 +372,10 @@ impl<'o> Optimizer<'o> {
         let want = Want { keys: want.keys.clone(), ..partial.unwrap_or(whole) };
         let input = self.input(&mut sort.input, std::mem::take(conditions), &want);
         sort.requested = input.ordered && is_whole;
+        if sort.requested && is_sorted_ahead(&sort.input) {
+            sort.order.clear();
+            return input.unordered();
+        }
         let first =
             sort.order.first().and_then(|key| column(key.expr.sorted().0).filter(|_| !key.descending));
         if first

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     bind::{AggregateKind, BoundTable, Select},
     error::SqlError,
-    expression::{Context, Expr},
+    expression::{Context, Expr, Unary},
 };
 
 /// Ranges of a statement: each takes a message to each worker.
@@ -218,6 +218,11 @@ pub(crate) fn fixed_among(
 
 /// Whether a filter allows no value in some column, as in `a = 1 AND a = 2`.
 pub(crate) fn is_contradiction(table: &BoundTable, filter: &Expr, context: &Context<'_>) -> bool {
+    let is_required = |of: &Expr| column(of).is_some_and(|at| !table.schema.columns[at].nullable);
+    if filter.conjuncts().iter().any(|part| matches!(part, Expr::Unary(Unary::IsNull, of) if is_required(of)))
+    {
+        return true;
+    }
     let (mut columns, Some(template)) = (BTreeSet::new(), table.schema.indexes.first()) else { return false };
     for part in filter.conjuncts() {
         part.each_child(&mut |operand| columns.extend(column(operand)));
