@@ -249,6 +249,7 @@ def soak_jobs() -> list[Job]:
     return [
         command_job("soak sql", "tests/sql/run generated --count 200000", **PREBUILT),
         command_job("soak schedules", "tests/sql/run generated-schedules --count 20000", **PREBUILT),
+        command_job("soak captured statements", "tests/sql/run captured", **PREBUILT),
         *program_jobs("soak clients", "tests/clients/soak"),
         command_job("soak fuzz", "scripts/fuzz --minutes 3"),
         command_job("soak install", "tests/install/run"),

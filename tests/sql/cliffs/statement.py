@@ -13,6 +13,8 @@ class Statement:
     # Generated statements of the same shape share a name.
     name: str
     sql: str
+    # Applications send statements whose rows depend on the time, on chance or on the order of ties.
+    compares_rows: bool = True
 
     @property
     def section(self) -> str:
@@ -31,7 +33,7 @@ class Statement:
 
     @property
     def has_arbitrary_rows(self) -> bool:
-        return " LIMIT " in self.outer_clauses and not self.is_ordered
+        return not self.compares_rows or " LIMIT " in self.outer_clauses and not self.is_ordered
 
     @property
     def is_write(self) -> bool:
