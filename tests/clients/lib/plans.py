@@ -202,6 +202,12 @@ def rows_read(statement: str) -> int:
     return int(sql(total)[0][0] - before)
 
 
+def test_a_write_of_many_ranges_reads_only_those() -> None:
+    update = f"UPDATE posts SET views = views + 1 WHERE editor IN ({', '.join(map(str, range(800, 2800, 25)))})"
+    assert min(increases("Twofold_round_trips", update)) == 1
+    assert min(rows_read(update) for _ in range(EXECUTIONS)) < 500
+
+
 def test_workers_seek_past_duplicates() -> None:
     sql("CREATE TABLE jobs (id INT PRIMARY KEY, queue VARCHAR(20), KEY (queue))")
     sql("INSERT INTO jobs SELECT id, ELT(1 + id % 4, 'mail', 'Images', 'default') FROM numbers")

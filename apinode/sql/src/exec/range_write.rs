@@ -28,11 +28,19 @@ use super::{
 use crate::{
     error::SqlError,
     expression::Expr,
-    plan::tree::{Node, Plan},
+    plan::{
+        Access, Wish,
+        access::{Choice, choose},
+        estimate::without_effects,
+        tree::{Node, Plan, Scan},
+    },
 };
 
 /// The most bytes of the ranges and the write that are sent to every worker.
-const WORKER_REQUEST_BYTES: usize = 64 << 10;
+const WORKER_REQUEST_BYTES: usize = 256 << 10;
+
+/// A range with its partition, if it has only one.
+type PlacedRange = (EntryRange, Option<PartitionId>);
 
 /// How a statement's rows are written. Each method falls back on a later one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,10 +127,18 @@ impl<'e> Env<'e> {
     pub(super) async fn write_at_workers(
         &mut self,
         reader: &Reader<'e>,
-        (index, ranges): (IndexId, &[(EntryRange, Option<PartitionId>)]),
+        (index, ranges): (IndexId, &[PlacedRange]),
         contended: Contended,
     ) -> Result<bool, Halt> {
-        let Some((mut request, hash)) = self.request_for(reader, index, ranges) else { return Ok(false) };
+        if self.range_write.as_ref().is_none_or(|write| write.method == Method::Keys) {
+            return Ok(false);
+        }
+        let is_whole_table = matches!(ranges, [(range, None)] if *range == EntryRange::default());
+        let narrower = is_whole_table.then(|| self.many_ranges(reader.scan)).flatten();
+        let narrower = narrower.and_then(|(index, ranges)| self.request_for(reader, index, &ranges));
+        let Some((mut request, hash)) = narrower.or_else(|| self.request_for(reader, index, ranges)) else {
+            return Ok(false);
+        };
         request.sees_pending = contended == Contended::AllVersions;
         let (mark, mut rows) = (self.backend.next_request(), (0, 0));
         let commits = !self.is_interactive && !request.is_resumable;
@@ -170,18 +186,29 @@ impl<'e> Env<'e> {
         if ending.is_some() { Err(Halt::Enough) } else { Ok(true) }
     }
 
+    /// The ranges that a locking scan passes over in favor of the whole table, because it would need a request for each.
+    fn many_ranges(&self, scan: &Scan) -> Option<(IndexId, Vec<PlacedRange>)> {
+        let choice =
+            Choice { ignored: &scan.hints.ignored, preference: scan.preference, batches_ranges: true };
+        let access = || choose(&scan.table, scan.filter.as_ref(), &Wish::default(), choice, &self.context);
+        let Ok(Access::Ranges(found)) = without_effects(&self.context, access) else { return None };
+        Some((
+            scan.table.schema.indexes[found.index].id,
+            found.ranges.into_iter().map(|range| (range, None)).collect(),
+        ))
+    }
+
     /// The request for the workers, and the hash that selects its TC, unless the scan needs something that they cannot do.
     fn request_for(
         &mut self,
         reader: &Reader<'e>,
         index: IndexId,
-        ranges: &[(EntryRange, Option<PartitionId>)],
+        ranges: &[PlacedRange],
     ) -> Option<(range_write::RangeWrite, KeyHash)> {
         // Deferred updates would need a request of their own.
         let has_deferred = self.backend.locked().is_some_and(|locked| locked.rows.has_unsent());
         let (write, scan) = (self.range_write.as_ref()?, reader.scan);
-        if write.method == Method::Keys
-            || write.needs_order()
+        if write.needs_order()
             || has_deferred
             || !(scan.returns_key() && reader.locks && reader.key_filters.is_empty() && reader.rows.is_none())
             || self.range_lock(scan) != LockMode::None
