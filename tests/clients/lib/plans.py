@@ -233,6 +233,26 @@ def test_an_index_on_the_date_of_a_timestamp_serves_only_utc() -> None:
         sql("SET time_zone = DEFAULT")
 
 
+def test_an_index_gives_the_latest_timestamp_in_any_time_zone() -> None:
+    sql("CREATE TABLE logins (id INT PRIMARY KEY, at TIMESTAMP(3), KEY (at))")
+    sql("INSERT INTO logins SELECT id, '2024-01-01 00:00:00.5' + INTERVAL id MINUTE FROM numbers")
+    query = "SELECT CAST(MIN(at) AS CHAR), CAST(MAX(at) AS CHAR) FROM logins"
+    try:
+        for zone, first, last in [("+05:30", "05:30", "08 04:09"), ("Europe/Berlin", "01:00", "07 23:39")]:
+            sql(f"SET time_zone = '{zone}'")
+            assert sql(query) == [(f"2024-01-01 {first}:00.500", f"2024-01-{last}:00.500")]
+            assert min(rows_read(query) for _ in range(EXECUTIONS)) < 100
+    finally:
+        sql("SET time_zone = DEFAULT")
+
+
+def test_explain_shows_where_rows_are_changed() -> None:
+    [(plan,)] = sql("EXPLAIN FORMAT=TREE DELETE FROM posts WHERE author = 5")
+    assert "changed at data nodes" in plan, plan
+    [(plan,)] = sql("EXPLAIN FORMAT=TREE DELETE FROM posts WHERE author = 5 ORDER BY views LIMIT 2")
+    assert "read and locked" in plan, plan
+
+
 def test_a_sort_precedes_the_lookups_that_a_limit_spares() -> None:
     sql("CREATE TABLE labels (post INT, label INT, PRIMARY KEY (post, label), KEY (label))")
     sql("INSERT INTO labels SELECT id, id % 40 FROM numbers")
@@ -247,6 +267,19 @@ def test_a_sort_precedes_the_lookups_that_a_limit_spares() -> None:
     )
     assert sql(query) == [(f"t{post}",) for post in range(9967, 9167, -40)]
     assert min(rows_read(query) for _ in range(EXECUTIONS)) < 250 + 100
+
+
+def test_a_few_rows_look_up_their_partners_in_a_small_table() -> None:
+    sql("CREATE TABLE topics (id INT PRIMARY KEY, name VARCHAR(9))")
+    sql("INSERT INTO topics SELECT id, CONCAT('t', id) FROM numbers WHERE id < 200")
+    sql("CREATE TABLE post_topics (post INT, topic INT, PRIMARY KEY (post, topic))")
+    sql("INSERT INTO post_topics SELECT id DIV 2, id % 200 FROM numbers")
+    sql("ANALYZE TABLE topics, post_topics")
+    posts = ", ".join(map(str, range(0, 80, 4)))
+    query = f"SELECT t.name FROM topics t JOIN post_topics p ON p.topic = t.id WHERE p.post IN ({posts})"
+    assert sorted(sql(query)) == sorted((f"t{topic}",) for topic in range(160) if topic % 8 < 2)
+    assert min(increases("Twofold_round_trips", query)) == 2
+    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 200
 
 
 def test_an_upsert_by_unique_key_takes_two_round_trips() -> None:

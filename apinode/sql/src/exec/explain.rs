@@ -7,6 +7,7 @@ use super::{
     apply::{answer_kind, demand_of},
     open,
     pushed_write::{Address, PlainWrite},
+    range_write::{Method, RangeWrite},
     statement::write_row,
     trace::{Report, Trace},
 };
@@ -71,10 +72,17 @@ pub(super) async fn explain<'e>(
         Statement::Insert(insert) => Some(("INSERT", "1 request for each row", Some(&insert.table))),
         Statement::Delete(_) | Statement::Update(_) | Statement::Modify(_) => {
             let is_delete = query.targets.iter().all(|target| target.assignments.is_none());
-            let direct = PlainWrite::of(statement, env).map(|write| write.direct(0, env));
+            let plain = PlainWrite::of(statement, env);
+            let direct = plain.as_ref().map(|write| write.direct(0, env));
             let is_direct =
                 direct.transpose()?.flatten().is_some_and(|write| !matches!(write.address, Address::Keys(_)));
-            let how = if is_direct { "changed in place" } else { "rows are read and locked, then changed" };
+            let ranged = plain
+                .and_then(|write| RangeWrite::of(write, Method::OneRequest, &query.root, (0, true), env));
+            let how = match ranged {
+                _ if is_direct => "changed in place",
+                Some(write) if !write.needs_order() => "rows are changed at data nodes where possible",
+                _ => "rows are read and locked, then changed",
+            };
             Some((if is_delete { "DELETE" } else { "UPDATE" }, how, None))
         }
         _ => None,

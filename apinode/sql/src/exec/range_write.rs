@@ -101,7 +101,7 @@ impl<'e> RangeWrite<'e> {
     }
 
     /// Whether the actions of foreign keys can depend on the order of its rows, or change rows of its own table.
-    fn needs_order(&self) -> bool {
+    pub fn needs_order(&self) -> bool {
         let schema = &self.write.table.schema;
         let constraints = schema.constraints();
         let mut assigned = self.write.assignments.into_iter().flatten();

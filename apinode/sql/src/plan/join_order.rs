@@ -420,7 +420,9 @@ impl Optimizer<'_> {
         }
         let rows = own.planned.rows;
         let fits = rows <= BROADCAST_ROWS_MAX[usize::from(scan.table.schema.copies.is_some())];
+        // The rows travel twice: to the API node, and from there to the workers.
         let cost = own.planned.total() - REQUEST / 2.0
+            + rows * (SHIP_ROW + HANDLE_ROW)
             + (order.rows / 2.0 + rows * driver.examined / STEP_ROWS) * HANDLE_ROW;
         (fits && is_unique(&scan.table.schema, &columns)).then_some((JoinPushdown::Broadcast, cost))
     }

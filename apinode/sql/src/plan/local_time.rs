@@ -5,6 +5,7 @@
 
 use super::conditions::{conjunction, contains};
 use crate::{
+    bind::{Aggregate, AggregateKind, BoundTable},
     expression::{
         Binary, Conversion, Expr,
         function::{Argument, Repeated},
@@ -48,6 +49,26 @@ pub fn stored(expr: &Expr) -> &Expr {
     expr.utc_operand()
         .filter(|column| matches!(column, Expr::Column(_, SqlType::Timestamp(_))))
         .unwrap_or(expr)
+}
+
+/// Makes each MIN and MAX of an indexed TIMESTAMP take the stored value, so that the index can answer it, as in MySQL. Returns their
+/// positions, and the conversions that their results need. `columns` are those of the table, as the statement sees them.
+pub(super) fn extremes_of_instants(
+    aggregates: &mut [Aggregate],
+    table: &BoundTable,
+    columns: &[Expr],
+) -> Vec<(usize, Expr)> {
+    let is_indexed = |local: &Expr| {
+        let mut indexed = table.schema.indexes.iter().flat_map(|index| &index.columns);
+        indexed.any(|&column| columns.get(usize::from(column)) == Some(local))
+    };
+    let take_conversion = |(position, aggregate): (usize, &mut Aggregate)| {
+        let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
+        let local = aggregate.argument.as_mut().filter(|local| is_extreme && is_indexed(local))?;
+        let instant = instant(local)?;
+        Some((position, std::mem::replace(local, instant)))
+    };
+    aggregates.iter_mut().enumerate().filter_map(take_conversion).collect()
 }
 
 /// A condition that holds for the same rows, with comparisons of stored values where that is possible.

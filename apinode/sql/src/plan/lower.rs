@@ -12,7 +12,7 @@ use super::{
     early_stop::keep_dependent_ids,
     first_match,
     json_text::normalized,
-    local_time::{localized, stored},
+    local_time::{extremes_of_instants, localized, stored},
     nesting::Nesting,
     sequence::{
         SequenceKeys, ascending, assigns_variables, first_row_aggregates, follows_input, in_order,
@@ -556,6 +556,10 @@ impl Lowering<'_> {
                 }
             }
         }
+        let conversions = match select.from.only_table() {
+            Some(table) if keys.is_empty() => extremes_of_instants(&mut aggregates, table, &scope.columns),
+            _ => Vec::new(),
+        };
         let first_rows = first_row_aggregates(select, group, sequence, &scope.columns);
         aggregates.extend(first_rows.iter().cloned());
         if sequence.is_empty() && aggregates.iter().all(first_match::ignores_duplicates) {
@@ -586,6 +590,9 @@ impl Lowering<'_> {
             keys.push((level, Folding::None));
         }
         let (mut plan, mut columns) = self.aggregate(input, Grouping { keys, aggregates })?;
+        for (position, conversion) in conversions {
+            columns[position] = conversion.with_columns(&|_, _| columns[position].clone());
+        }
         if select.limit.is_some() && !group.rollup {
             keep_dependent_ids(&mut plan, &mut columns);
         }
