@@ -74,6 +74,13 @@ fn a_backup_and_log_of_format_1_keep_their_meaning() {
 }
 
 #[test]
+fn a_backup_and_log_of_release_0_1_1_keep_their_meaning() {
+    let cluster = Cluster::start(ONE_NODE);
+    Backups::new(&cluster, &fixture("0.1.1/backup")).run("restore --until latest");
+    check_fixture_data(&cluster);
+}
+
+#[test]
 fn an_encrypted_backup_and_log_of_format_2_keep_their_meaning() {
     let (cluster, location) = (Cluster::start(ONE_NODE), fixture("backup-2"));
     let key = location.join("key.txt");

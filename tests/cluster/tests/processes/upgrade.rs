@@ -119,6 +119,23 @@ fn data_of_release_0_1_0_survives_finalizing_and_a_kill() {
     assert_eq!(sql(&cluster, "SELECT MAX(id) AS id FROM d.counted"), "id\n513\n");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn data_of_release_0_1_1_survives_finalizing_and_a_restart() {
+    let cluster = open("0.1.1");
+    assert_eq!(versions(&cluster), [13, NEWEST]);
+    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
+    cluster.done(&["stop"]);
+    cluster.done(&["start"]);
+    assert_eq!(versions(&cluster), [NEWEST, NEWEST]);
+    check(&cluster, "0.1.1");
+    let read = |path| fs::read_to_string(path).unwrap();
+    for part in ["views", "transactions", "large", "constraints", "programs", "disk"] {
+        let rows = sql(&cluster, &read(fixture("sql", &format!("check-{part}.sql"))));
+        assert_eq!(rows, read(fixture("0.1.1", &format!("expected-{part}.txt"))), "{part}");
+    }
+}
+
 #[test]
 fn data_of_release_0_1_0_can_be_backed_up_after_finalizing() {
     let source = open("0.1.0");
