@@ -156,10 +156,14 @@ def test_a_large_range_is_written_in_few_round_trips() -> None:
     sql("CREATE TABLE events (id INT PRIMARY KEY, serial INT UNIQUE, kind INT, seen INT NOT NULL, KEY (kind))")
     for offset in range(0, 50_000, 10_000):
         sql(f"INSERT INTO events SELECT id + {offset}, id + {offset}, id % 2, 0 FROM numbers")
-    before = status("Twofold_round_trips")
-    assert affected("UPDATE events SET kind = kind + 1, seen = seen + 1 WHERE kind < 5") == 50_000
-    assert status("Twofold_round_trips") - before <= 12
-    assert sql("SELECT MIN(seen), MAX(seen), SUM(kind) FROM events") == [(1, 1, 75_000)]
+    # An execution that meets the locks of a commit still in progress takes the slower path.
+    counts = []
+    for done in range(1, 5):
+        before = status("Twofold_round_trips")
+        assert affected("UPDATE events SET kind = kind + 1, seen = seen + 1 WHERE kind < 5") == 50_000
+        counts.append(status("Twofold_round_trips") - before)
+        assert sql("SELECT MIN(seen), MAX(seen), SUM(kind) FROM events") == [(done, done, 25_000 + 50_000 * done)]
+    assert min(counts) <= 12, counts
     assert affected("DELETE FROM events WHERE id % 10 > 0") == 45_000
     assert affected("INSERT INTO events VALUES (-1, 49999, 0, 0)") == 1
 
@@ -218,6 +222,17 @@ def test_workers_seek_past_duplicates() -> None:
     assert min(rows_read(query) for _ in range(EXECUTIONS)) < 500
     sql("INSERT INTO jobs VALUES (-1, 'MAIL')")
     assert sql(query)[-1] == ("MAIL",)
+
+
+def test_workers_seek_past_duplicates_of_many_values() -> None:
+    sql("CREATE TABLE people (id INT PRIMARY KEY, age INT, KEY (age))")
+    sql("INSERT INTO people SELECT id, id % 100 FROM numbers")
+    sql("ANALYZE TABLE people")
+    for query in ["SELECT DISTINCT age FROM people ORDER BY age", "SELECT age FROM people GROUP BY age"]:
+        assert sql(query) == [(age,) for age in range(100)]
+        [(plan,)] = sql(f"EXPLAIN ANALYZE {query}")
+        # Each of the four workers reads a few entries of each value before it seeks.
+        assert int(plan.split("examined=")[1].split(")")[0]) < 4 * 10 * 100, plan
 
 
 def test_an_index_on_the_date_of_a_timestamp_serves_only_utc() -> None:

@@ -19,6 +19,7 @@ use twofold_proto::{
     ids::PartitionId,
     index::EntryRange,
     operation::{LockMode, ResultRef},
+    schema::Index,
     value::Value,
     wire::Reader as Bytes,
 };
@@ -49,6 +50,8 @@ use crate::{
 
 /// A skip scan reads its rows once it has so many ranges.
 const SKIPPED_RANGES_MAX: usize = 1024;
+/// The rows of a group from which a worker's seek costs less than reading them.
+const SEEK_ROWS_MIN: f64 = 32.0;
 
 /// A search for the first matching row among the entries with one value of the leading columns.
 #[derive(Clone, Copy, PartialEq)]
@@ -161,10 +164,41 @@ pub(super) async fn deciding_rows<'e>(
         (0, _) => (Seek::of_extremes(scan, &extremes, env)?, "Using index for MIN and MAX"),
         _ => (Box::pin(Seek::of_groups(scan, &keys, &extremes, env)).await?, "Using index for group-by"),
     };
+    if seek.is_none() && extremes.is_empty() {
+        return Box::pin(index_of_groups(input, scan, &keys, demand, env)).await;
+    }
     Ok(seek.map(|seek| {
         report(input, scan, seek.probes[0].index, note, env);
         measured(input, Opened::new(async move |env, sink| Box::pin(seek.run(input, env, sink)).await), env)
     }))
+}
+
+/// Scans an index that begins with the keys of a DISTINCT, whose groups are too many for a request each. Once the consumer has added
+/// its grouping to the scan, the workers seek past duplicates.
+async fn index_of_groups<'e>(
+    plan: &'e Plan,
+    scan: &'e Scan,
+    keys: &[usize],
+    demand: &Demand,
+    env: &mut Env<'e>,
+) -> Result<Option<Opened<'e>>, Halt> {
+    let table = &scan.table;
+    let begins_with_keys = |(place, index): (usize, &Index)| {
+        let leading = table.schema.key_columns(index).get(..keys.len())?;
+        let is_usable =
+            index.is_public() && !table.schema.has_prefix(index) && !scan.hints.ignored.contains(&place);
+        (is_usable && leading.iter().all(|own| keys.contains(&(*own).into()))).then_some(place)
+    };
+    let is_whole = scan.filter.is_none() && scan.wish.order.is_empty() && demand.pushes;
+    let index = table.schema.indexes.iter().enumerate().find_map(begins_with_keys);
+    let Some(index) = index.filter(|_| is_whole && scan::can_query(scan, env)) else { return Ok(None) };
+    let statistics = sample::current(table, env.backend).await?;
+    if statistics.rows < (SEEK_ROWS_MIN * statistics.distinct(keys)).max(4.0 * TIDY_ROWS_MAX as f64) {
+        return Ok(None);
+    }
+    report(plan, scan, index, "Using index for group-by", env);
+    let opened = scan::open_ranges(plan, scan, (index, vec![EntryRange::default()]), demand, env);
+    Ok(Some(measured(plan, opened, env)))
 }
 
 impl<'e> Seek<'e> {
