@@ -206,10 +206,14 @@ def rows_read(statement: str) -> int:
     return int(sql(total)[0][0] - before)
 
 
+def fewest_rows_read(statement: str) -> int:
+    return min(rows_read(statement) for _ in range(EXECUTIONS))
+
+
 def test_a_write_of_many_ranges_reads_only_those() -> None:
     update = f"UPDATE posts SET views = views + 1 WHERE editor IN ({', '.join(map(str, range(800, 2800, 25)))})"
     assert min(increases("Twofold_round_trips", update)) == 1
-    assert min(rows_read(update) for _ in range(EXECUTIONS)) < 500
+    assert fewest_rows_read(update) < 500
 
 
 def test_workers_seek_past_duplicates() -> None:
@@ -219,7 +223,7 @@ def test_workers_seek_past_duplicates() -> None:
     query = "SELECT DISTINCT queue FROM jobs"
     assert sql(query) == [(None,), ("default",), ("Images",), ("mail",)]
     assert min(increases("Twofold_round_trips", query)) == 1
-    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 500
+    assert fewest_rows_read(query) < 500
     sql("INSERT INTO jobs VALUES (-1, 'MAIL')")
     assert sql(query)[-1] == ("MAIL",)
 
@@ -240,7 +244,7 @@ def test_an_index_on_the_date_of_a_timestamp_serves_only_utc() -> None:
     sql("INSERT INTO visits (id, at) SELECT id, '2024-01-01' + INTERVAL id HOUR FROM numbers")
     query = "SELECT MIN(id), COUNT(*) FROM visits WHERE DATE(at) = '2024-01-02'"
     assert sql(query) == [(24, 24)]
-    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 100
+    assert fewest_rows_read(query) < 100
     sql("SET time_zone = '+10:00'")
     try:
         assert sql(query) == [(14, 24)]
@@ -256,7 +260,7 @@ def test_an_index_gives_the_latest_timestamp_in_any_time_zone() -> None:
         for zone, first, last in [("+05:30", "05:30", "08 04:09"), ("Europe/Berlin", "01:00", "07 23:39")]:
             sql(f"SET time_zone = '{zone}'")
             assert sql(query) == [(f"2024-01-01 {first}:00.500", f"2024-01-{last}:00.500")]
-            assert min(rows_read(query) for _ in range(EXECUTIONS)) < 100
+            assert fewest_rows_read(query) < 100
     finally:
         sql("SET time_zone = DEFAULT")
 
@@ -281,7 +285,7 @@ def test_a_sort_precedes_the_lookups_that_a_limit_spares() -> None:
         " WHERE n.name = 'l7' ORDER BY p.post DESC LIMIT 20"
     )
     assert sql(query) == [(f"t{post}",) for post in range(9967, 9167, -40)]
-    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 250 + 100
+    assert fewest_rows_read(query) < 250 + 100
 
 
 def test_a_few_rows_look_up_their_partners_in_a_small_table() -> None:
@@ -294,7 +298,7 @@ def test_a_few_rows_look_up_their_partners_in_a_small_table() -> None:
     query = f"SELECT t.name FROM topics t JOIN post_topics p ON p.topic = t.id WHERE p.post IN ({posts})"
     assert sorted(sql(query)) == sorted((f"t{topic}",) for topic in range(160) if topic % 8 < 2)
     assert min(increases("Twofold_round_trips", query)) == 2
-    assert min(rows_read(query) for _ in range(EXECUTIONS)) < 200
+    assert fewest_rows_read(query) < 200
 
 
 def test_an_upsert_by_unique_key_takes_two_round_trips() -> None:

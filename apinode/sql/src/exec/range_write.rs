@@ -32,6 +32,7 @@ use crate::{
         Access, Wish,
         access::{Choice, choose},
         estimate::without_effects,
+        sequence::references_itself,
         tree::{Node, Plan, Scan},
     },
 };
@@ -102,14 +103,10 @@ impl<'e> RangeWrite<'e> {
 
     /// Whether the actions of foreign keys can depend on the order of its rows, or change rows of its own table.
     pub fn needs_order(&self) -> bool {
-        let schema = &self.write.table.schema;
-        let constraints = schema.constraints();
+        let constraints = self.write.table.schema.constraints();
         let mut assigned = self.write.assignments.into_iter().flatten();
         assigned.any(|(column, _)| constraints.is_referenced_column(*column as u16))
-            || constraints
-                .to_parents
-                .iter()
-                .any(|key| key.parent.as_ref().is_some_and(|parent| parent.table == schema.id))
+            || references_itself(self.write.table)
     }
 
     /// The write of each row that passes these conditions.

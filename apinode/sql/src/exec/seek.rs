@@ -182,6 +182,9 @@ async fn index_of_groups<'e>(
     demand: &Demand,
     env: &mut Env<'e>,
 ) -> Result<Option<Opened<'e>>, Halt> {
+    if scan.filter.is_some() || !scan.wish.order.is_empty() || !demand.pushes || !scan::can_query(scan, env) {
+        return Ok(None);
+    }
     let table = &scan.table;
     let begins_with_keys = |(place, index): (usize, &Index)| {
         let leading = table.schema.key_columns(index).get(..keys.len())?;
@@ -189,9 +192,9 @@ async fn index_of_groups<'e>(
             index.is_public() && !table.schema.has_prefix(index) && !scan.hints.ignored.contains(&place);
         (is_usable && leading.iter().all(|own| keys.contains(&(*own).into()))).then_some(place)
     };
-    let is_whole = scan.filter.is_none() && scan.wish.order.is_empty() && demand.pushes;
-    let index = table.schema.indexes.iter().enumerate().find_map(begins_with_keys);
-    let Some(index) = index.filter(|_| is_whole && scan::can_query(scan, env)) else { return Ok(None) };
+    let Some(index) = table.schema.indexes.iter().enumerate().find_map(begins_with_keys) else {
+        return Ok(None);
+    };
     let statistics = sample::current(table, env.backend).await?;
     if statistics.rows < (SEEK_ROWS_MIN * statistics.distinct(keys)).max(4.0 * TIDY_ROWS_MAX as f64) {
         return Ok(None);

@@ -64,8 +64,8 @@ pub(super) fn extremes_of_instants(
     };
     let take_conversion = |(position, aggregate): (usize, &mut Aggregate)| {
         let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
-        let local = aggregate.argument.as_mut().filter(|local| is_extreme && is_indexed(local))?;
-        let instant = instant(local)?;
+        let local = aggregate.argument.as_mut().filter(|_| is_extreme)?;
+        let instant = instant(local).filter(|_| is_indexed(local))?;
         Some((position, std::mem::replace(local, instant)))
     };
     aggregates.iter_mut().enumerate().filter_map(take_conversion).collect()

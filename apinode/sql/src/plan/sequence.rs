@@ -101,7 +101,7 @@ pub(super) fn without_merged_order(made: &Made) -> Cow<'_, Made> {
     made
 }
 
-fn references_itself(table: &BoundTable) -> bool {
+pub(crate) fn references_itself(table: &BoundTable) -> bool {
     table.schema.constraints().from_children.iter().any(|relation| relation.child == table.schema.id)
 }
 

@@ -5,6 +5,7 @@ use super::{
     join_graph::Graph,
     join_order::{Method, Step, scan_of},
     optimize::Want,
+    sequence::ascending,
     tree::{ColumnId, JoinMethod, Node, Plan},
 };
 use crate::{bind::Order, expression::Expr, types::SqlType};
@@ -74,10 +75,7 @@ fn order_after(graph: &Graph, steps: &[Step], want: &Want) -> Option<Vec<Order>>
     }
     for scan in &scans {
         let key = scan.table.schema.primary_key.iter().map(|&at| usize::from(at));
-        order.extend(key.map(|at| Order {
-            expr: Expr::Column(scan.first + at, scan.table.sql_type(at)),
-            descending: false,
-        }));
+        order.extend(key.map(|at| ascending(Expr::Column(scan.first + at, scan.table.sql_type(at)))));
     }
     Some(order)
 }
