@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
     sync::{
         Arc, Weak,
-        atomic::{AtomicU16, AtomicUsize, Ordering},
+        atomic::{AtomicU16, Ordering},
     },
 };
 
@@ -85,7 +85,6 @@ pub struct ClientOwner {
     catalog: Option<(u32, Definitions)>,
     clock: SharedClock,
     version: Arc<AtomicU16>,
-    scanned_workers: Arc<AtomicUsize>,
     partitions: u16,
 }
 
@@ -150,7 +149,6 @@ impl Owner<Client> for ClientOwner {
             self.publish_catalog(catalog);
         }
         if self.is_serving_stale {
-            self.scanned_workers.store(client.scanned_workers(), Ordering::Relaxed);
             self.publish_serving();
         }
     }
@@ -221,7 +219,6 @@ pub fn connect_accounted(
         catalog: None,
         clock: handle.clock.clone(),
         version: handle.version.clone(),
-        scanned_workers: handle.scanned_workers.clone(),
         partitions: config.partitions,
     };
     let driver = Driver::new(client, owner, mailbox, directory, metrics);

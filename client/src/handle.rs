@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU16, AtomicU64, Ordering},
     },
     task::{Context, Poll},
     time::{SystemTime, UNIX_EPOCH},
@@ -80,7 +80,6 @@ pub struct Handle {
     admission: Option<Admission>,
     pub(crate) clock: SharedClock,
     pub(crate) version: Arc<AtomicU16>,
-    pub(crate) scanned_workers: Arc<AtomicUsize>,
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle has it.
     _snapshot: Option<Arc<Transaction>>,
@@ -105,7 +104,6 @@ impl Handle {
                 admission,
                 clock,
                 version,
-                scanned_workers: Arc::new(AtomicUsize::new(usize::MAX)),
                 scope: None,
                 _snapshot: None,
             },
@@ -116,12 +114,6 @@ impl Handle {
     /// The cluster version that the thread's client has learned. It never decreases.
     pub fn cluster_version(&self) -> ClusterVersion {
         ClusterVersion(self.version.load(Ordering::Relaxed))
-    }
-
-    /// The number of workers that a scan of all partitions asks, as of the last report of cluster time. It is `usize::MAX` before that.
-    #[doc(hidden)]
-    pub fn scanned_workers(&self) -> usize {
-        self.scanned_workers.load(Ordering::Relaxed)
     }
 
     /// Records the cluster version, for programs that drive the client themselves.

@@ -185,6 +185,8 @@ pub enum Mutation {
     UndoWholeRoutine,
     /// A range write does not wait for prepared transactions that put rows into its range.
     WriteRangePastPrepared,
+    /// A statement's read in a snapshot returns the latest row, even if that has changed since.
+    StatementIgnoresSnapshot,
 }
 
 impl Mutation {
@@ -279,5 +281,6 @@ impl Mutation {
         Mutation::OptimisticIgnoresRemovals,
         Mutation::UndoWholeRoutine,
         Mutation::WriteRangePastPrepared,
+        Mutation::StatementIgnoresSnapshot,
     ];
 }

@@ -1,7 +1,8 @@
 //! Metadata locks, which order SQL statements and schema changes. See `docs/internals/locking.md`. Requires cluster version 14.
 //!
 //! ```text
-//! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read, 4 READ COMMITTED, intent in the high half), u64 catalog version
+//! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read, 4 READ COMMITTED, 8 has a snapshot, intent in the high half),
+//!          u64 catalog version, the snapshot if it has one
 //! request: u8 whether for all workers, u8 16, u8 action; for a gate: u8 barred, u64 admits before; for writers: u64 began before
 //! ```
 //!
@@ -10,6 +11,7 @@
 
 use crate::{
     ids::TableId,
+    message::Optimistic,
     operation::{Operation, OperationKind, OperationRef},
     placement::KeyHash,
     wire::{Malformed, Reader, Writer},
@@ -19,6 +21,7 @@ const BINDING_MARK: u8 = 0xff;
 const HOLDS_TABLE: u8 = 1;
 const WAITS_TO_READ: u8 = 2;
 const READ_COMMITTED: u8 = 4;
+const HAS_SNAPSHOT: u8 = 8;
 const INTENT_SHIFT: u8 = 4;
 /// The second byte of a request, which distinguishes it from a range.
 pub(crate) const REQUEST_MARK: u8 = 16;
@@ -57,6 +60,8 @@ pub enum Intent {
     Child = 5,
     /// The action of a foreign key on a child. As for any SQL write, a key without a row gets only a shared lock.
     Cascade = 6,
+    /// The read of a unique index entry, after which the TC reads the row. See [`crate::unique::lookups_in`].
+    Entry = 7,
 }
 
 impl Binding {
@@ -90,11 +95,27 @@ impl Binding {
                     4 => Intent::Reference,
                     5 => Intent::Child,
                     6 => Intent::Cascade,
+                    7 => Intent::Entry,
                     _ => Intent::Any,
+                };
+                let rest = match flags & HAS_SNAPSHOT {
+                    0 => rest,
+                    _ => rest.get(Optimistic::BYTES..).unwrap_or_default(),
                 };
                 (Some(Binding { catalog, holds_table, waits_to_read, is_read_committed, intent }), rest)
             }
             _ => (None, body),
+        }
+    }
+
+    /// The snapshot in which the operation with this body must run, if its binding has one.
+    #[inline]
+    pub fn snapshot(body: &[u8]) -> Result<Option<Optimistic>, Malformed> {
+        match body.split_first_chunk::<{ Binding::BYTES }>() {
+            Some(([BINDING_MARK, flags, ..], rest)) if flags & HAS_SNAPSHOT != 0 => {
+                Optimistic::split(rest).map(|(snapshot, _)| Some(snapshot))
+            }
+            _ => Ok(None),
         }
     }
 
@@ -110,6 +131,16 @@ impl Binding {
     #[inline]
     pub fn encode(self, operation: &Operation, out: &mut Vec<u8>) {
         operation.encode_with_prefix(&self.to_bytes(), out);
+    }
+
+    /// Likewise. With a snapshot, the operation must be a statement's read without a lock. It then fails if its row has changed
+    /// since. Requires cluster version 15.
+    pub fn encode_in(self, snapshot: Option<Optimistic>, operation: &Operation, out: &mut Vec<u8>) {
+        let Some(snapshot) = snapshot else { return self.encode(operation, out) };
+        let mut prefix = self.to_bytes().to_vec();
+        prefix[1] |= HAS_SNAPSHOT;
+        snapshot.encode(&mut prefix);
+        operation.encode_with_prefix(&prefix, out);
     }
 }
 

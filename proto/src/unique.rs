@@ -15,6 +15,8 @@ use crate::{
     index::encode_column,
     key::split_value,
     limits::KEY_BYTES_MAX,
+    metadata_lock::{Binding, Intent},
+    operation::{LockMode, OperationKind, OperationRef},
     result::{Refusal, ResultCode, ResultRef},
     row::RowRef,
     schema::{Column, ColumnType, Index, IndexState, Schema, Table},
@@ -24,6 +26,9 @@ use crate::{
 
 /// The column of an entry that has the primary key of the row.
 pub const ROW_COLUMN: u16 = 1;
+/// The most entries of one statement of [`Lookups`].
+#[doc(hidden)]
+pub const LOOKUPS_AT_ONCE: usize = 64;
 
 /// The table of a unique index's entries; `None` for other indexes.
 pub fn entries_table(index: &Index) -> Option<Table> {
@@ -82,6 +87,48 @@ fn prefix<'v>(value: &'v ValueRef<'_>, length: usize) -> ValueRef<'v> {
 pub fn named_row(read: &ResultRef<'_>) -> Result<Option<Vec<u8>>, Malformed> {
     let value = read.before.and_then(|entry| entry.values().next()).transpose()?;
     Ok(value.and_then(|value| value.as_bytes().map(<[u8]>::to_vec)))
+}
+
+/// A statement that reads rows by their entries, without locks. Requires cluster version 15.
+///
+/// Its first half are reads of entries, with [`Intent::Entry`]. Its second half are copies of one read without a key, which the TC
+/// runs on each row that an entry names. The results of those rows follow the entries' without gaps, and the rest are empty.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Lookups<'a> {
+    /// The number of entries.
+    pub count: u16,
+    /// Their encoded reads.
+    pub entries: &'a [u8],
+    /// The encoded read of a row.
+    pub row: &'a [u8],
+}
+
+/// The lookups of a statement that consists of them.
+#[doc(hidden)]
+#[inline]
+pub fn lookups_in(count: u16, operations: &[u8]) -> Result<Option<Lookups<'_>>, Malformed> {
+    let mut reader = Reader::new(operations, "operations");
+    let is_entry =
+        |read: OperationRef<'_>| Binding::split(read.body).0.is_some_and(|own| own.intent == Intent::Entry);
+    if count < 2 || !OperationRef::parse(&mut Reader::new(operations, "operations")).is_ok_and(is_entry) {
+        return Ok(None);
+    }
+    let invalid = Malformed("lookups: expected reads of entries, and as many of rows");
+    if !count.is_multiple_of(2) || usize::from(count / 2) > LOOKUPS_AT_ONCE {
+        return Err(invalid);
+    }
+    let mut reads = |number: u16| {
+        let start = reader.rest();
+        for _ in 0..number {
+            let read = OperationRef::parse(&mut reader)?;
+            if read.kind != OperationKind::Read || read.lock != LockMode::None {
+                return Err(invalid);
+            }
+        }
+        Ok(&start[..start.len() - reader.rest().len()])
+    };
+    Ok(Some(Lookups { count: count / 2, entries: reads(count / 2)?, row: reads(1)? }))
 }
 
 /// The values of an entry for people, in brackets.

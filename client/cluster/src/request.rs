@@ -284,6 +284,13 @@ impl Request {
     pub fn optimistic_snapshot(handle: u64, tables: TableSet, is_exact: bool) -> Request {
         Request::Within(Scope::Snapshot(handle), Box::new(Request::OpenSnapshot { handle, tables, is_exact }))
     }
+
+    /// Asks for the optimistic snapshot that shows the same moment as an open one. It takes no round trip, and is answered with
+    /// [`Answer::Operations`], whose only result is that snapshot's encoding.
+    #[doc(hidden)]
+    pub fn snapshot_moment(handle: u64) -> Request {
+        Request::Within(Scope::Snapshot(handle), Box::new(Request::Schema))
+    }
 }
 
 /// What a frontend is told.

@@ -172,8 +172,7 @@ impl<'p> Runner<'p> {
     }
 
     /// The number of rows that have been added to an existing group.
-    #[doc(hidden)]
-    pub fn duplicates(&self) -> usize {
+    pub(super) fn duplicates(&self) -> usize {
         if let Sink::Groups { groups, added, .. } = &self.sink {
             added.saturating_sub(groups.len())
         } else {

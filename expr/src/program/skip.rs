@@ -15,7 +15,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Output, Prepared,
+    Output, Prepared, Runner,
     condition::{Domain, Test, direct},
     source::{Form, Source},
     stored_test::stored_bounds,
@@ -28,8 +28,10 @@ const GAP_MAX: u32 = 4096;
 /// The gap grows by one after so many seeks, because a seek costs as much as reading dozens of rows.
 const SEEKS_PER_GAP: u32 = 8;
 
-/// A scan for distinct values seeks at its first duplicate. That gap grows likewise, up to this.
-const DUPLICATES_MAX: u32 = 32;
+/// The duplicates that cost about as much to read as a seek past them.
+const DUPLICATES_PER_SEEK: usize = 12;
+/// A scan for distinct values leaves so many groups at their first duplicate. It then reads on until it meets a large group again.
+const EARLY_SEEKS: u32 = 15;
 
 /// The column that a condition confines to one range, and the inclusive bounds. The extreme values mean an open end.
 fn range_of(condition: &Expr) -> Option<(usize, Domain, i64, i64)> {
@@ -90,8 +92,10 @@ pub struct Skipper<'s> {
     target: Option<Vec<u8>>,
     /// See [`distinct_depth`].
     distinct_depth: Option<usize>,
-    /// The step's duplicates at its last seek past a group.
-    duplicates: usize,
+    /// The step's groups and duplicates at the start of the current group, or at the last seek.
+    counts: (usize, usize),
+    /// What is left of [`EARLY_SEEKS`].
+    early_seeks: u32,
 }
 
 impl<'s> Skipper<'s> {
@@ -122,19 +126,18 @@ impl<'s> Skipper<'s> {
             seeks: 0,
             target: None,
             distinct_depth,
-            duplicates: 0,
+            counts: (0, 0),
+            early_seeks: EARLY_SEEKS,
         })
     }
 
-    /// Takes the next row, and the [`Runner::duplicates`](super::Runner::duplicates) after it. Returns the entry at which the scan
+    /// Takes the next row, and the runner that has just been given it. Returns the entry at which the scan
     /// should continue, if it should skip. No row before that entry and after this one would change the result.
     #[inline]
-    pub fn observe(&mut self, row: &RowRef<'_>, duplicates: usize) -> Option<Vec<u8>> {
-        // The count has grown with this row, so its group is in the result.
+    pub fn observe(&mut self, row: &RowRef<'_>, runner: &Runner<'_>) -> Option<Vec<u8>> {
         if let Some(depth) = self.distinct_depth
-            && duplicates > self.duplicates + DUPLICATES_MAX.min(self.seeks / SEEKS_PER_GAP) as usize
+            && self.leaves_group(runner.rows(), runner.duplicates())
         {
-            (self.duplicates, self.seeks) = (duplicates, self.seeks + 1);
             return self.next_entry(row, depth, None);
         }
         let violation = self.bounds.iter().find_map(|bounds| {
@@ -164,6 +167,19 @@ impl<'s> Skipper<'s> {
         }
         self.target = target;
         None
+    }
+
+    /// Whether to seek past the group of the last row. That row is then a duplicate, so its group is in the result.
+    fn leaves_group(&mut self, groups: usize, duplicates: usize) -> bool {
+        let needed = if self.early_seeks > 0 { 1 } else { DUPLICATES_PER_SEEK };
+        let leaves = groups == self.counts.0 && duplicates >= self.counts.1 + needed;
+        if leaves {
+            self.early_seeks = self.early_seeks.checked_sub(1).unwrap_or(EARLY_SEEKS);
+        }
+        if leaves || groups != self.counts.0 {
+            self.counts = (groups, duplicates);
+        }
+        leaves
     }
 
     /// The first entry with the row's columns before `position` and at least `low` there, or else the first with greater columns.

@@ -86,6 +86,8 @@ pub struct Optimistic {
 impl Optimistic {
     /// The [`SnapshotReq::pin`] of such a snapshot. No client gives a pin this number.
     pub const PIN: u64 = 0;
+    /// Its encoded size.
+    pub const BYTES: usize = 32;
 
     /// Appends it.
     pub fn encode(&self, out: &mut Vec<u8>) {

@@ -70,6 +70,7 @@ def create_tables() -> None:
 STATEMENTS = {
     "SELECT * FROM users WHERE id = {n}": 1,
     "SELECT * FROM users WHERE email = '{n}@x'": 1,
+    "SELECT * FROM users WHERE email IN ('{n}@x', '7@x', 'none')": 1,
     "SELECT * FROM posts WHERE author = {n}": 1,
     "SELECT EXISTS(SELECT * FROM posts WHERE author = {n}) AS found": 1,
     "SELECT * FROM users WHERE name LIKE 'n{n}%' ORDER BY name LIMIT 10": 1,
@@ -126,6 +127,14 @@ def test_a_unique_value_that_keeps_changing_rows_is_always_found_once() -> None:
         stop.set()
         mover.join()
     assert found <= {((900,),), ((901,),)}, found
+
+
+def test_a_read_by_unique_key_takes_one_round_trip_at_repeatable_read() -> None:
+    sql("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+    try:
+        assert min(increases("Twofold_round_trips", "SELECT name FROM users WHERE email = '{n}@x'")) == 1
+    finally:
+        sql("SET transaction_isolation = DEFAULT")
 
 
 def test_a_range_is_deleted_in_one_round_trip() -> None:
@@ -206,6 +215,10 @@ def rows_read(statement: str) -> int:
     return int(sql(total)[0][0] - before)
 
 
+def examined(plan: str) -> int:
+    return int(plan.split("examined=")[1].split(")")[0])
+
+
 def fewest_rows_read(statement: str) -> int:
     return min(rows_read(statement) for _ in range(EXECUTIONS))
 
@@ -235,8 +248,7 @@ def test_workers_seek_past_duplicates_of_many_values() -> None:
     for query in ["SELECT DISTINCT age FROM people ORDER BY age", "SELECT age FROM people GROUP BY age"]:
         assert sql(query) == [(age,) for age in range(100)]
         [(plan,)] = sql(f"EXPLAIN ANALYZE {query}")
-        # Each of the four workers reads a few entries of each value before it seeks.
-        assert int(plan.split("examined=")[1].split(")")[0]) < 4 * 10 * 100, plan
+        assert examined(plan) < 10 * 100 + 1000, plan
 
 
 def test_an_index_on_the_date_of_a_timestamp_serves_only_utc() -> None:
@@ -261,6 +273,24 @@ def test_an_index_gives_the_latest_timestamp_in_any_time_zone() -> None:
             sql(f"SET time_zone = '{zone}'")
             assert sql(query) == [(f"2024-01-01 {first}:00.500", f"2024-01-{last}:00.500")]
             assert fewest_rows_read(query) < 100
+    finally:
+        sql("SET time_zone = DEFAULT")
+
+
+def test_groups_follow_the_index_of_a_timestamp_in_any_time_zone() -> None:
+    sql("CREATE TABLE shifts (id INT PRIMARY KEY, at TIMESTAMP NULL, KEY (at))")
+    # The clocks in Berlin go back after the first hour.
+    sql("INSERT INTO shifts SELECT id, '2024-10-27' + INTERVAL id DIV 2 * 30 MINUTE FROM numbers")
+    sql("ANALYZE TABLE shifts")
+    sql("SET time_zone = 'Europe/Berlin'")
+    try:
+        for query, times in [
+            ("SELECT DISTINCT at FROM shifts ORDER BY at LIMIT 5", ["02:00", "02:30", "02:00", "02:30", "03:00"]),
+            ("SELECT at, COUNT(*) FROM shifts GROUP BY at ORDER BY at LIMIT 3", ["02:00", "02:30", "02:00"]),
+            ("SELECT at, COUNT(*) FROM shifts GROUP BY id ORDER BY at LIMIT 3", ["02:00", "02:00", "02:30"]),
+        ]:
+            assert [f"{row[0]:%H:%M}" for row in sql(query)] == times, query
+            assert fewest_rows_read(query) < 500, query
     finally:
         sql("SET time_zone = DEFAULT")
 

@@ -172,6 +172,48 @@ def test_new_order_takes_two_round_trips_under_the_profile() -> None:
     assert under_profile(DBT2).round_trips(f"CALL new_order(1, 1, 1, NOW(), 15, 1, {lines})") == 2
 
 
+def repeatable(database: str = "routines") -> Session:
+    session = under_profile(database)
+    session("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+    return session
+
+
+def test_new_order_also_opens_a_snapshot_at_repeatable_read() -> None:
+    lines = ", ".join(f"{item}, 1, 5" for item in range(1, 16))
+    assert repeatable(DBT2).round_trips(f"CALL new_order(1, 1, 1, NOW(), 15, 1, {lines})") == 3
+
+
+def test_a_run_reads_the_snapshot_that_its_first_plain_read_opens() -> None:
+    session, other = repeatable(), repeatable()
+    for _ in range(CALLS):
+        other("UPDATE rates SET rate = 5")
+        session("BEGIN")
+        session("CALL charge()")
+        other("UPDATE rates SET rate = 7")
+        session("CALL charge()")
+        session("COMMIT")
+        assert sql("SELECT n FROM t WHERE id = 1") == [(5,)]
+
+    other("BEGIN")
+    other("UPDATE t SET n = 1 WHERE id = 1")
+    session("BEGIN")
+    call = waiting(lambda: session("CALL charge()"))
+    other("UPDATE rates SET rate = 8")
+    other("COMMIT")
+    call.join()
+    session("COMMIT")
+    assert sql("SELECT n FROM t WHERE id = 1") == [(8,)]
+
+    other("LOCK TABLES rates WRITE")
+    session("BEGIN")
+    call = waiting_for_table("CALL charge()", session)
+    other("UPDATE rates SET rate = 5")
+    other("UNLOCK TABLES")
+    call.join()
+    session("COMMIT")
+    assert sql("SELECT n FROM t WHERE id = 1") == [(5,)]
+
+
 def test_a_run_holds_the_tables_that_it_reads_and_waits_behind_a_schema_change() -> None:
     holder, newcomer = under_profile(), under_profile()
     for session in (holder, newcomer):

@@ -530,9 +530,9 @@ impl Scenario {
                 self.mix = vec![(Mix::Seals, 4), (Mix::Registers(1000), 8)];
                 self.config.epoch_ms = 50;
             }
-            Mutation::UndoWholeRoutine | Mutation::WriteRangePastPrepared => {
-                self.use_sql(sql::Style::Schedules)
-            }
+            Mutation::UndoWholeRoutine
+            | Mutation::WriteRangePastPrepared
+            | Mutation::StatementIgnoresSnapshot => self.use_sql(sql::Style::Schedules),
             Mutation::RevisitOwnWrites => {
                 (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
             }
@@ -603,6 +603,7 @@ impl Scenario {
             | Mutation::WaitForCongestion
             | Mutation::RevisitOwnWrites
             | Mutation::UndoWholeRoutine
+            | Mutation::StatementIgnoresSnapshot
             | Mutation::OvertakeUnapplied => Profile::Calm,
             Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::LockPastBatch => {
                 Profile::Calm

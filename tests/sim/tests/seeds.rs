@@ -95,8 +95,9 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::ReleaseUnderReads, 2),
     (Mutation::DropLostRows, 4),
     (Mutation::KeepHolders, 3),
-    (Mutation::UndoWholeRoutine, 3),
-    (Mutation::WriteRangePastPrepared, 2),
+    (Mutation::UndoWholeRoutine, 8),
+    (Mutation::WriteRangePastPrepared, 1),
+    (Mutation::StatementIgnoresSnapshot, 13),
     (Mutation::ReadUnfilledCopies, 24),
 ];
 
@@ -353,6 +354,7 @@ fn the_fixed_set_of_seeds_with_sql_schedules() {
         "a job was claimed",
         "two queues were exchanged",
         "a range was updated and deleted",
+        "coordinators read a transaction's snapshot",
         "an SQL statement waited for a metadata lock",
         "an SQL statement lost its connection",
     ];

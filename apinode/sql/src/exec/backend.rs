@@ -12,7 +12,7 @@ use twofold_proto::{
     failure::Failure,
     format::ClusterVersion,
     ids::{TableId, TableSet},
-    message::WhenLocked,
+    message::{Optimistic, WhenLocked},
     metadata_lock::Intent,
     operation::Operation,
     schema::Schema,
@@ -37,11 +37,6 @@ use crate::{
 pub trait Backend {
     /// The properties of the cluster that plans depend on.
     fn cluster(&self) -> ClusterState;
-
-    /// The number of workers that a scan of all partitions asks.
-    fn scanned_workers(&self) -> usize {
-        usize::MAX
-    }
 
     /// The session's open transaction.
     fn transaction(&self) -> Option<Transaction<'_>>;
@@ -88,6 +83,18 @@ pub trait Backend {
     #[doc(hidden)]
     fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
         self.snapshot(tables)
+    }
+
+    /// Runs [lookups](twofold_proto::unique::lookups_in) outside the open transaction. `None` means that the caller must read the
+    /// entries and the rows itself.
+    #[doc(hidden)]
+    fn look_up<'a>(
+        &'a mut self,
+        _entries: &'a [Operation],
+        _row: &'a Operation,
+        _snapshot: Option<&'a dyn Snapshot>,
+    ) -> Pending<'a, Result<Option<Results>, Failure>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
 
     /// Starts a statement of several requests. If no transaction is open, it gets one of its own.
@@ -264,6 +271,12 @@ pub enum Consistency {
 pub trait Snapshot {
     /// Runs reads by key. Each one's failure is in its result.
     fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results>;
+
+    /// The optimistic snapshot that shows the same rows, as long as they have not changed.
+    #[doc(hidden)]
+    fn moment(&self) -> Pending<'_, Option<Optimistic>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// Like [`Backend::scan`].
     fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>>;

@@ -22,7 +22,7 @@ use twofold_proto::{
 
 use super::{
     Env, Flow, Halt, IndexScan, Replies, Sink,
-    isolation::{ReadMode, is_dismissal, is_index_condition, is_indexed},
+    isolation::{ReadMode, is_dismissal, is_index_condition},
     range_locks::{self, AwaitedRow, ROW_WAITS_MAX},
     read::{KEY_OVERHEAD, Path, Reader, decode, entry_start, may_pass, union_of},
     transaction::{LARGE_REQUEST_ROWS, WriteWait},
@@ -31,7 +31,7 @@ use crate::{
     budget::Kept,
     error::SqlError,
     expression::Expr,
-    plan::{rows, tree::Scan},
+    plan::{range::is_indexed, rows, tree::Scan},
     value::Datum,
 };
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use twofold_cluster_client::request::Isolation;
 use twofold_proto::{
     error::ErrorCode, format::ClusterVersion, locking_scan::Contended, message::WhenLocked,
-    metadata_lock::Intent, operation::LockMode, schema::Schema,
+    metadata_lock::Intent, operation::LockMode,
 };
 
 use super::{Backend, Consistency, Env, Snapshot};
@@ -38,9 +38,9 @@ impl ReadMode {
 /// The rows that a scan covers. A small extent can be consistent without a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Extent {
-    /// At most one row, by its primary key.
+    /// At most one row, by its primary key or by a unique value.
     Row,
-    /// One value of a unique index, or a batch of keys in one partition.
+    /// A batch of keys in one partition.
     Lookup,
     /// A scan of one partition. Each of its replies shows one moment.
     Partition,
@@ -71,12 +71,6 @@ pub(super) fn locks_missing_keys(scan: &Scan) -> bool {
 /// Whether a read with [`Intent::Candidate`] has stopped waiting, so that its scan must look for the row again.
 pub(super) fn is_dismissal(error: &SqlError) -> bool {
     error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::ConditionFalse)
-}
-
-/// Whether a column is in the primary key or in an index.
-pub(super) fn is_indexed(schema: &Schema, column: u16) -> bool {
-    schema.primary_key.contains(&column)
-        || schema.indexes.iter().any(|index| index.is_public() && index.columns.contains(&column))
 }
 
 /// Whether one of a scan's conditions only compares such columns with values, so that InnoDB could serve it from an index.

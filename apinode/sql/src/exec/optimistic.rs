@@ -78,11 +78,6 @@ impl Attempt {
         self.is_forgone.set(true);
     }
 
-    /// Whether the query's snapshot is, or will be, optimistic.
-    pub fn is_active(&self) -> bool {
-        !self.is_forgone.get()
-    }
-
     /// The query opens its snapshot. Returns whether that is optimistic.
     pub fn open(&self, round_trips: u64) -> bool {
         self.opened_at.set(Some(round_trips).filter(|_| !self.is_forgone.get()));

@@ -87,7 +87,7 @@ impl Path {
             {
                 Extent::Lookup
             }
-            Path::Unique(unique) if unique.entries.len() <= 1 => Extent::Lookup,
+            Path::Unique(unique) if unique.entries.len() <= 1 => Extent::Row,
             Path::Ranges { ranges, .. } if matches!(&ranges[..], [] | [(_, Some(_))]) => Extent::Partition,
             _ => Extent::Wide,
         }

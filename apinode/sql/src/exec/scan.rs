@@ -19,7 +19,6 @@ use super::{
     read::{Path, Reader, key_index},
     rows, seek,
     trace::AccessReport,
-    unique,
 };
 use crate::{
     bind::Order,
@@ -156,13 +155,7 @@ pub(super) fn open<'e>(
     if is_query {
         return Ok(query(plan, scan, way, &demand, env));
     }
-    let Way { mut path, sorted, key_filters, is_lookup, columns } = way;
-    if let Path::Unique(unique) = &path
-        && !(locks || has_written || is_lookup)
-        && let Some(range) = unique::as_range(scan, unique, env)?
-    {
-        path = range;
-    }
+    let Way { path, sorted, key_filters, is_lookup, columns } = way;
     let own = match has_written && !sorted && !locks && walked.is_none() && !scan.returns_key() {
         true => OwnRows::for_tidy_result(scan, &path, &demand, env),
         false => own,

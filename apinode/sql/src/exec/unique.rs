@@ -12,7 +12,7 @@ use twofold_proto::{
     row::encode_row,
     schema::{Index, Schema},
     stored_program::TriggerEvent,
-    unique::{ROW_COLUMN, encode_entry_key, entries_table, entry_text, named_row},
+    unique::{LOOKUPS_AT_ONCE, ROW_COLUMN, encode_entry_key, entries_table, entry_text, named_row},
     value::{Value, ValueRef},
     wire::Reader,
 };
@@ -22,10 +22,7 @@ use super::{
     constraint::is_violation,
     duplicate_entry::duplicate_entry,
     insert_order::has_row,
-    isolation::{Extent, ReadMode},
-    optimistic::Attempt,
-    read::Path,
-    scan::may_read_parts,
+    isolation::ReadMode,
     transaction::{duplicate, failed},
 };
 use crate::{
@@ -33,22 +30,22 @@ use crate::{
     error::{SqlError, codes},
     expression::{Expr, Level},
     plan::{
-        Unique, Wish,
-        access::{Choice, Held, held},
-        range::of_index,
+        access::{Held, held},
         rows,
         tally::Effect,
-        tree::Scan,
     },
     value::Datum,
 };
 
 /// How often entries are looked up whose rows have others by the time that they are read.
 const LOOKUPS_MAX: usize = 10;
-/// With more workers, asking all of them for a value costs more than a second round trip.
-const SCANNED_WORKERS_MAX: usize = 4;
 /// How often an upsert looks for its conflicts. The last time, it keeps its keys while it waits for a range.
 const PLACEMENTS_MAX: u32 = 3;
+
+/// Primary keys, each with the entry that names it.
+type NamedKeys = Vec<(Vec<u8>, Vec<u8>)>;
+/// Rows, each after its primary key.
+type KeyedRows = Vec<(Vec<u8>, Vec<Datum>)>;
 
 /// The outcome of [`Env::insert_among`].
 pub(super) enum Placement<'i> {
@@ -97,26 +94,6 @@ pub(super) fn entry_of(table: &BoundTable, index: usize, row: &[Datum]) -> Optio
     Some(entry)
 }
 
-/// The range of the ordered index that has the row of a plain lookup, if scanning it is faster than reading the entry and then the row.
-pub(super) fn as_range(scan: &Scan, unique: &Unique, env: &Env<'_>) -> Result<Option<Path>, SqlError> {
-    // A scan needs a snapshot, which must not cost the round trip that it saves.
-    let has_free_snapshot =
-        || env.attempt.is_some_and(Attempt::is_active) || !env.may_skip_snapshot(Extent::Lookup);
-    if unique.entries.len() != 1
-        || env.backend.scanned_workers() > SCANNED_WORKERS_MAX
-        || !env.is_consistent()
-        || !has_free_snapshot()
-        || may_read_parts(scan)
-    {
-        return Ok(None);
-    }
-    let (table, filter, index) = (&scan.table, scan.filter.as_ref(), unique.index);
-    let mut found = of_index(table, index, filter, &Wish::default(), Choice::default(), &env.context)?;
-    let is_point = found.ranges.len() == 1 && found.columns >= table.schema.indexes[index].columns.len();
-    let range = found.ranges.pop().filter(|_| is_point);
-    Ok(range.map(|range| Path::Ranges { index, ranges: vec![(range, None)], descending: false }))
-}
-
 impl Env<'_> {
     /// Reads the rows that these entries of a unique index name.
     ///
@@ -129,7 +106,7 @@ impl Env<'_> {
         mut entries: Vec<Vec<u8>>,
         columns: &[u16],
         mode: &ReadMode,
-    ) -> Result<Vec<(Vec<u8>, Vec<Datum>)>, SqlError> {
+    ) -> Result<KeyedRows, SqlError> {
         let mut all = columns.to_vec();
         all.extend(&table.schema.indexes[index].columns);
         all.sort_unstable();
@@ -137,12 +114,22 @@ impl Env<'_> {
         let schema = entries_of(table, index)?;
         let mut found = Vec::with_capacity(entries.len());
         for _ in 0..LOOKUPS_MAX {
-            let mut keys = self.keys_of(table.schema.id, &schema, &entries, mode).await?;
-            keys.sort_unstable();
-            keys.dedup();
-            let mut list: Vec<Vec<u8>> = keys.iter().map(|(key, _)| key.clone()).collect();
-            list.dedup();
-            let rows = if list.is_empty() { Vec::new() } else { self.read(table, &list, &all, mode).await? };
+            let (mut keys, rows) = match self.look_up_at_once(table, &schema, &entries, &all, mode).await? {
+                Some(both) => both,
+                None => {
+                    let mut keys = self.keys_of(table.schema.id, &schema, &entries, mode).await?;
+                    keys.sort_unstable();
+                    keys.dedup();
+                    let mut list: Vec<Vec<u8>> = keys.iter().map(|(key, _)| key.clone()).collect();
+                    list.dedup();
+                    let rows = if list.is_empty() {
+                        Vec::new()
+                    } else {
+                        self.read(table, &list, &all, mode).await?
+                    };
+                    (keys, rows)
+                }
+            };
             for (key, row) in rows {
                 let place = keys.iter().position(|(known, entry)| {
                     *known == key && entry_of(table, index, &row).as_ref() == Some(entry)
@@ -162,6 +149,45 @@ impl Env<'_> {
         let text =
             format!("too many concurrent changes to unique index `{name}` of table `{}`", table.schema.name);
         Err(Error::new(ErrorCode::Overloaded, text).into())
+    }
+
+    /// Has a coordinator read entries and then their rows, in one round trip. Returns `None` if that is not possible or has failed.
+    async fn look_up_at_once(
+        &mut self,
+        table: &BoundTable,
+        schema: &Schema,
+        entries: &[Vec<u8>],
+        columns: &[u16],
+        mode: &ReadMode,
+    ) -> Result<Option<(NamedKeys, KeyedRows)>, SqlError> {
+        if mode.lock != LockMode::None
+            || entries.len() > LOOKUPS_AT_ONCE
+            || self.may_have_written(table.schema.id)
+        {
+            return Ok(None);
+        }
+        let reads = entries.iter().map(|entry| entry_read(schema, entry, LockMode::None));
+        let reads = reads.collect::<Result<Vec<_>, _>>()?;
+        let Some(mut row) = reads.first().cloned() else { return Ok(None) };
+        (row.table, row.schema_version) = (table.schema.id, table.schema.version);
+        (row.key, row.before) = (Vec::new(), Columns::List(columns.to_vec()));
+        let Some(results) = self.backend.look_up(&reads, &row, mode.snapshot.as_deref()).await? else {
+            return Ok(None);
+        };
+        self.allow_for(&results);
+        let (mut keys, mut found) = (NamedKeys::new(), KeyedRows::new());
+        for (position, entry) in entries.iter().enumerate() {
+            if let Some(key) = named(results.get(position)?)? {
+                let row = rows::row(table, columns, results.get(entries.len() + keys.len())?)?;
+                found.extend(row.map(|row| (key.clone(), row)));
+                keys.push((key, entry.clone()));
+            }
+        }
+        // Two round trips return the rows in this order too.
+        found.sort_by(|a, b| a.0.cmp(&b.0));
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(Some((keys, found)))
     }
 
     /// The primary key of the committed row with this entry of a unique index. It takes no lock.
@@ -199,7 +225,7 @@ impl Env<'_> {
         schema: &Schema,
         entries: &[Vec<u8>],
         mode: &ReadMode,
-    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, SqlError> {
+    ) -> Result<NamedKeys, SqlError> {
         let mut reads: Vec<Operation> = entries
             .iter()
             .map(|entry| entry_read(schema, entry, LockMode::None))

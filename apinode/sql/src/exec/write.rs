@@ -10,11 +10,10 @@ use twofold_proto::{
 use super::{
     Demand, Env, Execution, Flow, Halt,
     constraint::is_violation,
-    finished,
-    isolation::is_indexed,
-    open,
+    finished, open,
     pushed_write::{Address, DirectWrite, PlainWrite, write_of},
     range_write::{Ending, Method, RangeWrite},
+    rows::row_count,
     spill::{Spool, replay},
     transaction::refused,
     trigger::Assignment,
@@ -28,7 +27,9 @@ use crate::{
     plan::{
         conditions::contains,
         query::{Query, Target},
+        range::is_indexed,
         rows,
+        sequence::limit_after_cascades,
     },
     types::SqlType,
     value::Datum,
@@ -42,9 +43,15 @@ struct Counts {
     changed: u64,
     /// Whether a row whose change would duplicate a unique key or violate a constraint is skipped, as under IGNORE.
     skips_conflicts: bool,
+    /// See [`limit_after_cascades`].
+    limit: Option<u64>,
 }
 
 impl Counts {
+    fn has_reached_limit(&self) -> bool {
+        self.limit.is_some_and(|limit| self.changed >= limit)
+    }
+
     /// Takes over the rows that the statement's scan has written.
     fn add_written(&mut self, env: &mut Env<'_>) {
         let (found, changed) =
@@ -62,6 +69,9 @@ pub(super) async fn change<'e>(
 ) -> Result<Done, Halt> {
     let (mut counts, is_delete) = (Counts::default(), query.targets[0].assignments.is_none());
     counts.skips_conflicts = statement.has_ignore();
+    if let Statement::Delete(delete) = statement {
+        counts.limit = row_count(limit_after_cascades(delete), &env.context)?;
+    }
     let (plain, now, mut method) = (PlainWrite::of(statement, env), execution.now, Some(Method::OneRequest));
     let mut direct = plain.as_ref().map(|write| write.direct(now, env)).transpose()?.flatten();
     let single = direct.take_if(|write| !matches!(write.address, Address::Keys(_)));
@@ -165,7 +175,8 @@ async fn change_all<'e>(
     counts: &mut Counts,
     env: &mut Env<'e>,
 ) -> Flow {
-    let rows = open(&query.root, env, Demand { visible: true, ..Demand::default() }).await?;
+    let demand = Demand { visible: true, rows: counts.limit.map(|limit| limit.max(1)), ..Demand::default() };
+    let rows = open(&query.root, env, demand).await?;
     let mut has_rows = vec![false; query.immediate_targets];
     let mut write = async |env: &mut Env<'e>, mut batch: Batch| {
         counts.add_written(env);
@@ -179,15 +190,17 @@ async fn change_all<'e>(
                     u64::from(is_first && counts.changed == before.changed && !counts.skips_conflicts);
             }
         }
-        Ok(())
+        if counts.has_reached_limit() { Err(Halt::Enough) } else { Ok(()) }
     };
-    if is_streamed {
-        return rows.run(env, &mut write).await;
-    }
-    // A join or a subquery could read a row after it was changed.
-    let mut spool = Spool::new(env);
-    rows.each(env, async |env, batch| Ok(spool.push(env, batch).await?)).await?;
-    replay(&spool.blocks, env, &mut write).await
+    let flow = if is_streamed {
+        rows.run(env, &mut write).await
+    } else {
+        // A join or a subquery could read a row after it was changed.
+        let mut spool = Spool::new(env);
+        rows.each(env, async |env, batch| Ok(spool.push(env, batch).await?)).await?;
+        replay(&spool.blocks, env, &mut write).await
+    };
+    finished(flow, counts.has_reached_limit())
 }
 
 /// Changes one table's rows. If there are several tables, its rows end with `own`.
@@ -224,8 +237,12 @@ async fn write_rows(
         }
     }
     let is_constrained = table.schema.constraints().restrict_writes();
-    let at_once = if counts.skips_conflicts && is_constrained { 1 } else { usize::MAX };
+    let at_once =
+        if counts.skips_conflicts && is_constrained || counts.limit.is_some() { 1 } else { usize::MAX };
     for some in deletes.chunks(at_once) {
+        if counts.has_reached_limit() {
+            break;
+        }
         match env.delete_surviving(table, some).await {
             Ok(deleted) => counts.changed += deleted as u64,
             Err(error) if counts.skips_conflicts => skip_conflict(error, env)?,
@@ -262,6 +279,9 @@ async fn write_each(
     let table = &target.table;
     for source in batch.rows().filter(|row| own.is_none() || row.last() == own.as_ref()) {
         let Datum::Binary(key) = source[target.key].clone() else { continue };
+        if counts.has_reached_limit() {
+            break;
+        }
         counts.found += 1;
         let written = match &target.assignments {
             None => env.delete_with_triggers(table, key).await?,

@@ -8,6 +8,7 @@ use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
     conditions::column,
+    local_time::stored,
     optimize::{Optimizer, Want},
     range::columns_of,
     tree::{Aggregation, ColumnId, Node, Plan, Scan},
@@ -46,7 +47,8 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
     let Node::Aggregate(aggregation) = &mut plan.node else { return };
     let Aggregation { input, grouping: Grouping { keys, aggregates }, ids, .. } = &mut **aggregation;
     for (position, aggregate) in (keys.len()..).zip(aggregates) {
-        let Some(id) = aggregate.argument.as_ref().and_then(column) else { continue };
+        let Some(argument) = &mut aggregate.argument else { continue };
+        let Some(id) = column(stored(argument)) else { continue };
         let is_grouped = |scan: &Scan| {
             let schema = &scan.table.schema;
             let is_key = |at: &u16| {
@@ -60,6 +62,11 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
             && let Expr::Column(own, _) = &mut columns[position]
         {
             (ids[position], *own) = (id, id);
+            // A TIMESTAMP is converted to the local time after the grouping.
+            if argument.utc_operand().is_some() {
+                let instant = stored(argument).clone();
+                columns[position] = std::mem::replace(argument, instant);
+            }
         }
     }
 }

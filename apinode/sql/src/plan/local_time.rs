@@ -3,9 +3,12 @@
 //! Rows and indexes hold instants in UTC. Wherever a statement reads such a column, its plan has a conversion to the local
 //! time. Conditions are then restated in terms of the column itself, so that indexes and data nodes can use them.
 
-use super::conditions::{conjunction, contains};
+use super::{
+    conditions::{conjunction, contains},
+    range::is_indexed,
+};
 use crate::{
-    bind::{Aggregate, AggregateKind, BoundTable},
+    bind::From,
     expression::{
         Binary, Conversion, Expr,
         function::{Argument, Repeated},
@@ -51,24 +54,31 @@ pub fn stored(expr: &Expr) -> &Expr {
         .unwrap_or(expr)
 }
 
-/// Makes each MIN and MAX of an indexed TIMESTAMP take the stored value, so that the index can answer it, as in MySQL. Returns their
-/// positions, and the conversions that their results need. `columns` are those of the table, as the statement sees them.
-pub(super) fn extremes_of_instants(
-    aggregates: &mut [Aggregate],
-    table: &BoundTable,
-    columns: &[Expr],
+/// The indexed TIMESTAMP columns of a query's tables, as it sees them. `columns` are those of a joined row.
+pub(super) fn indexed_times<'c>(from: &From, columns: &'c [Expr]) -> Vec<&'c Expr> {
+    let mut times = Vec::new();
+    for source in &from.sources {
+        let Some(table) = source.table() else { continue };
+        let own = (0..).zip(columns.get(source.range()).unwrap_or_default());
+        let indexed = own.filter(|(at, local)| instant(local).is_some() && is_indexed(&table.schema, *at));
+        times.extend(indexed.map(|(_, local)| local));
+    }
+    times
+}
+
+/// Replaces each of these values that is one of the [`indexed_times`] by the stored value, so that the index can give its groups or
+/// its extremes. MySQL then also tells two instants apart that have the same local time. Returns the positions of the replaced values,
+/// and the conversions that their results need.
+pub(super) fn use_instants<'v>(
+    values: impl Iterator<Item = Option<&'v mut Expr>>,
+    indexed: &[&Expr],
 ) -> Vec<(usize, Expr)> {
-    let is_indexed = |local: &Expr| {
-        let mut indexed = table.schema.indexes.iter().flat_map(|index| &index.columns);
-        indexed.any(|&column| columns.get(usize::from(column)) == Some(local))
-    };
-    let take_conversion = |(position, aggregate): (usize, &mut Aggregate)| {
-        let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
-        let local = aggregate.argument.as_mut().filter(|_| is_extreme)?;
-        let instant = instant(local).filter(|_| is_indexed(local))?;
+    let take_conversion = |(position, local): (usize, Option<&mut Expr>)| {
+        let local = local.filter(|local| indexed.contains(&&**local))?;
+        let instant = instant(local)?;
         Some((position, std::mem::replace(local, instant)))
     };
-    aggregates.iter_mut().enumerate().filter_map(take_conversion).collect()
+    values.enumerate().filter_map(take_conversion).collect()
 }
 
 /// A condition that holds for the same rows, with comparisons of stored values where that is possible.

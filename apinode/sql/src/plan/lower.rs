@@ -12,7 +12,7 @@ use super::{
     early_stop::keep_dependent_ids,
     first_match,
     json_text::normalized,
-    local_time::{extremes_of_instants, localized, stored},
+    local_time::{indexed_times, localized, stored, use_instants},
     nesting::Nesting,
     sequence::{
         SequenceKeys, ascending, assigns_variables, first_row_aggregates, follows_input, in_order,
@@ -324,7 +324,12 @@ impl Lowering<'_> {
         if let Some(collations) = &select.distinct {
             let keys =
                 output.iter().zip(collations).map(|(expr, collation)| self.key(expr.clone(), *collation));
-            plan = Node::Distinct { input: Box::new(plan), keys: keys.collect() }.into();
+            let mut keys: Vec<_> = keys.collect();
+            if select.group.is_none() {
+                let indexed = indexed_times(&select.from, &scope.columns);
+                use_instants(keys.iter_mut().map(|(key, _)| Some(key)), &indexed);
+            }
+            plan = Node::Distinct { input: Box::new(plan), keys }.into();
         }
         if purpose == Purpose::Sequence && order.is_empty() && !is_limited && !is_volatile {
             return Ok(Lowered { plan, output, sequence });
@@ -556,9 +561,17 @@ impl Lowering<'_> {
                 }
             }
         }
-        let conversions = match select.from.only_table() {
-            Some(table) if keys.is_empty() => extremes_of_instants(&mut aggregates, table, &scope.columns),
-            _ => Vec::new(),
+        let indexed = indexed_times(&select.from, &scope.columns);
+        let conversions = match keys.len() {
+            0 if select.from.only_table().is_some() => {
+                let extremes = aggregates.iter_mut().map(|aggregate| {
+                    let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
+                    aggregate.argument.as_mut().filter(|_| is_extreme)
+                });
+                use_instants(extremes, &indexed)
+            }
+            _ if group.rollup => Vec::new(),
+            _ => use_instants(keys.iter_mut().map(|(key, _)| Some(key)), &indexed),
         };
         let first_rows = first_row_aggregates(select, group, sequence, &scope.columns);
         aggregates.extend(first_rows.iter().cloned());
@@ -607,7 +620,7 @@ impl Lowering<'_> {
             // A subtotal follows the groups that it sums.
             let is_total =
                 level.clone().map(|level| Expr::binary(Binary::LessOrEqual, level, integer(position)));
-            order.extend(is_total.map(ascending).into_iter().chain([self.sort_key(key, *collation)]));
+            order.extend(is_total.map(ascending).into_iter().chain([self.sort_key(stored(key), *collation)]));
         }
         (scope.columns, scope.applied, scope.first_answer) = (columns, &group.applied, GROUP_ANSWERS);
         scope.extra = level.map(|level| (ROLLUP_LEVEL, level)).into_iter().collect();

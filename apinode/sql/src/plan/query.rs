@@ -13,10 +13,11 @@ use super::{
     lower::{Lowered, Lowering, Purpose, Scope},
     nesting::{Deletion, Nesting, is_transparent},
     optimize::{Facts, Optimizer},
+    range::is_indexed,
     resolve::resolve_exactly,
     sequence::{
-        SequenceKeys, ascending, changes_in_order, in_order, inserts_in_order, primary_key_order,
-        sequenced_sources, sorted_with_ties, uses_variables,
+        SequenceKeys, ascending, changes_in_order, in_order, inserts_in_order, limit_after_cascades,
+        primary_key_order, sequenced_sources, sorted_with_ties, uses_variables,
     },
     stored_calls::Hoisting,
     tree::{Block, Bounds, ColumnId, Node, Plan, Scan, Subquery},
@@ -161,10 +162,19 @@ impl Query {
             Statement::Delete(delete) => {
                 let scope =
                     lowering.statement_scope(&delete.given, delete.table.columns.len(), &delete.applied);
+                // If MySQL has to sort, it keeps only the first rows, whatever becomes of them.
+                let follows_index = delete.order.iter().all(|key| {
+                    column(key.expr.sorted().0).is_some_and(|at| is_indexed(&delete.table.schema, at as u16))
+                });
+                let limit = if follows_index && limit_after_cascades(delete).is_some() {
+                    &None
+                } else {
+                    &delete.limit
+                };
                 lowering.change(
                     &delete.table,
                     scope,
-                    (&delete.filter, &delete.order, &delete.limit),
+                    (&delete.filter, &delete.order, limit),
                     None,
                     &mut targets,
                 )?

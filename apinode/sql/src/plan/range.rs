@@ -7,7 +7,7 @@ use twofold_proto::{
     index::{EntryRange, truncation},
     key::hash_distribution_key,
     placement::KeyHash,
-    schema::Index,
+    schema::{Index, Schema},
 };
 
 use super::{
@@ -139,6 +139,12 @@ pub(super) fn best_ranges(
         best = Some(of_index(table, whole, filter, wish, choice, context)?);
     }
     Ok(best.map(|best| Ranges { hash, ..best }))
+}
+
+/// Whether a column is in the primary key or in an index.
+pub(crate) fn is_indexed(schema: &Schema, column: u16) -> bool {
+    schema.primary_key.contains(&column)
+        || schema.indexes.iter().any(|index| index.is_public() && index.columns.contains(&column))
 }
 
 /// The columns by which an index is ordered.

@@ -6,6 +6,8 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
+use twofold_proto::constraint::ReferentialAction;
+
 use super::{
     conditions::{column, contains},
     local_time::stored,
@@ -15,8 +17,8 @@ use super::{
 };
 use crate::{
     bind::{
-        Aggregate, AggregateKind, BoundTable, Conflict, FrameBound, Group, Insert, Made, Order, Select, What,
-        Window, WindowFrame, WindowFunction,
+        Aggregate, AggregateKind, BoundTable, Conflict, Delete, FrameBound, Group, Insert, Made, Order,
+        Select, What, Window, WindowFrame, WindowFunction,
     },
     error::SqlError,
     expression::{Expr, Function},
@@ -103,6 +105,13 @@ pub(super) fn without_merged_order(made: &Made) -> Cow<'_, Made> {
 
 pub(crate) fn references_itself(table: &BoundTable) -> bool {
     table.schema.constraints().from_children.iter().any(|relation| relation.child == table.schema.id)
+}
+
+/// The LIMIT of a DELETE whose rows can cascade to later ones. Those do not count, so the executor applies it.
+pub(crate) fn limit_after_cascades(delete: &Delete) -> Option<&Expr> {
+    let schema = &delete.table.schema;
+    let mut own = schema.constraints().from_children.iter().filter(|relation| relation.child == schema.id);
+    delete.limit.as_ref().filter(|_| own.any(|relation| relation.action(true) == ReferentialAction::Cascade))
 }
 
 /// Whether the effect of an INSERT depends on the order of the rows of its query.

@@ -117,10 +117,6 @@ impl Backend for Runner {
         }
     }
 
-    fn scanned_workers(&self) -> usize {
-        self.handle().scanned_workers()
-    }
-
     fn transaction(&self) -> Option<Transaction<'_>> {
         self.transaction.for_executor()
     }
@@ -161,6 +157,15 @@ impl Backend for Runner {
 
     fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
         Box::pin(async move { Ok(Rc::new(self.open_optimistic_snapshot(tables).await?) as Rc<dyn Snapshot>) })
+    }
+
+    fn look_up<'a>(
+        &'a mut self,
+        entries: &'a [Operation],
+        row: &'a Operation,
+        snapshot: Option<&'a dyn Snapshot>,
+    ) -> Pending<'a, Result<Option<Results>, Failure>> {
+        Box::pin(self.send_lookups(entries, row, snapshot))
     }
 
     fn enter(&mut self) -> Entered {

@@ -14,12 +14,13 @@ use std::{
 use twofold_cluster_client::{
     client::DEFAULT_DEADLINE,
     query::Query,
-    request::{Answer, Durability, Failure, Operations, Options, Request, Results, Scope},
+    request::{Answer, Durability, Failure, Isolation, Operations, Options, Request, Results, Scope},
     tables::Awaited,
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TableSet},
+    message::Optimistic,
     schema::Schema,
     time::Time,
 };
@@ -165,6 +166,32 @@ impl Handle {
     pub async fn execute_admitted(&self, operations: Operations, options: Options) -> Results {
         let count = operations.count;
         results(count, self.send(Request::Independent { operations, options }, Admission::Bypass).await)
+    }
+
+    /// Runs reads without locks as one transaction. One that `is_admitted` does not wait for admission.
+    pub async fn read_together(
+        &self,
+        operations: Operations,
+        options: Options,
+        is_admitted: bool,
+    ) -> Result<Results, Failure> {
+        let request = Request::Transaction { operations, isolation: Isolation::ReadCommitted, options };
+        match self.send(request, if is_admitted { Admission::Bypass } else { Admission::Wait }).await {
+            Answer::Statement { results, .. } => Ok(results),
+            Answer::Failed(failure) => Err(failure),
+            other => {
+                let text = format!("unexpected response to a transaction: {other:?}");
+                Err(Error::new(ErrorCode::Internal, text).into())
+            }
+        }
+    }
+
+    /// See [`Request::snapshot_moment`]. `None` if it has no open snapshot.
+    pub async fn moment(&self) -> Option<Optimistic> {
+        let request = Request::snapshot_moment(self.snapshot.as_ref()?.handle);
+        let answer =
+            InFlight { host: &*self.host, ticket: Some(self.host.start(request, Admission::Bypass)) };
+        Some(Optimistic::split(results(1, answer.await).get(0).ok()?).ok()?.0)
     }
 
     fn send(&self, request: Request, admission: Admission) -> InFlight<'_> {

@@ -85,9 +85,6 @@ pub trait Cluster {
     /// The cluster version that the client has learned. It never decreases.
     fn cluster_version(&self) -> ClusterVersion;
 
-    /// The number of workers that a scan of all partitions asks. It can be out of date.
-    fn scanned_workers(&self) -> usize;
-
     /// The time by which rows expire.
     fn cluster_time(&self) -> ClusterTime;
 

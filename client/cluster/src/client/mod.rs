@@ -425,12 +425,6 @@ impl Client {
         self.cluster_version
     }
 
-    /// The number of workers that a scan of all partitions asks.
-    #[doc(hidden)]
-    pub fn scanned_workers(&self) -> usize {
-        self.routes.used.len()
-    }
-
     /// The view that it has adopted; number 0 before the first.
     pub fn view(&self) -> &Arc<View> {
         &self.view
@@ -557,6 +551,9 @@ impl Client {
             {
                 let optimistic = self.optimistic_snapshot(is_exact);
                 return self.submit_snapshot(token, (handle, tables, is_exact), optimistic);
+            }
+            Request::Within(Scope::Snapshot(handle), request) if matches!(*request, Request::Schema) => {
+                return self.report_moment(token, handle);
             }
             Request::Within(scope, request) => match (self.resolve(scope, &request), *request) {
                 (Ok(within), request) => (within, request),

@@ -24,7 +24,7 @@ use super::{
     calls::{Owner, Within},
     cluster::{Peer, Routes},
 };
-use crate::request::Answer;
+use crate::request::{Answer, Results};
 
 /// The pause before a refused pin is requested again.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
@@ -66,6 +66,10 @@ struct Snapshot {
     map: Arc<PartitionMap>,
     /// Set if some primary lacks the pin.
     detour: Option<Arc<Routes>>,
+    /// The catalog version of the pin.
+    catalog: u64,
+    /// The optimistic snapshot that shows the same moment, once that is known.
+    moment: Option<Optimistic>,
 }
 
 #[derive(Debug, Default)]
@@ -185,6 +189,8 @@ impl Client {
             view: self.view.clone(),
             map: self.map.clone(),
             detour: None,
+            catalog: self.catalog.version,
+            moment: optimistic,
         });
         (snapshot.tables, snapshot.is_exact) = (snapshot.tables.union(tables), snapshot.is_exact || is_exact);
         snapshot.users += 1;
@@ -195,6 +201,21 @@ impl Client {
         snapshot.waiting.push((token, handle));
         snapshots.opening.insert(number);
         snapshots.fresh = Some(number);
+    }
+
+    /// Answers a [`Request::snapshot_moment`](crate::request::Request::snapshot_moment).
+    pub(super) fn report_moment(&mut self, token: u64, handle: u64) {
+        let number =
+            self.snapshots.number(handle).and_then(|number| self.snapshots.reading(number).map(|_| number));
+        match number {
+            Ok(number) => {
+                let (mut results, mut bytes) = (Results::new(0), Vec::new());
+                self.snapshots.by_number[&number].moment.expect("it is open").encode(&mut bytes);
+                results.push(&bytes);
+                self.answer(token, Answer::Operations(results));
+            }
+            Err(error) => self.answer_error(token, error),
+        }
     }
 
     pub(super) fn pin_fresh_snapshot(&mut self) {
@@ -209,6 +230,7 @@ impl Client {
         snapshot.links = self.peers.iter().filter(|(_, peer)| is_up(peer)).map(|(link, _)| *link).collect();
         snapshot.missing.clone_from(&snapshot.links);
         (snapshot.view, snapshot.map) = (self.view.clone(), self.map.clone());
+        snapshot.catalog = self.catalog.version;
         (snapshot.pin, snapshot.stage) = (snapshot.pin + 1, Stage::Pinning(Vec::new()));
         let request = PinReq {
             pin: snapshot.pin,
@@ -288,6 +310,8 @@ impl Client {
         }
         self.flush_at = self.flush_at.min(self.now + FLUSH_WITHIN);
         snapshot.stage = Stage::Sealing(epoch);
+        snapshot.moment =
+            Some(Optimistic { epoch, time, view: snapshot.view.number, catalog: snapshot.catalog });
         self.try_open(number);
     }
 

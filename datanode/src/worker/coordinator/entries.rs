@@ -276,7 +276,7 @@ fn missing(table: TableId) -> Error {
 }
 
 /// The same read of the copy that this group has, if the row itself is elsewhere and its table fully replicated. The version of a copy
-/// is another one than the row's, so whoever asks for that is sent there, and so is who locks or writes.
+/// is another one than the row's, so whoever asks for that is sent there, and so is who locks, writes or reads in a snapshot.
 ///
 /// `at_rows` has the tables of which the statement has sent an operation to the rows themselves. They are read there from then on: an
 /// operation may wait for a lock there, and see what copies did not have yet when the rest of the statement ran.
@@ -299,7 +299,10 @@ pub(super) fn nearest<'a>(
     if at_rows.contains(&table) {
         return None;
     }
-    if is_locked || !operation.parse_body().is_ok_and(is_of_columns) {
+    if is_locked
+        || !operation.parse_body().is_ok_and(is_of_columns)
+        || !matches!(Binding::snapshot(operation.body), Ok(None))
+    {
         at_rows.push(table);
         return None;
     }

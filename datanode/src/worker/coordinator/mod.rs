@@ -7,6 +7,7 @@
 //! | `requests`, `answers` | what clients ask, and are told |
 //! | `statement`, `rounds`, `segments` | sending operations, in one round or several |
 //! | `entries`, `foreign_keys` | the follow-ups that primaries report |
+//! | `lookups` | reads of rows by their entries in a unique index |
 //! | `range_write` | a write whose rows the workers find |
 //! | `routines` | the statements of a stored procedure that one request runs |
 //! | `commit`, `abort` | the end of a transaction |
@@ -18,6 +19,7 @@ mod backfill;
 mod commit;
 mod entries;
 mod foreign_keys;
+mod lookups;
 mod range_write;
 mod requests;
 mod rounds;
@@ -44,8 +46,8 @@ use twofold_proto::{
 };
 
 use self::{
-    answers::Reply, backfill::Entering, entries::Entries, range_write::Collected, rounds::Round,
-    routines::Running, segments::Segments,
+    answers::Reply, backfill::Entering, entries::Entries, lookups::Lookups, range_write::Collected,
+    rounds::Round, routines::Running, segments::Segments,
 };
 use super::{context::Context, tasks::Task};
 
@@ -97,6 +99,7 @@ struct Statement {
     /// The routine of which it is a step.
     routine: Option<Box<Running>>,
     range_write: Option<Box<Collected>>,
+    lookups: Option<Box<Lookups>>,
 }
 
 impl Statement {
@@ -118,6 +121,7 @@ impl Statement {
             segments: None,
             routine: None,
             range_write: None,
+            lookups: None,
         }
     }
 
@@ -128,6 +132,7 @@ impl Statement {
             + self.round.as_ref().map_or(0, |round| round.operations.len())
             + self.segments.as_ref().map_or(0, |segments| segments.operations.len())
             + self.routine.as_ref().map_or(0, |routine| routine.bytes)
+            + self.lookups.as_ref().map_or(0, |lookups| lookups.bytes())
     }
 
     /// Whether foreign keys make it take any number of rounds.

@@ -14,7 +14,7 @@ use twofold_proto::{
     metadata_lock::MetadataRequest,
     operation::{LockMode, OperationKind, OperationRef},
     range_write::{self, is_range_write},
-    routine,
+    routine, unique,
     wire::{Malformed, Reader},
 };
 
@@ -145,6 +145,13 @@ impl Worker {
                 Statement::new(&request, options),
                 &write,
             );
+        }
+        if let Some(lookups) = unique::lookups_in(request.operations, operations)? {
+            if request.flags != BEGIN | COMMIT {
+                return Err(Malformed("TransactionReq: lookups need a transaction of their own"));
+            }
+            let statement = Statement::new(&request, options);
+            return self.coordinator.begin_lookups(&mut self.cx, id, statement, &lookups);
         }
         self.coordinator.begin_statement(&mut self.cx, id, &request, operations, false, options)
     }

@@ -88,7 +88,7 @@ impl CoordinatorState {
     ) {
         let (cost, mut operation) = (routine.run.cost(), Vec::new());
         let step = routine.run.advance(result, cx.now.since(routine.began)).map(|step| {
-            step.binding.encode(step.operation, &mut operation);
+            step.binding.encode_in(step.snapshot, step.operation, &mut operation);
             (step.completed, step.is_trial)
         });
         cx.pacing.charge((routine.run.cost() - cost) / BYTES_PER_UNIT as u64);

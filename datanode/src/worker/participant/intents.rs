@@ -65,6 +65,7 @@ impl Worker {
                 return None;
             }
             Intent::Any
+            | Intent::Entry
             | Intent::Row
             | Intent::Candidate
             | Intent::Reference

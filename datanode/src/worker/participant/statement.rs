@@ -222,6 +222,9 @@ impl Worker {
                     return Ran::Failed { operation: 0, open: true, error: malformed.into() };
                 }
             };
+            if let Err(error) = self.check_snapshot_of(&operation) {
+                return Ran::Failed { operation: index, open: true, error };
+            }
             let binding = Binding::take(&mut operation);
             if !independent && self.eviction.awaits_eviction(&self.cx, &operation) {
                 return Ran::Waits { wait: Wait::Memory, operations: before };

@@ -14,6 +14,7 @@ use twofold_proto::{
     message::{
         Kind, Optimistic, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through,
     },
+    metadata_lock::Binding,
     operation::{LockMode, OperationKind, OperationRef},
     partition_set::PartitionSet,
     schema::Schema,
@@ -372,6 +373,47 @@ impl Worker {
             tables,
             moment.epoch,
         );
+    }
+
+    /// Checks that an operation of a statement sees its row as the snapshot of its binding has it, if there is one.
+    #[inline]
+    pub(in crate::worker) fn check_snapshot_of(&mut self, read: &OperationRef<'_>) -> Result<(), Error> {
+        #[cfg(feature = "mutations")]
+        if self.cx.mutated(crate::mutation::Mutation::StatementIgnoresSnapshot) {
+            return Ok(());
+        }
+        Binding::snapshot(read.body)?.map_or(Ok(()), |snapshot| self.check_row_unchanged(read, snapshot))
+    }
+
+    /// The read itself waits for later write sets that may be committed, and is then checked again.
+    fn check_row_unchanged(&mut self, read: &OperationRef<'_>, snapshot: Optimistic) -> Result<(), Error> {
+        if read.kind != OperationKind::Read
+            || read.lock != LockMode::None
+            || snapshot.epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD
+        {
+            return Err(Malformed("operation: invalid read in a snapshot").into());
+        }
+        close_epoch(&mut self.cx, snapshot.epoch);
+        let (table, partition) = (read.table, read.hash.partition(self.cx.config.partitions));
+        let moment = watch_changes(&self.cx, snapshot)?;
+        self.cx.check_serving(partition)?;
+        let schema = self.cx.schema(table, read.schema_version)?;
+        self.promote_for_snapshot([table].into_iter().collect(), moment);
+        let is_awaited = |slot: u32| {
+            self.write_sets.get(slot).is_some_and(|set| set.may_write(table))
+                && moment.awaits(&self.cx, &self.write_sets, slot, true)
+        };
+        if self.write_sets.unapplied_in(&self.cx, partition).any(is_awaited) {
+            return Err(Error::new(ErrorCode::SnapshotTooOld, "a commit of the snapshot is not applied yet"));
+        }
+        let (store, tag) = (&self.cx.store, row_tag(&schema, &read.hash, read.key));
+        as_of(store, table, Some(moment)).row(
+            partition,
+            tag,
+            read.key,
+            store.row(table, partition, tag, read.key),
+        );
+        check_unchanged(store, Some(moment))
     }
 
     /// A read or a step of a scan in a snapshot (`SnapshotReq`).

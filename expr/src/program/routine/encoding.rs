@@ -3,6 +3,7 @@
 use sha2::{Digest as _, Sha256};
 use twofold_proto::{
     ids::TableId,
+    message::Optimistic,
     operation::{LockMode, OperationKind},
     wire::{Malformed, Reader, Writer},
 };
@@ -171,6 +172,7 @@ impl Call {
         out.put_u64(settings.now as u64);
         out.put_u64(settings.zone_offset as u64);
         out.put(&[settings.is_time_fixed, settings.counts_found_rows, settings.reads_snapshot].map(u8::from));
+        put_option(settings.snapshot, &mut out, |snapshot, out| snapshot.encode(out));
         put_tables(&self.held, &mut out);
         out
     }
@@ -189,6 +191,9 @@ impl Call {
                 is_time_fixed: read_flag(reader)?,
                 counts_found_rows: read_flag(reader)?,
                 reads_snapshot: read_flag(reader)?,
+                snapshot: read_option(reader, |reader| {
+                    Ok(Optimistic::split(&reader.array::<{ Optimistic::BYTES }>()?)?.0)
+                })?,
             },
             held: read_tables(reader)?,
         };

@@ -13,6 +13,7 @@ mod tests;
 use twofold_proto::{
     collation::Collation,
     ids::TableId,
+    message::Optimistic,
     operation::{LockMode, OperationKind},
 };
 
@@ -118,8 +119,10 @@ pub struct Settings {
     pub is_time_fixed: bool,
     /// Whether an UPDATE reports the rows that it found instead of those that it changed.
     pub counts_found_rows: bool,
-    /// Whether reads without a lock must use the transaction's snapshot, which only the API node can do.
+    /// Whether reads without a lock must use the transaction's snapshot.
     pub reads_snapshot: bool,
+    /// That snapshot. Unless it is open, such a read ends the run.
+    pub snapshot: Option<Optimistic>,
 }
 
 /// A request to run a routine.

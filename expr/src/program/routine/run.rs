@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 use twofold_proto::{
     error::{Error, ErrorCode},
     key::encode_key,
+    message::Optimistic,
     metadata_lock::{Binding, Intent, MetadataRequest},
     operation::{Change, Columns, LockMode, Operation, OperationKind, ResultCode, ResultRef},
     placement::KeyHash,
@@ -50,6 +51,8 @@ pub struct Step<'r> {
     pub operation: &'r Operation,
     /// Its binding.
     pub binding: Binding,
+    /// The snapshot in which it reads.
+    pub snapshot: Option<Optimistic>,
     /// The row statements that precede its own. The read and the write of an update share a statement number.
     pub completed: u32,
     /// Whether it must fail instead of waiting for a lock.
@@ -74,6 +77,7 @@ pub struct Run {
     cost: u64,
     /// The length of the longest string that a variable or a column has held.
     longest: usize,
+    lacks_snapshot: bool,
 }
 
 fn length(value: &Datum) -> usize {
@@ -172,12 +176,18 @@ impl Run {
             first_hash: None,
             now: settings.now,
             cost: 0,
+            lacks_snapshot: false,
         })
     }
 
     /// The cost so far, which is about the bytes that its expressions have processed.
     pub fn cost(&self) -> u64 {
         self.cost
+    }
+
+    /// Whether it has ended at a read for which the transaction's snapshot must be opened.
+    pub fn lacks_snapshot(&self) -> bool {
+        self.lacks_snapshot
     }
 
     /// About the memory that it holds.
@@ -225,7 +235,10 @@ impl Run {
         let binding =
             Binding { holds_table: self.outcome.held.contains(&operation.table), intent, ..self.binding };
         let completed = self.completed();
-        Some(Step { operation: &self.sent.insert((operation, is_trial)).0, binding, completed, is_trial })
+        let is_plain_read = operation.kind == OperationKind::Read && operation.lock == LockMode::None;
+        let snapshot = self.settings.snapshot.filter(|_| is_plain_read);
+        let operation = &self.sent.insert((operation, is_trial)).0;
+        Some(Step { operation, binding, snapshot, completed, is_trial })
     }
 
     /// Ends the run after its last step has failed and has been undone.
@@ -359,7 +372,8 @@ impl Run {
             return self.insert(statement, table, context);
         }
         let lock = if statement.kind.writes() { LockMode::Exclusive } else { statement.lock };
-        if lock == LockMode::None && self.settings.reads_snapshot {
+        if lock == LockMode::None && self.settings.reads_snapshot && self.settings.snapshot.is_none() {
+            self.lacks_snapshot = true;
             return None;
         }
         let key = key_of(statement, table, &self.frame().values, context)?;

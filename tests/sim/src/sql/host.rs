@@ -86,7 +86,6 @@ pub struct Port {
     wall_clock: Cell<i64>,
     cluster_time: Cell<ClusterTime>,
     version: Cell<ClusterVersion>,
-    scanned_workers: Cell<usize>,
     tables: RefCell<Arc<Tables>>,
     catalog_waiters: RefCell<Vec<Waker>>,
     commands: RefCell<Vec<Command>>,
@@ -119,7 +118,6 @@ impl Port {
             wall_clock: Cell::default(),
             cluster_time: Cell::default(),
             version: Cell::default(),
-            scanned_workers: Cell::default(),
             tables: RefCell::new(Arc::new(
                 Tables::new(0, &Catalog::default(), partitions).expect("it is empty"),
             )),
@@ -144,7 +142,6 @@ impl Port {
     pub fn read_catalog(&self, process: &Process) {
         let Some(client) = process.client_machine() else { return };
         self.version.set(client.cluster_version());
-        self.scanned_workers.set(client.scanned_workers());
         let version =
             CatalogVersion { begun: client.view().number.begun(), number: client.catalog().version };
         if version > self.tables.borrow().version {
@@ -313,10 +310,6 @@ impl Cluster for Port {
 
     fn cluster_version(&self) -> ClusterVersion {
         self.version.get()
-    }
-
-    fn scanned_workers(&self) -> usize {
-        self.scanned_workers.get()
     }
 
     fn cluster_time(&self) -> ClusterTime {

@@ -111,10 +111,6 @@ impl<F: Future<Output = Answer>> Cluster for ThreadHost<F> {
         self.handle.cluster_version()
     }
 
-    fn scanned_workers(&self) -> usize {
-        self.handle.scanned_workers()
-    }
-
     fn cluster_time(&self) -> ClusterTime {
         self.handle.cluster_time()
     }

@@ -8,12 +8,14 @@ use twofold_expr::program::routine::{Call, Ending, Frame, Outcome, Run, Settings
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
+    metadata_lock,
+    operation::Operation,
 };
 
 use super::{
     cache::{Binding, Loaded},
     drive::Invocation,
-    translation::Translated,
+    translation::{Sendable, Translated},
 };
 use crate::{
     bind::Statement,
@@ -64,6 +66,25 @@ impl Resumed {
     pub fn callee(&self) -> Option<&Callee> {
         self.callees.front()
     }
+}
+
+/// Why a run would end before its first operation.
+#[derive(PartialEq, Eq)]
+enum Obstacle {
+    NoSnapshot,
+    Other,
+}
+
+/// The first operation of a call, which shows that the request is worth sending, and where.
+fn first_operation(
+    routine: &Sendable,
+    call: &Call,
+    binding: metadata_lock::Binding,
+) -> Result<Operation, Obstacle> {
+    let mut run =
+        Run::new(routine.prepared.clone(), call.clone(), binding, false).map_err(|_| Obstacle::Other)?;
+    let first = run.advance(&[], Duration::ZERO).map(|step| step.operation.clone());
+    first.ok_or(if run.lacks_snapshot() { Obstacle::NoSnapshot } else { Obstacle::Other })
 }
 
 impl Runner {
@@ -130,28 +151,51 @@ impl Runner {
                 is_time_fixed: self.session.fixed_time().is_some(),
                 counts_found_rows: self.found_rows,
                 reads_snapshot: self.read_consistency() == Consistency::Transaction,
+                snapshot: self.transaction_moment(binding.catalog).await,
             },
             held: self.held_tables(),
         };
-        // The first step shows whether the request is worth sending, and where.
-        let mut trial = Run::new(routine.prepared.clone(), call.clone(), binding, false).ok();
-        let Some(step) = trial.as_mut().and_then(|run| run.advance(&[], Duration::ZERO)) else {
-            return Ok(Remainder::Whole);
+        let mut first = first_operation(routine, &call, binding);
+        let has_new_snapshot = first == Err(Obstacle::NoSnapshot) && self.open_snapshot_early().await;
+        if has_new_snapshot {
+            call.settings.snapshot = self.transaction_moment(binding.catalog).await;
+            first = first_operation(routine, &call, binding);
+        }
+        let outcome = match first {
+            Ok(first) => self.send_call(routine, call, &first, binding).await,
+            Err(_) => Ok(None),
         };
-        let outcome = loop {
+        let has_read = |outcome: &Outcome| outcome.tally.selects > 0 || outcome.ending == Ending::NoRow;
+        if has_new_snapshot && !outcome.as_ref().is_ok_and(|outcome| outcome.as_ref().is_some_and(has_read)) {
+            self.close_unused_snapshot();
+        }
+        match outcome {
+            Ok(Some(outcome)) => self
+                .continue_from(outcome, &translated, &members, machine)
+                .inspect_err(|_| self.transaction.discard()),
+            Ok(None) => Ok(Remainder::Whole),
+            Err(failure) => Ok(Remainder::Failed(failure)),
+        }
+    }
+
+    /// Sends a call, and sends it again with its routine if the TC lacks that.
+    async fn send_call(
+        &mut self,
+        routine: &Sendable,
+        mut call: Call,
+        first: &Operation,
+        binding: metadata_lock::Binding,
+    ) -> Result<Option<Outcome>, Failure> {
+        loop {
             let request =
-                twofold_proto::routine::request(step.operation, routine.prepared.may_write, &call.to_bytes());
-            match self.call_routine(request, binding, &routine.tables).await {
-                Ok(Some(Outcome { ending: Ending::UnknownRoutine, .. })) if call.routine.is_empty() => {
+                twofold_proto::routine::request(first, routine.prepared.may_write, &call.to_bytes());
+            match self.call_routine(request, binding, &routine.tables).await? {
+                Some(Outcome { ending: Ending::UnknownRoutine, .. }) if call.routine.is_empty() => {
                     call.routine.clone_from(&routine.bytes);
                 }
-                Ok(Some(outcome)) => break outcome,
-                Ok(None) => return Ok(Remainder::Whole),
-                Err(failure) => return Ok(Remainder::Failed(failure)),
+                outcome => return Ok(outcome),
             }
-        };
-        self.continue_from(outcome, &translated, &members, machine)
-            .inspect_err(|_| self.transaction.discard())
+        }
     }
 
     fn continue_from(

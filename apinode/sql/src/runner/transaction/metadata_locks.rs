@@ -66,7 +66,7 @@ impl Encoder<'_> {
         encoded
     }
 
-    fn holds(self, table: TableId) -> bool {
+    pub fn holds(self, table: TableId) -> bool {
         self.holder.is_some_and(|holder| holder.held().contains(&table))
             || self.table_locks.is_some_and(|locks| locks.has(table))
     }

@@ -2,14 +2,15 @@
 
 use super::metadata_locks::Encoder;
 use crate::{
-    exec::{LockUse, Route},
+    exec::{LockUse, Route, Snapshot},
     runner::Runner,
 };
-use twofold_cluster_client::request::{End, Failure, Results};
+use twofold_cluster_client::request::{End, Failure, Operations, Results};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     message::WhenLocked,
-    metadata_lock::Binding,
+    metadata_lock::{Binding, Intent},
     operation::Operation,
 };
 
@@ -51,5 +52,42 @@ impl Runner {
             open.written.put_first(open.position().request - 1);
         }
         Ok(results)
+    }
+
+    /// See [`Backend::look_up`](crate::exec::Backend::look_up).
+    pub(crate) async fn send_lookups(
+        &mut self,
+        entries: &[Operation],
+        row: &Operation,
+        snapshot: Option<&dyn Snapshot>,
+    ) -> Result<Option<Results>, Failure> {
+        let is_supported = self.handle.cluster_version() >= ClusterVersion::V15;
+        let Some(binding) = self.metadata.binding.filter(|_| is_supported) else { return Ok(None) };
+        let moment = match snapshot {
+            // Only the snapshot's own reads know which tables and indexes are newer than it.
+            Some(snapshot) => match snapshot.moment().await {
+                Some(moment) if moment.catalog >= binding.catalog => Some(moment),
+                _ => return Ok(None),
+            },
+            None => None,
+        };
+        if let Some(open) = &mut self.transaction.open {
+            open.stay(&self.handle).await?;
+        }
+        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.table_locks.as_ref());
+        let holds_table = Encoder { binding: None, holder, table_locks }.holds(row.table)
+            || self.transaction.open.as_ref().is_some_and(|open| open.held().contains(&row.table));
+        let mut reads = Operations { count: 2 * entries.len() as u16, bytes: Vec::new() };
+        for entry in entries {
+            Binding { intent: Intent::Entry, ..binding }.encode_in(moment, entry, &mut reads.bytes);
+        }
+        for _ in entries {
+            Binding { holds_table, ..binding }.encode_in(moment, row, &mut reads.bytes);
+        }
+        match self.handle.read_together(reads, self.options(), self.transaction.is_open()).await {
+            Ok(results) => Ok(Some(results)),
+            Err(failure) if failure.error.code == ErrorCode::Timeout => Err(failure),
+            Err(_) => Ok(None),
+        }
     }
 }

@@ -6,7 +6,9 @@ use twofold_cluster_client::{
     query::Query,
     request::{Durability, Failure, Operations, Results},
 };
-use twofold_proto::{format::ClusterVersion, ids::TableSet, operation::Operation, time::Time};
+use twofold_proto::{
+    format::ClusterVersion, ids::TableSet, message::Optimistic, operation::Operation, time::Time,
+};
 
 use crate::{
     exec::{Consistency, IndexScan, Pending, Replies, Snapshot},
@@ -32,6 +34,10 @@ impl Snapshot for OpenSnapshot {
                 false => self.handle.execute(Operations::encode(reads), options).await,
             }
         })
+    }
+
+    fn moment(&self) -> Pending<'_, Option<Optimistic>> {
+        Box::pin(self.handle.moment())
     }
 
     fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>> {
@@ -61,6 +67,23 @@ impl Runner {
             None if !self.next_isolation().is_read_committed() => Consistency::StrictStatement,
             _ => Consistency::Statement,
         }
+    }
+
+    /// The moment of the transaction's snapshot, if that is open and has all tables and indexes of this catalog.
+    pub(crate) async fn transaction_moment(&self, catalog: u64) -> Option<Optimistic> {
+        let snapshot = self.transaction.open.as_ref()?.snapshot.as_ref()?;
+        snapshot.handle.moment().await.filter(|moment| moment.catalog >= catalog)
+    }
+
+    /// Opens the transaction's snapshot ahead of its first read. Returns whether it has.
+    pub(crate) async fn open_snapshot_early(&mut self) -> bool {
+        self.transaction.open.as_ref().is_some_and(|open| open.snapshot.is_none())
+            && self.open_snapshot(TableSet::ALL).await.is_ok()
+    }
+
+    /// Closes such a snapshot if that read has not taken place. The read may yet wait for its table, and must then see a later moment.
+    pub(crate) fn close_unused_snapshot(&mut self) {
+        self.transaction.open.iter_mut().for_each(|open| open.snapshot = None);
     }
 
     /// A new optimistic snapshot for a statement.

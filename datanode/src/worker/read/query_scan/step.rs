@@ -93,7 +93,7 @@ impl<'a> Step<'a> {
         };
         if matches!(pushed, Ok(Pushed::Done)) {
             let Some(skipper) = &mut self.skipper else { return true };
-            self.skips_to = skipper.observe(&row, self.runner.duplicates());
+            self.skips_to = skipper.observe(&row, &self.runner);
             return self.skips_to.is_none();
         }
         self.pushed = pushed;

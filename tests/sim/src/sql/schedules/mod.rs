@@ -1,5 +1,6 @@
 //! Concurrent transactions beside schema changes. Each module has its own tables and invariant.
 
+mod badges;
 mod books;
 mod families;
 mod jobs;
@@ -16,7 +17,7 @@ use crate::history::SystemRestart;
 const CHANGE_ODDS: u64 = 10;
 
 /// The workload.
-pub struct Schedules([Box<dyn Work>; 6]);
+pub struct Schedules([Box<dyn Work>; 7]);
 
 impl Default for Schedules {
     fn default() -> Schedules {
@@ -27,6 +28,7 @@ impl Default for Schedules {
             Box::new(families::Families),
             Box::<jobs::Jobs>::default(),
             Box::<piles::Piles>::default(),
+            Box::new(badges::Badges),
         ])
     }
 }
