@@ -90,7 +90,7 @@ groups:
           severity: critical
         annotations:
           summary: "The redo log of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
-          description: At 90 % the whole cluster refuses writes. Checkpoints are not keeping up with the write load.
+          description: At 90 % writes wait throughout the cluster, and are refused after 2 s. Checkpoints are not keeping up with the write load.
           action: Reduce the write load or use a faster disk. For bursty loads, increase redo_bytes.
 
       - alert: TwofoldMemoryNearlyFull
@@ -115,7 +115,7 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          description: A node that cannot write leaves the cluster. It needs disk space for twice its data size, including disk tables, plus redo_bytes and change_retention.
+          description: A node that cannot write leaves the cluster. It needs disk space for 2.5 times its data size, including disk tables, plus redo_bytes and change_retention.
           action: Remove unrelated files, or enlarge the file system. Never remove files from the node's directory.
 
       - alert: TwofoldDiskTablesFull

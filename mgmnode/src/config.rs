@@ -69,7 +69,7 @@ settings! {
     "cluster": "name" = "\"local\"", "cluster name, 1 to 63 letters, digits, '-', '_', '.'; nodes with another cluster name are rejected";
     "cluster": "replicas" = "2", "copies of each row, 1 to 4; the number of data nodes must be a multiple of it";
     "cluster": "data_memory" = "\"1GiB\"", "memory for rows and indexes of each data node, 16MiB or more";
-    "cluster": "redo_bytes" = "\"1GiB\"", "redo log size per data node, 256MiB or more; writes are rejected when it is full";
+    "cluster": "redo_bytes" = "\"1GiB\"", "redo log size per data node, 256MiB or more; writes wait when it is nearly full";
     "cluster": "flush_ms" = "100", "time within which commits are flushed to disk, 1 to 1000";
     "cluster": "heartbeat_ms" = "50", "interval between a data node's heartbeats to other data nodes and management nodes, 1 to 10000";
     "cluster": "lease_ms" = "250", "how long an acknowledged heartbeat lets a node serve, from 3 times heartbeat_ms to 60000; under overload, up to 8 times as long";

@@ -61,6 +61,8 @@ impl ClusterVersion {
     pub const V14: ClusterVersion = ClusterVersion(14);
     /// Sends and stores changes of the catalog as deltas.
     pub const V15: ClusterVersion = ClusterVersion(15);
+    /// Incremental checkpoints, and reads in a snapshot or by a unique key that a coordinator runs.
+    pub const V16: ClusterVersion = ClusterVersion(16);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

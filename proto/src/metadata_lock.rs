@@ -134,7 +134,7 @@ impl Binding {
     }
 
     /// Likewise. With a snapshot, the operation must be a statement's read without a lock. It then fails if its row has changed
-    /// since. Requires cluster version 15.
+    /// since. Requires cluster version 16.
     pub fn encode_in(self, snapshot: Option<Optimistic>, operation: &Operation, out: &mut Vec<u8>) {
         let Some(snapshot) = snapshot else { return self.encode(operation, out) };
         let mut prefix = self.to_bytes().to_vec();

@@ -1,5 +1,5 @@
 //! The envelope of a request that runs statements of a stored procedure at the TC. See `docs/internals/routines.md`. Requires
-//! cluster version 15.
+//! cluster version 16.
 //!
 //! ```text
 //! request: u8 0, u8 17, the call

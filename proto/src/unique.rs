@@ -89,7 +89,7 @@ pub fn named_row(read: &ResultRef<'_>) -> Result<Option<Vec<u8>>, Malformed> {
     Ok(value.and_then(|value| value.as_bytes().map(<[u8]>::to_vec)))
 }
 
-/// A statement that reads rows by their entries, without locks. Requires cluster version 15.
+/// A statement that reads rows by their entries, without locks. Requires cluster version 16.
 ///
 /// Its first half are reads of entries, with [`Intent::Entry`]. Its second half are copies of one read without a key, which the TC
 /// runs on each row that an entry names. The results of those rows follow the entries' without gaps, and the rest are empty.

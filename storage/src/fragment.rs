@@ -226,8 +226,14 @@ impl Fragment {
 
     /// How many rows have this tag.
     pub fn count(&self, tag: u32) -> usize {
+        self.entries_of(tag).len()
+    }
+
+    /// The rows that have this tag.
+    #[inline]
+    pub(crate) fn entries_of(&self, tag: u32) -> &[Entry] {
         let behind = &self.slots[self.first_at_least(tag).min(self.slots.len())..];
-        behind.iter().take_while(|entry| !entry.is_empty() && entry.tag == tag).count()
+        &behind[..behind.iter().take_while(|entry| !entry.is_empty() && entry.tag == tag).count()]
     }
 
     /// Takes any row out, of a fragment that is to go: from now on nothing can be found in it. It is not freed.

@@ -25,6 +25,7 @@ use crate::{
 
 mod changes;
 mod cold;
+mod dirty;
 mod export;
 mod fetched;
 mod recency;
@@ -34,6 +35,8 @@ mod steps;
 mod walk;
 
 pub use cold::RowHandle;
+#[doc(hidden)]
+pub use dirty::Changes;
 pub use fetched::{Accesses, Lookup};
 pub use recency::Candidate;
 pub use reclaim::Compaction;
@@ -57,9 +60,10 @@ pub struct Store {
     doomed: Vec<Fragment>,
     doomed_rows: u64,
     watch: Watch,
+    dirty: dirty::Dirty,
 }
 
-/// The fragments of a partition. The first is in place: one step less from pointer to pointer, and one cache line.
+/// The fragments of a partition, by ascending table. The first is in place: one step less from pointer to pointer, and one cache line.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Fragments(SmallVec<[OfTable; 1]>);
@@ -229,6 +233,37 @@ pub struct Found {
     pub next: Option<(TableId, u64)>,
 }
 
+impl Fragments {
+    /// The position of a table's fragment, or else the one at which it belongs.
+    #[inline]
+    fn position(&self, table: TableId) -> Result<usize, usize> {
+        match &self.0[..] {
+            [only] if only.table == table => Ok(0),
+            all => all.binary_search_by_key(&table, |of| of.table),
+        }
+    }
+
+    #[inline]
+    fn get(&self, table: TableId) -> Option<&OfTable> {
+        self.position(table).ok().map(|at| &self.0[at])
+    }
+
+    /// The fragment of a table, which is created if it is missing.
+    #[inline]
+    fn entry(&mut self, table: TableId) -> &mut OfTable {
+        let at = self.position(table).unwrap_or_else(|at| {
+            self.0.insert(at, OfTable::new(table));
+            at
+        });
+        &mut self.0[at]
+    }
+
+    /// The fragments of this table and of later ones.
+    fn starting_at(&self, table: TableId) -> &[OfTable] {
+        &self.0[self.position(table).unwrap_or_else(|at| at)..]
+    }
+}
+
 impl OfTable {
     fn new(table: TableId) -> OfTable {
         OfTable { table, units: 0, reads: Cell::default(), writes: 0, fragment: Fragment::new() }
@@ -261,6 +296,7 @@ impl Store {
             doomed: Vec::new(),
             doomed_rows: 0,
             watch: Watch::default(),
+            dirty: Default::default(),
         }
     }
 
@@ -367,7 +403,7 @@ impl Store {
 
     #[inline]
     fn of_table(&self, table: TableId, partition: PartitionId) -> Option<&OfTable> {
-        self.partitions[usize::from(partition.0)].0.iter().find(|of| of.table == table)
+        self.partitions[usize::from(partition.0)].get(table)
     }
 
     #[inline]
@@ -402,12 +438,10 @@ impl Store {
 
     /// What there is to tell of a partition's fragments, by table.
     pub fn fragments(&self, partition: PartitionId) -> Vec<FragmentReport> {
-        let mut reports: Vec<_> = self.unsorted_fragments(partition).collect();
-        reports.sort_unstable_by_key(|report| report.table);
-        reports
+        self.unsorted_fragments(partition).collect()
     }
 
-    /// The same in any order.
+    /// The same without collecting them.
     pub fn unsorted_fragments(&self, partition: PartitionId) -> impl Iterator<Item = FragmentReport> {
         self.partitions[usize::from(partition.0)].0.iter().map(move |of| of.report(partition))
     }
@@ -446,23 +480,18 @@ impl Store {
     /// write was admitted.
     pub fn apply(&mut self, partition: PartitionId, version: Version, image: &Image<'_>) {
         let &Image { table, schema_version, tag, key, row: content } = image;
-        let fragments = &mut self.partitions[usize::from(partition.0)].0;
-        let place = fragments.iter().position(|of| of.table == table);
-        let place = match (place, content) {
-            (Some(place), _) => place,
-            (None, None) => return,
-            (None, Some(_)) => {
-                fragments.push(OfTable::new(table));
-                fragments.len() - 1
-            }
-        };
-        let OfTable { fragment, units, writes, .. } = &mut fragments[place];
-        let old = fragment.find(tag, key, &self.arena);
+        let fragments = &mut self.partitions[usize::from(partition.0)];
+        if content.is_none() && fragments.get(table).is_none() {
+            return;
+        }
+        let OfTable { fragment, units, writes, .. } = fragments.entry(table);
+        let (old, mut replaced) = (fragment.find(tag, key, &self.arena), None);
         if let Some(old) = old {
             let stored = self.arena.row(old);
             if compare_versions(stored.version(), version) != Ordering::Less {
                 return;
             }
+            replaced = Some(stored.version().epoch);
             self.expiring -= u64::from(stored.expiry().0 != 0);
             self.disk_tables.uncount(table, stored);
             let is_retained = self.versions.covers(table);
@@ -473,6 +502,8 @@ impl Store {
             }
         }
         *writes += 1;
+        let bytes = content.map(|(_, body)| key.len() + body.len());
+        self.dirty.note(Place { table, partition, tag }, (replaced, version.epoch), bytes, &self.arena);
         let row = content.map(|(expiry, body)| {
             let schema_version = schema_version.into();
             NewRow { version, schema_version, expiry, key, body }
@@ -514,9 +545,9 @@ impl Store {
         self.versions.drop_table(table);
         self.disk_tables.remove(table);
         for partition in 0..self.partitions.len() {
-            let fragments = &mut self.partitions[partition].0;
-            if let Some(place) = fragments.iter().position(|of| of.table == table) {
-                let of = fragments.swap_remove(place);
+            let fragments = &mut self.partitions[partition];
+            if let Ok(place) = fragments.position(table) {
+                let of = fragments.0.remove(place);
                 self.doom(of.fragment);
             }
         }
@@ -569,7 +600,7 @@ impl Store {
                     // A partition counts as a row, so that empty ones come to an end, too.
                     left -= 1;
                     index.building = Some((PartitionId(partition.0 + 1), 0));
-                    let fragment = fragments.0.iter().find(|of| of.table == table).map(|of| &of.fragment);
+                    let fragment = fragments.get(table).map(|of| &of.fragment);
                     for group in fragment.into_iter().flat_map(|fragment| fragment.groups(tag)) {
                         if left == 0 {
                             index.building = Some((partition, u64::from(group.tag)));
@@ -690,17 +721,27 @@ impl Store {
         out: &mut Vec<u8>,
         stubs: &mut Vec<u8>,
     ) -> Option<CopyCursor> {
-        let (start, mut stub) = (out.len() + stubs.len(), Vec::new());
+        let (start, mut scratch) = (out.len() + stubs.len(), Vec::new());
         self.visit_from(partition, from, (bytes, bytes), |table, tag, row| {
-            if let Some(address) = row.address() {
-                address.to_bytes()[..].clone_into(&mut stub);
-                self.disk_tables.put_packed(table, row, &mut stub);
-                copy_row(table, tag, row, &stub).encode(stubs);
-            } else {
-                copy_row(table, tag, row, row.body()).encode(out);
-            }
+            let out_here = if row.address().is_some() { &mut *stubs } else { &mut *out };
+            self.checkpoint_row((table, tag), row, &mut scratch, out_here);
             out.len() + stubs.len() - start
         })
+    }
+
+    /// Appends a row as a checkpoint has it: with a stub for its body, if that is on disk.
+    #[inline]
+    fn checkpoint_row(
+        &self,
+        (table, tag): (TableId, u32),
+        row: StoredRow<'_>,
+        stub: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+    ) {
+        let Some(address) = row.address() else { return copy_row(table, tag, row, row.body()).encode(out) };
+        address.to_bytes()[..].clone_into(stub);
+        self.disk_tables.put_packed(table, row, stub);
+        copy_row(table, tag, row, stub).encode(out);
     }
 
     /// Visits rows within the limits of [`Store::copy_out`]. `visit` returns the size of its output so far.
@@ -770,12 +811,12 @@ impl Store {
     }
 
     /// The fragments of a partition from a table on, by table.
-    fn tables_from(&self, partition: PartitionId, table: TableId) -> Vec<(TableId, &Fragment)> {
-        let fragments = &self.partitions[usize::from(partition.0)].0;
-        let mut tables: Vec<_> =
-            fragments.iter().filter(|of| of.table >= table).map(|of| (of.table, &of.fragment)).collect();
-        tables.sort_by_key(|(id, _)| *id);
-        tables
+    fn tables_from(
+        &self,
+        partition: PartitionId,
+        table: TableId,
+    ) -> impl Iterator<Item = (TableId, &Fragment)> {
+        self.partitions[usize::from(partition.0)].starting_at(table).iter().map(|of| (of.table, &of.fragment))
     }
 
     /// Looks at rows of a partition, from a table and a cursor on, for those that have expired: at so many others at most, and until
@@ -844,7 +885,7 @@ impl Store {
         partition: PartitionId,
         mut read: impl FnMut(Address) -> Vec<u8>,
     ) -> Vec<RowContent> {
-        let fragments = self.tables_from(partition, TableId(0)).into_iter();
+        let fragments = self.tables_from(partition, TableId(0));
         let entries = fragments.flat_map(|(table, fragment)| {
             fragment.groups(0).flat_map(|group| group.rows).map(move |entry| (table, entry.row()))
         });

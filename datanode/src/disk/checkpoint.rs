@@ -2,6 +2,8 @@
 //!
 //! They keep pace with redo: a turn of each worker, and one more, end before redo has grown by three quarters of what it may take. So
 //! whatever the load, redo is cut off in time, and no more is written than that needs.
+//!
+//! A worker's checkpoints form one sequence of parts, of which each checkpoint makes a prefix obsolete. A full one keeps only its own.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +11,7 @@ use twofold_proto::ids::{Epoch, WorkerId};
 use twofold_storage::disk::{
     frame::{FrameHeader, frame_bytes, put_frame},
     manifest::Checkpoint,
-    redo::Position,
+    redo::{Position, parse_continuation},
 };
 
 use super::{Disk, Effect, FromDisk, Lane, Purpose, Request, part_name};
@@ -18,6 +20,8 @@ use super::{Disk, Effect, FromDisk, Lane, Purpose, Request, part_name};
 const BUDGET_BYTES: usize = 256 << 10;
 /// Bytes of rows that are on their way to the disk, past which a worker gets no more to write.
 const WINDOW_BYTES: usize = 64 << 20;
+/// A checkpoint that is less far behind its pace does not delay writers.
+const LATE_BYTES_MIN: u64 = 32 << 20;
 
 /// A checkpoint that is being written.
 #[derive(Debug)]
@@ -38,14 +42,25 @@ struct Writing {
     newest: Option<Epoch>,
     /// Parts that are being written, and row files that are being flushed.
     unwritten: usize,
+    /// The length of the prefix of its worker's [`Chain`] that it makes obsolete.
+    obsolete: u64,
+}
+
+/// The rows that a worker has sent for the checkpoints of this incarnation.
+#[derive(Debug, Default)]
+struct Chain {
+    bytes: u64,
+    /// The parts that the latest checkpoint needs, each with the value of `bytes` at its end.
+    parts: VecDeque<(u64, u64)>,
 }
 
 /// The checkpoints.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
     writing: Option<Writing>,
-    /// Whole, but what they reflect is not durable yet.
-    waiting: VecDeque<Checkpoint>,
+    /// Whole, but what they reflect is not durable yet. Each with the first part of its worker that it needs.
+    waiting: VecDeque<(Checkpoint, u64)>,
+    chains: BTreeMap<WorkerId, Chain>,
     /// Whose turn is next.
     next_worker: u16,
     pub(super) next_part: u64,
@@ -114,6 +129,10 @@ impl Disk {
     /// Rows came; they go into parts, and those to disk.
     pub(super) fn checkpoint_rows(&mut self, worker: WorkerId, records: Vec<u8>, effects: &mut Vec<Effect>) {
         let writing = self.checkpoints.writing_of(worker);
+        if let Some(obsolete) = parse_continuation(&records) {
+            writing.obsolete = obsolete;
+            return;
+        }
         let position = writing.begin.expect("it has begun");
         writing.sent += records.len() as u64;
         if writing.part.len() + frame_bytes(records.len()) > self.settings.segment_bytes {
@@ -130,12 +149,15 @@ impl Disk {
         };
         let writing = self.checkpoints.writing.as_mut().expect("just seen");
         put_frame(&header, &records, &mut writing.part);
+        self.checkpoints.chains.entry(worker).or_default().bytes += records.len() as u64;
     }
 
     fn write_part(&mut self, effects: &mut Vec<Effect>) {
         let writing = self.checkpoints.writing.as_mut().expect("it is being written");
         let bytes = std::mem::take(&mut writing.part);
         writing.unwritten += 1;
+        let chain = self.checkpoints.chains.entry(writing.worker).or_default();
+        chain.parts.push_back((self.checkpoints.next_part, chain.bytes));
         let name = part_name(self.checkpoints.next_part);
         self.checkpoints.next_part += 1;
         self.request(Lane::Background, Purpose::Part, Request::Replace(name, bytes), effects);
@@ -162,26 +184,32 @@ impl Disk {
         let next = self.checkpoints.next_part;
         let done = |writing: &mut Writing| writing.newest.is_some() && writing.unwritten == 0;
         let Some(writing) = self.checkpoints.writing.take_if(done) else { return };
-        let Writing { worker, begin, first_part, newest, .. } = writing;
-        self.checkpoints.waiting.push_back(Checkpoint {
+        let Writing { worker, begin, first_part, newest, obsolete, .. } = writing;
+        let parts = &mut self.checkpoints.chains.entry(worker).or_default().parts;
+        while parts.pop_front_if(|(_, end)| *end <= obsolete).is_some() {}
+        let first_needed = parts.front().map_or(next, |(part, _)| *part);
+        let checkpoint = Checkpoint {
             life: self.settings.life,
             worker,
             parts: first_part..next,
             begin: begin.expect("it has begun"),
             newest: newest.expect("it is whole"),
-        });
+        };
+        self.checkpoints.waiting.push_back((checkpoint, first_needed));
     }
 
     /// Makes checkpoints valid, gives the worker more to do, and begins the next one when it is time.
     pub(super) fn continue_checkpoints(&mut self, effects: &mut Vec<Effect>) {
-        while let Some(checkpoint) =
-            self.checkpoints.waiting.pop_front_if(|checkpoint| checkpoint.newest <= self.durable)
+        while let Some((checkpoint, first_needed)) =
+            self.checkpoints.waiting.pop_front_if(|(checkpoint, _)| checkpoint.newest <= self.durable)
         {
-            self.make_valid(checkpoint);
+            self.make_valid(checkpoint, first_needed);
             self.checkpoints.validated += 1;
             self.drop_obsolete_row_files(effects);
         }
-        let is_urgent = self.is_congested() || self.checkpoints.begun <= self.checkpoints.hastened_until;
+        let is_urgent = self.is_congested()
+            || self.is_checkpoint_late()
+            || self.checkpoints.begun <= self.checkpoints.hastened_until;
         if let Some(writing) = &mut self.checkpoints.writing {
             // Redo is needed from the beginning of the oldest checkpoint on, which is one more turn ago than there are workers.
             let turns = u64::from(self.settings.workers) + 1;
@@ -217,9 +245,18 @@ impl Disk {
                 due: 0,
                 newest: None,
                 unwritten: 0,
+                obsolete: self.checkpoints.chains.get(&worker).map_or(0, |chain| chain.bytes),
             });
             effects.push(Effect::Worker(worker, FromDisk::Checkpoint));
         }
+    }
+
+    /// Whether the disk has let the checkpoint fall behind its pace by more than an eighth of its length. If writers wait then, all
+    /// turns still end before redo is full.
+    pub(super) fn is_checkpoint_late(&self) -> bool {
+        self.checkpoints.writing.as_ref().is_some_and(|writing| {
+            writing.newest.is_none() && writing.due > writing.given + (writing.bytes / 8).max(LATE_BYTES_MIN)
+        })
     }
 
     /// Redo has grown by its share of what it may take since the worker's turn came last, or disk tables need a checkpoint.
@@ -232,27 +269,34 @@ impl Disk {
             && self.redo_bytes() > self.settings.redo_bytes / 4 + self.checkpoints.moved_bytes()
     }
 
-    /// The checkpoint takes the place of the worker's former one; those of former lives go when all workers have one.
-    fn make_valid(&mut self, checkpoint: Checkpoint) {
-        let life = self.settings.life;
-        let checkpoints = &mut self.manifest.checkpoints;
-        let before = checkpoints.clone();
-        checkpoints.retain(|other| other.life != life || other.worker != checkpoint.worker);
+    /// Adds a checkpoint, and drops its worker's parts before `first_needed`. Those of former lives go when all workers have one.
+    fn make_valid(&mut self, checkpoint: Checkpoint, first_needed: u64) {
+        let (life, worker, checkpoints) =
+            (checkpoint.life, checkpoint.worker, &mut self.manifest.checkpoints);
         checkpoints.push(checkpoint);
-        if checkpoints.iter().filter(|checkpoint| checkpoint.life == life).count()
-            == usize::from(self.settings.workers)
-        {
-            checkpoints.retain(|checkpoint| checkpoint.life == life);
-            let begin = checkpoints.iter().map(|checkpoint| checkpoint.begin).min();
-            let begin = begin.expect("one of each worker");
+        let mut left = checkpoints.len();
+        checkpoints.retain_mut(|own| {
+            left -= 1;
+            if (own.life, own.worker) != (life, worker) {
+                return true;
+            }
+            let first = first_needed.clamp(own.parts.start, own.parts.end);
+            self.unneeded.extend((std::mem::replace(&mut own.parts.start, first)..first).map(part_name));
+            // The latest one says where redo begins, even if it has no rows.
+            !own.parts.is_empty() || left == 0
+        });
+        let own = checkpoints.iter().filter(|checkpoint| checkpoint.life == life);
+        let latest: BTreeMap<WorkerId, Position> =
+            own.map(|checkpoint| (checkpoint.worker, checkpoint.begin)).collect();
+        if latest.len() == usize::from(self.settings.workers) {
+            let former = checkpoints.extract_if(.., |checkpoint| checkpoint.life != life);
+            self.unneeded.extend(former.flat_map(|checkpoint| checkpoint.parts).map(part_name));
+            let begin = latest.into_values().min().expect("one of each worker");
             self.manifest.redo = begin;
             self.manifest.branches.retain(|branch| branch.at > begin);
             self.checkpoints.granted = 0;
             self.checkpoints.moved.retain(|segment, _| *segment >= begin.segment());
         }
-        let after = self.manifest.checkpoints.clone();
         self.manifest_changed = true;
-        let gone = before.iter().filter(|checkpoint| !after.contains(checkpoint));
-        self.unneeded.extend(gone.flat_map(|gone| gone.parts.clone()).map(part_name));
     }
 }

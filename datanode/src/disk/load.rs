@@ -1,6 +1,9 @@
 //! Loading: checkpoints, then redo, given to all workers as it stands there.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use twofold_proto::ids::{Epoch, WorkerId};
 use twofold_storage::disk::{frame::Frames, manifest::Branch, redo::Position};
@@ -93,9 +96,9 @@ impl Disk {
         self.log.begin(end, segment);
         self.log.segments = needed.into_iter().collect();
         // Before anything is made: the disk may be full of them.
-        let checkpoints = &self.manifest.checkpoints;
-        let is_unneeded =
-            |number: &u64| !checkpoints.iter().any(|checkpoint| checkpoint.parts.contains(number));
+        let valid: BTreeSet<u64> =
+            self.manifest.checkpoints.iter().flat_map(|valid| valid.parts.clone()).collect();
+        let is_unneeded = |number: &u64| !valid.contains(number);
         let parts = open.files().iter().filter_map(|name| number_of(name, PART)).filter(is_unneeded);
         let segments = others.into_iter().filter(|segment| open.vain != Some(*segment)).map(segment_name);
         let last = open.vain.map(segment_name).into_iter().collect();

@@ -1,8 +1,14 @@
 //! Writing redo: what workers append goes into frames, and frames into segments.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    ops::RangeInclusive,
+};
 
-use twofold_proto::{ids::WorkerId, time::Time};
+use twofold_proto::{
+    ids::WorkerId,
+    time::{Duration, Time},
+};
 use twofold_storage::disk::{
     frame::{ALIGNMENT, FrameHeader, frame_bytes, put_end_mark, put_frame},
     redo::Position,
@@ -13,8 +19,13 @@ use super::{Disk, Effect, FromDisk, Lane, Purpose, Request, SEGMENT, number_of, 
 /// Bytes appended that are written without waiting longer. A flush costs the processor as much as some MiB written, so it
 /// pays to have few.
 const WRITE_BYTES: usize = 4 << 20;
-/// Bytes appended and not yet on disk, past which writes are refused.
+/// Bytes appended and not yet on disk, past which writers wait however fast the disk is.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// Writers wait while more is queued than the disk writes in this time, within these bounds.
+const QUEUED_TIME: Duration = Duration::from_millis(250);
+const QUEUED_BYTES: RangeInclusive<usize> = 2 << 20..=32 << 20;
+/// Smaller flushes do not show how fast the disk is.
+const MEASURED_BYTES_MIN: usize = 1 << 20;
 /// Segments that are made ahead.
 const SPARE_SEGMENTS: usize = 2;
 
@@ -43,6 +54,10 @@ pub(super) struct Log {
     urgent: bool,
     /// The flush under way: up to where, and how many bytes of each worker's are flushed by then.
     flushing: Option<(Position, Vec<u64>)>,
+    /// When it began, and its size.
+    last_flush: (Time, usize),
+    /// What the disk has lately written in [`QUEUED_TIME`].
+    queue_limit: usize,
     /// Bytes that each worker has appended and that are written or being written; and those that are flushed.
     written: Vec<u64>,
     told: Vec<u64>,
@@ -65,6 +80,8 @@ impl Log {
             due: None,
             urgent: false,
             flushing: None,
+            last_flush: Default::default(),
+            queue_limit: *QUEUED_BYTES.end(),
             written: none.clone(),
             told: none,
         }
@@ -85,6 +102,11 @@ impl Log {
     /// When what waits is to be flushed.
     pub(super) fn due(&self) -> Option<Time> {
         if self.flushing.is_some() || self.stalled { None } else { self.due }
+    }
+
+    /// Whether records arrive faster than they are written.
+    pub(super) fn is_slow(&self) -> bool {
+        (self.flushing.is_some() || self.stalled) && self.queued > self.queue_limit
     }
 
     pub(super) fn check(&self, segment_bytes: usize) {
@@ -114,7 +136,7 @@ impl Disk {
         if log.queue.is_empty() || log.flushing.is_some() || !is_time {
             return;
         }
-        let mut files = Vec::new();
+        let (mut files, queued) = (Vec::new(), log.queued);
         while !self.log.queue.is_empty() {
             let Some(file) = self.current_segment() else { break };
             let (offset, bytes) = self.fill(file);
@@ -134,6 +156,7 @@ impl Disk {
         self.request(Lane::Log, Purpose::Flush(true), Request::Sync(last), effects);
         let log = &mut self.log;
         log.flushing = Some((log.previous, log.written.clone()));
+        log.last_flush = (now, queued - log.queued);
         log.urgent &= !log.queue.is_empty();
         log.due = if log.queue.is_empty() { None } else { Some(now) };
         self.make_segment(effects);
@@ -184,8 +207,13 @@ impl Disk {
         (start, bytes)
     }
 
-    pub(super) fn on_flushed(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn on_flushed(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let log = &mut self.log;
+        if let (began, bytes @ MEASURED_BYTES_MIN..) = log.last_flush {
+            let limit = bytes as u128 * QUEUED_TIME.as_micros() / now.since(began).as_micros().max(1);
+            log.queue_limit =
+                limit.clamp(*QUEUED_BYTES.start() as u128, *QUEUED_BYTES.end() as u128) as usize;
+        }
         let (position, bytes) = log.flushing.take().expect("a flush is under way");
         log.flushed = position;
         for (worker, flushed) in (0..).map(WorkerId).zip(&bytes) {

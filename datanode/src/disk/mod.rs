@@ -440,7 +440,7 @@ impl Disk {
         match purpose {
             Purpose::Open => self.on_opened(answer, effects),
             Purpose::Load => self.on_read(answer, effects),
-            Purpose::Flush(last) if last => self.on_flushed(effects),
+            Purpose::Flush(last) if last => self.on_flushed(now, effects),
             Purpose::Segment(number) => self.log.spare.push_back(number),
             Purpose::Part => self.on_part_written(),
             Purpose::Manifest(word, unneeded) => {
@@ -471,7 +471,10 @@ impl Disk {
         self.write_log(now, effects);
         self.continue_checkpoints(effects);
         self.write_manifest(effects);
-        let congested = self.is_congested() || self.row_files.is_overflowing();
+        // Older workers would refuse writes instead of delaying them.
+        let is_slow =
+            self.version >= ClusterVersion::V16 && (self.log.is_slow() || self.is_checkpoint_late());
+        let congested = is_slow || self.is_congested() || self.row_files.is_overflowing();
         if congested != self.congested {
             self.congested = congested;
             effects.push(Effect::Node(Word::Congested(congested)));

@@ -364,7 +364,8 @@ impl Disk {
         let parts = manifest.checkpoints.iter().flat_map(|checkpoint| checkpoint.parts.clone());
         // The ranges may be huge. One more part than there are files is enough to find a missing one.
         open.parts = parts.take(open.files.len() + 1).collect();
-        let missing = open.parts.iter().map(|part| part_name(*part)).find(|name| !open.files.contains(name));
+        let present: BTreeSet<&String> = open.files.iter().collect();
+        let missing = open.parts.iter().map(|part| part_name(*part)).find(|name| !present.contains(name));
         open.left.retain(|segment| *segment >= manifest.redo.segment());
         open.chain.begin = Position::new(manifest.redo.segment(), 0);
         open.unflushed = open.left.clone();

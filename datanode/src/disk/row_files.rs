@@ -359,7 +359,8 @@ impl Disk {
         let parts: u64 =
             self.manifest.checkpoints.iter().map(|valid| valid.parts.clone().skip(1).count() as u64).sum();
         let memory = self.row_files.used_memory();
-        let checkpoints = memory + memory.saturating_sub(parts * segment);
+        // A full checkpoint can follow incremental ones, which take up to half as much again.
+        let checkpoints = memory + (memory + memory / 2).saturating_sub(parts * segment);
         // Each margin leaves room for one compaction.
         let margin = memory / 2 + SLACK_SEGMENTS * segment;
         let space = match free_bytes.saturating_sub(redo + checkpoints) / margin {

@@ -22,6 +22,7 @@ impl Worker {
             + self.participant.lock_waits().blocked_statements()
             + self.coordinator.len()
             + self.cold.waiters()
+            + self.redo.delayed_requests()
     }
 
     /// The reads and statements that wait for the decision on another transaction.

@@ -13,6 +13,7 @@ impl Worker {
             || self.ticker.has_work()
             || self.reclaim.reclaims_eagerly(&self.cx, &self.moves)
             || self.eviction.has_work()
+            || self.redo.can_resume(&self.cx)
             || self.redo.can_load(&self.cx, &self.cold)
             || self.cold.has_disk_table_work(&self.cx)
             || !self.write_sets.unapplied().is_empty()
@@ -31,6 +32,7 @@ impl Worker {
             self.cx.pacing.charge(1);
             self.run_tasks();
         }
+        self.resume_delayed();
         self.apply_slice();
         self.participant.release_slice(&mut self.cx);
         self.maintain();

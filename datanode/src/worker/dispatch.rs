@@ -339,6 +339,7 @@ impl Worker {
     /// Nobody waits for a transaction any more: refuses what it waits for, if that is still to be had. One that is
     /// prepared goes on, and one whose answer is on its way is ended by the client.
     fn on_cancel(&mut self, id: TransactionId) {
+        self.resume_transaction(id);
         let text = format!("the client cancelled the request before node {} completed it", self.cx.own.node);
         let error = Error::new(ErrorCode::Timeout, text);
         if self.coordinator.is_in_statement(id) {

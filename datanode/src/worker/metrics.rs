@@ -164,6 +164,7 @@ impl Worker {
         gauge("view", "Current membership view number", self.cx.membership.view().number.counter());
         gauge("epoch", "Current epoch", self.cx.epoch.counter());
         gauge("complete_epoch", "Latest known complete epoch", self.cx.complete.counter());
+        self.redo.figures(tell);
         self.table_figures(tell);
         self.disk_table_figures(tell);
     }

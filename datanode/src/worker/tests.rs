@@ -1,7 +1,7 @@
 //! Two buddies with a worker each, a client, and whatever the test does to them: state and input give exact messages.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -32,6 +32,7 @@ use crate::disk::FromDisk;
 mod batches;
 mod bounds;
 mod cancel;
+mod checkpoints;
 mod columns;
 mod copies;
 mod dropped;
@@ -152,6 +153,8 @@ struct Cluster {
     flushed: Vec<u64>,
     /// Whose disk does not say so.
     slow_disk: Option<usize>,
+    /// What the workers have told their disks, if the test has a real one.
+    for_disk: Option<VecDeque<ToDisk>>,
 }
 
 fn endpoint(node: usize) -> Endpoint {
@@ -196,6 +199,7 @@ impl Cluster {
             words: Vec::new(),
             flushed: vec![0; count],
             slow_disk: None,
+            for_disk: None,
         };
         for node in 0..count {
             cluster.tell(node, ToWorker::Disk(FromDisk::LoadEnd(Epoch::default())));
@@ -229,6 +233,9 @@ impl Cluster {
         for effect in effects.drain(..) {
             match effect {
                 Effect::Node(FromWorker { word, .. }) => self.words.push((node, word)),
+                Effect::Disk(message) if let Some(messages) = &mut self.for_disk => {
+                    messages.push_back(message)
+                }
                 Effect::Disk(ToDisk::Append { records, .. }) => flushed.push(records.len() as u64),
                 Effect::Disk(_) | Effect::Link(_) | Effect::Warn(_) => {}
                 Effect::ReadRows(reads) => panic!("these tests spill no rows: {reads:?}"),

@@ -92,7 +92,7 @@ const RULES: [Rule; 11] = [
         is_of_node: true,
         find: |metrics| {
             // A tenth of a large disk can be more than the node will ever write.
-            let needed = 2.0 * (metrics.sum("worker_used_bytes") + metrics.sum("disk_table_file_bytes"))
+            let needed = 2.5 * (metrics.sum("worker_used_bytes") + metrics.sum("disk_table_file_bytes"))
                 + metrics.sum("disk_redo_bytes_max");
             let free = metrics.sum("disk_free_bytes");
             let is_short = free < needed.min(metrics.sum("disk_size_bytes") / 10.0);

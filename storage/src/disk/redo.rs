@@ -7,12 +7,14 @@
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
-    ids::{Epoch, PartitionId, Version},
+    ids::{Epoch, PartitionId, TableId, Version},
     limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
     message::{CopyRow, Image},
     time::ClusterTime,
     wire::{Malformed, Reader, Writer, put_block_with},
 };
+
+use crate::store::Place;
 
 /// A place in the log: segment and offset, in order.
 #[derive(
@@ -51,6 +53,8 @@ const CATALOG: u8 = 5;
 const MIRRORED: u8 = 6;
 const RESET: u8 = 7;
 const STUBS: u8 = 8;
+const VACATED: u8 = 9;
+const CONTINUES: u8 = 10;
 
 /// What one version made of some keys of a partition: a commit, or a removal that a copy brought.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -210,13 +214,61 @@ pub fn put_catalog(epoch: Epoch, version: u64, out: &mut Vec<u8>) {
     out.put_u64(version);
 }
 
-/// The records of a frame's payload, up to the first that is malformed.
-pub fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record<'_>, Malformed>> {
-    all(payload, "record", parse)
+/// Appends an [`Item::Vacated`].
+#[doc(hidden)]
+pub fn put_vacated(Place { table, partition, tag }: Place, out: &mut Vec<u8>) {
+    out.put_u8(VACATED);
+    out.put_u16(partition.0);
+    out.put_u32(table.0);
+    out.put_u32(tag);
 }
 
-fn parse<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed> {
-    match reader.u8()? {
+/// The last message of a checkpoint that continues its worker's earlier ones. It is not stored. Of all bytes of checkpoints that the
+/// worker has sent, the first `obsolete` are no longer needed.
+#[doc(hidden)]
+pub fn continuation(obsolete: u64) -> Vec<u8> {
+    [&[CONTINUES][..], &obsolete.to_le_bytes()].concat()
+}
+
+/// The obsolete bytes of a [`continuation`]; `None` for records.
+#[doc(hidden)]
+pub fn parse_continuation(message: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(message.strip_prefix(&[CONTINUES])?.try_into().ok()?))
+}
+
+/// A record of any kind.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Item<'a> {
+    /// One that redo or a full checkpoint can have.
+    Record(Record<'a>),
+    /// In an incremental checkpoint: the earlier rows at this place are void. Requires cluster version 16.
+    Vacated(Place),
+}
+
+/// The items of a frame's payload, up to the first that is malformed.
+#[doc(hidden)]
+pub fn items(payload: &[u8]) -> impl Iterator<Item = Result<Item<'_>, Malformed>> {
+    all(payload, "record", |reader| match reader.u8()? {
+        VACATED => {
+            let (partition, table) = (PartitionId(reader.u16()?), TableId(reader.u32()?));
+            Ok(Item::Vacated(Place { table, partition, tag: reader.u32()? }))
+        }
+        kind => parse(kind, reader).map(Item::Record),
+    })
+}
+
+/// The records of a frame's payload, up to the first that is malformed. The deletions of an incremental checkpoint are left out.
+pub fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record<'_>, Malformed>> {
+    items(payload).filter_map(|item| match item {
+        Ok(Item::Record(record)) => Some(Ok(record)),
+        Ok(Item::Vacated(_)) => None,
+        Err(malformed) => Some(Err(malformed)),
+    })
+}
+
+fn parse<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed> {
+    match kind {
         kind @ (IMAGES | MIRRORED) => {
             let images = Images {
                 partition: PartitionId(reader.u16()?),

@@ -14,7 +14,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use super::{OfTable, Place, Store};
+use super::{Place, Store};
 use crate::{
     arena::{Arena, ColdUsage, NewRow, RowId, StoredRow, compare_versions, footprint},
     cold::{ADDRESS_BYTES, Address, pack, parse_stub},
@@ -272,8 +272,7 @@ impl Store {
         for index in self.indexes.of_mut(table) {
             index.enter(new, partition, &mut self.arena);
         }
-        let mut fragments = self.partitions[usize::from(partition.0)].0.iter_mut();
-        let of = fragments.find(|of| of.table == table).expect("the row is in its fragment");
+        let of = self.partitions[usize::from(partition.0)].entry(table);
         of.fragment.replace(tag, old, new);
         of.units = of.units.wrapping_add(self.arena.units(new)).wrapping_sub(self.arena.units(old));
         self.arena.free(old);
@@ -300,12 +299,8 @@ impl Store {
         for index in self.indexes.of_mut(table) {
             index.enter(id, partition, &mut self.arena);
         }
-        let fragments = &mut self.partitions[usize::from(partition.0)].0;
-        let at = fragments.iter().position(|of| of.table == table).unwrap_or_else(|| {
-            fragments.push(OfTable::new(table));
-            fragments.len() - 1
-        });
-        let of = &mut fragments[at];
+        self.dirty.forget(version.epoch);
+        let of = self.partitions[usize::from(partition.0)].entry(table);
         of.writes += 1;
         of.units = of.units.wrapping_add(self.arena.units(id));
         of.fragment.insert(tag, id, &mut self.arena);

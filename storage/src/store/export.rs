@@ -23,9 +23,7 @@ impl Store {
         let prefetch = |group: Group<'_>| {
             group.rows.iter().for_each(|entry| prefetch::lines(self.arena.cell(entry.row())))
         };
-        for (table, fragment) in
-            self.tables_from(partition, first_table).into_iter().filter(|(id, _)| is_wanted(*id))
-        {
+        for (table, fragment) in self.tables_from(partition, first_table).filter(|(id, _)| is_wanted(*id)) {
             let from = if table == first_table { first_tag } else { 0 };
             let mut ahead = fragment.groups(from);
             ahead.by_ref().take(COPIED_AHEAD).for_each(prefetch);

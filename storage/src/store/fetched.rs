@@ -131,9 +131,7 @@ impl Store {
         is_wanted: impl Fn(TableId) -> bool,
         is_needed: impl Fn(Version) -> bool,
     ) {
-        for (table, fragment) in
-            self.tables_from(partition, first_table).into_iter().filter(|(id, _)| is_wanted(*id))
-        {
+        for (table, fragment) in self.tables_from(partition, first_table).filter(|(id, _)| is_wanted(*id)) {
             for group in fragment.groups(if table == first_table { first_tag } else { 0 }) {
                 if bytes == 0 {
                     return;

@@ -75,8 +75,8 @@ impl Store {
         let (mut budget, mut found, mut scratch) = (rows * ENTRIES_PER_ROW, Vec::new(), Vec::new());
         while budget > 0 {
             budget -= 1;
-            let fragments = self.partitions.get(usize::from(at.partition.0))?.0.iter();
-            let Some(of) = fragments.filter(|of| of.table >= at.cursor.table).min_by_key(|of| of.table)
+            let Some(of) =
+                self.partitions.get(usize::from(at.partition.0))?.starting_at(at.cursor.table).first()
             else {
                 at = Compaction { partition: PartitionId(at.partition.0 + 1), ..Compaction::default() };
                 continue;

@@ -43,11 +43,9 @@ impl Store {
     ) -> Option<Hand> {
         while rows > 0 {
             let partition = at.partition;
-            let fragments = &self.partitions.get(usize::from(partition.0))?.0;
+            let fragments = self.partitions.get(usize::from(partition.0))?.starting_at(at.table);
             rows = rows.saturating_sub(1 + fragments.len() / 8);
-            let left =
-                fragments.iter().filter(|of| of.table >= at.table && self.disk_tables.covers(of.table));
-            let Some(of) = left.min_by_key(|of| of.table) else {
+            let Some(of) = fragments.iter().find(|of| self.disk_tables.covers(of.table)) else {
                 at = Hand::at(PartitionId(partition.0 + 1));
                 continue;
             };

@@ -305,8 +305,7 @@ impl<'a> Source<'a> for Fragments<'a, '_> {
             && batch.len() < BATCH_ROWS
             && let Some(&partition) = self.partitions.last()
         {
-            // Finding a fragment takes a search of the partition's tables.
-            work += FRAGMENT_WORK + self.store.partitions[usize::from(partition.0)].0.len() as u64 / 4;
+            work += FRAGMENT_WORK;
             let next = self.fill_from(partition, batch);
             (self.tag, self.key) = (next.unwrap_or(0), &[]);
             if next.is_none() {

@@ -9,6 +9,7 @@ pub mod batch;
 pub mod catalog;
 pub mod change_stream;
 pub mod check;
+pub mod checkpoints;
 pub mod config;
 mod coordinator;
 pub mod deadlock;

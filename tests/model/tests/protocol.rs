@@ -458,3 +458,18 @@ fn an_optimistic_snapshot_shows_one_moment_and_needs_every_rule() {
         assert!(found.is_some(), "{rule:?} is not needed for: {property}");
     }
 }
+
+#[test]
+fn incremental_checkpoints_restore_the_rows_and_need_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::checkpoints::{Chains, Rule::*};
+
+    let check = |without| Chains(without).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [RecordDeletions, ListFromStart, KeepLap, KeepRedo] {
+        assert!(
+            check(Some(rule)).discovery("the files restore the rows").is_some(),
+            "{rule:?} is not needed"
+        );
+    }
+}

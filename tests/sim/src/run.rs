@@ -14,6 +14,7 @@ use twofold_apinode::request::{Answer, Request};
 use twofold_proto::{
     error::ErrorCode,
     ids::{PartitionId, TransactionId},
+    machine::Machine,
     message::{CatalogChange, Status},
     random::Random,
     schema::Index,
@@ -977,6 +978,16 @@ impl Run<'_> {
         let workers = self.world.processes().iter().flat_map(Process::worker_machines);
         let expired = workers.map(|worker| worker.store().versions().expired()).sum();
         marks.insert("a pin was dropped for lack of memory".into(), expired);
+        for worker in self.world.processes().iter().flat_map(Process::worker_machines) {
+            worker.figures(&mut |figure| {
+                let mark = match figure.name {
+                    "incremental_checkpoints" => "a checkpoint was incremental",
+                    "delayed_writes" => "a write waited for a disk",
+                    _ => return,
+                };
+                *marks.entry(mark.into()).or_default() += figure.value;
+            });
+        }
         marks.append(&mut self.inquiry.marks);
         marks.extend(self.resizer.into_iter().flat_map(|resizer| resizer.marks));
         for client in self.world.processes().iter().filter_map(Process::client_machine) {

@@ -122,6 +122,8 @@ const RARE: &[&str] = &[
     "a transaction read the copy of its node group",
     "a request came to a worker that did not serve",
     "an expired row was purged",
+    "a checkpoint was incremental",
+    "a write waited for a disk",
     "a write was batched",
     "a batched write was promoted",
     "an outcome was asked for",

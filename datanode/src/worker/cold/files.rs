@@ -213,6 +213,8 @@ impl Cold {
             files.close(number);
         }
         if !unused.is_empty() {
+            // The files are deleted after the next checkpoint, which must therefore replace all that refer to them.
+            cx.store.forget_changes();
             tell_row_files(cx, ToRowFiles::Release(unused));
         }
     }

@@ -53,17 +53,20 @@ impl Worker {
         let operations = reader.rest();
         let id = TransactionId { session: self.cx.session(client), number: request.number };
         self.cx.counters.statements += 1;
-        let now = self.cx.now;
+        let (now, message) = (self.cx.now, (Kind::TransactionReq, options, body));
         if request.has(BEGIN)
             && !self.coordinator.coordinated.contains_key(&id)
             && !self.disowned.contains(id)
         {
             // Reads and DROP TABLE must stay possible while writes are refused. A reader may write later, and is then
-            // aborted. Behind a disk that merely lags, it is therefore refused at once, when its client can still retry.
+            // aborted. Behind a disk that merely lags, it therefore waits now, when its client can still retry.
             let allows_reads = self.redo.is_durability_late(&self.cx)
                 || request.has(COMMIT) && !self.redo.takes_writes(&self.cx);
             let is_unchecked = is_passive(&request, operations, allows_reads);
             let checked = self.check_statement(client);
+            if checked.is_ok() && !is_unchecked && self.redo.delay(&self.cx, (client, id), message) {
+                return Ok(());
+            }
             if let Err(error) = checked
                 .and_then(|()| if is_unchecked { Ok(()) } else { self.redo.check_writes(&mut self.cx) })
             {
@@ -91,6 +94,9 @@ impl Worker {
         }
         coordinated.last_used = now;
         if coordinated.is_unchecked && request.operations > 0 && !is_passive(&request, operations, true) {
+            if self.redo.delay(&self.cx, (client, id), message) {
+                return Ok(());
+            }
             coordinated.is_unchecked = false;
             if let Err(error) = self.redo.check_writes(&mut self.cx) {
                 self.coordinator.abandon(&mut self.cx, id);

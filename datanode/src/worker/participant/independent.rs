@@ -4,7 +4,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TransactionId,
     links::LinkId,
-    message::{self, IndependentWrite, LockOptions, Outcome},
+    message::{self, IndependentWrite, Kind, LockOptions, Outcome},
     operation::OperationRef,
     wire::{Malformed, Reader},
 };
@@ -34,12 +34,15 @@ impl Worker {
         }
         let partition = operation.hash.partition(self.cx.config.partitions);
         let checked = self.cx.check_serving(partition).and_then(|()| self.check_load(client));
+        let id = TransactionId { session: self.cx.session(client), number };
+        if checked.is_ok() && self.redo.delay(&self.cx, (client, id), (Kind::WriteReq, options, body)) {
+            return Ok(());
+        }
         if let Err(error) = checked.and_then(|()| self.redo.check_writes(&mut self.cx)) {
             self.cx.refuse_operation(client, request, &error);
             return Ok(());
         }
         self.cx.counters.writes += 1;
-        let id = TransactionId { session: self.cx.session(client), number };
         if self.disowned.contains(id) {
             let error = Error::new(
                 ErrorCode::NoSuchTransaction,

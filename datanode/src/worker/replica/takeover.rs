@@ -308,6 +308,8 @@ impl Worker {
         let was_owner = before.batch().is_some_and(|batch| batch.phase == Phase::Switched);
         #[cfg(feature = "mutations")]
         let was_owner = was_owner && !self.cx.mutated(crate::mutation::Mutation::FreePinnedPartitions);
+        // Earlier checkpoints have its rows, and it may return to another worker.
+        self.cx.store.forget_changes();
         self.reclaim.depart(partition, if was_owner { self.moves.switched() } else { ViewNumber::default() });
     }
 }

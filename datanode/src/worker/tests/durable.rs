@@ -88,55 +88,86 @@ fn what_is_committed_without_a_buddy_waits_until_the_disk_knows_the_view() {
     assert_eq!(kinds(cluster.hear(1)), [Kind::WriteConf]);
 }
 
-#[test]
-fn writes_are_refused_while_disks_do_not_keep_up_and_reads_are_not() {
-    let mut cluster = Cluster::new(2);
-    let key = keys_at(&cluster, &[0])[0];
-    let refusal = |cluster: &mut Cluster, number: u32| {
-        cluster.write(number, &write(key, number.into()));
-        cluster.settle();
-        let (kind, body) = cluster.hear(0).pop().expect("it is answered");
-        (kind != Kind::WriteConf).then(|| operation_ref(&body).unwrap().1.code)
-    };
-    let order = |cluster: &mut Cluster, counter: u64, durable: u64, congested: bool| {
+impl Cluster {
+    /// Lets time pass, and tells the first node how the disks are.
+    fn report_disks(&mut self, millis: u64, counter: u64, durable: u64, congested: bool) {
+        self.now = self.now + Duration::from_millis(millis);
         let (epoch, complete, durable) = (epoch(counter), epoch(counter - 1), epoch(durable));
         let time = ClusterTime(1_000_000 + counter * 20);
-        let order = ToWorker::Epoch { epoch, complete, durable, wanted: durable, congested, time };
-        cluster.tell(0, order);
-        cluster.tell(0, ToWorker::Lease(cluster.now + Duration::from_secs(9)));
-    };
-    order(&mut cluster, 5, 4, false);
-    assert_eq!(refusal(&mut cluster, 1), None);
-    order(&mut cluster, 6, 4, true);
-    assert_eq!(refusal(&mut cluster, 2), Some(ErrorCode::Overloaded));
-    assert_eq!(cluster.balance(key), Some(1), "what is there can be read");
+        self.tell(0, ToWorker::Epoch { epoch, complete, durable, wanted: durable, congested, time });
+    }
+
+    /// The kind of the first node's last answer, if there is a new one.
+    fn answer(&mut self) -> Option<Kind> {
+        self.settle();
+        let (kind, body) = self.hear(0).pop()?;
+        if kind == Kind::OperationRef {
+            assert_eq!(operation_ref(&body).unwrap().1.code, ErrorCode::Overloaded);
+        }
+        Some(kind)
+    }
+
+    fn run(&mut self, request: TransactionReq, operation: &Operation) -> Option<Kind> {
+        self.transaction(0, request, std::slice::from_ref(operation));
+        self.answer()
+    }
+}
+
+#[test]
+fn writes_wait_for_a_congested_disk() {
+    let mut cluster = Cluster::new(2);
+    let key = keys_at(&cluster, &[0])[0];
     let mut shared = read(key);
     shared.lock = LockMode::Shared;
-    let runs = |cluster: &mut Cluster, request, operation: &Operation| {
-        cluster.transaction(0, request, std::slice::from_ref(operation));
-        cluster.settle();
-        cluster.hear(0).pop().expect("it is answered").0 == Kind::TransactionConf
-    };
-    assert!(runs(&mut cluster, request(100, BEGIN | COMMIT), &shared));
-    assert!(
-        !runs(&mut cluster, request(101, BEGIN), &shared),
+    cluster.report_disks(0, 5, 4, true);
+    cluster.write(1, &write(key, 1));
+    assert_eq!(cluster.answer(), None);
+    assert_eq!(cluster.balance(key), None, "reads do not wait");
+    assert_eq!(cluster.run(request(100, BEGIN | COMMIT), &shared), Some(Kind::TransactionConf));
+    cluster.report_disks(1500, 6, 5, false);
+    assert_eq!((cluster.answer(), cluster.balance(key)), (Some(Kind::WriteConf), Some(1)));
+
+    cluster.report_disks(0, 7, 6, true);
+    assert_eq!(
+        cluster.run(request(101, BEGIN), &shared),
+        None,
         "it may be a writer, which can retry only now"
     );
-    order(&mut cluster, 7, 4, false);
-    assert_eq!(refusal(&mut cluster, 3), None);
-    // Nothing becomes durable: two seconds of it may be lost, no more.
-    cluster.now = cluster.now + Duration::from_millis(1900);
-    order(&mut cluster, 8, 4, false);
-    assert_eq!(refusal(&mut cluster, 4), None);
-    cluster.now = cluster.now + Duration::from_millis(200);
-    order(&mut cluster, 9, 4, false);
-    assert_eq!(refusal(&mut cluster, 5), Some(ErrorCode::Overloaded));
+    cluster.report_disks(2000, 8, 7, true);
+    assert_eq!(cluster.answer(), Some(Kind::TransactionRef));
+    cluster.write(2, &write(key, 2));
+    cluster.send(0, Kind::CancelOrd, &2u64.to_le_bytes());
+    assert_eq!(cluster.answer(), Some(Kind::OperationRef));
+    cluster.report_disks(0, 9, 8, false);
+    assert_eq!((cluster.answer(), cluster.balance(key)), (None, Some(1)));
+}
+
+#[test]
+fn at_most_two_seconds_of_commits_are_not_durable() {
+    let mut cluster = Cluster::new(2);
+    let key = keys_at(&cluster, &[0])[0];
+    let mut shared = read(key);
+    shared.lock = LockMode::Shared;
+    cluster.report_disks(0, 5, 3, false);
+    cluster.report_disks(0, 5, 4, false);
+    cluster.report_disks(1900, 6, 4, false);
+    cluster.write(1, &write(key, 1));
+    assert_eq!(cluster.answer(), Some(Kind::WriteConf));
+    cluster.report_disks(200, 7, 4, false);
+    cluster.write(2, &write(key, 2));
+    assert_eq!(cluster.answer(), None);
+    cluster.report_disks(2000, 8, 4, false);
+    assert_eq!(cluster.answer(), Some(Kind::OperationRef));
+
+    cluster.write(3, &write(key, 3));
+    assert_eq!(cluster.answer(), Some(Kind::OperationRef), "the disk has stalled");
     let statement = |statement| TransactionReq { statement, ..request(102, 0) };
-    assert!(runs(&mut cluster, request(102, BEGIN), &shared), "the disk has stalled");
-    assert!(runs(&mut cluster, statement(2), &shared));
-    assert!(!runs(&mut cluster, statement(3), &write(key, 9)));
-    order(&mut cluster, 10, 9, false);
-    assert_eq!(refusal(&mut cluster, 6), None);
+    assert_eq!(cluster.run(request(102, BEGIN), &shared), Some(Kind::TransactionConf));
+    assert_eq!(cluster.run(statement(2), &shared), Some(Kind::TransactionConf));
+    assert_eq!(cluster.run(statement(3), &write(key, 9)), Some(Kind::TransactionRef));
+    cluster.report_disks(0, 10, 9, false);
+    cluster.write(4, &write(key, 4));
+    assert_eq!(cluster.answer(), Some(Kind::WriteConf));
 }
 
 #[test]

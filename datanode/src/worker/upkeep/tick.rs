@@ -15,6 +15,8 @@ use crate::{
 /// Slices of [`Worker::maintain`] per tick. Only the first runs in the tick itself, so ticks that queue up behind a busy worker
 /// stay cheap.
 const MAINTENANCE_SLICES: u8 = 8;
+/// Likewise on a worker that has few requests. They fill about a tick.
+const IDLE_MAINTENANCE_SLICES: u8 = 128;
 /// Rows of dropped tables that a slice frees.
 const FREED_ROWS: usize = 1250;
 /// Rows that a slice enters into indexes that are being built.
@@ -101,9 +103,10 @@ impl Worker {
         self.cx.outcomes.complete(self.cx.complete, self.cx.now);
         self.disowned.forget_old(self.cx.now);
         self.query_scans.tick(self.cx.now);
-        self.ticker.maintenance_slices = MAINTENANCE_SLICES;
-        self.maintain();
         self.moves.pace_moves(&self.cx);
+        let is_busy = self.moves.is_busy(self.cx.now);
+        self.ticker.maintenance_slices = if is_busy { MAINTENANCE_SLICES } else { IDLE_MAINTENANCE_SLICES };
+        self.maintain();
         // Eviction and the row cache keep memory full on purpose, and start compactions themselves.
         if !self.eviction.has_caches(&self.cx) && !self.cx.store.has_disk_tables() || !is_short(&self.cx) {
             self.reclaim.survey(&mut self.cx);

@@ -11,7 +11,7 @@ use std::{
 
 use twofold_cluster_tests::{Cluster, Journal, Load, binary, eventually, run};
 
-use crate::{bad_input::text, told::told};
+use crate::{bad_input::text, metrics::figure, told::told};
 
 /// For how long an acknowledged write may be on no disk.
 const WINDOW: Duration = Duration::from_millis(2500);
@@ -102,6 +102,53 @@ fn what_was_cut_off_redo_comes_back_from_checkpoints() {
     ["mgm1", "api1"].iter().for_each(|node| cluster.done(&["kill", node]));
     cluster.done(&["start"]);
     journaled.verify(&cluster);
+}
+
+/// 160 MB are stored, and 2 MB of them change. Full checkpoints would write more than twice as much as redo.
+#[test]
+fn checkpoints_follow_the_changes_and_restore_them() {
+    const UPDATED_BYTES: u64 = 500 * 4000;
+    let cluster = Cluster::start(&[]);
+    let settings = "[cluster]\nredo_bytes = \"256MiB\"\nchange_retention = \"64MiB\"";
+    cluster.reconfigure(|config| config.replacen("[cluster]", settings, 1));
+    let sql = |statements: &str| {
+        let output = cluster.twofold(&["sql", "twofold", "-e", statements]);
+        assert!(output.status.success(), "{}", text(&output));
+        text(&output)
+    };
+    let counter =
+        |name: &str| figure(&cluster, "data1", "port", &format!("twofold_worker_{name}_total")).unwrap();
+    sql("CREATE TABLE docs (id INT PRIMARY KEY, n INT, body VARBINARY(4000), KEY (n))");
+    for first in (0..40_000).step_by(1000) {
+        sql(&format!(
+            "INSERT INTO docs WITH RECURSIVE ids (id) AS (SELECT {first} UNION ALL SELECT id + 1 FROM ids \
+             WHERE id < {first} + 999) SELECT id, 0, REPEAT('x', 4000) FROM ids"
+        ));
+    }
+    let mut round = 0;
+    let mut change_until = |checkpoints: u64| {
+        let first = round;
+        while counter("incremental_checkpoints") < checkpoints {
+            round += 1;
+            assert!(round < 200, "{} full checkpoints", counter("full_checkpoints"));
+            sql(&"UPDATE docs SET n = n + 1 WHERE id < 500;".repeat(5));
+            sql(&format!("DELETE FROM docs WHERE id BETWEEN 1000 + 30 * {round} AND 1019 + 30 * {round}"));
+            sql(&format!("REPLACE INTO docs VALUES (1000 + 30 * {round} - 25, -1, 'again')"));
+        }
+        (round - first) * 5 * UPDATED_BYTES
+    };
+    change_until(4);
+    let before = counter("checkpoint_bytes");
+    let (updated, written) = (change_until(8), counter("checkpoint_bytes") - before);
+    assert!(written < updated / 4, "{written} bytes of checkpoints for {updated} bytes of updates");
+
+    sql("SET durability = 'disk'; DELETE FROM docs WHERE id = 0");
+    let checksum = "SELECT COUNT(*), SUM(CRC32(CONCAT(id, ' ', n, body))) FROM docs";
+    let expected = sql(checksum);
+    ["data1", "data2"].iter().for_each(|node| cluster.done(&["kill", node, "--host"]));
+    // The number of workers can change between incarnations.
+    cluster.reconfigure(|config| config.replace("workers = 2", "workers = 3"));
+    assert_eq!(sql(checksum), expected);
 }
 
 /// The power goes for all nodes at once, and with it what no disk was told to keep.

@@ -339,6 +339,18 @@ fn the_catalog_log_of_cluster_version_15_is_kept() {
     assert!(catalog.table("appended").is_some());
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_incremental_checkpoints_of_cluster_version_16_are_kept() {
+    let cluster = open("version-16");
+    assert_eq!(versions(&cluster), [16, NEWEST]);
+    let manifest = Manifest::decode(&fs::read(cluster.file("data1").join("manifest")).unwrap()).unwrap();
+    assert!(manifest.checkpoints.len() > 4, "its only worker has a chain: {:?}", manifest.checkpoints);
+    let rows = sql(&cluster, "SELECT COUNT(*) AS n, SUM(v = 'd') AS changed FROM twofold.chained");
+    assert_eq!(rows, "n\tchanged\n180\t20\n");
+    check(&cluster, "version-16");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),

@@ -95,7 +95,7 @@ impl Runner {
         machine: &Machine<'_>,
     ) -> Option<(Rc<Translated>, Rc<Compiled>)> {
         let (loaded, version, scope) = (invocation.loaded, invocation.version, &invocation.scope);
-        let is_possible = self.session.cluster_version >= ClusterVersion::V15
+        let is_possible = self.session.cluster_version >= ClusterVersion::V16
             && self.programs.frozen_now.is_none()
             && self.can_call_routine();
         let number = loaded.program.statement_at(machine.position()).filter(|_| is_possible)?;

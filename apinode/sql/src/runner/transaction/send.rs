@@ -61,7 +61,7 @@ impl Runner {
         row: &Operation,
         snapshot: Option<&dyn Snapshot>,
     ) -> Result<Option<Results>, Failure> {
-        let is_supported = self.handle.cluster_version() >= ClusterVersion::V15;
+        let is_supported = self.handle.cluster_version() >= ClusterVersion::V16;
         let Some(binding) = self.metadata.binding.filter(|_| is_supported) else { return Ok(None) };
         let moment = match snapshot {
             // Only the snapshot's own reads know which tables and indexes are newer than it.

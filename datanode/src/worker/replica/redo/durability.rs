@@ -9,7 +9,7 @@ use twofold_proto::{
     wire::{Malformed, Writer},
 };
 
-use super::Redo;
+use super::{Redo, delay::DELAY_MAX};
 use crate::{local::Word, worker::context::Context};
 
 /// How long ago what is on no disk yet may have been committed: so much is lost at most when all nodes fail at once.
@@ -55,6 +55,9 @@ impl Redo {
                 tell_durable(cx, client, durable);
             }
         }
+        if durable > self.durable {
+            self.progressed = cx.now;
+        }
         (self.durable, self.wanted, self.congested) = (durable, wanted, congested);
         while self.begun.pop_front_if(|(epoch, _)| *epoch <= durable).is_some() {}
         if self.begun.len() < NOTED_MAX
@@ -66,7 +69,18 @@ impl Redo {
 
     /// Whether [`Redo::check_writes`] would succeed. Unlike it, this counts no refusal.
     pub fn takes_writes(&self, cx: &Context) -> bool {
-        !self.congested && !self.is_durability_late(cx) && cx.check_outcomes().is_ok()
+        !self.is_behind(cx) && cx.check_outcomes().is_ok()
+    }
+
+    /// Whether writes have to wait for some node's disk.
+    #[inline]
+    pub(super) fn is_behind(&self, cx: &Context) -> bool {
+        self.congested || self.is_durability_late(cx)
+    }
+
+    /// Whether nothing has become durable for so long that writes are refused without a delay.
+    pub(super) fn is_stuck(&self, cx: &Context) -> bool {
+        self.is_durability_late(cx) && cx.now.since(self.progressed) > DURABLE_WITHIN + DELAY_MAX
     }
 
     /// Whether some node's disk is falling behind, well before writes would be refused for that.

@@ -10,7 +10,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 use twofold_storage::{
-    disk::redo::{Images, Record, records},
+    disk::redo::{Images, Item, Record, items},
     store::Place,
 };
 
@@ -83,8 +83,18 @@ impl Worker {
 /// Takes in the records of its partitions.
 fn load(cx: &mut Context, block: &Arc<[u8]>, horizon: &Horizon) -> Result<(), Malformed> {
     let mut group = Restored::new();
-    for record in records(block) {
-        match record? {
+    for item in items(block) {
+        let record = match item? {
+            Item::Record(record) => record,
+            Item::Vacated(place) => {
+                if cx.is_replica(place.partition) {
+                    apply_restored(cx, &mut group);
+                    cx.store.vacate(place, horizon.limit);
+                }
+                continue;
+            }
+        };
+        match record {
             Record::Images(Images { partition, version, .. })
             | Record::Mirrored(Images { partition, version, .. })
                 if !horizon.keeps(version.epoch) || !cx.is_replica(partition) => {}

@@ -1,12 +1,15 @@
 //! The redo log of a worker. See `docs/internals/disk.md`.
 
 mod checkpoint;
+mod delay;
 mod durability;
 mod load;
+mod sweep;
 
 use std::{collections::VecDeque, sync::Arc};
 
 use twofold_proto::{
+    figure::{Figure, FigureKind},
     ids::{Epoch, PartitionId, Version, ViewNumber},
     limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
     message::{CopyRow, Image, WriteSetHeader},
@@ -19,7 +22,7 @@ use twofold_storage::disk::{
     redo::{put_catalog, put_complete, put_images, put_mirrored, put_reset, put_rows, put_time},
 };
 
-use self::checkpoint::Walk;
+use self::{checkpoint::Walk, delay::Delayed, sweep::Sweep};
 use crate::{
     disk::{FromDisk, Horizon, ToDisk},
     local::Word,
@@ -79,13 +82,20 @@ pub(in crate::worker) struct Redo {
     /// Syncing: under this view all is copied, by this epoch; reported once that is flushed.
     copied: Option<(ViewNumber, Epoch)>,
     checkpoint: Option<Walk>,
+    sweep: Sweep,
     /// The newest epoch that is on the disks of all nodes, and when some later ones began, the oldest first.
     durable: Epoch,
     begun: VecDeque<(Epoch, Time)>,
+    /// When `durable` last advanced.
+    progressed: Time,
     /// Commits up to this epoch wait for the disks; those of clients that have asked here, up to this one.
     wanted: Epoch,
     asked: Epoch,
     congested: bool,
+    delayed: Delayed,
+    delayed_writes: u64,
+    full_checkpoints: u64,
+    incremental_checkpoints: u64,
 }
 
 impl Redo {
@@ -107,6 +117,24 @@ impl Redo {
     #[cfg(feature = "mutations")]
     pub fn is_congested(&self) -> bool {
         self.congested
+    }
+
+    pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
+        let mut counter = |name, help, value| {
+            tell(Figure { kind: FigureKind::Counter, ..Figure::gauge("worker", name, help, value) })
+        };
+        counter("checkpoint_bytes", "Size of the rows written to checkpoints", self.sweep.sent);
+        counter("full_checkpoints", "Checkpoints that wrote all rows", self.full_checkpoints);
+        counter(
+            "incremental_checkpoints",
+            "Checkpoints that wrote the changed rows and a share of the others",
+            self.incremental_checkpoints,
+        );
+        counter(
+            "delayed_writes",
+            "Writes that waited because a data node's disk was behind",
+            self.delayed_writes,
+        );
     }
 
     /// A write set is committed.
@@ -273,14 +301,7 @@ impl Worker {
             }
             FromDisk::LoadEnd(restored) => self.on_load_end(restored),
             FromDisk::Flushed(bytes) => self.on_flushed(bytes),
-            FromDisk::Checkpoint => {
-                self.redo.hand_over(&mut self.cx, 0);
-                let newest = self.cx.epoch.max(self.redo.restored);
-                let withheld = (!self.write_sets.unapplied().is_empty()).then_some(0);
-                self.redo.checkpoint = Some(Walk { newest, withheld, ..Walk::default() });
-                let message = ToDisk::Begin(self.cx.own.worker, self.cx.store.used_bytes());
-                self.cx.effects.push(Effect::Disk(message));
-            }
+            FromDisk::Checkpoint => self.redo.begin_checkpoint(&mut self.cx, &self.write_sets, &self.reclaim),
             FromDisk::Log(client, request, result) => answer_stream(&mut self.cx, client, request, &result),
             FromDisk::RowFiles(message) => self.on_row_files(message),
             FromDisk::Budget(bytes) => self.redo.continue_checkpoint(&mut self.cx, &self.reclaim, bytes),
