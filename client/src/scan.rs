@@ -106,6 +106,16 @@ impl Steps {
         self.batch = rows;
     }
 
+    /// Makes the further steps of a scan by index run another program, which must have the same conditions. Other scans have steps
+    /// in flight, and return `false`.
+    #[doc(hidden)]
+    pub fn set_program(&mut self, program: &[u8]) -> bool {
+        if self.ranges.is_some() {
+            self.program = program.to_vec();
+        }
+        self.ranges.is_some()
+    }
+
     /// Whether a scan by index has returned its last step. Other scans report `false`.
     pub fn is_finished(&self) -> bool {
         self.rest.is_none() && self.ranges.as_ref().is_some_and(|ranges| ranges.ranges.is_empty())

@@ -295,6 +295,42 @@ def test_groups_follow_the_index_of_a_timestamp_in_any_time_zone() -> None:
         sql("SET time_zone = DEFAULT")
 
 
+def test_a_deep_offset_does_not_fetch_the_rows_that_it_skips() -> None:
+    sql("CREATE TABLE drafts (id INT PRIMARY KEY, kind INT, padding VARCHAR(2000), body MEDIUMTEXT, KEY (kind))")
+    sql(
+        "INSERT INTO drafts SELECT id, id % 3, REPEAT('p', 2000), REPEAT(id % 2, IF(id % 500 < 2, 100000, 1))"
+        " FROM numbers WHERE id < 3000"
+    )
+    for columns in ["*", "id, padding", "id + 0, CONCAT(padding, kind)"]:
+        page = f"SELECT {columns} FROM drafts ORDER BY id DESC LIMIT 20 OFFSET 2{{n}}"
+        assert min(increases("Twofold_round_trips", page)) == 2, columns
+    ids = list(range(3000))
+    cases = {
+        "ORDER BY id": ids,
+        "WHERE kind = 1 ORDER BY id DESC": ids[1::3][::-1],
+        "WHERE id < 100 OR id > 700 ORDER BY id": ids[:100] + ids[701:],
+        "ORDER BY kind, id": ids[::3] + ids[1::3] + ids[2::3],
+        "ORDER BY kind, -id": ids[::3][::-1] + ids[1::3][::-1] + ids[2::3][::-1],
+        "WHERE id % 7 = 0 ORDER BY id": ids[::7],
+        "WHERE body > '1' ORDER BY id": ids[1::500],
+        "WHERE body >= '1' ORDER BY id": ids[1::2],
+    }
+
+    def check() -> None:
+        for clauses, expected in cases.items():
+            for offset in [255, 256, 400, 999, 1000, 2990, 3000]:
+                found = sql(f"SELECT id, padding, body FROM drafts {clauses} LIMIT 20 OFFSET {offset}")
+                assert [row[0] for row in found] == expected[offset : offset + 20], (clauses, offset)
+                assert all(row[1] == "p" * 2000 and row[2][0] == str(row[0] % 2) for row in found)
+
+    check()
+    sql("BEGIN")
+    sql("DELETE FROM drafts WHERE id = 7")
+    cases = {clauses: [number for number in expected if number != 7] for clauses, expected in cases.items()}
+    check()
+    sql("ROLLBACK")
+
+
 def test_explain_shows_where_rows_are_changed() -> None:
     [(plan,)] = sql("EXPLAIN FORMAT=TREE DELETE FROM posts WHERE author = 5")
     assert "changed at data nodes" in plan, plan

@@ -344,6 +344,12 @@ pub trait Replies<T> {
         false
     }
 
+    /// Changes the columns of an ordered scan's further replies. Returns whether that is possible.
+    #[doc(hidden)]
+    fn set_program(&mut self, _program: &[u8]) -> bool {
+        false
+    }
+
     /// The longest chain of requests and answers so far; `None` if each reply has taken one round trip.
     #[doc(hidden)]
     fn round_trips(&self) -> Option<u64> {

@@ -194,6 +194,11 @@ trait Sink<'e> {
     fn client(&mut self) -> Option<Client<'_>> {
         None
     }
+
+    /// The number of next rows that this consumer discards unseen. A producer may leave some out, and subtract them.
+    fn offset(&mut self) -> Option<&mut u64> {
+        None
+    }
 }
 
 impl<'e, F: AsyncFnMut(&mut Env<'e>, Batch) -> Flow> Sink<'e> for F {

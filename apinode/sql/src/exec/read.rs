@@ -9,6 +9,7 @@ use twofold_cluster_client::{
 };
 use twofold_expr::{batch::Batch, key, program::KeyFilter};
 use twofold_proto::{
+    error::Error,
     filter::FilterBuilder,
     ids::PartitionId,
     index::EntryRange,
@@ -19,7 +20,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Env, Flow, IndexScan, Sink,
+    Env, Flow, IndexScan, Replies, Sink,
     isolation::{Extent, ReadMode, locks_missing_keys},
     own_rows::OwnRows,
     range_locks::RangeLocks,
@@ -41,6 +42,8 @@ use crate::{
 pub const KEYS_AT_ONCE: usize = 512;
 /// The least rows of a step that should complete a scan whose filter runs on the API node.
 const TRIAL_ROWS_MIN: u64 = 64;
+/// The least OFFSET that is worth a round trip of its own, in which its rows come without their values.
+const SKIPPED_ROWS_MIN: u64 = 256;
 /// The memory of a key in a set, beside its bytes.
 pub(super) const KEY_OVERHEAD: usize = 64;
 
@@ -242,7 +245,7 @@ impl<'e> Reader<'e> {
         // A scan reads each large value after the reply that has its row.
         let is_one_reply = matches!(path, Path::Unique(_))
             || matches!(&path, Path::Keys(keys) if keys.len() <= 1)
-            || !may_read_parts(self.scan);
+            || !may_read_parts(self.scan) && !self.skips_offset(sink);
         let may_skip =
             is_consistent && is_one_reply && env.may_skip_snapshot(path.extent(&self.scan.table.schema, env));
         if is_consistent && !may_skip {
@@ -506,6 +509,43 @@ impl<'e> Reader<'e> {
         is_limited && self.rows.is_some_and(|wanted| rows.rows().filter(counts).count() as u64 >= wanted)
     }
 
+    /// Whether the consumer discards so many rows that they should be counted without their values.
+    fn skips_offset(&self, sink: &mut dyn Sink<'e>) -> bool {
+        sink.offset().is_some_and(|offset| *offset >= SKIPPED_ROWS_MIN)
+            && !self.locks
+            && self.own.is_none()
+            && self.is_exact()
+    }
+
+    /// Passes over the rows that the consumer discards, reading one key column of each. Later replies are for `program`.
+    async fn skip_offset(
+        &mut self,
+        replies: &mut dyn Replies<Results>,
+        program: &[u8],
+        env: &mut Env<'e>,
+        sink: &mut dyn Sink<'e>,
+    ) -> Flow {
+        let Some(offset) = sink.offset() else { return Ok(()) };
+        let narrow = scan::program(&self.scan.table.schema.primary_key[..1], &self.conditions, None);
+        if !replies.set_program(&narrow) {
+            return Ok(());
+        }
+        while *offset > 0
+            && let Some(results) = replies.next((*offset).min(u32::MAX.into()) as u32).await?
+        {
+            let mut skipped = 0;
+            for result in results.iter() {
+                let result = ResultRef::parse(&mut Bytes::new(result?, "row")).map_err(Error::from)?;
+                skipped += u64::from(result.before.is_some());
+            }
+            *offset -= skipped;
+            self.rows = self.rows.map(|rows| rows.saturating_sub(skipped).max(1));
+            env.pause().await?;
+        }
+        replies.set_program(program);
+        Ok(())
+    }
+
     /// With `is_trial`, the scan starts without a snapshot, and restarts in one unless the first reply completes it.
     async fn by_scan(
         &mut self,
@@ -546,6 +586,9 @@ impl<'e> Reader<'e> {
                 Some(snapshot) => snapshot.scan(scan),
                 None => env.backend.scan(scan),
             };
+            if mark.is_none() && self.skips_offset(sink) {
+                Box::pin(self.skip_offset(&mut *replies, &program, env, sink)).await?;
+            }
             loop {
                 // Steps grow while the filter keeps a LIMIT from being reached.
                 let least = if repeat.is_some() && !self.is_filtered { TRIAL_ROWS_MIN } else { 1 };

@@ -2,7 +2,7 @@
 
 use twofold_expr::batch::Batch;
 
-use super::{Demand, Env, Flow, Halt, Opened, Output, Sink, finished, open, scan::for_workers};
+use super::{Demand, Env, Flow, Halt, Opened, Output, Pending, Sink, finished, open, scan::for_workers};
 use crate::{
     budget::KeptRows,
     error::SqlError,
@@ -217,20 +217,36 @@ pub(super) fn first_rows(input: Opened<'_>, skip: u64, last: u64) -> Opened<'_> 
         if last <= skip {
             return Ok(());
         }
-        let (mut seen, mut is_done) = (0u64, false);
-        let flow = input
-            .each(env, async |env, mut batch| {
-                let before = seen;
-                seen += batch.len() as u64;
-                batch.truncate(usize::try_from(last - before).unwrap_or(usize::MAX));
-                if before < skip {
-                    batch = batch.split_off(usize::try_from(skip - before).unwrap_or(usize::MAX));
-                }
-                sink.push(env, batch).await?;
-                is_done = seen >= last;
-                if is_done { Err(Halt::Enough) } else { Ok(()) }
-            })
-            .await;
-        finished(flow, is_done)
+        let mut limited = Limited { offset: skip, limit: last - skip, sink };
+        let flow = input.run(env, &mut limited).await;
+        finished(flow, limited.limit == 0)
     })
+}
+
+/// Discards `offset` more rows, and then passes on `limit` more.
+struct Limited<'s, 'e> {
+    offset: u64,
+    limit: u64,
+    sink: &'s mut dyn Sink<'e>,
+}
+
+impl<'e> Sink<'e> for Limited<'_, 'e> {
+    fn push<'a>(&'a mut self, env: &'a mut Env<'e>, mut batch: Batch) -> Pending<'a, Flow> {
+        Box::pin(async move {
+            let skipped = self.offset.min(batch.len() as u64);
+            let passed = self.limit.min(batch.len() as u64 - skipped);
+            self.offset -= skipped;
+            if passed > 0 {
+                batch.truncate((skipped + passed) as usize);
+                let batch = if skipped > 0 { batch.split_off(skipped as usize) } else { batch };
+                self.sink.push(env, batch).await?;
+                self.limit -= passed;
+            }
+            if self.limit == 0 { Err(Halt::Enough) } else { Ok(()) }
+        })
+    }
+
+    fn offset(&mut self) -> Option<&mut u64> {
+        Some(&mut self.offset)
+    }
 }

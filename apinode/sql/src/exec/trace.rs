@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Env, Opened};
+use twofold_expr::batch::Batch;
+
+use super::{Env, Flow, Opened, Pending, Sink};
 use crate::plan::tree::Plan;
 
 /// The reports of a statement's nodes.
@@ -94,16 +96,9 @@ pub(super) fn measured<'e>(plan: &'e Plan, mut opened: Opened<'e>, env: &mut Env
 
 pub(super) fn timed<'e>(plan: &'e Plan, opened: Opened<'e>) -> Opened<'e> {
     Opened::new(async move |env, sink| {
-        let (start, mut rows, mut downstream) = (env.backend.clock(), 0, Duration::ZERO);
-        let flow = opened
-            .each(env, async |env, batch| {
-                let start = env.backend.clock();
-                rows += batch.len() as u64;
-                let flow = sink.push(env, batch).await;
-                downstream += env.backend.clock() - start;
-                flow
-            })
-            .await;
+        let (start, mut timed) = (env.backend.clock(), Timed { rows: 0, time: Duration::ZERO, sink });
+        let flow = opened.run(env, &mut timed).await;
+        let Timed { rows, time: downstream, .. } = timed;
         let time = (env.backend.clock() - start).saturating_sub(downstream);
         if let Some(report) = env.report(plan) {
             (report.loops, report.rows, report.time) =
@@ -111,4 +106,30 @@ pub(super) fn timed<'e>(plan: &'e Plan, opened: Opened<'e>) -> Opened<'e> {
         }
         flow
     })
+}
+
+/// Counts the rows that a consumer gets, and the time that it takes.
+struct Timed<'s, 'e> {
+    rows: u64,
+    time: Duration,
+    sink: &'s mut dyn Sink<'e>,
+}
+
+impl<'e> Sink<'e> for Timed<'_, 'e> {
+    fn push<'a>(&'a mut self, env: &'a mut Env<'e>, batch: Batch) -> Pending<'a, Flow> {
+        Box::pin(async move {
+            if batch.is_empty() {
+                return Ok(());
+            }
+            let start = env.backend.clock();
+            self.rows += batch.len() as u64;
+            let flow = self.sink.push(env, batch).await;
+            self.time += env.backend.clock() - start;
+            flow
+        })
+    }
+
+    fn offset(&mut self) -> Option<&mut u64> {
+        self.sink.offset()
+    }
 }

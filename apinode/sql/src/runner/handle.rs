@@ -260,6 +260,10 @@ impl<T> Replies<T> for Counted<T> {
     fn is_finished(&self) -> bool {
         self.replies.is_finished()
     }
+
+    fn set_program(&mut self, program: &[u8]) -> bool {
+        self.replies.set_program(program)
+    }
 }
 
 fn results(count: u16, answer: Answer) -> Results {

@@ -144,6 +144,10 @@ impl Replies<Results> for Scan<Steps> {
         Box::pin(async move { Ok(self.steps.next().await?.map(|step| step.rows)) })
     }
 
+    fn set_program(&mut self, program: &[u8]) -> bool {
+        self.steps.set_program(program)
+    }
+
     fn is_finished(&self) -> bool {
         self.steps.is_finished()
     }
