@@ -69,7 +69,12 @@ pub(in crate::expression) fn length(call: &Call<'_>) -> Result<Datum, SqlError> 
 pub(in crate::expression) fn keys(call: &Call<'_>) -> Result<Datum, SqlError> {
     let arguments = Arguments::of(call);
     let document = arguments.document(0)?;
-    let Some(Json::Object(members)) = arguments.part(&document, 1)? else { return Ok(Datum::Null) };
+    // Unlike the other functions with a path, it does not treat a value as an array of one element.
+    let found = match call.values.len() {
+        1 => Some(&document),
+        _ => arguments.simple_path(1)?.find_unwrapped(&document, &arguments.meter)?.pop(),
+    };
+    let Some(Json::Object(members)) = found else { return Ok(Datum::Null) };
     Json::Array(members.iter().map(|(name, _)| Json::String(name.as_ref().into())).collect()).to_datum()
 }
 
