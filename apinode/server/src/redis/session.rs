@@ -1,6 +1,13 @@
 //! The loop of one connection: read, execute, reply.
 
-use std::{future::poll_fn, pin::pin, rc::Rc, sync::Arc, task::Poll, time::Instant};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    rc::Rc,
+    sync::Arc,
+    task::Poll,
+    time::{Duration, Instant},
+};
 
 use smallvec::SmallVec;
 use tokio::task::JoinHandle;
@@ -28,6 +35,9 @@ use crate::durations::{self, Slow};
 
 /// The most commands that are executed together.
 const BATCH_MAX: usize = 1024;
+/// How long a connection waits for a starting node to reach the cluster.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
+const STARTUP_POLL: Duration = Duration::from_millis(5);
 /// A batch takes at most this fraction of a second's rate limit, because a user who gets far ahead of it is refused.
 const BATCHES_PER_SECOND: usize = 100;
 
@@ -102,9 +112,24 @@ impl Session {
         self.client.signal(Signal::Close);
     }
 
+    /// Fails unless the cluster can store Redis data. A thread that has just started waits until it has learned the version.
+    async fn check_cluster_version(&self) -> Result<(), &'static str> {
+        let (handle, start) = (&self.thread.handle, Instant::now());
+        while handle.cluster_version() < ClusterVersion::V12 {
+            if *handle.serving().borrow() {
+                return Err("ERR the Redis protocol requires cluster version 12; finish the upgrade first");
+            }
+            if start.elapsed() > STARTUP_WAIT {
+                return Err("LOADING this node has not reached the cluster yet");
+            }
+            tokio::time::sleep(STARTUP_POLL).await;
+        }
+        Ok(())
+    }
+
     async fn serve_requests(&mut self) {
-        if self.thread.handle.cluster_version() < ClusterVersion::V12 {
-            self.close_with("ERR the Redis protocol requires cluster version 12; finish the upgrade first");
+        if let Err(text) = Box::pin(self.check_cluster_version()).await {
+            self.close_with(text);
         } else if let Err(stop) = Box::pin(self.log_in_anonymously()).await {
             self.close_with(&stop.text());
         }
