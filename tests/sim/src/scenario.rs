@@ -882,7 +882,11 @@ impl Scenario {
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
             Mix::Swaps => {
                 let is_orderly = self.profile == Profile::Calm && self.mutation.is_none() && !self.moves;
-                Box::new(Users::new(users, None, Swaps::new(is_orderly)))
+                Box::new(Users::new(
+                    users,
+                    None,
+                    Swaps::new(is_orderly, Duration::from_millis(self.config.idle_transaction_ms.into())),
+                ))
             }
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),

@@ -15,6 +15,7 @@ use twofold_proto::{
     range_lock::LockedRange,
     redefine::Redefinition,
     schema::{ColumnType, Schema, Table},
+    time::{Duration, Time},
     value::ValueRef,
 };
 
@@ -25,6 +26,7 @@ use super::{
 use crate::{
     checkers::{Verdict, Violation},
     history::{Isolation, Outcome},
+    world::World,
 };
 
 const TABLES: [&str; 2] = ["live", "spare"];
@@ -38,6 +40,8 @@ pub struct Writer {
     table: TableId,
     /// The catalog version of its first statement.
     bound: u64,
+    /// When it sent its latest statement.
+    active: Time,
 }
 
 /// What a user waits for.
@@ -63,6 +67,8 @@ pub enum Waits {
 pub struct Swaps {
     /// Whether no transaction may be rolled back by a swap: the run has no faults, and all swaps take their locks.
     is_orderly: bool,
+    /// The cluster rolls back a transaction that is idle for longer, which then holds no table.
+    idle_limit: Duration,
     /// Statements that were bound under an older catalog than this have missed an acknowledged swap.
     swapped: u64,
     /// How many swaps were requested, and how many of those are over. A worker can miss two that overlap, as they cancel out.
@@ -103,8 +109,8 @@ fn statement(waits: Waits, operations: Operations, end: End, user: &mut User<'_,
 
 impl Swaps {
     /// `is_orderly` is only for runs without faults.
-    pub fn new(is_orderly: bool) -> Swaps {
-        Swaps { is_orderly, swapped: 0, asked: 0, over: 0 }
+    pub fn new(is_orderly: bool, idle_limit: Duration) -> Swaps {
+        Swaps { is_orderly, idle_limit, swapped: 0, asked: 0, over: 0 }
     }
 
     fn lock(
@@ -168,13 +174,15 @@ impl Work for Swaps {
         }
         let (number, catalog) = (user.fresh(), user.catalog_version());
         let (writer, hash) = (
-            Writer { pair: number, table: user.schema(TABLES[0]).id, bound: catalog },
+            Writer { pair: number, table: user.schema(TABLES[0]).id, bound: catalog, active: user.now },
             KeyHash::of(&number.to_be_bytes()),
         );
         match user.random.below(60) {
             0 if !self.is_orderly => return self.swap(None, user),
             0 | 1 => {
-                return self.lock(number, 1, lock_steps(&TABLES.map(|name| user.schema(name)), hash), user);
+                // An abandoned lock would let the swap overtake later writers.
+                let handle = if self.is_orderly && World::abandons(number) { user.fresh() } else { number };
+                return self.lock(handle, 1, lock_steps(&TABLES.map(|name| user.schema(name)), hash), user);
             }
             _ => _ = user.begin(Isolation::ReadCommitted),
         }
@@ -203,7 +211,7 @@ impl Work for Swaps {
             (Waits::Hold(writer), Answer::Statement { .. }) => {
                 user.record.mark("a table was held");
                 statement(
-                    Waits::First(writer),
+                    Waits::First(Writer { active: user.now, ..writer }),
                     bound(&write(2 * writer.pair, user), true, user),
                     End::Stay,
                     user,
@@ -250,7 +258,8 @@ impl Work for Swaps {
         let Waits::First(writer) = waits else { panic!("only a writer rests: {waits:?}") };
         let second = write(2 * writer.pair + 1, user);
         if second.table != writer.table {
-            if self.is_orderly {
+            let is_open = !user.is_abandoned() && user.now.since(writer.active) <= self.idle_limit;
+            if self.is_orderly && is_open {
                 user.record.blame("swap overtook a holder", format!("{writer:?} at {:?}", user.now));
             }
             return user.roll_back();

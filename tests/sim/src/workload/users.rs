@@ -30,6 +30,7 @@ use crate::{
         FinalContent, FinalRow, FinalRows, Handle, History, Isolation, Key, Outcome, SystemRestart,
         Transaction,
     },
+    world::World,
 };
 
 /// What is particular to a workload.
@@ -458,6 +459,11 @@ impl<W> User<'_, W> {
         let isolation = self.transaction().isolation;
         let (operations, options) = (rows::operations(operations), self.options());
         self.ask(waits, Request::Transaction { operations, isolation, options })
+    }
+
+    /// Whether the world [abandons](World::abandons) its open transaction.
+    pub fn is_abandoned(&self) -> bool {
+        World::abandons(self.seat.statements.0)
     }
 
     /// Asks for the next statement of its transaction, which begins with the first.

@@ -530,12 +530,17 @@ impl World {
         });
     }
 
+    /// Whether the transaction with this handle is rolled back soon after it begins, without a word to its user.
+    pub fn abandons(handle: u64) -> bool {
+        handle.is_multiple_of(ABANDONED_EVERY)
+    }
+
     /// Asks a client. No answer comes if it dies before. Some users do not wait for the end of their transactions.
     pub fn submit(&mut self, place: usize, token: u64, mut request: Request) {
         self.choose_storage(&mut request);
         let id = self.client(place);
         if let Request::Statement(Statement { handle, begin: Some(_), .. }) = &request
-            && handle % ABANDONED_EVERY == 0
+            && World::abandons(*handle)
         {
             let wait = Duration::from_millis(handle / ABANDONED_EVERY % ABANDONED_MILLIS);
             self.schedule(self.now + wait, Event::Abandon(id, *handle));
