@@ -165,14 +165,13 @@ def test_a_large_range_is_written_in_few_round_trips() -> None:
     sql("CREATE TABLE events (id INT PRIMARY KEY, serial INT UNIQUE, kind INT, seen INT NOT NULL, KEY (kind))")
     for offset in range(0, 50_000, 10_000):
         sql(f"INSERT INTO events SELECT id + {offset}, id + {offset}, id % 2, 0 FROM numbers")
-    # An execution that meets the locks of a commit still in progress takes the slower path.
     counts = []
     for done in range(1, 5):
         before = status("Twofold_round_trips")
         assert affected("UPDATE events SET kind = kind + 1, seen = seen + 1 WHERE kind < 5") == 50_000
         counts.append(status("Twofold_round_trips") - before)
         assert sql("SELECT MIN(seen), MAX(seen), SUM(kind) FROM events") == [(done, done, 25_000 + 50_000 * done)]
-    assert min(counts) <= 12, counts
+    assert max(counts) <= 12, counts
     assert affected("DELETE FROM events WHERE id % 10 > 0") == 45_000
     assert affected("INSERT INTO events VALUES (-1, 49999, 0, 0)") == 1
 

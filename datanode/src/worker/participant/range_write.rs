@@ -7,7 +7,7 @@ use twofold_proto::{
     error::Error,
     evaluate::holds_with,
     filter::Filter,
-    ids::PartitionId,
+    ids::{PartitionId, TransactionId},
     index::EntryRange,
     key::distribution_hash,
     limits::TRANSACTION_BYTES_MAX,
@@ -42,7 +42,7 @@ use crate::worker::{
 
 /// The chunks of a resumable step.
 const CHUNKS_MAX: u32 = 16;
-/// How often a chunk waits before its step is declined. A busy range may never be without a prepared write.
+/// How many transactions a chunk waits for before its step is declined. A busy range may never be without a prepared write.
 const WAITS_MAX: u32 = 8;
 /// The work of testing a row.
 const FILTER_WORK: u64 = 5;
@@ -56,6 +56,8 @@ pub(in crate::worker) struct RangeStep {
     from: Vec<u8>,
     chunks: u32,
     waits: u32,
+    /// The last transaction that it has waited for. A large one ends partition by partition, and counts once.
+    awaited: Option<TransactionId>,
     result: RangeResult,
 }
 
@@ -159,7 +161,13 @@ impl Worker {
             }
             Err(Obstacle::Waits(wait)) => Some(wait),
             Err(Obstacle::Prepared(blocker)) if step.waits < WAITS_MAX => {
-                step.waits += 1;
+                let awaited = match blocker {
+                    Blocker::Lock(_, holder) => self.participant.locals.get(holder).map(|local| local.id),
+                    Blocker::WriteSet(set) => self.write_sets.get(set).map(|set| set.header.transaction),
+                    Blocker::Range(_) | Blocker::Writer(_) | Blocker::Transaction(_) => None,
+                };
+                step.waits +=
+                    u32::from(awaited.is_none() || std::mem::replace(&mut step.awaited, awaited) != awaited);
                 Some(self.participant.await_end(&mut self.cx, &mut self.write_sets, slot, vec![blocker]))
             }
             Err(Obstacle::Declined | Obstacle::Prepared(_)) => {
