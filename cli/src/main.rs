@@ -137,7 +137,14 @@ enum Command {
         #[command(subcommand)]
         command: topology::Group,
     },
-    /// Moves partitions until all node groups have the same number, and controls moves in progress.
+    /// Changes the number of replicas online.
+    Replicas {
+        #[command(flatten)]
+        at: Management,
+        #[command(subcommand)]
+        command: topology::replicas::Replicas,
+    },
+    /// Moves partitions until data and requests are spread evenly over the node groups, and controls moves in progress.
     ///
     /// Interrupting this command does not stop the moves; use `rebalance pause` or `rebalance cancel`.
     Rebalance {
@@ -359,6 +366,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         }
         Command::Upgrade { at, command } => finish(command.run(&at.mgm))?,
         Command::Group { at, command } => finish(command.run(&at.mgm))?,
+        Command::Replicas { at, command } => finish(command.run(&at.mgm))?,
         Command::Rebalance { at, command } => finish(command.run(&at.mgm))?,
         Command::Probe(command) => finish(command.run())?,
         Command::Log(command) => finish(command.run())?,

@@ -69,6 +69,7 @@ pub struct Builder {
     credentials: Option<PathBuf>,
     secret_file: Option<PathBuf>,
     name: Option<String>,
+    zone: String,
     threads: u16,
     patience: Duration,
     deadline: Option<Duration>,
@@ -76,6 +77,11 @@ pub struct Builder {
 }
 
 impl Builder {
+    /// The availability zone of this process. Reads of `READ_BACKUP` tables then go to a replica in that zone.
+    pub fn zone(self, zone: impl Into<String>) -> Builder {
+        Builder { zone: zone.into(), ..self }
+    }
+
     /// The cluster must have this name; without it any may answer.
     pub fn name(self, name: impl Into<String>) -> Builder {
         Builder { name: Some(name.into()), ..self }
@@ -166,7 +172,10 @@ impl Builder {
         let credentials = Credentials::load(self.credentials.as_deref())
             .and_then(|credentials| credentials.with_secret(self.secret_file.as_deref(), Default::default()));
         let credentials = credentials.map_err(|text| Error::new(ErrorCode::BadConfig, text))?;
-        let found = Found::find(&self.management, &credentials, self.patience).await?;
+        let zone =
+            twofold_runtime::zone_name(&self.zone).map_err(|text| Error::new(ErrorCode::BadConfig, text))?;
+        let mut found = Found::find(&self.management, &credentials, self.patience).await?;
+        found.directory = found.directory.with_zone(Some(&zone));
         let name = &found.config.name;
         if let Some(other) = self.name.as_ref().filter(|other| *other != name) {
             return Err(Error::new(
@@ -304,6 +313,7 @@ impl Cluster {
             management: management.into_iter().map(Into::into).collect(),
             credentials: None,
             secret_file: None,
+            zone: String::new(),
             name: None,
             threads: 1,
             patience: Duration::from_secs(10),

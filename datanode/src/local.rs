@@ -8,12 +8,16 @@ use twofold_proto::{
     error::Error,
     format::ClusterVersion,
     ids::{Epoch, IndexId, ViewNumber, WorkerId},
+    load::Load,
     message::{Awaiting, Catalog, Life, Usage},
-    time::{ClusterTime, Time},
+    time::{ClusterTime, Duration, Time},
     view::View,
 };
 
 use crate::disk::FromDisk;
+
+/// The length of an epoch while all workers of the cluster are idle.
+pub(crate) const IDLE_EPOCH: Duration = Duration::from_millis(200);
 
 /// From the node to a worker.
 #[derive(Clone, PartialEq, Debug)]
@@ -111,4 +115,14 @@ pub enum Word {
     Expedite(Epoch),
     /// The answer to [`ToWorker::Measure`].
     Usage(Usage),
+}
+
+/// What a worker tells its node beyond a [`Word`], which is a released type.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Debug)]
+pub enum Signal {
+    /// Replaces [`Word::Usage`].
+    Measured(Usage, Load),
+    /// Whether it can do with long epochs.
+    Idle(bool),
 }

@@ -65,6 +65,10 @@ pub enum Mutation {
     UpBeforeDurable,
     /// What is committed without a buddy does not wait until the disk knows that it is gone.
     CommitUnheardOf,
+    /// A backup answers reads of rows that an open write set changes.
+    BackupIgnoresWriteSets,
+    /// A backup that answers reads applies a write before its primary.
+    BackupCommitsFirst,
     /// A backup keeps outcomes without their replies.
     ForgetReplies,
     /// A backup records every single write that returns no row as having created its row.
@@ -282,5 +286,7 @@ impl Mutation {
         Mutation::UndoWholeRoutine,
         Mutation::WriteRangePastPrepared,
         Mutation::StatementIgnoresSnapshot,
+        Mutation::BackupIgnoresWriteSets,
+        Mutation::BackupCommitsFirst,
     ];
 }

@@ -34,3 +34,22 @@ pub fn json(status: &TopologyStatus) -> Value {
         "change": status.change.as_ref().map(change),
     })
 }
+
+/// The load of the node groups, as `twofold group load --json` prints it.
+#[doc(hidden)]
+pub fn load_json(load: &crate::management::LoadStatus) -> Value {
+    let groups = load.groups.iter().map(|group| {
+        json!({ "id": group.id, "data_memory": group.data_memory, "rate": group.rate, "zones": group.zones })
+    });
+    let partitions = load.partitions.iter().map(
+        |hot| json!({ "partition": hot.partition, "group": hot.group, "rate": hot.rate, "bytes": hot.bytes }),
+    );
+    let keys = load.keys.iter().map(
+        |hot| json!({ "table": hot.table, "key": hot.key, "partition": hot.partition, "rate": hot.rate }),
+    );
+    json!({
+        "groups": Value::from_iter(groups),
+        "partitions": Value::from_iter(partitions),
+        "keys": Value::from_iter(keys),
+    })
+}

@@ -155,7 +155,7 @@ pub fn explain_one(key: &str) -> Result<String, String> {
 /// What stays as it is once there is data, and why.
 const FIXED: [(&str, &str); 3] = [
     ("name", "it identifies the cluster to all nodes and in their data directories"),
-    ("replicas", "it determines which nodes hold which rows"),
+    ("replicas", "it determines which nodes hold which rows; use `twofold replicas add` or `remove`"),
     ("partitions", "each key is permanently assigned to one partition"),
 ];
 const NODE_KEYS: [&str; 9] = ["id", "mgm", "data", "api", "nodes", "revision", "names", "joining", "leaving"];

@@ -96,7 +96,9 @@ impl Membership {
             let up = |view: &View| -> Vec<Life> {
                 view.group_nodes(config, group).filter_map(|node| life_up(view, node)).collect()
             };
-            if up(&self.view) != up(&view) {
+            // The primaries also depend on the size of the group.
+            let size = |view: &View| view.group_nodes(config, group).count();
+            if up(&self.view) != up(&view) || size(&self.view) != size(&view) {
                 self.settled.insert(group, view.number);
             }
         }

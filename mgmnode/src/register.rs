@@ -452,7 +452,9 @@ impl Register {
             return fixed("the ids of the data nodes");
         }
         if (config.replicas, config.partitions) != (present.replicas, present.partitions) {
-            return fixed("the number of replicas");
+            return Some(
+                "the number of replicas can only be changed with `twofold replicas add` and `remove`".into(),
+            );
         }
         None
     }

@@ -360,7 +360,7 @@ impl NodeKind {
 }
 
 impl ClusterConfig {
-    /// This configuration with the node lists of `other`.
+    /// This configuration with the node lists of `other`. The number of replicas belongs to lists that were changed online.
     #[must_use]
     pub fn with_nodes_of(&self, other: &ClusterConfig) -> ClusterConfig {
         ClusterConfig {
@@ -368,6 +368,7 @@ impl ClusterConfig {
             data_nodes: other.data_nodes.clone(),
             api_nodes: other.api_nodes.clone(),
             roster: other.roster.clone(),
+            replicas: if other.roster.is_initial() { self.replicas } else { other.replicas },
             ..self.clone()
         }
     }

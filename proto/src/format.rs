@@ -63,6 +63,8 @@ impl ClusterVersion {
     pub const V15: ClusterVersion = ClusterVersion(15);
     /// Incremental checkpoints, and reads in a snapshot or by a unique key that a coordinator runs.
     pub const V16: ClusterVersion = ClusterVersion(16);
+    /// Adds global indexes, reads from backup replicas, and changes of the number of replicas.
+    pub const V17: ClusterVersion = ClusterVersion(17);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -122,6 +124,12 @@ impl ClusterVersion {
 
     /// Names an option of `table` that this version lacks, with the version that introduced it.
     fn missing_option(self, table: &Table) -> Option<(&'static str, ClusterVersion)> {
+        if self < ClusterVersion::V17 && table.has_global_index() {
+            return Some(("a global index", ClusterVersion::V17));
+        }
+        if self < ClusterVersion::V17 && table.reads_backups() {
+            return Some(("READ_BACKUP", ClusterVersion::V17));
+        }
         if self < ClusterVersion::V13 && table.is_on_disk() {
             return Some(("a disk table", ClusterVersion::V13));
         }
@@ -137,8 +145,8 @@ impl ClusterVersion {
             CatalogChange::Redefine { tables, .. } => {
                 tables.iter().find_map(|change| self.missing_option(&change.new))
             }
-            // Every replica applies a patch, and an older one would take the mark of a disk table for a comment.
-            CatalogChange::Patch(delta) if self < ClusterVersion::V13 => {
+            // Every replica applies a patch, and an older one would ignore these options.
+            CatalogChange::Patch(delta) if self < ClusterVersion::V17 => {
                 let mut entries = CatalogDelta::parse(delta).into_iter().flat_map(|delta| delta.tables);
                 entries.find_map(|entry| self.missing_option(&entry.table))
             }

@@ -133,6 +133,9 @@ impl WorkerId {
     /// In a hello, asks the listener to forward the connection to the endpoint's node.
     #[doc(hidden)]
     pub const RELAY: WorkerId = WorkerId(u16::MAX - 2);
+    /// In a hello, opens a connection that carries the links to several workers of the endpoint's node.
+    #[doc(hidden)]
+    pub const TRUNK: WorkerId = WorkerId(u16::MAX - 3);
 }
 
 /// A numbered, cluster-wide consistent cut of commits: 16 bits of restart number, 48 bits of counter.

@@ -25,7 +25,7 @@ use crate::{
     wire::{Malformed, Reader, Writer},
 };
 
-const NULL: u8 = 0;
+pub(crate) const NULL: u8 = 0;
 const NOT_NULL: u8 = 1;
 /// The most bytes of a sort key in a truncated index. It is part of the format of messages, which carry entries.
 const TRUNCATED_BYTES_MAX: usize = 256;
@@ -310,7 +310,7 @@ impl Columns<'_> {
 }
 
 /// The least bytes that are greater than all that begin with these; `None`: there are none.
-fn successor(bytes: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn successor(bytes: &[u8]) -> Option<Vec<u8>> {
     let last = bytes.iter().rposition(|&byte| byte != 0xff)?;
     let mut successor = bytes[..=last].to_vec();
     successor[last] += 1;

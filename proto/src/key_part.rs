@@ -1,8 +1,8 @@
 //! What SQL declares about an index beyond its columns: prefix lengths, directions, a method and a comment.
 //!
 //! Each column of the index holds its part under the name of the index. An index must
-//! therefore be renamed with [`Table::rename_index`]. Only prefix lengths affect data nodes: they decide which rows a unique
-//! index takes for duplicates, and they admit columns that are otherwise too long for an index.
+//! therefore be renamed with [`Table::rename_index`]. Prefix lengths affect data nodes: they decide which rows a unique
+//! index takes for duplicates, and they admit columns that are otherwise too long for an index. So does the method GLOBAL.
 
 use crate::schema::{Column, ColumnType, Index, Table};
 
@@ -13,7 +13,7 @@ pub struct KeyPart {
     pub prefix: Option<u32>,
     /// DESC. Entries are stored ascending regardless, and can be read in both directions.
     pub descending: bool,
-    /// The word after USING, or empty. All parts of an index have the same.
+    /// The index method: BTREE, HASH, GLOBAL, or empty. All parts of an index have the same.
     pub method: String,
     /// The comment of the index. All its parts have the same.
     pub comment: String,

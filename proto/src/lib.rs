@@ -19,6 +19,8 @@ pub mod failure;
 pub mod figure;
 pub mod filter;
 pub mod format;
+#[doc(hidden)]
+pub mod global_index;
 pub mod hidden;
 pub mod ids;
 pub mod index;
@@ -28,6 +30,8 @@ pub mod large;
 pub mod limits;
 pub mod link;
 pub mod links;
+#[doc(hidden)]
+pub mod load;
 #[doc(hidden)]
 pub mod locking_scan;
 pub mod machine;

@@ -489,7 +489,7 @@ pub const MAGIC: [u8; 8] = *b"TWOFOLD\x01";
 /// or a later one accept each other, and use only the messages of the active cluster version.
 ///
 /// Release 0.1.0 announces version 1 and is refused.
-pub const PROTOCOL_VERSION: u16 = 16;
+pub const PROTOCOL_VERSION: u16 = 17;
 /// Release 0.1.1 refuses a hello that begins with a higher version. It ignores the end of a hello, which has the real version.
 pub(crate) const LEADING_VERSION_MAX: u16 = 14;
 /// Bytes of a handshake message at most, after its length.
@@ -572,12 +572,25 @@ impl Hello {
 impl HelloReply {
     /// The bytes: a u32 length and the body.
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_in("")
+    }
+
+    /// The zone that ends the body of an acceptance, or an empty text.
+    #[doc(hidden)]
+    pub fn zone(body: &[u8]) -> &str {
+        body.get(1 + 2 * size_of::<u64>()..).and_then(|zone| str::from_utf8(zone).ok()).unwrap_or_default()
+    }
+
+    /// Like [`HelloReply::encode`], for a process in this availability zone. Earlier releases ignore the zone.
+    #[doc(hidden)]
+    pub fn encode_in(&self, zone: &str) -> Vec<u8> {
         let mut body = Vec::new();
         match self {
             HelloReply::Accepted { incarnation, received } => {
                 body.put_u8(0);
                 body.put_u64(incarnation.0);
                 body.put_u64(*received);
+                body.put(zone.as_bytes());
             }
             HelloReply::Refused { temporary, reason } => {
                 body.put_u8(if *temporary { 1 } else { 2 });

@@ -131,6 +131,8 @@ struct Slot {
     generation: u32,
     link: Option<Link>,
     dirty: bool,
+    /// Whether the peer is known to be in the same availability zone.
+    is_near: bool,
 }
 
 /// The links of one machine.
@@ -139,6 +141,7 @@ pub struct Links {
     own: Endpoint,
     incarnation: Incarnation,
     cluster: String,
+    zone: String,
     supported: ClusterVersion,
     slots: Vec<Slot>,
     free: Vec<usize>,
@@ -153,6 +156,7 @@ impl Links {
             own,
             incarnation,
             cluster: cluster.into(),
+            zone: String::new(),
             supported: ClusterVersion::NEWEST,
             slots: Vec::new(),
             free: Vec::new(),
@@ -171,6 +175,33 @@ impl Links {
         self.supported = supported;
     }
 
+    /// The availability zone of this end, or empty.
+    #[doc(hidden)]
+    #[inline]
+    pub fn zone(&self) -> &str {
+        &self.zone
+    }
+
+    /// For the driver: sets that zone.
+    #[doc(hidden)]
+    pub fn set_zone(&mut self, zone: &str) {
+        zone.clone_into(&mut self.zone);
+    }
+
+    /// For the driver: a link that this end has connected leads to this zone.
+    #[doc(hidden)]
+    pub fn set_peer_zone(&mut self, id: LinkId, zone: &str) {
+        if self.get(id).is_some() {
+            self.slots[id.slot()].is_near = !zone.is_empty() && zone == self.zone;
+        }
+    }
+
+    /// Whether a link is connected, and stays within the zone.
+    #[doc(hidden)]
+    pub fn is_near(&self, id: LinkId) -> bool {
+        self.get(id).is_some_and(Link::is_connected) && self.slots[id.slot()].is_near
+    }
+
     /// This end.
     pub fn own(&self) -> Endpoint {
         self.own
@@ -185,7 +216,7 @@ impl Links {
     /// side connects.
     pub fn add(&mut self, peer: Endpoint, incarnation: Incarnation) -> LinkId {
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { generation: 0, link: None, dirty: false });
+            self.slots.push(Slot { generation: 0, link: None, dirty: false, is_near: false });
             self.slots.len() - 1
         });
         let entry = &mut self.slots[slot];
@@ -201,7 +232,7 @@ impl Links {
         let slot = self.slots.get_mut(id.slot()).filter(|slot| slot.generation == id.generation())?;
         let link = slot.link.take()?;
         slot.generation = slot.generation.wrapping_add(1);
-        slot.dirty = false;
+        (slot.dirty, slot.is_near) = (false, false);
         self.free.push(id.slot());
         self.by_peer.retain(|_, other| *other != id);
         Some(link)

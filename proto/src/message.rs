@@ -22,7 +22,6 @@ use crate::{
     schema::{Column, Index, Table},
     sql_view::SqlView,
     time::ClusterTime,
-    unique::entries_table,
     view::View,
     wire::{Fixed, Malformed, Reader, Writer},
 };
@@ -1260,7 +1259,7 @@ impl Catalog {
     /// All tables that have rows, including the internal ones for unique indexes, copies, large values and stamps.
     pub fn stored(&self) -> impl Iterator<Item = Cow<'_, Table>> {
         self.tables.iter().flat_map(|table| {
-            let entries = table.indexes.iter().filter_map(entries_table);
+            let entries = table.indexes.iter().filter_map(|index| table.entry_table(index));
             let parts = self.parts.get(&table.id).copied().map(crate::large::parts_table);
             let parts = parts.map(|parts| parts.with_storage(table.storage()));
             let active = self.replication.active.get(&table.id);

@@ -3,7 +3,8 @@
 //! The map is a pure function of config and view, the same everywhere. Replicas of a partition are the nodes of
 //! its group; with i the partition's rank in its group of R nodes, their order starts at `i % R`, and the worker is
 //! `(i / R) % workers`, whatever the role. The first `up` node in that order is the primary. While a partition
-//! [moves](crate::topology), the nodes of the other group follow, and none of them is `up` for it.
+//! [moves](crate::topology), the nodes of the other group follow, and none of them is `up` for it. If R is changed, the workers
+//! keep following the original R.
 
 use std::collections::BTreeMap;
 
@@ -188,17 +189,20 @@ impl PartitionMap {
     /// The map of this config and view.
     pub fn new(config: &ClusterConfig, view: &View) -> PartitionMap {
         let topology = view.full_topology(config);
-        let replicas = |Slot { group, rank }, at_most: MemberState| {
-            let (nodes, rank) = (topology.nodes(group), usize::from(rank));
-            (0..nodes.len()).filter_map(move |step| view.member(nodes[(rank + step) % nodes.len()])).map(
-                move |member| {
-                    let worker = (rank / nodes.len()) % usize::from(member.workers.max(1));
+        let replicas = |slot: Slot, at_most: MemberState| {
+            let nodes = topology.nodes(slot.group);
+            (0..nodes.len())
+                .filter_map(move |step| {
+                    view.member(nodes[(slot.first_node(nodes.len()) + step) % nodes.len()])
+                })
+                .map(move |member| {
+                    let worker = usize::from(slot.position()) / slot.stride(nodes.len())
+                        % usize::from(member.workers.max(1));
                     Replica {
                         endpoint: Endpoint::new(member.node, WorkerId(worker as u16)),
                         state: member.state.min(at_most),
                     }
-                },
-            )
+                })
         };
         let place = |owner: Slot| {
             let replicas: Vec<Replica> = replicas(owner, MemberState::Up).collect();

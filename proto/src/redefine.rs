@@ -55,13 +55,15 @@ impl Redefinition {
                         let parts = table.key_parts(index).into_iter().filter(|_| index.is_unique());
                         parts.map(|part| part.prefix).collect::<Vec<_>>()
                     };
-                    (&before.columns, before.entries) == (&index.columns, index.entries)
+                    (&before.columns, old.entry_table_id(before))
+                        == (&index.columns, new.entry_table_id(index))
                         && truncation(old, before) == truncation(new, index)
                         && prefixes(old, before) == prefixes(new, index)
                 })
         };
         (old.id, old.version, old.copies) == (new.id, new.version, new.copies)
             && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
+            && old.reads_backups() == new.reads_backups()
             && old.columns.len() <= new.columns.len()
             && old.columns.iter().zip(&new.columns).all(|(old, new)| keeps_values(old, new))
             && new.columns[old.columns.len()..].iter().all(|column| column.since == old.version + 1)

@@ -101,7 +101,7 @@ impl Replication {
             && match purpose {
                 Purpose::ClusterLocal => false,
                 Purpose::Hidden { owner } => owner == STANDBY_OWNER,
-                Purpose::User | Purpose::RedisKeys | Purpose::RedisInternal | Purpose::UniqueEntries => true,
+                Purpose::User | Purpose::RedisKeys | Purpose::RedisInternal | Purpose::IndexEntries => true,
             }
     }
 

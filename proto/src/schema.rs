@@ -680,6 +680,11 @@ impl Table {
                     "its columns can be up to {bytes} bytes long; the maximum is {KEY_BYTES_MAX}"
                 ));
             }
+            if self.is_global(index) && !crate::global_index::is_possible(self, index) {
+                return fault(format!(
+                    "the whole columns of a global index must fit {KEY_BYTES_MAX} bytes, at 4 bytes per character"
+                ));
+            }
         }
         Ok(())
     }
@@ -851,6 +856,7 @@ pub struct Schema {
     /// By ascending `since`.
     layouts: Vec<Layout>,
     has_unique: bool,
+    global_indexes: Vec<IndexId>,
     parts: Option<TableId>,
     /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
     owns_parts: bool,
@@ -885,6 +891,8 @@ impl Schema {
         let layouts = versions.into_iter().map(|version| Layout::new(&table, version)).collect();
         let distribution = distribution(&table);
         let has_unique = table.indexes.iter().any(Index::is_unique);
+        let global_indexes =
+            table.indexes.iter().filter(|index| table.is_global(index)).map(|index| index.id).collect();
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
         let (parts, row_bytes_max, constraints) = (None, ROW_BYTES_MAX, None);
         let attributes = TableAttributes::of(&table);
@@ -904,6 +912,7 @@ impl Schema {
             next,
             layouts,
             has_unique,
+            global_indexes,
             parts,
             owns_parts,
             is_closed: false,
@@ -1090,9 +1099,27 @@ impl Schema {
         self.has_unique
     }
 
-    /// Whether what is elsewhere follows from the table's rows: entries of unique indexes, copies.
+    /// Like [`Table::is_global`], for a table that the catalog has numbered.
+    #[doc(hidden)]
+    pub fn is_global(&self, index: &Index) -> bool {
+        self.global_indexes.contains(&index.id)
+    }
+
+    /// Like [`Table::entry_table_id`], for a table that the catalog has numbered.
+    #[doc(hidden)]
+    pub fn entry_table_id(&self, index: &Index) -> Option<TableId> {
+        index.entries.or(self.is_global(index).then_some(TableId(index.id.0)))
+    }
+
+    /// Whether the table has a unique or global index, built or not.
+    #[doc(hidden)]
+    pub fn has_entry_tables(&self) -> bool {
+        self.has_unique || !self.global_indexes.is_empty()
+    }
+
+    /// Whether what is elsewhere follows from the table's rows: entries of unique or global indexes, copies.
     pub fn is_followed(&self) -> bool {
-        self.has_unique || self.copies.is_some()
+        self.has_entry_tables() || self.copies.is_some()
     }
 
     /// The definition, without columns that are to come.

@@ -13,6 +13,8 @@ use crate::{
 
 /// The write sets that a partition can number between two moves are 2 to this power.
 const NUMBER_BITS: u32 = 44;
+/// See [`Slot::position`].
+const POSITIONS: u16 = 1 << 12;
 /// The batches that a cluster can move in its lifetime.
 pub const SWITCHES_MAX: u32 = (1 << (u64::BITS - NUMBER_BITS)) - 1;
 
@@ -88,7 +90,8 @@ pub struct Slot {
     /// The group.
     #[n(0)]
     pub group: GroupId,
-    /// Unique within the group.
+    /// Unique within the group. From cluster version 17, the bits above the twelfth can hold the size that the group had
+    /// before its number of replicas was changed.
     #[n(1)]
     pub rank: u16,
 }
@@ -240,6 +243,39 @@ impl Goal {
     }
 }
 
+impl Slot {
+    /// Its number within the group.
+    #[doc(hidden)]
+    pub fn position(self) -> u16 {
+        self.rank % POSITIONS
+    }
+
+    /// How many consecutive positions share a worker, in a group of so many nodes. Rows cannot move between the workers of a
+    /// running node, so this outlasts changes of the group's size.
+    #[doc(hidden)]
+    pub fn stride(self, nodes: usize) -> usize {
+        if self.rank < POSITIONS { nodes } else { (self.rank / POSITIONS).into() }
+    }
+
+    /// The slot with the same position and workers after the group has changed its size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resized(self, nodes_before: usize, nodes: usize) -> Slot {
+        let stride = Some(self.stride(nodes_before)).filter(|stride| *stride != nodes);
+        Slot { rank: self.position() + stride.unwrap_or(0) as u16 * POSITIONS, ..self }
+    }
+
+    /// Which of so many nodes is its preferred primary.
+    pub(crate) fn first_node(self, nodes: usize) -> usize {
+        /// 2¹⁶ divided by the golden ratio. Its multiples are spread evenly even among the positions of one worker.
+        const SCATTER: u16 = 40_503;
+        match self.stride(nodes) == nodes {
+            true => usize::from(self.position()) % nodes,
+            false => (usize::from(self.position().wrapping_mul(SCATTER)) * nodes) >> u16::BITS,
+        }
+    }
+}
+
 impl Run {
     /// Its partitions with their slots.
     pub fn iter(self) -> impl Iterator<Item = (PartitionId, Slot)> {
@@ -380,7 +416,7 @@ impl Topology {
     /// Whether its runs are consistent with a cluster of so many partitions.
     pub(crate) fn fits(&self, partitions: u16) -> bool {
         let is_within = |run: &Run| {
-            [run.first.0, run.slot.rank]
+            [run.first.0, run.slot.position()]
                 .iter()
                 .all(|start| start.checked_add(run.count).is_some_and(|end| end <= partitions))
         };

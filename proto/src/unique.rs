@@ -221,13 +221,19 @@ pub fn entry_changes(
     let Some(row) = before.or(after).map(RowRef::key) else { return Ok(()) };
     let (mut old, mut new) = (Vec::new(), Vec::new());
     for index in &schema.indexes {
-        let Some(table) = index.entries.filter(|_| index.state != IndexState::Announced) else { continue };
+        let Some(table) = schema.entry_table_id(index).filter(|_| index.state != IndexState::Announced)
+        else {
+            continue;
+        };
         if before.zip(after).is_some_and(|(before, after)| before.has_entry_of(after, &index.columns)) {
             continue;
         }
         let key = |row: Option<&RowRef<'_>>, key: &mut Vec<u8>| -> Result<bool, Refusal> {
             key.clear();
             let Some(row) = row else { return Ok(false) };
+            if !index.is_unique() {
+                return Ok(crate::global_index::encode_digest(schema, index, row, key)?);
+            }
             let values = index.columns.iter().map(|&column| row.get(column));
             encode_entry_key(schema, index, values.collect::<Result<Vec<_>, _>>()?, key)
         };

@@ -1,4 +1,4 @@
-//! One connection of a link: a socket, and what of a frame has not arrived yet.
+//! One connection of a link: a transport, and what of a frame has not arrived yet.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -6,7 +6,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Wake, Waker},
+    task::{Wake, Waker},
 };
 
 use twofold_proto::{
@@ -17,8 +17,7 @@ use twofold_proto::{
 
 use crate::{
     queue::Queue,
-    socket::Socket,
-    tls::{Arrival, Session},
+    transport::{Arrival, Transport},
 };
 
 /// Bytes that are read from a connection at once, and in a turn: a full frame.
@@ -89,8 +88,7 @@ pub(crate) struct Written {
 pub(crate) struct Connection {
     pub link: LinkId,
     pub peer: Endpoint,
-    socket: Socket,
-    session: Option<Box<Session>>,
+    transport: Transport,
     signal: Arc<Signal>,
     waker: Waker,
     /// The beginning of a frame; what is missing is read behind it.
@@ -104,6 +102,8 @@ pub(crate) struct Connection {
     has_ended: bool,
     /// Whether a frame has arrived: a connection that works.
     pub proven: bool,
+    /// Whether this side has connected to another availability zone. It then counts the bytes of both directions.
+    pub crosses_zones: bool,
 }
 
 impl Connection {
@@ -115,19 +115,15 @@ impl Connection {
         arrival: Arrival,
         preamble: Vec<u8>,
     ) -> io::Result<Connection> {
-        let socket = Socket::new(arrival.socket)?;
         let signal = Arc::new(Signal { token, listed: AtomicBool::new(false), ready });
         let waker = Waker::from(signal.clone());
-        if let Some(session) = &arrival.session {
-            session.watch.wake_on_revocation(&waker);
-        }
+        let transport = Transport::new(arrival, &waker)?;
         // Whatever arrived before now is found by the first turn.
         signal.list();
         Ok(Connection {
             link,
             peer,
-            socket,
-            session: arrival.session,
+            transport,
             waker,
             signal,
             partial: Vec::new(),
@@ -136,6 +132,7 @@ impl Connection {
             blocked: false,
             has_ended: false,
             proven: false,
+            crosses_zones: false,
         })
     }
 
@@ -155,8 +152,7 @@ impl Connection {
 
     /// Has the next bytes put the connection on the list.
     pub fn await_bytes(&self) {
-        let has_more = self.session.as_ref().is_some_and(|session| session.may_have_more);
-        if has_more || self.socket.has_bytes(&mut Context::from_waker(&self.waker)) {
+        if self.transport.has_bytes(&self.waker) {
             self.list();
         }
     }
@@ -164,12 +160,12 @@ impl Connection {
     /// Whether a blocked socket takes bytes again; if not, it will list the connection.
     ///
     /// # Errors
-    /// As [`Socket::takes_bytes`].
+    /// As [`Transport::takes_bytes`].
     pub fn unblock(&mut self) -> io::Result<bool> {
         if !self.blocked || self.has_ended {
             return Ok(false);
         }
-        self.blocked = !self.socket.takes_bytes(&mut Context::from_waker(&self.waker))?;
+        self.blocked = !self.transport.takes_bytes(&self.waker)?;
         Ok(!self.blocked)
     }
 
@@ -183,7 +179,7 @@ impl Connection {
                 buffer[..start].copy_from_slice(&self.partial);
                 self.partial.clear();
                 let pieces = &mut [IoSliceMut::new(&mut buffer[start..])];
-                match read_by(&self.socket, &mut self.session, pieces) {
+                match self.transport.read(pieces) {
                     Ok(0) => Ok(Received::End),
                     Ok(bytes) => Ok(Received::Bytes { bytes: start + bytes, frame: false, total: bytes }),
                     Err(error) => {
@@ -204,7 +200,7 @@ impl Connection {
         let last = start + step == length;
         let behind = if last { buffer } else { &mut [] };
         let pieces = &mut [IoSliceMut::new(&mut self.partial[start..]), IoSliceMut::new(behind)];
-        let result = read_by(&self.socket, &mut self.session, pieces);
+        let result = self.transport.read(pieces);
         let total = *result.as_ref().unwrap_or(&0);
         self.partial.truncate(start + total.min(step));
         match result {
@@ -240,16 +236,14 @@ impl Connection {
     pub fn has_unwritten(&self, link: &Link) -> bool {
         self.preamble_written < self.preamble.len()
             || link.unwritten().next().is_some()
-            || self.session.as_ref().is_some_and(|session| session.has_unwritten())
+            || self.transport.has_unwritten(&self.waker)
     }
 
     /// Writes what there is until the socket takes no more.
     pub fn write(&mut self, link: &mut Link) -> io::Result<Written> {
         let mut written = Written::default();
         while !self.blocked {
-            if let Some(session) = &mut self.session
-                && !session.flush(&self.socket)?
-            {
+            if !self.transport.flush()? {
                 self.blocked = true;
                 self.unblock()?;
                 continue;
@@ -270,14 +264,9 @@ impl Connection {
                 written.more = true;
                 break;
             }
-            let result = match &mut self.session {
-                None => self.socket.write(&pieces[..count]),
-                Some(session) => session.write(&self.socket, &pieces[..count]),
-            };
-            let taken = match result {
+            let taken = match self.transport.write(&pieces[..count]) {
                 Ok(taken) => taken,
                 Err(error) => match error.kind() {
-                    io::ErrorKind::WouldBlock => 0,
                     io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => {
                         (self.blocked, self.has_ended) = (true, true);
                         self.list();
@@ -310,17 +299,6 @@ impl Connection {
 
 fn nothing_if_not_ready(error: io::Error) -> io::Result<Received> {
     if error.kind() == io::ErrorKind::WouldBlock { Ok(Received::Nothing) } else { Err(error) }
-}
-
-fn read_by(
-    socket: &Socket,
-    session: &mut Option<Box<Session>>,
-    pieces: &mut [IoSliceMut<'_>],
-) -> io::Result<usize> {
-    match session {
-        None => socket.read(pieces),
-        Some(session) => session.read(socket, pieces),
-    }
 }
 
 /// The whole frame at the start of `bytes`, if it is there, and its payload.

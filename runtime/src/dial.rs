@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak},
     time::{Duration, Instant},
 };
 
@@ -10,7 +10,7 @@ use tokio::{task::AbortHandle, time};
 use twofold_proto::{
     config::{Address, ApiNodeConfig, ClusterConfig},
     figure::Figure,
-    ids::{Endpoint, Incarnation, NodeId},
+    ids::{Endpoint, NodeId, WorkerId},
     link::Hello,
     links::LinkId,
     route::{Route, Routes, Watch},
@@ -19,11 +19,15 @@ use twofold_proto::{
 
 use crate::{
     Clock,
-    handshake::{Failure, HANDSHAKE_TIMEOUT, say_hello},
+    handshake::{Connected, Failure, HANDSHAKE_TIMEOUT, read_reply, say_hello},
     local,
+    mailbox::Doors,
+    pipe::Pipe,
     queue::Queue,
     relay, resolver,
-    tls::{Arrival, Credentials, LINKS, host, said},
+    tls::{Credentials, LINKS, host, said},
+    transport::Arrival,
+    trunk::Trunk,
 };
 
 /// Wait before the second attempt; it doubles with each.
@@ -37,12 +41,27 @@ const QUIET_MAX: Duration = Duration::from_secs(600);
 /// How long connecting to one IP address may take.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Checks the name of an availability zone. An empty one means none.
+#[doc(hidden)]
+pub fn zone_name(text: &str) -> Result<String, String> {
+    match text.len() <= 63 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
+        true => Ok(text.into()),
+        false => {
+            Err("the name of a zone has at most 63 letters, digits, hyphens, underscores and dots".into())
+        }
+    }
+}
+
 /// Where the nodes listen; shared by all drivers of a process, and changed when the config does.
 #[derive(Clone, Default, Debug)]
 pub struct Directory {
     places: Arc<RwLock<BTreeMap<NodeId, Place>>>,
     routing: Arc<Mutex<Routing>>,
+    /// The node of this process, and its machines.
+    own: Arc<OnceLock<(NodeId, Arc<Doors>)>>,
     credentials: Credentials,
+    /// The availability zone of this process, or empty.
+    zone: Arc<str>,
 }
 
 #[derive(Default, Debug)]
@@ -75,6 +94,17 @@ impl Directory {
         Directory { credentials, ..Directory::default() }
     }
 
+    /// The same for a process in this availability zone.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_zone(self, zone: Option<&str>) -> Directory {
+        Directory { zone: zone.unwrap_or_default().into(), ..self }
+    }
+
+    pub(crate) fn zone(&self) -> &str {
+        &self.zone
+    }
+
     /// What its nodes are shown.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
@@ -95,9 +125,13 @@ impl Directory {
         routing.api_nodes = config.api_nodes.iter().map(|api| (api.id, address(api))).collect();
     }
 
-    /// Reports the nodes that this process reaches only through a relay.
+    /// Reports the zone of this process, and the nodes that it reaches only through a relay.
     #[doc(hidden)]
     pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
+        if !self.zone.is_empty() {
+            let figure = Figure::gauge("zone", "member", "1 for the availability zone of this process", 1);
+            tell(Figure { label: Some(("zone", self.zone.clone())), ..figure });
+        }
         let routing = self.routing();
         for (_, name) in routing.names.iter().filter(|(id, _)| routing.routes.route(**id) != Route::Direct) {
             let help = "1 for each node that this process reaches only through another node";
@@ -106,6 +140,15 @@ impl Directory {
                 ..Figure::gauge("route", "relayed", help, 1)
             });
         }
+    }
+
+    pub(crate) fn set_doors(&self, own: NodeId, doors: Arc<Doors>) {
+        self.own.get_or_init(|| (own, doors));
+    }
+
+    /// The doors of a node, if it is this process.
+    pub(crate) fn doors(&self, node: NodeId) -> Option<Arc<Doors>> {
+        self.own.get().filter(|(own, _)| *own == node).map(|(_, doors)| doors.clone())
     }
 
     fn routing(&self) -> MutexGuard<'_, Routing> {
@@ -212,7 +255,7 @@ pub(crate) struct Attempted {
     pub link: LinkId,
     /// Which attempt of the driver.
     pub serial: u64,
-    pub result: Result<(Arrival, Incarnation, u64), Failure>,
+    pub result: Result<(Arrival, Connected), Failure>,
 }
 
 /// The connecting side's efforts for one link.
@@ -250,7 +293,7 @@ impl Dialing {
         self.refused_for_good
     }
 
-    /// Begins an attempt, after the wait that is due. Its result goes to `results`.
+    /// Begins an attempt, after the wait that is due. Its result goes to `results`. `trunk` gives the trunk for a route, if the link shares one.
     pub fn begin(
         &mut self,
         link: LinkId,
@@ -258,6 +301,7 @@ impl Dialing {
         hello: Hello,
         directory: &Directory,
         results: &Arc<Queue<Dialed>>,
+        trunk: impl FnOnce(Route) -> Option<Trunk>,
     ) {
         self.cancel();
         let route = directory.route(self.to.node);
@@ -265,9 +309,10 @@ impl Dialing {
             (self.failures, self.watch) = (0, Watch::default());
         }
         let (delay, directory, results) = (self.delay(), directory.clone(), results.clone());
+        let trunk = trunk(route);
         let task = tokio::spawn(async move {
             time::sleep(delay).await;
-            let result = attempt(&hello, &directory, route).await;
+            let result = attempt(&hello, &directory, route, trunk).await;
             // A driver that is gone needs no link.
             let _ = results.push(Dialed::Attempted(Attempted { link, serial, result }));
         });
@@ -323,11 +368,40 @@ impl Drop for Dialing {
     }
 }
 
+/// Connects a link by a pipe, a trunk or a socket of its own.
 async fn attempt(
     hello: &Hello,
     directory: &Directory,
     route: Route,
-) -> Result<(Arrival, Incarnation, u64), Failure> {
+    trunk: Option<Trunk>,
+) -> Result<(Arrival, Connected), Failure> {
+    let mut pipe = match (directory.doors(hello.to.node), trunk) {
+        (Some(doors), _) => {
+            let (near, far) = Pipe::pair();
+            doors.enter(Arrival::Pipe(far), hello.clone());
+            near
+        }
+        (None, Some(trunk)) => {
+            let request = relay::hello(hello.from.node, Endpoint::new(hello.to.node, WorkerId::TRUNK));
+            match trunk.open(hello, async { Ok(connect(&request, directory, route).await?.0) }).await {
+                // Earlier releases have no trunks.
+                Err(Failure::Refused { .. }) => return connect(hello, directory, route).await,
+                opened => opened?,
+            }
+        }
+        (None, None) => return connect(hello, directory, route).await,
+    };
+    let late = |_| Failure::Unreachable(format!("{}: no response", hello.to));
+    let connected = time::timeout(HANDSHAKE_TIMEOUT, read_reply(&mut pipe)).await.map_err(late)??;
+    Ok((Arrival::Pipe(pipe), connected))
+}
+
+/// Opens a socket, and completes its handshake.
+async fn connect(
+    hello: &Hello,
+    directory: &Directory,
+    route: Route,
+) -> Result<(Arrival, Connected), Failure> {
     let address = directory.address(hello.to.node)?;
     let late = |_| Failure::Unreachable(format!("{address}: no response"));
     let unreachable = |error: std::io::Error| Failure::Unreachable(format!("{address}: {}", said(&error)));
@@ -339,13 +413,13 @@ async fn attempt(
         {
             // Who has accepted it waits for a hello.
             drop(stream);
-            let (incarnation, received) = say_hello(&mut local, hello).await?;
-            return Ok((Arrival { socket: local.into_std()?.into(), session: None }, incarnation, received));
+            let connected = say_hello(&mut local, hello).await?;
+            return Ok((Arrival::Plain(local.into_std()?.into()), connected));
         }
         let secured = directory.credentials.connect(stream, host(&address), LINKS).await;
         let mut stream = secured.map_err(unreachable)?;
-        let (incarnation, received) = say_hello(&mut stream, hello).await?;
-        Ok((stream.into_arrival()?, incarnation, received))
+        let connected = say_hello(&mut stream, hello).await?;
+        Ok((stream.into_arrival()?, connected))
     };
     time::timeout(HANDSHAKE_TIMEOUT, shaking).await.map_err(late)?
 }

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 use twofold_proto::{
-    ids::Endpoint,
+    ids::{Endpoint, WorkerId},
     link::FrameHeader,
     links::{LinkId, LinkInput, Linked},
     route::WATCH_EVERY,
@@ -27,10 +27,10 @@ use crate::{
     clock::Clock,
     connection::{READ_BYTES, Received, Token, first_frame},
     dial::{Dialed, Directory},
-    handshake::Failure,
+    handshake::{Connected, Failure},
     mailbox::{Delivery, Mailbox},
     metrics::DriverMetrics,
-    network::{Connected, Network},
+    network::Network,
     recorder::{self, Input},
 };
 
@@ -131,12 +131,13 @@ impl<M: Linked, O: Owner<M>> Local<M, O> {
 impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
     /// Drives `machine`, whose mailbox this is, and whose nodes listen where the directory says.
     pub fn new(
-        machine: M,
+        mut machine: M,
         owner: O,
         mailbox: Mailbox<O::Message>,
         directory: Directory,
         metrics: DriverMetrics,
     ) -> Driver<M, O> {
+        machine.links().set_zone(directory.zone());
         Driver(Rc::new(RefCell::new(Core {
             machine,
             owner,
@@ -202,7 +203,7 @@ struct Core<M: Linked, O: Owner<M>> {
     /// When sizes were looked at for the metrics, and when they are to be again, if there was a turn since.
     sizes_told: Time,
     sizes_due: Option<Time>,
-    /// When to look for stalled links, if there was a turn since the last look.
+    /// When to look for stalled links, if one may have stalled since the last look.
     watch_due: Option<Time>,
     /// What is read from all connections, one after the other.
     buffer: Vec<u8>,
@@ -289,7 +290,9 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.dirty = dirty;
         self.network.tally.turns += 1;
         self.network.publish();
-        self.watch_due.get_or_insert(now + WATCH_EVERY);
+        if self.network.may_stall {
+            self.watch_due.get_or_insert(now + WATCH_EVERY);
+        }
         self.sizes_due.get_or_insert(self.sizes_told + SIZES_EVERY);
         self.tell_sizes(now);
     }
@@ -334,6 +337,9 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
                     O::deliver(message, machine, now, effects)
                 });
             }
+            Delivery::Connection(socket, hello) if hello.to.worker == WorkerId::TRUNK => {
+                self.network.accept_trunk(socket, hello.to.node);
+            }
             Delivery::Connection(socket, hello) => {
                 let connection = self.network.greeted(socket);
                 let record = Input::Hello { peer: hello.from };
@@ -357,7 +363,8 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
             let Some((link, result)) = self.network.attempted(attempted) else { continue };
             let (now, peer) = (self.clock.now(), self.peer(link));
             match result {
-                Ok(Connected { incarnation, received }) => {
+                Ok(Connected { incarnation, received, zone }) => {
+                    self.machine.links().set_peer_zone(link, &zone);
                     let input = LinkInput::Connected { link, incarnation, received };
                     self.step(now, Input::Connected { peer }, M::link_input(input));
                 }
@@ -393,7 +400,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     fn serve(&mut self, token: Token, buffer: &mut [u8]) -> usize {
         let Some(connection) = self.network.connection(token) else { return 0 };
         connection.unlist();
-        let link = connection.link;
+        let (link, crosses_zones) = (connection.link, connection.crosses_zones);
         let unblocked = match connection.unblock() {
             Ok(unblocked) => unblocked,
             Err(error) => {
@@ -412,6 +419,9 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
             Ok(Received::Bytes { bytes, frame, total }) => {
                 self.network.tally.reads += 1;
                 self.network.tally.bytes_in += total as u64;
+                if crosses_zones {
+                    self.network.tally.cross_zone_bytes += total as u64;
+                }
                 if let Err(error) = self.take_in(token, frame, &buffer[..bytes]) {
                     self.network.tally.malformed += 1;
                     self.network.lose(token, &error);

@@ -95,9 +95,20 @@ pub(crate) async fn read_block(stream: &mut (impl AsyncRead + Unpin)) -> io::Res
     Ok(body)
 }
 
-fn accepted(body: &[u8]) -> Result<(Incarnation, u64), Failure> {
+/// What a peer has said when it accepted a connection.
+#[derive(Debug)]
+pub(crate) struct Connected {
+    pub incarnation: Incarnation,
+    pub received: u64,
+    /// Its availability zone, or empty.
+    pub zone: String,
+}
+
+fn accepted(body: &[u8]) -> Result<Connected, Failure> {
     match HelloReply::decode(body).map_err(io::Error::other)? {
-        HelloReply::Accepted { incarnation, received } => Ok((incarnation, received)),
+        HelloReply::Accepted { incarnation, received } => {
+            Ok(Connected { incarnation, received, zone: HelloReply::zone(body).into() })
+        }
         HelloReply::Refused { temporary, reason } => Err(Failure::Refused { temporary, reason }),
     }
 }
@@ -106,8 +117,13 @@ fn accepted(body: &[u8]) -> Result<(Incarnation, u64), Failure> {
 pub(crate) async fn say_hello(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     hello: &Hello,
-) -> Result<(Incarnation, u64), Failure> {
+) -> Result<Connected, Failure> {
     stream.write_all(&greeting(hello)).await?;
+    read_reply(stream).await
+}
+
+/// The second half of [`say_hello`].
+pub(crate) async fn read_reply(stream: &mut (impl AsyncRead + Unpin)) -> Result<Connected, Failure> {
     accepted(&read_block(stream).await?)
 }
 
@@ -196,7 +212,7 @@ impl Peer {
         peer.read_exact(&mut prefix)?;
         let mut reply = vec![0; block_length(prefix)?];
         peer.read_exact(&mut reply)?;
-        let (incarnation, received) = accepted(&reply)?;
+        let Connected { incarnation, received, .. } = accepted(&reply)?;
         peer.link.connected(incarnation, received).map_err(io::Error::other)?;
         Ok(peer)
     }

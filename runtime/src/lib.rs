@@ -30,6 +30,7 @@ pub mod memory;
 pub mod metrics;
 mod network;
 pub mod panics;
+mod pipe;
 mod queue;
 pub mod recorder;
 mod relay;
@@ -43,12 +44,16 @@ mod socket;
 pub mod tcp;
 pub mod thread;
 pub mod tls;
+mod transport;
+mod trunk;
 
 pub use angel::{EXIT_DO_NOT_RESTART, EXIT_PORT_TAKEN, EXIT_RESTART};
 pub use clock::Clock;
 #[doc(hidden)]
 pub use credentials::AuthMode;
 pub use dial::Directory;
+#[doc(hidden)]
+pub use dial::zone_name;
 pub use driver::{Driver, Local, Owner};
 pub use handshake::{receive_once, send_once};
 pub use listener::Listener;
@@ -56,3 +61,5 @@ pub use local::uses_unix_socket;
 pub use mailbox::Mailbox;
 pub use metrics::Metrics;
 pub use tls::Credentials;
+#[doc(hidden)]
+pub use trunk::{fuzz as fuzz_trunk, is_shared as uses_trunk};

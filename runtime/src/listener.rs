@@ -1,7 +1,6 @@
 //! A process's port: links for its machines, and one other protocol beside them.
 
 use std::{
-    collections::BTreeMap,
     future::{pending, poll_fn},
     io::{self, ErrorKind},
     net::SocketAddr,
@@ -28,12 +27,13 @@ use crate::{
     handshake::{HANDSHAKE_TIMEOUT, prepare, read_block},
     http::HTTP,
     local,
-    mailbox::Door,
+    mailbox::{Door, Doors},
     network::refuse,
     relay::Relay,
     resolver,
     tcp::{self, Occupant},
-    tls::{Arrival, Credentials, Stream as Socket},
+    tls::{Credentials, Stream as Socket},
+    transport::Arrival,
 };
 
 /// Connections that have not said yet what they want, at most; more wait in the system's queue.
@@ -112,7 +112,7 @@ fn bind_to(address: SocketAddr) -> io::Result<TcpListener> {
 /// Hands the connections of a port to the machines that they ask for.
 #[derive(Debug)]
 pub struct Listener {
-    doors: BTreeMap<WorkerId, Door>,
+    doors: Arc<Doors>,
     credentials: Credentials,
     is_tcp_only: bool,
     relay: Option<Relay>,
@@ -123,7 +123,7 @@ impl Listener {
     /// For the machines of these threads.
     pub fn new(doors: impl IntoIterator<Item = (WorkerId, Door)>) -> Listener {
         Listener {
-            doors: doors.into_iter().collect(),
+            doors: Arc::new(Doors::new(doors)),
             credentials: Credentials::default(),
             is_tcp_only: false,
             relay: None,
@@ -141,9 +141,11 @@ impl Listener {
         Listener { is_tcp_only, ..self }
     }
 
-    /// Forwards connections to the other nodes of the directory, for peers that cannot reach them.
+    /// Forwards connections to the other nodes of the directory, for peers that cannot reach them. The directory's drivers then
+    /// also accept trunks, and reach this listener's machines without sockets.
     #[doc(hidden)]
     pub fn with_relay(self, own: NodeId, directory: Directory) -> Listener {
+        directory.set_doors(own, self.doors.clone());
         Listener { relay: Some(Relay::new(own, directory)), ..self }
     }
 
@@ -237,7 +239,7 @@ impl Listener {
             // An error only ends the connection, which both of its ends notice.
             tokio::spawn(relay.clone().forward(stream, hello));
         } else {
-            self.enter(stream.into_arrival()?, hello);
+            self.doors.enter(stream.into_arrival()?, hello);
         }
         Ok(())
     }
@@ -245,21 +247,8 @@ impl Listener {
     async fn admit_local(&self, mut stream: UnixStream) -> io::Result<()> {
         local::prepare(&stream)?;
         let hello = read_hello(&mut stream).await?;
-        self.enter(Arrival { socket: stream.into_std()?.into(), session: None }, hello);
+        self.doors.enter(Arrival::Plain(stream.into_std()?.into()), hello);
         Ok(())
-    }
-
-    /// Hands the connection to the machine that it asks for.
-    fn enter(&self, mut socket: Arrival, hello: Hello) {
-        let to = hello.to;
-        let Some(door) = self.doors.get(&to.worker) else {
-            let reason = format!("{to:?} does not exist in this process");
-            return refuse(&mut socket, &HelloReply::Refused { temporary: false, reason });
-        };
-        if let Err(mut socket) = door.enter(socket, hello) {
-            let reason = format!("{to:?} is stopping");
-            refuse(&mut socket, &HelloReply::Refused { temporary: true, reason });
-        }
     }
 }
 

@@ -1,10 +1,19 @@
 //! How other threads of the process reach a machine.
 
-use std::sync::Arc;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
 
-use twofold_proto::link::Hello;
+use twofold_proto::{
+    ids::WorkerId,
+    link::{Hello, HelloReply},
+};
 
-use crate::{queue::Queue, tls::Arrival};
+use crate::{network::refuse, queue::Queue, transport::Arrival};
 
 /// Deliveries that wait for a machine at most. Senders answer what the machine asked for, or speak of rare events,
 /// so no more than this can be meant.
@@ -52,6 +61,12 @@ impl<T> Mailbox<T> {
             Delivery::Message(message) => message,
             other => unreachable!("a message was pushed, not {}", other.name()),
         })
+    }
+
+    /// Leaves a message without waking the machine, which gets it before its next frame. It is dropped if the machine has ended.
+    #[doc(hidden)]
+    pub fn send_lazily(&self, message: T) {
+        _ = self.0.push_waking(Delivery::Message(message), false);
     }
 
     /// Asks the driver to end, once it has written what its links hold, or tried for a second.
@@ -103,5 +118,38 @@ impl Door {
 impl std::fmt::Debug for Door {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Door")
+    }
+}
+
+/// The doors of all machines of a process.
+#[derive(Debug)]
+pub(crate) struct Doors {
+    all: BTreeMap<WorkerId, Door>,
+    /// Counts the accepted trunks, which the workers' threads serve in rotation.
+    trunks: AtomicUsize,
+}
+
+impl Doors {
+    pub fn new(doors: impl IntoIterator<Item = (WorkerId, Door)>) -> Doors {
+        Doors { all: doors.into_iter().collect(), trunks: AtomicUsize::new(0) }
+    }
+
+    /// Hands the connection to the machine that it asks for, or refuses it.
+    pub fn enter(&self, mut arrival: Arrival, hello: Hello) {
+        let to = hello.to;
+        let door = if to.worker == WorkerId::TRUNK && !matches!(arrival, Arrival::Pipe(_)) {
+            let mut workers = self.all.range(..WorkerId::TRUNK).map(|(_, door)| door);
+            workers.nth(self.trunks.fetch_add(1, Ordering::Relaxed) % workers.clone().count().max(1))
+        } else {
+            self.all.get(&to.worker)
+        };
+        let Some(door) = door else {
+            let reason = format!("{to:?} does not exist in this process");
+            return refuse(&mut arrival, &HelloReply::Refused { temporary: false, reason });
+        };
+        if let Err(mut arrival) = door.enter(arrival, hello) {
+            let reason = format!("{to:?} is stopping");
+            refuse(&mut arrival, &HelloReply::Refused { temporary: true, reason });
+        }
     }
 }

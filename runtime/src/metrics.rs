@@ -338,6 +338,8 @@ driver_counters! {
     reads;
     /// Bytes written
     bytes_out;
+    /// Bytes read and written on the links that this process has opened to other availability zones
+    cross_zone_bytes;
     /// Write system calls
     writes;
     /// Inputs from other threads

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, task::Waker};
 
 use twofold_proto::{
-    ids::{Endpoint, WorkerId},
+    ids::{Endpoint, NodeId, WorkerId},
     link::HelloReply,
     links::{LinkEffect, LinkId, Linked, Links},
     route::{Progress, Route},
@@ -13,10 +13,11 @@ use twofold_proto::{
 use crate::{
     connection::{Connection, Token},
     dial::{Attempted, Dialed, Dialing, Directory},
-    handshake::Failure,
+    handshake::{Connected, Failure},
     metrics::{DriverMetrics, Tally},
     queue::Queue,
-    tls::Arrival,
+    transport::Arrival,
+    trunk::{self, Trunk},
 };
 
 /// Connections whose hello the machine has not answered yet, at most. It answers at once, unless it forgets.
@@ -35,6 +36,8 @@ pub(crate) struct Network {
     connections: Vec<Option<Connection>>,
     generation: u64,
     peers: BTreeMap<LinkId, Peer>,
+    /// The trunk to each node over its latest route.
+    trunks: BTreeMap<NodeId, (Route, Trunk)>,
     hellos: BTreeMap<u64, Arrival>,
     next_hello: u64,
     ready: Arc<Queue<Token>>,
@@ -44,6 +47,8 @@ pub(crate) struct Network {
     broken: Vec<LinkId>,
     /// Links that have something to write though the machine did not touch them.
     unwritten: Vec<LinkId>,
+    /// Whether a link that this side connects may be waiting for its peer.
+    pub may_stall: bool,
     pub tally: Tally,
     metrics: DriverMetrics,
 }
@@ -58,6 +63,7 @@ impl Network {
             connections: Vec::new(),
             generation: 0,
             peers: BTreeMap::new(),
+            trunks: BTreeMap::new(),
             hellos: BTreeMap::new(),
             next_hello: 1,
             ready,
@@ -65,6 +71,7 @@ impl Network {
             next_serial: 1,
             broken: Vec::new(),
             unwritten: Vec::new(),
+            may_stall: false,
             tally: Tally::default(),
             metrics,
         }
@@ -100,6 +107,17 @@ impl Network {
         name
     }
 
+    /// Serves a trunk to this node on the driver's thread.
+    pub fn accept_trunk(&self, mut arrival: Arrival, to: NodeId) {
+        match self.directory.doors(to) {
+            Some(doors) => trunk::accept(arrival, doors),
+            None => {
+                let reason = format!("this process accepts no trunks to node {to}");
+                refuse(&mut arrival, &HelloReply::Refused { temporary: false, reason });
+            }
+        }
+    }
+
     /// Does what the machine asks.
     pub fn carry_out(&mut self, links: &Links, effect: LinkEffect) {
         match effect {
@@ -133,7 +151,7 @@ impl Network {
         match (link.and_then(|link| Some((link, links.get(link)?.peer()))), reply) {
             (Some((link, peer)), HelloReply::Accepted { .. }) => {
                 tracing::debug!("connected to {peer}");
-                self.attach(link, peer, socket, reply.encode());
+                self.attach(link, peer, socket, reply.encode_in(self.directory.zone()), false);
             }
             _ => {
                 self.tally.refusals += 1;
@@ -144,7 +162,14 @@ impl Network {
     }
 
     /// Makes this the link's connection; an older one is closed.
-    fn attach(&mut self, link: LinkId, to: Endpoint, socket: Arrival, preamble: Vec<u8>) {
+    fn attach(
+        &mut self,
+        link: LinkId,
+        to: Endpoint,
+        socket: Arrival,
+        preamble: Vec<u8>,
+        crosses_zones: bool,
+    ) {
         let peer = self.peers.entry(link).or_default();
         if let Some(token) = peer.connection.take() {
             self.connections[token.place] = None;
@@ -157,7 +182,8 @@ impl Network {
         self.generation += 1;
         let token = Token { place, generation: self.generation };
         match Connection::new(token, self.ready.clone(), link, to, socket, preamble) {
-            Ok(connection) => {
+            Ok(mut connection) => {
+                connection.crosses_zones = crosses_zones;
                 peer.connection = Some(token);
                 self.connections[place] = Some(connection);
                 self.unwritten.push(link);
@@ -207,9 +233,16 @@ impl Network {
         if let Some(Peer { connection: None, dialing: Some(dialing) }) = self.peers.get_mut(&link)
             && let Some(hello) = links.hello(link)
         {
+            self.may_stall = true;
             let serial = self.next_serial;
             self.next_serial += 1;
-            dialing.begin(link, serial, hello, &self.directory, &self.attempts);
+            let (to, is_client) = (hello.to, self.directory.doors(hello.from.node).is_none());
+            dialing.begin(link, serial, hello, &self.directory, &self.attempts, |route| {
+                let known = self.trunks.remove(&to.node).filter(|(known, _)| *known == route);
+                let (_, shared) =
+                    self.trunks.entry(to.node).or_insert(known.unwrap_or((route, Trunk::default())));
+                trunk::is_shared(links, is_client, to).then(|| shared.clone())
+            });
         }
     }
 
@@ -223,11 +256,12 @@ impl Network {
         }
         let peer = dialing.to();
         match attempted.result {
-            Ok((socket, incarnation, received)) => {
+            Ok((socket, connected)) => {
                 tracing::debug!("connected to {peer}");
                 self.directory.reached(peer.node);
-                self.attach(link, peer, socket, Vec::new());
-                Some((link, Ok(Connected { incarnation, received })))
+                let zones = [self.directory.zone(), &connected.zone];
+                self.attach(link, peer, socket, Vec::new(), zones[0] != zones[1] && !zones.contains(&""));
+                Some((link, Ok(connected)))
             }
             Err(failure) => {
                 dialing.failed(&failure, &self.directory);
@@ -254,6 +288,7 @@ impl Network {
             }
             is_pending |= progress != Progress::Idle || is_relayed;
         }
+        self.may_stall = is_pending;
         is_pending
     }
 
@@ -283,15 +318,25 @@ impl Network {
 
     /// Writes to each of these links, and to those that had to wait, what their sockets take.
     pub fn write(&mut self, links: &mut Links, dirty: &mut Vec<LinkId>) {
+        // Each epoch touches every link of a worker, and few of them have anything new.
+        dirty.retain(|&id| {
+            links.get(id).is_some_and(|link| {
+                link.unwritten().next().is_some() || link.acknowledged() < link.position()
+            })
+        });
         dirty.append(&mut self.unwritten);
         for &id in &*dirty {
-            let Some(Peer { connection: Some(token), .. }) = self.peers.get(&id) else { continue };
+            let Some(Peer { connection: Some(token), dialing }) = self.peers.get(&id) else { continue };
             let token = *token;
             let Some(connection) = &mut self.connections[token.place] else { continue };
             let Some(link) = links.writing(id) else { continue };
+            self.may_stall |= dialing.is_some() && link.acknowledged() < link.position();
             match connection.write(link) {
                 Ok(written) => {
                     self.tally.bytes_out += written.bytes as u64;
+                    if connection.crosses_zones {
+                        self.tally.cross_zone_bytes += written.bytes as u64;
+                    }
                     self.tally.writes += written.calls as u64;
                     if written.more {
                         self.unwritten.push(id);
@@ -332,12 +377,6 @@ impl Drop for Network {
         self.ready.close();
         self.attempts.close();
     }
-}
-
-/// What the machine is told of a connection that it asked for.
-pub(crate) struct Connected {
-    pub incarnation: twofold_proto::ids::Incarnation,
-    pub received: u64,
 }
 
 /// Says no, and why, to who has said hello.

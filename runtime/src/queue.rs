@@ -33,13 +33,18 @@ impl<T> Queue<T> {
 
     /// Adds an item and wakes the driver; gives the item back if the queue is full or closed.
     pub fn push(&self, item: T) -> Result<(), T> {
+        self.push_waking(item, true)
+    }
+
+    /// Likewise. Unless it `wakes` the driver, the item waits for the next one that does, or for any other event.
+    pub fn push_waking(&self, item: T, wakes: bool) -> Result<(), T> {
         let waker = {
             let mut inner = self.lock();
             if inner.closed || inner.items.len() >= self.bound {
                 return Err(item);
             }
             inner.items.push(item);
-            inner.waker.take()
+            inner.waker.take_if(|_| wakes)
         };
         if let Some(waker) = waker {
             waker.wake();

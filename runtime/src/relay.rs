@@ -31,7 +31,8 @@ const FORWARDED_MAX: usize = 8192;
 /// The buffer for each direction of a forwarded connection.
 const BUFFER_BYTES: usize = 8 << 10;
 
-fn hello(from: NodeId, to: Endpoint) -> Hello {
+/// A hello for a listener itself, instead of for a machine.
+pub(crate) fn hello(from: NodeId, to: Endpoint) -> Hello {
     Hello {
         version: PROTOCOL_VERSION,
         cluster: String::new(),

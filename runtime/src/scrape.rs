@@ -168,7 +168,7 @@ pub fn figures(text: &str) -> impl Iterator<Item = Figure<'_>> {
             match name {
                 "thread" => figure.thread = Some(value),
                 "le" => figure.bound = Some(value),
-                "table" | "path" | "link" | "peer" => figure.of = Some(value),
+                "table" | "path" | "link" | "peer" | "zone" => figure.of = Some(value),
                 _ => {}
             }
         }

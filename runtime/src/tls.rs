@@ -4,7 +4,6 @@ use std::{
     fmt, fs,
     io::{self, ErrorKind, IoSlice, IoSliceMut, Read, Write},
     net,
-    os::fd::OwnedFd,
     path::{Path, PathBuf},
     pin::Pin,
     sync::{Arc, PoisonError, RwLock},
@@ -12,7 +11,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use rustix::io::write;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, ClientConnection, ConfigBuilder, RootCertStore,
     ServerConfig, StreamOwned,
@@ -38,6 +36,7 @@ pub use crate::credentials::Credentials;
 use crate::{
     revocation::{self, Chain, Recording, Watch},
     socket::Socket,
+    transport::Arrival,
 };
 
 /// The authority's certificate, in a directory of credentials.
@@ -448,7 +447,7 @@ impl Stream {
     pub(crate) fn into_arrival(self) -> io::Result<Arrival> {
         let watch = Watch::new(&self);
         let (stream, mut tls) = match self {
-            Stream::Plain(stream) => return Ok(Arrival { socket: stream.into_std()?.into(), session: None }),
+            Stream::Plain(stream) => return Ok(Arrival::Plain(stream.into_std()?.into())),
             Stream::Tls(stream) => match *stream {
                 TlsStream::Client(stream) => {
                     let (stream, tls) = stream.into_inner();
@@ -463,7 +462,7 @@ impl Stream {
         tls.set_buffer_limit(Some(SESSION_BYTES));
         let arrived = vec![0; SESSION_BYTES].into();
         let session = Box::new(Session { tls, watch, arrived, taken: 0, end: 0, may_have_more: true });
-        Ok(Arrival { socket: stream.into_std()?.into(), session: Some(session) })
+        Ok(Arrival::Tls(stream.into_std()?.into(), session))
     }
 }
 
@@ -597,6 +596,14 @@ impl Session {
         Ok(taken)
     }
 
+    /// The records for a short message, which the caller must send.
+    pub fn encrypt(&mut self, bytes: &[u8]) -> io::Result<Vec<u8>> {
+        let mut encrypted = Vec::new();
+        self.tls.writer().write_all(bytes)?;
+        self.tls.write_tls(&mut encrypted)?;
+        Ok(encrypted)
+    }
+
     /// Writes what was taken before; whether that was all.
     pub fn flush(&mut self, socket: &Socket) -> io::Result<bool> {
         while self.tls.wants_write() {
@@ -612,25 +619,6 @@ impl Session {
     /// Whether [`Session::flush`] would have something to do.
     pub fn has_unwritten(&self) -> bool {
         self.tls.wants_write()
-    }
-}
-
-/// A connection on its way to its driver, often from another thread.
-#[derive(Debug)]
-pub(crate) struct Arrival {
-    /// Nothing that is asked of it waits.
-    pub socket: OwnedFd,
-    pub session: Option<Box<Session>>,
-}
-
-impl Arrival {
-    /// Says a few words. The socket is new and its buffer empty, so it takes them at once.
-    pub fn say(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let Some(session) = &mut self.session else { return Ok(write(&self.socket, bytes).map(drop)?) };
-        let mut encrypted = Vec::new();
-        session.tls.writer().write_all(bytes)?;
-        session.tls.write_tls(&mut encrypted)?;
-        Ok(write(&self.socket, &encrypted).map(drop)?)
     }
 }
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from jobs import Job, Stage
 
 LAYERS = {
-    "lint": "rustfmt, clippy, shellcheck, ruff, the purity rules and the manual's links",
+    "lint": "rustfmt, clippy, shellcheck, ruff, mypy, the purity rules and the manual's links",
     "docs": "rustdoc warnings, documentation tests and the generated references",
     "api": "the released interfaces are intact",
     "unit": "the crates' unit and integration tests",

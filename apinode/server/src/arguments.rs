@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Parser;
 use twofold_apinode::sql::{budget::STATEMENT_MIN, session::QUERY_MEMORY_MAX};
 use twofold_proto::config::Address;
-use twofold_runtime::logging::Format;
+use twofold_runtime::{logging::Format, memory::parse_size};
 
 /// Twofold API node: serves SQL, gRPC, HTTP, Redis and memcached clients. It is stateless; run as many as you need.
 ///
@@ -78,6 +78,10 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_INSECURE")]
     pub insecure: bool,
 
+    /// Availability zone of this machine, such as eu-west-1a
+    #[arg(long, env = "TWOFOLD_ZONE", value_name = "NAME", value_parser = twofold_runtime::zone_name)]
+    pub zone: Option<String>,
+
     /// File whose first line is the password of the SQL user root on this node, valid from any host. By
     /// default the cluster's root account applies, which initially has no password and is local only
     #[arg(long, env = "TWOFOLD_SQL_PASSWORD_FILE", value_name = "FILE")]
@@ -123,7 +127,7 @@ pub struct Arguments {
     pub spill_dir: Option<PathBuf>,
 
     /// Total size of this node's temporary files; 0 disables spilling
-    #[arg(long, env = "TWOFOLD_SPILL_LIMIT", default_value = "8GiB", value_name = "SIZE", value_parser = size)]
+    #[arg(long, env = "TWOFOLD_SPILL_LIMIT", default_value = "8GiB", value_name = "SIZE", value_parser = parse_size)]
     pub spill_limit: u64,
 
     /// Log SQL statements, gRPC and HTTP requests and memcached command batches that take longer than this many
@@ -140,21 +144,13 @@ pub struct Arguments {
     pub log_format: Format,
 }
 
-/// A number of bytes, with an optional binary unit.
-fn size(text: &str) -> Result<u64, String> {
-    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
-    let bytes =
-        |(unit, shift)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(1u64 << shift);
-    units.into_iter().find_map(bytes).ok_or_else(|| "specify a size such as 512KiB, 64MiB or 8GiB".into())
-}
-
 fn host_name(text: &str) -> Result<String, String> {
     let is_valid = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
     is_valid.then(|| text.into()).ok_or_else(|| "specify a host name without scheme, port or wildcard".into())
 }
 
 fn query_memory(text: &str) -> Result<usize, String> {
-    let bytes = usize::try_from(size(text)?).ok();
+    let bytes = usize::try_from(parse_size(text)?).ok();
     bytes
         .filter(|bytes| (STATEMENT_MIN..=QUERY_MEMORY_MAX).contains(bytes))
         .ok_or_else(|| "specify a size from 256KiB to 1TiB".into())
@@ -179,8 +175,10 @@ mod tests {
 
     #[test]
     fn sizes_have_units_and_bounds() {
-        assert_eq!(["0", "1000", "3 MiB", "2TiB"].map(size), [0, 1000, 3 << 20, 2 << 40].map(Ok));
-        assert!(["", "MiB", "1MB", "-1", "1.5GiB", "99999999TiB"].iter().all(|text| size(text).is_err()));
+        assert_eq!(["0", "1000", "3 MiB", "2TiB"].map(parse_size), [0, 1000, 3 << 20, 2 << 40].map(Ok));
+        assert!(
+            ["", "MiB", "1MB", "-1", "1.5GiB", "99999999TiB"].iter().all(|text| parse_size(text).is_err())
+        );
         assert_eq!(query_memory("256KiB"), Ok(STATEMENT_MIN));
         assert!(query_memory("255KiB").is_err() && query_memory("2TiB").is_err());
     }

@@ -293,8 +293,11 @@ fn start(
     metrics.ask(move |tell| monitor.figures(tell));
     metrics.ask(grpc::changes::figures);
     grpc::changes::limit_subscriptions(arguments.max_subscriptions);
-    let (directory, tables, admission) =
-        (Directory::with_credentials(credentials.clone()), SharedTables::new(), Admission::default());
+    let (directory, tables, admission) = (
+        Directory::with_credentials(credentials.clone()).with_zone(arguments.zone.as_deref()),
+        SharedTables::new(),
+        Admission::default(),
+    );
     let door = admission.clone();
     metrics.ask(move |tell| door.figures(tell));
     directory.publish(config);

@@ -114,7 +114,12 @@ impl Web {
             (&Method::GET, "/tables") => self.tables().await,
             (&Method::GET, "/locks") => self.lock_waits().await,
             (&Method::GET, "/statements") => {
-                Ok(self.started.get().map_or(json!([]), |(sql, _)| sql.digests.json()))
+                let tables = lock(&self.handles).first().map(|handle| handle.tables().newest());
+                Ok(self
+                    .started
+                    .get()
+                    .zip(tables)
+                    .map_or(json!([]), |((sql, _), tables)| sql.digests.json(&tables)))
             }
             _ => return self.metrics.answer(&request),
         };

@@ -432,7 +432,7 @@ fn add(sum: &mut FragmentReport, fragment: &FragmentReport) {
 /// What stands in a table of the data nodes, for a table of the catalog.
 enum Part<'s> {
     Rows,
-    /// The entries of a unique index.
+    /// The entries of a unique or global index.
     Entries(&'s Index),
     /// Copies for other node groups.
     Copies,
@@ -445,7 +445,10 @@ fn owners(tables: &[(TableName, Arc<Schema>)]) -> BTreeMap<TableId, (usize, Part
     let of = |(place, (_, schema)): (usize, &'_ (TableName, Arc<Schema>))| (place, schema.id);
     let rows = tables.iter().enumerate().map(of).map(|(place, id)| (id, (place, Part::Rows)));
     let others = tables.iter().enumerate().flat_map(|(place, (_, schema))| {
-        let entries = schema.indexes.iter().filter_map(|index| Some((index.entries?, Part::Entries(index))));
+        let entries = schema
+            .indexes
+            .iter()
+            .filter_map(|index| Some((schema.entry_table_id(index)?, Part::Entries(index))));
         let values = schema.parts().map(|id| (id, Part::Values));
         entries
             .chain(schema.copies.map(|id| (id, Part::Copies)))
@@ -568,6 +571,7 @@ fn epochs<'r>(
 fn locked_key(schema: &Schema, part: &Part<'_>, lock: &LockReport) -> [Datum; 2] {
     match (part, &lock.key) {
         (_, None) | (Part::Values, _) => [Datum::Null, Datum::Null],
+        (Part::Entries(index), Some(_)) if !index.is_unique() => [index.name.as_str().into(), Datum::Null],
         (Part::Entries(index), Some(key)) => {
             [index.name.as_str().into(), Datum::Text(entry_text(schema, index, key))]
         }

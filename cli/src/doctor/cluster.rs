@@ -88,10 +88,10 @@ pub fn conditions(found: Result<Vec<Condition>, Failure>) -> Vec<Finding> {
 
 /// What a node has answered, and between which times.
 pub struct Asked {
-    name: String,
+    pub name: String,
     before: SystemTime,
     after: SystemTime,
-    answer: Option<scrape::Answer>,
+    pub answer: Option<scrape::Answer>,
 }
 
 /// Asks all nodes for their metrics.

@@ -1,7 +1,9 @@
 //! `twofold doctor`: whether this machine and the cluster are as they should be, and what to change if not.
 
 mod cluster;
+mod indexes;
 mod machine;
+mod placement;
 
 use std::{
     borrow::Cow,
@@ -186,11 +188,14 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
     findings.extend(machine::disks(&config, &nodes, dir));
     findings.extend(machine::memory(&config, &nodes));
     findings.extend(machine::open_files(&nodes));
+    let mut all = Vec::new();
     if let Some(shown) = &shown {
         findings.extend(cluster::conditions(client::conditions(&management, shown).await));
-        let all = cluster::ask(&config).await;
+        all = cluster::ask(&config).await;
         findings.extend([cluster::clocks(&all), cluster::versions(&all)]);
         findings.extend(cluster::row_files(&all));
+        let workers = shown.nodes.iter().map(|node| u64::from(node.workers)).sum();
+        findings.extend(indexes::suggestions(&indexes::statements(&config).await, workers));
         findings.extend(cluster::authentication(&config, &all));
         let own = credentials().dir().and_then(certs::expiry);
         findings.extend(cluster::certificates(&all, own, OffsetDateTime::now_utc()));
@@ -199,6 +204,7 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
     if shown.is_some_and(|shown| shown.leader != 0)
         && let Ok(status) = crate::topology::status(&management).await
     {
+        findings.extend(placement::check(&config, &status.groups, &all));
         findings.extend(status.change.map(|change| {
             let text = format!("{} has not finished: {}", change.description, change.activity);
             Finding::warning("groups", text, "see `twofold rebalance status`")

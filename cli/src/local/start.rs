@@ -317,7 +317,7 @@ fn launch(
     Ok(Launched { id, name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport or the limits of SQL statements.
+/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement or the limits of SQL statements.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let inherited = [
@@ -326,6 +326,8 @@ fn is_setting(name: &OsStr) -> bool {
         "TWOFOLD_SPILL_DIR",
         "TWOFOLD_SPILL_LIMIT",
         "TWOFOLD_TCP_ONLY",
+        "TWOFOLD_ZONE",
+        "TWOFOLD_NODE_DATA_MEMORY",
         "TWOFOLD_AUTH_MODE",
         "TWOFOLD_KEY_FILE",
         "TWOFOLD_AUDIT_LOG",

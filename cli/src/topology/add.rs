@@ -31,7 +31,7 @@ pub struct Add {
     dry_run: bool,
 }
 
-fn parse_node(text: &str) -> Result<(Option<NodeId>, Address), String> {
+pub(super) fn parse_node(text: &str) -> Result<(Option<NodeId>, Address), String> {
     let Some((id, address)) = text.split_once('=') else {
         return Ok((None, Address::parse(text, DATA_PORT)?));
     };
@@ -50,32 +50,57 @@ pub fn free_ids(config: &ClusterConfig) -> Vec<NodeId> {
     free
 }
 
-/// Adds a group of these nodes, and returns it.
-pub async fn send(management: &[Address], nodes: &[DataNodeConfig], dry_run: bool) -> Result<Group, Failure> {
-    let nodes = nodes.iter().map(|DataNodeConfig { id, address, workers }| DataNode {
+pub(super) fn message(DataNodeConfig { id, address, workers }: &DataNodeConfig) -> DataNode {
+    DataNode {
         id: id.0.into(),
         host: address.host.clone(),
         port: address.port.into(),
         workers: (*workers).into(),
-    });
-    let action = Some(Action::AddGroup(AddGroup { nodes: nodes.collect() }));
+    }
+}
+
+/// Adds a group of these nodes, and returns it.
+pub async fn send(management: &[Address], nodes: &[DataNodeConfig], dry_run: bool) -> Result<Group, Failure> {
+    let action = Some(Action::AddGroup(AddGroup { nodes: nodes.iter().map(message).collect() }));
     let mut status =
         super::change(management, ChangeTopologyRequest { action, rate: String::new(), dry_run }).await?;
     status.groups.pop().ok_or_else(|| Failure("the management node reported no node group".into()))
 }
 
+/// The configuration of new nodes, with free IDs where none was given.
+pub(super) fn new_nodes(
+    config: &ClusterConfig,
+    given: &[(Option<NodeId>, Address)],
+    workers: Option<u16>,
+) -> Result<Vec<DataNodeConfig>, Failure> {
+    let mut free = free_ids(config).into_iter().filter(|&free| given.iter().all(|(id, _)| *id != Some(free)));
+    let node = |(id, address): (Option<NodeId>, Address)| {
+        let id = id
+            .or_else(|| free.next())
+            .ok_or_else(|| Failure(format!("all {NODE_ID_MAX} node IDs are in use")))?;
+        Ok(DataNodeConfig { id, address, workers: workers.unwrap_or(0) })
+    };
+    given.iter().cloned().map(node).collect()
+}
+
+/// Prints how to start new nodes of these groups.
+pub(super) fn explain_start(nodes: &[DataNodeConfig], groups: &[Group]) {
+    for DataNodeConfig { id, address, .. } in nodes {
+        let name = groups.iter().find_map(|group| group.nodes.get(&id.0.into())).map_or("", String::as_str);
+        println!("To start {name} ({id}) at {address}:");
+        if credentials().are_given() {
+            println!("  - run `twofold certs add {name} {}`, and copy the new directory there", address.host);
+        }
+        println!(
+            "  - run `systemctl start twofold-data@{id}` there, or `twofold-datanode --id {id} --mgm ADDRESS --dir DIR`"
+        );
+    }
+    println!("In a local cluster, run `twofold cluster restart NAME` for each instead.");
+}
+
 impl Add {
     pub async fn run(self, management: &[Address]) -> Result<(), Failure> {
-        let config = cluster_config(management).await?;
-        let mut free =
-            free_ids(&config).into_iter().filter(|&free| self.nodes.iter().all(|(id, _)| *id != Some(free)));
-        let mut nodes = Vec::new();
-        for (id, address) in self.nodes.iter().cloned() {
-            let id = id
-                .or_else(|| free.next())
-                .ok_or_else(|| Failure(format!("all {NODE_ID_MAX} node IDs are in use")))?;
-            nodes.push(DataNodeConfig { id, address, workers: self.workers.unwrap_or(0) });
-        }
+        let nodes = new_nodes(&cluster_config(management).await?, &self.nodes, self.workers)?;
         let group = send(management, &nodes, self.dry_run).await?;
         if self.dry_run {
             let nodes: Vec<String> =
@@ -88,20 +113,7 @@ impl Add {
             return Ok(());
         }
         println!("node group {} was added, without partitions", group.id);
-        for DataNodeConfig { id, address, .. } in &nodes {
-            let name = group.nodes.get(&id.0.into()).map_or("", String::as_str);
-            println!("To start {name} ({id}) at {address}:");
-            if credentials().are_given() {
-                println!(
-                    "  - run `twofold certs add {name} {}`, and copy the new directory there",
-                    address.host
-                );
-            }
-            println!(
-                "  - run `systemctl start twofold-data@{id}` there, or `twofold-datanode --id {id} --mgm ADDRESS --dir DIR`"
-            );
-        }
-        println!("In a local cluster, run `twofold cluster restart NAME` for each instead.");
+        explain_start(&nodes, &[group]);
         println!("Then run `twofold rebalance`.");
         Ok(())
     }

@@ -51,7 +51,7 @@ pub async fn until_done(management: &[Address], first: TopologyStatus) -> Result
         }
     }
     bar.finish_and_clear();
-    print!("\n{}\n", report::groups(&status));
+    print!("\n{}\n", super::groups_table(&management, &status).await);
     if status.cancelled_change == awaited.id && first.cancelled_change != awaited.id {
         return Err(Failure(format!("{} was cancelled", awaited.description)));
     }

@@ -2,12 +2,14 @@
 
 pub mod add;
 mod follow;
+pub mod replicas;
 mod report;
 
 use clap::{Args, Subcommand};
 use twofold_grpc::management::{
-    ChangeTopologyRequest, GetTopologyRequest, TopologyStatus,
+    ChangeTopologyRequest, GetLoadRequest, GetTopologyRequest, LoadStatus, TopologyStatus,
     change_topology_request::{Action, Control, MovePartition, RemoveGroup},
+    placement_client::PlacementClient,
     topology_client::TopologyClient,
 };
 use twofold_proto::config::Address;
@@ -37,6 +39,8 @@ pub enum Group {
     },
     /// Lists the node groups with their partitions, rows and memory.
     List(Show),
+    /// Shows the capacity, zones and request rate of each node group, and the hottest partitions and keys.
+    Load(Show),
 }
 
 #[derive(Args)]
@@ -106,6 +110,14 @@ impl Group {
             }
             Group::Drain { group, options } => options.start(management, Action::DrainGroup(group)).await,
             Group::List(show) => show.run(management).await,
+            Group::Load(Show { json }) => {
+                let load = load(management).await?;
+                match json {
+                    true => println!("{:#}", twofold_grpc::topology::load_json(&load)),
+                    false => print!("{}", report::load(&load)),
+                }
+                Ok(())
+            }
         }
     }
 }
@@ -154,7 +166,7 @@ impl Show {
         let status = status(management).await?;
         match self.json {
             true => println!("{:#}", twofold_grpc::topology::json(&status)),
-            false => print!("{}\n{}", report::groups(&status), report::progress(&status)),
+            false => print!("{}\n{}", groups_table(management, &status).await, report::progress(&status)),
         }
         Ok(())
     }
@@ -171,7 +183,7 @@ impl MoveOptions {
         let status = change(management, request).await?;
         print!("{}", report::plan(&status));
         if self.dry_run {
-            print!("\n{}\ndry run: nothing was changed\n", report::groups(&status));
+            print!("\n{}\ndry run: nothing was changed\n", groups_table(management, &status).await);
         } else if self.no_wait {
             println!("started; `twofold rebalance status` shows the progress");
         } else {
@@ -196,4 +208,16 @@ pub async fn status(management: &[Address]) -> Result<TopologyStatus, Failure> {
         Ok(TopologyClient::new(channel).get_topology(GetTopologyRequest {}).await?.into_inner())
     })
     .await
+}
+
+async fn load(management: &[Address]) -> Result<LoadStatus, Failure> {
+    at_leader(management, async |channel| {
+        Ok(PlacementClient::new(channel).get_load(GetLoadRequest {}).await?.into_inner())
+    })
+    .await
+}
+
+async fn groups_table(management: &[Address], status: &TopologyStatus) -> String {
+    // An earlier release reports no load, and all its groups have the same capacity.
+    report::groups(status, &load(management).await.unwrap_or_default())
 }

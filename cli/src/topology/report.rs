@@ -1,14 +1,14 @@
 //! Node groups and moves as text.
 
 use twofold_grpc::management::{
-    TopologyStatus,
+    LoadStatus, TopologyStatus,
     topology_status::{Amount, Change, Group, Transfer},
 };
 use twofold_mgmnode::topology::describe_size;
 use twofold_proto::error::counted;
 
 /// A table of the groups. A value that the change alters is followed by its target.
-pub fn groups(status: &TopologyStatus) -> String {
+pub fn groups(status: &TopologyStatus, load: &LoadStatus) -> String {
     let measured = |text: String| if status.measured { text } else { "?".into() };
     let row = |group: &Group| {
         let changing = |show: fn(Amount) -> String| match [group.current, group.target]
@@ -17,7 +17,8 @@ pub fn groups(status: &TopologyStatus) -> String {
             [current, target] if current == target => current,
             [current, target] => format!("{current} -> {target}"),
         };
-        let percent = group.used_bytes * 100 / status.data_memory.max(1);
+        let own = load.groups.iter().find(|own| own.id == group.id);
+        let percent = group.used_bytes * 100 / own.map_or(status.data_memory, |own| own.data_memory).max(1);
         [
             group.id.to_string(),
             group.nodes.values().cloned().collect::<Vec<_>>().join(", "),
@@ -31,6 +32,44 @@ pub fn groups(status: &TopologyStatus) -> String {
     let header = ["GROUP", "NODES", "UP", "PARTITIONS", "ROWS", "DATA", "MEMORY"].map(String::from);
     let rows: Vec<_> = [header].into_iter().chain(status.groups.iter().map(row)).collect();
     twofold_grpc::show::aligned(&rows)
+}
+
+/// Tables of the groups' load, and of the partitions and keys with at least one operation per second.
+pub fn load(load: &LoadStatus) -> String {
+    fn table(header: [&str; 4], rows: impl Iterator<Item = [String; 4]>) -> Option<String> {
+        let rows: Vec<_> = [header.map(String::from)].into_iter().chain(rows).collect();
+        (rows.len() > 1).then(|| twofold_grpc::show::aligned(&rows))
+    }
+    let groups = load.groups.iter().map(|group| {
+        [
+            group.id.to_string(),
+            format!("{:.0}", group.rate),
+            describe_size(group.data_memory),
+            group.zones.join(", "),
+        ]
+    });
+    let partitions = load.partitions.iter().filter(|hot| hot.rate >= 1.0).map(|hot| {
+        [
+            hot.partition.to_string(),
+            format!("{:.0}", hot.rate),
+            hot.group.to_string(),
+            describe_size(hot.bytes),
+        ]
+    });
+    let keys = load.keys.iter().filter(|hot| hot.rate >= 1.0).map(|hot| {
+        [
+            hot.table.escape_debug().to_string(),
+            format!("{:.0}", hot.rate),
+            hot.partition.to_string(),
+            hot.key.clone(),
+        ]
+    });
+    let tables = [
+        table(["GROUP", "OPS/S", "CAPACITY", "ZONES"], groups),
+        table(["PARTITION", "OPS/S", "GROUP", "DATA"], partitions),
+        table(["TABLE", "OPS/S", "PARTITION", "KEY"], keys),
+    ];
+    tables.into_iter().flatten().collect::<Vec<_>>().join("\n")
 }
 
 fn transfer(transfer: &Transfer) -> String {

@@ -34,8 +34,11 @@ pub fn everything(catalog: &Catalog) -> BTreeSet<TableId> {
     let wanted =
         catalog.tables.iter().filter(|table| !is_cluster_local(&table.name) || table.name == COUNTERS_TABLE);
     let with_internal = |table: &Table| {
-        let entries = table.indexes.iter().filter_map(|index| index.entries);
-        entries.chain(catalog.parts.get(&table.id).copied()).chain([table.id]).collect::<Vec<_>>()
+        table
+            .entry_table_ids()
+            .chain(catalog.parts.get(&table.id).copied())
+            .chain([table.id])
+            .collect::<Vec<_>>()
     };
     wanted.flat_map(with_internal).collect()
 }

@@ -58,6 +58,14 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_INSECURE")]
     pub insecure: bool,
 
+    /// Availability zone of this machine, such as eu-west-1a
+    #[arg(long, env = "TWOFOLD_ZONE", value_name = "NAME", value_parser = twofold_runtime::zone_name)]
+    pub zone: Option<String>,
+
+    /// Memory for rows and indexes on this node, instead of the cluster's data_memory. Give all nodes of a group the same value
+    #[arg(long, env = "TWOFOLD_NODE_DATA_MEMORY", value_name = "SIZE", value_parser = data_memory)]
+    pub data_memory: Option<u64>,
+
     /// Accept only TCP connections. By default, nodes and clients on the same machine connect through a Unix socket
     #[arg(long, env = "TWOFOLD_TCP_ONLY")]
     pub tcp_only: bool,
@@ -95,6 +103,12 @@ fn incarnation(text: &str) -> Result<Incarnation, String> {
         Ok(number) if number > 0 => Ok(Incarnation(number)),
         _ => Err("expected a number greater than 0".into()),
     }
+}
+
+fn data_memory(text: &str) -> Result<u64, String> {
+    Some(twofold_runtime::memory::parse_size(text)?)
+        .filter(|bytes| *bytes >= 16 << 20)
+        .ok_or_else(|| "the minimum is 16MiB".into())
 }
 
 impl Arguments {

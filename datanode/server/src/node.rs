@@ -6,7 +6,7 @@ use rustix::fs::statvfs;
 use tokio::{sync::mpsc, task::spawn_local, time};
 use twofold_datanode::{
     disk::{self, Disk, FromDisk, FromRowFiles},
-    local::{FromWorker, ToWorker},
+    local::{FromWorker, Signal, ToWorker},
     node::{self, Event, Handoff, Node, Settings},
     worker::{self, Worker},
 };
@@ -52,6 +52,7 @@ const WALL_CLOCK_EVERY: Duration = Duration::from_secs(1);
 )]
 enum ToNode {
     Worker(FromWorker),
+    Signal(WorkerId, Signal),
     Disk(disk::Word),
     WallClock(u64),
     Stop,
@@ -73,7 +74,8 @@ pub fn run(arguments: &Arguments, incarnation: Incarnation) -> Result<u8, Failur
     let config = Arc::new(contacts::learn_config(arguments, &credentials));
     let section = arguments.section(&config)?;
     directory::check_owner(&arguments.dir, section.id, &config.name)?;
-    memory::check(config.data_memory, workers(arguments, section)).map_err(Failure::Setting)?;
+    memory::check(arguments.data_memory.unwrap_or(config.data_memory), workers(arguments, section))
+        .map_err(Failure::Setting)?;
     exit_before_oom("raise the limit: a data node must hold all rows of its node group")?;
     let exit = thread::run(|| live(arguments, &credentials, &config, section, incarnation))??;
     if exit.restart {
@@ -152,7 +154,7 @@ fn start(
     port: tokio::net::TcpListener,
 ) -> Result<(Mailbox<ToNode>, mpsc::UnboundedReceiver<Exit>), Failure> {
     let (id, dir, workers) = (section.id, &*arguments.dir, workers(arguments, section));
-    let directory = Directory::with_credentials(credentials.clone());
+    let directory = Directory::with_credentials(credentials.clone()).with_zone(arguments.zone.as_deref());
     directory.publish(config);
     let node = Mailbox::<ToNode>::new();
     let mailboxes: Vec<Mailbox<WorkerMessage>> = (0..workers).map(|_| Mailbox::new()).collect();
@@ -161,6 +163,8 @@ fn start(
     let (open_files, use_io_uring) = (Arc::new(OpenFiles::new(dir)), !arguments.no_io_uring);
     // It knows the time before its first step.
     let _ = node.send(ToNode::WallClock(wall_clock_ms()));
+    let (data_memory, own_data_memory) =
+        (arguments.data_memory.unwrap_or(config.data_memory), arguments.data_memory);
     let mut vitals = Vec::new();
     for (place, mailbox) in mailboxes.iter().enumerate() {
         let pulse = Arc::new(Pulse::default());
@@ -170,7 +174,7 @@ fn start(
         let (metrics, node, disk) = (metrics.driver(&name), node.clone(), disk.clone());
         let (open_files, to_worker) = (open_files.clone(), mailbox.clone());
         let own = Endpoint::new(id, WorkerId(place as u16));
-        let memory = config.data_memory / u64::from(workers);
+        let memory = data_memory / u64::from(workers);
         thread::spawn(&name, move || {
             let rows = RowReader::start(open_files, use_io_uring, move |results| {
                 _ = to_worker.send(WorkerMessage::Node(ToWorker::Disk(FromDisk::RowFiles(
@@ -178,8 +182,8 @@ fn start(
                 ))));
             });
             pulse.attach();
-            let owner = WorkerOwner { node, disk, rows, pulse };
-            let worker = Worker::new(config, own, incarnation, memory);
+            let owner = WorkerOwner { id: own.worker, node, disk, rows, pulse };
+            let worker = Worker::new(config, own, incarnation, memory).with_signals();
             Driver::new(worker, owner, mailbox, directory, metrics).run()
         })?;
     }
@@ -221,7 +225,6 @@ fn start(
     )?;
     let settings = Settings { config: config.clone(), id, incarnation, workers };
     let (mailbox, metrics) = (node.clone(), metrics.driver("node"));
-    let data_memory = config.data_memory;
     let contacts = contacts::Recorder::start(dir.to_path_buf())?;
     contacts.record(config);
     thread::spawn("node", move || {
@@ -235,6 +238,7 @@ fn start(
             disk,
             exit,
             data_memory,
+            own_data_memory,
             lowered: None,
         };
         Driver::new(machine, owner, mailbox, directory, metrics).run()
@@ -254,6 +258,8 @@ struct NodeOwner {
     exit: mpsc::UnboundedSender<Exit>,
     /// The `data_memory` in effect on this node.
     data_memory: u64,
+    /// The value of `--data-memory`.
+    own_data_memory: Option<u64>,
     /// The workers' configuration, if the memory limit is too low for the published one.
     lowered: Option<Arc<ClusterConfig>>,
 }
@@ -281,6 +287,14 @@ impl Owner<Node> for NodeOwner {
             ToNode::Disk(word) => node::Input::Disk(word),
             ToNode::WallClock(millis) => node::Input::WallClock(millis),
             ToNode::Stop => node::Input::Stop { graceful: true },
+            ToNode::Signal(..) => unreachable!("`deliver` handles a signal"),
+        }
+    }
+
+    fn deliver(message: ToNode, node: &mut Node, now: Time, effects: &mut Vec<node::Effect>) {
+        match message {
+            ToNode::Signal(worker, signal) => node.on_signal(now, worker, signal, effects),
+            message => node.step(now, Self::input(message), effects),
         }
     }
 
@@ -290,13 +304,17 @@ impl Owner<Node> for NodeOwner {
 
     fn effect(&mut self, effect: node::Effect) {
         match effect {
+            // Only requests need a lease. One that is shortened is followed by a question, which wakes the worker.
+            node::Effect::Worker { worker, message: message @ ToWorker::Lease(_) } => {
+                self.workers[usize::from(worker.0)].send_lazily(WorkerMessage::Node(message));
+            }
             node::Effect::Worker { worker, mut message } => {
                 if let ToWorker::Config { config, data_memory } = &mut message {
                     // All workers get the same config, in order.
                     if worker == WorkerId(0) {
                         self.addresses.publish(config);
                         self.contacts.record(config);
-                        self.adopt_data_memory(config.data_memory);
+                        self.adopt_data_memory(self.own_data_memory.unwrap_or(config.data_memory));
                         let workers = self.workers.len() as u16;
                         self.lowered = memory::lower_budgets(config, self.data_memory, workers).map(Arc::new);
                     }
@@ -351,6 +369,7 @@ enum WorkerMessage {
 }
 
 struct WorkerOwner {
+    id: WorkerId,
     node: Mailbox<ToNode>,
     disk: DiskMailbox,
     rows: RowReader,
@@ -379,8 +398,11 @@ impl Owner<Worker> for WorkerOwner {
     }
 
     #[inline]
-    fn stepped(&mut self, _: &mut Worker) {
+    fn stepped(&mut self, worker: &mut Worker) {
         self.pulse.beat();
+        while let Some(signal) = worker.take_signal() {
+            _ = self.node.send(ToNode::Signal(self.id, signal));
+        }
     }
 
     fn effect(&mut self, effect: worker::Effect) {

@@ -11,7 +11,7 @@ use twofold_proto::{
     ids::{Endpoint, ViewNumber, WorkerId},
     link::{FrameHeader, Hello, HelloReply, Link, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
-    message::{EpochDoneRep, EpochOrd, GoneOrd, Kind, Life, StopOrd, control},
+    message::{EpochDoneRep, EpochOrd, GoneOrd, Kind, Life, StopOrd, control, control_with_tail},
     time::Time,
     view::View,
     wire::{Malformed, Reader},
@@ -398,7 +398,10 @@ impl Node {
             Kind::HeartbeatConf => self.on_heartbeat_conf(now, from, sent_time(body)?, effects)?,
             Kind::EpochOrd => self.on_epoch_ord(now, from, control::<EpochOrd>(body)?, effects),
             Kind::ExpediteOrd => self.is_wanted(control(body)?),
-            Kind::EpochDoneRep => self.on_epoch_done(from, control::<EpochDoneRep>(body)?),
+            Kind::EpochDoneRep => match control_with_tail::<EpochDoneRep>(body)? {
+                (report, tail @ ([] | [1])) => self.on_epoch_done(from, report, !tail.is_empty()),
+                _ => return Err(Malformed("EpochDoneRep")),
+            },
             Kind::GoneOrd if control::<GoneOrd>(body)?.life == from => self.on_gone(now, from, effects),
             _ => return Err(Malformed("message: unexpected kind from a data node")),
         }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     ids::{Epoch, NodeId, ViewNumber},
-    message::{EpochDoneRep, EpochOrd, Kind, Life},
+    message::{EpochDoneRep, EpochOrd, Kind, Life, put_control},
     time::Time,
     view::{MemberState, View},
 };
 
 use super::{Effect, Node, timekeeper::Timekeeper};
-use crate::local::ToWorker;
+use crate::local::{IDLE_EPOCH, ToWorker};
 
 /// What a node knows of epochs.
 #[derive(Debug, Default)]
@@ -35,6 +35,11 @@ pub(super) struct Epochs {
     on_disk: BTreeMap<NodeId, (Epoch, bool)>,
     /// As president: whose workers serve no more.
     stopped: BTreeSet<NodeId>,
+    /// As president: whose workers are all idle, and whether the current epoch is long because all are.
+    idle: BTreeSet<NodeId>,
+    is_long: bool,
+    /// When the watchdog's question last went with an epoch.
+    asked: Option<Time>,
     /// Whether no epoch follows this one.
     pub(super) last: bool,
     /// As president: when the epoch ends.
@@ -42,7 +47,7 @@ pub(super) struct Epochs {
     /// Whether an epoch has ended in this turn: then everything that waits leaves with it.
     pub(super) ended: bool,
     /// What the president was last told.
-    told: Option<EpochDoneRep>,
+    told: Option<(EpochDoneRep, bool)>,
     #[cfg(feature = "mutations")]
     pub(super) mutation: Option<crate::mutation::Mutation>,
 }
@@ -57,7 +62,12 @@ impl Epochs {
         self.done.clear();
         self.on_disk.clear();
         self.stopped.clear();
+        self.idle.clear();
         self.last = false;
+    }
+
+    pub(super) fn has_asked(&self, now: Time) -> bool {
+        self.asked.is_some_and(|asked| now.since(asked) < IDLE_EPOCH * 5 / 4)
     }
 
     fn is_done(&mut self, node: NodeId, epoch: Epoch) {
@@ -104,9 +114,30 @@ impl Node {
         self.state() == Some(MemberState::Up) && self.view.president() == Some(self.life.node)
     }
 
+    /// With a long `flush_ms`, long epochs would take so long to become durable that the disks would seem to be stuck.
+    fn is_idle(&self) -> bool {
+        self.workers.are_idle()
+            && self.stage.until().is_none()
+            && self.stage.serves()
+            && self.config.epoch().max(self.config.flush()) < IDLE_EPOCH
+    }
+
+    /// As president: whether no member needs epochs at their usual pace.
+    fn are_all_idle(&self) -> bool {
+        self.is_idle() && self.epochs.idle.len() + 1 == self.view.members.len()
+    }
+
+    /// As president: cuts a long epoch short as soon as some worker has work.
+    pub(super) fn resume_pace(&mut self, now: Time) {
+        if self.epochs.is_long && !self.are_all_idle() {
+            (self.epochs.is_long, self.epochs.due) = (false, self.epochs.due.map(|_| now));
+        }
+    }
+
     /// As president: ends the epoch.
     pub(super) fn end_epoch(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.epochs.due = Some(now + self.config.epoch());
+        self.epochs.is_long = self.are_all_idle();
+        self.epochs.due = Some(now + if self.epochs.is_long { IDLE_EPOCH } else { self.config.epoch() });
         self.level = self.level || self.has_heard_all();
         if !self.level {
             return;
@@ -195,6 +226,10 @@ impl Node {
         let Epochs { epoch, complete, durable, wanted, congested, .. } = self.epochs;
         let time = self.epochs.time.stamped();
         self.tell(&ToWorker::Epoch { epoch, complete, durable, wanted, congested, time }, effects);
+        if self.workers.are_idle() {
+            self.epochs.asked = Some(now);
+            self.ask(effects);
+        }
         self.tell_durable(effects);
         self.refresh_lease(now, effects);
     }
@@ -222,7 +257,8 @@ impl Node {
         let (durable, congested) = (self.own_durable(), self.storage.is_congested());
         let stopped = self.stage.has_stopped();
         let report = EpochDoneRep { view: self.view.number, epoch, durable, congested, stopped };
-        if self.is_president() || self.epochs.told == Some(report) {
+        let is_idle = self.is_idle();
+        if self.is_president() || self.epochs.told == Some((report, is_idle)) {
             return;
         }
         let Some(president) = self.view.president() else { return };
@@ -231,15 +267,21 @@ impl Node {
         // Who is done with an epoch knows a later one.
         self.epochs.see(epoch.next());
         if let Some(link) = self.line(id) {
-            link.send_control(Kind::EpochDoneRep, &report);
-            self.epochs.told = Some(report);
+            // Workers are never idle before cluster version 17, which adds the last byte.
+            link.send(Kind::EpochDoneRep as u8, 0, |out| {
+                put_control(out, &report);
+                out.extend(is_idle.then_some(1));
+            });
+            self.epochs.told = Some((report, is_idle));
         }
     }
 
-    pub(super) fn on_epoch_done(&mut self, from: Life, report: EpochDoneRep) {
+    pub(super) fn on_epoch_done(&mut self, from: Life, report: EpochDoneRep, is_idle: bool) {
         if report.view == self.view.number && self.is_president() {
             self.epochs.is_done(from.node, report.epoch);
             self.epochs.on_disk.insert(from.node, (report.durable, report.congested));
+            self.epochs.idle.remove(&from.node);
+            self.epochs.idle.extend(is_idle.then_some(from.node));
             if report.stopped {
                 self.epochs.stopped.insert(from.node);
             }

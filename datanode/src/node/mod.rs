@@ -54,7 +54,7 @@ use self::{
 };
 use crate::{
     disk::ToDisk,
-    local::{FromWorker, ToWorker, Word},
+    local::{FromWorker, Signal, ToWorker, Word},
 };
 #[doc(hidden)]
 pub use handoff::Handoff;
@@ -306,7 +306,10 @@ impl Node {
             let reason = format!("worker {} is not responding", self.workers.most_silent());
             return self.exit(Exit { restart: true, refused: false, reason }, effects);
         }
-        self.ask(effects);
+        // Idle workers are asked with each epoch instead, which wakes them anyway.
+        if !self.epochs.has_asked(now) || !self.workers.are_idle() {
+            self.ask(effects);
+        }
         self.send_heartbeats(now);
         self.refresh_lease(now, effects);
         self.send_report(now, true);
@@ -325,6 +328,18 @@ impl Node {
         let up =
             self.view.buddies(&self.config, self.life.node).filter(|&buddy| self.view.is_up(buddy)).collect();
         effects.push(Effect::Event(Event::Waits { view: self.view.number, up }));
+    }
+
+    /// Like a step with [`Input::Worker`].
+    #[doc(hidden)]
+    pub fn on_signal(&mut self, now: Time, worker: WorkerId, signal: Signal, effects: &mut Vec<Effect>) {
+        match signal {
+            _ if self.has_ended() => {}
+            Signal::Measured(usage, load) => self.on_measured(usage, Some(load), effects),
+            Signal::Idle(is_idle) => self.workers.set_idle(worker, is_idle),
+        }
+        self.resume_pace(now);
+        self.news = true;
     }
 
     fn on_worker(&mut self, now: Time, FromWorker { worker, word }: FromWorker, effects: &mut Vec<Effect>) {
@@ -350,7 +365,7 @@ impl Node {
             Word::Done(view, epoch) if view == self.view.number => self.workers.is_done(worker, epoch),
             Word::Step(view, awaiting) if view == self.view.number => self.workers.awaits(worker, awaiting),
             Word::Expedite(epoch) => self.expedite(epoch),
-            Word::Usage(usage) => self.on_measured(usage, effects),
+            Word::Usage(usage) => self.on_measured(usage, None, effects),
             // Of an older view: the worker says it again under this one.
             Word::Copied(..) | Word::Counts(..) | Word::Done(..) | Word::Entered(..) | Word::Step(..) => {}
             Word::Alive(question) => self.workers.answered(worker, question),
@@ -378,6 +393,7 @@ impl Machine for Node {
             Input::Stop { graceful } => self.on_stop(now, graceful, effects),
             Input::Timer => self.on_timer(now, effects),
         }
+        self.resume_pace(now);
         self.hasten(now, effects);
         self.go_on_leaving(now, effects);
     }

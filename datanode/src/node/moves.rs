@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
+    format::ClusterVersion,
     ids::{Epoch, ViewNumber},
     links::LinkId,
-    message::{Awaiting, Kind, StepOrd, Usage},
+    load::Load,
+    message::{Awaiting, Kind, StepOrd, Usage, put_control},
 };
 
 use super::{Effect, Node};
@@ -19,6 +21,7 @@ pub(super) struct MoveReports {
     queued: BTreeMap<LinkId, u64>,
     /// The answers of the workers so far.
     measured: Vec<Usage>,
+    load: Option<Load>,
 }
 
 impl Node {
@@ -63,7 +66,10 @@ impl Node {
         }
     }
 
-    pub(super) fn on_measured(&mut self, usage: Usage, effects: &mut Vec<Effect>) {
+    pub(super) fn on_measured(&mut self, usage: Usage, load: Option<Load>, effects: &mut Vec<Effect>) {
+        if let Some(load) = load {
+            self.moves.load.get_or_insert_default().add(&load);
+        }
         self.moves.measured.push(usage);
         if self.moves.measured.len() < self.workers.count().into() {
             return;
@@ -71,9 +77,14 @@ impl Node {
         let used_bytes = self.moves.measured.iter().map(|usage| usage.used_bytes).sum();
         let partitions = self.moves.measured.drain(..).flat_map(|usage| usage.partitions).collect();
         let usage = Usage { used_bytes, partitions };
+        let load = self.moves.load.take().filter(|_| self.storage.version() >= ClusterVersion::V17);
+        let load = load.map(|load| Load { zone: self.links.zone().into(), ..load });
         for (id, round) in std::mem::take(&mut self.moves.measuring) {
             if let Some(link) = self.line(id) {
-                link.send_control(Kind::UsageConf, &(round, &usage));
+                link.send(Kind::UsageConf as u8, 0, |out| {
+                    put_control(out, &(round, &usage));
+                    load.iter().for_each(|load| put_control(out, load));
+                });
             }
         }
         self.start_measurement(effects);

@@ -20,6 +20,7 @@ struct Said {
     index_full: bool,
     unbuildable: Option<(IndexId, Error)>,
     durable: Epoch,
+    is_idle: bool,
     /// Under the adopted view:
     copied: bool,
     entered: u64,
@@ -119,6 +120,14 @@ impl Workers {
             said.done = None;
             said.awaiting = Awaiting::View;
         }
+    }
+
+    pub(super) fn set_idle(&mut self, worker: WorkerId, is_idle: bool) {
+        self.of(worker).is_idle = is_idle;
+    }
+
+    pub(super) fn are_idle(&self) -> bool {
+        self.said.iter().all(|said| said.is_idle)
     }
 
     pub(super) fn has_catalog(&mut self, worker: WorkerId, version: u64) {

@@ -45,7 +45,10 @@ impl Worker {
                 }
                 self.cx.peers.set_lost(link, Some(self.cx.now));
             }
-            LinkInput::Frame { link, header, payload } => self.on_frame(link, &header, payload),
+            LinkInput::Frame { link, header, payload } => {
+                self.idleness.note_frame(payload);
+                self.on_frame(link, &header, payload);
+            }
         }
     }
 

@@ -144,7 +144,12 @@ impl Worker {
             return false;
         }
         if operation.writes() {
-            return plan.can_batch(operation) && self.batch_write(client, head, operation, *place, plan);
+            let is_batched =
+                plan.can_batch(operation) && self.batch_write(client, head, operation, *place, plan);
+            if is_batched {
+                self.cx.sampler.note(self.cx.now, place.table, place.partition, operation.key);
+            }
+            return is_batched;
         }
         let key =
             LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };

@@ -100,6 +100,18 @@ counters! {
 impl Worker {
     pub(super) fn report_figures(&self, tell: &mut dyn FnMut(Figure)) {
         self.cx.counters.figures().into_iter().for_each(&mut *tell);
+        let mut counter = |name, help, value| {
+            tell(Figure {
+                kind: twofold_proto::figure::FigureKind::Counter,
+                ..Figure::gauge("worker", name, help, value)
+            })
+        };
+        counter(
+            "nearby_reads",
+            "Committed reads of READ_BACKUP tables answered as a backup",
+            self.cx.nearby_reads,
+        );
+        counter("idle_periods", "Times that the worker has become idle", self.idleness.periods);
         let mut gauge = |name, help, value| tell(Figure::gauge("worker", name, help, value));
         let serves = self.cx.partitions.iter().filter(|partition| partition.serving).count();
         let has = self.cx.membership.map().partitions_at(self.cx.own).count();

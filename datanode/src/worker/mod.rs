@@ -71,7 +71,7 @@ use self::{
     read::{CatalogMarks, Observers, QueryScans, Snapshots},
     redis::Redis,
     replica::{Copies, Disowned, Redo, Takeover, WriteSets},
-    upkeep::{Eviction, Marker, Measuring, Moves, Purge, Reclaim, Steps, TableSums, Ticker},
+    upkeep::{Eviction, Idleness, Marker, Measuring, Moves, Purge, Reclaim, Steps, TableSums, Ticker},
     write::Batches,
 };
 pub use self::{cold::SpillLimits, context::Pace, metrics::Counters};
@@ -132,6 +132,7 @@ pub struct Worker {
     steps: Steps,
     reclaim: Reclaim,
     measuring: Measuring,
+    idleness: Idleness,
     table_sums: RefCell<TableSums>,
 }
 
@@ -167,6 +168,7 @@ impl Worker {
             steps: Steps::default(),
             reclaim: Reclaim::default(),
             measuring: Measuring::default(),
+            idleness: Idleness::default(),
             table_sums: RefCell::default(),
         }
     }
@@ -308,6 +310,21 @@ impl Worker {
 }
 
 impl Worker {
+    /// The same worker for a driver that calls [`Worker::take_signal`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_signals(mut self) -> Worker {
+        self.cx.signals = Some(Default::default());
+        self
+    }
+
+    /// What the driver must deliver to [`Node::on_signal`](crate::node::Node::on_signal) after the effects of a step, through the same queue.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_signal(&mut self) -> Option<crate::local::Signal> {
+        self.cx.signals.as_mut()?.pop_front()
+    }
+
     /// Like a step with [`ToWorker::Catalog`], without a comparison of every table.
     #[doc(hidden)]
     pub fn adopt_definitions(&mut self, now: Time, catalog: &Definitions, effects: &mut Vec<Effect>) {
@@ -320,6 +337,7 @@ impl Worker {
     #[inline]
     fn begin_step(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.cx.now = self.cx.now.max(now);
+        self.idleness.advance_time(&mut self.cx);
         std::mem::swap(&mut self.cx.effects, effects);
     }
 
@@ -332,6 +350,9 @@ impl Worker {
             self.run_tasks();
         }
         self.hasten();
+        if self.idleness.is_idle() {
+            self.update_idleness(false);
+        }
         std::mem::swap(&mut self.cx.effects, effects);
     }
 }

@@ -18,7 +18,7 @@ use tonic::service::interceptor::InterceptedService;
 use twofold_grpc::{
     management::{
         conditions_server::ConditionsServer, management_server::ManagementServer, nodes_server::NodesServer,
-        topology_server::TopologyServer, upgrade_server::UpgradeServer,
+        placement_server::PlacementServer, topology_server::TopologyServer, upgrade_server::UpgradeServer,
     },
     transport::{Accepted, GRPC, only_grpc},
 };
@@ -80,6 +80,9 @@ struct Arguments {
     /// Allow non-loopback addresses without TLS: anyone who can reach the node can read and change everything.
     #[arg(long, env = "TWOFOLD_INSECURE")]
     insecure: bool,
+    /// Availability zone of this machine, such as eu-west-1a.
+    #[arg(long, env = "TWOFOLD_ZONE", value_name = "NAME", value_parser = twofold_runtime::zone_name)]
+    zone: Option<String>,
     /// Accept only TCP connections. By default, nodes and clients on the same machine connect through a Unix socket.
     #[arg(long, env = "TWOFOLD_TCP_ONLY")]
     tcp_only: bool,
@@ -171,7 +174,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     )?;
     let machine = machine.with_sql_settings(sql);
     let config = machine.node_lists().clone();
-    let directory = Directory::with_credentials(credentials.clone());
+    let directory = Directory::with_credentials(credentials.clone()).with_zone(arguments.zone.as_deref());
     directory.publish(&config);
     let mailbox = Mailbox::new();
     let administration = Administration::new(mailbox.clone(), config.clone());
@@ -253,6 +256,7 @@ async fn serve(
         .add_service(reflection)
         .add_service(InterceptedService::new(ConditionsServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(NodesServer::from_arc(service.clone()), only_grpc))
+        .add_service(InterceptedService::new(PlacementServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(TopologyServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(UpgradeServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(ManagementServer::from_arc(service), only_grpc))

@@ -16,8 +16,9 @@ use twofold_mgmnode::{
     log::LogWrite,
     node::{AdminCommand, AdminReply, Effect, Input, ManagementNode},
     notice::Notice,
+    topology::{LoadStatus, ReplicaChange},
 };
-use twofold_proto::config::ClusterConfig;
+use twofold_proto::{config::ClusterConfig, machine::Machine, time::Time};
 use twofold_runtime::{Directory, EXIT_DO_NOT_RESTART, Mailbox, Owner, clock::wall_clock_ms};
 
 use crate::store::Store;
@@ -29,6 +30,10 @@ pub enum Message {
     Persisted(u64),
     /// Somebody asks.
     Admin(u64, AdminCommand),
+    /// Like `Admin`, for a change of the number of replicas.
+    Replicas { request: u64, change: ReplicaChange, dry_run: bool },
+    /// Asks for the latest measured load.
+    Load(oneshot::Sender<LoadStatus>),
     /// Milliseconds since 1970.
     WallClock(u64),
 }
@@ -77,10 +82,26 @@ impl Administration {
 
     /// The machine's answer; none if it has ended.
     pub async fn ask(&self, command: AdminCommand) -> Option<AdminReply> {
+        self.request(|request| Message::Admin(request, command)).await
+    }
+
+    /// Likewise.
+    pub async fn change_replicas(&self, change: ReplicaChange, dry_run: bool) -> Option<AdminReply> {
+        self.request(|request| Message::Replicas { request, change, dry_run }).await
+    }
+
+    /// Likewise.
+    pub async fn load(&self) -> Option<LoadStatus> {
+        let (sender, receiver) = oneshot::channel();
+        self.mailbox.send(Message::Load(sender)).ok()?;
+        receiver.await.ok()
+    }
+
+    async fn request(&self, message: impl FnOnce(u64) -> Message) -> Option<AdminReply> {
         let request = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(request, sender);
-        if self.mailbox.send(Message::Admin(request, command)).is_err() {
+        if self.mailbox.send(message(request)).is_err() {
             self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&request);
             return None;
         }
@@ -143,6 +164,17 @@ impl Owner<ManagementNode> for Process {
             Message::Persisted(id) => Input::Persisted { id },
             Message::WallClock(millis) => Input::WallClock(millis),
             Message::Admin(request, command) => Input::Admin { request, command },
+            Message::Replicas { .. } | Message::Load(_) => unreachable!("`deliver` handles {message:?}"),
+        }
+    }
+
+    fn deliver(message: Message, machine: &mut ManagementNode, now: Time, effects: &mut Vec<Effect>) {
+        match message {
+            Message::Replicas { request, change, dry_run } => {
+                machine.change_replicas(now, request, change, dry_run, effects)
+            }
+            Message::Load(reply) => _ = reply.send(machine.load_status(now)),
+            message => machine.step(now, Self::input(message), effects),
         }
     }
 

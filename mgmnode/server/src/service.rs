@@ -2,6 +2,7 @@
 
 mod audit;
 mod nodes;
+mod placement;
 mod topology;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -71,6 +72,10 @@ fn refusal(error: &Error) -> Status {
     refusal
 }
 
+fn stopping() -> Status {
+    refusal(&Error::new(ErrorCode::Stopping, "this management node is stopping"))
+}
+
 impl Service {
     /// Serves the machine behind `administration`.
     pub fn new(credentials: Credentials, administration: Administration) -> Service {
@@ -123,7 +128,6 @@ impl Service {
     }
 
     async fn ask(&self, command: AdminCommand) -> Result<AdminReply, Status> {
-        let stopping = || refusal(&Error::new(ErrorCode::Stopping, "this management node is stopping"));
         let mut audited = audit::Command::begin(&command, &self.caller, &self.config());
         let reply = self.administration.ask(command).await.ok_or_else(stopping)?;
         audited.end(&reply);

@@ -383,19 +383,21 @@ impl ManagementNode {
         })
     }
 
-    /// Whether all that serve have all rows in the index. Entries of a unique one are theirs who are primaries under this view; and all members
+    /// Whether all that serve have all rows in the index. Entries of a unique or global one are theirs who are primaries under this view; and all members
     /// have to know that writes are entered, whoever will be a primary.
     fn is_built(&self, index: &Index) -> bool {
         let IndexState::Building { since } = index.state else { return false };
-        let view = self.register.view();
+        let (view, mut tables) = (self.register.view(), self.register.definitions().changing_tables());
+        let has_entries =
+            tables.any(|table| table.indexes.contains(index) && table.entry_table_id(index).is_some());
         view.members.iter().all(|member| {
             let is_syncing = member.state == MemberState::Syncing;
-            let Some(report) = self.report_of(member) else { return is_syncing && !index.is_unique() };
+            let Some(report) = self.report_of(member) else { return is_syncing && !has_entries };
             let is_entered = match is_syncing {
                 true => report.catalog >= since,
                 false => report.view == view.number && report.entered >= since,
             };
-            (is_syncing || report.indexed >= since) && (!index.is_unique() || is_entered)
+            (is_syncing || report.indexed >= since) && (!has_entries || is_entered)
         })
     }
 

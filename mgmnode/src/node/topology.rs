@@ -7,7 +7,8 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{Endpoint, NodeId, PartitionId},
-    message::{DataSize, Kind, Life, Usage, control},
+    load::Load,
+    message::{DataSize, Kind, Life, Usage, control, control_with_tail},
     time::{Duration, Time},
     topology::Topology,
     view::View,
@@ -18,7 +19,7 @@ use super::{AdminReply, Effect, ManagementNode};
 use crate::{
     events::Event,
     register::Command,
-    topology::{Action, Situation, TopologyRequest},
+    topology::{Action, LoadStatus, ReplicaChange, Situation, TopologyRequest},
 };
 
 /// Sizes are measured this often during a change, and a status accepts sizes of this age.
@@ -27,17 +28,33 @@ const MEASURE_EVERY: Duration = Duration::from_secs(1);
 const MEASURE_WITHIN: Duration = Duration::from_secs(3);
 const WAITING_MAX: usize = 256;
 
+/// What an operator has asked for.
+#[derive(PartialEq, Debug)]
+enum Order {
+    Groups(Action),
+    Replicas(ReplicaChange),
+}
+
+/// A request that waits for a measurement.
+#[derive(Debug)]
+struct Waiting {
+    number: u64,
+    order: Order,
+    dry_run: bool,
+    deadline: Time,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct TopologyState {
     sizes: BTreeMap<PartitionId, DataSize>,
     used_bytes: BTreeMap<NodeId, u64>,
+    loads: BTreeMap<NodeId, Load>,
     /// The latest measurement: its number, its start, the nodes yet to answer, and whether a change was in progress.
     round: u64,
     asked: Option<Time>,
     missing: BTreeSet<Life>,
     was_changing: bool,
-    /// Requests with their numbers, and until when they wait for the measurement.
-    waiting: VecDeque<(u64, TopologyRequest, Time)>,
+    waiting: VecDeque<Waiting>,
     /// The request whose view is being committed.
     proposed: Option<u64>,
 }
@@ -53,7 +70,7 @@ impl ManagementNode {
             .reporters
             .iter()
             .filter(|(life, reporter)| self.is_fresh(now, **life) && reporter.report.leaving.is_none());
-        let TopologyState { sizes, used_bytes, .. } = &self.topology;
+        let TopologyState { sizes, used_bytes, loads, .. } = &self.topology;
         Situation {
             config: self.config(),
             view,
@@ -61,6 +78,7 @@ impl ManagementNode {
             running: running.map(|(life, _)| life.node).collect(),
             sizes,
             used_bytes,
+            loads,
         }
     }
 
@@ -77,12 +95,16 @@ impl ManagementNode {
     }
 
     pub(super) fn on_usage(&mut self, life: Life, body: &[u8]) -> Result<(), Malformed> {
-        let ((round, usage), partitions) = (control::<(u64, Usage)>(body)?, self.config().partitions);
+        let (((round, usage), tail), partitions) =
+            (control_with_tail::<(u64, Usage)>(body)?, self.config().partitions);
         if self.register.view().contains(life.node, life.incarnation) {
             let state = &mut self.topology;
             state
                 .sizes
                 .extend(usage.partitions.into_iter().filter(|(partition, _)| partition.0 < partitions));
+            if !tail.is_empty() {
+                state.loads.insert(life.node, control(tail)?);
+            }
             state.used_bytes.insert(life.node, usage.used_bytes);
             state.missing.retain(|other| *other != life || round != state.round);
             self.evaluate = true;
@@ -102,6 +124,7 @@ impl ManagementNode {
         (state.round, state.asked, state.was_changing) = (state.round + 1, Some(now), is_changing);
         state.missing.clear();
         state.used_bytes.retain(|&node, _| self.register.view().is_up(node));
+        state.loads.retain(|&node, _| self.register.view().is_up(node));
         for member in self.register.view().up_members() {
             let link = self.links.to(Endpoint::node(member.node), member.incarnation);
             if let Some(link) =
@@ -120,6 +143,32 @@ impl ManagementNode {
         number: u64,
         request: TopologyRequest,
     ) -> Result<(), Error> {
+        self.queue_order(now, number, Order::Groups(request.action), request.dry_run)
+    }
+
+    /// Like a step with [`AdminCommand::Topology`](super::AdminCommand::Topology), and answered in the same way.
+    #[doc(hidden)]
+    pub fn change_replicas(
+        &mut self,
+        now: Time,
+        request: u64,
+        change: ReplicaChange,
+        dry_run: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.note_pause(now);
+        if let Err(error) = self.queue_order(now, request, Order::Replicas(change), dry_run) {
+            effects.push(Effect::Admin { request, reply: AdminReply::Refused(error) });
+        }
+    }
+
+    /// The load as of the latest measurement, which a request for the topology refreshes.
+    #[doc(hidden)]
+    pub fn load_status(&self, now: Time) -> LoadStatus {
+        self.situation(now).load_status(self.register.definitions())
+    }
+
+    fn queue_order(&mut self, now: Time, number: u64, order: Order, dry_run: bool) -> Result<(), Error> {
         if self.topology.waiting.len() >= WAITING_MAX {
             return Err(Error::new(
                 ErrorCode::Overloaded,
@@ -128,22 +177,23 @@ impl ManagementNode {
         }
         self.measure(
             now,
-            if matches!(request.action, Action::Start(..)) { Duration::ZERO } else { MEASURE_EVERY },
+            if matches!(order, Order::Groups(Action::Start(..))) { Duration::ZERO } else { MEASURE_EVERY },
         );
-        self.topology.waiting.push_back((number, request, now + MEASURE_WITHIN));
+        self.topology.waiting.push_back(Waiting { number, order, dry_run, deadline: now + MEASURE_WITHIN });
         Ok(())
     }
 
     /// Answers the requests whose sizes have arrived. Returns whether one of them was proposed instead.
     pub(super) fn serve_topology_requests(&mut self, now: Time, effects: &mut Vec<Effect>) -> bool {
-        while let Some((_, request, deadline)) = self.topology.waiting.front() {
+        while let Some(Waiting { order, deadline, .. }) = self.topology.waiting.front() {
             let is_measuring =
                 now < *deadline && self.topology.missing.iter().any(|&life| self.is_fresh(now, life));
-            if is_measuring || (self.view_proposed && request.action != Action::Status) {
+            if is_measuring || (self.view_proposed && *order != Order::Groups(Action::Status)) {
                 break;
             }
-            let (number, request, _) = self.topology.waiting.pop_front().expect("just seen");
-            match self.serve_topology_request(now, &request).transpose() {
+            let Waiting { number, order, dry_run, .. } =
+                self.topology.waiting.pop_front().expect("just seen");
+            match self.serve_topology_request(now, order, dry_run).transpose() {
                 Some(reply) => effects.push(Effect::Admin {
                     request: number,
                     reply: reply.unwrap_or_else(AdminReply::Refused),
@@ -161,9 +211,10 @@ impl ManagementNode {
     fn serve_topology_request(
         &mut self,
         now: Time,
-        request: &TopologyRequest,
+        order: Order,
+        dry_run: bool,
     ) -> Result<Option<AdminReply>, Error> {
-        if request.action == Action::Status {
+        if order == Order::Groups(Action::Status) {
             // A store that is being replayed, or was lost, would report a running change as finished.
             let is_current = self.recalled && self.leader().is_some() && !self.is_behind();
             return if is_current {
@@ -179,16 +230,28 @@ impl ManagementNode {
         if self.register.version() < ClusterVersion::V11 {
             return Err(self.register.version().unsupported("changing node groups", ClusterVersion::V11));
         }
-        if matches!(request.action, Action::AddGroup(_)) {
+        if matches!(order, Order::Replicas(_)) && self.register.version() < ClusterVersion::V17 {
+            return Err(self
+                .register
+                .version()
+                .unsupported("changing the number of replicas", ClusterVersion::V17));
+        }
+        if matches!(order, Order::Groups(Action::AddGroup(_)) | Order::Replicas(_)) {
             self.concurrent_node_change().map_or(Ok(()), Err)?;
         }
         let situation = self.situation(now);
-        let (topology, event) =
-            situation.accept(&request.action).map_err(|text| Error::new(ErrorCode::TopologyRefused, text))?;
-        if request.dry_run {
+        let accepted = match &order {
+            Order::Groups(action) => situation.accept(action),
+            Order::Replicas(change) => situation.accept_replicas(change, dry_run),
+        };
+        let (topology, event) = accepted.map_err(|text| Error::new(ErrorCode::TopologyRefused, text))?;
+        if dry_run {
             return Ok(Some(AdminReply::Topology(situation.status(&topology))));
         }
-        let added = if let Action::AddGroup(nodes) = &request.action { nodes.clone() } else { Vec::new() };
+        let added = match order {
+            Order::Groups(Action::AddGroup(nodes)) | Order::Replicas(ReplicaChange::Add(nodes)) => nodes,
+            _ => Vec::new(),
+        };
         if self.propose_topology(topology, added, Some(event)) { Ok(None) } else { Err(self.no_leader()) }
     }
 

@@ -70,12 +70,12 @@ impl Register {
         for index in &old.indexes {
             match kept(index.id) {
                 Some(kept) => table.indexes.push(Index { name: kept.name.clone(), ..index.clone() }),
-                // A unique index keeps its prefixes until it is gone.
+                // A withdrawn index keeps its options until it is gone.
                 None => table.add_index(index.clone(), &old.key_parts(index)),
             }
         }
         for index in wanted.into_iter().filter(|index| index.id.0 == 0) {
-            let (index, next) = self.new_index(index);
+            let (index, next) = self.new_index(&table, index);
             self.catalog.next_table = next;
             self.catalog
                 .failed_builds

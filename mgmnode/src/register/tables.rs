@@ -65,7 +65,7 @@ impl Register {
             return Err(Error::new(ErrorCode::IndexExists, text));
         }
         let (id, name) = (entry.table.id, index.name.clone());
-        let (index, next) = self.new_index(index);
+        let (index, next) = self.new_index(&entry.table, index);
         entry.table.indexes.push(index);
         check(&entry.table, self.version)?;
         self.catalog.insert(entry);
@@ -76,8 +76,8 @@ impl Register {
     }
 
     /// Numbers an index for a table that may have rows, and gives it its first state. Also returns the next free ID.
-    pub(super) fn new_index(&self, index: Index) -> (Index, u32) {
-        let state = match index.is_unique() {
+    pub(super) fn new_index(&self, table: &Table, index: Index) -> (Index, u32) {
+        let state = match table.entry_table_id(&index).is_some() {
             true => IndexState::Announced,
             false => IndexState::Building { since: self.catalog.version + 1 },
         };
@@ -201,13 +201,13 @@ fn number_index(number: u32, index: &mut Index) -> u32 {
     }
 }
 
-/// Takes an index out of its table. A unique one goes in steps: as long as some data node refuses values by its entries, all keep them.
+/// Takes an index out of its table. One with an entry table goes in steps: as long as some data node uses its entries, all keep them.
 pub(super) fn withdraw(table: &mut Table, place: usize) {
-    let index = &mut table.indexes[place];
-    if !index.is_unique() {
+    if table.entry_table_id(&table.indexes[place]).is_none() {
         table.remove_index(place);
         return;
     }
+    let index = &mut table.indexes[place];
     index.state = match index.state {
         IndexState::Building { .. } | IndexState::Public | IndexState::Withdrawn => IndexState::Withdrawn,
         IndexState::Announced | IndexState::DeleteOnly | IndexState::Leaving => IndexState::Leaving,

@@ -21,6 +21,11 @@ impl Register {
         let Some(config) = &self.config else { return false };
         let ids = config.data_nodes.iter().map(|node| node.id);
         let removed: Vec<NodeId> = ids.filter(|&node| view.group_of(config, node).is_none()).collect();
+        let group = view.topology.iter().flat_map(|topology| &topology.groups).next();
+        let config = &ClusterConfig {
+            replicas: group.map_or(config.replicas, |group| group.nodes.len() as u8),
+            ..config.clone()
+        };
         let next = match (added, &removed[..]) {
             ([], []) => return self.apply_view(predecessor, view),
             ([], removed) => Ok(nodes::remove_data_nodes(config, removed)),

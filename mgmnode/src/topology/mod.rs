@@ -1,6 +1,9 @@
 //! Decides how node groups and placement change. See `docs/internals/partition-moves.md`.
 
+mod balance;
+mod load;
 mod plan;
+mod replicas;
 mod request;
 mod status;
 pub(crate) mod steps;
@@ -9,11 +12,16 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+#[doc(hidden)]
+pub use load::{GroupLoad, LoadStatus};
+#[doc(hidden)]
+pub use replicas::ReplicaChange;
 pub use request::{Action, TopologyRequest};
 pub use status::{ChangeStatus, GroupStatus, TopologyStatus, Transfer, describe_rate, describe_size};
 use twofold_proto::{
     config::ClusterConfig,
     ids::{NodeId, PartitionId},
+    load::Load,
     message::{DataSize, StepOrd},
     view::View,
 };
@@ -30,4 +38,5 @@ pub(crate) struct Situation<'a> {
     /// The latest measurements.
     pub sizes: &'a BTreeMap<PartitionId, DataSize>,
     pub used_bytes: &'a BTreeMap<NodeId, u64>,
+    pub loads: &'a BTreeMap<NodeId, Load>,
 }

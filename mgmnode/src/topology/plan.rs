@@ -13,9 +13,13 @@ use twofold_proto::{
     topology::{Goal, Move, Run, Slot, Topology},
 };
 
-/// The fewest moves that reach a goal. Its groups and its partition must exist, and no batch may be moving.
-pub(super) fn moves(topology: &Topology, goal: Goal) -> Vec<Move> {
+/// The fewest moves that reach a goal, with partitions in proportion to each group's capacity. The goal's groups and its partition
+/// must exist, and no batch may be moving.
+pub(super) fn moves(topology: &Topology, goal: Goal, capacity: impl Fn(GroupId) -> u64) -> Vec<Move> {
     let slots = topology.slots();
+    if let Goal::Move { partition, to } = goal {
+        return placed(&slots, vec![(partition, to)]);
+    }
     let mut held: BTreeMap<GroupId, BTreeMap<u16, PartitionId>> =
         topology.groups.iter().map(|group| (group.id, BTreeMap::new())).collect();
     for (slot, number) in slots.iter().zip(0..) {
@@ -23,40 +27,55 @@ pub(super) fn moves(topology: &Topology, goal: Goal) -> Vec<Move> {
     }
     let mut counts: BTreeMap<GroupId, usize> =
         held.iter().map(|(&group, ranks)| (group, ranks.len())).collect();
-    let leaving: Vec<PartitionId> = if let Goal::Move { partition, to } = goal {
-        *counts.entry(to).or_default() += 1;
-        vec![partition]
-    } else {
-        level(&mut counts, goal.drained_group());
-        held.iter().flat_map(|(group, ranks)| ranks.values().skip(counts[group])).copied().collect()
+    level(&mut counts, &held.keys().map(|&group| (group, capacity(group))).collect(), goal.drained_group());
+    let leaving = held.iter().flat_map(|(group, ranks)| ranks.values().skip(counts[group])).copied();
+    let receivers = held.iter().flat_map(|(&group, ranks)| (ranks.len()..counts[&group]).map(move |_| group));
+    placed(&slots, leaving.zip(receivers).collect())
+}
+
+/// The moves of these partitions to the lowest free slots of these groups.
+pub(super) fn placed(slots: &[Slot], mut destinations: Vec<(PartitionId, GroupId)>) -> Vec<Move> {
+    let (taken, mut next): (BTreeSet<Slot>, BTreeMap<_, _>) =
+        (slots.iter().copied().collect(), BTreeMap::new());
+    destinations.sort_by_key(|(partition, _)| slots[usize::from(partition.0)]);
+    let single = |(first, group): (PartitionId, GroupId)| {
+        // All slots of a group have the same stride.
+        let lowest =
+            || taken.iter().find(|slot| slot.group == group).map_or(0, |slot| slot.rank - slot.position());
+        let ranks = next.entry(group).or_insert_with(|| lowest()..);
+        let slot = ranks.map(|rank| Slot { group, rank }).find(|slot| !taken.contains(slot));
+        Move {
+            from: slots[usize::from(first.0)].group,
+            to: Run { first, count: 1, slot: slot.expect("ranks do not end") },
+        }
     };
-    let free = held.iter().flat_map(|(&group, ranks)| {
-        let free = (0..).filter(|rank| !ranks.contains_key(rank)).map(move |rank| Slot { group, rank });
-        free.take(counts[&group].saturating_sub(ranks.len()))
-    });
-    let single = |(first, slot): (PartitionId, Slot)| Move {
-        from: slots[usize::from(first.0)].group,
-        to: Run { first, count: 1, slot },
-    };
-    merged(leaving.into_iter().zip(free).map(single).collect())
+    merged(destinations.into_iter().map(single).collect())
 }
 
 /// Gives the emptiest groups all partitions of the `drained` one or, without one, the surplus of the fullest.
-fn level(counts: &mut BTreeMap<GroupId, usize>, drained: Option<GroupId>) {
+fn level(
+    counts: &mut BTreeMap<GroupId, usize>,
+    capacities: &BTreeMap<GroupId, u64>,
+    drained: Option<GroupId>,
+) {
     loop {
-        let receivers = || {
-            counts.iter().map(|(&group, &count)| (count, group)).filter(|(_, group)| Some(*group) != drained)
+        // How full each receiver would be with so many more partitions.
+        let receivers = |more: usize| {
+            let others = counts.iter().filter(|(group, _)| Some(**group) != drained);
+            others.map(move |(&group, count)| {
+                ((((count + more) as u128) << 64) / u128::from(capacities[&group].max(1)), group)
+            })
         };
-        let (Some((least, to)), Some((most, fullest))) = (receivers().min(), receivers().max()) else {
+        let (Some((least, to)), Some((most, fullest))) = (receivers(1).min(), receivers(0).max()) else {
             return;
         };
         let from = match drained {
             Some(group) if counts[&group] > 0 => group,
-            None if most > least + 1 => fullest,
+            None if most > least => fullest,
             _ => return,
         };
         counts.entry(from).and_modify(|count| *count -= 1);
-        counts.insert(to, least + 1);
+        counts.entry(to).and_modify(|count| *count += 1);
     }
 }
 
@@ -80,6 +99,13 @@ pub(super) fn take_batch(pending: &mut Vec<Move>, count: u16) -> Vec<Move> {
     let (total, mut left, mut batch) = (u32::from(partitions_in(pending)), count, Vec::new());
     pending.sort_by_key(|moved| Reverse(moved.to.count));
     for moved in pending.iter_mut() {
+        // Within a batch, a group either sends or receives.
+        if batch
+            .iter()
+            .any(|other: &Move| other.from == moved.to.slot.group || other.to.slot.group == moved.from)
+        {
+            continue;
+        }
         let share = (u32::from(count) * u32::from(moved.to.count)).div_ceil(total) as u16;
         let taken = share.min(left).min(moved.to.count);
         batch.extend((taken > 0).then_some(Move { to: Run { count: taken, ..moved.to }, ..*moved }));

@@ -134,7 +134,7 @@ impl Situation<'_> {
             ));
         }
         self.check_goal(topology, goal)?;
-        let pending = plan::moves(topology, goal);
+        let pending = self.plan(topology, goal);
         for group in plan::destinations(&pending) {
             let nodes = topology.nodes(group);
             let absent: Vec<NodeId> =
@@ -145,6 +145,11 @@ impl Situation<'_> {
                     nodes.len() - absent.len(),
                     counted(nodes.len(), "node"),
                     self.names(absent)
+                ));
+            }
+            if let Some(zone) = self.only_zone(nodes) {
+                return Err(format!(
+                    "node group {group} would receive partitions, but all its nodes are in zone {zone}; move one to another zone"
                 ));
             }
         }
@@ -190,12 +195,11 @@ impl Situation<'_> {
                 "the data nodes have reported the sizes of only {known} of {all} partitions; try again once they have loaded their rows"
             ));
         }
-        let (after, usable) = (
-            self.holdings(&plan::slots_after(topology, moves)),
-            self.config.data_memory / 100 * USABLE_PERCENT,
-        );
+        let after = self.holdings(&plan::slots_after(topology, moves));
         for group in plan::destinations(moves) {
             let (partitions, size) = after[&group];
+            let data_memory = self.data_memory(topology.nodes(group));
+            let usable = data_memory / 100 * USABLE_PERCENT;
             if size.bytes > usable {
                 return Err(format!(
                     "each node of group {group} would need {} for {}, but can use only {} ({USABLE_PERCENT}% of data_memory = {}); \
@@ -203,7 +207,7 @@ impl Situation<'_> {
                     describe_size(size.bytes),
                     counted(partitions.into(), "partition"),
                     describe_size(usable),
-                    describe_size(self.config.data_memory),
+                    describe_size(data_memory),
                 ));
             }
         }

@@ -2,6 +2,7 @@ use twofold_proto::{
     config::{Address, DataNodeConfig},
     ids::{Epoch, GroupId},
     message::Awaiting,
+    placement::PartitionMap,
     topology::{Goal, Phase, Rate, Run, Topology},
 };
 
@@ -14,6 +15,7 @@ struct Cluster {
     view: View,
     sizes: BTreeMap<PartitionId, DataSize>,
     used_bytes: BTreeMap<NodeId, u64>,
+    loads: BTreeMap<NodeId, Load>,
     awaiting: Awaiting,
 }
 
@@ -26,11 +28,18 @@ impl Cluster {
         let sizes =
             (0..3840).map(|number| (PartitionId(number), DataSize { rows: 1, bytes: 100 << 10 })).collect();
         let view = view("1 r1: 11a=up 12a=up 13a=up 14a=up 15a=up 16a=up");
-        Cluster { config, view, sizes, used_bytes: BTreeMap::new(), awaiting: Awaiting::Nothing }
+        Cluster {
+            config,
+            view,
+            sizes,
+            used_bytes: BTreeMap::new(),
+            loads: BTreeMap::new(),
+            awaiting: Awaiting::Nothing,
+        }
     }
 
     fn situation(&self) -> Situation<'_> {
-        let Cluster { config, view, sizes, used_bytes, awaiting } = self;
+        let Cluster { config, view, sizes, used_bytes, loads, awaiting } = self;
         let running: BTreeSet<NodeId> = view.members.iter().map(|member| member.node).collect();
         let step = StepOrd { view: view.number, awaiting: *awaiting, durable: Epoch(7) };
         Situation {
@@ -40,6 +49,7 @@ impl Cluster {
             running,
             sizes,
             used_bytes,
+            loads,
         }
     }
 
@@ -50,6 +60,20 @@ impl Cluster {
     fn ask(&mut self, action: &Action) -> Result<(), String> {
         self.view.topology = Some(self.situation().accept(action)?.0.into());
         Ok(())
+    }
+
+    fn report(&mut self, node: u16) -> &mut Load {
+        self.loads
+            .entry(NodeId(node))
+            .or_insert(Load { data_memory: self.config.data_memory, ..Load::default() })
+    }
+
+    /// Rebalances, and returns the number of moved partitions.
+    fn rebalance(&mut self) -> u16 {
+        self.ask(&Action::Start(Goal::Rebalance, Rate::Auto)).unwrap();
+        let total = self.topology().change.unwrap().total;
+        self.finish();
+        total
     }
 
     fn step(&mut self) -> Result<(), String> {
@@ -72,7 +96,7 @@ fn growing_by_one_group_gives_the_placement_of_a_new_cluster() {
     };
     for groups in 2..12 {
         let grown = Topology { groups: of_size(groups).groups, ..of_size(groups - 1) };
-        let moves = plan::moves(&grown, Goal::Rebalance);
+        let moves = plan::moves(&grown, Goal::Rebalance, |_| 1);
         assert_eq!(plan::partitions_in(&moves), 3840 / groups);
         assert_eq!(
             Run::compress(&plan::slots_after(&grown, &moves)),
@@ -173,4 +197,80 @@ fn impossible_requests_are_refused_with_their_numbers() {
     cluster.ask(&start(Goal::Remove { group: GroupId(1), force: false })).unwrap();
     assert_eq!(cluster.finish(), [3840]);
     refusal(cluster, start(Goal::Drain(GroupId(2))), "the last one, and holds all 3840 partitions");
+}
+
+#[test]
+fn groups_get_partitions_in_proportion_to_their_smallest_node() {
+    let mut cluster = Cluster::new();
+    (cluster.report(15).data_memory, cluster.report(16).data_memory) = (2 << 30, 9 << 30);
+    cluster.rebalance();
+    assert_eq!((cluster.finish(), cluster.rebalance()), (vec![960, 960, 1920], 0));
+}
+
+#[test]
+fn large_and_busy_partitions_are_spread_and_then_stay() {
+    let mut cluster = Cluster::new();
+    cluster.sizes.insert(PartitionId(0), DataSize { rows: 1, bytes: 120 << 20 });
+    cluster.report(11).partitions.extend((1..10).map(|number| (PartitionId(7 * number), 1000.0)));
+    assert!(cluster.rebalance() < 1000);
+    let (situation, topology) = (cluster.situation(), cluster.topology());
+    assert!(situation.load_status(&Default::default()).groups.iter().all(|group| group.rate == 3000.0));
+    let megabytes: Vec<u64> =
+        situation.holdings(&topology.slots()).values().map(|(_, size)| size.bytes >> 20).collect();
+    assert!(megabytes.iter().all(|size| (160..=170).contains(size)), "{megabytes:?}");
+    assert!(topology.owners.len() < 64, "{} runs", topology.owners.len());
+    assert_eq!(cluster.rebalance(), 0);
+    cluster.ask(&REMOVE).unwrap();
+    assert_eq!(cluster.finish().iter().sum::<u16>(), 3840);
+}
+
+#[test]
+fn one_hot_partition_moves_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.report(11).partitions.insert(PartitionId(5), 50_000.0);
+    assert_eq!(cluster.rebalance(), 0);
+}
+
+#[test]
+fn a_group_within_one_zone_receives_nothing() {
+    let mut cluster = Cluster::new();
+    (11..)
+        .zip(["a", "b", "a", "b", "b", "b"])
+        .for_each(|(node, zone)| cluster.report(node).zone = zone.into());
+    assert!(cluster.ask(&REMOVE).unwrap_err().contains("all its nodes are in zone b"));
+    cluster.report(16).zone = "c".into();
+    cluster.ask(&REMOVE).unwrap();
+}
+
+#[test]
+fn another_replica_keeps_rows_with_their_workers_and_shares_the_primaries() {
+    for workers in [1, 2, 3, 4, 6, 16] {
+        let mut cluster = Cluster::new();
+        cluster.view.members.iter_mut().for_each(|member| member.workers = workers);
+        let (initial, before) = (cluster.topology(), PartitionMap::new(&cluster.config, &cluster.view));
+        let grown = config(3, &[11, 12, 13, 14, 15, 16, 17, 18, 19]);
+        let add = ReplicaChange::Add(grown.data_nodes[6..].to_vec());
+        cluster.view.topology = Some(cluster.situation().accept_replicas(&add, false).unwrap().0.into());
+        cluster.config = ClusterConfig { partitions: 3840, ..grown };
+        let (ids, model) = ([17, 18, 19].map(NodeId), cluster.view.members[0]);
+        cluster.view.members.extend(ids.map(|node| twofold_proto::view::Member { node, ..model }));
+        assert!(cluster.view.fits(&cluster.config));
+
+        let (after, mut primaries) =
+            (PartitionMap::new(&cluster.config, &cluster.view), BTreeMap::<_, u16>::new());
+        for partition in (0..3840).map(PartitionId) {
+            assert!(
+                before.replicas(partition).iter().all(|replica| after.replicas(partition).contains(replica))
+            );
+            *primaries.entry(after.primary(partition).unwrap()).or_default() += 1;
+        }
+        assert!(primaries.values().all(|count| count.abs_diff(3840 / 9 / workers) <= 5), "{primaries:?}");
+
+        let remove = ReplicaChange::Remove(ids.into());
+        assert!(cluster.situation().accept_replicas(&remove, false).unwrap_err().starts_with("stop "));
+        cluster.view.members.truncate(6);
+        assert_eq!(cluster.situation().accept_replicas(&remove, false).unwrap().0, initial);
+        cluster.view.members.pop();
+        assert!(cluster.situation().accept_replicas(&remove, false).unwrap_err().contains("must be up"));
+    }
 }

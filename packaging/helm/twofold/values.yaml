@@ -17,6 +17,8 @@ clusterDomain: cluster.local
 dnsDelaySeconds: 35
 # Buddies never share a value of this node label, and neither do management nodes.
 topologyKey: kubernetes.io/hostname
+# Spreads each node group, the management nodes and the API nodes over at least three availability zones.
+spreadOverZones: false
 priorityClassName: ""
 podAnnotations: {}
 logLevel: info

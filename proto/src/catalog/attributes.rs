@@ -23,8 +23,8 @@ pub enum Purpose {
     RedisKeys,
     /// The pages of large Redis values, or Redis's scripts and subscriptions.
     RedisInternal,
-    /// The entries of a [unique index](crate::unique).
-    UniqueEntries,
+    /// The entries of a [unique](crate::unique) or [global](crate::global_index) index.
+    IndexEntries,
 }
 
 impl Purpose {
@@ -95,6 +95,8 @@ pub struct TableAttributes {
     pub options: TableOptions,
     /// Whether its least recently used rows may be evicted.
     pub is_cache: bool,
+    /// Whether backup replicas answer reads by key. It never changes for a table ID, so all nodes agree on it.
+    pub reads_backups: bool,
     /// Those of each column.
     pub columns: Vec<ColumnAttributes>,
 }

@@ -30,6 +30,7 @@ impl Definitions {
         let obstacle = first([
             (pages.into_iter().chain([table]).any(|it| it.attributes.is_on_disk()), "be stored on disk"),
             (table.indexes.iter().any(Index::is_unique), "have a secondary unique index"),
+            (table.has_global_index(), "have a global index"),
             (self.children_of(&table.name).next().is_some(), "be referenced by a foreign key"),
             (table.copies.is_some(), "be fully replicated"),
             (table.parts.is_some(), "have rows of more than 1 MiB"),
@@ -54,6 +55,7 @@ impl Definitions {
             (table.attributes.purpose == Purpose::ClusterLocal, "it describes one cluster"),
             (table.primary_key.iter().any(is_hidden), "it has no primary key"),
             (table.indexes.iter().any(Index::is_unique), "it has a secondary unique index"),
+            (table.has_global_index(), "it has a global index"),
             (has_foreign_key, "it is the child or the parent of a foreign key"),
             (table.parts.is_some(), "it has rows of more than 1 MiB"),
         ])

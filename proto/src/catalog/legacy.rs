@@ -100,6 +100,12 @@ impl Table {
         split_options(&self.comment).1
     }
 
+    /// Whether its comment lets clients read its rows from backup replicas.
+    #[doc(hidden)]
+    pub fn reads_backups(&self) -> bool {
+        matches!(self.sql_comment(), "twofold=READ_BACKUP" | "NDB_TABLE=READ_BACKUP=1")
+    }
+
     /// Changes its options.
     #[doc(hidden)]
     pub fn edit_options(&mut self, change: impl FnOnce(&mut TableOptions)) {
@@ -118,6 +124,7 @@ impl TableAttributes {
             purpose: Purpose::of(&table.name),
             options: table.options(),
             is_cache: is_cache(&table.comment),
+            reads_backups: table.reads_backups(),
             columns: table.columns.iter().map(Column::attributes).collect(),
         }
     }

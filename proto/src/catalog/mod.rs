@@ -77,7 +77,7 @@ impl TableDef {
 
     /// The tables of its unique indexes, copies and large values.
     fn internal_ids(&self) -> impl Iterator<Item = TableId> {
-        self.indexes.iter().filter_map(|index| index.entries).chain(self.copies).chain(self.parts)
+        self.entry_table_ids().chain(self.copies).chain(self.parts)
     }
 
     fn parent_names(&self) -> impl Iterator<Item = &str> {

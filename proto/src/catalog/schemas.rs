@@ -10,7 +10,6 @@ use crate::{
     large::parts_table,
     replication::{Role, stamps_table},
     schema::{InvalidTable, Schema, Table},
-    unique::entries_table,
     value::Value,
 };
 
@@ -66,9 +65,9 @@ impl Definitions {
             .with_closed(self.closed.contains_key(&table.id)))
     }
 
-    /// The internal tables of a table: those of its unique indexes, its copies, its large values and its stamps.
+    /// The internal tables of a table: those of its indexes, its copies, its large values and its stamps.
     pub fn internal_tables(&self, table: &TableDef) -> Vec<Table> {
-        let entries = table.indexes.iter().filter_map(entries_table);
+        let entries = table.indexes.iter().filter_map(|index| table.entry_table(index));
         let parts = table.parts.map(|id| parts_table(id).with_storage(table.attributes.options.storage));
         let stamps = self.replication.active.get(&table.id).map(|active| stamps_table(table, active.stamps));
         entries.chain(copies_table(table)).chain(parts).chain(stamps).collect()
@@ -81,8 +80,8 @@ impl Definitions {
     pub fn stored_schemas(&self, table: &TableDef) -> Result<Vec<Schema>, InvalidTable> {
         let internal = self.internal_tables(table).into_iter().map(|internal| {
             let (id, schema) = (Some(internal.id), Schema::new(internal)?);
-            Ok(match table.indexes.iter().any(|index| index.entries == id) {
-                true => schema.with_purpose(Purpose::UniqueEntries),
+            Ok(match table.entry_table_ids().any(|entries| entries == schema.id) {
+                true => schema.with_purpose(Purpose::IndexEntries),
                 false if table.copies == id => schema.of_copies(),
                 false => schema,
             })

@@ -97,3 +97,12 @@ pub fn exit_before_oom(advice: &'static str) -> io::Result<()> {
     };
     thread::Builder::new().name("memory".into()).spawn(watch).map(drop)
 }
+
+/// Parses an option that is a number of bytes, with an optional binary unit.
+#[doc(hidden)]
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
+    let bytes =
+        |(unit, shift)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(1u64 << shift);
+    units.into_iter().find_map(bytes).ok_or_else(|| "specify a size such as 512KiB, 64MiB or 8GiB".into())
+}

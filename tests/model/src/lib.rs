@@ -4,6 +4,7 @@
 //! interleaving of them: see docs/internals/model.md for what is abstracted and what was found.
 
 pub mod active_active;
+pub mod backup_reads;
 pub mod batch;
 #[doc(hidden)]
 pub mod catalog;

@@ -473,3 +473,15 @@ fn incremental_checkpoints_restore_the_rows_and_need_every_rule() {
         );
     }
 }
+
+#[test]
+fn reads_at_a_backup_are_linearizable_and_need_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::backup_reads::{BackupReads, Rule::*};
+
+    let check = |without| BackupReads(without).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [AwaitDecision, RefuseWhileOpen, NeedLease, AwaitFence] {
+        assert!(check(Some(rule)).discovery("no read is stale").is_some(), "{rule:?} is not needed");
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twofold_mgmnode::topology::Action;
+use twofold_mgmnode::topology::{Action, ReplicaChange};
 use twofold_proto::{
     config::{Address, DataNodeConfig},
     ids::{NodeId, PartitionId, ViewNumber},
@@ -13,6 +13,7 @@ use twofold_proto::{
 
 use crate::{
     fault::newest_view,
+    scenario::{Feature, Profile, Scenario, feature_of},
     world::{World, process::State},
 };
 
@@ -29,13 +30,31 @@ pub(crate) struct Resizer {
     pub changes: u64,
     /// Whether groups are added and removed. Otherwise two groups exchange partitions.
     resizes: bool,
+    /// The fewest replicas, if their number is changed.
+    replicas_min: Option<u8>,
+    /// The nodes that were stopped in order to be removed, and until when that is requested.
+    removing: Option<(Vec<NodeId>, Time)>,
     pub marks: BTreeMap<String, u64>,
 }
 
 impl Resizer {
-    pub fn new(seed: u64, resizes: bool) -> Resizer {
+    pub fn new(scenario: &Scenario) -> Resizer {
+        let (seed, resizes) = (scenario.seed, scenario.mutation.is_none());
+        // These faults destroy a disk, and rely on a buddy that the removal of a replica may take.
+        let least = if scenario.profile == Profile::Damage { 2 } else { 1 };
+        let replicas_min = (feature_of(seed) == Some(Feature::Replicas)).then_some(least);
         let (next_action, seen, goal, changes, marks) = Default::default();
-        Resizer { random: Random::new(seed ^ 0x3057), next_action, seen, goal, changes, resizes, marks }
+        Resizer {
+            random: Random::new(seed ^ 0x3057),
+            next_action,
+            seen,
+            goal,
+            changes,
+            resizes,
+            replicas_min,
+            removing: None,
+            marks,
+        }
     }
 
     /// Follows the metadata store. At some new steps, returns the delay of a fault.
@@ -87,6 +106,9 @@ impl Resizer {
         self.next_action = world.now() + Duration::from_millis(self.random.between(20, 300));
         world.stop_removed_nodes();
         let topology = newest_view(world).full_topology(world.config()).into_owned();
+        if !is_ending && topology.is_settled() && self.change_replicas(world, &topology) {
+            return;
+        }
         let rate = *self.random.pick(&[Rate::Auto, Rate::Unlimited, Rate::BytesPerSecond(1 << 20)]);
         let action = match (&topology.change, self.random.below(24)) {
             (Some(change), _) if change.is_paused => Action::Resume,
@@ -100,6 +122,39 @@ impl Resizer {
         world.change_topology(action);
     }
 
+    /// Sometimes takes a step towards one more or one fewer replica. Returns whether it did.
+    fn change_replicas(&mut self, world: &mut World, topology: &Topology) -> bool {
+        let Some(least) = self.replicas_min else { return false };
+        self.removing.take_if(|(nodes, until)| world.now() > *until || !topology.has_node(nodes[0]));
+        if let Some((nodes, _)) = &self.removing {
+            world.change_replicas(ReplicaChange::Remove(nodes.clone()));
+            self.next_action = world.now() + Duration::from_millis(20);
+            return true;
+        }
+        let (config, groups) = (world.config().clone(), topology.groups.len());
+        let runs = |node: NodeId| {
+            world.data_place(node).is_some_and(|place| world.processes()[place].state == State::Running)
+        };
+        let is_whole = newest_view(world).up_members().filter(|member| runs(member.node)).count()
+            == config.data_nodes.len();
+        match self.random.below(5) {
+            0 | 1 if config.data_nodes.len() + groups <= NODES_MAX => {
+                world.change_replicas(ReplicaChange::Add(new_nodes(world, groups)))
+            }
+            2 if is_whole && config.replicas > least => {
+                let nodes: Vec<NodeId> =
+                    topology.groups.iter().map(|group| *self.random.pick(&group.nodes)).collect();
+                for &node in &nodes {
+                    world.stop(world.data_place(node).expect("it runs"));
+                }
+                (self.removing, self.next_action) =
+                    (Some((nodes, world.now() + Duration::from_secs(1))), world.now());
+            }
+            _ => return false,
+        }
+        true
+    }
+
     fn choose_change(&mut self, world: &World, topology: &Topology, rate: Rate) -> Action {
         let (config, group) = (world.config(), self.random.pick(&topology.groups).id);
         let has_room = self.resizes && config.data_nodes.len() + usize::from(config.replicas) <= NODES_MAX;
@@ -107,7 +162,9 @@ impl Resizer {
             topology.groups.iter().any(|group| topology.owners.iter().all(|run| run.slot.group != group.id));
         let goal = match self.random.below(8) {
             0..6 if has_empty => Goal::Rebalance,
-            choice if topology.groups.len() == 1 || (has_room && choice < 2) => return new_group(world),
+            choice if topology.groups.len() == 1 || (has_room && choice < 2) => {
+                return Action::AddGroup(new_nodes(world, config.replicas.into()));
+            }
             0..4 if self.resizes => Goal::Remove { group, force: false },
             0..6 => Goal::Drain(group),
             6 => Goal::Move {
@@ -121,7 +178,7 @@ impl Resizer {
 }
 
 /// Reuses the IDs of removed nodes, and so their old directories.
-fn new_group(world: &World) -> Action {
+fn new_nodes(world: &World, count: usize) -> Vec<DataNodeConfig> {
     let is_running =
         |id| world.data_place(id).is_some_and(|place| world.processes()[place].state != State::Down);
     let free = (11..).map(NodeId).filter(|&id| world.config().data_node(id).is_none() && !is_running(id));
@@ -130,5 +187,5 @@ fn new_group(world: &World) -> Action {
         address: Address { host: format!("added-{id}"), port: 1 },
         workers: 0,
     };
-    Action::AddGroup(free.take(world.config().replicas.into()).map(node).collect())
+    free.take(count).map(node).collect()
 }

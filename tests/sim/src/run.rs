@@ -28,7 +28,7 @@ use crate::{
     inquiry::{self, Inquiry},
     redis::{self, Redis},
     resize::Resizer,
-    scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN, has_relays},
+    scenario::{CLOCKS_AHEAD, FAULTS_MIN, FEATURE_SEEDS, Profile, Scenario, has_relays},
     sql::{self, Sql},
     streams::{self, Streams},
     workload::{Context, Step, WINDOW, Workload, expiry, rows},
@@ -147,6 +147,7 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     world.disk_tables = scenario.disk;
     world.speed = scenario.speed;
     world.has_relays = has_relays(scenario.seed);
+    world.has_signals = FEATURE_SEEDS.contains(&scenario.seed);
     if scenario.starts_with_old_release() {
         world.install_old_release(scenario.upgraded_version());
     }
@@ -178,7 +179,7 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     run.start();
     run.start_sql();
     run.start_streams();
-    run.resizer = scenario.moves.then(|| Resizer::new(scenario.seed, scenario.mutation.is_none()));
+    run.resizer = scenario.moves.then(|| Resizer::new(scenario));
     let mix = scenario.mix.clone();
     run.redis = (!scenario.redis.is_empty()).then(|| Redis::start(scenario, &mut run.world));
     run.round(&mix)?;
@@ -405,7 +406,7 @@ impl Run<'_> {
             let up = view.up_members().count();
             assert_eq!(
                 up,
-                view.joined_groups(self.world.config()).len() * usize::from(self.scenario.config.replicas),
+                view.joined_groups(self.world.config()).len() * usize::from(self.world.config().replicas),
                 "after a stop of the cluster each node has all: {view:?}"
             );
             // Nothing may be lost, however late it was answered.
@@ -698,7 +699,7 @@ impl Run<'_> {
             let has_moved =
                 run.resizer.as_ref().is_none_or(|resizer| is_shortened && resizer.changes >= CHANGES_MIN)
                     || run.world.now().since(run.begun) >= CHANGES_WITHIN;
-            run.finished() >= TRANSACTIONS_MIN && enough && has_moved
+            run.finished() >= run.scenario.transactions_min() && enough && has_moved
                 || run.sql.iter().any(|sql| sql.verdict().is_err())
         });
         self.transactions += self.finished();
@@ -982,6 +983,8 @@ impl Run<'_> {
             worker.figures(&mut |figure| {
                 let mark = match figure.name {
                     "incremental_checkpoints" => "a checkpoint was incremental",
+                    "idle_periods" => "a worker was idle",
+                    "nearby_reads" => "a backup answered a committed read",
                     "delayed_writes" => "a write waited for a disk",
                     _ => return,
                 };

@@ -127,6 +127,28 @@ pub fn has_relays(seed: u64) -> bool {
     seed >= FIRST_RELAY_SEED && seed % 23 < 11
 }
 
+/// Seeds that each concentrate on one [`Feature`].
+pub const FEATURE_SEEDS: std::ops::Range<u64> = 7_000_000..8_000_000;
+
+/// A feature of large clusters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Feature {
+    /// SQL sessions use a global index.
+    GlobalIndex,
+    /// Clients read from the replicas in their zones.
+    BackupReads,
+    /// The number of replicas changes, and partitions move.
+    Replicas,
+    /// Requests are so rare that epochs become long between them.
+    Idleness,
+}
+
+/// The feature of a seed. None is combined with an upgrade.
+pub fn feature_of(seed: u64) -> Option<Feature> {
+    let all = [Feature::GlobalIndex, Feature::BackupReads, Feature::Replicas, Feature::Idleness];
+    (FEATURE_SEEDS.contains(&seed) && seed % 8 != 5 && !has_redis(seed)).then(|| all[(seed / 8 % 4) as usize])
+}
+
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub enum Profile {
@@ -155,6 +177,8 @@ pub enum Profile {
 pub enum Mix {
     /// [`Registers`] on so many rows.
     Registers(u64),
+    /// The same in a table that backups serve too.
+    NearbyRegisters,
     /// [`Registers`] with large values, in a table that is fully replicated or not.
     Large(bool),
     /// [`Registers`] whose rows do not all fit in memory.
@@ -334,7 +358,17 @@ impl Scenario {
             self.config.transaction_memory = random.between(96, 256) << 10;
             self.config.snapshot_memory = random.between(2, 40) << 10;
         }
-        if let Some(style) = sql_style(self.seed) {
+        self.moves |= feature_of(self.seed) == Some(Feature::Replicas);
+        if feature_of(self.seed) == Some(Feature::GlobalIndex) {
+            self.use_sql(sql::Style::Teams);
+        } else if feature_of(self.seed) == Some(Feature::BackupReads) {
+            self.use_backup_reads();
+        } else if feature_of(self.seed) == Some(Feature::Idleness) {
+            (self.mix, self.sql, self.moves) =
+                (vec![(Mix::Registers(4), 1), (Mix::Bank(4), 1), (Mix::Expiry, 1)], Vec::new(), false);
+            (self.rest, self.fault_every) = (Duration::from_secs(6), Duration::from_secs(2));
+            self.faults = self.faults.min(FAULTS_MIN + 1);
+        } else if let Some(style) = sql_style(self.seed) {
             self.use_sql(style);
         } else if has_streams(self.seed) {
             self.add_streams(
@@ -367,6 +401,18 @@ impl Scenario {
         if self.config.api_nodes.len() < 2 {
             self.config.api_nodes = config(1, 1, 1, 2, 8).api_nodes;
         }
+    }
+
+    /// The transactions that a run must finish.
+    pub fn transactions_min(&self) -> u64 {
+        if feature_of(self.seed) == Some(Feature::Idleness) { 30 } else { TRANSACTIONS_MIN }
+    }
+
+    /// Has a client in each zone read and write a few rows of a READ_BACKUP table.
+    fn use_backup_reads(&mut self) {
+        (self.mix, self.sql) = (vec![(Mix::NearbyRegisters, 18)], Vec::new());
+        (self.rest, self.copied) = (Duration::from_millis(20), false);
+        self.config.api_nodes = config(1, 1, 1, 3, 8).api_nodes;
     }
 
     /// Whether its SQL sessions have the InnoDB profile.
@@ -579,7 +625,9 @@ impl Scenario {
         let profile = match mutation {
             Mutation::SkipFence => Profile::Network,
             Mutation::IgnoreLease => *random.pick(&[Profile::Pauses, Profile::Network]),
-            Mutation::ConfirmBySlotAlone => Profile::Slow,
+            Mutation::ConfirmBySlotAlone
+            | Mutation::BackupIgnoresWriteSets
+            | Mutation::BackupCommitsFirst => Profile::Slow,
             Mutation::CommitAtFirstReplica
             | Mutation::SkipOperationCount
             | Mutation::ForgetReplies
@@ -630,6 +678,9 @@ impl Scenario {
         };
         let mut scenario = Scenario::with(seed, profile, &mut random);
         scenario.impatient |= mutation == Mutation::NotFoundMeansAborted;
+        if matches!(mutation, Mutation::BackupIgnoresWriteSets | Mutation::BackupCommitsFirst) {
+            scenario.use_backup_reads();
+        }
         if matches!(
             mutation,
             Mutation::ScanUnderAnyView | Mutation::SkipIndexAtUpdate | Mutation::AskUnbuiltIndex
@@ -846,6 +897,10 @@ impl Scenario {
         let patience = |one_in, least, most| self.impatient.then_some((one_in, least, most));
         let has_small_memory = self.config.transaction_memory < ClusterConfig::default().transaction_memory;
         match mix {
+            Mix::NearbyRegisters => {
+                let registers = Registers::new(12, self.profile == Profile::Loss, false).with_backup_reads();
+                Box::new(Users::new(users, patience(2, 1, 40), registers))
+            }
             Mix::Registers(rows) => {
                 let registers = Registers::new(rows, self.profile == Profile::Loss, self.copied);
                 Box::new(Users::new(users, patience(2, 1, 40), registers))

@@ -22,8 +22,8 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        DISK_SEEDS, FAULTS_MIN, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_RELAY_SEED,
-        FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN,
+        DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_RELAY_SEED,
+        FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario, feature_of,
         has_foreign_keys, has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds,
         has_redis, has_relays, has_streams, has_swaps, sql_style,
     },
@@ -68,6 +68,7 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::LoseRangeLocks, 6),
     (Mutation::ScanUnderAnyView, 2),
     (Mutation::SkipOldRows, 2),
+    (Mutation::BackupCommitsFirst, 22),
     (Mutation::ConfirmBySlotAlone, 11),
     (Mutation::DurableBeforeFlush, 9),
     (Mutation::RestorePastCut, 4),
@@ -257,7 +258,7 @@ fn run_until(
             Err(problem) => covered.failed.push(problem),
             Ok(report) => {
                 let seed = scenario.seed;
-                assert!(report.transactions >= TRANSACTIONS_MIN, "seed {seed}: {report:?}");
+                assert!(report.transactions >= scenario.transactions_min(), "seed {seed}: {report:?}");
                 let faultless = scenario.profile == Profile::Calm;
                 assert!(faultless || report.faults >= FAULTS_MIN, "seed {seed}: {report:?}");
                 for (name, count) in report.marks {
@@ -400,6 +401,23 @@ fn the_fixed_set_of_seeds_with_metadata_locks() {
     ];
     let least = FIRST_SWAP_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 300 } else { 20 };
     let seeds = (FIRST_SWAP_SEED..FIRST_SWAP_SEED + 600).filter(|&seed| has_swaps(seed));
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_features_of_large_clusters() {
+    let rare = [
+        "a global index was built",
+        "a backup answered a committed read",
+        "a worker was idle",
+        "a second replica was added",
+        "a third replica was added",
+        "the third replica was removed",
+        "the second replica was removed",
+    ];
+    let least = FEATURE_SEEDS.start + if env::var_os("SIM_ALL_SEEDS").is_some() { 300 } else { 30 };
+    let seeds = FEATURE_SEEDS.take(600).filter(|&seed| feature_of(seed).is_some());
     run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
 }

@@ -12,10 +12,13 @@ use std::{
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use twofold_apinode::sql::{
-    runner::{Digest, DigestKey},
+    runner::{Digest, DigestKey, Tables},
     value::Datum,
 };
-use twofold_proto::time::Time;
+use twofold_proto::{
+    ids::{IndexId, TableId},
+    time::Time,
+};
 use twofold_runtime::clock::Clock;
 
 use super::host;
@@ -36,6 +39,8 @@ pub(super) struct Totals {
     pub errors: u64,
     pub rows_affected: u64,
     pub rows_sent: u64,
+    /// An index that would have saved a request to every worker if it were global.
+    pub local_lookup: Option<(TableId, IndexId)>,
     first: Time,
     last: Time,
 }
@@ -51,6 +56,7 @@ impl Totals {
             errors: 0,
             rows_affected: 0,
             rows_sent: 0,
+            local_lookup: None,
             first: began,
             last: began,
         }
@@ -65,6 +71,7 @@ impl Totals {
             errors: self.errors + other.errors,
             rows_affected: self.rows_affected + other.rows_affected,
             rows_sent: self.rows_sent + other.rows_sent,
+            local_lookup: if other.last >= self.last { other.local_lookup } else { self.local_lookup },
             first: self.first.min(other.first),
             last: self.last.max(other.last),
         }
@@ -195,8 +202,12 @@ impl Digests {
         self.summary().iter().map(row).collect()
     }
 
-    /// The same rows for the web console.
-    pub fn json(&self) -> Value {
+    /// The same rows for the web console and `twofold doctor`.
+    pub fn json(&self, tables: &Tables) -> Value {
+        let index = |(table, index)| {
+            let schema = tables.with_id(table)?;
+            Some(json!({ "table": schema.name, "index": schema.index(index)?.name }))
+        };
         let row = |(key, totals): (Option<&DigestKey>, Totals)| {
             json!({
                 "database": key.map(|key| &key.database),
@@ -207,6 +218,7 @@ impl Digests {
                 "errors": totals.errors,
                 "rows_affected": totals.rows_affected,
                 "rows_sent": totals.rows_sent,
+                "local_lookup": totals.local_lookup.and_then(index),
             })
         };
         self.summary().iter().map(row).collect()

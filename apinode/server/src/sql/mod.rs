@@ -224,7 +224,13 @@ impl Thread {
         let (digests, long_query_ns) = (self.digests.clone(), self.server.long_query_time.as_nanos() as u64);
         Runner::new(
             self.sessions.clone(),
-            Rc::new(host::Connected { presence, digests, counters, long_query_ns }),
+            Rc::new(host::Connected {
+                presence,
+                digests,
+                counters,
+                long_query_ns,
+                local_lookup: Default::default(),
+            }),
         )
     }
 }

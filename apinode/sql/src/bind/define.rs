@@ -488,6 +488,7 @@ pub(super) fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
     match comment {
         FULLY_REPLICATED | "NDB_TABLE=FULLY_REPLICATED=1" => Ok(true),
         EVICT_LRU | "NDB_TABLE=FULLY_REPLICATED=0" => Ok(false),
+        "twofold=READ_BACKUP" | "NDB_TABLE=READ_BACKUP=1" | "NDB_TABLE=READ_BACKUP=0" => Ok(false),
         _ if comment.contains("NDB_TABLE=") || comment.contains("twofold=") => {
             Err(SqlError::not_supported(format_args!("table COMMENT '{comment}'")))
         }

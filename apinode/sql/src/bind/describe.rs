@@ -85,7 +85,9 @@ fn key_definition(table: &Table, name: &str, columns: &[u16]) -> String {
     let mut text = format!("({})", columns.iter().map(part).collect::<Vec<_>>().join(","));
     let options =
         columns.first().map(|&at| table.columns[usize::from(at)].key_part(name)).unwrap_or_default();
-    if !options.method.is_empty() {
+    if options.is_global() {
+        text += " GLOBAL";
+    } else if !options.method.is_empty() {
         text += &format!(" USING {}", options.method);
     }
     if !options.comment.is_empty() {

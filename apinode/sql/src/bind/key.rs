@@ -2,6 +2,7 @@
 
 use sqlparser::ast;
 use twofold_proto::{
+    global_index,
     key_part::KeyPart,
     limits::KEY_BYTES_MAX,
     schema::{Column, ColumnType, Index, Table},
@@ -82,14 +83,21 @@ impl Key {
         options: &'a [ast::IndexOption],
     ) -> Result<Key, SqlError> {
         let mut common = KeyPart::default();
+        let is_global =
+            |method: &ast::IndexType| method.to_string().eq_ignore_ascii_case(global_index::METHOD);
         for option in options {
             match option {
-                ast::IndexOption::Using(named) => method = Some(named),
+                // BTREE and HASH have no effect, so they give way.
+                ast::IndexOption::Using(named) => {
+                    method = method.filter(|first| is_global(first)).or(Some(named))
+                }
                 ast::IndexOption::Comment(text) => common.comment.clone_from(text),
             }
         }
         common.method = match method {
             None => String::new(),
+            // Primary and unique keys are always global.
+            Some(method) if is_global(method) => if unique { "" } else { global_index::METHOD }.to_owned(),
             Some(known @ (ast::IndexType::BTree | ast::IndexType::Hash)) => known.to_string(),
             Some(other) => return Err(SqlError::not_supported(format_args!("index type {other}"))),
         };
@@ -124,7 +132,13 @@ impl Key {
         let (columns, parts) = self.resolve(&table.columns)?;
         let first = if let Indexed::Column(name) = &self.parts[0].0 { name.as_str() } else { DEFAULT_NAME };
         let name = index_name(self.name.as_ref(), first, &table.indexes)?;
-        Ok((if self.unique { Index::unique(name, columns) } else { Index::new(name, columns) }, parts))
+        let index = if self.unique { Index::unique(name, columns) } else { Index::new(name, columns) };
+        let is_too_long = parts[0].is_global() && !global_index::is_possible(table, &index);
+        refuse([(
+            is_too_long,
+            "a GLOBAL index on columns of more than 768 characters or 3072 bytes in all, even with a prefix",
+        )])?;
+        Ok((index, parts))
     }
 
     /// The positions of its columns, and their options. A prefix that covers its whole column is dropped.

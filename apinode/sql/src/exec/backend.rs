@@ -57,6 +57,10 @@ pub trait Backend {
     #[doc(hidden)]
     fn count_rows(&self, _: Counter, _rows: u64) {}
 
+    /// The statement has asked every worker for rows that this index could find directly if it were global.
+    #[doc(hidden)]
+    fn note_local_lookup(&self, _: TableId, _: twofold_proto::ids::IndexId) {}
+
     /// How often the session has waited for the data nodes so far.
     #[doc(hidden)]
     fn round_trips(&self) -> u64 {

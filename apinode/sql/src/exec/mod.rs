@@ -18,6 +18,7 @@ mod distinct;
 mod duplicate_entry;
 mod explain;
 mod first_unlocked;
+mod global_index;
 mod hash_table;
 mod insert;
 mod insert_order;

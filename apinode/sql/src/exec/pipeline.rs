@@ -44,6 +44,8 @@ pub(super) struct Pipeline<'e> {
     pub top: &'e Plan,
     pub scan: &'e Scan,
     pub source: QuerySource,
+    /// Whether the source consists of lookups that a global index serves.
+    pub uses_global_index: bool,
     /// The range locks that the transaction takes first.
     pub locks: RangeLocks,
     pub extent: Extent,
@@ -204,6 +206,7 @@ impl<'e> Pipeline<'e> {
                 if let Some(attempt) = env.attempt.filter(|_| self.is_long() && limit == 0) {
                     attempt.forgo();
                 }
+                self.find_global_keys(env).await?;
                 let query = self.take_query();
                 // A trial starts without a snapshot, and restarts in one unless the first reply completes it.
                 match env.is_consistent() {

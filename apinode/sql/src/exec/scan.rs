@@ -10,7 +10,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Demand, Env, Halt, Opened, Source, cursor, first_unlocked,
+    Demand, Env, Halt, Opened, Source, cursor, first_unlocked, global_index,
     isolation::Extent,
     lookup::{self, Chosen},
     own_rows::OwnRows,
@@ -53,6 +53,8 @@ struct Way {
     sorted: bool,
     /// Whether the keys of a join determine the path.
     is_lookup: bool,
+    /// Whether a global index serves it.
+    is_global: bool,
     /// The columns that the path restricts.
     columns: usize,
     key_filters: Vec<KeyFilter>,
@@ -98,6 +100,7 @@ pub(super) fn open<'e>(
     if locks && demand.rows.is_some() {
         way.sort_keys(scan);
     }
+    way.is_global = global_index::serves(scan, &way.path, env);
     let is_sorted_later = !way.sorted && (wants_order || demand.sorting.is_some());
     let walked = match &way.path {
         _ if !may_walk || !locks && is_sorted_later => None,
@@ -155,7 +158,7 @@ pub(super) fn open<'e>(
     if is_query {
         return Ok(query(plan, scan, way, &demand, env));
     }
-    let Way { path, sorted, key_filters, is_lookup, columns } = way;
+    let Way { path, sorted, key_filters, is_lookup, is_global, columns } = way;
     let own = match has_written && !sorted && !locks && walked.is_none() && !scan.returns_key() {
         true => OwnRows::for_tidy_result(scan, &path, &demand, env),
         false => own,
@@ -191,6 +194,11 @@ pub(super) fn open<'e>(
             Box::pin(cursor::run(reader, (path, index), contended, env, sink)).await
         };
         return Ok(Opened::new(run).sorted(sorted));
+    }
+    if is_global {
+        return Ok(
+            Opened::new(async move |env, sink| reader.by_global_index(path, env, sink).await).sorted(sorted)
+        );
     }
     Ok(Opened::new(async move |env, sink| reader.run(path, env, sink).await).sorted(sorted))
 }
@@ -364,7 +372,7 @@ fn is_narrow(scan: &Scan, way: &Way) -> bool {
 
 impl Way {
     fn of(path: Path, columns: usize) -> Way {
-        Way { path, sorted: false, is_lookup: false, columns, key_filters: Vec::new() }
+        Way { path, sorted: false, is_lookup: false, is_global: false, columns, key_filters: Vec::new() }
     }
 
     /// Puts a list of keys into the order that the planner asked for, if that is the primary key's.
@@ -470,6 +478,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         top: plan,
         scan,
         source,
+        uses_global_index: way.is_global,
         locks,
         extent: if has_one_partition { Extent::Partition } else { Extent::Wide },
         is_filtered: residual.is_empty(),
@@ -521,6 +530,9 @@ fn describe(
         Path::Keys(_) if way.is_lookup => ("eq_ref", None, None, None, "batched lookups".to_owned()),
         Path::Unique(unique) if way.is_lookup => {
             ("eq_ref", Some(unique.index), None, None, "batched lookups".to_owned())
+        }
+        Path::Ranges { index, .. } if way.is_global && !way.is_lookup => {
+            ("ref", Some(*index), None, None, "Using global index".to_owned())
         }
         Path::Ranges { index, .. } if way.is_lookup => {
             ("ref", Some(*index), None, None, "batched lookups".to_owned())

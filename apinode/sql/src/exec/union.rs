@@ -69,10 +69,13 @@ async fn run_together<'e>(
     }
     let mut pipelines: Vec<_> = all.iter_mut().filter_map(Opened::pipeline).collect();
     if pipelines.len() > 1 && !pipelines.iter().any(|pipeline| pipeline.is_long()) {
+        for pipeline in &mut pipelines {
+            pipeline.find_global_keys(env).await?;
+        }
         let snapshot = env.snapshot().await?;
         let mut replies: Vec<_> =
             pipelines.iter_mut().map(|pipeline| snapshot.query(pipeline.take_query())).collect();
-        let firsts = first_replies(&mut replies).await;
+        let firsts = first_replies(&mut replies, 0).await;
         for ((pipeline, rest), first) in pipelines.iter_mut().zip(replies).zip(firsts) {
             pipeline.started = Some(Box::new(Started { first, rest }));
         }
@@ -83,8 +86,12 @@ async fn run_together<'e>(
     Ok(())
 }
 
-async fn first_replies(scans: &mut [Box<dyn Replies<Vec<u8>>>]) -> Vec<Option<Reply>> {
-    let mut pending: Vec<_> = scans.iter_mut().map(|scan| (scan.next(0), None)).collect();
+/// Requests the first reply of all scans at once.
+pub(super) async fn first_replies<T>(
+    scans: &mut [Box<dyn Replies<T>>],
+    rows: u32,
+) -> Vec<Option<Result<Option<T>, Failure>>> {
+    let mut pending: Vec<_> = scans.iter_mut().map(|scan| (scan.next(rows), None)).collect();
     poll_fn(|task| {
         for (future, reply) in pending.iter_mut().filter(|(_, reply)| reply.is_none()) {
             if let Poll::Ready(ready) = future.as_mut().poll(task) {

@@ -75,7 +75,7 @@ pub(super) fn entry_read(entries: &Schema, entry: &[u8], lock: LockMode) -> Resu
 }
 
 /// The primary key that the entry names that was read; none if there is no entry.
-fn named(result: &[u8]) -> Result<Option<Vec<u8>>, SqlError> {
+pub(super) fn named(result: &[u8]) -> Result<Option<Vec<u8>>, SqlError> {
     let read = ResultRef::parse(&mut Reader::new(result, "entry")).and_then(|read| named_row(&read));
     Ok(read.map_err(Error::from)?)
 }

@@ -7,6 +7,7 @@ use sqlparser::ast::{
     self, ConstraintReferenceMatchKind, Expr, Ident, IndexOption, IndexType, KeyOrIndexDisplay,
     NullsDistinctOption, ReferentialAction, TableConstraint,
 };
+use twofold_proto::global_index;
 
 use super::{Parse, Parser, call::call, lexer::Kind};
 use crate::error::SqlError;
@@ -161,6 +162,8 @@ impl Parser<'_> {
             self.refuse_named("index option ", &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"])?;
             if let Some(method) = self.index_method()? {
                 options.push(IndexOption::Using(method));
+            } else if self.take("GLOBAL") {
+                options.push(IndexOption::Using(IndexType::Custom(global_index::METHOD.into())));
             } else if self.take("COMMENT") {
                 options.push(IndexOption::Comment(self.name_or_string()?));
             } else if self.take("KEY_BLOCK_SIZE") {

@@ -99,7 +99,7 @@ impl Derivation<'_> {
             (prefixes, position) = (prefixes.iter().flat_map(longer).collect(), position + 1);
         }
         // A value that does not fit its column is in no row.
-        let ranges = united(prefixes.iter().filter_map(|prefix| self.whole(prefix)).collect());
+        let ranges = self.united(prefixes.iter().filter_map(|prefix| self.whole(prefix)).collect());
         let mut found = Intervals { ranges, columns: position, reach: position, fixed };
         if let Some(restrictor) = next {
             let ends = self.restrict(&mut found, restrictor, conjuncts, &prefixes)?;
@@ -127,7 +127,7 @@ impl Derivation<'_> {
             }
         }
         found.ranges.append(&mut in_parts);
-        Ok(Intervals { ranges: united(found.ranges), ..found })
+        Ok(Intervals { ranges: self.united(found.ranges), ..found })
     }
 
     /// Those of the values that the first equality gives a column which its other conditions allow too.
@@ -146,7 +146,9 @@ impl Derivation<'_> {
         let mut sets: Vec<Vec<EntryRange>> = Vec::new();
         for part in conjuncts.iter().filter(is_relevant).map(std::slice::from_ref) {
             sets.extend(
-                restrictor.values(part)?.map(|values| united(values.iter().filter_map(entries).collect())),
+                restrictor
+                    .values(part)?
+                    .map(|values| self.united(values.iter().filter_map(entries).collect())),
             );
             for Restriction { spans, .. } in restrictor.restrictions(part)? {
                 sets.push(self.ranges(std::slice::from_ref(prefix), &spans));
@@ -184,7 +186,7 @@ impl Derivation<'_> {
             }
             ranges.push(range);
         }
-        Ok(Some(united(ranges)))
+        Ok(Some(self.united(ranges)))
     }
 
     /// Applies the restrictions of the column after the prefixes. Returns the ends of those that are single intervals.
@@ -238,7 +240,7 @@ impl Derivation<'_> {
             all.columns = if all.columns == 0 { own.columns } else { all.columns.min(own.columns) };
             all.reach = all.reach.max(own.reach);
         }
-        Ok((all.columns > 0).then(|| Intervals { ranges: united(all.ranges), ..all }))
+        Ok((all.columns > 0).then(|| Intervals { ranges: self.united(all.ranges), ..all }))
     }
 
     /// Whether a constant disables a branch, as in `? IS NULL OR a = ?`.
@@ -259,6 +261,23 @@ impl Derivation<'_> {
         fits
     }
 
+    /// The same entries as ascending ranges that do not overlap. Ranges that touch are joined too, except in a global index, which
+    /// looks up each value separately.
+    fn united(&self, mut ranges: Vec<EntryRange>) -> Vec<EntryRange> {
+        let is_global = self.table.schema.is_global(self.index);
+        ranges.retain(|range| !range.is_empty());
+        ranges.sort_unstable_by(|a, b| a.from.cmp(&b.from));
+        ranges.dedup_by(|next, kept| {
+            let joins =
+                kept.to.as_ref().is_none_or(|end| next.from < *end || next.from == *end && !is_global);
+            if joins && ends_first(kept, next) {
+                kept.to = next.to.take();
+            }
+            joins
+        });
+        ranges
+    }
+
     fn between(&self, prefix: &[Value], lower: Bound<&Value>, upper: Bound<&Value>) -> Option<EntryRange> {
         EntryRange::new(&self.table.schema, self.index, prefix, lower, upper).ok()
     }
@@ -271,7 +290,7 @@ impl Derivation<'_> {
     /// The entries that begin with one of the prefixes, and whose next column may be in one of the spans.
     fn ranges(&self, prefixes: &[Vec<Value>], spans: &[Span]) -> Vec<EntryRange> {
         let all = prefixes.iter().flat_map(|prefix| spans.iter().map(move |span| (prefix, span)));
-        united(
+        self.united(
             all.filter_map(|(prefix, span)| self.range(prefix, span).or_else(|| self.whole(prefix)))
                 .collect(),
         )
@@ -311,21 +330,7 @@ fn ends_first(a: &EntryRange, b: &EntryRange) -> bool {
     b.to.as_ref().is_none_or(|end| a.to.as_ref().is_some_and(|own| own <= end))
 }
 
-/// The same entries as ascending ranges that neither overlap nor touch.
-fn united(mut ranges: Vec<EntryRange>) -> Vec<EntryRange> {
-    ranges.retain(|range| !range.is_empty());
-    ranges.sort_unstable_by(|a, b| a.from.cmp(&b.from));
-    ranges.dedup_by(|next, kept| {
-        let touches = kept.to.as_ref().is_none_or(|end| next.from <= *end);
-        if touches && ends_first(kept, next) {
-            kept.to = next.to.take();
-        }
-        touches
-    });
-    ranges
-}
-
-/// The entries that are in both of two results of [`united`].
+/// The entries that are in both of two results of [`Derivation::united`].
 fn intersection<'r>(mut a: &'r [EntryRange], mut b: &'r [EntryRange]) -> Vec<EntryRange> {
     let mut common = Vec::new();
     while let (Some(first), Some(second)) = (a.first(), b.first()) {

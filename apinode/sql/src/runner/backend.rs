@@ -137,6 +137,10 @@ impl Backend for Runner {
         self.presence.count(counter, rows as i64);
     }
 
+    fn note_local_lookup(&self, table: TableId, index: twofold_proto::ids::IndexId) {
+        self.presence.note_local_lookup(table, index);
+    }
+
     fn round_trips(&self) -> u64 {
         self.handle().round_trips()
     }

@@ -2,7 +2,11 @@
 
 use std::{rc::Rc, time::Duration};
 
-use twofold_proto::{error::Error, time::Time};
+use twofold_proto::{
+    error::Error,
+    ids::{IndexId, TableId},
+    time::Time,
+};
 
 use super::{Audited, Counter, Counts, Digest, Guard, accounts::user::User};
 use crate::{budget::Allowance, error::SqlError, session::Identity};
@@ -29,6 +33,9 @@ pub trait Presence {
 
     /// Adds to a counter of the session and of its API node.
     fn count(&self, _: Counter, _amount: i64) {}
+
+    /// The running statement has asked every worker for rows that this index could find directly if it were global.
+    fn note_local_lookup(&self, _: TableId, _: IndexId) {}
 
     /// The session's counters. They are zero if it has none, like the server's own sessions.
     fn counts(&self) -> Counts {

@@ -31,8 +31,12 @@ pub fn check_fit(
     let kept: Vec<&Index> =
         old.indexes.iter().filter(|index| new.index_named(&index.name).is_some()).collect();
     let copies = old.copies.filter(|_| new.copies.is_some());
-    let tables: BTreeSet<TableId> =
-        kept.iter().map(|index| index.entries).chain([Some(old.id), old.parts(), copies]).flatten().collect();
+    let tables: BTreeSet<TableId> = kept
+        .iter()
+        .map(|index| old.entry_table_id(index))
+        .chain([Some(old.id), old.parts(), copies])
+        .flatten()
+        .collect();
 
     let fragments = report.fragments.iter().map(|fragment| (fragment.table, true, fragment.bytes));
     let indexes = report

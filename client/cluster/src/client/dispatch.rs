@@ -116,6 +116,7 @@ impl Client {
 
     /// Sends a call that is new or waits.
     fn dispatch(&mut self, slot: u32) -> Result<(), Blocked> {
+        let nearby = if self.links.zone().is_empty() { None } else { self.nearby_backup(slot) };
         let call = &mut self.calls.slots[slot as usize];
         if matches!(call.work, Work::Question) {
             self.ask(slot);
@@ -136,7 +137,7 @@ impl Client {
         }
         let to_partition = !matches!(call.work, Work::Statement(statement) if !statement.has(BEGIN));
         let id = if to_partition {
-            routes.link(call.partition)
+            nearby.unwrap_or(routes.link(call.partition))
         } else {
             let Coordinator { endpoint, incarnation } = call.token.coordinator;
             self.links.to(endpoint, incarnation).ok_or(Blocked::Gone)?
@@ -307,6 +308,14 @@ impl Client {
                 self.learn(slot, Outcome::Aborted);
             }
             return if state == TransactionState::Open { self.roll_back(slot) } else { self.release(slot) };
+        }
+        if error.code == ErrorCode::NotServing
+            && self.nearby_backup(slot).is_some_and(|link| call.stage == Stage::Sent(link))
+        {
+            // The row is being written, which only its primary can wait for.
+            self.calls.get_mut(slot).attempts += 1;
+            self.set_stage(slot, Stage::New);
+            return self.launch(slot);
         }
         if state == TransactionState::Aborted && self.may_retry(slot, &error) {
             *self.retried.entry(error.code).or_default() += 1;

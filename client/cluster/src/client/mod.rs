@@ -41,6 +41,7 @@ mod dispatch;
 mod durable;
 mod inspect;
 mod large;
+mod nearby;
 mod operations;
 mod origins;
 mod outcome;

@@ -552,9 +552,9 @@ impl Client {
         let count = match call.work {
             Work::Scan { table, schema_version, .. } => return fits(table, schema_version),
             Work::Range { table, schema_version, index, .. } => {
-                let mut indexes =
-                    self.catalog.table_by_id(table).into_iter().flat_map(|table| &table.indexes);
-                return fits(table, schema_version) && indexes.any(|known| known.id == index);
+                let mut indexes = self.catalog.owner_of(table).into_iter().flat_map(|table| &table.indexes);
+                return fits(table, schema_version)
+                    && indexes.any(|known| known.id == index && !known.state.is_going());
             }
             Work::Query(target) => return self.knows_target(target),
             Work::Read | Work::Write(_) => 1,

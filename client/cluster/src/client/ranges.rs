@@ -32,6 +32,7 @@ struct Piece {
     /// By which partition it was asked.
     partition: PartitionId,
     rest: Option<EntryRange>,
+    count: u32,
     /// Its rows as they came: entry and result, each with its length.
     rows: Vec<u8>,
 }
@@ -44,6 +45,8 @@ struct Range {
     /// Groups are asked for, of entries less than `until`.
     grouped: bool,
     until: Option<Vec<u8>>,
+    /// The rows that each worker is asked for, if that is less than the step's.
+    share: Option<u32>,
     terms: Terms,
     /// The view whose workers are asked.
     view: ViewNumber,
@@ -116,6 +119,7 @@ impl Client {
             token,
             grouped,
             until: None,
+            share: None,
             terms: self.terms(step.deadline, within),
             step,
             view: self.view.number,
@@ -137,6 +141,9 @@ impl Client {
         let range = self.ranges.open.get_mut(&number).expect("it is under way");
         (range.view, range.failure) = (self.view.number, None);
         range.until.clone_from(&range.step.range.to);
+        let is_plain = !range.grouped && LockingProgram::parse(&range.step.program).is_none();
+        range.share =
+            Some(share(range.step.rows, to.len())).filter(|rows| is_plain && *rows < range.step.rows);
         self.ask_range(number, to);
     }
 
@@ -145,6 +152,7 @@ impl Client {
         range.left = to.len();
         let view = range.step.partition.is_none().then_some(range.view);
         let RangeStep { table, schema_version, index, descending, rows, .. } = range.step;
+        let rows = range.share.unwrap_or(rows);
         let work = Work::Range { table, schema_version, index, view };
         let terms = range.terms;
         let program = range.step.program.clone();
@@ -200,7 +208,12 @@ impl Client {
         // Who is through with what was asked of groups has stopped there.
         let until = range.until.as_ref().filter(|_| range.grouped);
         let stopped = until.map(|until| EntryRange { from: until.clone(), to: None });
-        range.pieces.push(Piece { partition, rest: conf.rest.or(stopped), rows: rows.to_vec() });
+        range.pieces.push(Piece {
+            partition,
+            rest: conf.rest.or(stopped),
+            count: conf.rows,
+            rows: rows.to_vec(),
+        });
         self.piece_done(number);
         Ok(())
     }
@@ -228,25 +241,35 @@ impl Client {
                 return self.begin_range(number);
             }
         }
-        if range.grouped && range.failure.is_none() {
-            let ahead = range.ahead();
-            if !ahead.is_empty() {
-                self.ranges.bytes -= ahead.iter().map(|piece| piece.rows.len()).sum::<usize>();
-                return self.ask_range(number, ahead.iter().map(|piece| piece.partition).collect());
+        let (again, answer) = match range.failure.take() {
+            Some(failure) => (Vec::new(), Answer::Failed(failure)),
+            None if range.grouped => (range.ahead(), range.groups()),
+            None => {
+                let answer = merge(&range.step, &range.pieces);
+                (range.cut_short(&answer), answer)
             }
+        };
+        if !again.is_empty() {
+            self.ranges.bytes -= again.iter().map(|piece| piece.rows.len()).sum::<usize>();
+            return self.ask_range(number, again.iter().map(|piece| piece.partition).collect());
         }
         let range = self.ranges.open.remove(&number).expect("just seen");
         self.ranges.bytes -= range.pieces.iter().map(|piece| piece.rows.len()).sum::<usize>();
-        let answer = match range.failure {
-            Some(failure) => Answer::Failed(failure),
-            None if range.grouped => range.groups(),
-            None => merge(&range.step, &range.pieces),
-        };
         self.answer(range.token, answer);
     }
 }
 
 impl Range {
+    /// Takes out the pieces that have used up their share, if the merged answer falls short because of them.
+    fn cut_short(&mut self, answer: &Answer) -> Vec<Piece> {
+        match (self.share.take(), answer) {
+            (Some(share), Answer::Range { rest: Some(_), rows }) if rows.len() < self.step.rows as usize => {
+                self.pieces.extract_if(.., |piece| piece.count >= share && piece.rest.is_some()).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Takes out what is of more entries than what some worker has told of, and lowers `until` to where that one stopped.
     fn ahead(&mut self) -> Vec<Piece> {
         let stopped = self.pieces.iter().filter_map(|piece| Some(&piece.rest.as_ref()?.from)).min();
@@ -270,6 +293,13 @@ impl Range {
         let rest = self.until.clone().filter(|until| Some(until) != to.as_ref());
         Answer::Range { rest: rest.map(|from| EntryRange { from, to: to.clone() }), rows: results }
     }
+}
+
+/// The rows to request from each worker, so that the first `rows` of all are nearly always among them. Hashing spreads those rows
+/// evenly, and this is four standard deviations above a worker's mean.
+fn share(rows: u32, workers: usize) -> u32 {
+    let mean = f64::from(rows) / workers as f64;
+    (mean + 4.0 * mean.sqrt() + 3.0) as u32
 }
 
 /// The rows that certainly come next.

@@ -90,8 +90,14 @@ fn too_old(reason: &str) -> Error {
 /// Whether a backup may have taken over without the epoch of its primary. A handover between live nodes passes the epoch on.
 fn may_have_failed_over(pinned: &View, view: &View) -> bool {
     let lost = pinned.up_members().filter(|member| !view.contains(member.node, member.incarnation));
-    // The nodes of a removed group had no partitions.
-    let is_kept = |node| view.topology.iter().all(|topology| topology.has_node(node));
+    // The nodes of a removed group had no partitions, unlike a replica that was removed from its group.
+    let is_kept = |node| match (&pinned.topology, &view.topology) {
+        (Some(before), Some(now)) => {
+            before.groups.iter().any(|group| group.nodes.contains(&node) && now.group(group.id).is_some())
+        }
+        (None, Some(now)) => now.has_node(node) || now.groups.len() == usize::from(now.next_group.0),
+        (_, None) => true,
+    };
     lost.map(|member| member.node).any(is_kept) || pinned.restart != view.restart
 }
 

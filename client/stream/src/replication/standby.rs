@@ -143,9 +143,19 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
         let existing = local.table_by_id(entry.table.id);
         // If an index could not be built here, a disk table may since have moved its columns out of memory.
         let can_index = |column: &u16| existing.is_none_or(|table| table.can_index(*column));
-        entry.table.retain_indexes(|index| index.is_unique() || index.columns.iter().all(can_index));
+        let with_entries =
+            entry.table.indexes.iter().filter(|index| entry.table.entry_table_id(index).is_some());
+        let streamed: Vec<_> = with_entries.map(|index| index.id).collect();
+        entry
+            .table
+            .retain_indexes(|index| streamed.contains(&index.id) || index.columns.iter().all(can_index));
         for index in &mut entry.table.indexes {
-            index.state = local_state(index, existing.map(|table| &table.indexes[..]), local.version + 1);
+            index.state = match streamed.contains(&index.id) {
+                true if index.is_public() => IndexState::Public,
+                // Its entries come with the stream. After a promotion, the build continues from this state.
+                true => IndexState::DeleteOnly,
+                false => local_state(index, existing.map(|table| &table.indexes[..]), local.version + 1),
+            };
         }
         if is_loading || is_hidden(&entry.table.name) {
             *entry = mirror::hidden(entry, STANDBY_OWNER);
@@ -161,12 +171,9 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
     Ok(())
 }
 
-/// The state of a source's index here. `existing` has the table's local indexes, unless the table is new.
+/// The local state of a source's index without an entry table. `existing` has the table's local indexes, unless the table is new.
 fn local_state(index: &Index, existing: Option<&[Index]>, version: u64) -> IndexState {
     match existing.map(|all| all.iter().find(|other| other.id == index.id)) {
-        // Its entries come with the stream. After a promotion, the build continues from this state.
-        _ if index.is_unique() && !index.is_public() => IndexState::DeleteOnly,
-        _ if index.is_unique() => IndexState::Public,
         None => IndexState::Public,
         Some(None) => IndexState::Building { since: version },
         Some(Some(known)) => known.state,

@@ -6,6 +6,7 @@ mod epochs;
 mod memory;
 mod pacing;
 mod peers;
+mod sampler;
 mod waits;
 
 #[cfg(feature = "mutations")]
@@ -43,7 +44,7 @@ use super::{
     tasks::Task,
     upkeep::Tables,
 };
-use crate::local::{FromWorker, Word};
+use crate::local::{FromWorker, Signal, Word};
 
 /// The surroundings of a worker's parts: plain values, and services that keep their own fields private.
 #[derive(Debug)]
@@ -66,7 +67,11 @@ pub(super) struct Context {
     /// Empty between steps.
     pub tasks: VecDeque<Task>,
     pub effects: Vec<Effect>,
+    /// `None` unless the driver takes them.
+    pub signals: Option<VecDeque<Signal>>,
     pub counters: Counters,
+    /// Reads without a snapshot that it has answered as a backup.
+    pub nearby_reads: u64,
     /// A buffer whose contents mean nothing between calls.
     pub scratch: Vec<u8>,
     /// Evaluates the expressions of a write, whose cost must then be taken.
@@ -81,6 +86,7 @@ pub(super) struct Context {
     pub memory: Memory,
     pub pacing: Pacing,
     pub waits: Waits,
+    pub sampler: sampler::Sampler,
 
     next_ticket: u64,
     /// How many transactions the worker has begun that no client has asked for.
@@ -114,7 +120,9 @@ impl Context {
             links: Links::new(own, incarnation, &config.name),
             tasks: VecDeque::new(),
             effects: Vec::new(),
+            signals: None,
             counters: Counters::default(),
+            nearby_reads: 0,
             expressions: RowExpressions::default(),
             scratch: Vec::new(),
             membership: Membership::new(&config),
@@ -126,6 +134,7 @@ impl Context {
             memory: Memory::new(&config),
             pacing: Pacing::default(),
             waits: Waits::default(),
+            sampler: Default::default(),
             next_ticket: 1,
             own_transactions: 0,
             #[cfg(feature = "mutations")]

@@ -110,10 +110,12 @@ impl CoordinatorState {
     /// The tables have changed, or the state of the copies.
     pub fn find_unentered(&mut self, cx: &mut Context) {
         let mut indexes = BTreeMap::new();
-        for schema in cx.tables.with_upkeep().map(|plan| &plan.schema).filter(|schema| schema.has_unique()) {
+        for schema in
+            cx.tables.with_upkeep().map(|plan| &plan.schema).filter(|schema| schema.has_entry_tables())
+        {
             let is_building = |index: &&Index| matches!(index.state, IndexState::Building { .. });
-            let unique = schema.indexes.iter().filter(|index| index.is_unique());
-            let building: Vec<IndexId> = unique.filter(is_building).map(|index| index.id).collect();
+            let with_entries = schema.indexes.iter().filter(|index| schema.entry_table_id(index).is_some());
+            let building: Vec<IndexId> = with_entries.filter(is_building).map(|index| index.id).collect();
             if !building.is_empty() {
                 indexes.insert(schema.id, building);
             }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     error::{Error, ErrorCode},
     filter::{Comparison, Condition},
+    global_index::ROW_KEY_BYTES_MAX,
     ids::{GroupId, IndexId, TableId, TransactionId},
     large::{PARTS_CHANGE, Reference},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
@@ -155,6 +156,23 @@ impl Entries {
                     }
                     continue;
                 }
+                if entry.row.len() > ROW_KEY_BYTES_MAX
+                    && let Some((owner, index)) =
+                        index_of(tables, entry.table).filter(|(_, index)| !index.is_unique())
+                {
+                    // Such a row never had an entry.
+                    if !comes {
+                        continue;
+                    }
+                    self.fault = Some(index.id);
+                    let text = format!(
+                        "the primary key of a row of table `{}` has {} bytes, but global index `{}` allows {ROW_KEY_BYTES_MAX}",
+                        owner.name,
+                        entry.row.len(),
+                        index.name
+                    );
+                    return Err(Error::new(ErrorCode::KeyTooLarge, text));
+                }
                 let mut change = entry.operation(comes, schema)?;
                 if entry.version == 0 {
                     change.encode(&mut bytes);
@@ -261,16 +279,16 @@ impl Entries {
     }
 }
 
-/// The unique index that has its entries in this table, and its own table.
+/// The index that has its entries in this table, and its own table.
 fn index_of(tables: &Tables, entries: TableId) -> Option<(&Schema, &Index)> {
     let schema = &**tables.get(tables.catalog().owner_of(entries)?.id)?;
-    Some((schema, schema.indexes.iter().find(|index| index.entries == Some(entries))?))
+    Some((schema, schema.indexes.iter().find(|index| schema.entry_table_id(index) == Some(entries))?))
 }
 
 /// The index has gone, or the table, or it is not known everywhere yet.
 fn missing(table: TableId) -> Error {
     let text = format!(
-        "internal table number {table} (unique index entries, row copies or large values) is unknown on this node"
+        "internal table number {table} (index entries, row copies or large values) is unknown on this node"
     );
     Error::new(ErrorCode::StaleSchema, text)
 }

@@ -44,7 +44,10 @@ impl Worker {
         body: &[u8],
     ) -> Result<(), Error> {
         let partition = operation.hash.partition(self.cx.config.partitions);
-        self.cx.check_serving(partition)?;
+        match self.can_read_as_backup(operation, partition) {
+            true => self.cx.nearby_reads += 1,
+            false => self.cx.check_serving(partition)?,
+        }
         self.check_load(client)?;
         let schema = self.cx.schema(operation.table, operation.schema_version)?;
         self.participant.metadata().check_independent(
@@ -104,6 +107,7 @@ impl Worker {
         schema: &Schema,
     ) {
         self.cx.counters.reads += 1;
+        self.cx.sampler.note(self.cx.now, table, partition, operation.key);
         if is_command(operation) {
             return self.answer_command(client, request, operation, Place { table, partition, tag });
         }

@@ -1,5 +1,6 @@
 //! Reads that take no locks: of keys, by scans, in snapshots, and for the change stream.
 
+mod backup;
 mod key;
 mod observers;
 mod query_scan;

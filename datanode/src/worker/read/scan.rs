@@ -135,7 +135,11 @@ impl Worker {
         moment: Option<Moment>,
         is_read: impl Fn(&Partitions, PartitionId) -> bool,
     ) -> Result<(), Error> {
+        self.cx.tables.changes().check_readable(schema.id)?;
         self.cx.counters.scans += 1;
+        if range.view.is_none() {
+            self.cx.sampler.note(self.cx.now, schema.id, range.partition, &[]);
+        }
         let step = RangeStep {
             schema_version: range.schema_version,
             index: range.index,

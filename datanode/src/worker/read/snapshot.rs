@@ -249,8 +249,7 @@ impl Snapshots {
         );
         // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
         for published in new.iter().filter(|schema| !schema.is_hidden() && self.hidden.contains(&schema.id)) {
-            let entries = published.indexes.iter().filter_map(|index| index.entries);
-            for id in entries.chain(published.copies).chain([published.id]) {
+            for id in published.entry_table_ids().chain(published.copies).chain([published.id]) {
                 known.remove(&id.0);
             }
         }
@@ -264,10 +263,12 @@ impl Snapshots {
             self.readable_since
                 .extend(ids(schema).map(|id| (id, known.get(&id).copied().unwrap_or(version))));
         }
-        // Until a unique index is public, rows can lack their entries.
-        let unbuilt = new.iter().flat_map(|schema| &schema.indexes).filter(|index| !index.is_public());
-        for entries in unbuilt.filter_map(|index| index.entries) {
-            self.readable_since.remove(&entries.0);
+        // Until an index is public, rows can lack their entries.
+        for schema in new {
+            let unbuilt = schema.indexes.iter().filter(|index| !index.is_public());
+            for entries in unbuilt.filter_map(|index| schema.entry_table_id(index)) {
+                self.readable_since.remove(&entries.0);
+            }
         }
     }
 
@@ -559,6 +560,7 @@ impl Worker {
             None => row,
         };
         self.cx.counters.reads += 1;
+        self.cx.sampler.note(self.cx.now, table, partition, operation.key);
         let (row, scratch) = (row.map(|row| CurrentRow::stored(&schema, row)), &mut self.cx.scratch);
         if let Some(link) = self.cx.links.get_mut(client) {
             link.send(Kind::OperationConf as u8, 0, |out| {

@@ -28,7 +28,17 @@ impl WriteSets {
         let replicas = &cx.partitions[header.partition].replicas;
         let mut kind = Kind::WriteSetReq;
         let is_alone = header.participants == 1 && !header.refusal;
-        if is_alone && let [(link, Part::Counts)] = replicas[..] {
+        // A reader must not see a write at the backup, and then miss it here.
+        let shared = cx.tables.with_backup_reads();
+        let is_read_there =
+            !shared.is_empty() && write_set.images().any(|image| shared.contains(&image.table));
+        #[cfg(feature = "mutations")]
+        let is_read_there =
+            is_read_there && cx.mutation != Some(crate::mutation::Mutation::BackupCommitsFirst);
+        if is_alone
+            && !is_read_there
+            && let [(link, Part::Counts)] = replicas[..]
+        {
             (kind, write_set.commits_at) = (Kind::CommitOrd, Some(link));
         }
         #[cfg(feature = "mutations")]
@@ -66,7 +76,17 @@ impl WriteSets {
     /// The disk knows the views up to this one.
     pub fn on_remembered(&mut self, cx: &mut Context, view: ViewNumber) {
         self.remembered = self.remembered.max(view);
-        if !self.is_unheard_of(cx) {
+        self.release_commits(cx);
+    }
+
+    /// Whether commits must wait because a buddy was dropped. Until it is fenced, it may still answer reads as a backup.
+    #[inline]
+    pub fn holds_commits(&self, cx: &Context) -> bool {
+        self.is_unheard_of(cx) || self.has_unfenced && !cx.tables.with_backup_reads().is_empty()
+    }
+
+    pub(super) fn release_commits(&mut self, cx: &mut Context) {
+        if !self.holds_commits(cx) {
             cx.tasks.extend(self.unremembered.drain(..).map(Task::Done));
         }
     }
@@ -74,7 +94,7 @@ impl WriteSets {
     /// Whether what is committed now would be missing at somebody who, for all that is on disk here, has everything: if this
     /// node dies, and the register is lost, that one would serve in its place.
     #[cfg_attr(not(feature = "mutations"), expect(unused_variables, reason = "only a mutation uses `cx`"))]
-    pub fn is_unheard_of(&self, cx: &Context) -> bool {
+    fn is_unheard_of(&self, cx: &Context) -> bool {
         #[cfg(feature = "mutations")]
         if cx.mutated(crate::mutation::Mutation::CommitUnheardOf) {
             return false;
@@ -110,7 +130,7 @@ impl Worker {
         number: u64,
         view: ViewNumber,
     ) {
-        if self.write_sets.is_unheard_of(&self.cx) {
+        if self.write_sets.holds_commits(&self.cx) {
             return self.write_sets.unremembered.push(Action::Confirm { slot, partition, number, view });
         }
         // Under a newer view it was put to wait again, or is another primary's.

@@ -51,6 +51,7 @@ impl Takeover {
         if cx.mutated(crate::mutation::Mutation::SkipFence) {
             self.unfenced.clear();
         }
+        write_sets.has_unfenced = !self.unfenced.is_empty();
     }
 
     fn is_same_life(&self, cx: &Context, node: NodeId) -> bool {
@@ -64,6 +65,8 @@ impl Worker {
     pub(in crate::worker) fn on_fenced(&mut self, life: Life) {
         self.takeover.fenced.insert(life);
         if self.takeover.unfenced.remove(&life) {
+            self.write_sets.has_unfenced = !self.takeover.unfenced.is_empty();
+            self.write_sets.release_commits(&mut self.cx);
             self.try_serve_all();
         }
     }

@@ -226,7 +226,9 @@ pub(in crate::worker) struct WriteSets {
     /// Up to which view the disk knows them, and the newest one that has dropped a buddy whom commits counted.
     pub(super) remembered: ViewNumber,
     pub(super) bereaved: ViewNumber,
-    /// Write sets that all replicas have which this view counts, and that wait for the disk to know it.
+    /// Whether such a buddy may still hold a lease.
+    pub(super) has_unfenced: bool,
+    /// Write sets that all replicas have which this view counts, and that wait for the disk to know it or for the fence.
     pub(super) unremembered: Vec<Action>,
 }
 

@@ -128,7 +128,7 @@ impl Worker {
     /// them. Entries that go with their index alone are missed by nobody.
     fn fail_users_of(&mut self, table: TableId, previous: &Definitions, catalog: &Definitions) {
         let is_part_of = |owner: &&TableDef| {
-            owner.parts == Some(table) || owner.indexes.iter().any(|index| index.entries == Some(table))
+            owner.parts == Some(table) || owner.entry_table_ids().any(|entries| entries == table)
         };
         let owner = previous.owner_of(table).filter(is_part_of).map_or(table, |owner| owner.id);
         if catalog.table_by_id(owner).is_some() {
@@ -216,9 +216,11 @@ impl Worker {
             changes.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
             changes.latest_change = changes.latest_change.max(since);
         }
-        let indexes = catalog.changing_tables().flat_map(|table| &table.indexes);
-        changes.withdrawn =
-            indexes.filter(|index| index.state.is_going()).filter_map(|index| index.entries).collect();
+        changes.withdrawn.clear();
+        for table in catalog.changing_tables() {
+            let going = table.indexes.iter().filter(|index| index.state.is_going());
+            changes.withdrawn.extend(going.filter_map(|index| table.entry_table_id(index)));
+        }
         #[cfg(feature = "mutations")]
         if self.cx.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
             self.cx.tables.changes.changed.clear();

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod eviction;
+mod idle;
 mod inspect;
 mod marker;
 mod moves;
@@ -15,6 +16,7 @@ mod usage;
 pub(super) use self::{
     catalog::{TableChanges, Tables},
     eviction::Eviction,
+    idle::Idleness,
     marker::Marker,
     moves::Moves,
     purge::Purge,

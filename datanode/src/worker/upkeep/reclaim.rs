@@ -53,6 +53,11 @@ pub(in crate::worker) struct Reclaim {
 }
 
 impl Reclaim {
+    /// Whether the next ticks will free memory.
+    pub(super) fn is_active(&self) -> bool {
+        !self.is_idle() || self.wants_compaction || self.is_releasing
+    }
+
     /// Whether the store may still have rows of a partition from before it departed.
     pub fn holds(&self, partition: PartitionId) -> bool {
         self.departed.contains_key(&partition)

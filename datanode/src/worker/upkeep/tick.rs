@@ -8,7 +8,7 @@ use twofold_storage::ordered::BuildProgress;
 
 use super::{marker::ask_for_acknowledgements, reclaim::is_short};
 use crate::{
-    local::Word,
+    local::{IDLE_EPOCH, Word},
     worker::{Worker, context::Context},
 };
 
@@ -21,6 +21,8 @@ const IDLE_MAINTENANCE_SLICES: u8 = 128;
 const FREED_ROWS: usize = 1250;
 /// Rows that a slice enters into indexes that are being built.
 const INDEXED_ROWS: u32 = 256;
+/// The most searches for expired rows in one tick of an idle worker.
+const IDLE_SEARCHES_MAX: u32 = 10;
 /// After so many epochs without the president's word a worker ticks by itself.
 const TICKS_MISSED: u32 = 5;
 
@@ -71,6 +73,7 @@ impl Worker {
     /// The president's word, passed on by the node.
     pub(in crate::worker) fn on_epoch(&mut self, epoch: Epoch, complete: Epoch, time: ClusterTime) {
         self.cx.epoch = self.cx.epoch.max(epoch);
+        self.idleness.note_epoch(epoch, time, self.cx.now);
         self.snapshots.note_node_epoch(epoch);
         self.snapshots.report_epoch(&mut self.cx);
         self.cx.time = self.cx.time.max(time);
@@ -88,15 +91,17 @@ impl Worker {
     }
 
     pub(in crate::worker) fn tick_if_overdue(&mut self) {
-        if self.cx.now.since(self.ticker.ticked) > self.cx.config.epoch() * TICKS_MISSED {
+        let pause = if self.idleness.is_idle() { IDLE_EPOCH } else { Default::default() };
+        if self.cx.now.since(self.ticker.ticked) > pause + self.cx.config.epoch() * TICKS_MISSED {
             self.tick();
         }
     }
 
     /// What is done at each epoch, and now and then when there is nobody to end them.
     fn tick(&mut self) {
-        self.ticker.ticked = self.cx.now;
+        let elapsed = self.cx.now.since(std::mem::replace(&mut self.ticker.ticked, self.cx.now));
         self.participant.shrink();
+        self.cx.sampler.tick(self.cx.now);
         self.cx.announce_busy(!self.write_sets.unapplied().is_empty());
         self.cx.pacing.unthrottle();
         self.participant.repeat_deadlock_searches(&mut self.cx);
@@ -117,8 +122,12 @@ impl Worker {
         self.on_timer();
         self.coordinator.end_idle_transactions(&mut self.cx);
         self.drop_lost_clients();
-        self.purge_expired();
-        self.patrol_pages();
+        // These searches keep their speed during long epochs.
+        let epochs = elapsed.min(IDLE_EPOCH).as_millis() as u32 / self.cx.config.epoch_ms.max(1);
+        for _ in 0..if self.idleness.is_idle() { epochs.clamp(1, IDLE_SEARCHES_MAX) } else { 1 } {
+            self.purge_expired();
+            self.patrol_pages();
+        }
         self.redis.release_waiters(&mut self.cx, false);
         self.tick_eviction();
         self.tick_disk_tables();
@@ -130,6 +139,7 @@ impl Worker {
         self.redo.log_epoch(&mut self.cx);
         ask_for_acknowledgements(&mut self.cx);
         self.ticker.seal_all = true;
+        self.update_idleness(true);
     }
 
     /// Runs one slice of freeing dropped tables and unused pages, and of building indexes, if this tick has one left.

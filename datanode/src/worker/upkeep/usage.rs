@@ -1,13 +1,15 @@
-//! Measures the sizes of partitions, for planning moves.
+//! Measures the sizes and the load of partitions, for planning moves.
 
 use twofold_proto::{
     ids::PartitionId,
+    key::key_text,
+    load::Load,
     message::{DataSize, Usage},
     view::MemberState,
 };
 
 use crate::{
-    local::Word,
+    local::{Signal, Word},
     worker::{context::Context, replica::Redo},
 };
 
@@ -28,6 +30,10 @@ pub(in crate::worker) struct Measuring {
 }
 
 impl Measuring {
+    pub fn is_active(&self) -> bool {
+        self.current.is_some()
+    }
+
     pub fn begin(&mut self) {
         self.current = Some(Measurement::default());
     }
@@ -61,6 +67,9 @@ impl Measuring {
             size.bytes +=
                 (u128::from(index_bytes) * u128::from(size.rows.min(rows)) / u128::from(rows.max(1))) as u64;
         }
-        cx.tell_node(Word::Usage(Usage { used_bytes: cx.store.resident_bytes(), partitions: sizes }));
+        let usage = Usage { used_bytes: cx.store.resident_bytes(), partitions: sizes };
+        let Some(signals) = &mut cx.signals else { return cx.tell_node(Word::Usage(usage)) };
+        let load = cx.sampler.load(cx.now, |table, key| Some(key_text(cx.tables.get(table)?, key)));
+        signals.push_back(Signal::Measured(usage, Load { data_memory: cx.store.data_memory(), ..load }));
     }
 }

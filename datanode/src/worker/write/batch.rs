@@ -447,7 +447,7 @@ impl Worker {
     fn new_batch(&mut self, client: LinkId, backup: Option<LinkId>) -> Option<u32> {
         let lag = backup.and_then(|link| self.cx.links.get(link)).map_or(0, |link| link.kept_bytes());
         let is_clear = self.cx.has_lease()
-            && !self.write_sets.is_unheard_of(&self.cx)
+            && !self.write_sets.holds_commits(&self.cx)
             && lag <= LINK_BYTES_MAX
             && self.check_load(client).is_ok()
             && self.redo.takes_writes(&self.cx);

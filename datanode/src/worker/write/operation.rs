@@ -154,6 +154,9 @@ impl Worker {
         self.cx.check_serving(partition).map_err(|error| (is_range_write(operation), error))?;
         let plan = self.cx.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
         let schema = &*plan.schema;
+        if !operation.key.is_empty() {
+            self.cx.sampler.note(self.cx.now, schema.id, partition, operation.key);
+        }
         if plan.is_closed {
             self.check_closed(slot, schema, operation).map_err(|error| (true, error))?;
         }
@@ -404,12 +407,16 @@ impl Worker {
             return Err(Error::new(ErrorCode::NotSupported, text));
         }
         // Entries and copies would go at another time than their row: each worker has its own idea of the time.
-        if (plan.has_unique_entries || plan.copies.is_some()) && expiry.is_some_and(|expiry| expiry.0 != 0) {
-            let has = if plan.has_unique_entries { "has a unique index" } else { "is fully replicated" };
+        if (plan.has_entry_tables || plan.copies.is_some()) && expiry.is_some_and(|expiry| expiry.0 != 0) {
+            let has = match plan.has_entry_tables {
+                true if schema.has_unique() => "has a unique index",
+                true => "has a global index",
+                false => "is fully replicated",
+            };
             let text = format!("table `{}` {has}, so its rows cannot expire", schema.name);
             return Err(Error::new(ErrorCode::NotSupported, text));
         }
-        if plan.has_unique_entries {
+        if plan.has_entry_tables {
             entry_changes(schema, op.index, entered.map(|row| &row.row), after.as_ref(), &mut follow_ups)
                 .map_err(|refusal| op.refusal(refusal))?;
         }

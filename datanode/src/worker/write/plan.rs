@@ -36,7 +36,7 @@ pub(in crate::worker) struct WritePlan {
     pub checks: Checks,
     /// Whether it is the parent or the child of a foreign key.
     pub has_foreign_keys: bool,
-    pub has_unique_entries: bool,
+    pub has_entry_tables: bool,
     /// The table of its copies, if it is fully replicated.
     pub copies: Option<TableId>,
     /// Whether its rows can refer to parts that must be deleted with them.
@@ -71,7 +71,8 @@ impl WritePlan {
             || schema.owns_parts()
             || schema.resolved_constraints().is_some()
             || has_generated_columns);
-        let batching = if is_closed || role != Role::Ordinary {
+        // A backup applies a batched write before its primary does.
+        let batching = if is_closed || role != Role::Ordinary || schema.attributes().reads_backups {
             Batching::None
         } else if is_plain && schema.parts().is_none() {
             Batching::All
@@ -86,7 +87,7 @@ impl WritePlan {
             has_generated_columns,
             checks: Checks::compile(&schema),
             has_foreign_keys: schema.constraints().has_relations(),
-            has_unique_entries: schema.has_unique(),
+            has_entry_tables: schema.has_entry_tables(),
             copies: schema.copies,
             has_large_values: schema.owns_parts(),
             is_plain,
@@ -100,10 +101,13 @@ impl WritePlan {
         }
     }
 
-    /// Whether background work can concern the table: the backfill of a unique index or of copies, eviction, the sweep of Redis
+    /// Whether background work can concern the table: the backfill of an entry table or of copies, eviction, the sweep of Redis
     /// pages or the export of stamps. Such work never looks at other tables, however many there are.
     pub fn needs_upkeep(&self) -> bool {
-        self.schema.indexes.iter().any(|index| index.is_unique() && !index.is_public())
+        self.schema
+            .indexes
+            .iter()
+            .any(|index| self.schema.entry_table_id(index).is_some() && !index.is_public())
             || self.copies.is_some()
             || self.is_cache
             || matches!(self.schema.attributes().purpose, Purpose::RedisKeys | Purpose::RedisInternal)
@@ -121,10 +125,10 @@ impl WritePlan {
         self.batching == Batching::All || self.batching == Batching::Commands && is_command(write)
     }
 
-    /// Whether a write has to change rows elsewhere: entries of unique indexes, built or not, copies, the parts of large values, or
+    /// Whether a write has to change rows elsewhere: entries of unique or global indexes, built or not, copies, the parts of large values, or
     /// the other side of a foreign key. Even an autocommit write then needs a coordinator.
     pub fn needs_coordinator(&self, groups: &Groups) -> bool {
-        self.has_unique_entries
+        self.has_entry_tables
             || self.has_foreign_keys
             || self.schema.parts().is_some()
             || self.copies.is_some() && groups.are_several()

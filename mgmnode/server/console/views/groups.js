@@ -2,10 +2,13 @@ import { $, list, write } from "../dom.js";
 import { bytes, count, counted } from "../format.js";
 
 const TIMEOUT_MS = 20_000;
+const HOT_ROWS = 10;
 const PHASES = { pending: "pending", copying: "copying", joint: "writing to both", switched: "switched" };
 
 /** The status that is shown; undefined while it is unavailable. */
 let shown;
+/** The capacities and request rates; undefined while they are unavailable. */
+let load;
 let [isLoading, isActing] = [false, false];
 /** Counts completed actions, so that a slow poll cannot overwrite the result of a later action. */
 let actions = 0;
@@ -26,6 +29,7 @@ function groupRow({ id, nodes, nodes_up, current, target, used_bytes }, { groups
     return [now === later ? now : `${now}\ntarget ${later}`, current[key] / Math.max(1, ...groups.map((group) => group.current[key]))];
   };
   const names = Object.values(nodes);
+  const capacity = load?.groups.find((group) => group.id === id)?.data_memory ?? data_memory;
   return {
     name: `Group ${id}`,
     nodes: names.join(", "),
@@ -34,7 +38,7 @@ function groupRow({ id, nodes, nodes_up, current, target, used_bytes }, { groups
     partitions: cell("partitions", count),
     rows: measured ? cell("rows", count) : "–",
     bytes: measured ? cell("bytes", bytes) : "–",
-    memory: measured && nodes_up ? [`${bytes(used_bytes)}\nof ${bytes(data_memory)}`, used_bytes / data_memory] : "–",
+    memory: measured && nodes_up ? [`${bytes(used_bytes)}\nof ${bytes(capacity)}`, used_bytes / capacity] : "–",
   };
 }
 
@@ -66,6 +70,15 @@ function render(status) {
   write($("pause"), change.paused ? "Resume" : "Pause");
   list("transfers", change.transfers, (transfer) => transferRow(transfer, status));
   $("transfers").parentElement.hidden = !change.transfers.length;
+}
+
+function renderLoad() {
+  const [partitions, keys] = [load?.partitions, load?.keys].map((all = []) => all.filter(({ rate }) => rate >= 1).slice(0, HOT_ROWS));
+  const cells = ({ partition, rate }) => ({ partition: `${partition}`, rate: count(Math.round(rate)) });
+  $("hot").hidden = !partitions.length;
+  $("hot-keys").parentElement.hidden = !keys.length;
+  list("hot-partitions", partitions, (hot) => ({ ...cells(hot), group: `${hot.group}`, bytes: bytes(hot.bytes) }));
+  list("hot-keys", keys, (hot) => ({ ...cells(hot), table: hot.table, key: hot.key || "hidden" }));
 }
 
 function preview(status, rate) {
@@ -101,8 +114,10 @@ export async function showGroups() {
   if (isLoading) return;
   isLoading = true;
   const before = actions;
-  const { status, problem } = await request("groups");
+  const [{ status, problem }, measured] = await Promise.all([request("groups"), request("load")]);
   isLoading = false;
+  load = measured.status;
+  renderLoad();
   if (actions !== before) return;
   write($("groups-problem"), status ? "" : `The node groups cannot be shown: ${problem}`);
   render(status);

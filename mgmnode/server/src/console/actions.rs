@@ -8,10 +8,11 @@ use tokio::time::timeout;
 use tonic::{Request, Status, transport::Channel};
 use twofold_grpc::{
     management::{
-        ChangeTopologyRequest, GetTopologyRequest, RestartNodeRequest, TopologyStatus,
+        ChangeTopologyRequest, GetLoadRequest, GetTopologyRequest, RestartNodeRequest, TopologyStatus,
         change_topology_request::{Action, Control},
         management_client::ManagementClient,
         management_server::Management,
+        placement_server::Placement,
         topology_client::TopologyClient,
         topology_server::Topology,
     },
@@ -67,6 +68,17 @@ impl Console {
     /// This is not part of the events, because it makes the data nodes measure every partition.
     pub(super) async fn groups(&self) -> Response<Body> {
         topology_response(self.service.get_topology(Request::new(GetTopologyRequest {})).await)
+    }
+
+    /// Keys are users' data, so they are shown only to a viewer with a cluster certificate.
+    pub(super) async fn load(&self, shows_keys: bool) -> Response<Body> {
+        match self.service.get_load(Request::new(GetLoadRequest {})).await {
+            Ok(mut load) => {
+                load.get_mut().keys.iter_mut().filter(|_| !shows_keys).for_each(|hot| hot.key.clear());
+                answer(StatusCode::OK, JSON, topology::load_json(load.get_ref()).to_string())
+            }
+            Err(status) => refusal(&status),
+        }
     }
 
     /// Performs the action that is the query. The body is the rate limit, or empty.

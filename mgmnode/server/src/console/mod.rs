@@ -130,7 +130,9 @@ impl Console {
             (&Method::GET, "/groups") => self.groups().await,
             (&Method::GET, "/events") => self.events(),
             (&Method::GET | &Method::HEAD, "/health") => health(self.check_health().await),
-            (_, "/tables" | "/statements" | "/locks") if !self.may_read_reports(&request.headers) => {
+            (_, "/tables" | "/statements" | "/locks" | "/load")
+                if !self.may_read_reports(&request.headers) =>
+            {
                 let text = "Open the console by IP address or by a host name in twofold.toml.";
                 answer(StatusCode::FORBIDDEN, TEXT, text)
             }
@@ -142,6 +144,7 @@ impl Console {
                 JSON,
                 self.reports.lock_waits(&self.api_nodes(), &self.credentials).await,
             ),
+            (&Method::GET, "/load") => self.load(self.credentials.require_tls()).await,
             (&Method::GET, "/statements") => answer(
                 StatusCode::OK,
                 JSON,

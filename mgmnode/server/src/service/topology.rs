@@ -22,9 +22,9 @@ use twofold_proto::{
 
 use super::{Service, refusal};
 
-type Reply = Result<Response<grpc::TopologyStatus>, Status>;
+pub(super) type Reply = Result<Response<grpc::TopologyStatus>, Status>;
 
-fn narrow(what: &str, value: u32) -> Result<u16, String> {
+pub(super) fn narrow(what: &str, value: u32) -> Result<u16, String> {
     value.try_into().map_err(|_| format!("{what} {value} is out of range"))
 }
 
@@ -38,7 +38,7 @@ fn parse_rate(text: &str) -> Result<Rate, String> {
     }
 }
 
-fn data_node(node: request::DataNode) -> Result<DataNodeConfig, String> {
+pub(super) fn data_node(node: request::DataNode) -> Result<DataNodeConfig, String> {
     let address = Address { host: node.host, port: narrow("port", node.port)? };
     Ok(DataNodeConfig {
         id: NodeId(narrow("node ID", node.id)?),
@@ -124,8 +124,13 @@ fn change(change: ChangeStatus) -> Change {
 }
 
 impl Service {
-    async fn topology(&self, action: Action, dry_run: bool) -> Reply {
-        match self.ask(AdminCommand::Topology(TopologyRequest { action, dry_run })).await? {
+    pub(super) async fn topology(&self, action: Action, dry_run: bool) -> Reply {
+        self.topology_reply(self.ask(AdminCommand::Topology(TopologyRequest { action, dry_run })).await?)
+            .await
+    }
+
+    pub(super) async fn topology_reply(&self, reply: AdminReply) -> Reply {
+        match reply {
             AdminReply::Topology(TopologyStatus {
                 view,
                 groups,

@@ -53,6 +53,18 @@ spec:
       {{- end }}
       nodeSelector: {{ toJson $values.nodeSelector }}
       tolerations: {{ toJson $values.tolerations }}
+      {{- if $.Values.spreadOverZones }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          labelSelector: {matchLabels: {{ toJson $labels }}}
+          {{- if eq .role "api" }}
+          whenUnsatisfiable: ScheduleAnyway
+          {{- else }}
+          whenUnsatisfiable: DoNotSchedule
+          minDomains: 3
+          {{- end }}
+      {{- end }}
       affinity:
         podAntiAffinity:
           {{- $term := dict "topologyKey" $.Values.topologyKey "labelSelector" (dict "matchLabels" $labels) }}
@@ -131,6 +143,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            {{- if $.Values.spreadOverZones }}
+            - name: TWOFOLD_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- end }}
             - {name: TWOFOLD_MGM, value: {{ include "twofold.mgmHosts" $ | quote }}}
             - {name: TWOFOLD_API, value: {{ $.Release.Name }}.{{ include "twofold.domain" $ }}}
             - {name: TWOFOLD_TLS, value: /etc/twofold/tls}

@@ -351,6 +351,18 @@ fn the_incremental_checkpoints_of_cluster_version_16_are_kept() {
     check(&cluster, "version-16");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_global_index_and_the_added_replica_of_cluster_version_17_are_kept() {
+    let cluster = open("version-17");
+    assert_eq!(versions(&cluster), [17, NEWEST]);
+    let lookup = "SELECT id FROM twofold.tagged WHERE tag = 'RED'";
+    assert!(sql(&cluster, &format!("EXPLAIN {lookup}")).contains("Using global index"));
+    assert_eq!(sql(&cluster, lookup), "id\n1\n3\n");
+    assert!(text(&cluster.twofold(&["show"])).contains("2 replicas"));
+    check(&cluster, "version-17");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),

@@ -6,6 +6,7 @@ use twofold_apinode::request::{Answer, Inspected, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
     copies::copies_table,
+    global_index::encode_digest,
     ids::{Endpoint, PartitionId, TableId, WorkerId},
     index::EntryRange,
     key::{decode_key, distribution_hash},
@@ -17,7 +18,7 @@ use twofold_proto::{
     row::{RowRef, encode_row},
     schema::{Index, Schema, Table},
     time::Duration,
-    unique::{encode_entry_key, entries_table},
+    unique::encode_entry_key,
     wire::Reader,
 };
 
@@ -166,9 +167,9 @@ impl Run<'_> {
         }
     }
 
-    /// A unique index has the entries of all rows, and no others; no two rows have the same.
+    /// A unique or global index has the entries of all rows, and no others; no two rows have the same.
     fn check_entries(&mut self, client: usize, schema: &Schema, index: &Index) {
-        let Some(entries) = entries_table(index) else { return };
+        let Some(entries) = schema.entry_table(index) else { return };
         let entries = Schema::new(entries).expect("tables of entries make sense");
         let partitions = self.scenario.config.partitions;
         let found = self.read_bodies(client, &entries, 0..partitions);
@@ -177,14 +178,18 @@ impl Run<'_> {
             let row = RowRef::new(schema, schema.version, &key, &body).expect("rows are whole");
             let values = index.columns.iter().map(|&column| row.get(column).expect("rows are whole"));
             let mut entry = Vec::new();
-            if encode_entry_key(schema, index, values, &mut entry).expect("rows fit") {
-                let (_, body) =
-                    encode_row(&entries, &[entry.clone().into(), key.clone().into()]).expect("it fits");
+            let has_entry = match index.is_unique() {
+                true => encode_entry_key(schema, index, values, &mut entry).expect("rows fit"),
+                false => encode_digest(schema, index, &row, &mut entry).expect("rows are whole"),
+            };
+            if has_entry {
+                let (entry, body) =
+                    encode_row(&entries, &[entry.into(), key.clone().into()]).expect("it fits");
                 let other = expected.insert(entry, body);
                 assert_eq!(other, None, "two rows have the entry of {key:?} in {}", index.name);
             }
         }
-        assert_eq!(found, expected, "unique index {} of {}", index.name, schema.table().name);
+        assert_eq!(found, expected, "entries of index {} of {}", index.name, schema.table().name);
     }
 
     /// Keys and bodies of all rows in these partitions.

@@ -6,6 +6,7 @@
 //! | `rebuilds` | Rebuild a table while its rows are written and read |
 //! | `schedules` | Run transactions, triggers and a procedure beside schema changes |
 //! | `online_copy` | Replace a table by a copy that triggers keep up to date |
+//! | `teams` | Look rows up in a global index, which is dropped and built again |
 
 mod host;
 mod node;
@@ -15,6 +16,7 @@ mod reports;
 mod scans;
 mod schedules;
 mod session;
+mod teams;
 mod transfers;
 mod writes;
 
@@ -61,6 +63,8 @@ pub enum Style {
     Schedules,
     /// The steps of `pt-online-schema-change` beside writers.
     OnlineCopy,
+    /// Lookups in a global index.
+    Teams,
 }
 
 /// A deliberate mistake in a workload's SQL, which one of its checks must find.
@@ -178,6 +182,7 @@ impl Sql {
                 Style::Rebuilds => Rc::new(Rebuilds::default()),
                 Style::Schedules => Rc::new(Schedules::default()),
                 Style::OnlineCopy => Rc::new(OnlineCopy::default()),
+                Style::Teams => Rc::new(teams::Teams),
             }
         };
         let mut sql = Sql {

@@ -94,7 +94,7 @@ impl Contents {
             .filter(|table| !is_hidden(&table.name) && !is_cluster_local(&table.name))
         {
             let public = table.indexes.iter().filter(|index| index.is_public());
-            let entries = public.filter_map(|index| Some((index.entries?, &*index.name)));
+            let entries = public.filter_map(|index| Some((table.entry_table_id(index)?, &*index.name)));
             let parts = self.catalog.parts.get(&table.id).map(|&parts| (parts, "parts"));
             for (id, name) in entries.chain(parts).chain([(table.id, "rows")]) {
                 let digests = self.rows.get(&id).into_iter().flat_map(|rows| rows.values());

@@ -38,6 +38,8 @@ pub struct Registers {
     lone: u64,
     /// Whether the table is fully replicated.
     copied: bool,
+    /// The comment of the table.
+    comment: &'static str,
     /// Set if the values are binary, and some of them large.
     large: Option<large::Values>,
 }
@@ -45,7 +47,12 @@ pub struct Registers {
 impl Registers {
     /// On so many rows; `restarts`: the cluster may lose what was committed last; `copied`: the table is fully replicated.
     pub fn new(rows: u64, restarts: bool, copied: bool) -> Registers {
-        Registers { rows, lone: if restarts { 12 } else { 1 }, copied, large: None }
+        Registers { rows, lone: if restarts { 12 } else { 1 }, copied, comment: "", large: None }
+    }
+
+    /// The same with reads from backup replicas.
+    pub fn with_backup_reads(self) -> Registers {
+        Registers { comment: "twofold=READ_BACKUP", ..self }
     }
 
     /// The same with large values.
@@ -170,6 +177,7 @@ impl Work for Registers {
             self.name(),
             if self.large.is_some() { ColumnType::Binary { max_bytes: u32::MAX } } else { ColumnType::U64 },
         );
+        let table = Table { comment: self.comment.into(), ..table };
         vec![if self.copied { table.fully_replicated() } else { table }]
     }
 

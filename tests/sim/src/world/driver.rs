@@ -426,6 +426,7 @@ impl World {
                     self.post_to(id, 1 + usize::from(worker), Message::Handoff(handoff));
                 }
                 Effect::FromWorker(word) => self.post_to(id, 0, Message::FromWorker(word)),
+                Effect::Signal(worker, signal) => self.post_to(id, 0, Message::Signal(worker, signal)),
                 Effect::FromDisk(word) => self.post_to(id, 0, Message::FromDisk(word)),
                 Effect::ToDisk(message) => {
                     let disk = 1 + usize::from(self.processes[id.process].workers);
@@ -613,6 +614,10 @@ impl World {
         match reply {
             HelloReply::Accepted { incarnation, received } if current => {
                 self.attach(driver, link, end);
+                let links = driver.actor.links();
+                let zone = |node: u16| ["a", "b", "c"][usize::from(node % 3)];
+                links.set_zone(zone(id.node.0));
+                links.set_peer_zone(link, links.get(link).map_or("", |link| zone(link.peer().node.0)));
                 let input = LinkInput::Connected { link, incarnation, received };
                 self.step(id, driver, Input::Link(input));
             }

@@ -6,7 +6,7 @@ use twofold_apinode::{
 };
 use twofold_datanode::{
     disk::{self, Answer as FileAnswer, Disk, Fault, Lane, Request as FileRequest, ToDisk},
-    local::{FromWorker, ToWorker},
+    local::{FromWorker, Signal, ToWorker},
     node::{self, Handoff, Node},
     worker::{self, Worker},
 };
@@ -51,6 +51,8 @@ pub enum Message {
     Handoff(Handoff),
     /// To a node from its worker.
     FromWorker(FromWorker),
+    /// Likewise.
+    Signal(WorkerId, Signal),
     /// To a disk from its node or a worker.
     ToDisk(ToDisk),
     /// To a node from its disk.
@@ -65,6 +67,8 @@ pub enum Message {
     Persisted(u64),
     /// To a management node, from the operator.
     Administrate(AdminCommand),
+    /// Likewise.
+    ChangeReplicas(twofold_mgmnode::topology::ReplicaChange),
     /// To a client.
     Submit(u64, Box<Request>),
     /// To a client: nobody waits for the transaction of this handle any more.
@@ -96,6 +100,8 @@ pub enum Effect {
     Handoff(Handoff),
     /// Of a worker: tell the node.
     FromWorker(FromWorker),
+    /// Likewise.
+    Signal(WorkerId, Signal),
     /// Of a node or a worker: tell the disk.
     ToDisk(ToDisk),
     /// Of a disk: tell the node.
@@ -131,6 +137,10 @@ impl Actor {
                     Input::Link(input) => node::Input::Link(input),
                     Input::Timer => node::Input::Timer,
                     Input::Message(Message::FromWorker(word)) => node::Input::Worker(word),
+                    Input::Message(Message::Signal(worker, signal)) => {
+                        machine.on_signal(now, worker, signal, &mut wanted);
+                        return effects.extend(wanted.into_iter().map(of_node));
+                    }
                     Input::Message(Message::FromDisk(word)) => node::Input::Disk(word),
                     Input::Message(Message::WallClock(millis)) => node::Input::WallClock(millis),
                     Input::Message(Message::Stop) => node::Input::Stop { graceful: true },
@@ -154,6 +164,9 @@ impl Actor {
                 };
                 machine.step(now, input, &mut wanted);
                 effects.extend(wanted.into_iter().map(of_worker));
+                while let Some(signal) = machine.take_signal() {
+                    effects.push(Effect::Signal(machine.links().own().worker, signal));
+                }
             }
             Actor::Management(machine) => {
                 let mut wanted = Vec::new();
@@ -162,6 +175,10 @@ impl Actor {
                     Input::Timer => management::Input::Timer,
                     Input::Message(Message::Persisted(id)) => management::Input::Persisted { id },
                     Input::Message(Message::WallClock(millis)) => management::Input::WallClock(millis),
+                    Input::Message(Message::ChangeReplicas(change)) => {
+                        machine.change_replicas(now, 0, change, false, &mut wanted);
+                        return effects.extend(wanted.into_iter().map(of_management));
+                    }
                     Input::Message(Message::Administrate(command)) => {
                         management::Input::Admin { request: 0, command }
                     }

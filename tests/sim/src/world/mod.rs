@@ -222,6 +222,8 @@ pub struct World {
     mutation: Option<Mutation>,
     /// Whether processes connect through relays. Without them, a cut between two hosts separates them.
     pub has_relays: bool,
+    /// Whether workers report their load, and when they are idle.
+    pub has_signals: bool,
     /// Whether management nodes that start from now on lengthen the failure timeout under overload.
     pub adapts_failure_timeout: bool,
     /// Redo is written slowly.
@@ -270,6 +272,7 @@ impl World {
             config: config.clone(),
             mutation,
             has_relays: false,
+            has_signals: false,
             adapts_failure_timeout: false,
             redo_is_slow: false,
             has_large_values: false,

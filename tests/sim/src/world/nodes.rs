@@ -3,7 +3,7 @@
 use twofold_mgmnode::{
     node::AdminCommand,
     register::Register,
-    topology::{Action, TopologyRequest},
+    topology::{Action, ReplicaChange, TopologyRequest},
 };
 use twofold_proto::{ids::NodeId, time::Duration};
 
@@ -35,6 +35,13 @@ impl World {
         }
     }
 
+    pub(crate) fn change_replicas(&mut self, change: ReplicaChange) {
+        if let Some(leader) = self.leader() {
+            self.trace.say(self.now, || format!("process {} is told to {change:?}", leader.process));
+            self.post(leader, super::machine::Message::ChangeReplicas(change));
+        }
+    }
+
     /// Updates the configuration file from the metadata store, and starts the data nodes that it gains.
     pub(crate) fn follow_data_nodes(&mut self) {
         let stored = self.newest_register().and_then(Register::config);
@@ -48,6 +55,13 @@ impl World {
             .map(|node| node.id)
             .filter(|&id| self.config.data_node(id).is_none())
             .collect();
+        match (self.config.replicas, config.replicas) {
+            (1, 2) => self.mark("a second replica was added"),
+            (2, 3) => self.mark("a third replica was added"),
+            (3, 2) => self.mark("the third replica was removed"),
+            (2, 1) => self.mark("the second replica was removed"),
+            _ => {}
+        }
         self.config = config.into();
         for node in added {
             let place = self.data_place(node).unwrap_or_else(|| {
@@ -82,9 +96,11 @@ impl World {
                 .and_then(|past| past.topology.as_ref())
                 .into_iter()
                 .chain(&register.view().topology);
-            topologies
-                .flat_map(|topology| &topology.groups)
-                .all(|group| group.has_joined && ids().any(|id| id == group.nodes[0]))
+            topologies.flat_map(|topology| &topology.groups).all(|group| {
+                group.has_joined
+                    && ids().any(|id| id == group.nodes[0])
+                    && group.nodes.len() == usize::from(self.config.replicas)
+            })
         })
     }
 }

@@ -245,6 +245,9 @@ impl World {
                     let own = Endpoint::new(node, WorkerId(number));
                     let memory = config.data_memory / u64::from(workers);
                     let mut worker = Worker::new(config.clone(), own, incarnation, memory);
+                    if self.has_signals {
+                        worker = worker.with_signals();
+                    }
                     worker.set_mutation(self.mutation);
                     worker.set_pace(self.speed.pace);
                     if let Some(disk) = self.disk_tables {

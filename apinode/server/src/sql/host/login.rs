@@ -1,6 +1,7 @@
 //! Presents a connection, its account and its quota to the runner.
 
 use std::{
+    cell::Cell,
     rc::Rc,
     sync::{Arc, Mutex},
     time::Duration,
@@ -11,7 +12,11 @@ use twofold_apinode::sql::{
     runner::{self, Audited, Counter, Counts, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
     session::Identity,
 };
-use twofold_proto::{error::Error, time::Time};
+use twofold_proto::{
+    error::Error,
+    ids::{IndexId, TableId},
+    time::Time,
+};
 use twofold_runtime::clock::Clock;
 
 use crate::{
@@ -31,6 +36,8 @@ pub(in crate::sql) struct Connected {
     pub counters: Rc<SessionCounters>,
     /// `long_query_time`.
     pub long_query_ns: u64,
+    /// See [`Totals::local_lookup`].
+    pub local_lookup: Cell<Option<(TableId, IndexId)>>,
 }
 
 impl runner::Presence for Connected {
@@ -58,6 +65,10 @@ impl runner::Presence for Connected {
         self.counters.add(counter, amount);
     }
 
+    fn note_local_lookup(&self, table: TableId, index: IndexId) {
+        self.local_lookup.set(Some((table, index)));
+    }
+
     fn counts(&self) -> Counts {
         self.counters.counts()
     }
@@ -71,6 +82,7 @@ impl runner::Presence for Connected {
         let ns = Clock.now().since(executed.began).as_nanos() as u64;
         if !executed.is_nested {
             let mut execution = Totals::one(executed.began, ns);
+            execution.local_lookup = self.local_lookup.take();
             match executed.end {
                 Some(Ok(rows)) if executed.sent_rows => execution.rows_sent = rows,
                 Some(Ok(rows)) => execution.rows_affected = rows,

@@ -163,7 +163,7 @@ impl Runner {
         if let Some(index) = added_indexes(&new).next() {
             // Indexes are built beside other transactions.
             self.unlock_change().await;
-            let built = self.await_build(&renamed, index).await;
+            let built = self.await_build(&renamed, index, new.entry_table_id(index).is_some()).await;
             if built.is_err() {
                 // The statement was killed or has timed out, and must leave nothing behind.
                 _ = changed(
@@ -182,20 +182,25 @@ impl Runner {
                 return Err(error.into());
             }
         }
-        if old.indexes.iter().any(|old| old.is_unique() && new.indexes.iter().all(|index| index.id != old.id))
-        {
+        let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
+        if old.indexes.iter().any(|index| old.entry_table_id(index).is_some() && is_dropped(index)) {
             _ = self.patiently(handle.wait_until(&renamed, Awaited::DroppedIndex)).await;
         }
         Ok(())
     }
 
-    /// Waits for a new index. The backfill of a unique one starts only when the open writers have ended. That wait shows in the
+    /// Waits for a new index. The backfill of an entry table starts only when the open writers have ended. That wait shows in the
     /// process list and obeys `lock_wait_timeout`, but a transaction that begins later does not fail the build.
-    async fn await_build(&mut self, table: &Schema, index: &Index) -> Result<Result<(), Error>, SqlError> {
+    async fn await_build(
+        &mut self,
+        table: &Schema,
+        index: &Index,
+        has_entries: bool,
+    ) -> Result<Result<(), Error>, SqlError> {
         let handle = self.handle().clone();
         let mut built = pin!(handle.wait_until(table, Awaited::Index(&index.name)));
         let mut is_first = true;
-        while index.is_unique() && handle.cluster_version() >= ClusterVersion::V14 {
+        while has_entries && handle.cluster_version() >= ClusterVersion::V14 {
             let mut wait = self.table_wait();
             let writers = async {
                 handle.sleep(WRITERS_CHECK).await;

@@ -190,3 +190,21 @@ fn a_step_that_fails_at_one_worker_fails_when_all_have_answered() {
     assert_eq!(net.failure().error.code, ErrorCode::Malformed);
     assert!(net.client.is_idle());
 }
+
+#[test]
+fn workers_are_asked_for_their_share_of_a_limit_and_again_if_that_falls_short() {
+    let mut net = Net::ready(1);
+    let asked = |net: &mut Net, node| {
+        RangeReq::parse(&net.one(node, Kind::RangeReq)).map(|asked| (asked.request, asked.rows)).unwrap()
+    };
+    let entries: Vec<[u8; 2]> = (0..=100).map(|number| [b'c', number]).collect();
+    let entries: Vec<&[u8]> = entries.iter().map(|entry| &entry[..]).collect();
+    net.submit(4, Request::RangeStep(step(false, 100)));
+    let (first, second) = (asked(&mut net, 11), asked(&mut net, 12));
+    assert_eq!((first.1, second.1), (81, 81));
+    net.found(11, first.0, Some(range(entries[81], Some(b"y"))), &entries[..81]);
+    net.found(12, second.0, None, &[b"d"]);
+    let (again, rows) = asked(&mut net, 11);
+    net.found(11, again, Some(range(entries[100], Some(b"y"))), &entries[..100]);
+    assert_eq!((rows, net.rows().1.len()), (100, 100));
+}

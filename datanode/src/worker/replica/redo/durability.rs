@@ -24,6 +24,14 @@ impl Redo {
         self.wanted > self.durable
     }
 
+    /// Whether all writes here are durable, and nothing else waits for an epoch to be.
+    pub fn is_settled(&self, cx: &Context) -> bool {
+        cx.epochs.newest_write().max(self.wanted) <= self.durable
+            && self.loaded
+            && self.checkpoint.is_none()
+            && !self.is_behind(cx)
+    }
+
     /// A client waits for an epoch to be durable (`DurableReq`).
     pub fn on_durable_req(
         &mut self,

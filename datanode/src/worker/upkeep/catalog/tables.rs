@@ -38,6 +38,7 @@ pub(in crate::worker) struct Tables {
     pub(super) catalog: Definitions,
     /// The parents and children of foreign keys.
     with_foreign_keys: BTreeSet<TableId>,
+    with_backup_reads: BTreeSet<TableId>,
     /// See [`WritePlan::needs_upkeep`].
     with_upkeep: BTreeSet<TableId>,
     /// Tables of which there are rows here, and which the catalog will bring, or has had meanwhile.
@@ -102,10 +103,17 @@ impl Tables {
         schemas
     }
 
+    /// The tables that backup replicas serve too.
+    #[inline]
+    pub fn with_backup_reads(&self) -> &BTreeSet<TableId> {
+        &self.with_backup_reads
+    }
+
     fn insert(&mut self, plan: WritePlan) {
         let table = plan.schema.id;
         for (set, is_member) in [
             (&mut self.with_foreign_keys, plan.has_foreign_keys),
+            (&mut self.with_backup_reads, plan.schema.attributes().reads_backups),
             (&mut self.with_upkeep, plan.needs_upkeep()),
         ] {
             set.remove(&table);
@@ -117,6 +125,7 @@ impl Tables {
     pub(super) fn remove(&mut self, table: TableId) {
         self.plans.remove(&table);
         self.with_foreign_keys.remove(&table);
+        self.with_backup_reads.remove(&table);
         self.with_upkeep.remove(&table);
         self.changes.changed.remove(&table);
     }
@@ -148,8 +157,14 @@ impl TableChanges {
     }
 
     pub fn check_entries(&self, operation: &OperationRef<'_>) -> Result<(), Error> {
-        match operation.kind == OperationKind::Read && self.withdrawn.contains(&operation.table) {
-            true => Err(Error::new(ErrorCode::StaleSchema, "the unique index is being dropped")),
+        if operation.kind == OperationKind::Read { self.check_readable(operation.table) } else { Ok(()) }
+    }
+
+    /// Fails for the entry table of an index that is being dropped, which can lack entries.
+    #[inline]
+    pub fn check_readable(&self, table: TableId) -> Result<(), Error> {
+        match self.withdrawn.contains(&table) {
+            true => Err(Error::new(ErrorCode::StaleSchema, "the index is being dropped")),
             false => Ok(()),
         }
     }
