@@ -104,27 +104,58 @@ impl Cluster {
         })
     }
 
-    /// Adds a client for programs, and waits until it reaches all of the cluster.
-    pub fn programs(&mut self) -> twofold_client::Cluster {
-        let (handle, submissions) = Handle::new(SharedTables::new(), HandedOut::default());
-        let own = self.next_client();
-        let programs = Programs::new(
-            self.client(),
-            self.tasks.clone(),
-            handle.clone(),
-            self.config.partitions,
-            submissions,
-        );
-        self.clients.push(self.world.add(own, Box::new(programs)));
-        let begun = self.world.now();
-        while !*handle.serving().borrow() {
+    /// Adds so many clients for programs, and waits until they reach all of the cluster.
+    pub fn handles(&mut self, count: u64) -> Vec<Handle> {
+        let add = |_| {
+            let (handle, submissions) = Handle::new(SharedTables::new(), HandedOut::default());
+            let own = self.next_client();
+            let programs = Programs::new(
+                self.client(),
+                self.tasks.clone(),
+                handle.clone(),
+                self.config.partitions,
+                submissions,
+            );
+            self.clients.push(self.world.add(own, Box::new(programs)));
+            handle
+        };
+        let (handles, begun): (Vec<_>, _) = ((0..count).map(add).collect(), self.world.now());
+        while !handles.iter().all(|handle| *handle.serving().borrow()) {
             assert!(
                 self.world.now() < begun + PATIENCE * Duration::from_secs(1),
                 "the cluster does not serve"
             );
             self.world.run(self.world.now() + Duration::from_millis(10));
         }
-        twofold_client::Cluster::by_hand(handle, 1 << 13)
+        handles
+    }
+
+    /// The same with the ordinary client's interface.
+    pub fn programs(&mut self, count: u64) -> Vec<twofold_client::Cluster> {
+        self.handles(count)
+            .into_iter()
+            .map(|handle| twofold_client::Cluster::by_hand(handle, 1 << 13))
+            .collect()
+    }
+
+    /// Starts tasks. Each holds a reference to the result until it ends.
+    pub fn spawn_all(&mut self, tasks: impl Iterator<Item = impl Future<Output = ()> + 'static>) -> Rc<()> {
+        let running = Rc::new(());
+        for (task, own) in tasks.zip(std::iter::repeat(running.clone())) {
+            self.tasks.spawn(async move {
+                task.await;
+                drop(own);
+            });
+        }
+        self.wake_clients();
+        running
+    }
+
+    /// Runs until the tasks of [`Cluster::spawn_all`] have ended.
+    pub fn finish(&mut self, running: &Rc<()>) {
+        while Rc::strong_count(running) > 1 {
+            self.world.run(self.world.now() + Duration::from_millis(1));
+        }
     }
 
     /// Adds a client with definers in it, which send what comes of their plans here. Returns its thread.

@@ -1,8 +1,12 @@
 //! What things take, in µs of a core's time.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
 
-use twofold_proto::message::Kind;
+use twofold_proto::{ids::NodeId, message::Kind};
 
 /// What a turn of a thread takes beside what its machine does, whatever that is. From `docs/reference/benchmarks.md`: a message there and back
 /// between two threads takes 43 µs when they sleep in between, and 10 when they do not, by one read and one write each.
@@ -82,6 +86,15 @@ pub const DBT2: &[Cost] = &[
     message(Kind::RangeConf, 45.0, 0.0),
 ];
 
+/// Of lookups and ranges by index. They are those of [`DBT2`], except that a client only merges the reply to a range request, which
+/// `--clock` shows to take about 0.8 times as long as the request.
+pub const QUERIES: &[Cost] = &[
+    message(Kind::RangeReq, 6.0, 0.0),
+    message(Kind::ReadReq, 0.45, 0.0),
+    message(Kind::RangeConf, 5.0, 0.0),
+    message(Kind::OperationConf, 1.5, 0.0),
+];
+
 /// Whatever is in no table: it is rare.
 const OTHER: f64 = 1.0;
 
@@ -100,9 +113,14 @@ impl Bill {
         self.system(WAKE);
     }
 
-    /// A socket was read or written.
-    pub fn called(&mut self) {
-        self.system(CALL);
+    /// A link was read or written. Those of one `trunk` share a call, and `served` has the trunks of this turn so far.
+    pub fn transferred(&mut self, trunk: Option<&NodeId>, served: &mut BTreeSet<NodeId>) {
+        if trunk.is_none_or(|&node| served.insert(node)) {
+            self.system(CALL);
+        }
+        if trunk.is_some() {
+            self.told();
+        }
     }
 
     /// Another thread has said something.

@@ -33,8 +33,8 @@ pub fn run(size: &Size<'_>) -> Measured {
     let mut cluster = Cluster::new(size);
     let for_all = |each| u64::from(size.count(each)) * size.workers();
     let sizes = Sizes { warehouses: for_all(Series::Warehouses), scale: size.arguments.scale };
-    let client = |_| Rc::new(NativeDatabase { cluster: cluster.programs(), database: DATABASE.into() });
-    let clients: Vec<Rc<NativeDatabase>> = (0..size.clients()).map(client).collect();
+    let client = |cluster| Rc::new(NativeDatabase { cluster, database: DATABASE.into() });
+    let clients: Vec<Rc<NativeDatabase>> = cluster.programs(size.clients()).into_iter().map(client).collect();
     let first = clients[0].clone();
     let loaded = cluster.block_on(async move {
         load(&*first, sizes, 1, LOADERS).await?;
@@ -47,23 +47,18 @@ pub fn run(size: &Size<'_>) -> Measured {
     let start = cluster.world.now();
     let window = Window::timed(start, size.arguments.warm_up, size.arguments.measure, Duration::ZERO);
     let counts = Rc::new(RefCell::new(Counts::new(window, size.arguments.measure)));
-    let (clock, sitting) = (cluster.world.clock(), Rc::new(Cell::new(0)));
-    for number in 0..for_all(Series::Terminals) {
+    let clock = cluster.world.clock();
+    let terminals = cluster.spawn_all((0..for_all(Series::Terminals)).map(|number| {
         let client = clients[number as usize % clients.len()].clone();
         let terminal = Terminal::new(number, sizes, constants, random.fork());
-        let (counts, clock, sitting) = (counts.clone(), clock.clone(), sitting.clone());
-        sitting.set(sitting.get() + 1);
-        cluster.tasks.spawn(async move {
+        let (counts, clock) = (counts.clone(), clock.clone());
+        async move {
             let session = client.connect().await.unwrap_or_else(|fault| panic!("{fault}"));
             sit(session, terminal, &clock, window.end, &counts).await;
-            sitting.set(sitting.get() - 1);
-        });
-    }
-    cluster.wake_clients();
+        }
+    }));
     let measured = cluster.measure(window, size.arguments.clock);
-    while sitting.get() > 0 {
-        cluster.world.run(cluster.world.now() + Duration::from_millis(1));
-    }
+    cluster.finish(&terminals);
     let counts = counts.borrow();
     let (mut done, mut latencies) = (0, Latencies::default());
     for kind in &counts.kinds {

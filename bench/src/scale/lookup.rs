@@ -25,7 +25,7 @@ const HEAD_START: Duration = Duration::from_millis(500);
 /// Fills a table, and measures reads or updates.
 pub fn run(size: &Size<'_>, load: Load) -> Measured {
     let mut cluster = Cluster::new(size);
-    let program = cluster.programs();
+    let program = cluster.programs(1).remove(0);
     let created = cluster.block_on(async move {
         let columns = table(TABLE, ROW_SIZE / COLUMN_BYTES).columns;
         let new = columns.into_iter().fold(NewTable::new(TABLE), NewTable::column);

@@ -7,6 +7,7 @@
 //! | `costs` | what things take |
 //! | `cluster` | management, data nodes, clients |
 //! | `lookup`, `dbt2` | the loads of the benchmarks of these names |
+//! | `queries` | lookups and ranges by index |
 //! | `report` | text, and HTML with the assumptions |
 
 mod actor;
@@ -14,6 +15,7 @@ mod cluster;
 mod costs;
 mod dbt2;
 mod lookup;
+mod queries;
 mod report;
 mod world;
 
@@ -62,7 +64,7 @@ pub struct Arguments {
     #[arg(default_values_t = [16, 1, 4], value_parser = clap::value_parser!(u16).range(1..))]
     warehouses: Vec<u16>,
 
-    /// DBT2: terminals per worker
+    /// DBT2, global-index: terminals per worker. Local-index, range: terminals in all
     #[arg(long, env = "TWOFOLD_SCALE_TERMINALS", value_name = "COUNT", value_delimiter = ',')]
     #[arg(default_values_t = [32, 1, 4, 16, 64], value_parser = clap::value_parser!(u16).range(1..))]
     terminals: Vec<u16>,
@@ -82,7 +84,7 @@ pub struct Arguments {
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     definers: u32,
 
-    /// Read, update: rows per worker
+    /// All but DBT2: rows per worker
     #[arg(long, env = "TWOFOLD_SCALE_ROWS", value_name = "COUNT", default_value_t = 20_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     rows: u64,
@@ -127,17 +129,26 @@ enum Load {
     Update,
     /// DBT2's transactions
     Dbt2,
+    /// Lookups of four rows in a global index
+    #[serde(rename = "global-index")]
+    GlobalIndex,
+    /// The same in a local index
+    #[serde(rename = "local-index")]
+    LocalIndex,
+    /// The first 20 rows of a range
+    Range,
 }
 
 impl Load {
     fn name(self) -> &'static str {
-        ["reads", "updates", "DBT2"][self as usize]
+        ["reads", "updates", "DBT2", "global", "local", "ranges"][self as usize]
     }
 
     fn run(self, size: &Size<'_>) -> Measured {
         match self {
             Load::Read | Load::Update => lookup::run(size, self),
             Load::Dbt2 => dbt2::run(size),
+            Load::GlobalIndex | Load::LocalIndex | Load::Range => queries::run(size, self),
         }
     }
 }
@@ -175,8 +186,9 @@ impl Series {
     fn concerns(self, load: Load) -> bool {
         match self {
             Series::DataNodes | Series::Workers => true,
-            Series::Warehouses | Series::Terminals => load == Load::Dbt2,
-            Series::InFlight => load != Load::Dbt2,
+            Series::Warehouses => load == Load::Dbt2,
+            Series::Terminals => !Series::InFlight.concerns(load),
+            Series::InFlight => matches!(load, Load::Read | Load::Update),
         }
     }
 
@@ -337,6 +349,17 @@ mod tests {
 
     fn arguments(line: &str) -> Arguments {
         Line::parse_from(["scale"].into_iter().chain(line.split_whitespace())).arguments
+    }
+
+    #[test]
+    fn lookups_grow_with_the_cluster_only_in_a_global_index() {
+        let arguments = arguments("--rows 100 --warm-up 0.003 --measure 0.005");
+        let growth = |load: Load| {
+            let [two, eight] = [2, 8].map(|nodes| load.run(&Size::new(&arguments, Series::DataNodes, nodes)));
+            eight.per_second / two.per_second
+        };
+        let grown = [Load::GlobalIndex, Load::LocalIndex, Load::Range].map(growth);
+        assert!(grown[0] > 2.0 && grown[1] < 1.5 && grown[2] < 2.0, "{grown:?}");
     }
 
     #[test]

@@ -110,7 +110,8 @@ pub fn page(arguments: &Arguments, all: &[Measured]) -> Result<String, String> {
     for (what, each) in costs::SYSTEM {
         put(format_args!("<tr><td>{what}</td><td>{each}</td><td></td></tr>\n"));
     }
-    for (load, table) in [("read, update", costs::LOOKUP), ("DBT2", costs::DBT2)] {
+    for (load, table) in [("read, update", costs::LOOKUP), ("DBT2", costs::DBT2), ("queries", costs::QUERIES)]
+    {
         for cost in table {
             put(format_args!(
                 "<tr><td>{load}: {}</td><td>{}</td><td>{}</td></tr>\n",

@@ -71,6 +71,8 @@ struct Thread {
     own: Endpoint,
     said: VecDeque<Said>,
     ends: BTreeMap<LinkId, End>,
+    /// The links that it has connected through its trunk to a node. At the other end, the hand-over is charged like a socket.
+    trunks: BTreeMap<LinkId, twofold_proto::ids::NodeId>,
     /// Write sets that were sent on a link since something came on it.
     unconfirmed: BTreeMap<LinkId, Done>,
     /// Links that have a connection since the last turn.
@@ -180,6 +182,7 @@ impl World {
             own,
             said: VecDeque::new(),
             ends: BTreeMap::new(),
+            trunks: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             attached: Vec::new(),
             received: BTreeMap::new(),
@@ -276,6 +279,10 @@ impl World {
     fn dial(&mut self, place: usize, link: LinkId, to: Endpoint) {
         let Some(hello) = self.threads[place].actor.links().hello(link) else { return };
         let Some(&listener) = self.listening.get(&to) else { panic!("{to:?} is nobody") };
+        let Thread { actor, own, trunks, .. } = &mut self.threads[place];
+        if to.node != own.node && twofold_runtime::uses_trunk(actor.links(), own.node.0 == 0, to) {
+            trunks.insert(link, to.node);
+        }
         self.next_hello += 1;
         self.hellos.insert(self.next_hello, End { thread: place, link, last: self.now });
         let input = LinkInput::Hello { connection: self.next_hello, hello };
@@ -295,13 +302,13 @@ impl World {
             bill.told();
             thread.actor.step(now, said, &mut wanted);
         }
-        let mut taken = 0;
+        let (mut taken, mut read_trunks, mut written_trunks) = (0, Default::default(), Default::default());
         while taken < TURN_BYTES
             && let Some(link) = thread.readable.pop_front()
         {
             let bytes = thread.received.remove(&link).unwrap_or_default();
             taken += bytes.len();
-            bill.called();
+            bill.transferred(thread.trunks.get(&link), &mut read_trunks);
             // What comes next on a link says, too, that what was sent has arrived.
             let mut done: Vec<Done> = thread.unconfirmed.remove(&link).into_iter().collect();
             for (header, payload) in frames(&bytes) {
@@ -335,7 +342,7 @@ impl World {
             let bytes: Vec<u8> = out.unwritten().collect::<Vec<_>>().concat();
             if !bytes.is_empty() {
                 out.wrote(bytes.len());
-                bill.called();
+                bill.transferred(thread.trunks.get(&link), &mut written_trunks);
                 let sent = frames(&bytes).flat_map(|(_, payload)| messages(payload));
                 for set in sent.filter(|message| is_write_set(message.kind)) {
                     let none = Done { what: What::Confirmed, count: 0, bytes: 0 };
