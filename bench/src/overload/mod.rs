@@ -41,7 +41,7 @@ use crate::{
 const WORDS: Protocol = Protocol::Classic;
 /// How long all connections of a thread have to be made, and answers may take after a phase's end.
 const CONNECT_TIME: Duration = Duration::from_secs(60);
-const LATE_MAX: Duration = Duration::from_secs(10);
+const LATE_MAX: Duration = Duration::from_secs(60);
 /// How often what is due is sent.
 const TICK: Duration = Duration::from_millis(1);
 /// Messages that each connection has under way in the closed loop.
@@ -132,6 +132,15 @@ struct Counts {
     refusals: Latencies,
     /// Why, of some refusal.
     why: Option<String>,
+    totals: Totals,
+}
+
+/// The operations of a whole phase, including those that were answered outside the window.
+#[derive(Clone, Copy, PartialEq, Default, Debug, Serialize)]
+struct Totals {
+    sent: u64,
+    done: u64,
+    refused: u64,
 }
 
 impl Counts {
@@ -142,6 +151,9 @@ impl Counts {
         self.unsent += other.unsent;
         self.latencies.merge(other.latencies);
         self.refusals.merge(other.refusals);
+        self.totals.sent += other.totals.sent;
+        self.totals.done += other.totals.done;
+        self.totals.refused += other.totals.refused;
         self.why = self.why.take().or(other.why);
     }
 }
@@ -181,9 +193,10 @@ impl Common {
     /// A message was answered. Returns when another one is due in its place, if one is.
     fn answered(&self, answered: Answered) -> Option<Time> {
         self.open.set(self.open.get() - 1);
-        let now = Clock.now();
+        let (now, mut counts) = (Clock.now(), self.counts.borrow_mut());
+        counts.totals.done += answered.done;
+        counts.totals.refused += answered.refused;
         if self.window.counts(now) {
-            let mut counts = self.counts.borrow_mut();
             counts.done += answered.done;
             counts.refused += answered.refused;
             let latencies = if answered.done > 0 { &mut counts.latencies } else { &mut counts.refusals };
@@ -195,8 +208,10 @@ impl Common {
     /// A message is sent.
     fn sent(&self) {
         self.open.set(self.open.get() + 1);
+        let mut counts = self.counts.borrow_mut();
+        counts.totals.sent += self.operations as u64;
         if self.window.counts(Clock.now()) {
-            self.counts.borrow_mut().sent += self.operations as u64;
+            counts.sent += self.operations as u64;
         }
     }
 }
@@ -225,6 +240,7 @@ struct PhaseFigures {
     resident_bytes: u64,
     /// Why some operation was refused.
     refusal: Option<String>,
+    totals: Totals,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -332,6 +348,7 @@ impl Bench<'_> {
             refusal_us: LatencyResult::of(counts.refusals.histogram()),
             resident_bytes: resident,
             refusal: counts.why,
+            totals: counts.totals,
         };
         println!("{}", line(name, &figures));
         Ok(figures)

@@ -35,9 +35,9 @@ fn processes_share_the_load() {
     assert!(!output.status.success());
 }
 
-/// What is done of three times the peak, by the peak: hardly anything is asked of it, as what the load takes of the machine is lost
-/// to the servers. How much has to be done is tested with a cluster of known capacity.
-const GOODPUT_MIN: &str = "0.05";
+/// The operations done under overload, relative to those done at the peak. Little is required, because the load takes CPU time from
+/// the servers. Both are counts of whole phases: a starved client can read all its replies after the measured time.
+const GOODPUT_MIN: f64 = 0.05;
 /// What the API node's process may take then.
 const RESIDENT_MAX: u64 = 600 << 20;
 
@@ -48,13 +48,17 @@ fn more_than_an_api_node_can_bear_does_not_break_it() {
         let (file, server) =
             (cluster.file("overload.json"), format!("127.0.0.1:{}", cluster.port("api1", port)));
         let output = run(Command::new(binary("twofold-bench"))
-            .args(["overload", door, "--server", &server, "--least", GOODPUT_MIN, "--connections", "50"])
+            .args(["overload", door, "--server", &server, "--least", "0", "--connections", "50"])
             .args(["--operations", "20", "--warm-up", "0.5", "--measure", "1.5", "--json"])
             .arg(&file));
         assert!(output.status.success(), "{output:?}");
         let report: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
         for round in report["runs"].as_array().unwrap() {
             let overload = &round["overload"];
+            let total = |phase: &str, name: &str| round[phase]["totals"][name].as_u64().unwrap();
+            let (done, refused) = (total("overload", "done"), total("overload", "refused"));
+            assert_eq!(done + refused, total("overload", "sent"), "not all were answered: {report}");
+            assert!(done as f64 > GOODPUT_MIN * total("peak", "done") as f64, "{report}");
             assert!(overload["resident_bytes"].as_u64().unwrap() < RESIDENT_MAX, "{report}");
             let why = overload["refusal"].as_str().unwrap_or("TF-3003");
             assert!(why.contains("TF-3003"), "{report}");
