@@ -153,6 +153,11 @@ impl Owner<Client> for ClientOwner {
         }
     }
 
+    #[inline]
+    fn take_fan_out(client: &mut Client) -> bool {
+        client.take_fan_out()
+    }
+
     fn end_turn(&mut self) {
         if self.is_serving_stale {
             self.publish_serving();

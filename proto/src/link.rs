@@ -296,6 +296,13 @@ impl Link {
         self.kept_bytes + self.open.len()
     }
 
+    /// Whether the peer has processed every frame that was written, so that nothing written next can overtake one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_drained(&self) -> bool {
+        self.writing == 0 && self.written == 0 && self.bare_written == 0
+    }
+
     /// Whether [`Link::seal`] would have something to write.
     #[inline]
     pub fn wants_seal(&self) -> bool {

@@ -16,7 +16,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    queue::Queue,
+    queue::{Hold, Queue},
     transport::{Arrival, Transport},
 };
 
@@ -104,6 +104,8 @@ pub(crate) struct Connection {
     pub proven: bool,
     /// Whether this side has connected to another availability zone. It then counts the bytes of both directions.
     pub crosses_zones: bool,
+    /// The driver's count of reads when this one last had bytes.
+    pub last_read: u64,
 }
 
 impl Connection {
@@ -133,6 +135,7 @@ impl Connection {
             has_ended: false,
             proven: false,
             crosses_zones: false,
+            last_read: 0,
         })
     }
 
@@ -211,6 +214,16 @@ impl Connection {
             }
             Err(error) => nothing_if_not_ready(error),
         }
+    }
+
+    /// See [`Transport::take_hold`].
+    pub fn take_hold(&self) -> Option<Hold> {
+        self.transport.take_hold()
+    }
+
+    /// Whether its transport has taken all bytes that were offered, and the answer to the hello.
+    pub fn is_flushed(&self) -> bool {
+        !self.blocked && self.preamble.is_empty()
     }
 
     /// The frame that was completed in its own buffer.

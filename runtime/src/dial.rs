@@ -19,6 +19,7 @@ use twofold_proto::{
 
 use crate::{
     Clock,
+    connection::Token,
     handshake::{Connected, Failure, HANDSHAKE_TIMEOUT, read_reply, say_hello},
     local,
     mailbox::Doors,
@@ -27,7 +28,7 @@ use crate::{
     relay, resolver,
     tls::{Credentials, LINKS, host, said},
     transport::Arrival,
-    trunk::Trunk,
+    trunk::{Purpose, Trunk},
 };
 
 /// Wait before the second attempt; it doubles with each.
@@ -245,6 +246,8 @@ impl Directory {
 #[derive(Debug)]
 pub(crate) enum Dialed {
     Attempted(Attempted),
+    /// The peer has accepted a fan-out channel beside this connection.
+    FanOut(Token, Pipe),
     /// The route to some node has changed.
     Rerouted,
 }
@@ -381,19 +384,52 @@ async fn attempt(
             doors.enter(Arrival::Pipe(far), hello.clone());
             near
         }
-        (None, Some(trunk)) => {
-            let request = relay::hello(hello.from.node, Endpoint::new(hello.to.node, WorkerId::TRUNK));
-            match trunk.open(hello, async { Ok(connect(&request, directory, route).await?.0) }).await {
-                // Earlier releases have no trunks.
-                Err(Failure::Refused { .. }) => return connect(hello, directory, route).await,
-                opened => opened?,
-            }
-        }
+        (None, Some(trunk)) => match open_channel(hello, directory, route, &trunk, Purpose::Connection).await
+        {
+            // Earlier releases have no trunks.
+            Err(Failure::Refused { .. }) => return connect(hello, directory, route).await,
+            opened => opened?,
+        },
         (None, None) => return connect(hello, directory, route).await,
     };
-    let late = |_| Failure::Unreachable(format!("{}: no response", hello.to));
-    let connected = time::timeout(HANDSHAKE_TIMEOUT, read_reply(&mut pipe)).await.map_err(late)??;
+    let connected = await_reply(&mut pipe, hello).await?;
     Ok((Arrival::Pipe(pipe), connected))
+}
+
+/// Opens a fan-out channel beside a link's connection. If that fails, the link works without one.
+pub(crate) fn add_fan_out(
+    (beside, hello): (Token, Hello),
+    directory: &Directory,
+    (route, trunk): (Route, Trunk),
+    results: &Arc<Queue<Dialed>>,
+) {
+    let (directory, results) = (directory.clone(), results.clone());
+    tokio::spawn(async move {
+        let opened = async {
+            let mut pipe = open_channel(&hello, &directory, route, &trunk, Purpose::FanOut).await?;
+            await_reply(&mut pipe, &hello).await.map(|_| pipe)
+        };
+        match opened.await {
+            Ok(pipe) => _ = results.push(Dialed::FanOut(beside, pipe)),
+            Err(failure) => tracing::debug!("no fan-out channel to {}: {failure}", hello.to),
+        }
+    });
+}
+
+async fn open_channel(
+    hello: &Hello,
+    directory: &Directory,
+    route: Route,
+    trunk: &Trunk,
+    purpose: Purpose,
+) -> Result<Pipe, Failure> {
+    let request = relay::hello(hello.from.node, Endpoint::new(hello.to.node, WorkerId::TRUNK));
+    trunk.open(hello, purpose, async { Ok(connect(&request, directory, route).await?.0) }).await
+}
+
+async fn await_reply(pipe: &mut Pipe, hello: &Hello) -> Result<Connected, Failure> {
+    let late = |_| Failure::Unreachable(format!("{}: no response", hello.to));
+    time::timeout(HANDSHAKE_TIMEOUT, read_reply(pipe)).await.map_err(late)?
 }
 
 /// Opens a socket, and completes its handshake.

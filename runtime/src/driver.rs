@@ -32,6 +32,7 @@ use crate::{
     metrics::DriverMetrics,
     network::Network,
     recorder::{self, Input},
+    transport::Arrival,
 };
 
 /// Bytes read in a turn at most; what else is there waits for the next, so that answers leave meanwhile.
@@ -70,6 +71,13 @@ pub trait Owner<M: Linked> {
     #[doc(hidden)]
     #[inline]
     fn stepped(&mut self, _machine: &mut M) {}
+
+    /// Whether the turn that is ending has sent a part of a request to many workers, whose frames may then share a write.
+    #[doc(hidden)]
+    #[inline]
+    fn take_fan_out(_machine: &mut M) -> bool {
+        false
+    }
 
     /// The turn is over: its effects have all been handed over, its frames are about to be written.
     fn end_turn(&mut self) {}
@@ -285,7 +293,8 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.owner.end_turn();
         let mut dirty = mem::take(&mut self.dirty);
         self.machine.links().take_dirty(&mut dirty);
-        self.network.write(self.machine.links(), &mut dirty);
+        let fans_out = O::take_fan_out(&mut self.machine);
+        self.network.write(self.machine.links(), &mut dirty, fans_out);
         dirty.clear();
         self.dirty = dirty;
         self.network.tally.turns += 1;
@@ -338,7 +347,10 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
                 });
             }
             Delivery::Connection(socket, hello) if hello.to.worker == WorkerId::TRUNK => {
-                self.network.accept_trunk(socket, hello.to.node);
+                self.network.accept_trunk(socket, &hello);
+            }
+            Delivery::Connection(channel @ Arrival::FanOut(_), hello) => {
+                self.network.accept_fan_out(self.machine.links(), channel, &hello);
             }
             Delivery::Connection(socket, hello) => {
                 let connection = self.network.greeted(socket);
@@ -356,11 +368,20 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         let mut attempts = mem::take(&mut self.attempts);
         self.network.take_attempts(&mut attempts, waker);
         for dialed in attempts.drain(..) {
-            let Dialed::Attempted(attempted) = dialed else {
-                self.network.follow_routes(self.machine.links());
+            let attempted = match dialed {
+                Dialed::Attempted(attempted) => attempted,
+                Dialed::FanOut(beside, pipe) => {
+                    self.network.attach_fan_out(beside, Arrival::FanOut(pipe));
+                    continue;
+                }
+                Dialed::Rerouted => {
+                    self.network.follow_routes(self.machine.links());
+                    continue;
+                }
+            };
+            let Some((link, result)) = self.network.attempted(self.machine.links(), attempted) else {
                 continue;
             };
-            let Some((link, result)) = self.network.attempted(attempted) else { continue };
             let (now, peer) = (self.clock.now(), self.peer(link));
             match result {
                 Ok(Connected { incarnation, received, zone }) => {
@@ -417,6 +438,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         }
         match received {
             Ok(Received::Bytes { bytes, frame, total }) => {
+                self.network.note_read(token);
                 self.network.tally.reads += 1;
                 self.network.tally.bytes_in += total as u64;
                 if crosses_zones {

@@ -62,4 +62,4 @@ pub use mailbox::Mailbox;
 pub use metrics::Metrics;
 pub use tls::Credentials;
 #[doc(hidden)]
-pub use trunk::{fuzz as fuzz_trunk, is_shared as uses_trunk};
+pub use trunk::{fan_out::covered_nodes as fanned_out_nodes, fuzz as fuzz_trunk, is_shared as uses_trunk};

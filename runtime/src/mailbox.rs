@@ -13,6 +13,8 @@ use twofold_proto::{
     link::{Hello, HelloReply},
 };
 
+#[doc(hidden)]
+pub use crate::queue::Hold;
 use crate::{network::refuse, queue::Queue, transport::Arrival};
 
 /// Deliveries that wait for a machine at most. Senders answer what the machine asked for, or speak of rare events,
@@ -66,7 +68,13 @@ impl<T> Mailbox<T> {
     /// Leaves a message without waking the machine, which gets it before its next frame. It is dropped if the machine has ended.
     #[doc(hidden)]
     pub fn send_lazily(&self, message: T) {
-        _ = self.0.push_waking(Delivery::Message(message), false);
+        _ = self.0.push_lazily(Delivery::Message(message));
+    }
+
+    /// Like [`Mailbox::send_lazily`], but wakes the machine as soon as there is no [hold](Mailbox::hold).
+    #[doc(hidden)]
+    pub fn gather(&self, message: T) {
+        _ = self.0.gather(Delivery::Message(message));
     }
 
     /// Asks the driver to end, once it has written what its links hold, or tried for a second.
@@ -81,6 +89,12 @@ impl<T> Mailbox<T> {
 }
 
 impl<T: Send + 'static> Mailbox<T> {
+    /// Lets the messages of [`Mailbox::gather`] share one wake-up.
+    #[doc(hidden)]
+    pub fn hold(&self) -> Hold {
+        self.0.hold()
+    }
+
     /// What a [`crate::Listener`] needs to hand connections to the machine.
     pub fn door(&self) -> Door {
         let queue = self.0.clone();
@@ -137,12 +151,13 @@ impl Doors {
     /// Hands the connection to the machine that it asks for, or refuses it.
     pub fn enter(&self, mut arrival: Arrival, hello: Hello) {
         let to = hello.to;
-        let door = if to.worker == WorkerId::TRUNK && !matches!(arrival, Arrival::Pipe(_)) {
-            let mut workers = self.all.range(..WorkerId::TRUNK).map(|(_, door)| door);
-            workers.nth(self.trunks.fetch_add(1, Ordering::Relaxed) % workers.clone().count().max(1))
-        } else {
-            self.all.get(&to.worker)
-        };
+        let door =
+            if to.worker == WorkerId::TRUNK && !matches!(arrival, Arrival::Pipe(_) | Arrival::FanOut(_)) {
+                let mut workers = self.all.range(..WorkerId::TRUNK).map(|(_, door)| door);
+                workers.nth(self.trunks.fetch_add(1, Ordering::Relaxed) % workers.clone().count().max(1))
+            } else {
+                self.all.get(&to.worker)
+            };
         let Some(door) = door else {
             let reason = format!("{to:?} does not exist in this process");
             return refuse(&mut arrival, &HelloReply::Refused { temporary: false, reason });

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, task::Waker};
 
 use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
-    link::HelloReply,
+    link::{Hello, HelloReply, Link},
     links::{LinkEffect, LinkId, Linked, Links},
     route::{Progress, Route},
     time::Time,
@@ -12,12 +12,12 @@ use twofold_proto::{
 
 use crate::{
     connection::{Connection, Token},
-    dial::{Attempted, Dialed, Dialing, Directory},
+    dial::{self, Attempted, Dialed, Dialing, Directory},
     handshake::{Connected, Failure},
     metrics::{DriverMetrics, Tally},
-    queue::Queue,
+    queue::{Hold, Queue},
     transport::Arrival,
-    trunk::{self, Trunk},
+    trunk::{self, Trunk, fan_out},
 };
 
 /// Connections whose hello the machine has not answered yet, at most. It answers at once, unless it forgets.
@@ -26,7 +26,52 @@ const HELLOS_MAX: usize = 64;
 #[derive(Default, Debug)]
 struct Peer {
     connection: Option<Token>,
+    /// Its fan-out channel, which ends with the connection.
+    fan_out: Option<Token>,
+    /// Whether the last write took that channel.
+    is_fanning_out: bool,
     dialing: Option<Dialing>,
+}
+
+impl Peer {
+    /// Closes its connection and its fan-out channel.
+    fn close(&mut self, connections: &mut [Option<Connection>]) {
+        for token in self.connection.take().into_iter().chain(self.fan_out.take()) {
+            connections[token.place] = None;
+        }
+        self.is_fanning_out = false;
+    }
+
+    /// The connection for the link's next write. The accepting side answers where the last request arrived.
+    #[inline]
+    fn outlet(
+        &mut self,
+        connections: &[Option<Connection>],
+        link: &Link,
+        covered: &[NodeId],
+    ) -> Option<Token> {
+        let (own, Some(channel)) = (self.connection?, self.fan_out) else { return self.connection };
+        let both = [connections[own.place].as_ref()?, connections[channel.place].as_ref()?];
+        let is_fan_out = match self.dialing {
+            Some(_) => covered.contains(&link.peer().node),
+            None => both[1].last_read > both[0].last_read,
+        };
+        if both[usize::from(self.is_fanning_out)].is_flushed() {
+            self.is_fanning_out = fan_out::is_taken(link, is_fan_out).unwrap_or(self.is_fanning_out);
+        }
+        Some(if self.is_fanning_out { channel } else { own })
+    }
+}
+
+/// The trunk to each node over its latest route.
+#[derive(Default, Debug)]
+struct Trunks(BTreeMap<NodeId, (Route, Trunk)>);
+
+impl Trunks {
+    fn get(&mut self, node: NodeId, route: Route) -> Trunk {
+        let known = self.0.remove(&node).filter(|(known, _)| *known == route);
+        self.0.entry(node).or_insert(known.unwrap_or((route, Trunk::default()))).1.clone()
+    }
 }
 
 #[derive(Debug)]
@@ -36,8 +81,10 @@ pub(crate) struct Network {
     connections: Vec<Option<Connection>>,
     generation: u64,
     peers: BTreeMap<LinkId, Peer>,
-    /// The trunk to each node over its latest route.
-    trunks: BTreeMap<NodeId, (Route, Trunk)>,
+    trunks: Trunks,
+    /// The holds that came with this turn's bytes. Their trunks wait for its writes.
+    holds: Vec<Hold>,
+    reads: u64,
     hellos: BTreeMap<u64, Arrival>,
     next_hello: u64,
     ready: Arc<Queue<Token>>,
@@ -63,7 +110,9 @@ impl Network {
             connections: Vec::new(),
             generation: 0,
             peers: BTreeMap::new(),
-            trunks: BTreeMap::new(),
+            trunks: Trunks::default(),
+            holds: Vec::new(),
+            reads: 0,
             hellos: BTreeMap::new(),
             next_hello: 1,
             ready,
@@ -79,6 +128,17 @@ impl Network {
 
     pub fn connection(&mut self, token: Token) -> Option<&mut Connection> {
         self.connections.get_mut(token.place)?.as_mut().filter(|connection| connection.token() == token)
+    }
+
+    /// Notes that a connection had bytes.
+    #[inline]
+    pub fn note_read(&mut self, token: Token) {
+        let Some(connection) = &mut self.connections[token.place] else { return };
+        self.reads += 1;
+        connection.last_read = self.reads;
+        if let Some(hold) = connection.take_hold() {
+            self.holds.push(hold);
+        }
     }
 
     /// The connections whose sockets are ready.
@@ -108,14 +168,51 @@ impl Network {
     }
 
     /// Serves a trunk to this node on the driver's thread.
-    pub fn accept_trunk(&self, mut arrival: Arrival, to: NodeId) {
+    pub fn accept_trunk(&self, mut arrival: Arrival, hello: &Hello) {
+        let to = hello.to.node;
         match self.directory.doors(to) {
-            Some(doors) => trunk::accept(arrival, doors),
+            Some(doors) => trunk::accept(arrival, doors, !self.directory.is_data_node(hello.from.node)),
             None => {
                 let reason = format!("this process accepts no trunks to node {to}");
                 refuse(&mut arrival, &HelloReply::Refused { temporary: false, reason });
             }
         }
+    }
+
+    /// Accepts a fan-out channel for a link that is connected, and has none.
+    pub fn accept_fan_out(&mut self, links: &Links, mut arrival: Arrival, hello: &Hello) {
+        let link = links.to(hello.from, hello.incarnation).filter(|_| links.objection(hello).is_none());
+        let peer = link.and_then(|link| self.peers.get(&link));
+        let Some(&Peer { connection: Some(beside), fan_out: None, dialing: None, .. }) = peer else {
+            let reason = "the link has no connection, or has a fan-out channel already".into();
+            return refuse(&mut arrival, &HelloReply::Refused { temporary: true, reason });
+        };
+        if arrival
+            .say(&HelloReply::Accepted { incarnation: links.incarnation(), received: 0 }.encode())
+            .is_ok()
+        {
+            self.attach_fan_out(beside, arrival);
+        }
+    }
+
+    /// Adds a fan-out channel to the link of a connection, or drops it if that has ended meanwhile.
+    pub fn attach_fan_out(&mut self, beside: Token, arrival: Arrival) {
+        let Some(&mut Connection { link, peer, crosses_zones, .. }) = self.connection(beside) else { return };
+        let token = self.vacant_token();
+        if let Ok(mut channel) = Connection::new(token, self.ready.clone(), link, peer, arrival, Vec::new()) {
+            (channel.crosses_zones, channel.proven) = (crosses_zones, true);
+            self.connections[token.place] = Some(channel);
+            self.peers.entry(link).or_default().fan_out = Some(token);
+        }
+    }
+
+    fn vacant_token(&mut self) -> Token {
+        let place = self.connections.iter().position(Option::is_none).unwrap_or_else(|| {
+            self.connections.push(None);
+            self.connections.len() - 1
+        });
+        self.generation += 1;
+        Token { place, generation: self.generation }
     }
 
     /// Does what the machine asks.
@@ -130,8 +227,8 @@ impl Network {
             }
             LinkEffect::Answer { connection, link, reply } => self.answer(links, connection, link, &reply),
             LinkEffect::Close { link } => {
-                if let Some(Peer { connection: Some(token), .. }) = self.peers.remove(&link) {
-                    self.connections[token.place] = None;
+                if let Some(mut peer) = self.peers.remove(&link) {
+                    peer.close(&mut self.connections);
                 }
                 self.broken.retain(|other| *other != link);
             }
@@ -170,22 +267,14 @@ impl Network {
         preamble: Vec<u8>,
         crosses_zones: bool,
     ) {
-        let peer = self.peers.entry(link).or_default();
-        if let Some(token) = peer.connection.take() {
-            self.connections[token.place] = None;
-        }
+        self.peers.entry(link).or_default().close(&mut self.connections);
         self.broken.retain(|other| *other != link);
-        let place = self.connections.iter().position(Option::is_none).unwrap_or_else(|| {
-            self.connections.push(None);
-            self.connections.len() - 1
-        });
-        self.generation += 1;
-        let token = Token { place, generation: self.generation };
+        let token = self.vacant_token();
         match Connection::new(token, self.ready.clone(), link, to, socket, preamble) {
             Ok(mut connection) => {
                 connection.crosses_zones = crosses_zones;
-                peer.connection = Some(token);
-                self.connections[place] = Some(connection);
+                self.peers.entry(link).or_default().connection = Some(token);
+                self.connections[token.place] = Some(connection);
                 self.unwritten.push(link);
                 self.tally.connects += 1;
             }
@@ -212,7 +301,7 @@ impl Network {
         self.tally.disconnects += 1;
         self.broken.push(connection.link);
         if let Some(peer) = self.peers.get_mut(&connection.link) {
-            peer.connection = None;
+            peer.close(&mut self.connections);
             if let Some(dialing) = &mut peer.dialing {
                 dialing.ended(connection.proven);
             }
@@ -230,7 +319,7 @@ impl Network {
 
     /// Begins the next attempt to connect, if this is the side that does.
     pub fn redial(&mut self, links: &Links, link: LinkId) {
-        if let Some(Peer { connection: None, dialing: Some(dialing) }) = self.peers.get_mut(&link)
+        if let Some(Peer { connection: None, dialing: Some(dialing), .. }) = self.peers.get_mut(&link)
             && let Some(hello) = links.hello(link)
         {
             self.may_stall = true;
@@ -238,29 +327,39 @@ impl Network {
             self.next_serial += 1;
             let (to, is_client) = (hello.to, self.directory.doors(hello.from.node).is_none());
             dialing.begin(link, serial, hello, &self.directory, &self.attempts, |route| {
-                let known = self.trunks.remove(&to.node).filter(|(known, _)| *known == route);
-                let (_, shared) =
-                    self.trunks.entry(to.node).or_insert(known.unwrap_or((route, Trunk::default())));
-                trunk::is_shared(links, is_client, to).then(|| shared.clone())
+                trunk::is_shared(links, is_client, to).then(|| self.trunks.get(to.node, route))
             });
         }
     }
 
     /// Takes in how an attempt went. What the machine has to know of is returned: either that the link is
     /// connected, or that it was refused. Anything else calls for [`Network::redial`].
-    pub fn attempted(&mut self, attempted: Attempted) -> Option<(LinkId, Result<Connected, Failure>)> {
+    pub fn attempted(
+        &mut self,
+        links: &Links,
+        attempted: Attempted,
+    ) -> Option<(LinkId, Result<Connected, Failure>)> {
         let link = attempted.link;
         let dialing = self.peers.get_mut(&link)?.dialing.as_mut()?;
         if !dialing.finish(attempted.serial) {
             return None;
         }
-        let peer = dialing.to();
+        let (peer, route) = (dialing.to(), dialing.route);
         match attempted.result {
             Ok((socket, connected)) => {
                 tracing::debug!("connected to {peer}");
                 self.directory.reached(peer.node);
                 let zones = [self.directory.zone(), &connected.zone];
+                let has_socket = !matches!(socket, Arrival::Pipe(_));
                 self.attach(link, peer, socket, Vec::new(), zones[0] != zones[1] && !zones.contains(&""));
+                if has_socket
+                    && self.directory.doors(links.own().node).is_none()
+                    && fan_out::is_offered(links, peer)
+                    && let Some(beside) = self.peers[&link].connection.zip(links.hello(link))
+                {
+                    let trunk = (route, self.trunks.get(peer.node, route));
+                    dial::add_fan_out(beside, &self.directory, trunk, &self.attempts);
+                }
                 Some((link, Ok(connected)))
             }
             Err(failure) => {
@@ -308,7 +407,7 @@ impl Network {
 
     /// Whether a link is to be written to in the next turn, whatever happens in it.
     pub fn has_to_write(&self) -> bool {
-        !self.unwritten.is_empty()
+        !self.unwritten.is_empty() || !self.holds.is_empty()
     }
 
     /// The link's socket takes bytes again.
@@ -316,21 +415,21 @@ impl Network {
         self.unwritten.push(link);
     }
 
-    /// Writes to each of these links, and to those that had to wait, what their sockets take.
-    pub fn write(&mut self, links: &mut Links, dirty: &mut Vec<LinkId>) {
+    /// Writes to each of these links, and to those that had to wait, what their sockets take. The turn `fans_out` if it has a scan.
+    pub fn write(&mut self, links: &mut Links, dirty: &mut Vec<LinkId>, fans_out: bool) {
         // Each epoch touches every link of a worker, and few of them have anything new.
         dirty.retain(|&id| {
             links.get(id).is_some_and(|link| {
                 link.unwritten().next().is_some() || link.acknowledged() < link.position()
             })
         });
+        let covered = if fans_out { fan_out::covered_nodes(links, dirty) } else { Vec::new() };
         dirty.append(&mut self.unwritten);
         for &id in &*dirty {
-            let Some(Peer { connection: Some(token), dialing }) = self.peers.get(&id) else { continue };
-            let token = *token;
+            let (Some(peer), Some(link)) = (self.peers.get_mut(&id), links.writing(id)) else { continue };
+            let Some(token) = peer.outlet(&self.connections, link, &covered) else { continue };
             let Some(connection) = &mut self.connections[token.place] else { continue };
-            let Some(link) = links.writing(id) else { continue };
-            self.may_stall |= dialing.is_some() && link.acknowledged() < link.position();
+            self.may_stall |= peer.dialing.is_some() && link.acknowledged() < link.position();
             match connection.write(link) {
                 Ok(written) => {
                     self.tally.bytes_out += written.bytes as u64;
@@ -345,6 +444,7 @@ impl Network {
                 Err(error) => self.lose(token, &error),
             }
         }
+        self.holds.clear();
     }
 
     /// Whether a connection holds bytes that its peer could still be given.
@@ -367,7 +467,9 @@ impl Network {
         let links = machine.links();
         let kept: usize = links.ids().filter_map(|id| links.get(id)).map(|link| link.kept_bytes()).sum();
         self.metrics.kept_bytes.set(kept as i64);
-        self.metrics.connections.set(self.connections.iter().flatten().count() as i64);
+        self.metrics
+            .connections
+            .set(self.peers.values().filter(|peer| peer.connection.is_some()).count() as i64);
         self.metrics.mailbox.set(mailbox as i64);
     }
 }

@@ -10,6 +10,8 @@ use std::{
 
 use tokio::io::{AsyncRead, ReadBuf};
 
+use crate::queue::Hold;
+
 /// The most unread bytes in each direction.
 pub(crate) const CAPACITY: usize = 512 << 10;
 /// An empty buffer keeps at most this much memory, because a worker can have thousands of links.
@@ -22,6 +24,8 @@ struct Buffer {
     is_closed: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
+    /// The reader drops it once it has answered the bytes.
+    hold: Option<Hold>,
 }
 
 fn lock(buffer: &Mutex<Buffer>) -> MutexGuard<'_, Buffer> {
@@ -83,10 +87,21 @@ impl Pipe {
 
     /// Takes as many bytes as fit, which can be none.
     pub fn write(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.write_holding(pieces, None)
+    }
+
+    /// The hold that came with the bytes read so far.
+    pub fn take_hold(&self) -> Option<Hold> {
+        lock(&self.inbound).hold.take()
+    }
+
+    /// Like [`Pipe::write`], and hands a hold to the reader.
+    pub fn write_holding(&self, pieces: &[IoSlice<'_>], hold: Option<Hold>) -> io::Result<usize> {
         let mut buffer = lock(&self.outbound);
         if buffer.is_closed {
             return Err(ErrorKind::BrokenPipe.into());
         }
+        buffer.hold = hold;
         let before = buffer.bytes.len();
         for piece in pieces {
             let length = piece.len().min(CAPACITY - buffer.bytes.len());

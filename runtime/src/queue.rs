@@ -1,8 +1,8 @@
 //! What others leave for a driver: pushed from anywhere, taken as a batch, waking the driver once per batch.
 
 use std::{
-    mem,
-    sync::{Mutex, MutexGuard, PoisonError},
+    fmt, mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::Waker,
 };
 
@@ -18,12 +18,51 @@ struct Inner<T> {
     /// Of the driver, if it has taken all there was since it was woken last.
     waker: Option<Waker>,
     closed: bool,
+    holds: usize,
+}
+
+/// While it exists, the items that are gathered in a queue do not wake its consumer. Dropping the last one does.
+pub struct Hold(Arc<dyn Release>);
+
+trait Release: Send + Sync {
+    fn release(&self);
+}
+
+impl<T: Send> Release for Queue<T> {
+    fn release(&self) {
+        let waker = {
+            let mut inner = self.lock();
+            inner.holds -= 1;
+            let is_due = inner.holds == 0 && !inner.items.is_empty();
+            inner.waker.take_if(|_| is_due)
+        };
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.0.release();
+    }
+}
+
+impl fmt::Debug for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Hold")
+    }
+}
+
+impl<T: Send + 'static> Queue<T> {
+    pub fn hold(self: &Arc<Self>) -> Hold {
+        self.lock().holds += 1;
+        Hold(self.clone())
+    }
 }
 
 impl<T> Queue<T> {
     /// Holds at most `bound` items.
     pub fn new(bound: usize) -> Queue<T> {
-        Queue { inner: Mutex::new(Inner { items: Vec::new(), waker: None, closed: false }), bound }
+        Queue { inner: Mutex::new(Inner { items: Vec::new(), waker: None, closed: false, holds: 0 }), bound }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
@@ -33,17 +72,27 @@ impl<T> Queue<T> {
 
     /// Adds an item and wakes the driver; gives the item back if the queue is full or closed.
     pub fn push(&self, item: T) -> Result<(), T> {
-        self.push_waking(item, true)
+        self.push_waking(item, |_| true)
     }
 
-    /// Likewise. Unless it `wakes` the driver, the item waits for the next one that does, or for any other event.
-    pub fn push_waking(&self, item: T, wakes: bool) -> Result<(), T> {
+    /// Likewise, but the item waits for the next one that wakes the driver, or for any other event.
+    pub fn push_lazily(&self, item: T) -> Result<(), T> {
+        self.push_waking(item, |_| false)
+    }
+
+    /// Likewise, but only while there is a [`Hold`].
+    pub fn gather(&self, item: T) -> Result<(), T> {
+        self.push_waking(item, |holds| holds == 0)
+    }
+
+    fn push_waking(&self, item: T, wakes: impl FnOnce(usize) -> bool) -> Result<(), T> {
         let waker = {
             let mut inner = self.lock();
             if inner.closed || inner.items.len() >= self.bound {
                 return Err(item);
             }
             inner.items.push(item);
+            let wakes = wakes(inner.holds);
             inner.waker.take_if(|_| wakes)
         };
         if let Some(waker) = waker {
@@ -60,6 +109,10 @@ impl<T> Queue<T> {
         if !inner.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
             inner.waker = Some(waker.clone());
         }
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.lock().holds > 0
     }
 
     pub fn len(&self) -> usize {
@@ -115,5 +168,23 @@ mod tests {
         assert_eq!(count.0.load(Ordering::Relaxed), 2);
         queue.close();
         assert_eq!((queue.push(6), queue.len()), (Err(6), 0));
+    }
+
+    #[test]
+    fn held_items_wake_the_consumer_with_the_last_release() {
+        let (count, queue) = (Arc::new(Count(AtomicUsize::new(0))), Arc::new(Queue::new(3)));
+        let wakes = || count.0.load(Ordering::Relaxed);
+        queue.take(&mut Vec::new(), &Waker::from(count.clone()));
+        drop(queue.hold());
+        let (first, second) = (queue.hold(), queue.hold());
+        queue.gather(1).unwrap();
+        drop(first);
+        assert_eq!((wakes(), queue.is_held()), (0, true));
+        drop(second);
+        assert_eq!((wakes(), queue.is_held()), (1, false));
+        queue.take(&mut Vec::new(), &Waker::from(count.clone()));
+        let _hold = queue.hold();
+        queue.push(2).unwrap();
+        assert_eq!(wakes(), 2);
     }
 }

@@ -8,6 +8,7 @@ use std::{
 
 use crate::{
     pipe::{CAPACITY, Pipe},
+    queue::Hold,
     socket::Socket,
     tls::Session,
 };
@@ -18,6 +19,8 @@ pub(crate) enum Arrival {
     Plain(OwnedFd),
     Tls(OwnedFd, Box<Session>),
     Pipe(Pipe),
+    /// A [fan-out channel](crate::trunk::fan_out) for a link that is connected already.
+    FanOut(Pipe),
 }
 
 impl Arrival {
@@ -26,7 +29,7 @@ impl Arrival {
         match self {
             Arrival::Plain(socket) => rustix::io::write(socket, bytes)?,
             Arrival::Tls(socket, session) => rustix::io::write(socket, &session.encrypt(bytes)?)?,
-            Arrival::Pipe(pipe) => pipe.write(&[IoSlice::new(bytes)])?,
+            Arrival::Pipe(pipe) | Arrival::FanOut(pipe) => pipe.write(&[IoSlice::new(bytes)])?,
         };
         Ok(())
     }
@@ -49,7 +52,7 @@ impl Transport {
                 session.watch.wake_on_revocation(waker);
                 Transport::Tls(Socket::new(socket)?, session)
             }
-            Arrival::Pipe(pipe) => Transport::Pipe(pipe),
+            Arrival::Pipe(pipe) | Arrival::FanOut(pipe) => Transport::Pipe(pipe),
         })
     }
 
@@ -82,6 +85,12 @@ impl Transport {
             Transport::Tls(socket, session) => session.read(socket, pieces),
             Transport::Pipe(pipe) => pipe.read(pieces),
         }
+    }
+
+    /// See [`Pipe::take_hold`].
+    #[inline]
+    pub fn take_hold(&self) -> Option<Hold> {
+        if let Transport::Pipe(pipe) = self { pipe.take_hold() } else { None }
     }
 
     /// Returns the number of bytes taken, which is 0 if the stream is full.

@@ -3,23 +3,31 @@
 //! Each link has a *channel* of the trunk, which ends in a [pipe](crate::pipe) on both sides. Its handshake, sequence numbers and
 //! acknowledgements pass through unchanged.
 
+pub(crate) mod fan_out;
 mod mux;
 
 use std::{
     cell::RefCell,
     future::poll_fn,
     io::{self, ErrorKind, IoSlice, IoSliceMut},
+    pin::Pin,
     sync::Arc,
-    task::{Poll, Waker},
+    task::{Context, Poll, Waker},
+    time::Duration,
 };
 
-use tokio::{sync::Mutex, task::coop::unconstrained};
+use tokio::{
+    sync::Mutex,
+    task::coop::unconstrained,
+    time::{Sleep, sleep},
+};
 use twofold_proto::{
     ids::{Endpoint, Incarnation, WorkerId},
     link::{Hello, HelloReply},
     links::Links,
 };
 
+pub(crate) use self::mux::Purpose;
 use self::mux::{Event, Mux, SEGMENT_BYTES_MAX};
 use crate::{
     Mailbox,
@@ -34,6 +42,8 @@ use crate::{
 const DIRECT_WORKERS_MAX: u16 = 4;
 /// Likewise for the links of a client thread. They carry every key operation, which the hand-over would slow.
 const DIRECT_CLIENT_LINKS_MAX: usize = 256;
+/// How long the replies of some workers wait for a worker that is busy.
+const GATHER_MAX: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// What is read from all trunks of the thread, one after the other.
@@ -61,10 +71,11 @@ impl Trunk {
     pub async fn open(
         &self,
         hello: &Hello,
+        purpose: Purpose,
         connect: impl Future<Output = Result<Arrival, Failure>>,
     ) -> Result<Pipe, Failure> {
         let (mut current, (near, far)) = (self.0.lock().await, Pipe::pair());
-        let mut event = Event::Open(far, Box::new(hello.clone()));
+        let mut event = Event::Open(far, Box::new(hello.clone()), purpose);
         if let Some(events) = &*current {
             match events.push(event) {
                 Ok(()) => return Ok(near),
@@ -78,18 +89,25 @@ impl Trunk {
     }
 }
 
-/// Accepts a trunk, and serves it on this thread.
-pub(crate) fn accept(mut arrival: Arrival, doors: Arc<Doors>) {
+/// Accepts a trunk, and serves it on this thread. The replies to a client are gathered into one write.
+pub(crate) fn accept(mut arrival: Arrival, doors: Arc<Doors>, is_client: bool) {
     if arrival.say(&HelloReply::Accepted { incarnation: Incarnation(0), received: 0 }.encode()).is_ok() {
-        spawn(arrival, Mux::new(Some(doors)));
+        let mut mux = Mux::new(Some(doors));
+        mux.gathers = is_client;
+        spawn(arrival, mux);
     }
 }
 
 fn spawn(arrival: Arrival, mux: Mux) {
     let run = async {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-        let mut end =
-            End { transport: Transport::new(arrival, &waker)?, mux, partial: Vec::new(), is_blocked: false };
+        let mut end = End {
+            transport: Transport::new(arrival, &waker)?,
+            mux,
+            partial: Vec::new(),
+            is_blocked: false,
+            gather_timer: None,
+        };
         poll_fn(|context| end.poll(context.waker())).await
     };
     // Each of its links reports the loss of its channel.
@@ -106,6 +124,7 @@ struct End {
     partial: Vec<u8>,
     /// Whether the socket takes no more for now.
     is_blocked: bool,
+    gather_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl End {
@@ -124,7 +143,21 @@ impl End {
         if self.transport.has_bytes(waker) || !self.is_blocked && (has_unsent || self.mux.has_more()) {
             waker.wake_by_ref();
         }
+        self.limit_gathering(waker);
         Poll::Pending
+    }
+
+    /// While the channels cannot wake the trunk, a timer does.
+    fn limit_gathering(&mut self, waker: &Waker) {
+        if !self.mux.gathers || !self.mux.events.is_held() {
+            self.gather_timer = None;
+            return;
+        }
+        let timer = self.gather_timer.get_or_insert_with(|| Box::pin(sleep(GATHER_MAX)));
+        if timer.as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
+            self.gather_timer = None;
+            waker.wake_by_ref();
+        }
     }
 
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<()> {
@@ -156,7 +189,8 @@ pub fn fuzz(bytes: &[u8]) {
     let doors = Doors::new([(WorkerId(0), Mailbox::<()>::new().door())]);
     let (mut near, mut far, (_link, pipe)) = (Mux::new(None), Mux::new(Some(Arc::new(doors))), Pipe::pair());
     let to = Endpoint { worker: WorkerId(0), ..Endpoint::default() };
-    _ = near.events.push(Event::Open(pipe, Box::new(crate::relay::hello(to.node, to))));
+    _ = near.events.push(Event::Open(pipe, Box::new(crate::relay::hello(to.node, to)), Purpose::Connection));
+    far.gathers = true;
     near.collect(Waker::noop());
     if far.receive(&[&near.unsent, bytes].concat()).is_ok() {
         far.collect(Waker::noop());

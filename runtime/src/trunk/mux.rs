@@ -1,7 +1,7 @@
 //! The channels of a trunk and their flow control, without its socket.
 //!
 //! ```text
-//! segment: u32 channel, u8 kind, u32 amount, and that many bytes for the kinds OPEN and DATA
+//! segment: u32 channel, u8 kind, u32 amount, and that many bytes for the kinds OPEN, OPEN_FAN_OUT and DATA
 //! ```
 
 use std::{
@@ -29,6 +29,8 @@ const DATA: u8 = 2;
 /// Lets the receiver send so many more bytes. Each channel starts with the capacity of a pipe.
 const CREDIT: u8 = 3;
 const CLOSE: u8 = 4;
+/// Like [`OPEN`], for a link that keeps its own socket.
+const OPEN_FAN_OUT: u8 = 5;
 
 const HEADER_BYTES: usize = 9;
 /// Channels take turns after this many bytes.
@@ -38,10 +40,18 @@ const UNSENT_BYTES_MAX: usize = 128 << 10;
 /// Several times the workers of a node, because a link can reconnect before its old channel has closed.
 const CHANNELS_MAX: usize = 512;
 
+/// What a channel is to its link.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Purpose {
+    Connection,
+    /// See [`super::fan_out`].
+    FanOut,
+}
+
 /// What other tasks and threads leave for a trunk.
 #[derive(Debug)]
 pub(super) enum Event {
-    Open(Pipe, Box<Hello>),
+    Open(Pipe, Box<Hello>, Purpose),
     /// The pipe of this channel was read, written or closed.
     Ready(u32),
 }
@@ -51,7 +61,7 @@ struct Signal(u32, Arc<Queue<Event>>);
 impl Wake for Signal {
     fn wake(self: Arc<Self>) {
         // A trunk that has ended has closed its pipes.
-        _ = self.1.push(Event::Ready(self.0));
+        _ = self.1.gather(Event::Ready(self.0));
     }
 }
 
@@ -71,6 +81,8 @@ pub(super) struct Mux {
     pub events: Arc<Queue<Event>>,
     /// Where the accepting side delivers new channels.
     doors: Option<Arc<Doors>>,
+    /// Whether the channels that were given bytes answer together: they wake the trunk only when the last has had its turn.
+    pub gathers: bool,
     channels: BTreeMap<u32, Channel>,
     opened: u32,
     /// The channels that may have something to send.
@@ -92,6 +104,7 @@ impl Mux {
             // Each channel has at most two wakers registered, so this bounds itself.
             events: Arc::new(Queue::new(usize::MAX)),
             doors,
+            gathers: false,
             channels: BTreeMap::new(),
             opened: 0,
             due: VecDeque::new(),
@@ -125,10 +138,12 @@ impl Mux {
     /// Handles the whole segments at the start of `bytes`, and returns their length.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
         let mut rest = bytes;
+        // The first worker can answer before the second has been given its bytes.
+        let _hold = self.gathers.then(|| self.events.hold());
         while let Some((header, after)) = rest.split_at_checked(HEADER_BYTES) {
             let mut header = Reader::new(header, "trunk");
             let (id, kind, amount) = (header.u32()?, header.u8()?, header.u32()? as usize);
-            let length = if matches!(kind, OPEN | DATA) { amount } else { 0 };
+            let length = if matches!(kind, OPEN | OPEN_FAN_OUT | DATA) { amount } else { 0 };
             if length > SEGMENT_BYTES_MAX {
                 return Err(Malformed("trunk: segment too long"));
             }
@@ -142,15 +157,18 @@ impl Mux {
     fn handle(&mut self, id: u32, kind: u8, amount: usize, payload: &[u8]) -> Result<(), Malformed> {
         let has_room = self.channels.len() < CHANNELS_MAX;
         match (kind, self.channels.get_mut(&id), &self.doors) {
-            (OPEN, None, Some(doors)) if has_room => {
+            (OPEN | OPEN_FAN_OUT, None, Some(doors)) if has_room => {
                 let (near, far) = Pipe::pair();
-                doors.enter(Arrival::Pipe(far), Hello::decode(Reader::new(payload, "trunk").block()?)?);
+                let arrival = if kind == OPEN { Arrival::Pipe(far) } else { Arrival::FanOut(far) };
+                doors.enter(arrival, Hello::decode(Reader::new(payload, "trunk").block()?)?);
                 self.add(id, near);
             }
             (DATA, Some(channel), _) if channel.uncredited + amount <= CAPACITY => {
                 channel.uncredited += amount;
                 // If the other end has gone, `serve` closes the channel.
-                _ = channel.pipe.write(&[IoSlice::new(payload)]);
+                _ = channel
+                    .pipe
+                    .write_holding(&[IoSlice::new(payload)], self.gathers.then(|| self.events.hold()));
                 if channel.uncredited >= CAPACITY / 2 {
                     self.schedule(id);
                 }
@@ -177,10 +195,11 @@ impl Mux {
         for event in taken.drain(..) {
             match event {
                 Event::Ready(id) => self.schedule(id),
-                Event::Open(pipe, hello) => {
-                    let hello = hello.encode();
+                Event::Open(pipe, hello, purpose) => {
+                    let (hello, kind) =
+                        (hello.encode(), if purpose == Purpose::FanOut { OPEN_FAN_OUT } else { OPEN });
                     self.opened = self.opened.wrapping_add(1);
-                    put_header(&mut self.unsent, self.opened, OPEN, hello.len());
+                    put_header(&mut self.unsent, self.opened, kind, hello.len());
                     self.unsent.put(&hello);
                     self.add(self.opened, pipe);
                 }
@@ -269,7 +288,7 @@ mod tests {
         fn open(&mut self) -> (Pipe, Pipe) {
             let ((near, far), mut deliveries) = (Pipe::pair(), Vec::new());
             let hello = hello(NodeId(1), Endpoint::new(NodeId(2), WorkerId(0)));
-            self.muxes[0].events.push(Event::Open(far, Box::new(hello))).unwrap();
+            self.muxes[0].events.push(Event::Open(far, Box::new(hello), Purpose::Connection)).unwrap();
             self.settle();
             self.worker.queue().take(&mut deliveries, Waker::noop());
             let Some(Delivery::Connection(Arrival::Pipe(accepted), _)) = deliveries.pop() else {

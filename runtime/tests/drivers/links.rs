@@ -26,24 +26,24 @@ use crate::{
 
 const WORKER: WorkerId = WorkerId(0);
 /// Nothing here takes a fraction of it, unless it is broken.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 fn endpoint(node: u16) -> Endpoint {
     Endpoint::new(NodeId(node), WORKER)
 }
 
 /// A toy in a thread of its own, with a port.
-struct Node {
+pub struct Node {
     mailbox: Mailbox<Input<'static>>,
     effects: Receiver<Effect>,
     address: SocketAddr,
-    directory: Directory,
-    metrics: DriverMetrics,
+    pub directory: Directory,
+    pub metrics: DriverMetrics,
     thread: JoinHandle<std::io::Result<()>>,
 }
 
 impl Node {
-    fn start(node: u16, configure: impl FnOnce(&mut Toy) + Send + 'static) -> Node {
+    pub fn start(node: u16, configure: impl FnOnce(&mut Toy) + Send + 'static) -> Node {
         Node::start_with(node, Credentials::default(), configure)
     }
 
@@ -85,19 +85,19 @@ impl Node {
         Node { mailbox, effects, address, directory, metrics, thread: thread.unwrap() }
     }
 
-    fn input(&self, input: Input<'static>) {
+    pub fn input(&self, input: Input<'static>) {
         assert!(self.mailbox.send(input).is_ok(), "the machine has ended");
     }
 
-    fn request(&self, to: Endpoint, number: u64, padding: usize) {
+    pub fn request(&self, to: Endpoint, number: u64, padding: usize) {
         self.input(Input::Request { to, number, padding });
     }
 
-    fn next(&self) -> Effect {
+    pub fn next(&self) -> Effect {
         self.effects.recv_timeout(PATIENCE).expect("an effect is due")
     }
 
-    fn stop(self) {
+    pub fn stop(self) {
         self.mailbox.stop();
         self.thread.join().unwrap().unwrap();
     }
@@ -109,8 +109,8 @@ fn connect(from: &Node, to: u16, address: SocketAddr) {
     from.input(Input::Connect(endpoint(to)));
 }
 
-/// Passes connections on to `target`, and cuts each after some bytes, in the middle of whatever they are.
-fn cutting_proxy(target: SocketAddr, seed: u64) -> SocketAddr {
+/// Passes connections on to `target`, and cuts each after at most `bytes`, in the middle of whatever they are.
+pub fn cutting_proxy(target: SocketAddr, seed: u64, bytes: u64) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let mut random = Random::new(seed);
@@ -119,10 +119,11 @@ fn cutting_proxy(target: SocketAddr, seed: u64) -> SocketAddr {
             let client = client.unwrap();
             let Ok(server) = TcpStream::connect(target) else { continue };
             // Some do not even survive the handshake.
-            let most = if random.one_in(4) { 200 } else { 2 << 20 };
+            let most = if random.one_in(4) { 200 } else { bytes };
             for (mut from, mut to) in
                 [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
             {
+                to.set_nodelay(true).unwrap();
                 let mut left = random.between(1, most) as usize;
                 std::thread::spawn(move || {
                     let mut buffer = vec![0; 64 << 10];
@@ -157,7 +158,7 @@ fn and_so_they_do_by_tls() {
 fn exchange(credentials: &Credentials) {
     const REQUESTS: u64 = 3000;
     let [a, b] = [1, 2].map(|node| Node::start_with(node, credentials.clone(), |_| ()));
-    connect(&a, 2, cutting_proxy(b.address, 7));
+    connect(&a, 2, cutting_proxy(b.address, 7, 2 << 20));
     let mut random = Random::new(8);
     let (mut sent, mut answered) = (0, 0);
     while answered < REQUESTS {

@@ -28,6 +28,8 @@ pub enum Input<'a> {
         number: u64,
         padding: usize,
     },
+    /// Send every peer a request in one step, with this number plus that of the peer's worker.
+    Broadcast(u64),
     /// Be stepped with the timer at this time.
     Alarm(Duration),
     Timer,
@@ -50,6 +52,7 @@ pub struct Toy {
     now: Time,
     /// Requests are answered.
     pub answers: bool,
+    has_broadcast: bool,
 }
 
 impl Toy {
@@ -57,7 +60,7 @@ impl Toy {
         let own = Endpoint::new(NodeId(node), worker);
         let incarnation = twofold_runtime::clock::incarnation();
         let links = Links::new(own, incarnation, cluster);
-        Toy { links, ids: BTreeMap::new(), alarm: None, now: Time(0), answers: true }
+        Toy { links, ids: BTreeMap::new(), alarm: None, now: Time(0), answers: true, has_broadcast: false }
     }
 
     pub fn kept_bytes(&self) -> usize {
@@ -142,6 +145,13 @@ impl Machine for Toy {
                     out.resize(out.len() + padding, 0);
                 });
             }
+            Input::Broadcast(number) => {
+                self.has_broadcast = true;
+                for (to, &id) in &self.ids {
+                    let link = self.links.get_mut(id).expect("toys keep their links");
+                    link.send(REQUEST, 0, |out| out.put_u64(number + u64::from(to.worker.0)));
+                }
+            }
             Input::Alarm(after) => self.alarm = Some(now + after),
             Input::Timer => {
                 if self.alarm.is_some_and(|alarm| alarm <= now) {
@@ -192,6 +202,10 @@ impl<F: FnMut(Effect)> Owner<Toy> for Tell<F> {
 
     fn timer() -> Input<'static> {
         Input::Timer
+    }
+
+    fn take_fan_out(toy: &mut Toy) -> bool {
+        std::mem::take(&mut toy.has_broadcast)
     }
 
     fn effect(&mut self, effect: Effect) {

@@ -3,8 +3,10 @@
 import os
 import random
 import re
+import statistics
 import sys
 import time
+from pathlib import Path
 
 import pymysql
 from local_cluster import connect, metric, ports, repeated, twofold, until
@@ -59,6 +61,27 @@ def test_a_limit_fetches_few_rows_from_each_worker():
     sql("CREATE TABLE t (id INT PRIMARY KEY, l INT, g INT, name VARCHAR(20), KEY (l), KEY (name, l) GLOBAL)")
     sql("INSERT INTO t VALUES " + ",".join(f"({n}, {n // 4}, {n // 4}, 'Né{n % 7}')" for n in range(ROWS)))
     assert each_execution("SELECT * FROM t WHERE id > {} ORDER BY id LIMIT 100", "scanned_rows") < 500
+
+
+def test_a_scan_sends_one_request_to_each_node():
+    (pid,) = re.findall(r"^api1 +\S+ +(\d+)", twofold("cluster", "status"), re.MULTILINE)
+
+    def writes():
+        """The API node's write calls. Its replies to this connection use send(2), which the kernel does not count here."""
+        return int(re.search(r"syscw: (\d+)", Path(f"/proc/{pid}/io").read_text())[1])
+
+    # The count includes wake-ups of its threads, and an aggregate first opens a snapshot.
+    for query, most in [
+        ("SELECT * FROM t WHERE l = {}", 2 * NODES),
+        ("SELECT * FROM t WHERE id > {} ORDER BY id LIMIT 20", 2 * NODES),
+        ("SELECT SUM(l) FROM t WHERE g > {}", 5 * NODES),
+    ]:
+        counts = []
+        for number in range(50):
+            before = writes()
+            sql(query.format(number))
+            counts.append(writes() - before)
+        assert NODES <= statistics.median(counts) <= most, (query, counts)
 
 
 def test_doctor_suggests_a_global_index():

@@ -333,6 +333,8 @@ pub struct Client {
     /// Messages tried again, by the error that they had failed with.
     retried: BTreeMap<ErrorCode, u64>,
     stopping: bool,
+    /// See [`Client::take_fan_out`].
+    fans_out: bool,
     ended: bool,
 }
 
@@ -392,6 +394,7 @@ impl Client {
             times: Times::default(),
             retried: BTreeMap::new(),
             stopping: false,
+            fans_out: false,
             ended: false,
             setup,
         }
@@ -444,6 +447,13 @@ impl Client {
     /// Whether it knows config, view and catalog, so that requests can be made.
     pub fn is_ready(&self) -> bool {
         self.config.is_some() && self.view.number.0 > 0 && self.has_catalog
+    }
+
+    /// For the driver: whether a scan or a snapshot has sent something to the workers since the last call.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_fan_out(&mut self) -> bool {
+        std::mem::take(&mut self.fans_out)
     }
 
     /// What it has done.

@@ -31,6 +31,7 @@ impl Client {
 
     pub(super) fn submit_query(&mut self, token: u64, step: QueryStep, within: Within) {
         let QueryStep { target, partition, body } = step;
+        self.fans_out = true;
         let (work, terms) = (Work::Query(target), self.terms(None, within));
         let opened = self.require(ClusterVersion::V5, "query scans").and_then(|()| {
             self.open_call(work, Owner::Request(token), terms, partition, |call| *call = body)

@@ -150,6 +150,7 @@ impl Client {
     fn ask_range(&mut self, number: u32, to: Vec<PartitionId>) {
         let range = self.ranges.open.get_mut(&number).expect("it is under way");
         range.left = to.len();
+        self.fans_out |= to.len() > 1;
         let view = range.step.partition.is_none().then_some(range.view);
         let RangeStep { table, schema_version, index, descending, rows, .. } = range.step;
         let rows = range.share.unwrap_or(rows);

@@ -244,6 +244,7 @@ impl Client {
             catalog: self.catalog.version,
             tables: snapshot.tables,
         };
+        self.fans_out = true;
         for &link in &snapshot.links {
             self.links.get_mut(link).expect("peers have links").send_control(Kind::PinReq, &request);
         }
@@ -309,6 +310,7 @@ impl Client {
             let Some(link) = self.links.get_mut(id) else { continue };
             if seal.confirm {
                 snapshot.missing.insert(id);
+                self.fans_out = true;
                 link.send_control(Kind::SealReq, &seal);
             } else {
                 link.send_later(Kind::SealReq as u8, 0, |out| put_control(out, &seal));
