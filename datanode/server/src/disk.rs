@@ -14,9 +14,8 @@ use std::{
     thread,
 };
 
-use twofold_datanode::{
-    disk::{Answer, Disk, Effect, Fault, Input, Lane, Request, ToDisk, Word, row_file_number},
-    local::ToWorker,
+use twofold_datanode::disk::{
+    Answer, Disk, Effect, Fault, FromDisk, Input, Lane, Request, ToDisk, Word, row_file_number,
 };
 use twofold_proto::{
     catalog::Definitions,
@@ -25,7 +24,7 @@ use twofold_proto::{
     time::{Duration, Time},
     view::View,
 };
-use twofold_runtime::{Clock, Metrics};
+use twofold_runtime::{Clock, Metrics, mailbox::Hold};
 
 use crate::{
     reserve::{Reserve, free_bytes},
@@ -66,7 +65,7 @@ pub fn mailbox() -> (DiskMailbox, Receiver<Message>) {
     (DiskMailbox(sender), receiver)
 }
 
-/// Starts the threads of a disk.
+/// Starts the threads of a disk. `hold_node` makes a hold on the node's mailbox.
 ///
 /// # Errors
 /// If the system gives no threads.
@@ -76,8 +75,8 @@ pub fn start(
     open_files: Arc<OpenFiles>,
     (mailbox, inputs): (DiskMailbox, Receiver<Message>),
     metrics: Metrics,
-    to_worker: impl Fn(WorkerId, ToWorker) + Send + 'static,
-    to_node: impl Fn(Word) + Send + 'static,
+    to_worker: impl Fn(WorkerId, FromDisk, Option<Hold>) + Send + 'static,
+    (to_node, hold_node): (impl Fn(Word) + Send + 'static, impl Fn() -> Hold + Send + 'static),
 ) -> io::Result<()> {
     let files = Arc::new(Files { directory: directory.into(), reserve: Reserve::new(directory), open_files });
     let answers = mailbox.0.clone();
@@ -91,22 +90,32 @@ pub fn start(
     let stream = lane(Lane::Stream, "stream")?;
     let mut rows = None;
     spawn("disk", move || {
-        run(disk, &inputs, &metrics, |effect| match effect {
-            // A lane ends with the process.
-            Effect::Io(Lane::Log, request) => _ = log.send(request),
-            Effect::Io(Lane::Background, request) => _ = background.send(request),
-            Effect::Io(Lane::Stream, request) => _ = stream.send(request),
-            Effect::Io(Lane::Rows, request) => match rows.get_or_insert_with(|| lane(Lane::Rows, "rows")) {
-                Ok(rows) => _ = rows.send(request),
-                Err(error) => {
-                    let text = format!("cannot start the thread for row files: {error}");
-                    _ = mailbox
-                        .0
-                        .send(Message::Input(Input::Io(Lane::Rows, Err(Fault { full: false, text }))));
+        run(disk, &inputs, &metrics, |effects| {
+            // The workers that a flush concerns report to the node together.
+            let _hold = (effects.len() > 1).then(&hold_node);
+            for effect in effects.drain(..) {
+                match effect {
+                    // A lane ends with the process.
+                    Effect::Io(Lane::Log, request) => _ = log.send(request),
+                    Effect::Io(Lane::Background, request) => _ = background.send(request),
+                    Effect::Io(Lane::Stream, request) => _ = stream.send(request),
+                    Effect::Io(Lane::Rows, request) => {
+                        match rows.get_or_insert_with(|| lane(Lane::Rows, "rows")) {
+                            Ok(rows) => _ = rows.send(request),
+                            Err(error) => {
+                                let text = format!("cannot start the thread for row files: {error}");
+                                let failure = Input::Io(Lane::Rows, Err(Fault { full: false, text }));
+                                _ = mailbox.0.send(Message::Input(failure));
+                            }
+                        }
+                    }
+                    Effect::Worker(worker, message) => {
+                        let hold = matches!(message, FromDisk::Flushed(_)).then(&hold_node);
+                        to_worker(worker, message, hold);
+                    }
+                    Effect::Node(word) => to_node(word),
                 }
-            },
-            Effect::Worker(worker, message) => to_worker(worker, ToWorker::Disk(message)),
-            Effect::Node(word) => to_node(word),
+            }
         });
     })?;
     Ok(())
@@ -117,7 +126,12 @@ fn spawn(name: &str, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
 }
 
 /// Steps the machine until nobody can say anything to it.
-fn run(mut disk: Disk, inputs: &Receiver<Message>, metrics: &Metrics, mut carry_out: impl FnMut(Effect)) {
+fn run(
+    mut disk: Disk,
+    inputs: &Receiver<Message>,
+    metrics: &Metrics,
+    mut carry_out: impl FnMut(&mut Vec<Effect>),
+) {
     let mut effects = Vec::new();
     let mut told = Time(0);
     loop {
@@ -133,7 +147,7 @@ fn run(mut disk: Disk, inputs: &Receiver<Message>, metrics: &Metrics, mut carry_
             Err(RecvTimeoutError::Timeout) => disk.step(Clock.now(), Input::Timer, &mut effects),
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        effects.drain(..).for_each(&mut carry_out);
+        carry_out(&mut effects);
         if now.since(told) >= TELL_EVERY {
             told = now;
             metrics.tell("disk", &disk);

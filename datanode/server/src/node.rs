@@ -6,7 +6,7 @@ use rustix::fs::statvfs;
 use tokio::{sync::mpsc, task::spawn_local, time};
 use twofold_datanode::{
     disk::{self, Disk, FromDisk, FromRowFiles},
-    local::{FromWorker, Signal, ToWorker},
+    local::{FromWorker, Signal, ToWorker, Word},
     node::{self, Event, Handoff, Node, Settings},
     worker::{self, Worker},
 };
@@ -23,6 +23,7 @@ use twofold_runtime::{
     Clock, Credentials, Directory, Driver, EXIT_RESTART, Listener, Mailbox, Metrics, Owner, angel,
     clock::{random_seed, wall_clock_ms},
     http, listener,
+    mailbox::Hold,
     memory::exit_before_oom,
     resolver,
     signals::StopRequests,
@@ -177,9 +178,8 @@ fn start(
         let memory = data_memory / u64::from(workers);
         thread::spawn(&name, move || {
             let rows = RowReader::start(open_files, use_io_uring, move |results| {
-                _ = to_worker.send(WorkerMessage::Node(ToWorker::Disk(FromDisk::RowFiles(
-                    FromRowFiles::Read(results),
-                ))));
+                let message = ToWorker::Disk(FromDisk::RowFiles(FromRowFiles::Read(results)));
+                _ = to_worker.send(WorkerMessage::Node(message, None));
             });
             pulse.attach();
             let owner = WorkerOwner { id: own.worker, node, disk, rows, pulse };
@@ -205,7 +205,8 @@ fn start(
         redo_bytes: config.redo_bytes,
         flush: config.flush(),
     };
-    let (to_workers, to_node, files) = (mailboxes.clone(), node.clone(), dir.to_path_buf());
+    let (to_workers, to_node, held, files) =
+        (mailboxes.clone(), node.clone(), node.clone(), dir.to_path_buf());
     metrics.ask(move |tell| {
         if let Ok(system) = statvfs(&files) {
             let bytes = |blocks: u64| blocks.saturating_mul(system.f_frsize);
@@ -220,8 +221,10 @@ fn start(
         open_files,
         (disk.clone(), inputs),
         metrics.clone(),
-        move |worker, message| _ = to_workers[usize::from(worker.0)].send(WorkerMessage::Node(message)),
-        move |word| _ = to_node.send(ToNode::Disk(word)),
+        move |worker, message, hold| {
+            _ = to_workers[usize::from(worker.0)].send(WorkerMessage::Node(ToWorker::Disk(message), hold));
+        },
+        (move |word| _ = to_node.send(ToNode::Disk(word)), move || held.hold()),
     )?;
     let settings = Settings { config: config.clone(), id, incarnation, workers };
     let (mailbox, metrics) = (node.clone(), metrics.driver("node"));
@@ -232,7 +235,9 @@ fn start(
         let owner = NodeOwner {
             addresses: directory.clone(),
             contacts,
+            own: mailbox.clone(),
             workers: mailboxes,
+            holds: Vec::new(),
             vitals,
             next_tick: None,
             disk,
@@ -250,7 +255,10 @@ fn start(
 struct NodeOwner {
     addresses: Directory,
     contacts: contacts::Recorder,
+    own: Mailbox<ToNode>,
     workers: Vec<Mailbox<WorkerMessage>>,
+    /// On the workers' mailboxes, until the end of the turn.
+    holds: Vec<Hold>,
     vitals: Vec<Vitals>,
     /// The node's timeout after its last step. Workers are examined only when that has moved.
     next_tick: Option<Time>,
@@ -306,7 +314,16 @@ impl Owner<Node> for NodeOwner {
         match effect {
             // Only requests need a lease. One that is shortened is followed by a question, which wakes the worker.
             node::Effect::Worker { worker, message: message @ ToWorker::Lease(_) } => {
-                self.workers[usize::from(worker.0)].send_lazily(WorkerMessage::Node(message));
+                self.workers[usize::from(worker.0)].send_lazily(WorkerMessage::Node(message, None));
+            }
+            // Each worker wakes once for these, and the node once for all the replies.
+            node::Effect::Worker {
+                worker,
+                message: message @ (ToWorker::Epoch { .. } | ToWorker::AreYouThere(_)),
+            } => {
+                let mailbox = &self.workers[usize::from(worker.0)];
+                self.holds.push(mailbox.hold());
+                mailbox.gather(WorkerMessage::Node(message, Some(self.own.hold())));
             }
             node::Effect::Worker { worker, mut message } => {
                 if let ToWorker::Config { config, data_memory } = &mut message {
@@ -324,7 +341,7 @@ impl Owner<Node> for NodeOwner {
                     *data_memory = self.data_memory / self.workers.len() as u64;
                 }
                 // A worker that has ended does not answer, which the node notices.
-                let _ = self.workers[usize::from(worker.0)].send(WorkerMessage::Node(message));
+                let _ = self.workers[usize::from(worker.0)].send(WorkerMessage::Node(message, None));
             }
             node::Effect::Disk(message) => self.disk.send(message),
             node::Effect::Exit { restart, refused, reason } => {
@@ -334,6 +351,10 @@ impl Owner<Node> for NodeOwner {
             node::Effect::Event(event) => log(&event),
             node::Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
         }
+    }
+
+    fn end_turn(&mut self) {
+        self.holds.clear();
     }
 
     fn stepped(&mut self, node: &mut Node) {
@@ -364,7 +385,8 @@ fn log(event: &Event) {
 /// What a worker's machine is told by this process.
 #[derive(Debug)]
 enum WorkerMessage {
-    Node(ToWorker),
+    /// The hold is on the node's mailbox, and ends when the worker takes the message.
+    Node(ToWorker, Option<Hold>),
     Catalog(Box<Definitions>),
 }
 
@@ -381,7 +403,7 @@ impl Owner<Worker> for WorkerOwner {
 
     fn input(message: WorkerMessage) -> worker::Input<'static> {
         match message {
-            WorkerMessage::Node(message) => worker::Input::Node(message),
+            WorkerMessage::Node(message, _hold) => worker::Input::Node(message),
             WorkerMessage::Catalog(_) => unreachable!("`deliver` handles a catalog"),
         }
     }
@@ -407,6 +429,12 @@ impl Owner<Worker> for WorkerOwner {
 
     fn effect(&mut self, effect: worker::Effect) {
         match effect {
+            // The node acts on the minimum of these, so it can as well wait for the other workers.
+            worker::Effect::Node(
+                said @ FromWorker { word: Word::Alive(_) | Word::Done(..) | Word::Durable(_), .. },
+            ) => {
+                self.node.gather(ToNode::Worker(said));
+            }
             worker::Effect::Node(said) => {
                 // Without the node's thread the process is about to end.
                 let _ = self.node.send(ToNode::Worker(said));

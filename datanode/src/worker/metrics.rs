@@ -113,8 +113,8 @@ impl Worker {
         );
         counter("idle_periods", "Times that the worker has become idle", self.idleness.periods);
         let mut gauge = |name, help, value| tell(Figure::gauge("worker", name, help, value));
-        let serves = self.cx.partitions.iter().filter(|partition| partition.serving).count();
-        let has = self.cx.membership.map().partitions_at(self.cx.own).count();
+        let serves = self.cx.partitions.served().len();
+        let has = self.table_sums.borrow_mut().replicas(&self.cx);
         let longest = self.coordinator.oldest().map(|began| self.cx.now.since(began));
         gauge("rows", "Rows of all tables, as primary or replica", self.cx.store.rows());
         gauge(

@@ -13,6 +13,9 @@ const HOUR: f64 = 60.0 * MINUTE;
 const DAY: f64 = 24.0 * HOUR;
 const MIB: f64 = (1 << 20) as f64;
 
+/// The metrics of workers that the rules use. [`find`] is not given the others.
+pub const WORKER_METRICS: [&str; 3] = ["worker_cache_bytes", "worker_data_memory_bytes", "worker_used_bytes"];
+
 /// One node's metrics.
 struct Metrics<'t> {
     /// By name, without `twofold_`; then by thread, file, link or peer.

@@ -87,6 +87,10 @@ impl Waits {
         queue.push_back((position, wait));
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.queues.values().all(|queue| queue.waits.is_empty())
+    }
+
     /// Whether anybody waits for what the link's peer was not asked to acknowledge at once; from now on it was.
     pub fn ask(&mut self, link: LinkId) -> bool {
         let Some(queue) = self.queues.get_mut(&link) else { return false };

@@ -72,11 +72,13 @@ impl Worker {
 /// Decisions go when something else does, at the latest now; who waits for them to have arrived is not to wait for
 /// the replica to have something to say.
 pub(super) fn ask_for_acknowledgements(cx: &mut Context) {
-    for &link in cx.peers.data_links().values() {
-        if cx.waits.ask(link)
-            && let Some(link) = cx.links.get_mut(link)
-        {
-            link.want_acknowledgement();
+    if !cx.waits.is_empty() {
+        for &link in cx.peers.data_links().values() {
+            if cx.waits.ask(link)
+                && let Some(link) = cx.links.get_mut(link)
+            {
+                link.want_acknowledgement();
+            }
         }
     }
     // Who is being copied to is not waited for, yet what it has taken in need not be kept.

@@ -31,7 +31,7 @@ impl Worker {
         for _ in 0..self.cx.partitions.len().min(64) {
             let partition = PartitionId(self.purge.partition);
             let (table, cursor) = (self.purge.table, self.purge.cursor);
-            let found = if self.cx.partitions.serves(partition) {
+            let found = if self.cx.partitions.served().contains(partition) {
                 let left = (&mut others, &mut wanted);
                 self.cx.store.find_expired(partition, table, cursor, self.cx.time, left)
             } else {

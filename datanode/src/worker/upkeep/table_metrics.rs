@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     figure::{Figure, FigureKind},
-    ids::{PartitionId, TableId},
+    ids::{PartitionId, TableId, ViewNumber},
 };
 
 use crate::worker::{Worker, context::Context};
@@ -39,12 +39,49 @@ pub(in crate::worker) struct TableSums {
     found: BTreeMap<TableId, Sum>,
     /// What was found when all had been gone through last.
     told: BTreeMap<TableId, Sum>,
+    /// The state of an idle worker when that last pass began.
+    idle_state: Option<[u64; 7]>,
+    /// The partitions with a replica here, in a view.
+    replicas: Option<(ViewNumber, usize)>,
+}
+
+impl TableSums {
+    /// The number of partitions with a replica on this worker.
+    pub fn replicas(&mut self, cx: &Context) -> usize {
+        let view = cx.membership.view().number;
+        self.replicas.take_if(|(counted, _)| *counted != view);
+        self.replicas.get_or_insert_with(|| (view, cx.membership.map().partitions_at(cx.own).count())).1
+    }
 }
 
 impl Worker {
+    /// While the worker is idle, whatever changes the sums also changes this.
+    fn idle_state(&self) -> Option<[u64; 7]> {
+        let (cx, counters) = (&self.cx, &self.cx.counters);
+        self.idleness.is_idle().then(|| {
+            let (requests, served) = (counters.reads + counters.scans, cx.partitions.served().len() as u64);
+            let (rows, bytes) = (cx.store.rows(), cx.store.used_bytes());
+            [
+                self.idleness.periods,
+                cx.tables.catalog_version(),
+                counters.views,
+                served,
+                requests,
+                rows,
+                bytes,
+            ]
+        })
+    }
+
     pub(in crate::worker) fn table_figures(&self, tell: &mut dyn FnMut(Figure)) {
         let mut sums = self.table_sums.borrow_mut();
-        go_on_with_table_sums(&self.cx, &mut sums);
+        let (state, is_between_passes) = (self.idle_state(), sums.next == 0);
+        if state.is_none() || state != sums.idle_state || !is_between_passes {
+            go_on_with_table_sums(&self.cx, &mut sums);
+        }
+        if is_between_passes {
+            sums.idle_state = state;
+        }
         let mut figure = |kind, name, help, value: fn(&Sum) -> u64| {
             for (table, sum) in &sums.told {
                 let label = Some(("table", sums.names[table].clone()));

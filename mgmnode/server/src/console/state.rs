@@ -128,20 +128,20 @@ async fn follow(
 ) {
     let (mut follower, mut failures) = (Follower::default(), 0);
     loop {
-        let answer = scrape::read(&address, &credentials).await;
+        let answer = scrape::read(&address, &credentials).await.map(|answer| without_unused(&answer.text));
         let is_running = running.borrow().contains(&name);
         failures = if answer.is_err() && is_running { failures + 1 } else { 0 };
         let revoked = answer.as_ref().err().and_then(|error| conditions::revoked(&name, error));
         let found = match &answer {
-            Ok(answer) => Some(conditions::find(&name, &answer.text, wall_clock_ms())),
+            Ok(answer) => Some(conditions::find(&name, answer, wall_clock_ms())),
             Err(_) if revoked.is_some() => Some(Vec::from_iter(revoked)),
             Err(_) if !is_running => Some(Vec::new()),
             Err(error) => {
                 (failures >= FAILURES_MAX).then(|| vec![conditions::unreadable(&name, &error.to_string())])
             }
         };
-        let links = answer.as_ref().map(|answer| links(&answer.text)).unwrap_or_default();
-        let mut threads = answer.map(|answer| read_threads(&mut follower, &answer.text)).unwrap_or_default();
+        let links = answer.as_ref().map(|answer| links(answer)).unwrap_or_default();
+        let mut threads = answer.map(|answer| read_threads(&mut follower, &answer)).unwrap_or_default();
         let is_used = |name: &str| is_shown(name) || name.starts_with(CALLS);
         threads.values_mut().for_each(|figures| figures.retain(|name, _| is_used(name)));
         {
@@ -152,6 +152,21 @@ async fn follow(
         }
         time::sleep(EVERY).await;
     }
+}
+
+/// Drops the families that every worker has, unless the page or a condition uses them. They are most of the text.
+fn without_unused(metrics: &str) -> String {
+    let is_used = |family: &str| {
+        let name = family.split(' ').next().unwrap_or_default().trim_start_matches("twofold_");
+        let is_of_workers =
+            ["worker_", "table_", "driver_", "disk_table_"].iter().any(|group| name.starts_with(group));
+        !is_of_workers
+            || is_shown(name)
+            || TOTALS.iter().any(|total| total.strip_suffix("_total") == Some(name))
+            || conditions::WORKER_METRICS.contains(&name)
+    };
+    let used = metrics.split("# HELP ").filter(|family| is_used(family));
+    used.flat_map(|family| ["# HELP ", family]).collect()
 }
 
 fn is_shown(name: &str) -> bool {
@@ -320,6 +335,24 @@ pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watc
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_unused_families_of_workers_are_dropped() {
+        let kept = [
+            "worker_reads",
+            "worker_cache_bytes",
+            "disk_table_compactions",
+            "thread_told_ms",
+            "api_read_only",
+        ];
+        let family = |name: &&str| {
+            format!("# HELP twofold_{name} Text.\n# TYPE twofold_{name} gauge\ntwofold_{name} 1\n")
+        };
+        let text = without_unused(
+            &["worker_holes"].iter().chain(&kept).chain(&["table_rows"]).map(family).collect::<String>(),
+        );
+        assert!(scrape::figures(&text).map(|figure| &figure.name["twofold_".len()..]).eq(kept), "{text}");
+    }
 
     #[test]
     fn points_are_of_all_nodes() {
