@@ -4,7 +4,7 @@ use std::{fs, process::ExitCode, time::Instant};
 
 use clap::Parser;
 use serde_json::{Value, json};
-use twofold_cluster_tests::{Cluster, Output, Plot, filled_with, lookup, run};
+use twofold_cluster_tests::{Cluster, Output, Phase, Plot, filled_with};
 
 /// Starts a cluster for each data size, updates hot rows and then all rows, and reports the bytes that a data node
 /// writes, including redo. Finally it kills all data nodes and reports the time until they serve again.
@@ -32,16 +32,6 @@ const GIGABYTE: u64 = 1_000_000_000;
 /// The size of the updates in flight.
 const IN_FLIGHT_BYTES: u64 = 256 << 10;
 
-#[derive(Default)]
-struct Updates {
-    bytes: u64,
-    operations: u64,
-    seconds: f64,
-    /// Requests that a data node has refused, whether or not a retry has succeeded.
-    refused: u64,
-    slowest_ms: f64,
-}
-
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if cfg!(debug_assertions) {
@@ -56,9 +46,9 @@ fn main() -> ExitCode {
             update(&cluster, updated, arguments.row_size, GIGABYTE);
             let before = written_bytes(&cluster);
             let updates = update(&cluster, updated, arguments.row_size, arguments.gigabytes * GIGABYTE);
-            let factor = (written_bytes(&cluster) - before) as f64 / updates.bytes as f64;
-            let Updates { refused, slowest_ms, .. } = updates;
-            let rate = updates.operations as f64 / updates.seconds;
+            let updated_bytes = updates.operations * (arguments.row_size + KEY_BYTES);
+            let factor = (written_bytes(&cluster) - before) as f64 / updated_bytes as f64;
+            let (rate, slowest_ms, refused) = (updates.rate(), updates.slowest_ms, updates.refused());
             println!(
                 "{stored:.1} GB, {name}: {factor:.2} bytes written per byte, {rate:.0} updates/s, \
                  slowest {slowest_ms:.0} ms, {refused} refused"
@@ -89,36 +79,12 @@ fn main() -> ExitCode {
 }
 
 /// Updates random ones of the first rows until at least so many bytes have been written.
-fn update(cluster: &Cluster, rows: u64, row_size: u64, bytes: u64) -> Updates {
-    let (file, mut updates) = (cluster.file("updates.json"), Updates::default());
+fn update(cluster: &Cluster, rows: u64, row_size: u64, bytes: u64) -> Phase {
     let (size, in_flight) = (row_size.to_string(), (IN_FLIGHT_BYTES / row_size).clamp(16, 1600).to_string());
-    while updates.bytes < bytes {
-        let mut command = lookup(cluster, rows, &["--row-size", &size, "--in-flight", &in_flight]);
-        command.args([
-            "--phases",
-            "update",
-            "--warm-up",
-            "0",
-            "--cool-down",
-            "0",
-            "--measure",
-            "5",
-            "--json",
-        ]);
-        let output = run(command.arg(&file));
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let report: Value =
-            serde_json::from_slice(&fs::read(&file).expect("it was written")).expect("it is JSON");
-        let result = &report["results"][0];
-        let total = |name: &str| -> u64 {
-            result[name].as_object().into_iter().flatten().filter_map(|(_, count)| count.as_u64()).sum()
-        };
-        updates.operations += result["operations"].as_u64().expect("a result has operations");
-        updates.bytes = updates.operations * (row_size + KEY_BYTES);
-        updates.seconds += result["seconds"].as_f64().expect("a result has a duration");
-        updates.refused += total("retried") + total("failed");
-        updates.slowest_ms =
-            updates.slowest_ms.max(result["latency_us"]["max"].as_f64().unwrap_or(0.0) / 1000.0);
+    let arguments = ["--phases", "update", "--measure", "5", "--row-size", &size, "--in-flight", &in_flight];
+    let mut updates = Phase::default();
+    while updates.operations * (row_size + KEY_BYTES) < bytes {
+        updates.run(cluster, rows, &arguments);
     }
     updates
 }
