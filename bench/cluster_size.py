@@ -10,6 +10,7 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -76,6 +77,29 @@ def load(cursor: pymysql.cursors.Cursor) -> dict[str, str]:
     return queries
 
 
+def add_tables(port: int, count: int) -> None:
+    """Each of these tables has rows in about one partition of 40."""
+
+    def create(number: int) -> None:
+        with pymysql.connect(host="127.0.0.1", port=port, user="root", database="twofold", autocommit=True) as connection:
+            connection.cursor().execute(f"CREATE TABLE other{number} (id INT PRIMARY KEY)")
+            keys = range(100 * number, 100 * (number + 1))
+            connection.cursor().executemany(f"INSERT INTO other{number} VALUES (%s)", keys)
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(create, range(count)))
+
+
+def batched(programs: Path, offset: int, seconds: float) -> dict[str, float]:
+    """The servers' CPU time for key operations, without the wake-ups that dominate a single statement."""
+    with tempfile.NamedTemporaryFile() as file:
+        command = [str(programs / "twofold-bench"), "lookup", "--mgm", f"127.0.0.1:{1186 + offset}", "--rows", "100000"]
+        options = ["--phases", "insert,read,update", "--in-flight", "1600", "--measure", str(seconds), "--json", file.name]
+        subprocess.run(command + options, check=True, stdout=subprocess.DEVNULL)
+        results = json.loads(Path(file.name).read_text())["results"][1:]
+    return {f"batched {result['phase']}, µs": result["cpu_us_per_operation"]["servers"] for result in results}
+
+
 def measure(servers: list[Path], port: int, seconds: float) -> dict[str, float]:
     cursor = pymysql.connect(host="127.0.0.1", port=port, user="root", autocommit=True).cursor()
     queries = load(cursor)
@@ -110,16 +134,23 @@ def main() -> None:
     parser.add_argument("--shapes", default="2x1,4x4,4x16", help="data nodes and the workers of each")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=2)
+    parser.add_argument("--tables", type=int, default=0, help="repeat the batched operations beside so many tables")
     parser.add_argument("--offset", type=int, default=12500, help="added to all ports")
     options = parser.parse_args()
     results: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for shape in options.shapes.split(",") * options.rounds:
         for programs in options.programs:
             with cluster(programs, shape, options.offset) as servers:
-                for name, value in measure(servers, 3306 + options.offset, options.seconds).items():
+                figures = measure(servers, 3306 + options.offset, options.seconds)
+                figures |= batched(programs, options.offset, options.seconds)
+                if options.tables:
+                    add_tables(3306 + options.offset, options.tables)
+                    again = batched(programs, options.offset, options.seconds)
+                    figures |= {f"beside the tables: {name}": value for name, value in again.items()}
+                for name, value in figures.items():
                     results[f"{programs} {shape}"][name].append(value)
-    for label, figures in results.items():
-        medians = {name: round(statistics.median(values), 1) for name, values in figures.items()}
+    for label, rounds in results.items():
+        medians = {name: round(statistics.median(values), 2) for name, values in rounds.items()}
         print(label, json.dumps(medians, ensure_ascii=False))
 
 

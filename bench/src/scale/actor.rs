@@ -85,6 +85,10 @@ pub trait Actor: fmt::Debug {
     fn next_timeout(&self) -> Option<Time>;
     /// Its links.
     fn links(&mut self) -> &mut Links;
+    /// See [`twofold_runtime::Owner::take_fan_out`].
+    fn take_fan_out(&mut self) -> bool {
+        false
+    }
 }
 
 /// How a kind of machine is told things, and what its effects are.
@@ -349,5 +353,9 @@ impl Actor for Programs {
 
     fn links(&mut self) -> &mut Links {
         self.client.links()
+    }
+
+    fn take_fan_out(&mut self) -> bool {
+        self.client.take_fan_out()
     }
 }

@@ -1,23 +1,18 @@
 //! What things take, in µs of a core's time.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
-use twofold_proto::{ids::NodeId, message::Kind};
+use twofold_proto::message::Kind;
 
-/// What a turn of a thread takes beside what its machine does, whatever that is. From `docs/reference/benchmarks.md`: a message there and back
-/// between two threads takes 43 µs when they sleep in between, and 10 when they do not, by one read and one write each.
+/// What a turn of a thread takes beside what its machine does. They are fitted to real processes; see `docs/reference/benchmarks.md`.
 pub const SYSTEM: [(&str, f64); 3] = [
     ("waking a sleeping thread", WAKE),
     ("socket read or write, once per connection and event-loop iteration", CALL),
-    ("message from another thread of the same process", TOLD),
+    ("message or frame from or to another thread of the same process", TOLD),
 ];
-const WAKE: f64 = 9.0;
-const CALL: f64 = 2.5;
-const TOLD: f64 = 0.3;
+const WAKE: f64 = 22.0;
+const CALL: f64 = 12.0;
+const TOLD: f64 = 1.0;
 
 /// What it takes to handle a message, and each byte of it.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -56,47 +51,58 @@ const fn message(kind: Kind, each: f64, byte: f64) -> Cost {
     cost(What::Message(kind), each, byte)
 }
 
-/// Of single rows in batches. What clients have is all that they do for an operation, as `docs/reference/benchmarks.md` has it.
+/// Of single rows in batches. They add up to the CPU time of real workers and clients, and `--clock` gives their proportions.
 pub const LOOKUP: &[Cost] = &[
-    message(Kind::ReadReq, 0.38, 0.0),
-    message(Kind::WriteReq, 1.3, 0.0),
-    message(Kind::CommitOrd, 0.55, 0.0),
-    cost(What::Confirmed, 0.5, 0.0),
-    message(Kind::OperationConf, 0.35, 0.0),
-    message(Kind::WriteConf, 0.55, 0.0),
+    message(Kind::ReadReq, 0.95, 0.0),
+    message(Kind::WriteReq, 2.5, 0.0),
+    message(Kind::CommitOrd, 1.1, 0.0),
+    cost(What::Confirmed, 0.6, 0.0),
+    message(Kind::OperationConf, 0.6, 0.0),
+    message(Kind::WriteConf, 1.1, 0.0),
 ];
 
-/// Of DBT2's transactions. Clients make the next statement or transaction of an answer.
+/// Of DBT2's transactions, from `--clock`. Clients make the next statement or transaction of an answer.
 pub const DBT2: &[Cost] = &[
-    message(Kind::TransactionReq, 7.0, 0.022),
-    message(Kind::ReadReq, 0.45, 0.0),
-    message(Kind::RangeReq, 6.0, 0.0),
-    message(Kind::ExecuteReq, 6.0, 0.015),
-    message(Kind::ExecuteConf, 10.0, 0.0),
-    message(Kind::PrepareReq, 9.0, 0.0),
-    message(Kind::PrepareConf, 8.0, 0.0),
-    message(Kind::DecideReq, 8.0, 0.0),
-    message(Kind::DecideConf, 6.0, 0.0),
-    message(Kind::WriteSetReq, 2.0, 0.0045),
-    message(Kind::DecideOrd, 15.0, 0.0),
-    message(Kind::CommitOrd, 5.0, 0.0055),
-    cost(What::Confirmed, 4.0, 0.0063),
-    message(Kind::TransactionConf, 50.0, 0.0),
-    message(Kind::OperationConf, 1.5, 0.0),
+    message(Kind::TransactionReq, 13.0, 0.042),
+    message(Kind::ReadReq, 1.0, 0.0),
+    message(Kind::RangeReq, 11.0, 0.0),
+    message(Kind::ExecuteReq, 10.0, 0.026),
+    message(Kind::ExecuteConf, 25.0, 0.0),
+    message(Kind::PrepareReq, 19.0, 0.0),
+    message(Kind::PrepareConf, 22.0, 0.0),
+    message(Kind::DecideReq, 18.0, 0.0),
+    message(Kind::DecideConf, 12.0, 0.0),
+    message(Kind::WriteSetReq, 3.4, 0.0076),
+    message(Kind::DecideOrd, 30.0, 0.0),
+    message(Kind::CommitOrd, 6.4, 0.007),
+    cost(What::Confirmed, 4.0, 0.006),
+    message(Kind::TransactionConf, 70.0, 0.0),
+    message(Kind::OperationConf, 2.2, 0.0),
     message(Kind::RangeConf, 45.0, 0.0),
 ];
 
-/// Of lookups and ranges by index. They are those of [`DBT2`], except that a client only merges the reply to a range request, which
-/// `--clock` shows to take about 0.8 times as long as the request.
+/// Of lookups and ranges by index, from `--clock`.
 pub const QUERIES: &[Cost] = &[
-    message(Kind::RangeReq, 6.0, 0.0),
-    message(Kind::ReadReq, 0.45, 0.0),
-    message(Kind::RangeConf, 5.0, 0.0),
-    message(Kind::OperationConf, 1.5, 0.0),
+    message(Kind::RangeReq, 9.5, 0.0),
+    message(Kind::ReadReq, 1.4, 0.0),
+    message(Kind::RangeConf, 5.0, 0.0023),
+    message(Kind::OperationConf, 3.3, 0.0),
 ];
 
 /// Whatever is in no table: it is rare.
 const OTHER: f64 = 1.0;
+
+/// How the bytes of one write travel.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Way {
+    pub is_trunk: bool,
+    /// The links that share a trunk's write also share its system calls, which are charged to the first of them.
+    pub pays_call: bool,
+}
+
+impl Way {
+    pub const SOCKET: Way = Way { is_trunk: false, pays_call: true };
+}
 
 /// What a turn takes.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -113,12 +119,12 @@ impl Bill {
         self.system(WAKE);
     }
 
-    /// A link was read or written. Those of one `trunk` share a call, and `served` has the trunks of this turn so far.
-    pub fn transferred(&mut self, trunk: Option<&NodeId>, served: &mut BTreeSet<NodeId>) {
-        if trunk.is_none_or(|&node| served.insert(node)) {
+    /// A link was read or written.
+    pub fn transferred(&mut self, way: Way) {
+        if way.pays_call {
             self.system(CALL);
         }
-        if trunk.is_some() {
+        if way.is_trunk {
             self.told();
         }
     }

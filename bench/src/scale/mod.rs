@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn twice_as_many_data_nodes_do_nearly_twice_as_much() {
         let arguments = arguments(
-            "--rows 500 --in-flight 160 --warehouses 4,1 --terminals 16 --scale 300 --warm-up 0.01 --measure 0.02",
+            "--rows 500 --in-flight 640 --warehouses 8,1 --terminals 32 --scale 300 --warm-up 0.01 --measure 0.02",
         );
         let run = |load: Load, data_nodes| load.run(&Size::new(&arguments, Series::DataNodes, data_nodes));
         let mut all = Vec::new();
@@ -380,7 +380,7 @@ mod tests {
         let page = report::page(&arguments, &all).unwrap();
         assert_eq!(
             [Series::Warehouses, Series::Terminals].map(|series| series.counts(&arguments)),
-            [vec![1, 4], vec![]]
+            [vec![1, 8], vec![]]
         );
         assert!(
             page.contains("Assumptions") && page.matches("<svg").count() == 2 && page.ends_with("</html>\n")

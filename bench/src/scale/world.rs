@@ -3,7 +3,7 @@
 
 use std::{
     cell::Cell,
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     iter, mem,
     rc::Rc,
 };
@@ -24,7 +24,7 @@ use twofold_proto::{
 
 use super::{
     actor::{Actor, Said, Wanted},
-    costs::{Bill, Clocked, Cost, Done, What},
+    costs::{Bill, Clocked, Cost, Done, Way, What},
 };
 
 /// Bytes that a thread takes in in a turn at most, as in `twofold-runtime`.
@@ -41,7 +41,7 @@ enum Mail {
     /// From the same process, or about a link.
     Said(Said),
     /// What was written to a link's other end at a time.
-    Bytes(LinkId, Vec<u8>),
+    Bytes(LinkId, Vec<u8>, Way),
     /// The other end of a link.
     Attached(LinkId, End),
 }
@@ -62,6 +62,10 @@ struct End {
     link: LinkId,
     /// When what was sent there last arrives: nothing overtakes it.
     last: Time,
+    /// On the connecting side: whether the link always uses a trunk.
+    uses_trunk: Option<bool>,
+    /// How the last bytes arrived. The accepting side answers in the same way.
+    way: Way,
 }
 
 /// One thread and its machine.
@@ -71,8 +75,6 @@ struct Thread {
     own: Endpoint,
     said: VecDeque<Said>,
     ends: BTreeMap<LinkId, End>,
-    /// The links that it has connected through its trunk to a node. At the other end, the hand-over is charged like a socket.
-    trunks: BTreeMap<LinkId, twofold_proto::ids::NodeId>,
     /// Write sets that were sent on a link since something came on it.
     unconfirmed: BTreeMap<LinkId, Done>,
     /// Links that have a connection since the last turn.
@@ -182,7 +184,6 @@ impl World {
             own,
             said: VecDeque::new(),
             ends: BTreeMap::new(),
-            trunks: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             attached: Vec::new(),
             received: BTreeMap::new(),
@@ -255,8 +256,12 @@ impl World {
         match mail {
             Mail::Said(said) => thread.said.push_back(said),
             Mail::Attached(link, end) => _ = thread.ends.insert(link, end),
-            Mail::Bytes(link, mut bytes) => {
+            Mail::Bytes(link, mut bytes, way) => {
                 let received = thread.received.entry(link).or_default();
+                if let Some(end) = thread.ends.get_mut(&link) {
+                    end.way =
+                        Way { pays_call: way.pays_call || end.way.pays_call && !received.is_empty(), ..way };
+                }
                 if received.is_empty() {
                     thread.readable.push_back(link);
                 }
@@ -279,12 +284,11 @@ impl World {
     fn dial(&mut self, place: usize, link: LinkId, to: Endpoint) {
         let Some(hello) = self.threads[place].actor.links().hello(link) else { return };
         let Some(&listener) = self.listening.get(&to) else { panic!("{to:?} is nobody") };
-        let Thread { actor, own, trunks, .. } = &mut self.threads[place];
-        if to.node != own.node && twofold_runtime::uses_trunk(actor.links(), own.node.0 == 0, to) {
-            trunks.insert(link, to.node);
-        }
         self.next_hello += 1;
-        self.hellos.insert(self.next_hello, End { thread: place, link, last: self.now });
+        self.hellos.insert(
+            self.next_hello,
+            End { thread: place, link, last: self.now, uses_trunk: None, way: Way::SOCKET },
+        );
         let input = LinkInput::Hello { connection: self.next_hello, hello };
         self.say(self.now + self.latency, listener, Said::Link(input));
     }
@@ -302,13 +306,13 @@ impl World {
             bill.told();
             thread.actor.step(now, said, &mut wanted);
         }
-        let (mut taken, mut read_trunks, mut written_trunks) = (0, Default::default(), Default::default());
+        let mut taken = 0;
         while taken < TURN_BYTES
             && let Some(link) = thread.readable.pop_front()
         {
             let bytes = thread.received.remove(&link).unwrap_or_default();
             taken += bytes.len();
-            bill.transferred(thread.trunks.get(&link), &mut read_trunks);
+            bill.transferred(thread.ends.get(&link).map_or(Way::SOCKET, |end| end.way));
             // What comes next on a link says, too, that what was sent has arrived.
             let mut done: Vec<Done> = thread.unconfirmed.remove(&link).into_iter().collect();
             for (header, payload) in frames(&bytes) {
@@ -333,16 +337,25 @@ impl World {
         let mut dirty = Vec::new();
         thread.actor.links().take_dirty(&mut dirty);
         dirty.append(&mut thread.attached);
-        let mut written = Vec::new();
+        let (mut written, mut written_trunks) = (Vec::new(), BTreeSet::new());
+        let fanned_out = match thread.actor.take_fan_out() {
+            true => twofold_runtime::fanned_out_nodes(thread.actor.links(), &dirty),
+            false => Vec::new(),
+        };
         for link in dirty {
-            if !thread.ends.contains_key(&link) {
-                continue;
-            }
+            let Some(end) = thread.ends.get(&link) else { continue };
             let Some(out) = thread.actor.links().writing(link) else { continue };
             let bytes: Vec<u8> = out.unwritten().collect::<Vec<_>>().concat();
             if !bytes.is_empty() {
                 out.wrote(bytes.len());
-                bill.transferred(thread.trunks.get(&link), &mut written_trunks);
+                let node = out.peer().node;
+                let way = match end.uses_trunk.map(|always| always || fanned_out.contains(&node)) {
+                    _ if node == thread.own.node => Way { is_trunk: true, pays_call: false },
+                    Some(true) => Way { is_trunk: true, pays_call: written_trunks.insert(node) },
+                    Some(false) => Way::SOCKET,
+                    None => end.way,
+                };
+                bill.transferred(way);
                 let sent = frames(&bytes).flat_map(|(_, payload)| messages(payload));
                 for set in sent.filter(|message| is_write_set(message.kind)) {
                     let none = Done { what: What::Confirmed, count: 0, bytes: 0 };
@@ -350,7 +363,7 @@ impl World {
                     unconfirmed.count += 1;
                     unconfirmed.bytes += set.body.len();
                 }
-                written.push((link, bytes));
+                written.push((link, bytes, way));
             }
         }
         if !self.takes_time {
@@ -364,12 +377,12 @@ impl World {
         for wanted in wanted {
             self.carry_out(place, done, wanted);
         }
-        for (link, bytes) in written {
+        for (link, bytes, way) in written {
             let more = Duration::from_nanos(self.random.below(1 + self.latency.as_nanos() as u64));
             let Some(end) = self.threads[place].ends.get_mut(&link) else { continue };
             end.last = end.last.max(done + self.latency + more);
             let (at, to) = (end.last, *end);
-            self.schedule(at, Event::Arrive(to.thread, Mail::Bytes(to.link, bytes)));
+            self.schedule(at, Event::Arrive(to.thread, Mail::Bytes(to.link, bytes, way)));
         }
         let next = if idle { self.threads[place].actor.next_timeout() } else { Some(done) };
         if let Some(next) = next {
@@ -446,7 +459,10 @@ impl World {
                         self.threads[place].ends.insert(link, dialer);
                         self.threads[place].attached.push(link);
                         self.plan(place, at);
-                        let own = End { thread: place, link, last: self.now };
+                        let Thread { actor, own: from, .. } = &mut self.threads[dialer.thread];
+                        let uses_trunk =
+                            Some(twofold_runtime::uses_trunk(actor.links(), from.node.0 == 0, to));
+                        let own = End { thread: place, link, last: self.now, uses_trunk, way: Way::SOCKET };
                         self.schedule(
                             arrives,
                             Event::Arrive(dialer.thread, Mail::Attached(dialer.link, own)),
