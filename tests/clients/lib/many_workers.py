@@ -70,7 +70,7 @@ def test_a_scan_sends_one_request_to_each_node():
         """The API node's write calls. Its replies to this connection use send(2), which the kernel does not count here."""
         return int(re.search(r"syscw: (\d+)", Path(f"/proc/{pid}/io").read_text())[1])
 
-    # The count includes wake-ups of its threads, and an aggregate first opens a snapshot.
+    # Background work adds to some counts, and an aggregate first opens a snapshot.
     for query, most in [
         ("SELECT * FROM t WHERE l = {}", 2 * NODES),
         ("SELECT * FROM t WHERE id > {} ORDER BY id LIMIT 20", 2 * NODES),
@@ -81,7 +81,7 @@ def test_a_scan_sends_one_request_to_each_node():
             before = writes()
             sql(query.format(number))
             counts.append(writes() - before)
-        assert NODES <= statistics.median(counts) <= most, (query, counts)
+        assert NODES <= statistics.quantiles(counts)[0] <= most, (query, counts)
 
 
 def test_doctor_suggests_a_global_index():
