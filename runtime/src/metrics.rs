@@ -58,26 +58,14 @@ impl Collector for Machines {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let threads = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // A name is described once, with the figures of all threads below it.
-        let mut families: Vec<Vec<(&str, &Figure)>> = Vec::new();
-        let mut places = BTreeMap::new();
+        let mut families: BTreeMap<_, Vec<(&str, &Figure)>> = BTreeMap::new();
         for (thread, figures) in &*threads {
-            // Threads of one kind report the same families in the same order, which saves most searches.
-            let mut next = 0;
             for figure in figures {
-                let is_expected =
-                    families.get(next).is_some_and(|known| family_key(known[0].1) == family_key(figure));
-                let place = if is_expected {
-                    next
-                } else {
-                    *places.entry(family_key(figure)).or_insert(families.len())
-                };
-                if place == families.len() {
-                    families.push(Vec::new());
-                }
-                families[place].push((thread, figure));
-                next = place + 1;
+                let is_counter = matches!(figure.kind, FigureKind::Counter);
+                families.entry((figure.name, figure.group, is_counter)).or_default().push((thread, figure));
             }
         }
+        let mut families: Vec<_> = families.into_values().collect();
         families.sort_by_cached_key(|figures| family(figures[0].1).0);
         for figures in families {
             let (_, first) = figures[0];
@@ -96,10 +84,6 @@ impl Collector for Machines {
         }
         Ok(())
     }
-}
-
-fn family_key(figure: &Figure) -> (&'static str, &'static str, bool) {
-    (figure.name, figure.group, matches!(figure.kind, FigureKind::Counter))
 }
 
 /// The name and type of a figure's metric family.

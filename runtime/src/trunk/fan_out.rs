@@ -11,14 +11,12 @@ use twofold_proto::{
     links::{LinkId, Links},
 };
 
+use super::has_worker;
+
 /// With fewer workers, the hand-over costs as much as the writes that it saves.
 const WORKERS_MIN: u16 = 3;
 /// A larger write pays for its own system call, and would only add to the work of the trunk's thread.
 const BYTES_MAX: usize = 8 << 10;
-
-fn has_worker(links: &Links, node: NodeId, worker: u16) -> bool {
-    links.to_any(Endpoint::new(node, WorkerId(worker))).next().is_some()
-}
 
 /// Whether a client's link to this endpoint gets a fan-out channel, if it has a socket of its own.
 pub fn is_offered(links: &Links, to: Endpoint) -> bool {

@@ -22,7 +22,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 use twofold_proto::{
-    ids::{Endpoint, Incarnation, WorkerId},
+    ids::{Endpoint, Incarnation, NodeId, WorkerId},
     link::{Hello, HelloReply},
     links::Links,
 };
@@ -50,11 +50,15 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; 8 * SEGMENT_BYTES_MAX]);
 }
 
+fn has_worker(links: &Links, node: NodeId, worker: u16) -> bool {
+    links.to_any(Endpoint::new(node, WorkerId(worker))).next().is_some()
+}
+
 /// Whether a link of a data node or a client to this endpoint uses a trunk. Workers with the same number replicate to each other, and
 /// heartbeats must not queue behind rows, so those links never do.
 pub fn is_shared(links: &Links, is_client: bool, to: Endpoint) -> bool {
     to.worker < WorkerId::TRUNK
-        && links.to_any(Endpoint::new(to.node, WorkerId(DIRECT_WORKERS_MAX))).next().is_some()
+        && has_worker(links, to.node, DIRECT_WORKERS_MAX)
         && if is_client {
             links.ids().nth(DIRECT_CLIENT_LINKS_MAX).is_some()
         } else {

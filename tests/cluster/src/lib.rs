@@ -16,7 +16,7 @@ use std::{
 pub use binaries::{binary, run};
 pub use cluster::Cluster;
 pub use journal::{Gap, Journal, Journaled, Load};
-pub use lookup::{Phase, filled, filled_with, loaded, lookup};
+pub use lookup::{Phase, filled, filled_with, lookup};
 pub use neighbour::Neighbour;
 pub use proxy::Proxy;
 pub use report::{Output, Plot, median_and_worst};

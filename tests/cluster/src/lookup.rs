@@ -15,22 +15,14 @@ const MEMORY_LEAST: u64 = 256 << 20;
 /// # Panics
 /// If it cannot be started or filled.
 pub fn filled(rows: u64) -> Cluster {
-    filled_with(rows, 100)
+    filled_with(rows, 100).0
 }
 
-/// Likewise, with rows of so many bytes beside their keys.
+/// Likewise, with rows of so many bytes beside their keys, and with the result of the inserts.
 ///
 /// # Panics
 /// If it cannot be started or filled.
-pub fn filled_with(rows: u64, row_size: u64) -> Cluster {
-    loaded(rows, row_size).0
-}
-
-/// Likewise, with the result of the inserts.
-///
-/// # Panics
-/// If it cannot be started or filled.
-pub fn loaded(rows: u64, row_size: u64) -> (Cluster, Phase) {
+pub fn filled_with(rows: u64, row_size: u64) -> (Cluster, Phase) {
     let cluster = Cluster::start(&[]);
     let memory = (rows * (row_size + row_size / 4 + OVERHEAD_BYTES)).max(MEMORY_LEAST) >> 20;
     cluster.reconfigure(|config| {

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     let mut lines = ["hot rows", "all rows"].map(|name| (name.to_owned(), Vec::new()));
     let mut results = Vec::new();
     for &rows in &arguments.rows {
-        let cluster = filled_with(rows, arguments.row_size);
+        let (cluster, _) = filled_with(rows, arguments.row_size);
         let stored = (rows * (arguments.row_size + KEY_BYTES)) as f64 / GIGABYTE as f64;
         for ((name, points), updated) in lines.iter_mut().zip([arguments.hot_rows.min(rows), rows]) {
             update(&cluster, updated, arguments.row_size, GIGABYTE);

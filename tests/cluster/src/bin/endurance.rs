@@ -8,7 +8,7 @@ use std::{
 
 use clap::Parser;
 use serde_json::Value;
-use twofold_cluster_tests::{Cluster, Phase, loaded};
+use twofold_cluster_tests::{Cluster, Phase, filled_with};
 
 /// Loads a cluster and updates random rows as fast as it can. Then kills one data node under these updates,
 /// and finally both.
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     if cfg!(debug_assertions) {
         println!("this is a development build: results are not representative");
     }
-    let (cluster, inserts) = loaded(arguments.rows, arguments.row_size);
+    let (cluster, inserts) = filled_with(arguments.rows, arguments.row_size);
     let pids = NODES.map(|name| cluster.pid(name));
     let mut run = Run { arguments, cluster, pids, problems: Vec::new() };
     run.report("load", &inserts, inserts.refused());
