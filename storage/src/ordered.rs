@@ -1,7 +1,7 @@
 //! Ordered indexes: of a table's rows in one worker, by the bytes of [`twofold_proto::index`].
 //!
-//! An index is a B+ tree: leaves of many entries, each the first bytes of its key and where the row is, and above them the standard
-//! library's tree of the leaves' lower bounds. Keys are not kept: where the first bytes do not tell, they are made from the row. So an
+//! An index is a B+ tree: leaves of many entries, each eight bytes of its key and where the row is, and above them the standard
+//! library's tree of the leaves' lower bounds. Keys are not kept: where those bytes do not tell, they are made from the row. So an
 //! entry takes some 18 bytes whatever its columns, and an index is right as long as every change of a row passes by here *before*
 //! the row's bytes change. NDB's ordered indexes are made likewise, of addresses and key prefixes
 //! (storage/ndb/src/kernel/blocks/dbtux).
@@ -9,7 +9,7 @@
 //! An index that comes to a table with rows is *built* bit by bit: every write is entered from the beginning on, and a walk through the fragments
 //! enters the rows that are there. Nobody may ask it before the walk is through.
 
-use std::{cell::Cell, cmp::Ordering, collections::BTreeMap, ops::Bound, sync::Arc};
+use std::{cell::Cell, collections::BTreeMap, ops::Bound, sync::Arc};
 
 use twofold_proto::{
     ids::{Epoch, IndexId, PartitionId, TableId},
@@ -24,46 +24,19 @@ use crate::{
     versions::AsOf,
 };
 
+mod leaf;
 mod reader;
 mod separator;
 
+pub(crate) use leaf::Entry;
+use leaf::{LEAF_MAX, Leaf, common_length};
 pub use reader::IndexReader;
 use separator::Separator;
 
-/// Entries of a leaf, past which it is split. Few in tests, so that small tables have many leaves.
-const LEAF_MAX: usize = if cfg!(test) { 8 } else { 256 };
 /// Entries of a leaf, below which it is joined with a neighbour that has room for them.
 const LEAF_MIN: usize = LEAF_MAX / 4;
 /// What a leaf takes in the tree above beyond the bytes of its bound, about: a half full node's share.
 const LEAF_OVERHEAD: usize = 128;
-
-/// A row's place in an index.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Entry {
-    /// The first bytes of its key.
-    prefix: u64,
-    pub row: RowId,
-    pub partition: PartitionId,
-}
-
-const _: () = assert!(size_of::<Entry>() == 16);
-
-fn prefix(key: &[u8]) -> u64 {
-    let mut bytes = [0; 8];
-    let length = key.len().min(8);
-    bytes[..length].copy_from_slice(&key[..length]);
-    u64::from_be_bytes(bytes)
-}
-
-/// The number of entries whose prefix is below `wanted`.
-///
-/// A leaf is seldom cached. A binary search would wait for each cache miss in turn, while the loads of each pass here overlap.
-#[inline]
-fn count_prefixes_below(leaf: &[Entry], wanted: u64) -> usize {
-    const STRIDE: usize = LEAF_MAX.isqrt();
-    let start = STRIDE * leaf.chunks_exact(STRIDE).filter(|run| run[STRIDE - 1].prefix < wanted).count();
-    start + leaf[start..].iter().take(STRIDE).filter(|entry| entry.prefix < wanted).count()
-}
 
 /// What makes keys of rows.
 #[derive(Clone, Debug)]
@@ -87,6 +60,17 @@ impl Keys {
         self.encode(row.schema_version(), row.key(), row.indexed(&mut Vec::new()).body(), out);
     }
 
+    /// The key of a stored row. It is encoded in `scratch`, unless it is the primary key.
+    #[inline]
+    fn of_row<'a>(&self, row: StoredRow<'a>, scratch: &'a mut Vec<u8>) -> &'a [u8] {
+        if self.index.columns.is_empty() {
+            return row.key();
+        }
+        scratch.clear();
+        self.encode_stored(&row, scratch);
+        scratch
+    }
+
     /// Whether a write leaves the indexed values of a row as they are.
     fn are_kept(&self, old: StoredRow<'_>, new: &NewRow<'_>) -> bool {
         if self.index.columns.is_empty() {
@@ -97,47 +81,6 @@ impl Keys {
         let new = RowRef::new(&self.schema, new.schema_version, new.key, new.body);
         old.is_ok_and(|old| new.is_ok_and(|new| old.has_entry_of(&new, &self.index.columns)))
     }
-
-    fn compare(&self, entry: &Entry, key: &[u8], arena: &Arena, scratch: &mut Vec<u8>) -> Ordering {
-        entry.prefix.cmp(&prefix(key)).then_with(|| {
-            let row = arena.row(entry.row);
-            if self.index.columns.is_empty() {
-                return row.key().cmp(key);
-            }
-            scratch.clear();
-            self.encode_stored(&row, scratch);
-            scratch[..].cmp(key)
-        })
-    }
-
-    /// Where the key is, or would be.
-    fn search(&self, leaf: &[Entry], key: &[u8], arena: &Arena) -> Result<usize, usize> {
-        let (wanted, mut scratch) = (prefix(key), Vec::new());
-        let start = count_prefixes_below(leaf, wanted);
-        // A prefix is usually unique, which spares the rest of the leaf.
-        let equal = match &leaf[start..] {
-            [first, second, ..] if second.prefix != wanted => std::slice::from_ref(first),
-            rest => rest,
-        };
-        let equal = &equal[..equal.partition_point(|entry| entry.prefix == wanted)];
-        // Each comparison among equal prefixes reads a row. Keys often ascend, so the last entry is tried first.
-        let Some((last, others)) = equal.split_last() else { return Err(start) };
-        match self.compare(last, key, arena, &mut scratch) {
-            Ordering::Less => Err(start + equal.len()),
-            Ordering::Equal => Ok(start + others.len()),
-            Ordering::Greater => others
-                .binary_search_by(|entry| self.compare(entry, key, arena, &mut scratch))
-                .map(|at| start + at)
-                .map_err(|at| start + at),
-        }
-    }
-}
-
-#[derive(Debug, Default)]
-struct Leaf {
-    entries: Vec<Entry>,
-    /// No later commit has removed an entry between its bounds. Splits and joins pass this on.
-    removal: Epoch,
 }
 
 /// An ordered index of a table in one worker.
@@ -195,8 +138,8 @@ impl OrderedIndex {
         self.keys.encode_stored(&arena.row(entry.row), out);
     }
 
-    fn count(bound: &Separator, leaf: &Vec<Entry>) -> usize {
-        LEAF_OVERHEAD + bound.len() + leaf.capacity() * size_of::<Entry>()
+    fn count(bound: &Separator, leaf: &Leaf) -> usize {
+        LEAF_OVERHEAD + bound.len() + leaf.bytes()
     }
 
     /// Tells the arena what has changed.
@@ -219,29 +162,22 @@ impl OrderedIndex {
             self.leaves.insert(Separator::default(), Leaf::default());
             self.account(0, LEAF_OVERHEAD, arena);
         }
-        let (bound, Leaf { entries: leaf, removal }) = leaf_of(&mut self.leaves, key);
-        let at = match self.keys.search(leaf, key, arena) {
-            Ok(at) => return leaf[at] = Entry { row, ..leaf[at] },
+        let (bound, leaf) = leaf_of(&mut self.leaves, key);
+        let at = match leaf.search(key, &self.keys, arena) {
+            Ok(at) => return leaf.set_row(at, row),
             Err(at) => at,
         };
         let taken = Self::count(bound, leaf);
-        if leaf.len() == leaf.capacity() {
-            leaf.reserve_exact(leaf.len() / 8 + 4);
-        }
-        leaf.insert(at, Entry { prefix: prefix(key), row, partition });
+        leaf.insert(at, key, row, partition);
+        // The new row is in its place before it is entered, so that its key can be made as any other.
+        let upper = (leaf.len() > LEAF_MAX).then(|| leaf.split(&self.keys, arena));
         let mut given = Self::count(bound, leaf);
-        if leaf.len() > LEAF_MAX {
-            let upper = leaf.split_off(LEAF_MAX / 2);
-            leaf.shrink_to_fit();
-            given = Self::count(bound, leaf);
+        if let Some(upper) = upper {
             let (mut below, mut above) = (Vec::new(), Vec::new());
-            // The new row is in its place before it is entered, so that its key can be made as any other.
-            self.keys.encode_stored(&arena.row(leaf[leaf.len() - 1].row), &mut below);
-            self.keys.encode_stored(&arena.row(upper[0].row), &mut above);
-            let common = below.iter().zip(&above).take_while(|(a, b)| a == b).count();
-            let bound = Separator::new(&above[..=common]);
+            let below = self.keys.of_row(arena.row(leaf[leaf.len() - 1].row), &mut below);
+            let above = self.keys.of_row(arena.row(upper[0].row), &mut above);
+            let bound = Separator::new(&above[..=common_length(below, above)]);
             given += Self::count(&bound, &upper);
-            let upper = Leaf { entries: upper, removal: *removal };
             self.leaves.insert(bound, upper);
         }
         self.account(taken, given, arena);
@@ -252,16 +188,15 @@ impl OrderedIndex {
         if self.leaves.is_empty() {
             return false;
         }
-        let (bound, Leaf { entries: leaf, removal }) = leaf_of(&mut self.leaves, key);
-        let Ok(at) = self.keys.search(leaf, key, arena) else { return false };
-        leaf.remove(at);
-        *removal = epoch.max(*removal);
+        let (bound, leaf) = leaf_of(&mut self.leaves, key);
+        let Ok(at) = leaf.search(key, &self.keys, arena) else { return false };
+        leaf.remove(at, epoch);
         if leaf.len() < LEAF_MIN {
             let bound = bound.clone();
             self.join(bound, arena);
-        } else if leaf.capacity() > leaf.len() + leaf.len() / 3 + 8 {
+        } else {
             let taken = Self::count(bound, leaf);
-            leaf.shrink_to(leaf.len() + 4);
+            leaf.trim();
             let given = Self::count(bound, leaf);
             self.account(taken, given, arena);
         }
@@ -270,7 +205,7 @@ impl OrderedIndex {
 
     /// A leaf has few entries: joins it with the one before or behind it, where they fit in one.
     fn join(&mut self, bound: Separator, arena: &mut Arena) {
-        let length = |leaf: &Leaf| leaf.entries.len();
+        let length = |leaf: &Leaf| leaf.len();
         let own = length(&self.leaves[&bound]);
         let behind = (Bound::Excluded(&bound), Bound::Unbounded);
         let before = self.leaves.range(..&bound).next_back().map(|(key, leaf)| (key, length(leaf)));
@@ -289,12 +224,10 @@ impl OrderedIndex {
             }
             _ => return,
         };
-        let Leaf { entries: upper, removal: upper_removal } = self.leaves.remove(&right).expect("just found");
-        let Leaf { entries: lower, removal } = self.leaves.get_mut(&left).expect("just found");
-        *removal = upper_removal.max(*removal);
+        let upper = self.leaves.remove(&right).expect("just found");
+        let lower = self.leaves.get_mut(&left).expect("just found");
         let taken = Self::count(&left, lower) + Self::count(&right, &upper);
-        lower.reserve_exact(upper.len());
-        lower.extend_from_slice(&upper);
+        lower.append(upper);
         let given = Self::count(&left, lower);
         self.account(taken, given, arena);
     }
@@ -315,9 +248,9 @@ impl OrderedIndex {
         let first = first.map(|(bound, _)| bound).filter(|_| !range.is_empty());
         let leaves = first.map(|first| self.leaves.range((Bound::Included(first), end)));
         let last = leaves.clone().and_then(|mut leaves| leaves.next_back()).map(|(bound, _)| bound);
-        let place = |leaf: &[Entry], key: &[u8]| self.keys.search(leaf, key, arena).unwrap_or_else(|at| at);
-        leaves.into_iter().flatten().flat_map(move |(bound, Leaf { entries: leaf, removal })| {
-            as_of.pass_removal(*removal);
+        let place = |leaf: &Leaf, key: &[u8]| leaf.count_below(key, &self.keys, arena, &mut Vec::new());
+        leaves.into_iter().flatten().flat_map(move |(bound, leaf)| {
+            as_of.pass_removal(leaf.removal);
             let start = if Some(bound) == first { place(leaf, from) } else { 0 };
             let stop = to.filter(|_| Some(bound) == last).map_or(leaf.len(), |to| place(leaf, to));
             leaf[start..stop].iter()
@@ -329,15 +262,15 @@ impl OrderedIndex {
         let mut previous: Option<Vec<u8>> = None;
         let mut bounds = self.leaves.keys().skip(1);
         let mut bytes = 0;
-        for (bound, Leaf { entries: leaf, .. }) in &self.leaves {
+        for (bound, leaf) in &self.leaves {
             let next = bounds.next();
             bytes += Self::count(bound, leaf);
             assert!(previous.is_some() || bound.len() == 0, "the first leaf begins with {bound:?}");
             assert!(leaf.len() <= LEAF_MAX, "a leaf of {} entries", leaf.len());
-            for entry in leaf {
+            for entry in leaf.iter() {
                 let mut key = Vec::new();
                 self.key(entry, arena, &mut key);
-                assert_eq!(entry.prefix, prefix(&key), "the prefix of {key:?}");
+                leaf.check_slot(entry, &key);
                 assert!(previous.as_ref().is_none_or(|previous| *previous < key), "{key:?} is out of place");
                 assert!(Separator::new(&key) >= *bound, "{key:?} is below its leaf's bound {bound:?}");
                 assert!(
@@ -419,7 +352,7 @@ impl Indexes {
         let mut left = leaves;
         while let Some(index) = self.doomed.last_mut() {
             while let Some((bound, leaf)) = if left > 0 { index.leaves.pop_last() } else { None } {
-                index.account(OrderedIndex::count(&bound, &leaf.entries), 0, arena);
+                index.account(OrderedIndex::count(&bound, &leaf), 0, arena);
                 left -= 1;
             }
             if left == 0 {
@@ -555,7 +488,7 @@ impl Indexes {
     /// # Panics
     /// Panics where not, or where an invariant is broken.
     pub fn check(&self, mut rows: impl FnMut(TableId) -> Vec<(PartitionId, RowId)>, arena: &Arena) {
-        for (&table, indexes) in &self.tables {
+        for (&table, indexes) in self.tables.iter() {
             let mut expected = rows(table);
             expected.sort_unstable();
             for index in indexes {

@@ -244,6 +244,23 @@ proptest! {
 }
 
 #[test]
+fn keys_with_a_long_common_prefix_differ_in_their_slots() {
+    let schema = schema(&[3]);
+    let (mut index, mut arena) = (OrderedIndex::new(&schema, &schema.indexes[0], false), Arena::new(1 << 30));
+    for number in 0..=u8::MAX {
+        let text = Value::from(format!("https://a.org/{:02x}/posts", number.wrapping_mul(37)));
+        let values = [Value::Int(number.into()), Value::from(""), Value::Null, text, Value::Float(0.0)];
+        let (key, body) = encode_row(&schema, &values).unwrap();
+        let (version, expiry) = (Version::default(), ClusterTime(0));
+        let row = arena.store_always(&NewRow { version, schema_version: 1, expiry, key: &key, body: &body });
+        index.enter(row, PartitionId(0), &mut arena);
+    }
+    index.check(&arena);
+    assert!(index.leaves.len() > 30);
+    assert_eq!(index.leaves.values().filter(|leaf| leaf.has_ties()).count(), 0);
+}
+
+#[test]
 fn an_index_that_is_being_built_is_not_asked() {
     let mut tested = Tested::new(&[]);
     let put = |row| Step::Put { row, number: Some(1), text: None, float: 0.0, expires: false };

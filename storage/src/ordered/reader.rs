@@ -4,7 +4,10 @@ use std::{cell::Cell, ops::Bound};
 
 use twofold_proto::{ids::PartitionId, index::EntryRange, prefetch};
 
-use super::{Entry, OrderedIndex, Separator, prefix};
+use super::{
+    Entry, OrderedIndex, Separator,
+    leaf::{Leaf, Sought},
+};
 use crate::{
     arena::{Arena, RowId, StoredRow},
     versions::AsOf,
@@ -19,9 +22,8 @@ pub struct IndexReader<'a> {
     index: &'a OrderedIndex,
     as_of: AsOf<'a>,
     arena: &'a Arena,
-    /// The lower bound of the current leaf.
-    bound: Option<&'a Separator>,
-    leaf: &'a [Entry],
+    /// The current leaf, after its lower bound.
+    current: Option<(&'a Separator, &'a Leaf)>,
     /// The next entry in the leaf.
     at: usize,
     scratch: Vec<u8>,
@@ -30,7 +32,7 @@ pub struct IndexReader<'a> {
 impl<'a> IndexReader<'a> {
     pub(crate) fn new(index: &'a OrderedIndex, as_of: AsOf<'a>, arena: &'a Arena) -> IndexReader<'a> {
         as_of.pass_removal(index.emptied);
-        IndexReader { index, as_of, arena, bound: None, leaf: &[], at: 0, scratch: Vec::new() }
+        IndexReader { index, as_of, arena, current: None, at: 0, scratch: Vec::new() }
     }
 
     /// The index's count of examined rows.
@@ -40,20 +42,11 @@ impl<'a> IndexReader<'a> {
 
     /// The key of a row's entry.
     pub(crate) fn key(&mut self, row: RowId) -> &[u8] {
-        let row = self.arena.row(row);
-        if self.index.keys.index.columns.is_empty() {
-            return row.key();
-        }
-        self.scratch.clear();
-        self.index.keys.encode_stored(&row, &mut self.scratch);
-        &self.scratch
+        self.index.keys.of_row(self.arena.row(row), &mut self.scratch)
     }
 
     fn is_below(&mut self, entry: &Entry, key: &Sought<'_>) -> bool {
-        if entry.prefix != key.prefix || key.is_short {
-            return entry.prefix < key.prefix;
-        }
-        self.key(entry.row) < key.bytes
+        key.is_above(entry, &self.index.keys, self.arena, &mut self.scratch)
     }
 
     /// How many of the first `entries` are below the key. The cost is logarithmic in the result.
@@ -69,38 +62,35 @@ impl<'a> IndexReader<'a> {
 
     /// Moves to the first entry that is not below `key`. Returns whether that took a descent of the tree.
     pub(crate) fn seek(&mut self, key: &[u8]) -> bool {
-        let (key, leaf) = (Sought::new(key), self.leaf);
-        let is_ahead = self.at > 0
-            && self.at < leaf.len()
-            && self.is_below(&leaf[self.at - 1], &key)
-            && !self.is_below(&leaf[leaf.len() - 1], &key);
-        if is_ahead {
-            self.at += self.count_below(&leaf[self.at..], &key);
-            return false;
+        if let Some((_, leaf)) = self.current.filter(|(_, leaf)| (1..leaf.len()).contains(&self.at)) {
+            let key = leaf.sought(key);
+            if self.is_below(&leaf[self.at - 1], &key) && !self.is_below(&leaf[leaf.len() - 1], &key) {
+                self.at += self.count_below(&leaf[self.at..], &key);
+                return false;
+            }
         }
-        let mut below = self.index.leaves.range(..=Separator::new(key.bytes));
-        if let Some((bound, leaf)) = below.next_back() {
+        if let Some((bound, leaf)) = self.index.leaves.range(..=Separator::new(key)).next_back() {
             self.as_of.pass_removal(leaf.removal);
-            let leaf = &leaf.entries[..];
-            (self.bound, self.leaf) = (Some(bound), leaf);
-            self.at = leaf.partition_point(|entry| self.is_below(entry, &key));
+            self.current = Some((bound, leaf));
+            self.at = leaf.count_below(key, &self.index.keys, self.arena, &mut self.scratch);
         }
         true
     }
 
     /// Moves past the next entries of one leaf that are below `to`, and returns them. None are left if it is empty.
     pub(crate) fn next_run(&mut self, to: Option<&[u8]>) -> &'a [Entry] {
-        while self.at == self.leaf.len() {
-            let mut above = self
-                .index
-                .leaves
-                .range((self.bound.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-            let Some((bound, leaf)) = above.next() else { return &[] };
-            self.as_of.pass_removal(leaf.removal);
-            (self.bound, self.leaf, self.at) = (Some(bound), &leaf.entries, 0);
-        }
-        let rest = &self.leaf[self.at..];
-        let length = to.map_or(rest.len(), |to| self.count_below(rest, &Sought::new(to)));
+        let leaf = loop {
+            let after = match self.current {
+                Some((_, leaf)) if self.at < leaf.len() => break leaf,
+                Some((bound, _)) => Bound::Excluded(bound),
+                None => Bound::Unbounded,
+            };
+            let Some(next) = self.index.leaves.range((after, Bound::Unbounded)).next() else { return &[] };
+            self.as_of.pass_removal(next.1.removal);
+            (self.current, self.at) = (Some(next), 0);
+        };
+        let rest = &leaf[self.at..];
+        let length = to.map_or(rest.len(), |to| self.count_below(rest, &leaf.sought(to)));
         self.at += length;
         &rest[..length]
     }
@@ -165,22 +155,6 @@ impl<'a> IndexReader<'a> {
 
     /// If not, the last run has ended at its upper bound.
     pub(crate) fn is_at_end_of_leaf(&self) -> bool {
-        self.at == self.leaf.len()
-    }
-}
-
-/// A key to compare entries with.
-struct Sought<'k> {
-    bytes: &'k [u8],
-    prefix: u64,
-    /// Whether every entry with the same prefix begins with the key, so that its row need not be read. Prefixes are padded
-    /// with zeros, which rules out keys that end with one.
-    is_short: bool,
-}
-
-impl<'k> Sought<'k> {
-    fn new(bytes: &'k [u8]) -> Sought<'k> {
-        let is_short = bytes.len() <= size_of::<u64>() && bytes.last() != Some(&0);
-        Sought { bytes, prefix: prefix(bytes), is_short }
+        self.at == self.current.map_or(0, |(_, leaf)| leaf.len())
     }
 }
