@@ -10,7 +10,6 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -25,6 +24,9 @@ QUERIES = {
     "update by key": "UPDATE t SET n = n + 1 WHERE id = {}",
 }
 SYNTAX_ERROR = 1064
+
+# The value of each round, by cluster and figure.
+Results = dict[str, dict[str, list[float]]]
 
 
 def processes(directory: str) -> list[Path]:
@@ -77,17 +79,14 @@ def load(cursor: pymysql.cursors.Cursor) -> dict[str, str]:
     return queries
 
 
-def add_tables(port: int, count: int) -> None:
-    """Each of these tables has rows in about one partition of 40."""
-
-    def create(number: int) -> None:
-        with pymysql.connect(host="127.0.0.1", port=port, user="root", database="twofold", autocommit=True) as connection:
+def add_tables(port: int, count: int, rows: int) -> None:
+    """Spreads so many rows over new tables. A table of 100 rows has some in about one partition of 40."""
+    with pymysql.connect(host="127.0.0.1", port=port, user="root", database="twofold", autocommit=True) as connection:
+        for number in range(count):
             connection.cursor().execute(f"CREATE TABLE other{number} (id INT PRIMARY KEY)")
-            keys = range(100 * number, 100 * (number + 1))
-            connection.cursor().executemany(f"INSERT INTO other{number} VALUES (%s)", keys)
-
-    with ThreadPoolExecutor(8) as pool:
-        list(pool.map(create, range(count)))
+            keys = range(number, rows, count)
+            for first in range(0, len(keys), 10_000):
+                connection.cursor().executemany(f"INSERT INTO other{number} VALUES (%s)", keys[first : first + 10_000])
 
 
 def batched(programs: Path, offset: int, seconds: float) -> dict[str, float]:
@@ -128,30 +127,47 @@ def measure(servers: list[Path], port: int, seconds: float) -> dict[str, float]:
     return figures
 
 
+def beside_tables(programs: Path, options: argparse.Namespace) -> None:
+    """Interleaves the batched operations on two clusters whose other rows are in one table and in many."""
+    offsets = {1: options.offset, options.tables: options.offset + 100}
+    results: Results = defaultdict(lambda: defaultdict(list))
+    with cluster(programs, "2x1", options.offset), cluster(programs, "2x1", options.offset + 100):
+        for count, offset in offsets.items():
+            add_tables(3306 + offset, count, 100 * options.tables)
+        for count in list(offsets) * options.rounds:
+            for name, value in batched(programs, offsets[count], options.seconds).items():
+                results[f"{programs} other tables: {count}"][name].append(value)
+    report(results)
+
+
+def report(results: Results) -> None:
+    for label, rounds in results.items():
+        medians = {name: round(statistics.median(values), 2) for name, values in rounds.items()}
+        print(label, json.dumps(medians, ensure_ascii=False))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, nargs="+", help="directories with builds, which are interleaved")
     parser.add_argument("--shapes", default="2x1,4x4,4x16", help="data nodes and the workers of each")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=2)
-    parser.add_argument("--tables", type=int, default=0, help="repeat the batched operations beside so many tables")
+    parser.add_argument("--tables", type=int, default=0, help="measure only batched operations, beside one other table and so many")
     parser.add_argument("--offset", type=int, default=12500, help="added to all ports")
     options = parser.parse_args()
-    results: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    if options.tables:
+        for programs in options.programs:
+            beside_tables(programs, options)
+        return
+    results: Results = defaultdict(lambda: defaultdict(list))
     for shape in options.shapes.split(",") * options.rounds:
         for programs in options.programs:
             with cluster(programs, shape, options.offset) as servers:
                 figures = measure(servers, 3306 + options.offset, options.seconds)
                 figures |= batched(programs, options.offset, options.seconds)
-                if options.tables:
-                    add_tables(3306 + options.offset, options.tables)
-                    again = batched(programs, options.offset, options.seconds)
-                    figures |= {f"beside the tables: {name}": value for name, value in again.items()}
                 for name, value in figures.items():
                     results[f"{programs} {shape}"][name].append(value)
-    for label, rounds in results.items():
-        medians = {name: round(statistics.median(values), 2) for name, values in rounds.items()}
-        print(label, json.dumps(medians, ensure_ascii=False))
+    report(results)
 
 
 if __name__ == "__main__":

@@ -11,4 +11,6 @@ mod pages;
 pub mod range_lock;
 pub mod scan;
 pub mod store;
+#[doc(hidden)]
+pub mod table_map;
 pub mod versions;

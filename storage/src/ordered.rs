@@ -21,6 +21,7 @@ use twofold_proto::{
 
 use crate::{
     arena::{Arena, NewRow, RowId, StoredRow},
+    table_map::TableMap,
     versions::AsOf,
 };
 
@@ -303,7 +304,7 @@ pub(crate) struct Indexes {
     /// Includes every table with an index that is being built.
     building: std::collections::BTreeSet<TableId>,
     /// By table, in the order of its definition; only tables with indexes.
-    tables: BTreeMap<TableId, Vec<OrderedIndex>>,
+    tables: TableMap<Vec<OrderedIndex>>,
     /// What was dropped: freed bit by bit.
     doomed: Vec<OrderedIndex>,
     /// Of the write under way, by index; kept for their memory.

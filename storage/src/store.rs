@@ -1,7 +1,7 @@
 //! All rows of one worker: its arena, and the fragments in it by partition and table. It knows nothing of transactions:
 //! what it has is committed.
 
-use std::{cell::Cell, cmp::Ordering, collections::BTreeSet, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeSet, sync::Arc};
 
 use smallvec::SmallVec;
 use twofold_proto::{
@@ -28,6 +28,7 @@ mod cold;
 mod dirty;
 mod export;
 mod fetched;
+mod fragments;
 mod recency;
 mod reclaim;
 mod spill;
@@ -38,6 +39,7 @@ pub use cold::RowHandle;
 #[doc(hidden)]
 pub use dirty::Changes;
 pub use fetched::{Accesses, Lookup};
+use fragments::{Fragments, OfTable};
 pub use recency::Candidate;
 pub use reclaim::Compaction;
 pub use spill::Hand;
@@ -61,24 +63,6 @@ pub struct Store {
     doomed_rows: u64,
     watch: Watch,
     dirty: dirty::Dirty,
-}
-
-/// The fragments of a partition, by ascending table. The first is in place: one step less from pointer to pointer, and one cache line.
-#[derive(Debug, Default)]
-#[repr(align(64))]
-struct Fragments(SmallVec<[OfTable; 1]>);
-
-const _: () = assert!(size_of::<Fragments>() == 64);
-
-/// A table's fragment, and what is counted of it: beside it, where whoever looks for a row is anyway.
-#[derive(Debug)]
-struct OfTable {
-    table: TableId,
-    /// Memory of its rows, in units of 8 bytes; past 32 GiB the rest of that.
-    units: u32,
-    reads: Cell<u64>,
-    writes: u64,
-    fragment: Fragment,
 }
 
 /// Keys of equal tag in a fragment past which there is no other. Tags are 32 bits of hash: even a fragment of 2^31 rows
@@ -233,54 +217,6 @@ pub struct Found {
     pub next: Option<(TableId, u64)>,
 }
 
-impl Fragments {
-    /// The position of a table's fragment, or else the one at which it belongs.
-    #[inline]
-    fn position(&self, table: TableId) -> Result<usize, usize> {
-        match &self.0[..] {
-            [only] if only.table == table => Ok(0),
-            all => all.binary_search_by_key(&table, |of| of.table),
-        }
-    }
-
-    #[inline]
-    fn get(&self, table: TableId) -> Option<&OfTable> {
-        self.position(table).ok().map(|at| &self.0[at])
-    }
-
-    /// The fragment of a table, which is created if it is missing.
-    #[inline]
-    fn entry(&mut self, table: TableId) -> &mut OfTable {
-        let at = self.position(table).unwrap_or_else(|at| {
-            self.0.insert(at, OfTable::new(table));
-            at
-        });
-        &mut self.0[at]
-    }
-
-    /// The fragments of this table and of later ones.
-    fn starting_at(&self, table: TableId) -> &[OfTable] {
-        &self.0[self.position(table).unwrap_or_else(|at| at)..]
-    }
-}
-
-impl OfTable {
-    fn new(table: TableId) -> OfTable {
-        OfTable { table, units: 0, reads: Cell::default(), writes: 0, fragment: Fragment::new() }
-    }
-
-    fn report(&self, partition: PartitionId) -> FragmentReport {
-        FragmentReport {
-            partition,
-            table: self.table,
-            rows: self.fragment.len() as u64,
-            bytes: u64::from(self.units) * 8 + self.fragment.bytes() as u64,
-            reads: self.reads.get(),
-            writes: self.writes,
-        }
-    }
-}
-
 impl Store {
     /// No rows, of a cluster with so many partitions. `data_memory`: bytes for rows and indexes.
     pub fn new(partitions: u16, data_memory: u64) -> Store {
@@ -403,7 +339,7 @@ impl Store {
 
     #[inline]
     fn of_table(&self, table: TableId, partition: PartitionId) -> Option<&OfTable> {
-        self.partitions[usize::from(partition.0)].get(table)
+        self.partitions[usize::from(partition.0)].of(table)
     }
 
     #[inline]
@@ -443,7 +379,7 @@ impl Store {
 
     /// The same without collecting them.
     pub fn unsorted_fragments(&self, partition: PartitionId) -> impl Iterator<Item = FragmentReport> {
-        self.partitions[usize::from(partition.0)].0.iter().map(move |of| of.report(partition))
+        self.partitions[usize::from(partition.0)].iter().map(move |of| of.report(partition))
     }
 
     /// What there is to tell of the ordered indexes, by table.
@@ -459,11 +395,21 @@ impl Store {
 
     /// Has the index entries of these places brought into the cache. Nothing depends on it.
     pub fn prefetch_entries(&self, places: impl Iterator<Item = Place>) {
+        // A fragment in a list is one more cache miss away, so those are prefetched together first.
+        let mut listed = SmallVec::<[(&OfTable, u32); 32]>::new();
         for place in places {
-            if let Some(fragment) = self.fragment(place.table, place.partition) {
-                fragment.prefetch(place.tag);
+            let fragments = &self.partitions[usize::from(place.partition.0)];
+            match (fragments, fragments.of(place.table)) {
+                (_, None) => {}
+                (Fragments::One(_), Some(of)) => of.fragment.prefetch(place.tag),
+                (Fragments::List { .. }, Some(of)) => {
+                    // It can span two cache lines.
+                    (0..2).for_each(|next| prefetch::element(std::slice::from_ref(of), next));
+                    listed.push((of, place.tag));
+                }
             }
         }
+        listed.iter().for_each(|(of, tag)| of.fragment.prefetch(*tag));
     }
 
     /// Likewise the rows, by entries that have come meanwhile.
@@ -481,7 +427,7 @@ impl Store {
     pub fn apply(&mut self, partition: PartitionId, version: Version, image: &Image<'_>) {
         let &Image { table, schema_version, tag, key, row: content } = image;
         let fragments = &mut self.partitions[usize::from(partition.0)];
-        if content.is_none() && fragments.get(table).is_none() {
+        if content.is_none() && fragments.of(table).is_none() {
             return;
         }
         let OfTable { fragment, units, writes, .. } = fragments.entry(table);
@@ -545,9 +491,7 @@ impl Store {
         self.versions.drop_table(table);
         self.disk_tables.remove(table);
         for partition in 0..self.partitions.len() {
-            let fragments = &mut self.partitions[partition];
-            if let Ok(place) = fragments.position(table) {
-                let of = fragments.0.remove(place);
+            if let Some(of) = self.partitions[partition].remove(table) {
                 self.doom(of.fragment);
             }
         }
@@ -600,7 +544,7 @@ impl Store {
                     // A partition counts as a row, so that empty ones come to an end, too.
                     left -= 1;
                     index.building = Some((PartitionId(partition.0 + 1), 0));
-                    let fragment = fragments.get(table).map(|of| &of.fragment);
+                    let fragment = fragments.of(table).map(|of| &of.fragment);
                     for group in fragment.into_iter().flat_map(|fragment| fragment.groups(tag)) {
                         if left == 0 {
                             index.building = Some((partition, u64::from(group.tag)));
@@ -629,7 +573,7 @@ impl Store {
     pub fn check_indexes(&self) {
         let rows_of = |table| {
             let fragments = self.partitions.iter().enumerate().flat_map(|(partition, fragments)| {
-                fragments.0.iter().map(move |of| (PartitionId(partition as u16), of.table, &of.fragment))
+                fragments.iter().map(move |of| (PartitionId(partition as u16), of.table, &of.fragment))
             });
             let of_table = fragments.filter(|(_, id, _)| *id == table);
             let entries = of_table.flat_map(|(partition, _, fragment)| {
@@ -650,7 +594,7 @@ impl Store {
             .partitions
             .iter()
             .enumerate()
-            .flat_map(|(partition, fragments)| fragments.0.iter().map(move |of| (partition, of)))
+            .flat_map(|(partition, fragments)| fragments.iter().map(move |of| (partition, of)))
         {
             let rows = of.fragment.groups(0).flat_map(|group| group.rows);
             let units = rows.fold(0u32, |sum, entry| sum.wrapping_add(self.arena.units(entry.row())));
@@ -807,7 +751,7 @@ impl Store {
 
     /// Whether the partition has no rows.
     pub fn is_empty(&self, partition: PartitionId) -> bool {
-        self.partitions[usize::from(partition.0)].0.iter().all(|of| of.fragment.is_empty())
+        self.partitions[usize::from(partition.0)].iter().all(|of| of.fragment.is_empty())
     }
 
     /// The fragments of a partition from a table on, by table.

@@ -314,7 +314,7 @@ impl Store {
     /// Panics if they differ.
     pub fn check_cold(&self) {
         let (mut usage, mut tables) = (ColdUsage::default(), DiskTables::default());
-        for of in self.partitions.iter().flat_map(|fragments| &fragments.0) {
+        for of in self.partitions.iter().flat_map(|fragments| fragments.iter()) {
             for entry in of.fragment.groups(0).flat_map(|group| group.rows) {
                 usage.add(self.arena.row(entry.row()));
                 tables.count(of.table, self.arena.row(entry.row()));

@@ -104,7 +104,7 @@ impl Store {
     }
 
     fn cache_fragments(&self, partition: PartitionId) -> impl Iterator<Item = &OfTable> + Clone {
-        let fragments = self.partitions[usize::from(partition.0)].0.iter();
+        let fragments = self.partitions[usize::from(partition.0)].iter();
         fragments.filter(|of| self.recency.covers(of.table) && !of.fragment.is_empty())
     }
 

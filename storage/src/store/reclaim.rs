@@ -23,7 +23,7 @@ impl Store {
     /// Frees rows of a partition, counting `budget` down, and retains no versions. Returns whether the partition is empty.
     /// Until it is, it must not be read or written.
     pub fn discard(&mut self, partition: PartitionId, budget: &mut usize) -> bool {
-        let fragments = &mut self.partitions[usize::from(partition.0)].0;
+        let fragments = &mut self.partitions[usize::from(partition.0)];
         while let Some(OfTable { table, units, fragment, .. }) = fragments.last_mut() {
             if *budget == 0 {
                 return false;
@@ -41,7 +41,8 @@ impl Store {
             }
             if fragment.is_empty() {
                 fragment.clear(&mut self.arena);
-                fragments.pop();
+                let table = *table;
+                fragments.remove(table);
             }
         }
         true

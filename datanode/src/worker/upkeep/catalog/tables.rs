@@ -16,6 +16,7 @@ use twofold_proto::{
     schema::Schema,
 };
 use twofold_storage::lock::LockKey;
+use twofold_storage::table_map::TableMap;
 
 use crate::worker::{cold::define_disk_table, context::Context, write::WritePlan};
 
@@ -34,7 +35,7 @@ pub(super) struct LastChange {
 /// `next_table` was dropped.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Tables {
-    pub(super) plans: BTreeMap<TableId, Rc<WritePlan>>,
+    pub(super) plans: TableMap<Rc<WritePlan>>,
     pub(super) catalog: Definitions,
     /// The parents and children of foreign keys.
     with_foreign_keys: BTreeSet<TableId>,
@@ -73,7 +74,7 @@ impl Tables {
     }
 
     pub fn contains(&self, table: TableId) -> bool {
-        self.plans.contains_key(&table)
+        self.plans.get(&table).is_some()
     }
 
     pub fn catalog(&self) -> &Definitions {
