@@ -7,11 +7,13 @@ use twofold_proto::error::counted;
 
 use super::{
     column::{Column, Kind, Notation, Value},
+    dates::{self, Clue, Dates},
     decode::decoded,
     header::{self, Target},
     import::{DecimalMark, Format},
     numbers::Numbers,
     records::{Field, Record, Records},
+    replay::{Recorder, Replay},
 };
 
 /// Bytes at the start of a file in which the header is looked for.
@@ -31,6 +33,8 @@ pub struct Row {
 
 pub struct Batches<'r> {
     records: Records<Box<dyn BufRead + 'r>>,
+    /// Records that were read ahead, and come first.
+    replay: Option<Replay>,
     columns: Vec<Column>,
     targets: Vec<Target>,
     notation: Notation,
@@ -86,11 +90,11 @@ impl<'r> Batches<'r> {
         let mark = format.decimal_mark.map(|mark| if mark == DecimalMark::Comma { ',' } else { '.' });
         let notation = Notation {
             numbers: Numbers { mark, prefers_comma: delimiter == b';' },
-            date_format: format.date_format.clone(),
+            dates: Dates { format: format.date_format.clone(), order: None },
             nulls: format.null.clone(),
             escapes_formulas: !format.no_formula_escape,
         };
-        Ok(Batches { records, columns, targets, notation, first_line: format.from_line, notes })
+        Ok(Batches { records, replay: None, columns, targets, notation, first_line: format.from_line, notes })
     }
 
     /// The columns that each row has values for.
@@ -107,7 +111,7 @@ impl<'r> Batches<'r> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while rows.len() < limit.min(BATCH_ROWS)
             && bytes < BATCH_BYTES
-            && let Some(record) = self.records.read()?
+            && let Some(record) = self.next_record()?
         {
             if record.line >= self.first_line && !self.is_empty(&record) {
                 bytes += record.fields.iter().map(|field| field.text.len() + 8).sum::<usize>();
@@ -115,6 +119,47 @@ impl<'r> Batches<'r> {
             }
         }
         Ok(rows)
+    }
+
+    /// At the first date that needs the order of day and month, this reads ahead until another date proves it.
+    fn next_record(&mut self) -> Result<Option<Record>, String> {
+        if let Some(record) = self.replay.as_mut().map_or(Ok(None), Replay::read)? {
+            return Ok(Some(record));
+        }
+        self.replay = None;
+        let Some(record) = self.records.read()? else { return Ok(None) };
+        if self.note_order(&record) && record.line >= self.first_line {
+            let mut recorder = Recorder::default();
+            while self.notation.dates.order.is_none()
+                && let Some(later) = self.records.read()?
+            {
+                self.note_order(&later);
+                recorder.push(&later)?;
+            }
+            self.replay = Some(recorder.finish()?);
+        }
+        Ok(Some(record))
+    }
+
+    /// Takes the order of day and month from a record that proves it. Returns whether the record needs an order that is still unknown.
+    fn note_order(&mut self, record: &Record) -> bool {
+        if self.notation.dates.order.is_some() || self.notation.dates.format.is_some() {
+            return false;
+        }
+        let mut is_needed = false;
+        for (field, target) in record.fields.iter().zip(&self.targets) {
+            let column =
+                self.column(target).filter(|column| matches!(column.kind, Kind::Date | Kind::DateTime));
+            match column.and_then(|_| dates::clue(field.text.trim())) {
+                Some(Clue::Proves(order)) => {
+                    self.notation.dates.order = Some((order, record.line));
+                    return false;
+                }
+                Some(Clue::Ambiguous) => is_needed = true,
+                None => {}
+            }
+        }
+        is_needed
     }
 
     /// Whether a record is an empty row of a spreadsheet. Quoted empty strings are data if all columns are text.

@@ -60,7 +60,7 @@ pub struct Column {
 #[derive(Debug)]
 pub struct Notation {
     pub numbers: Numbers,
-    pub date_format: Option<String>,
+    pub dates: dates::Dates,
     /// Further texts that mean NULL.
     pub nulls: Vec<String>,
     pub escapes_formulas: bool,
@@ -130,7 +130,7 @@ impl Column {
                 format!("{:e}", number.ok().filter(|number| number.is_finite()).ok_or("is out of range")?)
             }
             Kind::Time => format!("'{}'", dates::duration(text)?),
-            Kind::Date | Kind::DateTime => match dates::moment(text, notation.date_format.as_deref())? {
+            Kind::Date | Kind::DateTime => match dates::moment(text, &notation.dates)? {
                 dates::Moment { date, time: Some(time) } if self.kind == Kind::DateTime => {
                     format!("'{date} {time}'")
                 }

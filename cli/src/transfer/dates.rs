@@ -1,8 +1,36 @@
-//! Reads dates and times. A date is accepted only with its year first, or in a format that the user has specified.
+//! Reads dates and times. The order of day and month is never guessed: the user specifies it, or a date of the file proves it.
 
-use jiff::fmt::strtime::BrokenDownTime;
+use jiff::{civil::Date, fmt::strtime::BrokenDownTime};
 
-const UNKNOWN_ORDER: &str = "is not a date of the form YYYY-MM-DD; specify its format, such as --date-format %d/%m/%Y or --date-format %m/%d/%Y";
+const UNKNOWN_FORM: &str = "is not a valid date with a year of four digits; if it has another form, specify that, as in --date-format %d-%b-%y";
+const UNKNOWN_ORDER: &str = "can begin with the day or the month, and no date of the file shows which; \
+    specify --date-format %d/%m/%Y or --date-format %m/%d/%Y, with the file's separator";
+const MONTHS: &str = "january february march april may june july august september october november december";
+const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
+
+/// Which number comes first in a date that ends with its year.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Order {
+    DayFirst,
+    MonthFirst,
+}
+
+/// What a date shows about the [`Order`] of its file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Clue {
+    /// It has a different meaning in each order.
+    Ambiguous,
+    Proves(Order),
+}
+
+/// How one file writes its dates.
+#[derive(Debug, Default)]
+pub struct Dates {
+    /// The user's strptime format.
+    pub format: Option<String>,
+    /// With the line that has proved it.
+    pub order: Option<(Order, u64)>,
+}
 
 /// A date and a time of day, as SQL writes them.
 #[derive(Debug)]
@@ -28,6 +56,90 @@ fn year_first(mut text: &str) -> Option<(String, &str)> {
     text = text.strip_prefix(separator)?;
     let day = digits(&mut text, 1, 2)?;
     Some((format!("{year}-{month:0>2}-{day:0>2}"), text))
+}
+
+fn number(text: &mut &str, least: usize, most: usize) -> Option<u16> {
+    digits(text, least, most)?.parse().ok()
+}
+
+/// Takes a year that no further digit follows.
+fn year(text: &mut &str) -> Option<u16> {
+    number(text, 4, 5).filter(|year| (1000..=9999).contains(year))
+}
+
+fn valid_date(year: u16, month: u16, day: u16) -> Option<Date> {
+    Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()
+}
+
+/// Reads `YYYYMMDD`. No date of the years 1900 to 2099 is also valid with its year last.
+fn compact(mut text: &str) -> Option<(Date, &str)> {
+    let year = number(&mut text, 4, 4).filter(|year| (1900..2100).contains(year))?;
+    Some((valid_date(year, number(&mut text, 2, 2)?, number(&mut text, 2, 2)?)?, text))
+}
+
+/// Reads two numbers and a year, and returns them with the rest of the text.
+fn year_last(mut text: &str) -> Option<([u16; 3], &str)> {
+    let first = number(&mut text, 1, 2)?;
+    let separator = text.chars().next().filter(|c| "-/.".contains(*c))?;
+    text = text[1..].trim_start();
+    let second = number(&mut text, 1, 2)?;
+    text = text.strip_prefix(separator)?.trim_start();
+    Some(([first, second, year(&mut text)?], text))
+}
+
+/// What a field of a date column shows, if anything.
+pub fn clue(text: &str) -> Option<Clue> {
+    match year_last(text)?.0 {
+        [13..=31, 1..=12, _] => Some(Clue::Proves(Order::DayFirst)),
+        [1..=12, 13..=31, _] => Some(Clue::Proves(Order::MonthFirst)),
+        [first @ 1..=12, second @ 1..=12, _] if first != second => Some(Clue::Ambiguous),
+        _ => None,
+    }
+}
+
+fn skip_separators(text: &mut &str) {
+    *text = text.trim_start_matches([' ', '-', '/', '.', ',']);
+}
+
+/// Takes one of these English names, or at least its first three letters, and returns its position from 1.
+fn name(text: &mut &str, names: &str) -> Option<u16> {
+    let (word, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_alphabetic).count());
+    let is_meant = |name: &str| {
+        word.len() >= 3 && name.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
+    };
+    let (position, _) = (1..).zip(names.split(' ')).find(|(_, name)| is_meant(name))?;
+    *text = rest;
+    skip_separators(text);
+    Some(position)
+}
+
+/// Takes a day such as `3` or `3rd`.
+fn day(text: &mut &str) -> Option<u16> {
+    let day = number(text, 1, 2)?;
+    *text = ["st", "nd", "rd", "th"].iter().find_map(|suffix| text.strip_prefix(suffix)).unwrap_or(text);
+    Some(day)
+}
+
+/// Reads a date with the name of its month. A weekday in front of it must be the right one.
+fn with_month_name(mut text: &str) -> Option<(Date, &str)> {
+    let weekday = name(&mut text, WEEKDAYS);
+    let (start, text) = (text, &mut text);
+    let date = if let Some(month) = name(text, MONTHS) {
+        let day = day(text).filter(|_| !text.starts_with(|c: char| c.is_ascii_digit()))?;
+        skip_separators(text);
+        valid_date(year(text)?, month, day)?
+    } else if let Some(year) = year(text) {
+        skip_separators(text);
+        valid_date(year, name(text, MONTHS)?, day(text)?)?
+    } else {
+        *text = start;
+        let day = day(text)?;
+        skip_separators(text);
+        let month = name(text, MONTHS)?;
+        valid_date(year(text)?, month, day)?
+    };
+    let is_right = |weekday| i32::from(weekday) == i32::from(date.weekday().to_monday_one_offset());
+    weekday.is_none_or(is_right).then_some((date, *text))
 }
 
 /// Takes `H:MM[:SS[.fraction]] [AM|PM]` from the start of `text`.
@@ -92,14 +204,34 @@ fn formatted(text: &str, format: &str) -> Option<(String, String)> {
     Some((date.to_string(), time + text.get(length..)?))
 }
 
+/// Reads a date without a format, and returns it with the rest of the text.
+fn recognized(text: &str, order: Option<(Order, u64)>) -> Result<(String, &str), String> {
+    if let Some(found) = year_first(text) {
+        return Ok(found);
+    }
+    let Some(([first, second, year], rest)) = year_last(text) else {
+        let (date, rest) = with_month_name(text).or_else(|| compact(text)).ok_or(UNKNOWN_FORM)?;
+        return Ok((date.to_string(), rest));
+    };
+    let (month, day) = match (clue(text), order) {
+        (Some(Clue::Ambiguous), None) => return Err(UNKNOWN_ORDER.into()),
+        (Some(Clue::Proves(own)), Some((order, line))) if own != order => {
+            return Err(format!("has its day and month in another order than the date on line {line}"));
+        }
+        (Some(Clue::Proves(Order::MonthFirst)), _) | (_, Some((Order::MonthFirst, _))) => (first, second),
+        _ => (second, first),
+    };
+    Ok((valid_date(year, month, day).ok_or("is not a valid date")?.to_string(), rest))
+}
+
 /// Reads a date, which a time can follow.
-pub fn moment(text: &str, format: Option<&str>) -> Result<Moment, String> {
-    let standard = || year_first(text).map(|(date, rest)| (date, rest.to_owned()));
-    let (date, rest) = match format {
-        None => standard().ok_or(UNKNOWN_ORDER)?,
+pub fn moment(text: &str, dates: &Dates) -> Result<Moment, String> {
+    let owned = |(date, rest): (String, &str)| (date, rest.to_owned());
+    let (date, rest) = match &dates.format {
+        None => owned(recognized(text, dates.order)?),
         Some(format) => formatted(text, format)
             // With a format such as %Y/%d/%m, the standard order would be a guess.
-            .or_else(|| standard().filter(|_| !format.starts_with("%Y")))
+            .or_else(|| year_first(text).map(owned).filter(|_| !format.starts_with("%Y")))
             .ok_or_else(|| format!("is not a valid date in the format {format}"))?,
     };
     if rest.is_empty() {

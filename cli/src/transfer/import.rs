@@ -35,7 +35,7 @@ const VALUE_CHANGED: [u32; 6] = [1264, 1265, 1292, 1299, 1366, 1406];
 /// field is NULL, and "" is an empty string. The import is one transaction unless --commit-every is given: at the first
 /// invalid row it reports the line, writes nothing and exits with 1.
 #[derive(Args, Debug)]
-#[command(after_help = "Example: twofold import shop.orders orders.csv --date-format %d.%m.%Y")]
+#[command(after_help = "Example: twofold import shop.orders orders.csv --on-duplicate update")]
 pub struct Import {
     #[command(flatten)]
     api: Api,
@@ -81,7 +81,7 @@ pub struct Format {
     /// Skip the rows that start before this line
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     pub from_line: u64,
-    /// Format of dates that do not start with the year, as for strptime: %d/%m/%Y, %m/%d/%y, "%d %b %Y"
+    /// Format of dates, as for strptime: %d/%m/%Y, %m/%d/%y [default: detect]
     #[arg(long, value_name = "FORMAT")]
     pub date_format: Option<String>,
     /// The character before the decimals [default: detect]

@@ -14,6 +14,7 @@ mod header;
 mod import;
 mod numbers;
 mod records;
+mod replay;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::signal::unix::{SignalKind, signal};

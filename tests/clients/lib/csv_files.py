@@ -137,6 +137,44 @@ def test_duplicates_can_be_skipped_or_updated():
     assert done("export", "files.fruit") == FRUIT.replace("Äpfel", "quince") + "3,fig,,\n"
 
 
+def imported_dates(*values: str, options: tuple[str, ...] = ()) -> list[str]:
+    sql("DELETE FROM dates")
+    done("import", "files.dates", "-", *options, data=dates_file(*values))
+    return [line.split(",")[1].removesuffix(" 00:00:00") for line in done("export", "files.dates").splitlines()[1:]]
+
+
+def dates_file(*values: str) -> str:
+    return "id,at\n" + "".join(f'{number},"{value}"\n' for number, value in enumerate(values))
+
+
+def test_dates_with_a_clear_meaning_need_no_format() -> None:
+    sql("CREATE TABLE dates (id INT PRIMARY KEY, at DATETIME)")
+    named = ["14 Mar 2026", "14-MAR-2026", "14MAR2026", "14. March 2026", "March 14th, 2026", "Mar. 14 2026", "2026-Mar-14"]
+    forms = [*named, "Sat, 14 Mar 2026", "20260314", "14.03.2026", "14. 3. 2026", "14/3/2026", "14-03-2026"]
+    assert imported_dates(*forms) == ["2026-03-14"] * len(forms)
+    assert imported_dates("3/14/2026 1:05 PM", "Sat, 14 Mar 2026 14:05:00 +0100") == ["2026-03-14 13:05:00"] * 2
+    assert imported_dates("05/05/2026", "2026-01-02") == ["2026-05-05", "2026-01-02"]
+
+
+def test_any_date_of_the_file_decides_the_order_of_day_and_month() -> None:
+    assert imported_dates("01/02/2026", "13/02/2026", "03/02/2026") == ["2026-02-01", "2026-02-13", "2026-02-03"]
+    assert imported_dates("01/02/2026", "01/13/2026", "01/03/2026") == ["2026-01-02", "2026-01-13", "2026-01-03"]
+    assert imported_dates("01/13/2026", "01/02/2026", options=("--from-line", "3")) == ["2026-01-02"]
+    # These rows exceed the memory for reading ahead.
+    early = ["01/02/2026" + " " * 3000] * 4000
+    assert imported_dates(*early, "01/31/2026") == ["2026-01-02"] * 4000 + ["2026-01-31"]
+    for values, *words in [
+        (["01.02.2026", "02.02.2026", "2026-03-14"], "line 2", "--date-format"),
+        (["13/02/2026", "01/02/2026", "02/13/2026"], "line 4", "another order than the date on line 2"),
+        (["31/02/2026"], "not a valid date"),
+        (["Sun, 14 Mar 2026"], "not a valid date"),
+        (["14-Mar-26"], "--date-format %d-%b-%y"),
+    ]:
+        sql("DELETE FROM dates")
+        message = failed("import", "files.dates", "-", data=dates_file(*values))
+        assert all(word in message for word in words), message
+
+
 def test_timestamps_are_read_in_the_given_zone():
     sql("CREATE TABLE moments (id INT PRIMARY KEY, at TIMESTAMP)")
     data = "id,at\n1,2026-07-01 12:00\n2,2026-07-01T12:00:00-0330\n3,2026-07-01T12:00:00Z\n"
