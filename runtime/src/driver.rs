@@ -7,7 +7,7 @@ use std::{
     io, mem,
     pin::Pin,
     rc::Rc,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
@@ -32,11 +32,14 @@ use crate::{
     metrics::DriverMetrics,
     network::Network,
     recorder::{self, Input},
+    sending::AdaptiveSending,
     transport::Arrival,
 };
 
 /// Bytes read in a turn at most; what else is there waits for the next, so that answers leave meanwhile.
 const TURN_BYTES: usize = 1 << 20;
+/// A long turn empties the mailbox again after this time. A worker would otherwise refuse requests although its lease has been renewed.
+const MAILBOX_DELAY_MAX: Duration = Duration::from_millis(10);
 /// How long a driver that was asked to stop tries to write what its links hold.
 const STOP_TIME: Duration = Duration::from_secs(1);
 /// A yield that takes longer than this has given the core to other programs. The next one waits for a multiple of that time, or
@@ -154,9 +157,12 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
             clock: Clock,
             effects: Vec::new(),
             open: false,
+            sending: AdaptiveSending::default(),
+            is_looking: false,
             has_locals: false,
             waker: None,
             timer: Timer::default(),
+            delivered_at: Time(0),
             stopping: None,
             sizes_told: Time(0),
             sizes_due: None,
@@ -201,11 +207,16 @@ struct Core<M: Linked, O: Owner<M>> {
     effects: Vec<M::Effect>,
     /// The machine was stepped since the last end of turn.
     open: bool,
+    sending: AdaptiveSending,
+    /// The turn is held open until the sockets have been polled again.
+    is_looking: bool,
     /// Other tasks step the machine, too.
     has_locals: bool,
     /// Of the driver's task.
     waker: Option<Waker>,
     timer: Timer,
+    /// When the mailbox was last emptied.
+    delivered_at: Time,
     /// Until when to try to write, once asked to stop.
     stopping: Option<Time>,
     /// When sizes were looked at for the metrics, and when they are to be again, if there was a turn since.
@@ -228,18 +239,19 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         if !self.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
             self.waker = Some(waker.clone());
         }
-        if self.open {
-            self.end_turn();
+        let has_looked = mem::take(&mut self.is_looking);
+        if self.open && !has_looked {
+            ready!(self.poll_end_turn(context));
         }
         self.take_broken();
-        self.take_deliveries(waker);
+        self.take_deliveries(self.clock.now(), waker);
         self.take_attempts(waker);
         self.take_frames(waker);
         self.take_broken();
         self.take_timer();
         self.open |= self.network.has_to_write();
         if self.open && !self.has_locals {
-            self.end_turn();
+            ready!(self.poll_end_turn(context));
         }
         if self.open || self.network.has_broken() || self.network.has_to_write() {
             // The tasks that were woken meanwhile run first.
@@ -266,6 +278,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     fn step_with(&mut self, now: Time, record: Input, step: impl FnOnce(&mut M, &mut Vec<M::Effect>)) {
         recorder::record(now, record);
         self.open = true;
+        self.sending.note_input();
         step(&mut self.machine, &mut self.effects);
         if !self.effects.is_empty() {
             self.carry_out();
@@ -284,8 +297,19 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.effects = effects;
     }
 
-    fn end_turn(&mut self) {
+    /// Ends the turn, unless it is to look for more input first.
+    fn poll_end_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let now = self.clock.now();
+        if self.sending.holds(now, self.network.tally.bytes_in) {
+            self.is_looking = true;
+            wake_after_sockets(context);
+            return Poll::Pending;
+        }
+        self.end_turn(now);
+        Poll::Ready(())
+    }
+
+    fn end_turn(&mut self, now: Time) {
         recorder::record(now, Input::EndTurn);
         self.open = false;
         self.machine.end_turn(now, &mut self.effects);
@@ -326,10 +350,12 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         }
     }
 
-    fn take_deliveries(&mut self, waker: &Waker) {
+    fn take_deliveries(&mut self, now: Time, waker: &Waker) {
+        self.delivered_at = now;
         let mut deliveries = mem::take(&mut self.deliveries);
         self.mailbox.queue().take(&mut deliveries, waker);
         if !deliveries.is_empty() {
+            // A message must not seem to arrive before it was sent.
             let now = self.clock.now();
             for delivery in deliveries.drain(..) {
                 self.deliver(now, delivery);
@@ -409,9 +435,13 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         for token in ready.drain(..) {
             if bytes >= TURN_BYTES {
                 self.network.put_off(token);
-            } else {
-                bytes += self.serve(token, &mut buffer);
+                continue;
             }
+            let now = self.clock.now();
+            if now.since(self.delivered_at) > MAILBOX_DELAY_MAX {
+                self.take_deliveries(now, waker);
+            }
+            bytes += self.serve(token, &mut buffer);
         }
         self.buffer = buffer;
         self.ready = ready;
@@ -509,6 +539,11 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     }
 }
 
+/// Unlike a plain wake-up, this lets the runtime poll the sockets first, and run the tasks that they wake.
+fn wake_after_sockets(context: &mut Context<'_>) {
+    let _ = std::pin::pin!(tokio::task::yield_now()).poll(context);
+}
+
 /// One sleep that is moved only to an earlier time: most deadlines move away before they are reached.
 #[derive(Default)]
 struct Timer {
@@ -525,9 +560,8 @@ impl Timer {
         loop {
             let now = clock.now();
             if due <= now {
-                // Unlike a plain wake-up, this lets the runtime look at the sockets first. A machine that works through
-                // a queue by asking for the timer would otherwise see new requests only after many iterations.
-                let _ = std::pin::pin!(tokio::task::yield_now()).poll(context);
+                // A machine that works through a queue by asking for the timer must still see new requests.
+                wake_after_sockets(context);
                 // Where threads outnumber cores, one that has just woken would otherwise wait for this one's time slice.
                 if now >= self.next_yield {
                     std::thread::yield_now();

@@ -39,6 +39,7 @@ pub mod resolver;
 pub mod revocation;
 pub mod scrape;
 mod secret;
+mod sending;
 pub mod signals;
 mod socket;
 pub mod tcp;
