@@ -18,6 +18,8 @@ use super::{Disk, Effect, FromDisk, Lane, Purpose, Request, part_name};
 
 /// Bytes that a worker is given to write at a time.
 const BUDGET_BYTES: usize = 256 << 10;
+/// The most bytes that a worker has been asked for and has not sent. It handles all waiting budgets before its next request.
+const OUTSTANDING_BYTES_MAX: u64 = 4 << 20;
 /// Bytes of rows that are on their way to the disk, past which a worker gets no more to write.
 const WINDOW_BYTES: usize = 64 << 20;
 /// A checkpoint that is less far behind its pace does not delay writers.
@@ -222,6 +224,7 @@ impl Disk {
             if writing.begin.is_some()
                 && writing.newest.is_none()
                 && (writing.due > writing.given || (is_urgent && writing.sent >= writing.given))
+                && writing.given < writing.sent + OUTSTANDING_BYTES_MAX
                 && unwritten < WINDOW_BYTES
             {
                 writing.given += BUDGET_BYTES as u64;

@@ -488,6 +488,27 @@ fn writes_are_not_refused_while_the_disk_keeps_up() {
     }
 }
 
+#[test]
+fn a_worker_that_is_behind_with_its_checkpoint_gets_no_pile_of_budgets() {
+    let mut tested = Tested::new(1);
+    (tested.settings.segment_bytes, tested.settings.redo_bytes) = (1 << 20, 32 << 20);
+    tested.start(1);
+    tested.restore(None);
+    let mut asked = 0;
+    for _ in 0..500 {
+        tested.append(WorkerId(0), vec![1; 64 << 10]);
+        while tested.io() {}
+        while let Some((worker, message)) = tested.to_workers.pop_front() {
+            match message {
+                FromDisk::Checkpoint => tested.tell(ToDisk::Begin(worker, 1 << 30)),
+                FromDisk::Budget(bytes) => asked += bytes,
+                _ => {}
+            }
+        }
+    }
+    assert!((1 << 20..=4 << 20).contains(&asked), "{asked} bytes");
+}
+
 /// A node with some segments of redo and checkpoints, that went down.
 fn written(seed: u64) -> Tested {
     let mut tested = Tested::new(seed);
