@@ -6,7 +6,7 @@ mod rows;
 use std::{fmt, rc::Rc, time::Duration};
 
 use twofold_cluster_client::{
-    request::{Answer, Failure, Operations, Options, Request},
+    request::{Answer, Failure, Isolation, Operations, Options, Request, Results},
     scan::Ranges,
 };
 use twofold_proto::{
@@ -15,7 +15,7 @@ use twofold_proto::{
     index::EntryRange,
     limits::TRANSACTION_BYTES_MAX,
     message::{CatalogChange, Outcome, Status, Swap, changes_program},
-    operation::{Operation, ResultCode, ResultRef},
+    operation::{Operation, OperationKind, ResultCode, ResultRef},
     schema::Schema,
     wire::Reader,
 };
@@ -174,6 +174,11 @@ fn unexpected(answer: Answer) -> Failure {
     }
 }
 
+/// The error for a write to the shadow whose outcome is unknown. The statement's own outcome is known: it has failed.
+fn outcome_unknown(write: &Failure) -> SqlError {
+    Error::new(ErrorCode::Timeout, write.error.text.clone()).into()
+}
+
 /// A scan of all rows in the order in which InnoDB stores them; `None` if no index has that order.
 fn clustered_order(table: &Schema) -> Option<Ranges> {
     let mut indexes = table.indexes.iter().filter(|index| index.is_public());
@@ -208,7 +213,7 @@ impl Copier<'_> {
         snapshot: &dyn Snapshot,
         program: Vec<u8>,
         ranges: Option<Ranges>,
-    ) -> Box<dyn Replies<twofold_cluster_client::request::Results>> {
+    ) -> Box<dyn Replies<Results>> {
         snapshot.scan(IndexScan { schema: self.converter.conversion.old.schema.clone(), program, ranges })
     }
 
@@ -288,25 +293,42 @@ impl Copier<'_> {
         Ok(())
     }
 
+    /// Sends writes to the shadow. With a unique index each insert is a distributed transaction, so they share one.
+    async fn send(&mut self, writes: &[Operation]) -> Result<Results, SqlError> {
+        let options = Options { deadline: Some(WRITE_DEADLINE), ..Options::default() };
+        let is_insert = |write: &Operation| write.kind == OperationKind::Insert;
+        if self.converter.conversion.new.schema.has_unique() && writes.iter().all(is_insert) {
+            let (operations, isolation) = (Operations::encode(writes), Isolation::ReadCommitted);
+            match self.host.submit(Request::Transaction { operations, isolation, options }).await {
+                Answer::Statement { results, .. } => return Ok(results),
+                Answer::Failed(failure) if failure.error.code == ErrorCode::OutcomePending => {
+                    return Err(outcome_unknown(&failure));
+                }
+                // Independent writes find the first row that fails.
+                Answer::Failed(_) => {}
+                other => return Err(unexpected(other).into()),
+            }
+        }
+        match self.host.submit(Request::Independent { operations: Operations::encode(writes), options }).await
+        {
+            Answer::Operations(results) => Ok(results),
+            other => Err(unexpected(other).into()),
+        }
+    }
+
     async fn flush(&mut self) -> Result<(), SqlError> {
         let writes = std::mem::take(&mut self.pending);
         self.pending_bytes = 0;
         if writes.is_empty() {
             return Ok(());
         }
-        let options = Options { deadline: Some(WRITE_DEADLINE), ..Options::default() };
-        let request = Request::Independent { operations: Operations::encode(&writes), options };
-        let results = match self.host.submit(request).await {
-            Answer::Operations(results) => results,
-            other => return Err(unexpected(other).into()),
-        };
+        let results = self.send(&writes).await?;
         let table = &self.converter.conversion.new;
         for (write, result) in writes.iter().zip(results.iter()) {
             let code = match result {
                 Err(failure) if failure.error.code == ErrorCode::DuplicateKey => ResultCode::AlreadyExists,
-                // The statement's own outcome is known: it has failed.
                 Err(failure) if failure.error.code == ErrorCode::OutcomePending => {
-                    return Err(Error::new(ErrorCode::Timeout, failure.error.text.clone()).into());
+                    return Err(outcome_unknown(failure));
                 }
                 result => head(result?)?.0,
             };

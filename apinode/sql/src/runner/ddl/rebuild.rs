@@ -245,7 +245,9 @@ impl RebuildHost for Host<'_> {
             let handle = self.runner.handle();
             let answer = match request {
                 // These are the converted rows.
-                Request::Independent { .. } if handle.tables().has_generated_columns(self.shadow.id) => {
+                Request::Independent { .. } | Request::Transaction { .. }
+                    if handle.tables().has_generated_columns(self.shadow.id) =>
+                {
                     let locking = Locking { maintains_generated: true, ..Locking::default() };
                     handle.within(Scope::Locking(locking)).submit(request).await
                 }
