@@ -151,8 +151,8 @@ impl<'r> Batches<'r> {
             let column =
                 self.column(target).filter(|column| matches!(column.kind, Kind::Date | Kind::DateTime));
             match column.and_then(|_| dates::clue(field.text.trim())) {
-                Some(Clue::Proves(order)) => {
-                    self.notation.dates.order = Some((order, record.line));
+                Some(Clue::Proves(order, separator)) => {
+                    self.notation.dates.order = Some((order, separator, record.line));
                     return false;
                 }
                 Some(Clue::Ambiguous) => is_needed = true,

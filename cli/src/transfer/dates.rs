@@ -2,9 +2,8 @@
 
 use jiff::{civil::Date, fmt::strtime::BrokenDownTime};
 
-const UNKNOWN_FORM: &str = "is not a valid date with a year of four digits; if it has another form, specify that, as in --date-format %d-%b-%y";
-const UNKNOWN_ORDER: &str = "can begin with the day or the month, and no date of the file shows which; \
-    specify --date-format %d/%m/%Y or --date-format %m/%d/%Y, with the file's separator";
+const UNKNOWN_FORM: &str = "is not a valid date like 2026-03-14, 14.03.2026 or Sat, 14 Mar 2026; \
+    for another form, or a year of two digits, use --date-format";
 const MONTHS: &str = "january february march april may june july august september october november december";
 const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
 
@@ -20,7 +19,8 @@ pub enum Order {
 pub enum Clue {
     /// It has a different meaning in each order.
     Ambiguous,
-    Proves(Order),
+    /// With the separator of its numbers. Dates with another one can come from another country.
+    Proves(Order, char),
 }
 
 /// How one file writes its dates.
@@ -28,8 +28,8 @@ pub enum Clue {
 pub struct Dates {
     /// The user's strptime format.
     pub format: Option<String>,
-    /// With the line that has proved it.
-    pub order: Option<(Order, u64)>,
+    /// With the separator and the line of the date that has proved it.
+    pub order: Option<(Order, char, u64)>,
 }
 
 /// A date and a time of day, as SQL writes them.
@@ -77,21 +77,22 @@ fn compact(mut text: &str) -> Option<(Date, &str)> {
     Some((valid_date(year, number(&mut text, 2, 2)?, number(&mut text, 2, 2)?)?, text))
 }
 
-/// Reads two numbers and a year, and returns them with the rest of the text.
-fn year_last(mut text: &str) -> Option<([u16; 3], &str)> {
+/// Reads two numbers and a year, and returns them with their separator and the rest of the text.
+fn year_last(mut text: &str) -> Option<([u16; 3], char, &str)> {
     let first = number(&mut text, 1, 2)?;
     let separator = text.chars().next().filter(|c| "-/.".contains(*c))?;
     text = text[1..].trim_start();
     let second = number(&mut text, 1, 2)?;
     text = text.strip_prefix(separator)?.trim_start();
-    Some(([first, second, year(&mut text)?], text))
+    Some(([first, second, year(&mut text)?], separator, text))
 }
 
 /// What a field of a date column shows, if anything.
 pub fn clue(text: &str) -> Option<Clue> {
-    match year_last(text)?.0 {
-        [13..=31, 1..=12, _] => Some(Clue::Proves(Order::DayFirst)),
-        [1..=12, 13..=31, _] => Some(Clue::Proves(Order::MonthFirst)),
+    let (numbers, separator, _) = year_last(text)?;
+    match numbers {
+        [13..=31, 1..=12, _] => Some(Clue::Proves(Order::DayFirst, separator)),
+        [1..=12, 13..=31, _] => Some(Clue::Proves(Order::MonthFirst, separator)),
         [first @ 1..=12, second @ 1..=12, _] if first != second => Some(Clue::Ambiguous),
         _ => None,
     }
@@ -193,6 +194,8 @@ fn formatted(text: &str, format: &str) -> Option<(String, String)> {
     let (fields, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
     // %Y also matches a year of two digits.
     let date = fields.to_date().ok().filter(|date| date.year() >= 1000)?;
+    // %y also matches the start of a year of four digits.
+    let rest = text.get(length..).filter(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))?;
     let mut time = String::new();
     if fields.hour().is_some() {
         time = format!(" {}", fields.to_time().ok()?);
@@ -201,24 +204,29 @@ fn formatted(text: &str, format: &str) -> Option<(String, String)> {
         let (sign, minutes) = (if seconds < 0 { '-' } else { '+' }, seconds.abs() / 60);
         time += &format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60);
     }
-    Some((date.to_string(), time + text.get(length..)?))
+    Some((date.to_string(), time + rest))
 }
 
 /// Reads a date without a format, and returns it with the rest of the text.
-fn recognized(text: &str, order: Option<(Order, u64)>) -> Result<(String, &str), String> {
+fn recognized(text: &str, order: Option<(Order, char, u64)>) -> Result<(String, &str), String> {
     if let Some(found) = year_first(text) {
         return Ok(found);
     }
-    let Some(([first, second, year], rest)) = year_last(text) else {
+    let Some(([first, second, year], separator, rest)) = year_last(text) else {
         let (date, rest) = with_month_name(text).or_else(|| compact(text)).ok_or(UNKNOWN_FORM)?;
         return Ok((date.to_string(), rest));
     };
-    let (month, day) = match (clue(text), order) {
-        (Some(Clue::Ambiguous), None) => return Err(UNKNOWN_ORDER.into()),
-        (Some(Clue::Proves(own)), Some((order, line))) if own != order => {
+    let (month, day) = match (clue(text), order.filter(|(_, proved, _)| *proved == separator)) {
+        (Some(Clue::Ambiguous), None) => {
+            return Err(format!(
+                "can begin with the day or the month; specify --date-format %d{separator}%m{separator}%Y \
+                 or --date-format %m{separator}%d{separator}%Y"
+            ));
+        }
+        (Some(Clue::Proves(own, _)), Some((order, _, line))) if own != order => {
             return Err(format!("has its day and month in another order than the date on line {line}"));
         }
-        (Some(Clue::Proves(Order::MonthFirst)), _) | (_, Some((Order::MonthFirst, _))) => (first, second),
+        (Some(Clue::Proves(Order::MonthFirst, _)), _) | (_, Some((Order::MonthFirst, ..))) => (first, second),
         _ => (second, first),
     };
     Ok((valid_date(year, month, day).ok_or("is not a valid date")?.to_string(), rest))

@@ -164,11 +164,12 @@ def test_any_date_of_the_file_decides_the_order_of_day_and_month() -> None:
     early = ["01/02/2026" + " " * 3000] * 4000
     assert imported_dates(*early, "01/31/2026") == ["2026-01-02"] * 4000 + ["2026-01-31"]
     for values, *words in [
-        (["01.02.2026", "02.02.2026", "2026-03-14"], "line 2", "--date-format"),
+        (["01.02.2026", "02.02.2026", "2026-03-14"], "line 2", "--date-format %d.%m.%Y"),
+        (["01.02.2026", "03/14/2026"], "line 2", "--date-format %d.%m.%Y"),
         (["13/02/2026", "01/02/2026", "02/13/2026"], "line 4", "another order than the date on line 2"),
         (["31/02/2026"], "not a valid date"),
         (["Sun, 14 Mar 2026"], "not a valid date"),
-        (["14-Mar-26"], "--date-format %d-%b-%y"),
+        (["14-Mar-26"], "a year of two digits"),
     ]:
         sql("DELETE FROM dates")
         message = failed("import", "files.dates", "-", data=dates_file(*values))

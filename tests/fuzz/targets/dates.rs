@@ -24,7 +24,7 @@ fn seeds() -> Vec<Vec<u8>> {
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |text: &str| {
     dates::duration(text).iter().for_each(|time| assert_plain(time));
     let read = |order: Option<Order>| {
-        let dates = Dates { format: None, order: order.map(|order| (order, 1)) };
+        let dates = Dates { format: None, order: order.map(|order| (order, '/', 1)) };
         let moment = dates::moment(text, &dates).ok()?;
         moment.time.iter().chain([&moment.date]).for_each(|part| assert_plain(part));
         Some(moment.date)
