@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 import pymysql
 import suite
+from local_cluster import report, twofold, until
 
 PORT = int(sys.argv[1])
 DATABASE = f"locking_{os.getpid()}"
@@ -142,6 +143,17 @@ def test_sorted_keys_are_found_after_a_write_to_a_table_without_an_ordered_index
     with sessions(1) as (a,):
         a.execute("INSERT INTO twofold.unordered VALUES (1), (2), (3)")
         assert run(a, "SELECT id FROM twofold.unordered WHERE id IN (3, 1, 2) ORDER BY id LIMIT 2 FOR UPDATE") == [1, 2]
+
+
+def test_a_change_of_the_lease_does_not_make_a_parent_wait_for_its_children():
+    tables = ["CREATE TABLE p (id INT PRIMARY KEY)", "CREATE TABLE c (id INT PRIMARY KEY, p INT, v INT, FOREIGN KEY (p) REFERENCES p (id))"]
+    with sessions(2, *tables, insert("p", ["(1)"]), insert("c", [(10, 1, 0)])) as (a, b):
+        a.execute("UPDATE c SET v = 1 WHERE id = 10")
+        view = report("show")["view"]
+        twofold("config", "set", "lease_ms", "2000")
+        until(lambda: report("show")["view"] > view)
+        b.execute("SET innodb_lock_wait_timeout = 2")
+        assert suite.raises(pymysql.MySQLError, lambda: b.execute("DELETE FROM p WHERE id = 1")).args[0] == 1451
 
 
 if __name__ == "__main__":

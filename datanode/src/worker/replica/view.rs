@@ -54,7 +54,10 @@ impl Worker {
         }
         let before = std::mem::replace(&mut self.cx.membership.view, view.clone());
         let was_member = self.cx.membership.state.is_some();
-        self.participant.note_new_view();
+        // A view that changes only the length of leases moves no primary, so no lock is lost.
+        if (&view.members, &view.topology) != (&before.members, &before.topology) {
+            self.participant.note_new_view();
+        }
         self.cx.membership.group = view.group_of(&self.cx.config, self.cx.own.node);
         self.cx.membership.state = view.state(self.cx.own.node, self.cx.life.incarnation);
         let gone = update_links(&mut self.cx, &mut self.copies, &before);
