@@ -63,6 +63,20 @@ def test_a_limit_fetches_few_rows_from_each_worker():
     assert each_execution("SELECT * FROM t WHERE id > {} ORDER BY id LIMIT 100", "scanned_rows") < 500
 
 
+def test_a_small_limit_fetches_about_one_row_from_each_worker():
+    for order in "id", "id DESC":
+        assert each_execution(f"SELECT * FROM t WHERE id > {{}} ORDER BY {order} LIMIT 8", "scanned_rows") < 2 * NODES * WORKERS
+    for start in [*range(0, ROWS, 37), ROWS - 3]:
+        limit = 2 + start % 15
+        up, down = range(start, ROWS), range(start, -1, -1)
+        for condition, expected in [
+            (f"id >= {start} ORDER BY id", up),
+            (f"id <= {start} ORDER BY id DESC", down),
+            (f"l >= {start // 4} AND id >= {start} AND g % 9 = 0 ORDER BY l, id", [n for n in up if n // 4 % 9 == 0]),
+        ]:
+            assert sql(f"SELECT id FROM t WHERE {condition} LIMIT {limit}") == [(n,) for n in expected[:limit]], condition
+
+
 def test_a_scan_sends_one_request_to_each_node():
     (pid,) = re.findall(r"^api1 +\S+ +(\d+)", twofold("cluster", "status"), re.MULTILINE)
 
@@ -144,7 +158,10 @@ def test_a_global_index_follows_schema_changes_and_a_restore():
     sql("TRUNCATE u")
     sql("INSERT INTO u SELECT * FROM t")
     sql("ALTER TABLE u DROP KEY name, DROP COLUMN name")
-    assert "KEY `h` (`g`) GLOBAL" in sql("SHOW CREATE TABLE u")[0][1]
+    shown = sql("SHOW CREATE TABLE u")[0][1]
+    sql(shown.replace("`u`", "reloaded"))
+    assert "KEY `h` (`g`) /*!99999 GLOBAL */" in sql("SHOW CREATE TABLE reloaded")[0][1]
+    sql("DROP TABLE reloaded")
     backup = os.environ["TWOFOLD_CLUSTER_DIR"] + "/backup"
     twofold("backup", "create", "--to", backup)
     sql("DROP TABLE t, u")

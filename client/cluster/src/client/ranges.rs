@@ -37,6 +37,17 @@ struct Piece {
     rows: Vec<u8>,
 }
 
+/// With at least this many workers, and twice as many as rows, asking a few again costs less than a safe share from all.
+const PROBED_WORKERS_MIN: usize = 32;
+
+/// The round of a step that first asks each worker for one row.
+#[derive(Debug)]
+enum Probe {
+    First,
+    /// The step's rows end at or before this entry. Only workers that have further entries up to it are asked again.
+    Through(Vec<u8>),
+}
+
 /// A step under way.
 #[derive(Debug)]
 struct Range {
@@ -47,6 +58,8 @@ struct Range {
     until: Option<Vec<u8>>,
     /// The rows that each worker is asked for, if that is less than the step's.
     share: Option<u32>,
+    /// Set if each worker is first asked for one row only.
+    probe: Option<Probe>,
     terms: Terms,
     /// The view whose workers are asked.
     view: ViewNumber,
@@ -120,6 +133,7 @@ impl Client {
             grouped,
             until: None,
             share: None,
+            probe: None,
             terms: self.terms(step.deadline, within),
             step,
             view: self.view.number,
@@ -142,8 +156,10 @@ impl Client {
         (range.view, range.failure) = (self.view.number, None);
         range.until.clone_from(&range.step.range.to);
         let is_plain = !range.grouped && LockingProgram::parse(&range.step.program).is_none();
-        range.share =
-            Some(share(range.step.rows, to.len())).filter(|rows| is_plain && *rows < range.step.rows);
+        let probes = to.len() >= PROBED_WORKERS_MIN.max(2 * range.step.rows as usize);
+        let share = if probes { 1 } else { share(range.step.rows, to.len()) };
+        range.share = Some(share).filter(|rows| is_plain && *rows < range.step.rows);
+        range.probe = (probes && range.share.is_some()).then_some(Probe::First);
         self.ask_range(number, to);
     }
 
@@ -157,7 +173,11 @@ impl Client {
         let work = Work::Range { table, schema_version, index, view };
         let terms = range.terms;
         let program = range.step.program.clone();
-        let range = EntryRange { from: range.step.range.from.clone(), to: range.until.clone() };
+        let asked = EntryRange { from: range.step.range.from.clone(), to: range.until.clone() };
+        let range = match &range.probe {
+            Some(Probe::Through(last)) => asked.rest(last.clone(), !descending),
+            _ => asked,
+        };
         for partition in to {
             let (range, program) = (range.clone(), &program[..]);
             let message = RangeReq {
@@ -208,7 +228,10 @@ impl Client {
         let range = self.ranges.open.get_mut(&number).expect("a step stays until its last answer");
         // Who is through with what was asked of groups has stopped there.
         let until = range.until.as_ref().filter(|_| range.grouped);
-        let stopped = until.map(|until| EntryRange { from: until.clone(), to: None });
+        let stopped = match &range.probe {
+            Some(Probe::Through(last)) => Some(range.step.range.after(last, range.step.descending)),
+            _ => until.map(|until| EntryRange { from: until.clone(), to: None }),
+        };
         range.pieces.push(Piece {
             partition,
             rest: conf.rest.or(stopped),
@@ -265,10 +288,34 @@ impl Range {
     fn cut_short(&mut self, answer: &Answer) -> Vec<Piece> {
         match (self.share.take(), answer) {
             (Some(share), Answer::Range { rest: Some(_), rows }) if rows.len() < self.step.rows as usize => {
-                self.pieces.extract_if(.., |piece| piece.count >= share && piece.rest.is_some()).collect()
+                let (last, descending) =
+                    (self.probe.as_ref().and_then(|_| self.last_entry()), self.step.descending);
+                let has_more = |rest: &EntryRange| match &last {
+                    Some(last) if descending => rest.to.as_ref().is_none_or(|to| to > last),
+                    Some(last) => rest.from <= *last,
+                    None => true,
+                };
+                let is_short =
+                    |piece: &mut Piece| piece.count >= share && piece.rest.as_ref().is_some_and(has_more);
+                let short = self.pieces.extract_if(.., is_short).collect();
+                self.probe = last.map(Probe::Through);
+                short
             }
             _ => Vec::new(),
         }
+    }
+
+    /// The entry of the step's last row, if the answer consisted of the rows that have come.
+    fn last_entry(&self) -> Option<Vec<u8>> {
+        let mut entries = Vec::new();
+        for piece in &self.pieces {
+            let mut reader = Reader::new(&piece.rows, "rows");
+            while let (Ok(entry), Ok(_)) = (reader.block(), reader.block()) {
+                entries.push(entry);
+            }
+        }
+        entries.sort_unstable_by(|a, b| if self.step.descending { b.cmp(a) } else { a.cmp(b) });
+        entries.get(self.step.rows as usize - 1).map(|entry| entry.to_vec())
     }
 
     /// Takes out what is of more entries than what some worker has told of, and lowers `until` to where that one stopped.
