@@ -52,6 +52,7 @@ PURE_CRATES = {
     "apinode",
     "client/cluster",
     "apinode/sql",
+    "binlog",
     "client/stream",
     "tests/sim",
     "tests/model",
@@ -84,7 +85,9 @@ class TestBinary:
         return TARGET_LAYERS.get((self.crate, self.target), "unit")
 
     def job(self, name: str, *arguments: str) -> Job:
-        return Job(f"{self.layer} {name}", [self.path, *arguments], Path(self.crate), PREBUILT)
+        # Each seed would otherwise fault in the pages that the previous one has returned to the system.
+        memory = {"MIMALLOC_PURGE_DELAY": "10000"} if self.layer == "sim" else {}
+        return Job(f"{self.layer} {name}", [self.path, *arguments], Path(self.crate), PREBUILT | memory)
 
     def ignored_flags(self) -> list[str]:
         """Enables the #[ignore] tests unless their prerequisite is missing, in which case they count as skipped."""

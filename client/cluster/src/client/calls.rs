@@ -209,7 +209,8 @@ impl Calls {
 
     pub fn iter(&self) -> impl Iterator<Item = (u32, &Call)> {
         let slots = self.slots.iter().enumerate().map(|(slot, call)| (slot as u32, call));
-        slots.filter(|(_, call)| call.stage != Stage::Free)
+        // One large batch leaves thousands of free slots.
+        slots.filter(|(_, call)| call.stage != Stage::Free).take(self.len())
     }
 
     /// Whether anybody waits for an answer.

@@ -168,12 +168,12 @@ impl Partitions {
 
     /// Must follow the clearing of any `serving` flag.
     pub(super) fn update_served(&mut self) {
-        self.served = self.flagged();
+        self.served = self.flagged().collect();
     }
 
-    fn flagged(&self) -> PartitionSet {
+    fn flagged(&self) -> impl Iterator<Item = PartitionId> {
         let served = self.list.iter().zip(0..).filter(|(partition, _)| partition.serving);
-        served.map(|(_, number)| PartitionId(number)).collect()
+        served.map(|(_, number)| PartitionId(number))
     }
 
     /// At the primary: the number for a new write set.
@@ -197,7 +197,7 @@ impl Partitions {
     }
 
     pub fn check(&self) {
-        assert_eq!(self.served, self.flagged(), "the set of served partitions");
+        assert!(self.served.iter().eq(self.flagged()), "the set of served partitions: {:?}", self.served);
     }
 }
 
