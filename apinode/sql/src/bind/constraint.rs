@@ -423,14 +423,20 @@ fn add_index(
     columns
         .iter()
         .try_for_each(|&column| checked_prefix(&table.columns[usize::from(column)], None).map(drop))?;
-    if table.indexes.iter().any(|index| replaces_implicit(table, index, &columns)) {
+    let (implicit, first) = (&mut constraints.implicit_indexes, &table.columns[usize::from(columns[0])].name);
+    // As in MySQL, an implicit index on the same columns gives way to one with the new key's name.
+    let gives_way = |index: &Index| {
+        index.columns == columns
+            && implicit.contains(&index.name)
+            && !same_name(&index.name, name.unwrap_or(first))
+    };
+    if table.indexes.iter().any(|index| replaces_implicit(table, index, &columns) && !gives_way(index)) {
         return Ok(());
     }
-    let implicit = &mut constraints.implicit_indexes;
     for replaced in table.indexes.extract_if(created.., |index| columns.starts_with(&index.columns)) {
         implicit.retain(|name| *name != replaced.name);
     }
-    let name = index_name(name, &table.columns[usize::from(columns[0])].name, &table.indexes)?;
+    let name = index_name(name, first, &table.indexes)?;
     implicit.push(name.clone());
     table.indexes.push(Index::new(name, columns));
     table.check().map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))
