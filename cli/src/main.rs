@@ -10,6 +10,7 @@ mod doctor;
 mod keys;
 mod local;
 mod log;
+mod mysql;
 mod nodes;
 mod probe;
 mod redis;
@@ -193,6 +194,7 @@ enum Command {
     Restore(backup::Restore),
     Changes(changes::Changes),
     Replication(replication::Replication),
+    Mysql(mysql::Mysql),
     Redis(redis::Redis),
     /// Starts and manages a local cluster for evaluation, development and testing.
     Cluster(local::Cluster),
@@ -436,6 +438,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         Command::Import(command) => return finish(command.run()),
         Command::Export(command) => return finish(command.run()),
         Command::Replication(command) => finish(command.run())?,
+        Command::Mysql(command) => return finish(command.run()),
         Command::Redis(command) => command.run()?,
         Command::Changes(command) => return finish(command.run()),
         Command::Keygen(command) => command.run()?,

@@ -298,6 +298,10 @@ codes! {
     NO_COLUMNS = 1113, "42000";
     /// A data node lacks memory or disk space for more rows.
     TABLE_FULL = 1114, "HY000";
+    /// The binary log cannot be sent from the requested position.
+    LOG_UNREADABLE = 1236, "HY000";
+    /// The binary log is not enabled.
+    NO_BINARY_LOG = 1381, "HY000";
     /// A write to a standby. Drivers recognize this number after a failover.
     READ_ONLY_SERVER = 1290, "HY000";
     /// The character set is unknown.

@@ -3,8 +3,11 @@
 //! From cluster version 10, the primary can append *notes* to an [`Image`]. Replicas log them, and only the stream uses them.
 //!
 //! ```text
-//! notes   u32 length, u64 stamp, u64 previous stamp, the values of the primary key
+//! notes   u32 length, u64 stamp, u64 previous stamp, optional before-image, the values of the primary key
+//! before  0xfe if there was no row; or 0xff, u16 schema version, u32 length, body
 //! ```
+//!
+//! Before-images exist from cluster version 18, while the binary log is enabled. No encoded value starts with their first bytes.
 
 use crate::{
     key::decode_key,
@@ -25,6 +28,69 @@ pub struct Notes<'a> {
     pub previous: Stamp,
     /// For a key that [holds sort keys](Schema::has_collated_key): its former values, if the change deletes or respells it.
     pub key_values: &'a [u8],
+}
+
+/// The committed row that a write has replaced.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BeforeImage<'a> {
+    /// The key had no row.
+    Absent,
+    /// It had this one, which may have expired.
+    Row {
+        /// The version by which its body is laid out.
+        schema_version: u16,
+        /// Its body.
+        body: &'a [u8],
+    },
+}
+
+impl<'a> BeforeImage<'a> {
+    const ABSENT: u8 = 0xfe;
+    const ROW: u8 = 0xff;
+
+    /// The [`Notes::key_values`] that hold this image and the values of a key.
+    pub fn followed_by(self, key_values: &[u8]) -> Vec<u8> {
+        let BeforeImage::Row { schema_version, body } = self else {
+            return [&[BeforeImage::ABSENT], key_values].concat();
+        };
+        let mut out = Vec::with_capacity(size_of::<u64>() + body.len() + key_values.len());
+        out.put_u8(BeforeImage::ROW);
+        out.put_u16(schema_version);
+        out.put_block(body);
+        out.put(key_values);
+        out
+    }
+
+    /// Separates [`Notes::key_values`] into the image, if there is one, and the values of the key.
+    pub fn split(noted: &'a [u8]) -> Result<(Option<BeforeImage<'a>>, &'a [u8]), Malformed> {
+        match noted {
+            [BeforeImage::ABSENT, rest @ ..] => Ok((Some(BeforeImage::Absent), rest)),
+            [BeforeImage::ROW, rest @ ..] => {
+                let mut reader = Reader::new(rest, "before-image");
+                let image = BeforeImage::Row { schema_version: reader.u16()?, body: reader.block()? };
+                Ok((Some(image), reader.rest()))
+            }
+            _ => Ok((None, noted)),
+        }
+    }
+}
+
+/// Encoded changes without their before-images, which only the binary log uses.
+#[doc(hidden)]
+pub fn without_before_images(changes: Vec<u8>) -> Result<Vec<u8>, Malformed> {
+    let has_image =
+        |change: RowChange<'_>| !matches!(BeforeImage::split(change.notes.key_values), Ok((None, _)));
+    if !row_changes(&changes).flatten().any(has_image) {
+        return Ok(changes);
+    }
+    let mut out = Vec::with_capacity(changes.len());
+    for change in row_changes(&changes) {
+        let RowChange { image, notes } = change?;
+        let key_values = BeforeImage::split(notes.key_values)?.1;
+        RowChange { image, notes: Notes { key_values, ..notes } }.encode(&mut out);
+    }
+    Ok(out)
 }
 
 /// A row's new state, or its deletion.
@@ -141,5 +207,12 @@ mod tests {
         assert_eq!(change.key_values(&schema), Ok(vec!["Émile".into()]));
         let mut reader = Reader::new(&bytes, "image");
         assert_eq!((Image::parse(&mut reader), reader.is_empty()), (Ok(image), true));
+
+        for before in [BeforeImage::Absent, BeforeImage::Row { schema_version: 1, body: &body }] {
+            let (noted, mut logged) = (before.followed_by(key_values), Vec::new());
+            assert_eq!(BeforeImage::split(&noted), Ok((Some(before), &key_values[..])));
+            RowChange { image, notes: Notes { key_values: &noted, ..Notes::default() } }.encode(&mut logged);
+            assert_eq!(without_before_images(logged), Ok(bytes.clone()));
+        }
     }
 }

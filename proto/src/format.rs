@@ -65,6 +65,8 @@ impl ClusterVersion {
     pub const V16: ClusterVersion = ClusterVersion(16);
     /// Adds global indexes, reads from backup replicas, and changes of the number of replicas.
     pub const V17: ClusterVersion = ClusterVersion(17);
+    /// Adds replication from MySQL, and the binary log.
+    pub const V18: ClusterVersion = ClusterVersion(18);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

@@ -39,6 +39,8 @@ mod md5_lanes;
 pub mod message;
 #[doc(hidden)]
 pub mod metadata_lock;
+#[doc(hidden)]
+pub mod mysql_replication;
 pub mod operation;
 pub mod partition_set;
 pub mod placement;

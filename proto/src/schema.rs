@@ -862,6 +862,7 @@ pub struct Schema {
     owns_parts: bool,
     is_closed: bool,
     is_frozen: bool,
+    is_link_target: bool,
     has_normal_json: bool,
     role: Role,
     row_bytes_max: usize,
@@ -917,6 +918,7 @@ impl Schema {
             owns_parts,
             is_closed: false,
             is_frozen: false,
+            is_link_target: false,
             has_normal_json: false,
             role: Role::Ordinary,
             row_bytes_max,
@@ -1023,6 +1025,22 @@ impl Schema {
         self.is_frozen
     }
 
+    pub(crate) fn with_link_target(self, is_link_target: bool) -> Schema {
+        self.changed(|schema| schema.is_link_target = is_link_target)
+    }
+
+    /// Whether only the link from MySQL may write the table.
+    #[doc(hidden)]
+    pub fn is_link_target(&self) -> bool {
+        self.is_link_target
+    }
+
+    /// Whether the table refuses writes, but not those of the link from MySQL.
+    #[doc(hidden)]
+    pub fn admits_only_link(&self) -> bool {
+        self.is_link_target && !self.is_frozen && self.role == Role::Ordinary
+    }
+
     /// The error for a write that is not verbatim, if the table refuses those. `name` is the table's name for the client.
     #[doc(hidden)]
     pub fn refusal_to_write(&self, name: &dyn std::fmt::Display) -> Option<crate::error::Error> {
@@ -1030,6 +1048,7 @@ impl Schema {
         match self.role {
             _ if self.is_frozen => Some(crate::sql_profile::refused_as_read_only(&what())),
             Role::ReadOnly => Some(crate::replication::read_only(&what())),
+            _ if self.is_link_target => Some(crate::mysql_replication::refused_as_target(&what())),
             Role::Ordinary | Role::Active { .. } => None,
         }
     }

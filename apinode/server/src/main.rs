@@ -415,7 +415,7 @@ async fn serve(
         if place == 0 {
             spawn_local(token_key.follow(handle.clone()));
             spawn_local(servers.monitor.follow(handle.clone()));
-            spawn_local(replication::supervise(handle.clone(), node));
+            spawn_local(replication::supervise_with_sql(handle.clone(), node, servers.sql.clone()));
         }
         let access = Access::new(servers.auth, handle.clone());
         let items = sockets.memcached.listen(BACKLOG)?;

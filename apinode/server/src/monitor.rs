@@ -40,11 +40,11 @@ fn age_seconds(record: &Record, now: ClusterTime) -> u64 {
 }
 
 fn state(link: &Link) -> &'static str {
-    match link.position {
+    match link.has_copied() {
         _ if link.is_paused => "paused",
         _ if !link.error.is_empty() => "failing",
-        None => "copying",
-        Some(_) => "streaming",
+        false => "copying",
+        true => "streaming",
     }
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn link_rows(handle: &Handle) -> Result<Vec<Vec<Datum>>, Error>
     let row = |link: &Link| {
         vec![
             link.name.as_str().into(),
-            link.mode.name().into(),
+            link.kind().into(),
             state(link).into(),
             datetime(link.source_time),
             link.lag_ms(now).map_or(Datum::Null, Datum::UInt),

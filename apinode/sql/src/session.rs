@@ -29,6 +29,7 @@ use super::{
     value::Datum,
 };
 use twofold_cluster_client::request::Durability;
+use twofold_proto::mysql_replication::BinaryLog;
 
 /// The version that clients are told. They take what begins with 8 for a server of MySQL's dialect with all that is new in it.
 pub const VERSION: &str = concat!("8.0.36-twofold-", env!("CARGO_PKG_VERSION"));
@@ -223,6 +224,14 @@ pub struct Session {
     snapshot_repeatable_read: Option<bool>,
     /// The cluster's `sql_profile` when the last statement began. The server's own sessions have the default.
     sql: SqlSettings,
+    /// `twofold_replica`: whether it may write the databases that follow a MySQL server.
+    pub(crate) is_replica: bool,
+    /// Whether there were such databases when the last statement began.
+    pub(crate) has_link_targets: bool,
+    /// The binary log, if it was enabled when the last statement began.
+    pub(crate) binary_log: Option<BinaryLog>,
+    /// The last transactions of `gtid_executed` and `gtid_purged`, as they were last read.
+    pub(crate) gtids: (u64, u64),
     /// Whether `isolation` has been taken from the profile, as the first statement does.
     has_followed_profile: bool,
     /// `time_zone`, whose text is in `variables`.
@@ -272,6 +281,10 @@ impl Session {
             temporary_tables: None,
             snapshot_repeatable_read: None,
             sql: SqlSettings::default(),
+            is_replica: false,
+            has_link_targets: false,
+            binary_log: None,
+            gtids: (0, 0),
             has_followed_profile: false,
             time_zone: TimeZone::default(),
             fixed_time: None,
@@ -291,6 +304,9 @@ impl Session {
             replication: self.replication,
             cluster_version: self.cluster_version,
             sql: self.sql,
+            has_link_targets: self.has_link_targets,
+            binary_log: self.binary_log,
+            gtids: self.gtids,
             isolation: self.default_isolation(),
             ..Session::new(self.connection, self.identity.clone())
         }

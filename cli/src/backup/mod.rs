@@ -15,8 +15,7 @@ use tokio::{
 use twofold_backup::{Error, Inventory, Location, Stop, time};
 use twofold_proto::error::counted;
 
-use self::progress::Progress;
-pub use self::restore::Restore;
+pub use self::{progress::Progress, restore::Restore};
 use crate::{Management, client::Failure, connect, keys::KeyFile};
 
 /// Creates, checks and restores online backups.

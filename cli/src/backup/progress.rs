@@ -21,6 +21,13 @@ struct Phase {
     line_due: Instant,
 }
 
+impl Progress {
+    /// Erases the bar.
+    pub fn clear(&self) {
+        self.0.take();
+    }
+}
+
 impl Observer for Progress {
     fn progress(&self, name: &'static str, done: usize, total: usize) {
         let mut phase = self.0.borrow_mut();
@@ -30,6 +37,7 @@ impl Observer for Progress {
             bar: crate::transfer::progress(Some(total as u64), name),
             line_due: Instant::now(),
         });
+        bar.set_length(total as u64);
         bar.set_position(done as u64);
         if bar.is_hidden() && Instant::now() >= *line_due {
             *line_due = Instant::now() + LINE_INTERVAL;
@@ -38,7 +46,7 @@ impl Observer for Progress {
     }
 
     fn note(&self, text: &str) {
-        self.0.take();
+        self.clear();
         print(text);
     }
 

@@ -20,6 +20,7 @@ use twofold_stream::replication::{
     sources,
 };
 
+pub use self::source::read_password;
 use crate::{Management, client::Failure, connect, keys::KeyFile};
 
 /// Manages replication from other clusters: a read-only standby, or active-active sites.
@@ -89,6 +90,11 @@ impl Replication {
 impl Command {
     async fn run(self, cluster: &Cluster, keys: &Keys) -> Result<(), Error> {
         let host = &cluster.stream_host();
+        if let Command::Resync(Name { name }) | Command::Change(source::Change { name, .. }) = &self
+            && find(host, name).await?.is_from_mysql()
+        {
+            return Err(refusal(format!("link `{name}` is from MySQL; see `twofold mysql --help`")));
+        }
         match self {
             Command::Add(add) => add.run(host, keys).await?,
             Command::Change(change) => change.run(host, keys).await?,
@@ -107,6 +113,15 @@ impl Command {
             Command::Resync(Name { name }) => {
                 link::resync(host, &name).await?;
                 println!("link `{name}` will copy all rows again");
+            }
+            Command::Remove(Name { name }) if find(host, &name).await?.is_from_mysql() => {
+                twofold_mysql::inbound::link::remove(host, &name)
+                    .await
+                    .map_err(|error| refusal(error.text))?;
+                sources::remove_unused(host).await?;
+                println!(
+                    "removed link `{name}`; its databases are writable, and no longer follow the source"
+                );
             }
             Command::Remove(Name { name }) => {
                 let mode = find(host, &name).await?.mode;

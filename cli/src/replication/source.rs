@@ -79,7 +79,7 @@ fn encrypt(settings: &SourceSettings, keys: &Keys) -> Result<Vec<u8>, Error> {
     Ok(stored)
 }
 
-fn read_password(path: &Path) -> Result<String, Error> {
+pub fn read_password(path: &Path) -> Result<String, Error> {
     let invalid = |reason: String| refusal(format!("--source-password-file {}: {reason}", path.display()));
     let text = File::open(path).and_then(|file| read_to_string(file.take(2 * PASSWORD_BYTES_MAX as u64)));
     let text = text.map_err(|error| invalid(error.to_string()))?;
@@ -151,7 +151,7 @@ impl Add {
 #[derive(Args)]
 pub struct Change {
     /// Link name
-    name: String,
+    pub name: String,
     #[command(flatten)]
     options: Options,
 }

@@ -16,41 +16,57 @@ use super::{source, utc};
 struct LinkStatus {
     link: Link,
     settings: SourceSettings,
+    has_tls: bool,
+    position: Option<String>,
     /// The API node that runs it.
     node: Option<u64>,
     lag_ms: Option<u64>,
 }
 
 impl LinkStatus {
+    /// Adds what a link from MySQL keeps elsewhere. It has no settings until its copy is complete.
+    async fn add_mysql(&mut self, host: &Handle, keys: &Keys) {
+        self.position =
+            twofold_mysql::inbound::link::position(host, &self.link.name).await.unwrap_or_default();
+        match crate::mysql::stored(host, &self.link.name, keys).await {
+            Ok(source) => {
+                (self.has_tls, self.settings.addresses) = (source.requires_tls(), vec![source.to_string()]);
+                self.settings.user = source.user;
+            }
+            Err(_) => self.settings.addresses.extend(self.position.as_ref().map(|_| "(encrypted)".into())),
+        }
+    }
+
     fn error(&self) -> Option<&str> {
-        if self.settings.addresses.is_empty() {
+        if self.settings.addresses.is_empty() && !self.link.is_from_mysql() {
             return Some("the link has no source; run `twofold replication change`");
         }
         Some(&*self.link.error).filter(|error| !error.is_empty())
     }
 
     fn state(&self) -> &'static str {
-        match self.link.position {
+        match self.link.has_copied() {
             _ if self.link.is_paused => "paused",
             _ if self.error().is_some() => "failing",
+            false if self.link.is_from_mysql() => "copying",
             _ if self.node.is_none() => "waiting",
-            None => "copying",
-            Some(_) => "streaming",
+            false => "copying",
+            true => "streaming",
         }
     }
 
     fn to_json(&self) -> Value {
-        let LinkStatus { link, settings, node, lag_ms } = self;
+        let LinkStatus { link, settings, has_tls, position, node, lag_ms } = self;
         json!({
             "name": link.name,
-            "mode": link.mode.name(),
+            "mode": link.kind(),
             "state": self.state(),
             "source": settings.addresses,
             "source_site": (link.site != 0).then_some(link.site),
             "source_user": (!settings.user.is_empty()).then_some(&settings.user),
-            "tls": settings.has_tls(),
+            "tls": has_tls,
             "api_node": node,
-            "position": link.position.map(|position| position.to_string()),
+            "position": position,
             "source_time": lag_ms.map(|_| utc(link.source_time)),
             "lag_ms": lag_ms,
             "conflicts": link.conflicts,
@@ -61,7 +77,7 @@ impl LinkStatus {
     fn cells(&self) -> [String; 7] {
         [
             self.link.name.clone(),
-            self.link.mode.name().into(),
+            self.link.kind().into(),
             self.state().into(),
             self.lag_ms.map_or("-".into(), |lag| format!("{:.1} s", lag as f64 / 1000.0)),
             self.link.conflicts.to_string(),
@@ -77,6 +93,19 @@ pub async fn print(host: &Handle, keys: &Keys, as_json: bool) -> Result<(), Erro
     for link in all {
         let lag_ms = link.lag_ms(now);
         let node = holders.get(&link.name).copied().filter(|_| !link.is_paused);
+        if link.is_from_mysql() {
+            let mut status = LinkStatus {
+                settings: SourceSettings::default(),
+                has_tls: false,
+                position: None,
+                link,
+                node,
+                lag_ms,
+            };
+            status.add_mysql(host, keys).await;
+            links.push(status);
+            continue;
+        }
         let settings = match source::stored(host, &link, keys).await {
             // Monitoring needs no key.
             Err(error) if error.code == ErrorCode::AccessDenied => {
@@ -86,7 +115,8 @@ pub async fn print(host: &Handle, keys: &Keys, as_json: bool) -> Result<(), Erro
             }
             settings => settings?,
         };
-        links.push(LinkStatus { settings, link, node, lag_ms });
+        let (has_tls, position) = (settings.has_tls(), link.position.map(|position| position.to_string()));
+        links.push(LinkStatus { settings, has_tls, position, link, node, lag_ms });
     }
     let replication = &catalog.replication;
     let active = catalog

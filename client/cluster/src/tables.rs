@@ -9,6 +9,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
     message::Catalog,
+    mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, TARGETS_TABLE},
     redefine::keeps_values,
     schema::Schema,
     sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
@@ -24,7 +25,8 @@ pub const TOKEN_KEY_TABLE: &str = Definitions::TOKEN_KEY_TABLE;
 pub const SOURCES_TABLE: &str = "mysql.replication_sources";
 
 /// The tables that no frontend can see.
-const SECRET_TABLES: [&str; 3] = [TOKEN_KEY_TABLE, SOURCES_TABLE, SQL_SETTINGS_TABLE];
+const SECRET_TABLES: [&str; 6] =
+    [TOKEN_KEY_TABLE, SOURCES_TABLE, SQL_SETTINGS_TABLE, TARGETS_TABLE, LOG_TABLE, LOG_DATA_TABLE];
 
 /// What the process knows of the cluster's tables.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +40,8 @@ pub struct Tables {
     definitions: Definitions,
     by_name: OrdMap<Arc<str>, Arc<Schema>>,
     sql_settings: SqlSettings,
+    binary_log: Option<BinaryLog>,
+    has_link_targets: bool,
     loaded: u64,
 }
 
@@ -87,6 +91,8 @@ impl Tables {
             definitions: new.clone(),
             by_name,
             sql_settings,
+            binary_log: new.binary_log(),
+            has_link_targets: new.table(TARGETS_TABLE).is_some(),
             loaded,
         })
     }
@@ -123,6 +129,18 @@ impl Tables {
     #[doc(hidden)]
     pub fn sql_settings(&self) -> SqlSettings {
         self.sql_settings
+    }
+
+    /// The binary log, if it is enabled.
+    #[doc(hidden)]
+    pub fn binary_log(&self) -> Option<BinaryLog> {
+        self.binary_log
+    }
+
+    /// Whether some database follows a MySQL server.
+    #[doc(hidden)]
+    pub fn has_link_targets(&self) -> bool {
+        self.has_link_targets
     }
 
     /// Whether this is more than nothing.

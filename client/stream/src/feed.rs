@@ -9,12 +9,13 @@ use std::{
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
     catalog_delta::CatalogDelta,
-    change::row_changes,
+    change::{BeforeImage, RowChange, row_changes, without_before_images},
     error::{Error, ErrorCode},
     format,
     ids::{Epoch, TableId, TableSet, ViewNumber},
     large::{Reference, parts_table},
     message::{Catalog, StreamReply, StreamRequest},
+    row::RowRef,
     time::ClusterTime,
     view::View,
 };
@@ -57,6 +58,9 @@ pub struct Feed<H> {
     selection: Selection,
     /// The memory for sorting epochs.
     pub window_bytes: usize,
+    /// Whether changes keep the before-images that they have while the binary log is enabled.
+    #[doc(hidden)]
+    pub has_before_images: bool,
     /// The view at the start, and the number of partitions.
     view: ViewNumber,
     partitions: u16,
@@ -103,6 +107,7 @@ impl<H: Host> Feed<H> {
             host,
             selection,
             window_bytes: WINDOW_BYTES,
+            has_before_images: false,
             view: cluster.view.number,
             partitions,
             position,
@@ -137,6 +142,15 @@ impl<H: Host> Feed<H> {
     /// `StreamGap` if the changes are no longer retained, `SnapshotTooOld` if the cluster restarted during a copy, and any
     /// temporary error that has lasted for a minute.
     pub async fn next(&mut self) -> Result<Event, Error> {
+        Ok(match self.next_as_logged().await? {
+            Event::Changes { epoch, time, rows } if !self.has_before_images => {
+                Event::Changes { epoch, time, rows: without_before_images(rows)? }
+            }
+            event => event,
+        })
+    }
+
+    async fn next_as_logged(&mut self) -> Result<Event, Error> {
         loop {
             if let Some(mut event) = self.ready.pop_front() {
                 if let Event::Checkpoint { has_more, .. } = &mut event {
@@ -294,6 +308,37 @@ async fn try_head(host: &impl Host) -> Result<Position, Error> {
         }),
         _ => Err(unexpected()),
     }
+}
+
+/// The parts of a [large value](twofold_proto::large) that was deleted after an epoch, from the before-images of its deletion.
+///
+/// # Errors
+/// As [`Feed::next`].
+#[doc(hidden)]
+pub async fn deleted_large_value(
+    host: &impl Host,
+    parts: TableId,
+    reference: Reference,
+    after: Epoch,
+) -> Result<Option<Vec<u8>>, Error> {
+    let (schema, through) = (rows::schema(parts_table(parts))?, head(host).await?.epoch);
+    let keys: Vec<_> = (0..reference.parts()).map(|index| reference.read(&schema, index).key).collect();
+    let (mut reader, mut found) = (LogReader::new(after, through, [parts].into()), BTreeMap::new());
+    while found.len() < keys.len()
+        && let Some(changes) = reader.next_changes(host).await?
+    {
+        for change in row_changes(&changes) {
+            let RowChange { image, notes } = change?;
+            if let (Some(BeforeImage::Row { body, .. }), _) = BeforeImage::split(notes.key_values)?
+                && keys.iter().any(|key| key == image.key)
+            {
+                let part = RowRef::new(&schema, 1, image.key, body)?.values()?.pop();
+                found.extend(part.map(|part| (image.key.to_vec(), part)));
+            }
+        }
+    }
+    Ok((found.len() == keys.len())
+        .then(|| found.values().filter_map(|part| part.as_bytes()).collect::<Vec<_>>().concat()))
 }
 
 async fn catalog_at(host: &impl Host, version: u64) -> Result<Arc<Catalog>, Error> {

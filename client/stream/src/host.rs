@@ -103,7 +103,8 @@ pub(crate) fn stream_result(answer: Answer) -> StreamResult {
 }
 
 /// The configuration and membership view that the client knows.
-pub(crate) async fn topology(host: &impl Host) -> Result<Box<Inspected>, Error> {
+#[doc(hidden)]
+pub async fn topology(host: &impl Host) -> Result<Box<Inspected>, Error> {
     match insist(host, Request::Inspect(None)).await? {
         Answer::Inspected(inspected) => Ok(inspected),
         _ => Err(unexpected()),
@@ -122,7 +123,8 @@ pub async fn catalog(host: &impl Host) -> Result<Arc<Catalog>, Error> {
 }
 
 /// Waits until an epoch is durable. Fails if a system restart has undone it.
-pub(crate) async fn await_durable(host: &impl Host, epoch: Epoch) -> Result<(), Error> {
+#[doc(hidden)]
+pub async fn await_durable(host: &impl Host, epoch: Epoch) -> Result<(), Error> {
     let mut retries = Retries::default();
     loop {
         let error = match insist(host, Request::AwaitDurable(epoch)).await? {
@@ -140,7 +142,8 @@ pub(crate) async fn await_durable(host: &impl Host, epoch: Epoch) -> Result<(), 
 ///
 /// `edit` must be idempotent: it runs again after a concurrent change or a lost reply. A change of more than `PATCH_BYTES` takes
 /// several catalog versions.
-pub(crate) async fn patch(
+#[doc(hidden)]
+pub async fn patch(
     host: &impl Host,
     mut edit: impl FnMut(&mut Catalog) -> Result<(), Error>,
 ) -> Result<Catalog, Error> {
@@ -160,7 +163,8 @@ pub(crate) async fn patch(
 }
 
 /// Like [`catalog`], but first makes sure that it has an identity and a first table ID.
-pub(crate) async fn initialized_catalog(host: &impl Host) -> Result<Arc<Catalog>, Error> {
+#[doc(hidden)]
+pub async fn initialized_catalog(host: &impl Host) -> Result<Arc<Catalog>, Error> {
     if catalog(host).await?.identity == 0 {
         patch(host, |_| Ok(())).await?;
     }

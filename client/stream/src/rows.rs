@@ -10,7 +10,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::Epoch,
     index::EntryRange,
-    key::distribution_hash,
+    key::{distribution_hash, encode_key},
     limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
     message::{CatalogChange, Image, Outcome, Status},
     operation::{
@@ -105,6 +105,40 @@ pub async fn read_all(host: &impl Host, name: &str) -> Result<Vec<Vec<Value>>, E
         rest = next;
     }
     Ok(all)
+}
+
+/// The row with this primary key, if there is one.
+///
+/// # Errors
+/// If the cluster stays unavailable.
+#[doc(hidden)]
+pub async fn read(
+    host: &impl Host,
+    schema: &Schema,
+    key: &[ValueRef<'_>],
+) -> Result<Option<Vec<Value>>, Error> {
+    let (mut read, mut retries) = (operation(schema, OperationKind::Read, key)?, Retries::default());
+    read.before = twofold_proto::operation::Columns::All;
+    loop {
+        let results = transact(host, std::slice::from_ref(&read)).await?.1;
+        match result(&results, 0) {
+            Ok(found) => {
+                return Ok(whole_row(schema, &read.key, &found)?.map(|row| row.values()).transpose()?);
+            }
+            Err(error) => retries.after(host, error).await?,
+        }
+    }
+}
+
+/// An operation on the row with this primary key.
+///
+/// # Errors
+/// If the key does not fit the table.
+#[doc(hidden)]
+pub fn operation(schema: &Schema, kind: OperationKind, key: &[ValueRef<'_>]) -> Result<Operation, Error> {
+    let mut encoded = Vec::new();
+    encode_key(schema, key, &mut encoded).map_err(|refusal| refusal.error(schema, None))?;
+    Ok(Operation::new(kind, schema, encoded)?)
 }
 
 /// Runs operations as one transaction, and repeats it after temporary errors. Returns its epoch and its results, which are empty

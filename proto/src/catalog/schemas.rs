@@ -31,6 +31,7 @@ impl Definitions {
         let mut affected: BTreeSet<TableId> = changed.iter().copied().collect();
         if self.replication != other.replication
             || self.sql_settings().is_read_only != other.sql_settings().is_read_only
+            || self.link_targets() != other.link_targets()
         {
             affected.extend(self.tables.keys().copied());
         }
@@ -61,6 +62,10 @@ impl Definitions {
             .with_constraints(self.resolved_constraints(table))
             .with_role(self.role(table))
             .with_frozen(self.is_frozen(table))
+            .with_link_target(
+                table.attributes.purpose == Purpose::User
+                    && self.is_link_target(crate::constraint::split_name(&table.name).0),
+            )
             .with_parts(table.parts)
             .with_closed(self.closed.contains_key(&table.id)))
     }

@@ -37,6 +37,9 @@ pub struct LockOptions {
     pub maintains_generated: bool,
     /// Whether Insert, Write and Delete operations store exactly what they are given, even on a standby. They check no condition or
     /// constraint, and maintain no internal table but copies. Requires cluster version 10.
+    ///
+    /// From cluster version 18, this and `maintains_generated` together mark the link from MySQL instead. Its writes are ordinary
+    /// ones, which the link's databases also accept.
     pub is_verbatim: bool,
 }
 
@@ -47,6 +50,13 @@ impl LockOptions {
     const MAINTAINS_GENERATED: u8 = 0x40;
     /// The bit of the first byte that holds `is_verbatim`.
     const IS_VERBATIM: u8 = 0x20;
+
+    /// Whether they are those of the link from MySQL.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_of_link(&self) -> bool {
+        self.is_verbatim && self.maintains_generated
+    }
 
     /// Appends the options.
     pub fn encode(&self, out: &mut Vec<u8>) {

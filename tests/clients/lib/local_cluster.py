@@ -19,11 +19,11 @@ os.environ["TWOFOLD_API"] = f"127.0.0.1:{50051 + OFFSET}"
 RETRYABLE = {1205, 1213, 1297}
 
 
-def twofold(*arguments, check=True, **environment):
+def twofold(*arguments, check=True, with_errors=False, **environment):
     command = [os.environ["TWOFOLD"], *map(str, arguments)]
     done = subprocess.run(command, env=os.environ | environment, capture_output=True, text=True, check=False)
     assert not check or done.returncode == 0, done
-    return done.stdout + (done.stderr if done.returncode else "")
+    return done.stdout + (done.stderr if done.returncode or with_errors else "")
 
 
 def report(*arguments):

@@ -150,7 +150,7 @@ def test_a_change_of_the_lease_does_not_make_a_parent_wait_for_its_children():
     with sessions(2, *tables, insert("p", ["(1)"]), insert("c", [(10, 1, 0)])) as (a, b):
         a.execute("UPDATE c SET v = 1 WHERE id = 10")
         view = report("show")["view"]
-        twofold("config", "set", "lease_ms", "2000")
+        twofold("config", "set", "lease_ms", "1400")
         until(lambda: report("show")["view"] > view)
         b.execute("SET innodb_lock_wait_timeout = 2")
         assert suite.raises(pymysql.MySQLError, lambda: b.execute("DELETE FROM p WHERE id = 1")).args[0] == 1451

@@ -1,12 +1,17 @@
 """Runs functions as tests and reports them as cargo does, so that scripts/test counts them."""
 
+import os
 import sys
 import traceback
 
 
 def run(module):
-    """Runs every function of the module that is named test_…, in their order; exits with 1 if one fails."""
+    """Runs every function of the module that is named test_…, in their order; exits with 1 if one fails.
+
+    TWOFOLD_TESTS selects those whose names contain it.
+    """
     tests = [(name, test) for name, test in vars(module).items() if name.startswith("test_")]
+    tests = [(name, test) for name, test in tests if os.environ.get("TWOFOLD_TESTS", "") in name]
     failed = 0
     for name, test in tests:
         try:

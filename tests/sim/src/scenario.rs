@@ -129,6 +129,8 @@ pub fn has_relays(seed: u64) -> bool {
 
 /// Seeds that each concentrate on one [`Feature`].
 pub const FEATURE_SEEDS: std::ops::Range<u64> = 7_000_000..8_000_000;
+/// Those of these seeds that have change streams also enable the binary log's before-images.
+pub const BINARY_LOG_SEEDS: std::ops::Range<u64> = 8_000_000..9_000_000;
 
 /// A feature of large clusters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

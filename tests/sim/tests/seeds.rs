@@ -22,10 +22,10 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_RELAY_SEED,
-        FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario, feature_of,
-        has_foreign_keys, has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds,
-        has_redis, has_relays, has_streams, has_swaps, sql_style,
+        BINARY_LOG_SEEDS, DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED,
+        FIRST_RELAY_SEED, FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario,
+        feature_of, has_foreign_keys, has_isolation_checks, has_large_values, has_moves, has_queries,
+        has_rebuilds, has_redis, has_relays, has_streams, has_swaps, sql_style,
     },
     sql::{Flaw, Style},
 };
@@ -457,6 +457,17 @@ fn the_fixed_set_of_seeds_with_streams() {
     // Reaching all of them takes too many seeds for the default run.
     let rare = if env::var_os("SIM_ALL_SEEDS").is_some() { &rare[..] } else { &["a restore was checked"] };
     check_feature(has_streams, STREAM_SEEDS, rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_before_images() {
+    let seeds =
+        BINARY_LOG_SEEDS.filter(|&seed| has_streams(seed) && Scenario::generate(seed).consumer.is_some());
+    let (count, rare) = match env::var_os("SIM_ALL_SEEDS") {
+        Some(_) => (40, "a before-image was checked after a system restart"),
+        None => (4, "a before-image was checked"),
+    };
+    run_all(seeds.take(count)).assert_passed_through(&[rare]);
 }
 
 #[test]

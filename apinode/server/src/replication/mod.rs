@@ -1,13 +1,14 @@
 //! Replication between clusters. See `docs/operating/replication.md`.
 //!
 //! `service` sends this cluster's stream to others. `supervisor` decides which incoming links this API node runs, and `receiver`
-//! runs one of them.
+//! runs one of them. `mysql` connects the link from MySQL and the binary log to this API node.
 
 mod describe;
+mod mysql;
 mod receiver;
 mod service;
 mod supervisor;
 
 pub use receiver::decrypt_with;
 pub(crate) use service::service;
-pub use supervisor::supervise;
+pub use supervisor::{supervise, supervise_with_sql};

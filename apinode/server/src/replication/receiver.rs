@@ -1,6 +1,11 @@
 //! Runs one incoming link: connects to its source, applies the stream, and starts again after a failure.
 
-use std::{convert::Infallible, path::Path, sync::OnceLock, time::Duration};
+use std::{
+    convert::Infallible,
+    path::Path,
+    sync::OnceLock,
+    time::{Duration, Instant},
+};
 
 use tokio::{task::coop::consume_budget, time::sleep};
 use twofold_client::handle::Handle;
@@ -15,7 +20,7 @@ use twofold_stream::{
     replication::{Applier, Link, Mode, link},
 };
 
-use super::describe::describe;
+use super::{describe::describe, mysql::Sql};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
@@ -40,6 +45,7 @@ pub(super) struct Receiver<'a> {
     handle: &'a Handle,
     name: &'a str,
     settings: &'a [u8],
+    sql: Option<&'a Sql>,
     /// The pause before the next attempt.
     pause: Duration,
     /// The last failure that was logged since the link made progress.
@@ -47,8 +53,8 @@ pub(super) struct Receiver<'a> {
 }
 
 impl<'a> Receiver<'a> {
-    pub fn new(handle: &'a Handle, name: &'a str, settings: &'a [u8]) -> Receiver<'a> {
-        Receiver { handle, name, settings, pause: FIRST_PAUSE, logged: None }
+    pub fn new(handle: &'a Handle, name: &'a str, settings: &'a [u8], sql: Option<&'a Sql>) -> Receiver<'a> {
+        Receiver { handle, name, settings, sql, pause: FIRST_PAUSE, logged: None }
     }
 
     /// Runs until it is dropped.
@@ -69,26 +75,30 @@ impl<'a> Receiver<'a> {
         found.ok_or_else(|| Error::new(ErrorCode::NoSuchRow, "the link was paused or removed"))
     }
 
-    fn source(&self) -> Result<SourceSettings, Error> {
-        let settings =
-            KEYS.get().unwrap_or(&Keys::default()).decrypt(self.settings.to_vec()).map_err(|problem| {
-                Error::new(
-                    ErrorCode::Replication,
-                    format!("on the API node, the link's configuration {problem}"),
-                )
-            })?;
-        SourceSettings::parse(&settings)
+    fn decrypted_settings(&self) -> Result<Vec<u8>, Error> {
+        KEYS.get().unwrap_or(&Keys::default()).decrypt(self.settings.to_vec()).map_err(|problem| {
+            Error::new(ErrorCode::Replication, format!("on the API node, the link's configuration {problem}"))
+        })
     }
 
     async fn follow(&mut self) -> Result<Infallible, Error> {
         let (link, receiver) = (self.link().await?, host::catalog(self.handle).await?.identity);
+        let settings = self.decrypted_settings()?;
+        if let Some(sql) = self.sql.filter(|_| link.is_from_mysql()) {
+            let start = Instant::now();
+            let error = sql.follow(self.handle, self.name, &settings).await;
+            if start.elapsed() > LONGEST_PAUSE || error.code == ErrorCode::ConditionFalse {
+                (self.pause, self.logged) = (FIRST_PAUSE, None);
+            }
+            return Err(error);
+        }
         let request = |after: Option<Position>| FollowRequest {
             active: link.mode == Mode::Active,
             after: after.map(|position| position.to_string()).unwrap_or_default(),
             receiver,
         };
         // Starting an applier commits and can change the catalog, so the source must have accepted the link first.
-        let connection = Connection::open(&self.source()?, &request(link.start())).await?;
+        let connection = Connection::open(&SourceSettings::parse(&settings)?, &request(link.start())).await?;
         let mut applier = Applier::start(self.handle.clone(), self.name, describe).await?;
         let mut unannounced = Some(connection.address.clone());
         let mut events = connection.follow(request(applier.position())).await?;

@@ -1,6 +1,6 @@
 //! Keeps a task for each incoming link that is not paused. Every API node does so, and the holder of a link's lease runs it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use tokio::{
     task::{JoinHandle, spawn_local},
@@ -15,11 +15,13 @@ use twofold_stream::replication::{
     purge_tombstones, sources,
 };
 
-use super::receiver::Receiver;
-use crate::monitor::read_links;
+use super::{mysql::Sql, receiver::Receiver};
+use crate::{monitor::read_links, sql::Server};
 
 /// How often the links are read, and leases are renewed or tried.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The name of the lease for writing the binary log. No link can have it.
+const BINARY_LOG: &str = "binary log";
 const PURGE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A link's name and encoded settings. A change of the settings restarts its task.
@@ -36,16 +38,27 @@ impl Drop for Task {
 
 /// Runs forever, on one thread of the API node with this ID.
 pub async fn supervise(handle: Handle, node: NodeId) {
+    run(handle, node, None).await;
+}
+
+/// Like [`supervise`], and also for the links from MySQL and the binary log.
+#[doc(hidden)]
+pub async fn supervise_with_sql(handle: Handle, node: NodeId, server: Arc<Server>) {
+    run(handle, node, Some(Rc::new(Sql::new(server)))).await;
+}
+
+async fn run(handle: Handle, node: NodeId, sql: Option<Rc<Sql>>) {
     let candidate = Candidate { node, process: random_seed() };
     let _purger = Task(spawn_local(purge_regularly(handle.clone(), candidate)));
     let mut tasks: BTreeMap<Assignment, Task> = BTreeMap::new();
     loop {
-        match assignments(&handle).await {
+        match assignments(&handle, sql.is_some()).await {
             Ok(wanted) => {
                 tasks.retain(|assignment, task| wanted.contains(assignment) && !task.0.is_finished());
                 for assignment in wanted {
-                    let start =
-                        |key: &Assignment| Task(spawn_local(compete(handle.clone(), key.clone(), candidate)));
+                    let start = |key: &Assignment| {
+                        Task(spawn_local(compete(handle.clone(), key.clone(), candidate, sql.clone())))
+                    };
                     tasks.entry(assignment).or_insert_with_key(start);
                 }
             }
@@ -55,15 +68,17 @@ pub async fn supervise(handle: Handle, node: NodeId) {
     }
 }
 
-async fn assignments(handle: &Handle) -> Result<Vec<Assignment>, Error> {
+async fn assignments(handle: &Handle, has_sql: bool) -> Result<Vec<Assignment>, Error> {
     let mut links = read_links(handle).await?;
-    links.retain(|link| !link.is_paused);
+    links.retain(|link| !link.is_paused && (has_sql || !link.is_from_mysql()));
     let mut settings = if links.is_empty() { BTreeMap::new() } else { sources::list(handle).await? };
-    Ok(links.iter().filter_map(|link| settings.remove_entry(&link.name)).collect())
+    let log = handle.tables().newest().binary_log().filter(|_| has_sql);
+    let log = log.map(|log| (BINARY_LOG.into(), log.uuid.to_be_bytes().into()));
+    Ok(links.iter().filter_map(|link| settings.remove_entry(&link.name)).chain(log).collect())
 }
 
 /// Waits for a link's lease, and runs the link until another API node has taken the lease.
-async fn compete(handle: Handle, (name, settings): Assignment, candidate: Candidate) {
+async fn compete(handle: Handle, (name, settings): Assignment, candidate: Candidate, sql: Option<Rc<Sql>>) {
     while election::take(&handle, &name, candidate).await != Ok(true) {
         sleep(POLL_INTERVAL).await;
     }
@@ -72,9 +87,15 @@ async fn compete(handle: Handle, (name, settings): Assignment, candidate: Candid
             sleep(POLL_INTERVAL).await;
         }
     };
+    let work = async {
+        match sql.as_deref() {
+            Some(sql) if name == BINARY_LOG => sql.write_log(&handle).await,
+            sql => Receiver::new(&handle, &name, &settings, sql).run().await,
+        }
+    };
     tokio::select! {
         () = renew => tracing::info!("another API node has taken over replication link `{name}`"),
-        () = Receiver::new(&handle, &name, &settings).run() => {}
+        () = work => {}
     }
 }
 

@@ -1,5 +1,7 @@
 //! A connection: who it is, and one command after the other.
 
+mod replica;
+
 use std::{io, net::SocketAddr, pin::pin, rc::Rc, sync::Arc};
 
 use tokio::{
@@ -404,6 +406,9 @@ impl Connection {
 
     /// Carries a command out. `false`: that was the last one.
     async fn command(&mut self, payload: &[u8], peer: SocketAddr) -> Result<bool, Stop> {
+        if twofold_binlog::write::Request::is_one(payload) {
+            return Box::pin(self.serve_replica(payload)).await.map(|()| true);
+        }
         let command = Command::parse(payload)?;
         if let Some(counter) = counter_of(&command) {
             self.runner.count(counter);

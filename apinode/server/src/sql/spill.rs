@@ -73,6 +73,10 @@ impl Spill {
         Ok(Spill(Arc::new(Space { directory, limit, ..Space::default() })))
     }
 
+    pub(crate) fn directory(&self) -> &Path {
+        &self.0.directory
+    }
+
     /// Spills to `/var/tmp`, or else to the system's temporary directory. If neither is writable, only statements that spill fail.
     pub fn in_default_directory(limit: u64) -> Spill {
         let usable = Spill::new(DEFAULT_DIRECTORY.into(), limit).or_else(|error| {

@@ -86,7 +86,7 @@ fn key_definition(table: &Table, name: &str, columns: &[u16]) -> String {
     let options =
         columns.first().map(|&at| table.columns[usize::from(at)].key_part(name)).unwrap_or_default();
     if options.is_global() {
-        text += " GLOBAL";
+        text.extend([" ", crate::parse::text::GLOBAL_INDEX]);
     } else if !options.method.is_empty() {
         text += &format!(" USING {}", options.method);
     }

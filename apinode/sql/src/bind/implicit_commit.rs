@@ -104,7 +104,9 @@ impl ImplicitCommit {
             }
             Syntax::CreateAs(create) => return ImplicitCommit::of(&create.create, error),
             Syntax::Analyze(_) | Syntax::Flush(_) => true,
-            Syntax::Listing(listing) => matches!(listing.subject, Subject::Maintenance { .. }),
+            Syntax::Listing(listing) => {
+                matches!(listing.subject, Subject::Maintenance { operation: "check" | "repair", .. })
+            }
             _ => parsed.is_schema_change(),
         };
         if commits { ImplicitCommit::Commit } else { ImplicitCommit::None }

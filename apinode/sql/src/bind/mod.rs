@@ -14,6 +14,7 @@ mod assign;
 mod call;
 mod charset;
 mod check_text;
+mod checksum;
 mod coerce;
 mod collate;
 mod column;
@@ -145,7 +146,11 @@ use super::{
     account::AccountStatement,
     error::{SqlError, codes},
     expression::{Expr, Level},
-    parse::{Parsed, Syntax, syntax_error},
+    parse::{
+        Parsed, Syntax,
+        show::{CHECKSUM, QUICK_CHECKSUM, Subject},
+        syntax_error,
+    },
     privilege::Privilege,
     session::{OWN_DATABASE, Session},
     system::System,
@@ -459,6 +464,14 @@ impl<'a> Binder<'a> {
                     Ok((name, schema))
                 };
                 names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
+            }
+            Syntax::Listing(listing)
+                if let Subject::Maintenance {
+                    operation: operation @ (CHECKSUM | QUICK_CHECKSUM),
+                    tables,
+                } = &listing.subject =>
+            {
+                self.checksum(tables, *operation == CHECKSUM)
             }
             Syntax::Listing(listing) => {
                 let bound = Statement::Show(Box::new(self.listing(listing)?));

@@ -331,7 +331,8 @@ impl<'a> Binder<'a> {
 
     /// Records the triggers that a statement fires with these events on a table that it writes.
     pub(super) fn bind_triggers(&self, table: &mut BoundTable, events: &[TriggerEvent]) {
-        let Some(programs) = self.programs else { return };
+        // The binary log of a MySQL server has the effects of its triggers.
+        let Some(programs) = self.programs.filter(|_| !table.schema.is_link_target()) else { return };
         let all =
             programs.triggers(&table.schema.name).iter().filter_map(|trigger| trigger.activation.as_ref());
         for on in all.filter(|on| events.contains(&on.event)) {

@@ -10,7 +10,7 @@ use crate::{
     error::SqlError,
     expression::Expr,
     information::{self, View},
-    parse::show::{Listing, Subject},
+    parse::show::{LOG_FILES, LOG_STATUS, Listing, Subject},
     privilege::Privileges,
     types::SqlType,
     wire::result::ResultColumn,
@@ -145,11 +145,15 @@ impl Show {
             ],
             Show::Variables(_) | Show::GlobalVariables(_) | Show::Status(_) => &["Variable_name", "Value"],
             Show::Warnings | Show::Diagnostics { .. } => &["Level", "Code", "Message"],
+            Show::Maintenance(LOG_STATUS, _) => {
+                &["File", "Position", "Binlog_Do_DB", "Binlog_Ignore_DB", "Executed_Gtid_Set"]
+            }
+            Show::Maintenance(LOG_FILES, _) => &["Log_name", "File_size", "Encrypted"],
             Show::Maintenance(..) => &["Table", "Op", "Msg_type", "Msg_text"],
             Show::Processes(_) => &["Id", "User", "Host", "db", "Command", "Time", "State", "Info"],
         };
         let sql_type = |name: &str| match name {
-            "Code" | "Id" | "Seq_in_index" => SqlType::UNSIGNED,
+            "Code" | "Id" | "Seq_in_index" | "Position" | "File_size" => SqlType::UNSIGNED,
             "Non_unique" | "Cardinality" | "Sub_part" | "Time" => SqlType::BIGINT,
             _ => SqlType::Varchar(256),
         };

@@ -422,7 +422,15 @@ impl Binder<'_> {
 
     /// The tables of the system change by statements of our own alone, which are no connection's.
     pub(super) fn check_writable(&self, name: &TableName) -> Result<(), SqlError> {
-        if self.session.connection == 0 { Ok(()) } else { self.check_changeable(&name.database) }
+        // The link from MySQL advances its position in the transaction of its rows.
+        let is_of_link = self.session.is_replica
+            && name.database == "mysql"
+            && matches!(&*name.table, "replication_links" | "replication_mysql");
+        if self.session.connection == 0 || is_of_link {
+            Ok(())
+        } else {
+            self.check_changeable(&name.database)
+        }
     }
 
     /// Which rows are meant.

@@ -65,7 +65,9 @@ pub fn visible_definition(identity: &Identity, stored: &StoredProgram) -> Option
     (is_visible(identity, stored) && shows_body(identity, stored)).then(|| create_statement(stored))
 }
 
-fn create_statement(stored: &StoredProgram) -> String {
+/// A program's CREATE statement.
+#[doc(hidden)]
+pub fn create_statement(stored: &StoredProgram) -> String {
     let (user, host, name) =
         (quoted(&stored.definer_user), quoted(&stored.definer_host), quoted(&stored.name));
     let mut text = format!("CREATE DEFINER={user}@{host} {} {name}", stored.kind.keyword());

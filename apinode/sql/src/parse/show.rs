@@ -1,9 +1,15 @@
-//! SHOW, DESCRIBE, CHECK TABLE and REPAIR TABLE, after their first word.
+//! SHOW, DESCRIBE, CHECK TABLE, CHECKSUM TABLE and REPAIR TABLE, after their first word.
 
 use sqlparser::ast::{Expr, ObjectName, ShowCreateObject, Statement};
 
 use super::{Parse, Parser, Syntax, program::ProgramSyntax, statement::tree};
 use crate::error::SqlError;
+
+// [`Subject`] is a released type, so these statements are further operations of [`Subject::Maintenance`].
+pub(crate) const CHECKSUM: &str = "checksum";
+pub(crate) const QUICK_CHECKSUM: &str = "quick checksum";
+pub(crate) const LOG_STATUS: &str = "binary log status";
+pub(crate) const LOG_FILES: &str = "binary logs";
 
 /// What a statement lists.
 #[derive(Clone, PartialEq, Debug)]
@@ -82,6 +88,15 @@ impl Parser<'_> {
         if let Some(errors_only) = self.choose(&[("WARNINGS", false), ("ERRORS", true)]) {
             let range = self.after("LIMIT", Self::shown_range)?.unwrap_or(0..u64::MAX);
             return Ok(unfiltered(Subject::Diagnostics { errors_only, range }));
+        }
+        let of_log = [
+            ("BINARY LOG STATUS", LOG_STATUS),
+            ("MASTER STATUS", LOG_STATUS),
+            ("BINARY LOGS", LOG_FILES),
+            ("MASTER LOGS", LOG_FILES),
+        ];
+        if let Some(operation) = self.choose(&of_log) {
+            return Ok(unfiltered(Subject::Maintenance { operation, tables: Vec::new() }));
         }
         self.refuse(&["EXTENDED"], "SHOW EXTENDED")?;
         let full = self.take("FULL");
@@ -187,6 +202,12 @@ impl Parser<'_> {
 
     pub(super) fn check_tables(&mut self) -> Parse<Syntax> {
         self.maintenance("check", &["FOR", "UPGRADE", "QUICK", "FAST", "MEDIUM", "EXTENDED", "CHANGED"])
+    }
+
+    pub(super) fn checksum_tables(&mut self) -> Parse<Syntax> {
+        let tables = self.table_list()?;
+        let operation = self.choose(&[("QUICK", QUICK_CHECKSUM), ("EXTENDED", CHECKSUM)]).unwrap_or(CHECKSUM);
+        Ok(unfiltered(Subject::Maintenance { operation, tables }))
     }
 
     pub(super) fn repair_tables(&mut self) -> Parse<Syntax> {

@@ -16,20 +16,17 @@ const REPLICA_STATUS: &str = "\
     Last_SQL_Error_Timestamp Source_SSL_Crl Source_SSL_Crlpath Retrieved_Gtid_Set Executed_Gtid_Set #Auto_Position \
     Replicate_Rewrite_DB Channel_Name Source_TLS_Version Source_public_key_path #Get_Source_public_key \
     Network_Namespace";
-const LOG_STATUS: &str = "File #Position Binlog_Do_DB Binlog_Ignore_DB Executed_Gtid_Set";
 const REPLICAS: &str = "#Server_Id Host #Port #Source_Id Replica_UUID";
 const SLAVE_HOSTS: &str = "#Server_id Host #Port #Master_id Slave_UUID";
 
 /// Passes the words after SHOW if they are about replication, and returns the query that they stand for.
 pub(super) fn query(scanner: &mut Scanner<'_>) -> Option<String> {
-    let subjects =
-        ["REPLICA STATUS", "SLAVE STATUS", "MASTER STATUS", "BINARY LOG STATUS", "REPLICAS", "SLAVE HOSTS"];
+    let subjects = ["REPLICA STATUS", "SLAVE STATUS", "REPLICAS", "SLAVE HOSTS"];
     let columns = match scanner.take_one(&subjects)? {
         "REPLICA STATUS" => REPLICA_STATUS,
         "SLAVE STATUS" => &REPLICA_STATUS.replace("Replica_", "Slave_").replace("Source", "Master"),
         "REPLICAS" => REPLICAS,
-        "SLAVE HOSTS" => SLAVE_HOSTS,
-        _ => LOG_STATUS,
+        _ => SLAVE_HOSTS,
     };
     let item = |name: &str| match name.strip_prefix('#') {
         Some(name) => format!("0 AS `{name}`"),

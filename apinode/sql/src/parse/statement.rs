@@ -6,11 +6,10 @@ use super::{Parse, Parser, Syntax, program::ProgramSyntax};
 use crate::error::{SqlError, codes};
 
 /// The first words of MySQL's statements that Twofold does not have.
-const REFUSED: [&str; 21] = [
+const REFUSED: [&str; 20] = [
     "BINLOG",
     "CACHE INDEX",
     "CHANGE",
-    "CHECKSUM",
     "CLONE",
     "HANDLER",
     "HELP",
@@ -57,6 +56,7 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("BEGIN", |parser| parser.begin(true)),
     ("CALL", |parser| parser.call_procedure()),
     ("CHECK", |parser| parser.check_tables()),
+    ("CHECKSUM", |parser| parser.checksum_tables()),
     ("COMMIT", |parser| parser.commit()),
     ("CREATE DATABASE", |parser| parser.create_database()),
     ("CREATE INDEX", |parser| parser.create_index(false)),

@@ -22,6 +22,8 @@ pub const TOKENS_MAX: usize = 262_144;
 const QUOTING_CHANGES_MAX: usize = 64;
 /// The announced server version, up to which `/*!80036 … */` is executed.
 const COMMENT_VERSION: u32 = 80_036;
+/// How SHOW CREATE TABLE marks a global index. MySQL's parsers skip this comment, and its clients pass it on.
+pub(crate) const GLOBAL_INDEX: &str = "/*!99999 GLOBAL */";
 
 /// Cuts a query in UTF-8 into its statements: [`cut`], then [`decode`].
 ///
@@ -230,7 +232,7 @@ pub(super) fn comment(text: &[u8], executable: &mut bool) -> Result<Option<usize
             };
             let version =
                 body[..digits].iter().fold(0, |version, digit| version * 10 + u32::from(digit - b'0'));
-            if version > COMMENT_VERSION {
+            if version > COMMENT_VERSION && !text.starts_with(GLOBAL_INDEX.as_bytes()) {
                 return block_comment(text, true).map(Some);
             }
             *executable = true;
@@ -281,6 +283,7 @@ mod tests {
             cut("/*!40101 SET NAMES x */; /*!99999 y */ z /*M!1 q */ /*! w */"),
             ["SET NAMES x", "z     w"]
         );
+        assert_eq!(cut(GLOBAL_INDEX), ["GLOBAL"]);
     }
 
     #[test]

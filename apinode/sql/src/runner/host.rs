@@ -14,9 +14,10 @@ use twofold_cluster_client::{
 };
 use twofold_proto::{
     config::ClusterConfig,
-    error::Error,
+    error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{NodeId, TableId},
+    mysql_replication::{LogPoint, LogStatus},
     time::{ClusterTime, Time},
 };
 
@@ -99,6 +100,11 @@ pub trait Cluster {
 
     /// The rows of `twofold.replication`.
     fn link_rows(&self) -> Pending<'_, Result<Vec<Vec<Datum>>, Error>>;
+
+    /// A position in the binary log, once the log has reached it.
+    fn log_status(&self, _point: LogPoint) -> Pending<'_, Result<LogStatus, Error>> {
+        Box::pin(async { Err(Error::new(ErrorCode::NotSupported, "this host has no binary log")) })
+    }
 }
 
 /// The thread's clocks and tasks.

@@ -16,6 +16,7 @@
 
 pub mod accounts;
 mod backend;
+mod binary_log;
 pub mod counters;
 mod cursor;
 mod ddl;

@@ -29,12 +29,22 @@ pub(super) fn is_read_only_setting(setting: &Setting) -> bool {
 impl Runner {
     /// Fails with 1290 if the statement changes a table that refuses writes.
     pub(super) fn check_cluster_writable(&self, statement: &Statement) -> Result<(), SqlError> {
-        if !self.session.is_cluster_read_only() {
+        if !self.session.is_cluster_read_only() && (!self.session.has_link_targets || self.session.is_replica)
+        {
             return Ok(());
         }
         let tables = self.handle().tables();
         let refusal = |name| tables.table(&self.stored_name(name).catalog()).ok()?.refusal_to_write(name);
-        changed_tables(statement).into_iter().find_map(refusal).map_or(Ok(()), |error| Err(error.into()))
+        // Management nodes refuse the other schema changes, but cannot tell the link from MySQL from other sessions.
+        let of_target = || {
+            let Statement::Define(define) = statement else { return None };
+            let names = self.changed_by(define, &tables);
+            let mut schemas = names.iter().filter_map(|name| tables.table(name).ok());
+            let target = schemas.find(|schema| schema.admits_only_link())?;
+            target.refusal_to_write(&target.name)
+        };
+        let refused = changed_tables(statement).into_iter().find_map(refusal).or_else(of_target);
+        refused.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Applies the settings of `read_only` and `super_read_only` among these. Returns once all data nodes have the result.

@@ -24,7 +24,10 @@ impl Runner {
         }
         // The server's own sessions have no connection, and keep Twofold's defaults.
         let is_ours = self.session.connection == 0;
-        let sql = if is_ours { SqlSettings::default() } else { self.handle().tables().sql_settings() };
+        let tables = self.handle().tables();
+        let sql = if is_ours { SqlSettings::default() } else { tables.sql_settings() };
+        (self.session.binary_log, self.session.has_link_targets) =
+            (tables.binary_log(), tables.has_link_targets());
         self.session.follow_profile(sql);
         if let Some((_, mut settings, replication)) = self.thread.settings.get() {
             settings.snapshot_repeatable_read |= sql.reads_snapshots();

@@ -11,6 +11,7 @@ use twofold_proto::{
 use super::{
     Counter, Digest, Executed, Presence, Stop,
     accounts::revoked,
+    binary_log::names_gtids,
     ddl::{alter::was_overtaken, views::Bound},
     output::{Collected, Output},
     prepared::Prepared,
@@ -43,6 +44,15 @@ pub enum Source<'s> {
     Text(&'s str),
     /// What was prepared.
     Prepared(&'s mut Prepared),
+}
+
+impl Source<'_> {
+    fn text(&self) -> &str {
+        match self {
+            Source::Text(text) => text,
+            Source::Prepared(prepared) => &prepared.text,
+        }
+    }
 }
 
 /// A statement that may have to be bound anew.
@@ -122,6 +132,9 @@ impl Runner {
             return Err(error.into());
         }
         self.update_settings(running.began).await;
+        if self.session.binary_log.is_some() && names_gtids(source.text()) {
+            Box::pin(self.read_gtids(true)).await?;
+        }
         let (version, in_transaction) = (self.version(), self.transaction.is_open());
         let mut attempt = Attempt::new(version, in_transaction, self.programs.side_effects);
         let template = match &source {

@@ -194,10 +194,11 @@ impl Runner {
     pub(super) fn handle_for(&self, operations: &[Operation], when_locked: WhenLocked) -> Option<Handle> {
         let mut written =
             operations.iter().filter(|operation| operation.kind != OperationKind::Read).peekable();
-        let maintains_generated = written.peek().is_some() && {
-            let tables = self.handle().tables();
-            written.any(|operation| tables.has_generated_columns(operation.table))
-        };
+        let maintains_generated = self.session.is_replica
+            || written.peek().is_some() && {
+                let tables = self.handle().tables();
+                written.any(|operation| tables.has_generated_columns(operation.table))
+            };
         scoped(self.handle(), Locking { maintains_generated, ..self.locking(when_locked) })
     }
 
@@ -209,8 +210,9 @@ impl Runner {
             table_locks: self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle)),
             skips_foreign_keys: !self.session.checks_foreign_keys()
                 && self.handle().cluster_version() >= ClusterVersion::V8,
-            maintains_generated: false,
-            is_verbatim: false,
+            // Together, these two mark the link from MySQL.
+            maintains_generated: self.session.is_replica,
+            is_verbatim: self.session.is_replica,
         }
     }
 

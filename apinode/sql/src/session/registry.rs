@@ -66,8 +66,12 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("basedir", Text(""), No),
     // Rows go to temporary files when they exceed `query_memory`.
     ("big_tables", Flag(false), Switch),
+    ("binlog_checksum", Text("CRC32"), No),
     ("binlog_format", Text("ROW"), Same),
     ("binlog_row_image", Text("FULL"), Same),
+    ("binlog_row_metadata", Text("FULL"), No),
+    ("binlog_row_value_options", Text(""), Same),
+    ("binlog_transaction_compression", Flag(false), Same),
     ("block_encryption_mode", Text("aes-128-ecb"), Same),
     ("bulk_insert_buffer_size", Number(8_388_608), Inert),
     ("character_set_database", Text("utf8mb4"), Same),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twofold_cluster_client::request::Durability;
-use twofold_proto::replication::SITES_MAX;
+use twofold_proto::{format::ClusterVersion, mysql_replication::BinaryLog, replication::SITES_MAX};
 
 use super::{
     Charsets, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
@@ -25,6 +25,7 @@ use crate::{
 };
 
 const REPEATABLE_READ: &str = "repeatable_read";
+const REPLICA: &str = "twofold_replica";
 const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
 const TABLE_LOCK_TIMEOUT: &str = "lock_wait_timeout";
 /// The highest `innodb_lock_wait_timeout` in seconds, which is 49 days.
@@ -74,6 +75,8 @@ impl Session {
             "read_only" | "super_read_only" => self.is_cluster_read_only().into(),
             "auto_increment_increment" if self.replication.site.is_some() => Datum::Int(SITES_MAX.into()),
             "auto_increment_offset" if let Some(site) = self.replication.site => Datum::Int(site.into()),
+            REPLICA => self.is_replica.into(),
+            _ if let Some(value) = self.binary_log.and_then(|log| self.log_variable(log, name)) => value,
             "durability" => match self.durability {
                 Durability::Memory => "MEMORY".into(),
                 Durability::Disk => "DISK".into(),
@@ -94,6 +97,19 @@ impl Session {
                 let (known, default, _) = known(name)?;
                 self.variables.get(known).map_or_else(|| default.value(), Datum::clone)
             }
+        })
+    }
+
+    /// The value of a variable that has another while the binary log is disabled.
+    fn log_variable(&self, log: BinaryLog, name: &str) -> Option<Datum> {
+        Some(match name {
+            "log_bin" | "log_replica_updates" | "log_slave_updates" | "sql_log_bin" => true.into(),
+            "gtid_mode" | "enforce_gtid_consistency" => "ON".into(),
+            "gtid_executed" => Datum::Text(log.gtids_through(self.gtids.0)),
+            "gtid_purged" => Datum::Text(log.gtids_through(self.gtids.1)),
+            "server_id" => Datum::Int(log.server_id().into()),
+            "server_uuid" => Datum::Text(log.uuid_text()),
+            _ => return None,
         })
     }
 
@@ -167,6 +183,25 @@ impl Session {
             Some(value) => session.usable(Charset::from_name(&value.text())?.into()),
         };
         match name.as_str() {
+            // A dump from a server with GTIDs sets these two.
+            "global.gtid_purged" => {
+                let text = "gtid_purged keeps its value, because Twofold records only its own transactions";
+                warn(context, codes::NOT_SUPPORTED, text.into());
+            }
+            "sql_log_bin" if self.binary_log.is_some() => {
+                if !flag(value, true)? {
+                    let text =
+                        "sql_log_bin keeps its value, because the binary log has the writes of all sessions";
+                    warn(context, codes::NOT_SUPPORTED, text.into());
+                }
+            }
+            REPLICA => {
+                self.require(Privilege::Super)?;
+                if self.cluster_version < ClusterVersion::V18 {
+                    return Err(self.cluster_version.unsupported(REPLICA, ClusterVersion::V18).into());
+                }
+                self.is_replica = flag(value, false)?;
+            }
             // Dumps set global variables to the values that they have here.
             _ if name.starts_with("global.") => {
                 let current = self.variable(&name)?;

@@ -27,26 +27,32 @@ use crate::{
 /// The usual [`Replication::grace_ms`](twofold_proto::replication::Replication::grace_ms).
 pub const GRACE: Duration = Duration::from_secs(3600);
 
-/// Adds a link. A standby becomes read-only at once. It must have no data, unless `overwrite` allows the copy to replace it.
+/// Checks the name of a new link.
 ///
 /// # Errors
-/// If the name is invalid or taken, or the mode does not fit the cluster's role.
-pub async fn add_link(host: &impl Host, name: &str, mode: Mode, overwrite: bool) -> Result<(), Error> {
+/// If it is invalid.
+#[doc(hidden)]
+pub fn check_name(name: &str) -> Result<(), Error> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if !(1..=NAME_MAX as usize).contains(&name.len()) || !name.chars().all(is_allowed) {
         return Err(refusal(format!(
             "a link's name must have 1 to {NAME_MAX} letters, digits, '-', '_' or '.'"
         )));
     }
+    Ok(())
+}
+
+/// Adds a link. A standby becomes read-only at once. It must have no data, unless `overwrite` allows the copy to replace it.
+///
+/// # Errors
+/// If the name is invalid or taken, or the mode does not fit the cluster's role.
+pub async fn add_link(host: &impl Host, name: &str, mode: Mode, overwrite: bool) -> Result<(), Error> {
+    check_name(name)?;
     let (catalog, links) = (host::initialized_catalog(host).await?, link::list(host).await?);
     if let Some(other) =
         links.iter().find(|other| other.name == name || mode == Mode::Standby || other.mode == Mode::Standby)
     {
-        return Err(refusal(format!(
-            "this cluster already has the {} link `{}`",
-            other.mode.name(),
-            other.name
-        )));
+        return Err(refusal(format!("this cluster already has the {} link `{}`", other.kind(), other.name)));
     }
     match mode {
         Mode::Active if catalog.replication.site == 0 => {

@@ -3,7 +3,6 @@
 use twofold_proto::{
     error::{Error, ErrorCode},
     filter::Comparison,
-    key::encode_key,
     operation::{Change, Operation, OperationKind},
     schema::{Column, ColumnType, Index, Schema, Table},
     time::ClusterTime,
@@ -21,6 +20,9 @@ pub const NAME_MAX: u32 = 32;
 const ERROR_MAX: u32 = 700;
 /// How often a link without changes records its progress, in milliseconds.
 const IDLE_COMMIT_MS: u64 = 250;
+
+/// The stored mode of the link from a MySQL server.
+const MYSQL: &str = "mysql";
 
 const PAUSED: u16 = 2;
 const GENERATION: u16 = 3;
@@ -60,6 +62,7 @@ pub struct Link {
     pub name: String,
     /// Its mode.
     pub mode: Mode,
+    is_from_mysql: bool,
     /// Whether an operator has stopped it.
     pub is_paused: bool,
     /// Grows when the link is taken over, paused or reset, which fences its applier.
@@ -100,6 +103,24 @@ pub(super) fn asks_for_copy(position: &Position) -> bool {
 }
 
 impl Link {
+    /// Whether its source is a MySQL server. It then has neither a `mode` nor a `position` of its own.
+    #[doc(hidden)]
+    pub fn is_from_mysql(&self) -> bool {
+        self.is_from_mysql
+    }
+
+    /// The name of its kind for users.
+    #[doc(hidden)]
+    pub fn kind(&self) -> &'static str {
+        if self.is_from_mysql { MYSQL } else { self.mode.name() }
+    }
+
+    /// Whether its first copy is complete.
+    #[doc(hidden)]
+    pub fn has_copied(&self) -> bool {
+        self.position.is_some() || self.is_from_mysql && self.source_time.0 > 0
+    }
+
     /// The position for [`Source::open`](super::Source::open).
     pub fn start(&self) -> Option<Position> {
         self.position.or(self.before_gap)
@@ -121,6 +142,7 @@ impl Link {
         Ok(Link {
             name: text(0),
             mode: if text(1) == Mode::Active.name() { Mode::Active } else { Mode::Standby },
+            is_from_mysql: text(1) == MYSQL,
             is_paused: number(PAUSED) != 0,
             generation: number(GENERATION),
             sequence: number(SEQUENCE),
@@ -154,9 +176,7 @@ pub async fn find(host: &impl Host, name: &str) -> Result<Link, Error> {
 }
 
 fn operation(schema: &Schema, kind: OperationKind, name: &str) -> Result<Operation, Error> {
-    let mut key = Vec::new();
-    encode_key(schema, &[name.into()], &mut key).map_err(|refusal| refusal.error(schema, None))?;
-    Ok(Operation::new(kind, schema, key)?)
+    rows::operation(schema, kind, &[name.into()])
 }
 
 pub(super) async fn commit_durably(host: &impl Host, operation: Operation) -> Result<(), Error> {
@@ -164,9 +184,22 @@ pub(super) async fn commit_durably(host: &impl Host, operation: Operation) -> Re
 }
 
 pub(super) async fn insert(host: &impl Host, name: &str, mode: Mode) -> Result<(), Error> {
+    insert_kind(host, name, mode.name()).await
+}
+
+/// Adds the row of the link from a MySQL server.
+///
+/// # Errors
+/// If the name is taken.
+#[doc(hidden)]
+pub async fn insert_mysql(host: &impl Host, name: &str) -> Result<(), Error> {
+    insert_kind(host, name, MYSQL).await
+}
+
+async fn insert_kind(host: &impl Host, name: &str, kind: &str) -> Result<(), Error> {
     let schema = rows::ensure_table(host, definition()).await?;
     let mut row = vec![ValueRef::UInt(0); usize::from(ERROR) + 1];
-    (row[0], row[1]) = (name.into(), mode.name().into());
+    (row[0], row[1]) = (name.into(), kind.into());
     (row[usize::from(POSITION)], row[usize::from(ERROR)]) = ("".into(), "".into());
     // Exceeds the generations of removed links.
     row[usize::from(GENERATION)] = ValueRef::UInt(host.time().0);
@@ -221,6 +254,15 @@ pub async fn set_error(host: &impl Host, name: &str, error: &str) -> Result<(), 
     let mut update = operation(&rows::ensure_table(host, definition()).await?, OperationKind::Update, name)?;
     update.assign(ERROR, Change::Set(error.chars().take(ERROR_MAX as usize).collect::<String>().into()));
     rows::transact(host, &[update]).await.map(drop)
+}
+
+/// Takes over a link that is not paused, and returns its state. No earlier applier of it can commit after this.
+///
+/// # Errors
+/// `ConditionFalse` if it is paused, or was changed meanwhile.
+#[doc(hidden)]
+pub async fn claim(host: &impl Host, name: &str) -> Result<Link, Error> {
+    Ok(Progress::claim(host, name).await?.link)
 }
 
 /// An applier's hold on its link.

@@ -115,8 +115,9 @@ fn place_of(cx: &Context, schema: &Schema, operation: &OperationRef<'_>) -> Plac
 /// Whether an operation has the same result on a stub's skeleton as on its row. This saves a read, and lets users delete or
 /// replace a row that is lost.
 fn is_blind(cx: &Context, schema: &Schema, operation: &OperationRef<'_>, stub: StoredRow<'_>) -> bool {
-    // The changes of a fully replicated table's copies carry the old row.
-    if is_command(operation) || schema.copies.is_some() {
+    // The changes of a fully replicated table's copies carry the old row, and so does the binary log.
+    let is_logged = cx.tables.has_binary_log && cx.tables.plan(schema.id).is_some_and(|plan| plan.is_logged);
+    if is_command(operation) || schema.copies.is_some() || is_logged {
         return false;
     }
     let Ok(body) = operation.parse_body() else { return false };

@@ -29,6 +29,7 @@ impl Worker {
             return;
         }
         let previous = std::mem::replace(&mut self.cx.tables.catalog, catalog.clone());
+        self.cx.tables.has_binary_log = catalog.binary_log().is_some();
         self.cx.counters.catalogs += 1;
         self.marks.mark_catalog(&mut self.cx, &mut self.redo);
         self.batches.promote_all(&mut self.cx, &mut self.participant, &mut self.write_sets);
@@ -164,8 +165,11 @@ impl Worker {
     /// `read_only` has been set, so writes that are not prepared must not commit.
     fn fail_writers(&mut self) {
         let mut writers = Vec::new();
-        for (slot, local) in
-            self.participant.locals().iter().filter(|(_, local)| !local.options().is_verbatim)
+        for (slot, local) in self
+            .participant
+            .locals()
+            .iter()
+            .filter(|(_, local)| !local.options().is_verbatim || local.options().is_of_link())
         {
             let refusals = local.partitions.iter().filter_map(|here| {
                 let mut tables =

@@ -378,6 +378,8 @@ impl Worker {
         let former_key =
             former_key(&self.cx, plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
         let notes = Notes { key_values: &former_key, ..Notes::default() };
+        let noted = super::before_image::with_before_image(&self.cx, &key, notes);
+        let notes = noted.as_ref().map_or(notes, |key_values| Notes { key_values, ..notes });
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
         let grows = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
         let index_bytes = grows.then_some(plan.index_bytes);

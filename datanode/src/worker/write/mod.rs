@@ -2,6 +2,7 @@
 //! single-row autocommit writes that meet no other transaction. The other modules implement single steps of that path.
 
 mod batch;
+mod before_image;
 mod constraints;
 mod former_key;
 mod large;

@@ -38,6 +38,7 @@ use twofold_storage::{
 };
 
 use super::{
+    before_image::with_before_image,
     constraints::key_changes,
     former_key::former_key,
     large::follow_references,
@@ -113,10 +114,13 @@ impl<'a> RowOperation<'a> {
         partition: PartitionId,
     ) -> RowOperation<'a> {
         let statement = local.statement.as_ref().expect("it runs");
-        let is_verbatim =
-            local.options().is_verbatim && operation.writes() && operation.kind != OperationKind::Update;
-        let (role, version) =
-            if is_verbatim { (Role::Ordinary, operation.schema_version) } else { (plan.role, plan.version) };
+        let (options, mut is_verbatim) = (local.options(), false);
+        let (mut role, mut version) = (plan.role, plan.version);
+        if options.is_of_link() {
+            role = if plan.schema.admits_only_link() { Role::Ordinary } else { role };
+        } else if options.is_verbatim && operation.writes() && operation.kind != OperationKind::Update {
+            (is_verbatim, role, version) = (true, Role::Ordinary, operation.schema_version);
+        }
         let tag = row_tag(&plan.schema, &operation.hash, operation.key);
         RowOperation {
             slot,
@@ -620,6 +624,8 @@ impl Worker {
     ) -> Result<(), Error> {
         let key = self.participant.locks().key(lock);
         let local = self.participant.locals().get(slot).expect("it runs");
+        let noted = with_before_image(&self.cx, &key, notes);
+        let notes = noted.as_ref().map_or(notes, |key_values| Notes { key_values, ..notes });
         let bytes =
             Image::HEADER_BYTES + key.key.len() + row.map_or(0, |(_, body)| body.len()) + notes.bytes();
         if local.partitions.get(key.partition).map_or(0, |here| here.images.len()) + bytes

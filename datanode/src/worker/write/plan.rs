@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::Purpose, ids::TableId, operation::OperationRef, placement::Groups, replication::Role,
-    schema::Schema,
+    catalog::Purpose, ids::TableId, large::parts_table, mysql_replication::is_logged,
+    operation::OperationRef, placement::Groups, replication::Role, schema::Schema,
 };
 use twofold_redis::{layout, operation::is_command};
 
@@ -45,6 +45,8 @@ pub(in crate::worker) struct WritePlan {
     pub is_plain: bool,
     /// Whether a write can change the spelling of a key, which the change stream must then be told.
     pub has_collated_key: bool,
+    /// Whether its writes note their before-images while the binary log is enabled.
+    pub is_logged: bool,
     /// Whether a row may have to be fetched from disk first.
     pub has_cold_rows: bool,
     /// Whether its rows are evicted. A standby receives its source's evictions, and a hidden table is still being filled.
@@ -62,8 +64,8 @@ const INDEX_ENTRY_BYTES: u16 = 32;
 impl WritePlan {
     /// `had_cold_rows` is that of the plan which this one replaces: rows stay on disk whatever later schemas say.
     pub fn compile(schema: Arc<Schema>, is_internal: bool, had_cold_rows: bool) -> WritePlan {
-        let (is_closed, role) =
-            (schema.is_closed(), if schema.is_frozen() { Role::ReadOnly } else { schema.role() });
+        let is_closed = schema.is_closed();
+        let role = if schema.is_frozen() || schema.is_link_target() { Role::ReadOnly } else { schema.role() };
         // Internal tables inherit the columns of their owner, but nobody computes their values.
         let has_generated_columns =
             !is_internal && schema.next().unwrap_or(&schema).attributes().has_generated_columns();
@@ -92,6 +94,11 @@ impl WritePlan {
             has_large_values: schema.owns_parts(),
             is_plain,
             has_collated_key: schema.has_collated_key(),
+            is_logged: if is_internal {
+                schema.name == parts_table(schema.id).name
+            } else {
+                is_logged(&schema.name)
+            },
             has_cold_rows: had_cold_rows || schema.is_on_disk(),
             is_cache: schema.is_cache() && role == Role::Ordinary && !schema.is_hidden(),
             redis_database: layout::database_of(&schema.name),

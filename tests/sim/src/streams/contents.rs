@@ -1,15 +1,17 @@
 //! What a cluster holds, from a replayed stream or straight from its workers, in a form that does not depend on IDs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    change::row_changes,
+    change::{BeforeImage, Notes, RowChange, row_changes},
     hidden::is_hidden,
-    ids::TableId,
+    ids::{Epoch, TableId},
     message::{Catalog, Image},
+    mysql_replication::{LOG_TABLE, is_logged},
     replication::is_cluster_local,
     row::check_row,
     schema::Schema,
+    time::ClusterTime,
 };
 use twofold_stream::{Event, rows};
 
@@ -24,6 +26,10 @@ pub struct Contents {
     pub catalog: Catalog,
     schemas: BTreeMap<TableId, Schema>,
     pub rows: BTreeMap<TableId, BTreeMap<Vec<u8>, u64>>,
+    /// The rows that the latest epoch has changed.
+    changed: (Epoch, BTreeSet<(TableId, Vec<u8>)>),
+    /// `None` if its feed omits them.
+    pub checked_before_images: Option<u64>,
 }
 
 /// `None` for a deletion or a row that expires.
@@ -56,6 +62,29 @@ impl Contents {
         };
     }
 
+    /// The binary log takes a row's old values from its first change in an epoch. They must be those that the stream has had.
+    fn check_before_image(&mut self, epoch: Epoch, image: &Image<'_>, before: Option<BeforeImage<'_>>) {
+        let table = self.catalog.table_by_id(image.table).filter(|table| is_logged(&table.name));
+        let (Some(table), Some(_)) = (table, self.catalog.table(LOG_TABLE)) else { return };
+        if std::mem::replace(&mut self.changed.0, epoch) != epoch {
+            self.changed.1.clear();
+        }
+        if !self.changed.1.insert((image.table, image.key.to_vec())) {
+            return;
+        }
+        let noted = match before
+            .unwrap_or_else(|| panic!("{image:?} of `{}` has no before-image in epoch {epoch}", table.name))
+        {
+            BeforeImage::Row { body, .. } => digest(&Image { row: Some((ClusterTime(0), body)), ..*image }),
+            BeforeImage::Absent => None,
+        };
+        // A row that is not known may be one that expires.
+        if let Some(&known) = self.rows.get(&image.table).and_then(|rows| rows.get(image.key)) {
+            assert_eq!(noted, Some(known), "the before-image of {image:?} in epoch {epoch}");
+            self.checked_before_images = self.checked_before_images.map(|count| count + 1);
+        }
+    }
+
     pub fn apply(&mut self, event: &Event) {
         match event {
             Event::Schema { delta, .. } => {
@@ -65,19 +94,28 @@ impl Contents {
                 self.schemas = schemas.map(|schema| (schema.id, schema)).collect();
             }
             Event::Copy(rows) | Event::Changes { rows, .. } => {
-                let mut ids = std::collections::BTreeSet::new();
+                let mut ids = BTreeSet::new();
                 for change in row_changes(rows).map(|change| change.expect("it is well formed")) {
                     let (image, schema) = (change.image, &self.schemas[&change.image.table]);
                     if let Some((_, body)) = image.row {
                         check_row(schema, image.schema_version.into(), image.key, body)
                             .expect("a row fits the stream's catalog");
                     }
+                    let (before, key_values) =
+                        BeforeImage::split(change.notes.key_values).expect("it is well formed");
+                    let change = RowChange { image, notes: Notes { key_values, ..change.notes } };
                     change.key_values(schema).expect("every change has its key");
                     // Each row of this table is written once.
                     assert!(
                         schema.name != "ids" || ids.insert(image.key),
                         "a stream repeats a change within one event"
                     );
+                    match (event, self.checked_before_images) {
+                        (Event::Changes { epoch, .. }, Some(_)) => {
+                            self.check_before_image(*epoch, &image, before)
+                        }
+                        _ => assert_eq!(before, None, "only the binary log gets before-images"),
+                    }
                     self.put(&image);
                 }
             }

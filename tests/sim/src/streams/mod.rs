@@ -22,9 +22,12 @@ use twofold_apinode::request::Answer;
 use twofold_proto::{
     config::DEFAULT_CHANGE_RETENTION,
     error::{Error, ErrorClass, ErrorCode},
+    mysql_replication::LOG_TABLE,
     random::Random,
     replication::Stamp,
+    schema::{Column, ColumnType, Table},
     time::{Duration, Time},
+    value::Value,
 };
 use twofold_stream::{
     Host, Position,
@@ -38,7 +41,7 @@ use self::{
 };
 use crate::{
     fault::{Faults, are_all_up},
-    scenario::{Profile, Scenario},
+    scenario::{BINARY_LOG_SEEDS, Profile, Scenario},
     world::{Output, World},
 };
 
@@ -100,6 +103,13 @@ impl Evidence {
         }
         error.code == StreamGap
     }
+}
+
+/// Its presence makes data nodes note before-images. Its default value is the log's UUID.
+fn log_table() -> Table {
+    let uuid = Column::new("uuid", ColumnType::Binary { max_bytes: 16 })
+        .with_default(Value::Binary(vec![1; 16].into()));
+    Table::new(LOG_TABLE, vec![Column::new("id", ColumnType::U64), uuid], vec![0])
 }
 
 async fn pause(port: &Port, random: &mut Random, longest_ms: u64) {
@@ -168,10 +178,16 @@ impl Streams {
         let peers = (0..count).map(|_| Peer::start(scenario, &mut random)).collect();
         let (port, tasks, shared, next_step) = Default::default();
         let mut streams = Streams { consumer, random, port, peers, tasks, shared, next_step };
+        let has_binary_log = BINARY_LOG_SEEDS.contains(&scenario.seed);
         for (port, site) in streams.ports().into_iter().zip(1..) {
             streams.spawn(async move |_, mut random| {
                 while port.time().0 == 0 {
                     port.sleep(STEP).await;
+                }
+                if has_binary_log && site == 1 {
+                    twofold_stream::rows::ensure_table(&port, log_table())
+                        .await
+                        .expect("there are no faults yet");
                 }
                 if consumer == Consumer::Standby && site == 2 {
                     admin::add_link(&port, "1", Mode::Standby, false).await.expect("there are no faults yet");

@@ -75,6 +75,7 @@ pub async fn read(port: Port, shared: Shared, mut random: Random, is_restless: b
                 None => (Start::Copy, Contents::default()),
             };
             let (mut feed, mut newest) = (open(&port, start, &mut random).await?, Epoch::default());
+            (feed.has_before_images, contents.checked_before_images) = (true, Some(0));
             let first = feed.position();
             shared.borrow_mut().histories[history].first_catalog = first.catalog;
             loop {
@@ -90,6 +91,12 @@ pub async fn read(port: Port, shared: Shared, mut random: Random, is_restless: b
                     .insert(position.epoch, (position.catalog, contents.summary()));
                 if start != Start::Copy && position.epoch.restart() > first.epoch.restart() {
                     shared.mark("a token was resumed across a system restart");
+                }
+                if contents.checked_before_images.replace(0) > Some(0) {
+                    shared.mark("a before-image was checked");
+                    if position.epoch.restart() > first.epoch.restart() {
+                        shared.mark("a before-image was checked after a system restart");
+                    }
                 }
                 if saved.is_empty() || random.one_in(40) {
                     saved.push((position, contents.clone()));

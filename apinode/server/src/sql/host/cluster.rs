@@ -18,7 +18,13 @@ use twofold_apinode::{
     },
 };
 use twofold_client::{handle::Handle, query::QueryScan, scan::Steps};
-use twofold_proto::{error::Error, format::ClusterVersion, time::ClusterTime};
+use twofold_proto::{
+    error::Error,
+    error::ErrorCode,
+    format::ClusterVersion,
+    mysql_replication::{LogPoint, LogStatus},
+    time::ClusterTime,
+};
 
 use super::ThreadHost;
 use crate::monitor;
@@ -129,6 +135,13 @@ impl<F: Future<Output = Answer>> Cluster for ThreadHost<F> {
 
     fn link_rows(&self) -> Pending<'_, Result<Vec<Vec<Datum>>, Error>> {
         Box::pin(monitor::link_rows(&self.handle))
+    }
+
+    fn log_status(&self, point: LogPoint) -> Pending<'_, Result<LogStatus, Error>> {
+        Box::pin(async move {
+            let status = twofold_mysql::log::status(&self.handle, point).await;
+            status.map_err(|error| Error::new(error.code.unwrap_or(ErrorCode::Replication), error.text))
+        })
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct ChangeLock {
 
 impl Runner {
     /// The catalog names of the existing tables that a statement changes.
-    fn changed_by(&self, define: &Define, catalog: &Tables) -> Vec<String> {
+    pub(crate) fn changed_by(&self, define: &Define, catalog: &Tables) -> Vec<String> {
         let stored = |name: &TableName| self.stored_name(name).catalog();
         match define {
             Define::Truncate(name) => vec![stored(name)],

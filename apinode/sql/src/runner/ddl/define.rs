@@ -18,6 +18,7 @@ use twofold_proto::{
     format::ClusterVersion,
     key::encode_key,
     message::CatalogChange,
+    mysql_replication::DATABASES_TABLE as DATABASES,
     operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
     schema::{Column, ColumnType, Schema, Table},
@@ -46,8 +47,6 @@ use crate::{
     wire::result::Done,
 };
 
-/// The table of the databases that were created.
-const DATABASES: &str = "mysql.databases";
 const SELECT_DATABASES: &str = "SELECT name, `collation` FROM mysql.databases";
 /// How often a statement that waits for others looks whether it is still wanted.
 const BREATH: Duration = Duration::from_millis(100);

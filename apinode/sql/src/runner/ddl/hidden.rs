@@ -17,6 +17,7 @@ use twofold_proto::{
     format::ClusterVersion,
     hidden::{hidden_name, hidden_owner},
     message::CatalogChange,
+    mysql_replication::UNLOGGED_NUMBERS,
     replication::STANDBY_OWNER,
     schema::{Schema, Table},
 };
@@ -64,8 +65,13 @@ impl HiddenTable {
 }
 
 impl Runner {
-    /// Reserves a hidden name in a database, without creating a table.
-    pub(crate) async fn reserve_hidden(&mut self, database: &str) -> Result<HiddenTable, SqlError> {
+    /// Reserves a hidden name in a database, without creating a table. `is_logged` is whether the binary log must have the
+    /// table's rows if it is published.
+    pub(crate) async fn reserve_hidden(
+        &mut self,
+        database: &str,
+        is_logged: bool,
+    ) -> Result<HiddenTable, SqlError> {
         let version = self.handle().cluster_version();
         if version < ClusterVersion::V8 {
             return Err(version.unsupported("this statement", ClusterVersion::V8).into());
@@ -75,10 +81,9 @@ impl Runner {
             None => Rc::new(OwnerLease::acquire(self).await?),
         };
         self.hidden_names = HiddenNames { lease: Rc::downgrade(&lease), count: self.hidden_names.count + 1 };
-        let name = TableName {
-            database: database.to_owned(),
-            table: hidden_name(lease.id, self.hidden_names.count),
-        };
+        let is_omitted = !is_logged && self.handle().tables().binary_log().is_some();
+        let number = self.hidden_names.count + if is_omitted { UNLOGGED_NUMBERS } else { 0 };
+        let name = TableName { database: database.to_owned(), table: hidden_name(lease.id, number) };
         let (_dropped, dropped) = channel();
         let (thread, catalog_name) = (self.thread.clone(), name.catalog());
         self.handle().spawn(Box::pin(async move {
@@ -95,8 +100,9 @@ impl Runner {
         &mut self,
         table: Table,
         constraints: Constraints,
+        is_logged: bool,
     ) -> Result<HiddenTable, SqlError> {
-        let hidden = self.reserve_hidden(&TableName::from_catalog(&table.name).database).await?;
+        let hidden = self.reserve_hidden(&TableName::from_catalog(&table.name).database, is_logged).await?;
         let table = Table { name: hidden.name.catalog(), ..table };
         changed(self.handle(), super::constraints::creation_with(table, constraints)).await?;
         Ok(hidden)

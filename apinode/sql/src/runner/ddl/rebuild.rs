@@ -11,6 +11,7 @@ use twofold_proto::{
     ids::{PartitionId, TableId, TableSet},
     message::{Report, Subject, Swap},
     metadata_lock::{Barred, MetadataRequest},
+    mysql_replication,
     operation::LockMode,
     redefine::Redefinition,
     schema::{Schema, Table},
@@ -73,8 +74,13 @@ impl Runner {
         let mut attempts = 0;
         let (shadow, rows) = loop {
             attempts += 1;
-            let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone()).await?;
+            let is_logged = !rebuild.is_deterministic();
+            let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone(), is_logged).await?;
             let shadow = hidden.schema()?;
+            if !mysql_replication::is_logged(&shadow.name) && mysql_replication::is_logged(&rebuild.old.name)
+            {
+                self.note_rebuild(&rebuild, &shadow).await?;
+            }
             let result = self.fill_and_swap(&rebuild, &shadow, context).await;
             // Dropping the transaction releases the lock.
             self.transaction.discard();
@@ -264,7 +270,8 @@ impl RebuildHost for Host<'_> {
         Box::pin(async move {
             let (handle, epoch) =
                 self.runner.handle().open_snapshot(TableSet::from_iter([table]), true).await?;
-            let snapshot = OpenSnapshot { handle, deadline: self.runner.deadline, is_admitted: true };
+            let snapshot =
+                OpenSnapshot { handle, deadline: self.runner.deadline, is_admitted: true, epoch: None };
             Ok((Rc::new(snapshot) as Rc<dyn Snapshot>, epoch))
         })
     }

@@ -113,7 +113,7 @@ impl Runner {
             );
             return Err(SqlError::new(codes::UNKNOWN_ERROR, text).into());
         }
-        let hidden = self.reserve_hidden(&name.database).await?;
+        let hidden = self.reserve_hidden(&name.database, !is_temporary).await?;
         let mut define = define.clone();
         if let Define::CreateTable { table, .. } = &mut define {
             table.name = hidden.name.catalog();

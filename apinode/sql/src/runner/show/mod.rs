@@ -21,7 +21,11 @@ use crate::{
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
     information::{self, View, performance::Performance, privileges::restrict_columns},
-    parse::{quoting::Quoting, text::quoted},
+    parse::{
+        quoting::Quoting,
+        show::{LOG_FILES, LOG_STATUS},
+        text::quoted,
+    },
     privilege::Privilege,
     session::Session,
     types::SqlType,
@@ -191,15 +195,25 @@ impl Runner {
                 _ if name.database.eq_ignore_ascii_case(information::DATABASE) => Vec::new(),
                 _ => index_rows(self.index_rows(name, &*self.schema(name)?).await?),
             },
-            Show::Variables(pattern) => named_values(self.session.shown_variables(), pattern),
-            Show::GlobalVariables(pattern) => {
-                named_values(self.session.with_defaults().shown_variables(), pattern)
+            Show::Variables(pattern) | Show::GlobalVariables(pattern) => {
+                if self.session.binary_log.is_some()
+                    && ["gtid_executed", "gtid_purged"].iter().any(|name| is_like(name, pattern))
+                {
+                    Box::pin(self.read_gtids(false)).await?;
+                }
+                match show {
+                    Show::Variables(_) => named_values(self.session.shown_variables(), pattern),
+                    _ => named_values(self.session.with_defaults().shown_variables(), pattern),
+                }
             }
             Show::Status(pattern) => self.status_rows(extras.shows_global, pattern),
             Show::Warnings => diagnostics(&self.session, false).collect(),
             Show::Diagnostics { errors_only, range } => {
                 let numbered = diagnostics(&self.session, *errors_only).zip(0..);
                 numbered.filter(|(_, position)| range.contains(position)).map(|(row, _)| row).collect()
+            }
+            Show::Maintenance(listing @ (LOG_STATUS | LOG_FILES), _) => {
+                Box::pin(self.log_rows(listing)).await?
             }
             Show::Maintenance(operation, tables) => maintenance_rows(operation, tables),
             Show::Processes(full) => self.handle().processes(&self.session.identity, *full),

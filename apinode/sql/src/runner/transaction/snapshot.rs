@@ -7,7 +7,11 @@ use twofold_cluster_client::{
     request::{Durability, Failure, Operations, Results},
 };
 use twofold_proto::{
-    format::ClusterVersion, ids::TableSet, message::Optimistic, operation::Operation, time::Time,
+    format::ClusterVersion,
+    ids::{Epoch, TableSet},
+    message::Optimistic,
+    operation::Operation,
+    time::Time,
 };
 
 use crate::{
@@ -23,6 +27,8 @@ pub(crate) struct OpenSnapshot {
     pub deadline: Option<Time>,
     /// A transaction may hold locks, so its reads do not wait for admission.
     pub is_admitted: bool,
+    /// The epoch of a transaction's snapshot.
+    pub epoch: Option<Epoch>,
 }
 
 impl Snapshot for OpenSnapshot {
@@ -75,6 +81,11 @@ impl Runner {
         snapshot.handle.moment().await.filter(|moment| moment.catalog >= catalog)
     }
 
+    /// The epoch of the transaction's snapshot, if that is open.
+    pub(crate) fn snapshot_epoch(&self) -> Option<Epoch> {
+        self.transaction.open.as_ref()?.snapshot.as_ref()?.epoch
+    }
+
     /// Opens the transaction's snapshot ahead of its first read. Returns whether it has.
     pub(crate) async fn open_snapshot_early(&mut self) -> bool {
         self.transaction.open.as_ref().is_some_and(|open| open.snapshot.is_none())
@@ -97,7 +108,12 @@ impl Runner {
     }
 
     fn snapshot_of(&self, handle: Handle) -> OpenSnapshot {
-        OpenSnapshot { handle, deadline: self.deadline, is_admitted: self.transaction.open.is_some() }
+        OpenSnapshot {
+            handle,
+            deadline: self.deadline,
+            is_admitted: self.transaction.open.is_some(),
+            epoch: None,
+        }
     }
 
     /// The transaction's snapshot if it reads one, or else a new one of these tables.
@@ -110,8 +126,9 @@ impl Runner {
         }
         let consistency = self.read_consistency();
         let tables = if consistency == Consistency::Transaction { TableSet::ALL } else { tables };
-        let (handle, _) = self.handle().open_snapshot(tables, consistency != Consistency::Statement).await?;
-        let snapshot = Rc::new(self.snapshot_of(handle));
+        let (handle, epoch) =
+            self.handle().open_snapshot(tables, consistency != Consistency::Statement).await?;
+        let snapshot = Rc::new(OpenSnapshot { epoch: Some(epoch), ..self.snapshot_of(handle) });
         if let Some(open) = self.transaction.open.as_mut().filter(|open| open.reads_snapshot) {
             open.snapshot = Some(snapshot.clone());
         }

@@ -37,6 +37,8 @@ pub(super) struct LastChange {
 pub(in crate::worker) struct Tables {
     pub(super) plans: TableMap<Rc<WritePlan>>,
     pub(super) catalog: Definitions,
+    /// Whether that catalog enables the binary log.
+    pub has_binary_log: bool,
     /// The parents and children of foreign keys.
     with_foreign_keys: BTreeSet<TableId>,
     with_backup_reads: BTreeSet<TableId>,

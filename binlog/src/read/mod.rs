@@ -1,0 +1,357 @@
+//! Turns the events of a MySQL or MariaDB server into statements for this cluster.
+
+mod changes;
+mod query;
+mod rows;
+mod statement;
+mod words;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    rc::Rc,
+    sync::Arc,
+};
+
+use twofold_proto::wire::Reader;
+use twofold_sql::{bind::TableName, runner::Tables};
+
+pub use self::{changes::Write, statement::Definition};
+use self::{
+    changes::{Changes, Target},
+    query::Query,
+    rows::{Kind, TableMap},
+    statement::Statement,
+};
+use crate::{
+    Header, Invalid,
+    bytes::Read,
+    format::{CHECKSUM_BYTES, IGNORABLE, NO_FOREIGN_KEY_CHECKS, TABLE_ID_BYTES, event},
+    position::{Gtids, Position, read_uuid},
+};
+
+/// The databases of a server that are never copied.
+pub const SYSTEM_DATABASES: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
+/// A flag of MariaDB's GTID event: one statement follows, without a COMMIT.
+const STANDALONE: u8 = 1;
+
+/// The databases that are followed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// All but the [`SYSTEM_DATABASES`], including those that are created later.
+    All,
+    /// These.
+    Named(BTreeSet<String>),
+}
+
+impl Scope {
+    /// Whether it includes a database.
+    pub fn has(&self, database: &str) -> bool {
+        match self {
+            Scope::All => !database.is_empty() && !SYSTEM_DATABASES.contains(&database),
+            Scope::Named(names) => names.contains(database),
+        }
+    }
+}
+
+/// What the caller must do after an event.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Step {
+    /// Nothing: a transaction is open.
+    Continue,
+    /// It can commit the writes so far with [`Follower::position`].
+    Boundary,
+    /// The same, and the source has nothing further to send.
+    Idle,
+    /// It must commit likewise, run the definition, and then call [`Follower::defined`]. An error says why a person has to do that.
+    Define(Result<Definition, Invalid>),
+    /// Like [`Step::Boundary`], after a statement about accounts, which is not applied.
+    Account,
+}
+
+enum Gtid {
+    Anonymous,
+    Mysql(u128, Range<u64>),
+    Mariadb { domain: u32, server: u32, number: u64 },
+}
+
+/// A transaction of the source, from its GTID event on.
+struct Open {
+    gtid: Gtid,
+    /// Whether only a commit ends it. Otherwise it is one statement.
+    has_begun: bool,
+    has_writes: bool,
+    time_ms: u64,
+}
+
+/// Follows a server's log.
+pub struct Follower {
+    scope: Scope,
+    position: Position,
+    /// The end of the last event.
+    offset: u64,
+    time_ms: u64,
+    open: Option<Open>,
+    tables: Arc<Tables>,
+    targets: BTreeMap<TableName, Rc<Target>>,
+    /// By table ID, for the open transaction; `None` for a table that is not followed.
+    maps: BTreeMap<u64, Option<(Rc<Target>, TableMap)>>,
+    changes: Changes,
+}
+
+impl Follower {
+    /// Starts at a position, at which the cluster has these tables.
+    pub fn new(scope: Scope, position: Position, tables: Arc<Tables>) -> Follower {
+        let (targets, maps, changes) = Default::default();
+        Follower {
+            scope,
+            offset: position.offset,
+            position,
+            time_ms: 0,
+            open: None,
+            tables,
+            targets,
+            maps,
+            changes,
+        }
+    }
+
+    /// The position after the last whole transaction.
+    pub fn position(&self) -> &Position {
+        &self.position
+    }
+
+    /// The source's time of that transaction, in milliseconds since 1970; 0 before the first.
+    pub fn time_ms(&self) -> u64 {
+        self.time_ms
+    }
+
+    /// About the memory of the changes that have not been taken.
+    pub fn pending_bytes(&self) -> usize {
+        self.changes.bytes()
+    }
+
+    /// The statements that apply the changes since the last call, in their order.
+    pub fn take_writes(&mut self) -> Vec<Write> {
+        self.changes.take()
+    }
+
+    /// Continues after a [`Step::Define`], with the tables that the cluster has now.
+    pub fn defined(&mut self, tables: Arc<Tables>) -> Step {
+        (self.tables, self.targets) = (tables, BTreeMap::new());
+        self.end_statement()
+    }
+
+    /// Takes the next event, without its checksum.
+    ///
+    /// # Errors
+    /// If it is malformed, or cannot be applied. The follower must not be used further.
+    pub fn event(&mut self, header: Header, body: &[u8]) -> Result<Step, Invalid> {
+        let mut reader = Reader::new(body, "event");
+        // Events inside a compressed transaction have no offset, and a repeated format description has an earlier one.
+        self.offset = self.offset.max(header.end.into());
+        match header.kind {
+            event::ROTATE if self.open.is_none() => {
+                let mut reader = Reader::new(without_checksum(header, body), "event");
+                self.offset = reader.u64()?;
+                self.position.file = String::from_utf8_lossy(reader.rest()).into();
+            }
+            event::HEARTBEAT if self.open.is_none() => {
+                self.position.offset = self.offset;
+                return Ok(Step::Idle);
+            }
+            event::GTID | event::ANONYMOUS_GTID | event::MARIADB_GTID => self.begin(header, &mut reader)?,
+            event::QUERY => return self.query(&Query::parse(header, body)?),
+            event::TABLE_MAP => self.map(&mut reader)?,
+            event::WRITE_ROWS | event::WRITE_ROWS_V1 => self.rows(Kind::Insert, header, &mut reader)?,
+            event::UPDATE_ROWS | event::UPDATE_ROWS_V1 | event::PARTIAL_UPDATE_ROWS => {
+                self.rows(Kind::Update, header, &mut reader)?;
+            }
+            event::DELETE_ROWS | event::DELETE_ROWS_V1 => self.rows(Kind::Delete, header, &mut reader)?,
+            event::XID => return Ok(self.commit()),
+            // Its first byte is set for XA COMMIT … ONE PHASE.
+            event::XA_PREPARE if reader.u8()? != 0 => return Ok(self.commit()),
+            event::XA_PREPARE => return self.end_without_writes("prepared with XA PREPARE"),
+            _ => check_ignorable(header)?,
+        }
+        if self.open.is_some() {
+            return Ok(Step::Continue);
+        }
+        self.position.offset = self.offset;
+        Ok(Step::Boundary)
+    }
+
+    fn begin(&mut self, header: Header, reader: &mut Reader<'_>) -> Result<(), Invalid> {
+        if self.open.is_some() {
+            return Err(Invalid::new("a transaction has no end"));
+        }
+        let (mut time_ms, mut has_begun) = (u64::from(header.time) * 1000, false);
+        let gtid = if header.kind == event::MARIADB_GTID {
+            let (number, domain) = (reader.u64()?, reader.u32()?);
+            has_begun = reader.u8()? & STANDALONE == 0;
+            Gtid::Mariadb { domain, server: header.server, number }
+        } else {
+            let (_flags, uuid, number) = (reader.u8()?, read_uuid(reader)?, reader.u64()?);
+            // The logical clock precedes the commit time, whose highest bit is a flag.
+            if let Ok(micros) = reader.bytes(17).and_then(|_| reader.little(7)) {
+                time_ms = (micros & ((1 << 55) - 1)) / 1000;
+            }
+            match header.kind {
+                event::GTID => Gtid::Mysql(uuid, number..number.saturating_add(1)),
+                _ => Gtid::Anonymous,
+            }
+        };
+        self.open = Some(Open { gtid, has_begun, has_writes: false, time_ms });
+        Ok(())
+    }
+
+    fn open(&mut self) -> Result<&mut Open, Invalid> {
+        self.open.as_mut().ok_or_else(|| Invalid::new("an event is outside a transaction"))
+    }
+
+    fn commit(&mut self) -> Step {
+        if let Some(Open { gtid, time_ms, .. }) = self.open.take() {
+            match (gtid, &mut self.position.gtids) {
+                (Gtid::Mysql(uuid, number), Gtids::Mysql(set)) => set.insert(uuid, number),
+                (Gtid::Mariadb { domain, server, number }, Gtids::Mariadb(domains)) => {
+                    domains.insert(domain, (server, number));
+                }
+                _ => {}
+            }
+            self.time_ms = time_ms;
+        }
+        self.maps.clear();
+        self.position.offset = self.offset;
+        Step::Boundary
+    }
+
+    fn end_statement(&mut self) -> Step {
+        if self.open.as_ref().is_some_and(|open| open.has_begun) { Step::Continue } else { self.commit() }
+    }
+
+    fn check_no_writes(&mut self, what: &str) -> Result<(), Invalid> {
+        match self.open()?.has_writes {
+            true => Err(Invalid(format!(
+                "a transaction was {what}, which is not supported; import the databases again"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    fn end_without_writes(&mut self, what: &str) -> Result<Step, Invalid> {
+        self.check_no_writes(what).map(|()| self.commit())
+    }
+
+    fn query(&mut self, query: &Query) -> Result<Step, Invalid> {
+        let statement = statement::classify(query, &self.scope);
+        let open = self.open()?;
+        Ok(match statement {
+            Statement::Begin => {
+                open.has_begun = true;
+                Step::Continue
+            }
+            Statement::Commit => self.commit(),
+            Statement::Rollback => self.end_without_writes("logged although it was rolled back")?,
+            Statement::RollbackToSavepoint => {
+                self.check_no_writes("logged with a rollback to a savepoint")?;
+                Step::Continue
+            }
+            Statement::Irrelevant => self.end_statement(),
+            Statement::Account => match self.end_statement() {
+                Step::Boundary => Step::Account,
+                other => other,
+            },
+            Statement::Define(Err(refusal)) if open.has_writes => return Err(refusal),
+            Statement::Define(definition) => {
+                self.check_no_writes("logged with a schema change after its rows")?;
+                Step::Define(definition)
+            }
+        })
+    }
+
+    fn map(&mut self, reader: &mut Reader<'_>) -> Result<(), Invalid> {
+        let (id, _flags) = (reader.little(TABLE_ID_BYTES)?, reader.u16()?);
+        let mut name = || {
+            let name = String::from_utf8_lossy(reader.prefixed(1)?).into_owned();
+            reader.u8().map(|_| name)
+        };
+        let name = TableName { database: name()?, table: name()? };
+        self.open()?;
+        if !self.scope.has(&name.database) {
+            self.maps.insert(id, None);
+            return Ok(());
+        }
+        let target = match self.targets.get(&name) {
+            Some(target) => target.clone(),
+            None => {
+                let target = Rc::new(Target::find(&self.tables, &name)?);
+                self.targets.entry(name).or_insert(target).clone()
+            }
+        };
+        let map = TableMap::parse(reader, &target.table)?;
+        self.maps.insert(id, Some((target, map)));
+        Ok(())
+    }
+
+    fn rows(&mut self, kind: Kind, header: Header, reader: &mut Reader<'_>) -> Result<(), Invalid> {
+        let (id, flags) = (reader.little(TABLE_ID_BYTES)?, reader.u16()?);
+        if header.kind >= event::WRITE_ROWS {
+            let extra = reader.u16()?;
+            reader.bytes(usize::from(extra).saturating_sub(size_of::<u16>()))?;
+        }
+        let (target, map) = match self.maps.get(&id) {
+            Some(Some(mapped)) => mapped,
+            Some(None) => return Ok(()),
+            // An event without columns only ends a statement.
+            None if reader.packed()? == 0 => return Ok(()),
+            None => return Err(Invalid::new("rows have no table map")),
+        };
+        if header.kind == event::PARTIAL_UPDATE_ROWS {
+            return Err(Invalid::new(
+                "an update has partial JSON values; set binlog_row_value_options to '' and import the databases again",
+            ));
+        }
+        let rows = map.rows(kind, reader, &target.table)?;
+        self.changes.add(target, rows, flags & NO_FOREIGN_KEY_CHECKS == 0);
+        self.open()?.has_writes = true;
+        Ok(())
+    }
+}
+
+/// The first event of a stream precedes the format description, which says whether events have checksums.
+fn without_checksum(header: Header, body: &[u8]) -> &[u8] {
+    let is_checksum = |(rest, last): &(&[u8], &[u8; CHECKSUM_BYTES])| {
+        crc32fast::hash(&[&header.to_bytes(), *rest].concat()) == u32::from_le_bytes(**last)
+    };
+    body.split_last_chunk().filter(is_checksum).map_or(body, |(rest, _)| rest)
+}
+
+/// Accepts an event that has no effect on rows.
+fn check_ignorable(header: Header) -> Result<(), Invalid> {
+    let remedy = match header.kind {
+        event::STOP
+        | event::ROTATE
+        | event::HEARTBEAT
+        | event::FORMAT_DESCRIPTION
+        | event::INTVAR
+        | event::RAND
+        | event::USER_VAR
+        | event::ROWS_QUERY
+        | event::PREVIOUS_GTIDS
+        | event::TRANSACTION_CONTEXT
+        | event::VIEW_CHANGE
+        | event::TRANSACTION_PAYLOAD
+        | event::MARIADB_ANNOTATE_ROWS
+        | event::MARIADB_CHECKPOINT
+        | event::MARIADB_GTID_LIST
+        | event::MARIADB_START_ENCRYPTION => return Ok(()),
+        event::INCIDENT => "it says that the log lacks some changes, so import the databases again",
+        event::TAGGED_GTID => "avoid tags in gtid_next, and import the databases again",
+        kind if event::MARIADB_COMPRESSED.contains(&kind) => {
+            "set log_bin_compress to OFF, and import the databases again"
+        }
+        _ if header.flags & IGNORABLE != 0 => return Ok(()),
+        _ => "check that all sessions have binlog_format = ROW, and import the databases again",
+    };
+    Err(Invalid(format!("an event of type {} is not supported; {remedy}", header.kind)))
+}

@@ -1,0 +1,206 @@
+//! Finds what would stop a move, without changing either side.
+
+mod definitions;
+mod server;
+mod values;
+
+use twofold_client::handle::Handle;
+use twofold_proto::sql_profile::SqlProfile;
+use twofold_sql::sql_mode::SqlMode;
+use twofold_stream::host;
+
+use super::{
+    Console, Scope,
+    inventory::{self, Definition, SourceTable},
+    link::State,
+    source::{Settings, Source},
+};
+use crate::Result;
+
+/// The share of `data_memory` that rows should leave free is a fifth.
+const MEMORY_MARGIN: f64 = 1.25;
+
+/// How much a finding matters.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Level {
+    /// It is only information.
+    Note,
+    /// The move can go on, but the user should look at it.
+    Warning,
+    /// The move would fail.
+    Problem,
+}
+
+/// The results of the checks.
+#[derive(Default, Debug)]
+pub struct Findings(pub Vec<(Level, String)>);
+
+impl Findings {
+    fn add(&mut self, level: Level, text: impl Into<String>) {
+        self.0.push((level, text.into()));
+    }
+}
+
+/// What is to be moved.
+pub(super) struct Subject<'a> {
+    pub scope: &'a Scope,
+    pub databases: &'a [String],
+    pub follows: bool,
+}
+
+/// Runs all checks. This reads every row at the source.
+pub async fn check(
+    console: &dyn Console,
+    settings: &Settings,
+    scope: &Scope,
+    follows: bool,
+) -> Result<Findings> {
+    let (handle, mut source) = (console.handle(), Source::open(settings).await?);
+    let databases = inventory::databases(&mut source, scope).await?;
+    let tables = inventory::tables(&mut source, &databases).await?;
+    let definitions = inventory::definitions(&mut source, &databases).await?;
+    let subject = Subject { scope, databases: &databases, follows };
+    let mut findings = Findings::default();
+    let tls = if source.has_tls { "with TLS" } else { "without TLS" };
+    findings.add(Level::Note, format!("the source is version {}, connected {tls}", source.version));
+    self::settings(handle, &mut source, &subject, None, &mut findings).await?;
+    let schemas = objects(handle, &tables, &definitions, &mut findings);
+
+    let (mut rows, mut bytes) = (0, 0);
+    for (at, table) in tables.iter().enumerate() {
+        console.progress("reading tables", at as u64, tables.len() as u64);
+        let size =
+            values::check(&mut source, table, schemas.get(&table.name.catalog()), &mut findings).await?;
+        (rows, bytes) = (rows + size.rows, bytes + size.bytes);
+    }
+    findings.add(
+        Level::Note,
+        format!("databases: {}; tables: {}; rows: {rows}", databases.join(", "), tables.len()),
+    );
+    let config = host::topology(handle).await?.config;
+    let needed = (bytes as f64 * MEMORY_MARGIN) as u64 / config.groups().max(1) as u64;
+    let [needed_mib, present_mib] = [needed, config.data_memory].map(|bytes| bytes.div_ceil(1 << 20));
+    let text = format!(
+        "each data node needs about {needed_mib} MiB for these rows, and data_memory is {present_mib} MiB"
+    );
+    match needed > config.data_memory {
+        true => findings.add(Level::Problem, text + "; raise it, add node groups, or leave out databases"),
+        false => findings.add(Level::Note, text),
+    }
+    Ok(findings)
+}
+
+/// Checks the settings and privileges of both sides. `link` names a link whose unfinished copy is to be replaced.
+pub(super) async fn settings(
+    handle: &Handle,
+    source: &mut Source,
+    subject: &Subject<'_>,
+    link: Option<&str>,
+    findings: &mut Findings,
+) -> Result<()> {
+    if let Scope::Named(names) = subject.scope {
+        for name in names.iter().filter(|name| !subject.databases.contains(name)) {
+            findings.add(
+                Level::Problem,
+                format!("the source has no database `{name}`, or the user has no privilege on it"),
+            );
+        }
+    } else if subject.databases.is_empty() {
+        findings.add(Level::Problem, "the source has no database on which the user has a privilege");
+    }
+    server::check(source, subject, findings).await?;
+    check_target(handle, subject, link, findings).await?;
+    compare_behavior(handle, source, findings).await?;
+    for event in inventory::events(source, subject.databases).await? {
+        findings.add(Level::Warning, format!("event `{event}` is not copied, because Twofold has no scheduler; run it from outside after the cutover"));
+    }
+    Ok(())
+}
+
+/// Checks the source's tables and other objects, without reading their rows.
+pub(super) fn objects(
+    handle: &Handle,
+    tables: &[SourceTable],
+    definitions: &[Definition],
+    findings: &mut Findings,
+) -> definitions::Schemas {
+    for table in tables.iter().filter(|table| table.engine != "InnoDB") {
+        let text = format!(
+            "table `{}` uses {}, which has no snapshots; nothing may write it during the copy",
+            table.name, table.engine
+        );
+        findings.add(Level::Warning, text);
+    }
+    definitions::check(definitions, handle.tables().newest().sql_settings(), findings)
+}
+
+async fn check_target(
+    handle: &Handle,
+    subject: &Subject<'_>,
+    link: Option<&str>,
+    findings: &mut Findings,
+) -> Result<()> {
+    if let Err(error) = crate::check_version(handle, "moving in from MySQL") {
+        findings.add(Level::Problem, error.text);
+        return Ok(());
+    }
+    let (catalog, links) = (host::catalog(handle).await?, State::list(handle).await?);
+    if catalog.replication.standby.is_some() || handle.tables().newest().sql_settings().is_read_only {
+        findings.add(Level::Problem, "this cluster is read-only");
+    }
+    let tables =
+        catalog.tables.iter().map(|table| &table.name).chain(catalog.views.iter().map(|view| &view.name));
+    let of_programs = catalog.programs.iter().map(|program| &*program.database);
+    let used: std::collections::BTreeSet<&str> =
+        tables.map(|name| twofold_proto::constraint::split_name(name).0).chain(of_programs).collect();
+    for name in subject.databases {
+        match links.iter().find(|(_, state)| state.origin.databases.contains(name)) {
+            Some((owner, state)) if state.position.is_none() && link.is_none_or(|link| link == owner) => {}
+            Some((owner, _)) => {
+                findings.add(Level::Problem, format!("database `{name}` belongs to link `{owner}` already"))
+            }
+            None if used.contains(&**name) => {
+                findings.add(
+                    Level::Problem,
+                    format!("database `{name}` is not empty here; drop it, or leave it out with --database"),
+                );
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// Compares the defaults that an application's sessions get.
+async fn compare_behavior(handle: &Handle, source: &mut Source, findings: &mut Findings) -> Result<()> {
+    match handle.tables().newest().sql_settings().profile {
+        SqlProfile::Innodb => findings.add(Level::Note, "sql_profile is \"innodb\", which matches the source's isolation and locking"),
+        _ => findings.add(
+            Level::Warning,
+            "sql_profile is not \"innodb\", so isolation, lock timeouts and JSON text differ from the source's; run \
+             `twofold config set sql_profile innodb` before the import",
+        ),
+    }
+    let own_mode = SqlMode::default().to_string();
+    let mode = source.variable("sql_mode").await?;
+    if twofold_binlog::modes::bits(&mode) != twofold_binlog::modes::bits(&own_mode) {
+        let text = format!(
+            "sessions start with sql_mode '{mode}' at the source and '{own_mode}' here; set it in the application if it matters"
+        );
+        findings.add(Level::Warning, text);
+    }
+    let isolation =
+        source.variable(if source.is_mariadb { "tx_isolation" } else { "transaction_isolation" }).await?;
+    if !["REPEATABLE-READ", ""].contains(&&*isolation) {
+        findings.add(
+            Level::Warning,
+            format!("sessions start with {isolation} at the source; set that level in the application"),
+        );
+    }
+    let offset =
+        source.value("SELECT TIMEDIFF(CONVERT_TZ(NOW(), '+00:00', @@GLOBAL.time_zone), NOW())").await?;
+    if !offset.starts_with("00:00:00") {
+        findings.add(Level::Warning, format!("sessions start {offset} from UTC at the source and in UTC here; set time_zone in the application"));
+    }
+    Ok(())
+}

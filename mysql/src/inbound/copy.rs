@@ -1,0 +1,185 @@
+//! Copies rows. Readers turn ranges of the source's tables into INSERT statements, and writers run those.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    time::Duration,
+};
+
+use futures_util::future::{try_join, try_join_all};
+use mysql_async::prelude::Queryable;
+use tokio::sync::{Mutex, mpsc};
+use twofold_binlog::table::Table;
+use twofold_sql::{parse::text::quoted, types::SqlType};
+
+use super::{
+    Console, Session,
+    inventory::SourceTable,
+    source::{Source, cells},
+    values::{describe, put_literal, select},
+    writer,
+};
+use crate::{Error, Result};
+
+/// A statement takes no further row once it has this length or this many rows.
+const STATEMENT_BYTES: usize = 512 << 10;
+const STATEMENT_ROWS: u64 = 2000;
+/// A table with an integer key is read in ranges of about this many rows.
+const RANGE_ROWS: u64 = 250_000;
+const WRITE_ATTEMPTS: u32 = 60;
+const WRITE_PAUSE: Duration = Duration::from_millis(500);
+const INSERT: &str = "INSERT";
+
+/// A table, and the rows that have been read from it.
+struct Copied {
+    table: Table,
+    rows: Cell<u64>,
+}
+
+struct Batch<'a> {
+    of: &'a Copied,
+    sql: String,
+    rows: u64,
+}
+
+/// Copies the tables from the readers' snapshots, and returns the number of rows once they are on disk.
+pub(super) async fn copy(
+    console: &dyn Console,
+    mut readers: Vec<Source>,
+    tables: &[SourceTable],
+) -> Result<u64> {
+    let copied = |table: &SourceTable| {
+        Ok(Copied { table: describe(console.handle(), &table.name)?, rows: Cell::new(0) })
+    };
+    let all = tables.iter().map(copied).collect::<Result<Vec<_>>>()?;
+    let mut ranges = VecDeque::new();
+    for (of, table) in all.iter().zip(tables) {
+        ranges.extend(
+            conditions(&mut readers[0], &of.table, table.rows)
+                .await?
+                .into_iter()
+                .map(|condition| (of, condition)),
+        );
+    }
+    let (estimate, done) = (tables.iter().map(|table| table.rows).sum::<u64>(), Cell::new(0));
+    let (sender, batches) = mpsc::channel(readers.len());
+    let (ranges, batches) = (RefCell::new(ranges), Mutex::new(batches));
+    let next_batch = async || batches.lock().await.recv().await;
+    let writing = try_join_all((0..readers.len()).map(|_| async {
+        let mut session = None;
+        while let Some(batch) = next_batch().await {
+            done.set(write(console, &mut session, batch).await? + done.get());
+            console.progress("copying rows", done.get(), estimate.max(done.get() + 1));
+        }
+        Ok(())
+    }));
+    let reading = try_join_all(readers.into_iter().map(|reader| read(reader, &ranges, sender.clone())));
+    drop(sender);
+    try_join(reading, writing).await?;
+    check_counts(console, &all).await?;
+    Ok(done.get())
+}
+
+/// Conditions that divide a table's rows.
+async fn conditions(reader: &mut Source, table: &Table, estimate: u64) -> Result<Vec<String>> {
+    let first = table.key.first().map(|&at| &table.columns[at]);
+    let Some(column) =
+        first.filter(|column| matches!(column.sql_type, SqlType::Integer { .. }) && estimate > RANGE_ROWS)
+    else {
+        return Ok(vec![String::new()]);
+    };
+    let (name, count) = (quoted(&column.name), i128::from(estimate.div_ceil(RANGE_ROWS)));
+    let [least, most] = reader
+        .row(&format!("SELECT MIN({name}), MAX({name}) FROM {table}"))
+        .await?
+        .map(|text| text.parse::<i128>());
+    let (Ok(least), Ok(most)) = (least, most) else { return Ok(vec![String::new()]) };
+    let bound = |at: i128| least + (most - least + 1) * at / count;
+    Ok((0..count)
+        .map(|at| format!(" WHERE {name} BETWEEN {} AND {}", bound(at), bound(at + 1) - 1))
+        .collect())
+}
+
+async fn read<'a>(
+    mut reader: Source,
+    ranges: &RefCell<VecDeque<(&'a Copied, String)>>,
+    batches: mpsc::Sender<Batch<'a>>,
+) -> Result<()> {
+    let next_range = || ranges.borrow_mut().pop_front();
+    while let Some((of, condition)) = next_range() {
+        let failed = |error| Error::from(error).within(format_args!("cannot read table {}", of.table));
+        let columns: Vec<_> = of.table.writable().map(|(_, column)| column).collect();
+        let query = select(&of.table, columns.iter().copied()) + &condition;
+        let (mut result, start) =
+            (reader.connection.query_iter(query).await.map_err(failed)?, of.table.insertion(INSERT));
+        let mut has_more = true;
+        while has_more {
+            let mut batch = Batch { of, sql: start.clone(), rows: 0 };
+            while batch.sql.len() < STATEMENT_BYTES && batch.rows < STATEMENT_ROWS {
+                let Some(row) = result.next().await.map_err(failed)? else {
+                    has_more = false;
+                    break;
+                };
+                batch.sql.push_str(if batch.rows == 0 { "(" } else { ",(" });
+                for (column, cell) in columns.iter().zip(&cells(&row)) {
+                    put_literal(column, cell, &mut batch.sql);
+                    batch.sql.push(',');
+                }
+                batch.sql.pop();
+                batch.sql.push(')');
+                batch.rows += 1;
+            }
+            of.rows.set(of.rows.get() + batch.rows);
+            if batch.rows > 0 && batches.send(batch).await.is_err() {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Outlasts the loss of a node. An attempt may have committed, so the next one replaces its rows. In a table without a key,
+/// that adds them again, which [`check_counts`] finds.
+async fn write(
+    console: &dyn Console,
+    session: &mut Option<Box<dyn Session>>,
+    mut batch: Batch<'_>,
+) -> Result<u64> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let attempt = async {
+            let mut open = match session.take() {
+                Some(open) => open,
+                None => writer(console).await?,
+            };
+            open.execute(batch.sql.clone()).await.map(|_| *session = Some(open))
+        };
+        match attempt.await {
+            Ok(()) => return Ok(batch.rows),
+            Err(error) if error.is_temporary && attempts < WRITE_ATTEMPTS => {
+                tokio::time::sleep(WRITE_PAUSE).await
+            }
+            Err(error) => return Err(error.within(format_args!("cannot write table {}", batch.of.table))),
+        }
+        if batch.sql.starts_with(INSERT) {
+            batch.sql.replace_range(..INSERT.len(), "REPLACE");
+        }
+    }
+}
+
+/// A restart of the whole cluster during the copy would have lost rows without an error.
+async fn check_counts(console: &dyn Console, all: &[Copied]) -> Result<()> {
+    twofold_stream::feed::head(console.handle()).await?;
+    let mut session = console.session().await?;
+    for Copied { table, rows } in all.iter().filter(|copied| copied.rows.get() > 0) {
+        let found = session.rows(format!("SELECT COUNT(*) FROM {table}")).await?.concat().concat();
+        if found != rows.get().to_string() {
+            return Err(Error::new(format!(
+                "table {table} has {found} rows instead of {}, because nodes have failed during the copy; run the import again",
+                rows.get()
+            )));
+        }
+    }
+    Ok(())
+}

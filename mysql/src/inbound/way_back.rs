@@ -1,0 +1,184 @@
+//! Turns the source into a replica of this cluster.
+
+use std::time::{Duration, Instant};
+
+use mysql_async::prelude::Queryable;
+use twofold_binlog::table::literal;
+use twofold_proto::{
+    ids::Epoch,
+    mysql_replication::{BinaryLog, LogPoint, LogStatus},
+};
+
+use super::{Console, Session, link::Origin, source::Source};
+use crate::{Error, Result, log};
+
+/// The name of the source's replication channel.
+const CHANNEL: &str = "twofold";
+const START_TIME: Duration = Duration::from_secs(15);
+
+/// 32 characters, which is the most that a replica accepts.
+pub(super) fn random_password() -> Result<String> {
+    log::random_number().map(|number| format!("{number:032x}"))
+}
+
+/// A channel that is configured, but does not run yet.
+pub(super) struct WayBack {
+    log: BinaryLog,
+    has_gtids: bool,
+    /// The server options that keep it working through a restart.
+    options: Vec<String>,
+}
+
+/// A pattern for all tables of a database.
+fn pattern(database: &str) -> String {
+    format!("{}.%", database.replace('_', "\\_").replace('%', "\\%"))
+}
+
+impl WayBack {
+    /// Does all that can fail for lack of a privilege or a connection, before the source's writes stop.
+    pub async fn prepare(
+        console: &dyn Console,
+        source: &mut Source,
+        session: &mut (dyn Session + 'static),
+        (host, port): &(String, u16),
+        origin: &Origin,
+    ) -> Result<WayBack> {
+        let user = format!("way_back_{}", source.value("SELECT @@server_id").await?);
+        let (account, password) = (format!("'{user}'@'%'"), literal(&random_password()?));
+        let tls = u8::from(session.rows("SELECT @@have_ssl").await?.concat().concat() == "YES");
+        let mut others = session.rows("SHOW DATABASES").await?.concat();
+        others.retain(|name| !origin.databases.contains(name));
+        others.extend((!others.iter().any(|name| name == "redis")).then(|| "redis".into()));
+        let (filter, patterns): (_, Vec<String>) = match origin.is_whole_server {
+            true => ("replicate_wild_ignore_table", others.iter().map(|name| pattern(name)).collect()),
+            false => ("replicate_wild_do_table", origin.databases.iter().map(|name| pattern(name)).collect()),
+        };
+        let (host, mode) = (literal(host), source.variable("gtid_mode").await?);
+        let mut statements = Vec::new();
+        if source.is_mariadb {
+            statements.push(format!(
+                "CHANGE MASTER '{CHANNEL}' TO MASTER_HOST = {host}, MASTER_PORT = {port}, MASTER_USER = '{user}', \
+                 MASTER_PASSWORD = {password}, MASTER_SSL = {tls}, MASTER_CONNECT_RETRY = 2, MASTER_USE_GTID = no"
+            ));
+            statements.push(format!("SET GLOBAL {CHANNEL}.{filter} = {}", literal(&patterns.join(","))));
+        } else {
+            // With OFF, a replica refuses transactions that have GTIDs.
+            statements.extend((mode == "OFF").then(|| "SET PERSIST gtid_mode = OFF_PERMISSIVE".into()));
+            statements.push(format!(
+                "CHANGE REPLICATION SOURCE TO SOURCE_HOST = {host}, SOURCE_PORT = {port}, SOURCE_USER = '{user}', SOURCE_PASSWORD = \
+                 {password}, SOURCE_SSL = {tls}, SOURCE_CONNECT_RETRY = 2, SOURCE_RETRY_COUNT = 86400 FOR CHANNEL '{CHANNEL}'"
+            ));
+            let list = patterns.iter().map(|pattern| literal(pattern)).collect::<Vec<_>>().join(", ");
+            statements.push(format!("CHANGE REPLICATION FILTER {filter} = ({list}) FOR CHANNEL '{CHANNEL}'"));
+        }
+        for statement in statements {
+            let remedy = |error: Error| {
+                Error::new(format!("cannot prepare the way back: {error}; use --from with an administrator"))
+            };
+            source.execute(&statement).await.map_err(remedy)?;
+        }
+        session.execute(format!("CREATE USER IF NOT EXISTS {account} IDENTIFIED BY {password}")).await?;
+        session.execute(format!("ALTER USER {account} IDENTIFIED BY {password}")).await?;
+        session.execute(format!("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {account}")).await?;
+        let (before, after) = if source.is_mariadb {
+            (format!("{CHANNEL}."), String::new())
+        } else {
+            (String::new(), format!("{CHANNEL}:"))
+        };
+        let mut options: Vec<String> =
+            patterns.iter().map(|pattern| format!("{before}{filter}={after}{pattern}")).collect();
+        options.extend(mode.starts_with("OFF").then(|| "gtid_mode=OFF_PERMISSIVE".into()));
+        let log = log::enable(console.handle(), None, None).await?;
+
+        // The receiver alone shows whether the source reaches this cluster. It applies nothing.
+        let (end, channel) = (log::status(console.handle(), LogPoint::End).await?, channel(source));
+        source.execute(&move_to(source, &end)).await?;
+        let (start, stop) = match source.is_mariadb {
+            true => (format!("START REPLICA {channel} IO_THREAD"), format!("STOP REPLICA {channel}")),
+            false => (format!("START REPLICA IO_THREAD {channel}"), format!("STOP REPLICA {channel}")),
+        };
+        source.execute(&start).await?;
+        let connected = await_connection(source).await;
+        source.execute(&stop).await?;
+        if connected.is_err() {
+            WayBack::discard(source).await?;
+        }
+        connected.map_err(|error| {
+            error.within("the cutover has not begun, because the source cannot replicate from --way-back")
+        })?;
+        Ok(WayBack { log, has_gtids: mode == "ON", options })
+    }
+
+    /// Removes the channel, which a restart of the source would otherwise start.
+    pub async fn discard(source: &mut Source) -> Result<()> {
+        let channel = channel(source);
+        let all = if source.is_mariadb { format!("{channel} ALL") } else { format!("ALL {channel}") };
+        source.execute(&format!("RESET REPLICA {all}")).await
+    }
+
+    /// Starts the channel after an epoch.
+    pub async fn start(self, console: &dyn Console, source: &mut Source, epoch: Epoch) -> Result<()> {
+        console.note(&format!(
+            "to keep the way back through a restart of the source, add to its option file: {}",
+            self.options.join(" ")
+        ));
+        let (status, channel) =
+            (log::status(console.handle(), LogPoint::Epoch(epoch)).await?, channel(source));
+        source.execute(&move_to(source, &status)).await?;
+        if self.has_gtids {
+            let executed = self.log.gtids_through(status.executed);
+            let new =
+                source.value(&format!("SELECT GTID_SUBTRACT('{executed}', @@GLOBAL.gtid_executed)")).await?;
+            source.execute(&format!("SET GLOBAL gtid_purged = '+{new}'")).await?;
+            source
+                .execute(&format!("CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1 {channel}"))
+                .await?;
+        }
+        source.execute(&format!("START REPLICA {channel}")).await?;
+        await_connection(source).await?;
+        console.note(&format!("the old server replicates from this cluster, on channel '{CHANNEL}'"));
+        Ok(())
+    }
+}
+
+/// The clause that selects the channel.
+fn channel(source: &Source) -> String {
+    if source.is_mariadb { format!("'{CHANNEL}'") } else { format!("FOR CHANNEL '{CHANNEL}'") }
+}
+
+/// The statement that gives the channel a position, and discards its relay log.
+fn move_to(source: &Source, status: &LogStatus) -> String {
+    let (file, offset, channel) = (literal(&status.file), status.offset, channel(source));
+    match source.is_mariadb {
+        true => format!(
+            "CHANGE MASTER {channel} TO MASTER_LOG_FILE = {file}, MASTER_LOG_POS = {offset}, MASTER_USE_GTID = no"
+        ),
+        false => format!(
+            "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_LOG_FILE = {file}, SOURCE_LOG_POS = {offset} {channel}"
+        ),
+    }
+}
+
+async fn await_connection(source: &mut Source) -> Result<()> {
+    let (start, channel) = (Instant::now(), channel(source));
+    let query = if source.is_mariadb {
+        format!("SHOW REPLICA {channel} STATUS")
+    } else {
+        format!("SHOW REPLICA STATUS {channel}")
+    };
+    loop {
+        let row: Option<mysql_async::Row> = source.connection.query_first(&query).await?;
+        let field = |name: &str| {
+            row.as_ref().and_then(|row| row.get_opt::<String, _>(name)?.ok()).unwrap_or_default()
+        };
+        let state = field("Replica_IO_State") + &field("Slave_IO_State");
+        let error = field("Last_IO_Error") + &field("Last_SQL_Error");
+        if !error.is_empty() || start.elapsed() > START_TIME {
+            return Err(Error::new(format!("{query} reports: {state}; {error}")));
+        }
+        if state.ends_with("to send event") {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}

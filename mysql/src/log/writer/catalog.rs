@@ -1,0 +1,244 @@
+//! Follows the catalog of the change stream, and logs its changes.
+//!
+//! A *fill* is a hidden table that a statement or a restore is loading. Its changes are kept until it gets its name, and are then
+//! logged as insertions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    rc::Rc,
+};
+
+use twofold_binlog::write::definitions::{Objects, TableChange, of_database, of_tables};
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    catalog_delta::{CatalogDelta, TableEntry},
+    constraint::split_name,
+    hidden::is_hidden,
+    ids::{Epoch, TableId},
+    message::Catalog,
+    mysql_replication::{DATABASES_TABLE, REBUILDS_TABLE, is_logged},
+    row::RowRef,
+    value::Value,
+};
+use twofold_stream::{Position, rows};
+
+use super::Output;
+use crate::{
+    Result,
+    log::{
+        changes::{Body, Changes, net},
+        epoch::{Logged, Transaction},
+    },
+};
+
+/// The tables of the stream. It has all hidden ones, because it would copy a table that joins it later.
+pub(super) fn selection(catalog: &Catalog) -> BTreeSet<TableId> {
+    let tables = catalog.tables.iter().filter(|table| is_logged(&table.name) || is_hidden(&table.name));
+    tables.flat_map(|table| catalog.parts.get(&table.id).copied().into_iter().chain([table.id])).collect()
+}
+
+/// Where the changes of a stored table go.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Route {
+    Rows,
+    Parts,
+    Databases,
+    /// To the fill with this ID, as its rows or its parts.
+    Fill(TableId),
+}
+
+fn is_visible(name: &str) -> bool {
+    is_logged(name) && !is_hidden(name) && name != DATABASES_TABLE
+}
+
+pub(super) struct Tables {
+    catalog: Catalog,
+    directory: PathBuf,
+    routes: BTreeMap<TableId, Route>,
+    logged: BTreeMap<TableId, Rc<Logged>>,
+    /// With the checkpoint before their creation.
+    fills: BTreeMap<TableId, (Position, Changes)>,
+    /// The epoch's changes of the table of databases.
+    pub databases: Changes,
+}
+
+impl Tables {
+    /// Starts with a stream's first catalog.
+    pub fn new(delta: &CatalogDelta, directory: PathBuf) -> Result<Tables> {
+        let (catalog, routes, logged, fills) = Default::default();
+        let mut tables =
+            Tables { catalog, databases: Changes::new(directory.clone()), directory, routes, logged, fills };
+        tables.apply(delta)?;
+        Ok(tables)
+    }
+
+    pub fn route(&self, table: TableId) -> Option<Route> {
+        self.routes.get(&table).copied()
+    }
+
+    /// The changes of the fill that a [`Route::Fill`] names.
+    pub fn fill(&mut self, table: TableId) -> &mut Changes {
+        &mut self.fills.get_mut(&table).expect("a route leads to it").1
+    }
+
+    pub fn oldest_fill(&self) -> Option<Position> {
+        self.fills.values().map(|(position, _)| *position).min_by_key(|position| position.epoch)
+    }
+
+    fn entry(&self, table: TableId) -> Option<TableEntry> {
+        self.catalog.table_by_id(table).map(|table| self.catalog.entry(table))
+    }
+
+    pub fn logged(&mut self, table: TableId) -> Result<Option<Rc<Logged>>> {
+        if !self.logged.contains_key(&table)
+            && let Some(entry) = self.entry(table)
+        {
+            self.logged.insert(table, Rc::new(Logged::new(&entry)?));
+        }
+        Ok(self.logged.get(&table).cloned())
+    }
+
+    fn apply(&mut self, delta: &CatalogDelta) -> Result<()> {
+        for id in delta.removed.iter().chain(delta.tables.iter().map(|entry| &entry.table.id)) {
+            self.logged.remove(id);
+            self.routes.remove(id);
+            self.catalog.parts.get(id).map(|parts| self.routes.remove(parts));
+        }
+        delta.apply(&mut self.catalog)?;
+        for TableEntry { table, parts, .. } in &delta.tables {
+            let (of_rows, of_parts) = match &*table.name {
+                DATABASES_TABLE => (Route::Databases, Route::Parts),
+                name if is_visible(name) => (Route::Rows, Route::Parts),
+                name if is_hidden(name) && self.fills.contains_key(&table.id) => {
+                    (Route::Fill(table.id), Route::Fill(table.id))
+                }
+                _ => continue,
+            };
+            self.routes.extend([(table.id, of_rows)].into_iter().chain(parts.map(|parts| (parts, of_parts))));
+        }
+        Ok(())
+    }
+
+    /// Applies a change of the catalog that follows a checkpoint, at the start of an epoch. Logs it unless the log has it.
+    pub async fn adopt(
+        &mut self,
+        handle: &Handle,
+        delta: &CatalogDelta,
+        (checkpoint, epoch): (Position, Epoch),
+        output: Option<&mut Output>,
+    ) -> Result<()> {
+        let touched = delta.removed.iter().chain(delta.tables.iter().map(|entry| &entry.table.id));
+        let old: BTreeMap<TableId, TableEntry> =
+            touched.filter_map(|&id| Some((id, self.entry(id)?))).collect();
+        let objects =
+            |catalog: &Catalog| Objects { views: catalog.views.clone(), programs: catalog.programs.clone() };
+        let (old_objects, closed) = (objects(&self.catalog), self.catalog.closed.clone());
+        let databases: BTreeSet<String> =
+            self.catalog.tables.iter().map(|table| split_name(&table.name).0.into()).collect();
+        for table in delta.tables.iter().map(|entry| &entry.table) {
+            if is_hidden(&table.name) && is_logged(&table.name) && !old.contains_key(&table.id) {
+                self.fills.insert(table.id, (checkpoint, Changes::new(self.directory.clone())));
+            }
+        }
+        self.apply(delta)?;
+        let ended = self.fills.extract_if(.., |id, _| self.routes.get(id) != Some(&Route::Fill(*id)));
+        let mut published: BTreeMap<TableId, Changes> =
+            ended.map(|(id, (_, changes))| (id, changes)).collect();
+        published.retain(|id, _| self.route(*id) == Some(Route::Rows));
+        let Some(output) = output else { return Ok(()) };
+
+        let visible = || delta.tables.iter().filter(|entry| is_visible(&entry.table.name));
+        let is_gone = |id: &TableId, entry: &TableEntry| {
+            is_visible(&entry.table.name) && self.route(*id) != Some(Route::Rows)
+        };
+        let mut gone: BTreeMap<_, _> = old.iter().filter(|(id, entry)| is_gone(id, entry)).collect();
+        let (mut changes, mut created) = (Vec::new(), Vec::new());
+        for new in visible() {
+            let (id, name) = (new.table.id, &*new.table.name);
+            let namesake = gone.iter().find(|(_, old)| old.table.name == name).map(|(id, _)| **id);
+            let altered = |old: &TableEntry, sources| TableChange::Altered {
+                old: Box::new(old.clone()),
+                new: Box::new(new.clone()),
+                sources,
+            };
+            let first_id = |entry: &TableEntry| entry.first_id.unwrap_or(entry.table.id);
+            if let Some(before) = old.get(&id).filter(|before| is_visible(&before.table.name)) {
+                changes.push(altered(before, None));
+            } else if !published.contains_key(&id)
+                && let Some(sources) = rebuilt_from(handle, id).await?
+                && let Some(replaced) =
+                    closed.iter().find(|(_, shadow)| **shadow == Some(id)).map(|(old, _)| *old).or(namesake)
+                && let Some(before) = gone.remove(&replaced)
+            {
+                changes.push(altered(before, Some(sources)));
+            } else if old.contains_key(&id) && !published.contains_key(&id) {
+                output
+                    .incident(&format!("table `{name}` was filled before the binary log was enabled"))
+                    .await?;
+            } else if let Some(before) =
+                namesake.filter(|before| first_id(&old[before]) == first_id(new) && !old.contains_key(&id))
+            {
+                gone.remove(&before);
+                changes.push(TableChange::Truncated(new.clone()));
+            } else {
+                created.push(name);
+                changes.push(TableChange::Created(new.clone()));
+            }
+        }
+        changes.extend(gone.into_values().cloned().map(TableChange::Dropped));
+
+        let (first, last) = old_objects.changes(&objects(&self.catalog), &created);
+        for statement in
+            first.iter().chain(&of_tables(&changes, &|name| databases.contains(name) && name != "twofold"))
+        {
+            output.define(statement).await?;
+        }
+        for rows in published.into_values() {
+            Transaction { handle, epoch, output, has_begun: false }
+                .write(rows, |table| self.logged(table))
+                .await?;
+        }
+        for statement in &last {
+            output.define(statement).await?;
+        }
+        Ok(())
+    }
+
+    /// Logs the epoch's changes of databases.
+    pub async fn write_databases(&mut self, output: &mut Output) -> Result<()> {
+        if self.databases.is_empty() {
+            return Ok(());
+        }
+        let (mut changes, Some(table)) = (self.databases.take(), self.catalog.table(DATABASES_TABLE)) else {
+            return Ok(());
+        };
+        let schema = rows::schema(table.clone())?;
+        for at in 0..changes.finish()? {
+            for net in net(&changes.bucket(at)?)? {
+                let text = |body: Option<Body<'_>>, column| -> Result<Option<String>> {
+                    let Some((version, body)) = body else { return Ok(None) };
+                    let value = RowRef::new(&schema, version.into(), net.key, body)?.get(column)?;
+                    Ok(Some(String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into()))
+                };
+                let name = text(net.after.or(net.before), 0)?.unwrap_or_default();
+                if let Some(statement) =
+                    of_database(&name, text(net.before, 1)?.as_deref(), text(net.after, 1)?.as_deref())
+                {
+                    output.define(&statement).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// For a table that ALTER TABLE has copied, the old column of each of its columns.
+async fn rebuilt_from(handle: &Handle, table: TableId) -> Result<Option<BTreeMap<u16, u16>>> {
+    let Ok(schema) = handle.tables().newest().table(REBUILDS_TABLE).cloned() else { return Ok(None) };
+    let Some(row) = rows::read(handle, &schema, &[Value::UInt(table.0.into())]).await? else {
+        return Ok(None);
+    };
+    let pairs = row[1].as_bytes().unwrap_or_default().as_chunks().0.iter();
+    Ok(Some(pairs.map(|&[a, b, c, d]| (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]))).collect()))
+}
