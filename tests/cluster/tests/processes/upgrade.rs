@@ -363,6 +363,23 @@ fn the_global_index_and_the_added_replica_of_cluster_version_17_are_kept() {
     check(&cluster, "version-17");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_binary_log_of_cluster_version_18_continues() {
+    let cluster = open("version-18");
+    assert_eq!(versions(&cluster), [18, NEWEST]);
+    let gtids = |status: &str| {
+        let (uuid, last) = status.trim().rsplit('\t').next().unwrap().split_once(":1").unwrap();
+        (uuid.to_owned(), last.trim_start_matches('-').parse().unwrap_or(1))
+    };
+    let (uuid, recorded) = gtids(&fs::read_to_string(fixture("version-18", "binlog.txt")).unwrap());
+    // CREATE DATABASE IF NOT EXISTS, a table and its row follow that position, and nothing is logged twice.
+    assert_eq!(gtids(&sql(&cluster, "SHOW BINARY LOG STATUS")), (uuid.clone(), recorded + 3));
+    sql(&cluster, "UPDATE twofold.appended SET id = 18");
+    assert_eq!(gtids(&sql(&cluster, "SHOW BINARY LOG STATUS")), (uuid, recorded + 4));
+    check(&cluster, "version-18");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
