@@ -268,7 +268,7 @@ pub async fn skip(handle: &Handle, name: &str) -> Result<()> {
     result
 }
 
-/// Gives a link another address or account. `stored` is as for [`start`].
+/// Gives a link another address or account. `stored` are its encoded and possibly encrypted settings.
 pub async fn change(handle: &Handle, name: &str, settings: &Settings, stored: Vec<u8>) -> Result<()> {
     find(handle, name).await?;
     let State { origin, position, .. } = State::read(handle, name).await?;
