@@ -13,6 +13,10 @@ use twofold_sql::{
     parse::text::quoted,
 };
 
+/// A statement that writes rows takes no further one once it has this length.
+pub const STATEMENT_BYTES: usize = 512 << 10;
+/// Likewise, once it has this many rows.
+pub const STATEMENT_ROWS: u64 = 2000;
 const BINARY_COLLATION: u16 = 63;
 
 /// A column that users see.
@@ -121,8 +125,13 @@ impl Table {
 /// Its quoted name, with its database.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", quoted(&self.name.database), quoted(&self.name.table))
+        f.write_str(&qualified(&self.name))
     }
+}
+
+/// A quoted name, with its database.
+pub fn qualified(name: &TableName) -> String {
+    format!("{}.{}", quoted(&name.database), quoted(&name.table))
 }
 
 /// Appends a string literal, for a session without NO_BACKSLASH_ESCAPES.

@@ -14,11 +14,10 @@ use twofold_expr::types::SqlType;
 use twofold_sql::{bind::TableName, parse::text::quoted, runner::Tables};
 
 use super::rows::{Change, NULL, Row};
-use crate::{Invalid, table::Table};
-
-/// A statement takes no further row once it has this length or this many rows.
-const STATEMENT_BYTES: usize = 512 << 10;
-const STATEMENT_ROWS: u64 = 2000;
+use crate::{
+    Invalid,
+    table::{STATEMENT_BYTES, STATEMENT_ROWS, Table},
+};
 
 /// A statement that applies changes.
 #[derive(Clone, PartialEq, Debug)]

@@ -7,7 +7,7 @@ use super::{
     query::{Query, collation_name},
     words::{Word, words},
 };
-use crate::Invalid;
+use crate::{Invalid, table::qualified};
 
 const OBJECTS: [&str; 16] = [
     "DATABASE",
@@ -75,10 +75,6 @@ struct Classifier<'a> {
     scope: &'a Scope,
     words: &'a [Word],
     at: usize,
-}
-
-fn qualified(name: &TableName) -> String {
-    format!("{}.{}", quoted(&name.database), quoted(&name.table))
 }
 
 impl Classifier<'_> {

@@ -13,6 +13,7 @@ use twofold_sql::{
 };
 
 use super::Statement;
+use crate::table::qualified;
 
 const SEPARATOR: &str = ",\n  ";
 /// Its views read tables that only Twofold has.
@@ -94,10 +95,6 @@ impl Shown<'_> {
         let text = format!("ALTER TABLE {} {}", qualified(&self.name), clauses.join(", "));
         (!clauses.is_empty()).then(|| Statement::new(&self.name.database, text))
     }
-}
-
-fn qualified(name: &TableName) -> String {
-    format!("{}.{}", quoted(&name.database), quoted(&name.table))
 }
 
 /// The first quoted name in a line, and the rest of the line.

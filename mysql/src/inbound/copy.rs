@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::{try_join, try_join_all};
 use mysql_async::prelude::Queryable;
 use tokio::sync::{Mutex, mpsc};
-use twofold_binlog::table::Table;
+use twofold_binlog::table::{STATEMENT_BYTES, STATEMENT_ROWS, Table};
 use twofold_sql::{parse::text::quoted, types::SqlType};
 
 use super::{
@@ -21,9 +21,6 @@ use super::{
 };
 use crate::{Error, Result};
 
-/// A statement takes no further row once it has this length or this many rows.
-const STATEMENT_BYTES: usize = 512 << 10;
-const STATEMENT_ROWS: u64 = 2000;
 /// A table with an integer key is read in ranges of about this many rows.
 const RANGE_ROWS: u64 = 250_000;
 const WRITE_ATTEMPTS: u32 = 60;

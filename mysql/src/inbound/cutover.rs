@@ -5,12 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use twofold_binlog::table::qualified;
 use twofold_sql::bind::TableName;
 use twofold_stream::{feed, replication::sources};
 
 use super::{
     Console, Session,
-    inventory::{in_list, qualified},
+    inventory::in_list,
     link::{self, State},
     source::{Settings, Source},
     way_back::WayBack,

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use twofold_binlog::{modes, table::literal};
+use twofold_binlog::{
+    modes,
+    table::{literal, qualified},
+};
 use twofold_sql::{bind::TableName, parse::text::quoted};
 
 use super::{Scope, source::Source};
@@ -51,10 +54,6 @@ impl Definition {
             kind => format!("{} `{}`", kind.to_lowercase(), self.name),
         }
     }
-}
-
-pub(super) fn qualified(name: &TableName) -> String {
-    format!("{}.{}", quoted(&name.database), quoted(&name.table))
 }
 
 /// The existing databases in a scope.

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use twofold_binlog::position::Position;
+use twofold_binlog::{position::Position, table::qualified};
 
 use super::{
-    Console, Scope,
-    inventory::{self, qualified},
+    Console, Scope, inventory,
     source::{Settings, Source},
 };
 use crate::{Error, Result};

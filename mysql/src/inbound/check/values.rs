@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use twofold_binlog::table::qualified;
 use twofold_proto::{limits::VALUE_BYTES_MAX, schema::Schema};
 use twofold_sql::parse::text::quoted;
 
@@ -9,7 +10,7 @@ use super::{Findings, Level};
 use crate::{
     Result,
     inbound::{
-        inventory::{SourceColumn, SourceTable, qualified},
+        inventory::{SourceColumn, SourceTable},
         source::Source,
     },
 };
