@@ -5,9 +5,11 @@
 //! ```text
 //! notes   u32 length, u64 stamp, u64 previous stamp, optional before-image, the values of the primary key
 //! before  0xfe if there was no row; or 0xff, u16 schema version, u32 length, body
+//! events  0xfd and the keyspace events of a Redis key, in place of the values of the primary key
 //! ```
 //!
-//! Before-images exist from cluster version 18, while the binary log is enabled. No encoded value starts with their first bytes.
+//! Before-images exist from cluster version 18, while the binary log is enabled, and events from version 19. No encoded
+//! value starts with the first byte of either.
 
 use crate::{
     key::decode_key,
@@ -76,18 +78,24 @@ impl<'a> BeforeImage<'a> {
     }
 }
 
-/// Encoded changes without their before-images, which only the binary log uses.
+/// The first byte of the keyspace events in [`Notes::key_values`].
+#[doc(hidden)]
+pub const EVENTS_MARK: u8 = 0xfd;
+
+/// Encoded changes without their before-images and keyspace events, which only the API nodes use.
 #[doc(hidden)]
 pub fn without_before_images(changes: Vec<u8>) -> Result<Vec<u8>, Malformed> {
-    let has_image =
-        |change: RowChange<'_>| !matches!(BeforeImage::split(change.notes.key_values), Ok((None, _)));
+    let has_image = |change: RowChange<'_>| change.notes.key_values.first() >= Some(&EVENTS_MARK);
     if !row_changes(&changes).flatten().any(has_image) {
         return Ok(changes);
     }
     let mut out = Vec::with_capacity(changes.len());
     for change in row_changes(&changes) {
         let RowChange { image, notes } = change?;
-        let key_values = BeforeImage::split(notes.key_values)?.1;
+        let key_values = match BeforeImage::split(notes.key_values)?.1 {
+            [EVENTS_MARK, ..] => &[],
+            values => values,
+        };
         RowChange { image, notes: Notes { key_values, ..notes } }.encode(&mut out);
     }
     Ok(out)

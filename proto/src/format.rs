@@ -67,6 +67,8 @@ impl ClusterVersion {
     pub const V17: ClusterVersion = ClusterVersion(17);
     /// Adds replication from MySQL, and the binary log.
     pub const V18: ClusterVersion = ClusterVersion(18);
+    /// Adds Redis streams, HyperLogLog, geo commands, expiring hash fields and keyspace events.
+    pub const V19: ClusterVersion = ClusterVersion(19);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

@@ -3,14 +3,16 @@
 //! A command operation is a Read or Write of a head row whose body starts with a zero byte, which no other body does.
 //!
 //! ```text
-//! body     u8 0, u8 database, u8 task, u8 flags, u64 time, u32 limit of the replies in bytes, commands
+//! body     u8 0, u8 database, u8 task, u8 flags, u64 time, u32 limit of the replies in bytes, options, commands
+//! options  nothing, or u8 0, u8 flags, with events u32 origin
 //! command  LEB128 (arguments but the key) * 2 + (1 if RESP3); each of those arguments as LEB128 length and bytes
+//!          or u8 1 and a block of keyspace events that are added to the key, without a reply
 //! result   an ordinary result whose row is u8 tag and then
 //!          0  u64 epoch of the last change, u64 complete epoch, replies   nothing was written
 //!          1  LEB128 bytes written, replies
 //!          2  LEB128 number of commands that would have fit               nothing was written
 //!          3  a token
-//! reply    u32 bytes, RESP
+//! replies  for each command u32 bytes, RESP; if counted and not zero, u16 reads of an absent key
 //! ```
 
 use twofold_proto::{
@@ -21,6 +23,7 @@ use twofold_proto::{
 };
 
 use crate::{
+    event::Event,
     fault::Fault,
     resp::{Output, Protocol},
     spec::{Args, Command},
@@ -31,6 +34,61 @@ use crate::{
 pub const RESULT_OVERHEAD: usize = 32;
 const IS_TIME_FIXED: u8 = 1;
 const MUST_FIT: u8 = 2;
+/// What stands in place of a command's number of arguments.
+const OPTIONS: u8 = 0;
+const EVENTS: u8 = 1;
+const COUNTS_MISSES: u8 = 1;
+const HAS_ORIGIN: u8 = 2;
+const FETCHES_ENDS: u8 = 4;
+const MISSES_BYTES: usize = size_of::<u16>();
+
+/// What the commands of a [`Program`] can start with. Requires cluster version 19.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Options {
+    /// Whether the replies end with the number of reads that did not find the key. See [`Outcome::misses`].
+    pub counts_misses: bool,
+    /// Set to [note](crate::event::Note) keyspace events with the writes.
+    pub origin: Option<u32>,
+    /// Whether [`Task::Fetch`] returns the body as a block, followed by the number and the block of each page at the
+    /// [ends](crate::value::partial::ends) of the value.
+    pub fetches_ends: bool,
+}
+
+impl Options {
+    /// Appends them, unless they are the default.
+    #[inline]
+    pub fn encode(self, out: &mut Vec<u8>) {
+        let flags = COUNTS_MISSES * u8::from(self.counts_misses)
+            + HAS_ORIGIN * u8::from(self.origin.is_some())
+            + FETCHES_ENDS * u8::from(self.fetches_ends);
+        if flags != 0 {
+            out.put(&[OPTIONS, flags]);
+            self.origin.into_iter().for_each(|origin| out.put_u32(origin));
+        }
+    }
+
+    /// The options at the start of a program's commands, and the commands after them.
+    #[inline]
+    pub fn split(commands: &[u8]) -> Result<(Options, &[u8]), Malformed> {
+        let [OPTIONS, flags, rest @ ..] = commands else { return Ok((Options::default(), commands)) };
+        let mut reader = Reader::new(rest, "options of a command operation");
+        let origin = (flags & HAS_ORIGIN != 0).then(|| reader.u32()).transpose()?;
+        let options = Options {
+            counts_misses: flags & COUNTS_MISSES != 0,
+            origin,
+            fetches_ends: flags & FETCHES_ENDS != 0,
+        };
+        Ok((options, reader.rest()))
+    }
+}
+
+/// Appends the keyspace events of changes that the transaction has written as rows. They rewrite the head.
+#[doc(hidden)]
+pub fn put_events(events: &[Event], out: &mut Vec<u8>) {
+    out.put_u8(EVENTS);
+    put_block_with(out, |out| out.extend(events.iter().map(|&event| event as u8)));
+}
 
 /// Whether an operation is a command operation.
 #[inline]
@@ -56,7 +114,8 @@ pub enum Task {
     Watch,
     /// Returns the expiry time and the body of the head row as a token, which is empty for an absent key.
     Fetch,
-    /// Waits for a while until the key may have this type. The token is empty if it does not.
+    /// Waits for a while until the key may have this type. The token is empty if it does not. With a command, it
+    /// waits until that may return 1.
     Await(Type),
 }
 
@@ -97,8 +156,10 @@ fn parse_command<'a>(reader: &mut Reader<'a>, key: &'a [u8]) -> Result<(Command<
             args.push(key);
         }
     }
-    let command =
-        (!args.is_empty()).then(|| Command::new(args).ok()).flatten().ok_or(Malformed("Redis command"))?;
+    let command = (!args.is_empty())
+        .then(|| Command::internal(args).ok())
+        .flatten()
+        .ok_or(Malformed("Redis command"))?;
     Ok((command, if header % 2 == 1 { Protocol::Resp3 } else { Protocol::Resp2 }))
 }
 
@@ -168,9 +229,26 @@ impl<'a> Program<'a> {
     /// `Some(n)` means that the command after the first `n` exceeded a limit or failed halfway. The value must then be discarded.
     #[inline]
     pub fn run(&self, key: &[u8], value: &mut Value<'_>, out: &mut Output) -> Result<Option<u32>, Malformed> {
-        let (mut reader, mut done) = (Reader::new(self.commands, "Redis command"), 0);
-        while !reader.is_empty() {
+        let (options, commands) = Options::split(self.commands)?;
+        let (mut reader, mut done, mut misses) = (Reader::new(commands, "Redis command"), 0, 0u16);
+        if options.origin.is_some() {
+            value.record_events();
+        }
+        while let Some(&first) = reader.rest().first() {
+            if first == EVENTS {
+                reader.u8()?;
+                reader
+                    .block()?
+                    .iter()
+                    .filter_map(|&code| Event::of_code(code))
+                    .for_each(|event| value.notify(event));
+                value.touch();
+                continue;
+            }
             let (command, protocol) = parse_command(&mut reader, key)?;
+            misses = misses.saturating_add(
+                (options.counts_misses && value.kind().is_none() && !command.spec.writes()).into(),
+            );
             out.protocol = protocol;
             out.bytes.put_u32(0);
             let (start, changes) = (out.bytes.len(), value.changes());
@@ -181,12 +259,15 @@ impl<'a> Program<'a> {
                 }
                 Err(fault) => out.error(fault.text()),
             }
-            if out.bytes.len() > self.reply_limit {
+            if out.bytes.len() + MISSES_BYTES * usize::from(misses > 0) > self.reply_limit {
                 return Ok(Some(done));
             }
             let length = (out.bytes.len() - start) as u32;
             out.bytes[start - 4..start].copy_from_slice(&length.to_le_bytes());
             done += 1;
+        }
+        if misses > 0 {
+            out.bytes.put_u16(misses);
         }
         Ok(None)
     }
@@ -266,6 +347,15 @@ impl<'a> Outcome<'a> {
             3 => Outcome::Token(reader.rest()),
             _ => return Err(BAD),
         })
+    }
+
+    /// The number of reads that did not find the key, if [`Options::counts_misses`] was set.
+    #[doc(hidden)]
+    #[inline]
+    pub fn misses(&self) -> u16 {
+        let Some(mut replies) = self.replies() else { return 0 };
+        while replies.rest().len() > MISSES_BYTES && replies.block().is_ok() {}
+        replies.rest().try_into().map_or(0, u16::from_le_bytes)
     }
 
     /// The replies, if the commands ran. [`Reader::block`] returns the next one.

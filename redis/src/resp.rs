@@ -120,6 +120,11 @@ impl Output {
         self.number(b',', &format_double(value));
     }
 
+    /// Writes a floating-point number that is already formatted.
+    pub(crate) fn decimal(&mut self, text: &str) {
+        self.number(b',', text);
+    }
+
     /// Writes text that clients display without quoting.
     pub fn verbatim(&mut self, text: &str) {
         self.formatted("txt", text.as_bytes());

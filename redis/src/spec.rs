@@ -5,12 +5,13 @@ mod table;
 
 pub use flags::*;
 use smallvec::SmallVec;
-use table::COMMANDS;
+use table::{COMMANDS, INTERNAL_COMMANDS};
 
 use crate::{
     fault::{Fault, Result},
     number,
     resp::Output,
+    stream_read::StreamRead,
     value::Value,
 };
 
@@ -107,7 +108,9 @@ pub(crate) fn arity_error(name: &str) -> Fault {
     Fault::reply(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
-const SLOTS: usize = 1024;
+/// The size of the hash table of commands. See [`slot_of`].
+#[doc(hidden)]
+pub const SLOTS: usize = 1024;
 const MAX_NAME: usize = 32;
 
 /// A hash table of the commands, with linear probing.
@@ -137,6 +140,13 @@ const fn first_slot(mut name: &[u8]) -> usize {
 
 /// Looks up a command by its name in any case.
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
+    INDEX[slot_of(name)?]
+}
+
+/// A number below [`SLOTS`] that no other command has.
+#[doc(hidden)]
+#[inline]
+pub fn slot_of(name: &[u8]) -> Option<usize> {
     if name.len() > MAX_NAME {
         return None;
     }
@@ -144,7 +154,7 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     while !INDEX[slot]?.name.as_bytes().eq_ignore_ascii_case(name) {
         slot = (slot + 1) % SLOTS;
     }
-    INDEX[slot]
+    Some(slot)
 }
 
 /// All commands, including the refused ones.
@@ -172,6 +182,17 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// Like [`Command::new`], but also accepts the internal commands, whose names start with an underscore.
+    #[doc(hidden)]
+    #[inline]
+    pub fn internal(args: Args<'a>) -> Result<Command<'a>> {
+        let Some(&name @ [b'_', ..]) = args.first() else { return Command::new(args) };
+        match INTERNAL_COMMANDS.iter().find(|spec| spec.name.as_bytes() == name && spec.accepts(args.len())) {
+            Some(spec) => Ok(Command { spec, args }),
+            None => Err(unknown_command(&args)),
+        }
+    }
+
     /// Whether the command has a handler and `args[1]` is its only key.
     pub fn is_single_key(&self) -> bool {
         self.spec.handler.is_some() && (self.spec.last_key == 1 || self.args.len() == 2)
@@ -190,6 +211,10 @@ impl<'a> Command<'a> {
             match name {
                 "sort" => keys.extend(self.sort_destination()),
                 "sort_ro" => {}
+                "georadius" | "georadiusbymember" => keys.extend(self.geo_destination()),
+                "xread" | "xreadgroup" => {
+                    keys.extend_from_slice(StreamRead::parse(&self.args).map_or(&[], |read| read.keys))
+                }
                 _ => {
                     // A destination, a timeout or a script precedes the count.
                     let position = if first_key > 0 || class != Class::Data { 2 } else { 1 };
@@ -203,6 +228,17 @@ impl<'a> Command<'a> {
     fn counted_keys(&self, position: usize) -> Option<&[&'a [u8]]> {
         let (count, rest) = self.args.get(position..)?.split_first()?;
         rest.get(..usize::try_from(number::integer(count).ok()?).ok()?)
+    }
+
+    fn geo_destination(&self) -> Option<&'a [u8]> {
+        let (mut destination, mut words) =
+            (None, self.args.iter().copied().skip(self.spec.arity.unsigned_abs() as usize));
+        while let Some(word) = words.next() {
+            if word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist") {
+                destination = words.next().or(destination);
+            }
+        }
+        destination
     }
 
     fn sort_destination(&self) -> Option<&'a [u8]> {
@@ -248,7 +284,7 @@ mod tests {
         for spec in all() {
             assert_eq!(find(spec.name.to_uppercase().as_bytes()).unwrap().name, spec.name);
         }
-        assert!(find(b"gett").is_none());
+        assert!(find(b"gett").is_none() && find(b"_xread").is_none());
     }
 
     #[test]
@@ -262,6 +298,8 @@ mod tests {
             ("eval script 1 a b", "a"),
             ("sort a by store store b", "ab"),
             ("object help", ""),
+            ("xreadgroup group streams streams count 1 streams a b > >", "ab"),
+            ("georadiusbymember a store 1 km store x storedist b", "ab"),
         ] {
             let command = Command::new(line.split(' ').map(str::as_bytes).collect()).unwrap();
             assert_eq!(command.keys().concat(), keys.as_bytes(), "{line}");

@@ -43,6 +43,24 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_REDIS_PORT", value_name = "PORT")]
     pub redis_port: Option<u16>,
 
+    /// Further Redis port for clients that are configured for Redis Cluster or Sentinel, or +N for the Redis port plus N
+    #[arg(long, env = "TWOFOLD_REDIS_DISCOVERY_PORT", value_name = "PORT", value_parser = discovery_port)]
+    pub redis_discovery_port: Option<DiscoveryPort>,
+
+    /// Host that those clients are told to connect to; by default this node's host in the config
+    #[arg(long, env = "TWOFOLD_REDIS_ANNOUNCE_HOST", value_name = "HOST", value_parser = host_name, requires = "redis_discovery_port")]
+    pub redis_announce_host: Option<String>,
+
+    /// Master names that this node lists as a Sentinel, separated by commas
+    #[arg(
+        long,
+        env = "TWOFOLD_REDIS_SENTINEL_NAMES",
+        value_name = "NAME",
+        value_delimiter = ',',
+        default_value = "mymaster"
+    )]
+    pub redis_sentinel_names: Vec<String>,
+
     /// HTTP/JSON port, or 0 to disable it; overrides the config
     #[arg(long, env = "TWOFOLD_HTTP_PORT", value_name = "PORT")]
     pub http_port: Option<u16>,
@@ -182,4 +200,21 @@ mod tests {
         assert_eq!(query_memory("256KiB"), Ok(STATEMENT_MIN));
         assert!(query_memory("255KiB").is_err() && query_memory("2TiB").is_err());
     }
+}
+
+/// The value of `--redis-discovery-port`.
+#[derive(Clone, Copy, Debug)]
+pub enum DiscoveryPort {
+    Exactly(u16),
+    AboveRedisPort(u16),
+}
+
+fn discovery_port(text: &str) -> Result<DiscoveryPort, String> {
+    let number =
+        text.parse::<std::num::NonZeroU16>().map_err(|_| "expected a port, or + and an offset")?.get();
+    Ok(if text.starts_with('+') {
+        DiscoveryPort::AboveRedisPort(number)
+    } else {
+        DiscoveryPort::Exactly(number)
+    })
 }

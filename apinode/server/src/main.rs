@@ -49,7 +49,7 @@ use twofold_runtime::{
     thread, tls,
 };
 
-use arguments::Arguments;
+use arguments::{Arguments, DiscoveryPort};
 
 /// Statements and rows are many small pieces of memory: a quarter of an SQL thread's time with the system's allocator.
 #[global_allocator]
@@ -132,6 +132,7 @@ struct Sockets {
     memcached: TcpSocket,
     sql: TcpSocket,
     redis: Option<TcpSocket>,
+    redis_discovery: Option<TcpSocket>,
     http: Option<TcpSocket>,
 }
 
@@ -168,7 +169,7 @@ async fn live(
     let web = Web::new(metrics.clone(), credentials, configured.host.clone());
     let pages = web.clone();
     spawn_local(http::serve((port, credentials.clone()), move |request| pages.clone().answer(request)));
-    let sockets = bind_frontends(section).await?;
+    let sockets = bind_frontends(section, arguments.discovery_port(section)?).await?;
     // Only now, so that a signal ends the wait for a port.
     let mut stops = StopRequests::catch()?;
     let (mailboxes, mut reports) = start(arguments, credentials, config, section, sockets, &metrics, web)?;
@@ -279,6 +280,16 @@ fn start(
     metrics.ask(move |tell| requests.figures(tell));
     let redis =
         redis::Server::new(section.redis_port.unwrap_or(0), threads.into(), arguments.max_connections);
+    if let Some((port, redis_port)) = arguments.discovery_port(section)?.zip(section.redis_port) {
+        let host = arguments
+            .redis_announce_host
+            .clone()
+            .unwrap_or_else(|| config.api_node(section.id).unwrap_or(section).host.clone());
+        redis.enable_discovery(
+            redis::Member { id: section.id.0, host, port, redis_port },
+            arguments.redis_sentinel_names.clone(),
+        );
+    }
     let commands = redis.clone();
     metrics.ask(move |tell| commands.figures(tell));
     let servers = Servers { auth, memcached, sql, redis, http, monitor: Monitor::default(), web };
@@ -348,7 +359,10 @@ fn apply_memory_limit(threads: u16) -> Result<Bounds, Failure> {
 }
 
 /// Binds the sockets of all threads.
-async fn bind_frontends(section: &ApiNodeConfig) -> Result<Vec<Sockets>, Failure> {
+async fn bind_frontends(
+    section: &ApiNodeConfig,
+    discovery_port: Option<u16>,
+) -> Result<Vec<Sockets>, Failure> {
     let cores = || available_parallelism().map_or(1, |cores| cores.get() as u16);
     let threads = if section.threads > 0 { section.threads } else { cores() };
     let bind = async |port| -> Result<Vec<TcpSocket>, Failure> {
@@ -365,6 +379,7 @@ async fn bind_frontends(section: &ApiNodeConfig) -> Result<Vec<Sockets>, Failure
         None => Ok(Vec::new()),
     };
     let (mut redis, mut http) = (optional(section.redis_port).await?, optional(section.http_port).await?);
+    let mut redis_discovery = optional(discovery_port).await?;
     let all = grpc.into_iter().zip(memcached).zip(sql);
     Ok(all
         .map(|((grpc, memcached), sql)| Sockets {
@@ -372,6 +387,7 @@ async fn bind_frontends(section: &ApiNodeConfig) -> Result<Vec<Sockets>, Failure
             memcached,
             sql,
             redis: redis.pop(),
+            redis_discovery: redis_discovery.pop(),
             http: http.pop(),
         })
         .collect())
@@ -423,7 +439,11 @@ async fn serve(
         let statements = sockets.sql.listen(BACKLOG)?;
         spawn_local(servers.sql.clone().serve(place, statements, handle.clone()));
         if let Some(socket) = sockets.redis {
-            spawn_local(servers.redis.serve(place, socket.listen(BACKLOG)?, handle.clone(), access.clone()));
+            let listeners = (
+                socket.listen(BACKLOG)?,
+                sockets.redis_discovery.map(|socket| socket.listen(BACKLOG)).transpose()?,
+            );
+            spawn_local(servers.redis.serve_ports(place, listeners, handle.clone(), access.clone()));
         }
         if let Some(socket) = sockets.http {
             let (requests, sql) = (socket.listen(BACKLOG)?, servers.sql.clone());
@@ -497,6 +517,23 @@ impl Arguments {
             "" => Err(refused("the first line is empty; it must contain the password".into())),
             password => Ok(Some(StoredPassword::new(password.as_bytes()))),
         }
+    }
+
+    /// The Redis discovery port, if there is one.
+    fn discovery_port(&self, section: &ApiNodeConfig) -> Result<Option<u16>, Failure> {
+        let refused = |cause: &str| Failure::Setting(format!("cannot use --redis-discovery-port: {cause}"));
+        let port = match (self.redis_discovery_port, section.redis_port) {
+            (None, _) => return Ok(None),
+            (_, None) => return Err(refused("this node has no redis_port")),
+            (Some(DiscoveryPort::Exactly(port)), _) => port,
+            (Some(DiscoveryPort::AboveRedisPort(offset)), Some(port)) => {
+                port.checked_add(offset).ok_or_else(|| refused("it exceeds 65535"))?
+            }
+        };
+        section
+            .ports()
+            .find(|(_, other)| *other == port)
+            .map_or(Ok(Some(port)), |(key, _)| Err(refused(&format!("{key} is also {port}"))))
     }
 
     /// This node's section of the config, with what the command line says instead.

@@ -87,19 +87,36 @@ impl Seats {
     pub async fn serve<F: Frontend>(self: Arc<Seats>, place: usize, listener: TcpListener, frontend: Rc<F>) {
         let mut arrivals = self.open(place);
         let mut connections = JoinSet::new();
+        let mut accepting = pin!(self.accept(place, listener, frontend.clone()));
         loop {
             while connections.try_join_next().is_some() {}
             tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, _)) => drop(connections.spawn_local(self.clone().admit(place, frontend.clone(), stream))),
-                    Err(error) => {
-                        tracing::warn!("{}: cannot accept a connection: {error}", F::NAME);
-                        time::sleep(ACCEPT_WAIT).await;
-                    }
-                },
+                () = &mut accepting => {}
                 Some((stream, seat)) = arrivals.recv() => match TcpStream::from_std(stream) {
                     Ok(stream) => drop(connections.spawn_local(seat.serve(frontend.clone(), stream))),
                     Err(error) => tracing::warn!("{}: cannot set up a connection: {error}", F::NAME),
+                }
+            }
+        }
+    }
+
+    /// Accepts connections until it is dropped. A thread that [serves](Seats::serve) can run this for a further port.
+    pub(crate) async fn accept<F: Frontend>(
+        self: Arc<Seats>,
+        place: usize,
+        listener: TcpListener,
+        frontend: Rc<F>,
+    ) {
+        let mut connections = JoinSet::new();
+        loop {
+            while connections.try_join_next().is_some() {}
+            match listener.accept().await {
+                Ok((stream, _)) => {
+                    drop(connections.spawn_local(self.clone().admit(place, frontend.clone(), stream)))
+                }
+                Err(error) => {
+                    tracing::warn!("{}: cannot accept a connection: {error}", F::NAME);
+                    time::sleep(ACCEPT_WAIT).await;
                 }
             }
         }

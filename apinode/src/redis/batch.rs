@@ -5,7 +5,7 @@ use twofold_proto::{operation::LockMode, placement::KeyHash};
 use twofold_redis::{
     fault::Result,
     layout::check_key,
-    operation::put_command,
+    operation::{Options, put_command},
     resp::{Output, Protocol},
     spec::{Args, Command},
 };
@@ -77,16 +77,22 @@ impl<'c> Part<'c> {
     }
 
     pub fn command(&self) -> Result<Command<'c>> {
-        Command::new(
+        Command::internal(
             [self.name.as_bytes()].into_iter().chain(self.args.iter().copied()).collect::<Args<'c>>(),
         )
     }
 }
 
 /// Replaces the contents of `out` by the commands of a program.
-pub(super) fn encode(parts: &[Part<'_>], protocol: Protocol, out: &mut Vec<u8>) {
+pub(super) fn encode(parts: &[Part<'_>], protocol: Protocol, options: Options, out: &mut Vec<u8>) {
     out.clear();
+    options.encode(out);
     parts.iter().for_each(|part| put_command(part.name, &part.args[1..], protocol, out));
+}
+
+/// The number of parts that only read.
+pub(super) fn count_reads(parts: &[Part<'_>]) -> usize {
+    parts.iter().filter(|part| !part.writes).count()
 }
 
 /// The lock that a transaction needs for the parts of one key.

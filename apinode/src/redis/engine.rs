@@ -20,14 +20,15 @@ use twofold_proto::{
 use twofold_redis::{
     fault::Fault,
     layout::{self, INTERNAL},
-    operation::{Outcome, Program, Task},
+    operation::{self, Outcome, Program, Task, put_command},
+    rdb::Payload,
     resp::{Output, Protocol, Reply},
-    spec::{Args, Command},
+    spec::{Args, Command, SINCE_V19},
     value::Type,
 };
 
 use super::{
-    Cluster, Stop,
+    Cluster, Hooks, Stop,
     lanes::Lanes,
     multikey::checked,
     stop::{Retries, results},
@@ -64,6 +65,7 @@ pub struct Engine {
     /// Each pipeline that is running holds a clone.
     pub(super) pipelines: Rc<()>,
     random: RefCell<Random>,
+    hooks: Option<Box<dyn Hooks>>,
 }
 
 impl Engine {
@@ -77,7 +79,50 @@ impl Engine {
             complete: Cell::default(),
             pipelines: Rc::default(),
             random: RefCell::new(Random::new(seed)),
+            hooks: None,
         }
+    }
+
+    /// The same engine, for a frontend with these hooks.
+    #[doc(hidden)]
+    pub fn with_hooks(self, hooks: Box<dyn Hooks>) -> Engine {
+        Engine { hooks: Some(hooks), ..self }
+    }
+
+    #[inline]
+    pub(super) fn hooks(&self, db: u8) -> Option<&dyn Hooks> {
+        self.hooks.as_deref().filter(|_| db != INTERNAL)
+    }
+
+    /// The options of the operations that run commands in a database.
+    #[inline]
+    pub(super) fn options(&self, db: u8) -> operation::Options {
+        match self.hooks(db).filter(|_| self.cluster.version() >= ClusterVersion::V19) {
+            Some(hooks) => {
+                operation::Options { counts_misses: true, origin: hooks.origin(), fetches_ends: false }
+            }
+            None => operation::Options::default(),
+        }
+    }
+
+    /// Refuses a command that a node of an older cluster version could not run, or whose value it could not read.
+    #[inline]
+    pub(super) fn check_version(&self, Command { spec, args }: &Command<'_>) -> Result<(), Fault> {
+        let is_restore = spec.name == "restore";
+        if !(spec.has(SINCE_V19) || is_restore) || self.cluster.version() >= ClusterVersion::V19 {
+            return Ok(());
+        }
+        if is_restore && !Payload::new(args[3]).is_some_and(|payload| payload.has_pieces()) {
+            return Ok(());
+        }
+        let feature = if is_restore {
+            "this type of value".into()
+        } else {
+            spec.name.trim_start_matches('_').to_ascii_uppercase()
+        };
+        Err(Fault::reply(
+            Stop::from(self.cluster.version().unsupported(&feature, ClusterVersion::V19)).text(),
+        ))
     }
 
     /// Its cluster.
@@ -165,27 +210,35 @@ impl Engine {
     /// Runs one command in its own transaction. An error reply is returned as [`Stop::Fault`].
     pub async fn call(&self, db: u8, args: &[&[u8]]) -> Result<Reply, Stop> {
         let mut out = Output::new(Protocol::Resp3);
-        Box::pin(self.exec(db, &[Command::new(Args::from_slice(args))?], &mut out)).await?;
+        Box::pin(self.exec(db, &[Command::internal(Args::from_slice(args))?], &mut out)).await?;
         Ok(checked(parse_reply(&out.bytes)?)?)
     }
 
     /// Records the state of a key, for [`Transaction::is_unchanged`](super::Transaction::is_unchanged).
     pub async fn watch(&self, db: u8, key: &[u8]) -> Result<Watch, Stop> {
-        Ok(Watch { db, key: key.to_vec(), token: self.ask(db, key, Task::Watch).await? })
+        Ok(Watch { db, key: key.to_vec(), token: self.ask(db, key, Task::Watch, &[]).await? })
     }
 
     /// Returns true as soon as a key may have this type, or false after a second at the latest.
     pub async fn wait_for(&self, db: u8, key: &[u8], kind: Type) -> Result<bool, Stop> {
-        Ok(!self.ask(db, key, Task::Await(kind)).await?.is_empty())
+        Ok(!self.ask(db, key, Task::Await(kind), &[]).await?.is_empty())
     }
 
-    async fn ask(&self, db: u8, key: &[u8], task: Task) -> Result<Vec<u8>, Stop> {
+    /// Returns true as soon as a single-key read may return 1, or false after a second at the latest.
+    #[doc(hidden)]
+    pub async fn wait_until(&self, db: u8, probe: &[&[u8]]) -> Result<bool, Stop> {
+        let (probe, mut commands) = (Command::internal(Args::from_slice(probe))?, Vec::new());
+        put_command(probe.spec.name, &probe.args[2..], Protocol::Resp2, &mut commands);
+        Ok(!self.ask(db, probe.args[1], Task::Await(Type::List), &commands).await?.is_empty())
+    }
+
+    async fn ask(&self, db: u8, key: &[u8], task: Task, commands: &[u8]) -> Result<Vec<u8>, Stop> {
         layout::check_key(key)?;
         let mut retries = Retries::default();
         loop {
             let (table, mut operations) =
                 (self.database(db).await?.heads.id, Operations { count: 1, bytes: Vec::new() });
-            Program::new(task, self.cluster.time().0).encode(
+            Program { commands, ..Program::new(task, self.cluster.time().0) }.encode(
                 (db, table),
                 (key, KeyHash::of(key)),
                 LockMode::None,

@@ -123,21 +123,27 @@ impl Engine {
                 total += next.count;
                 followers.push(next);
             }
+            let mut all = Vec::with_capacity(8 + commands.len());
+            self.options(target.0).encode(&mut all);
+            all.extend_from_slice(&commands);
             let mut operations =
                 Operations { count: 1, bytes: Vec::with_capacity(64 + key.len() + commands.len()) };
             let reply_limit = LONG_RESULTS_BYTES_MAX - RESULT_OVERHEAD;
-            let program = Program {
-                commands: &commands,
-                reply_limit,
-                ..Program::new(Task::Run, self.cluster().time().0)
-            };
+            let program =
+                Program { commands: &all, reply_limit, ..Program::new(Task::Run, self.cluster().time().0) };
             program.encode(target, (key, hash), LockMode::Exclusive, &mut operations.bytes);
             let answer =
                 self.cluster().submit(Request::Independent { operations, options: Options::default() }).await;
             most = match results(answer)
                 .and_then(|results| distribute(Rc::new(results), count, &mut followers))
             {
-                Ok(Ok(share)) => return Ok(share),
+                Ok(Ok(share)) => {
+                    let misses = Outcome::parse(share.0.get(0)?)?.misses();
+                    self.hooks(target.0)
+                        .filter(|_| misses > 0)
+                        .inspect(|hooks| hooks.count_reads(0, misses.into()));
+                    return Ok(share);
+                }
                 Ok(Err(fit)) => fit,
                 Err(stop) if stop.is_about_size() && !followers.is_empty() => count,
                 Err(stop) => {

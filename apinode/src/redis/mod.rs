@@ -3,6 +3,9 @@
 mod batch;
 mod cluster;
 mod engine;
+mod groups;
+mod habits;
+mod hooks;
 pub mod keyspace;
 mod lanes;
 pub mod multikey;
@@ -17,4 +20,10 @@ pub use self::{
     engine::{Database, Engine, Watch},
     stop::Stop,
     transaction::Transaction,
+};
+#[doc(hidden)]
+pub use self::{
+    groups::{Group, Groups},
+    habits::Habits,
+    hooks::Hooks,
 };

@@ -585,7 +585,12 @@ impl Comparison<'_> {
             Client::Sysbench => {
                 return sysbench::measure(&self.words(run), servers()?, SQL_TIMES * self.arguments.measure);
             }
-            Client::RedisBenchmark => return redis_benchmark::measure(&self.words(run), &servers()?),
+            Client::RedisBenchmark => {
+                if side.server == Server::Twofold {
+                    redis_benchmark::configure(self.redis_port, side.words)?;
+                }
+                return redis_benchmark::measure(&self.words(run), &servers()?);
+            }
             Client::Load => return sysbench::load(&self.words(run), &servers()?),
             Client::Lookup | Client::Memcached | Client::Dbt2 | Client::Batches | Client::Execute => {}
         }

@@ -317,7 +317,7 @@ fn launch(
     Ok(Launched { id, name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement or the limits of SQL statements.
+/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement, discovery or the limits of SQL statements.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let inherited = [
@@ -332,6 +332,9 @@ fn is_setting(name: &OsStr) -> bool {
         "TWOFOLD_KEY_FILE",
         "TWOFOLD_AUDIT_LOG",
         "TWOFOLD_NO_IO_URING",
+        "TWOFOLD_REDIS_DISCOVERY_PORT",
+        "TWOFOLD_REDIS_ANNOUNCE_HOST",
+        "TWOFOLD_REDIS_SENTINEL_NAMES",
     ];
     name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
 }

@@ -6,6 +6,7 @@ mod export;
 mod import;
 mod report;
 mod stop;
+mod stream;
 
 use std::{
     hash::{BuildHasher, RandomState},

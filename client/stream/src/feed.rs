@@ -58,7 +58,7 @@ pub struct Feed<H> {
     selection: Selection,
     /// The memory for sorting epochs.
     pub window_bytes: usize,
-    /// Whether changes keep the before-images that they have while the binary log is enabled.
+    /// Whether changes keep their before-images, which they have while the binary log is enabled, and their keyspace events.
     #[doc(hidden)]
     pub has_before_images: bool,
     /// The view at the start, and the number of partitions.

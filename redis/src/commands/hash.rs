@@ -101,7 +101,7 @@ pub(crate) fn hincrby(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -
     let mut hash = value.hash()?;
     let old = number::integer(hash.get(args[2])?.as_deref().unwrap_or(b"0"));
     let sum = integer_sum(old.map_err(|_| Fault::reply("ERR hash value is not an integer"))?, increment)?;
-    hash.insert(args[2], itoa::Buffer::new().format(sum).as_bytes())?;
+    hash.update(args[2], itoa::Buffer::new().format(sum).as_bytes())?;
     out.integer(sum);
     Ok(())
 }
@@ -114,7 +114,7 @@ pub(crate) fn hincrbyfloat(value: &mut Value<'_>, args: &[&[u8]], out: &mut Outp
     let mut hash = value.hash()?;
     let old = long_double(hash.get(args[2])?.as_deref().unwrap_or(b"0"));
     let sum = float_sum(old.map_err(|_| Fault::reply("ERR hash value is not a float"))?, increment)?;
-    hash.insert(args[2], sum.as_bytes())?;
+    hash.update(args[2], sum.as_bytes())?;
     out.bulk(sum.as_bytes());
     Ok(())
 }

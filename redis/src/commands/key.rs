@@ -1,5 +1,7 @@
 //! Commands on a key of any type, and expiry times.
 
+use std::ops::RangeInclusive;
+
 use super::is;
 use crate::{
     fault::{Fault, Result},
@@ -18,8 +20,8 @@ pub(super) struct TimeFormat {
 
 pub(super) const EX: TimeFormat = TimeFormat { unit_ms: 1000, is_relative: true };
 pub(super) const PX: TimeFormat = TimeFormat { unit_ms: 1, is_relative: true };
-const EXAT: TimeFormat = TimeFormat { unit_ms: 1000, is_relative: false };
-const PXAT: TimeFormat = TimeFormat { unit_ms: 1, is_relative: false };
+pub(super) const EXAT: TimeFormat = TimeFormat { unit_ms: 1000, is_relative: false };
+pub(super) const PXAT: TimeFormat = TimeFormat { unit_ms: 1, is_relative: false };
 
 impl TimeFormat {
     pub(super) fn named(word: &[u8]) -> Option<TimeFormat> {
@@ -34,8 +36,13 @@ impl TimeFormat {
     }
 
     /// Returns `None` on overflow, and 0 for any time before 1970.
-    fn to_unix(self, time: i64, now: u64) -> Option<u64> {
+    pub(super) fn to_unix(self, time: i64, now: u64) -> Option<u64> {
         Some(time.checked_mul(self.unit_ms)?.checked_add_unsigned(self.origin(now))?.max(0) as u64)
+    }
+
+    /// Converts Unix milliseconds for a reply.
+    pub(super) fn rounded_up(self, time: u64, now: u64) -> u64 {
+        time.saturating_sub(self.origin(now)).div_ceil(self.unit_ms as u64)
     }
 
     fn origin(self, now: u64) -> u64 {
@@ -43,7 +50,7 @@ impl TimeFormat {
     }
 }
 
-fn invalid_time(command: &[u8]) -> Fault {
+pub(super) fn invalid_time(command: &[u8]) -> Fault {
     Fault::reply(format!(
         "ERR invalid expire time in '{}' command",
         command.to_ascii_lowercase().escape_ascii()
@@ -62,7 +69,32 @@ pub(crate) fn exists(value: &mut Value<'_>, _: &[&[u8]], out: &mut Output) -> Re
 }
 
 pub(crate) fn kind(value: &mut Value<'_>, _: &[&[u8]], out: &mut Output) -> Result<()> {
-    out.simple(value.kind().map_or("none", |kind| kind.name()));
+    out.simple(value.key_type().map_or("none", |kind| kind.name()));
+    Ok(())
+}
+
+/// `_memory key [SAMPLES count]` estimates the bytes of a key's rows on one replica.
+pub(crate) fn memory_usage(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
+    const SAMPLES: RangeInclusive<u64> = 16..=1024;
+    /// The header and the index entry of a row.
+    const ROW_OVERHEAD: u64 = 48;
+    const PAGE_KEY_BYTES: u64 = 18;
+    let mut samples = *SAMPLES.start();
+    for option in args[2..].chunks(2) {
+        samples = match option {
+            [name, count] if is(name, "samples") => match number::integer(count)? {
+                ..0 => return Err(Fault::SYNTAX),
+                0 => *SAMPLES.end(),
+                count => (count as u64).clamp(*SAMPLES.start(), *SAMPLES.end()),
+            },
+            _ => return Err(Fault::SYNTAX),
+        };
+    }
+    let ((bytes, pages), row) = (value.estimated_size(samples)?, ROW_OVERHEAD + args[1].len() as u64);
+    match value.kind() {
+        Some(_) => out.count(bytes + row + pages * (row + PAGE_KEY_BYTES)),
+        None => out.null(),
+    }
     Ok(())
 }
 

@@ -5,7 +5,9 @@
 
 pub(crate) mod bitfield;
 pub(crate) mod bitmap;
+pub(crate) mod geo;
 pub(crate) mod hash;
+pub(crate) mod hash_expiry;
 pub(crate) mod key;
 pub(crate) mod list;
 pub(crate) mod sample;
@@ -13,6 +15,9 @@ pub(crate) mod scan;
 pub(crate) mod set;
 pub(crate) mod sorted_range;
 pub(crate) mod sorted_set;
+pub(crate) mod stream;
+pub(crate) mod stream_group;
+pub(crate) mod stream_info;
 pub(crate) mod string;
 
 use std::ops::Range;
@@ -24,7 +29,7 @@ use crate::{
 };
 
 /// Whether an argument is this keyword, in any case.
-fn is(word: &[u8], keyword: &str) -> bool {
+pub(crate) fn is(word: &[u8], keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword.as_bytes())
 }
 

@@ -18,6 +18,7 @@ struct Scan<'a> {
     cursor: u64,
     count: u64,
     pattern: &'a [u8],
+    omits_values: bool,
     /// The matching steps that are left, or `None` once they have run out.
     budget: Option<usize>,
     items: Output,
@@ -29,9 +30,13 @@ impl<'a> Scan<'a> {
     fn new(value: &Value<'_>, args: &[&'a [u8]], kind: Type) -> Result<Scan<'a>> {
         let cursor = number::cursor(args[2])?;
         let (mut count, mut pattern) = (DEFAULT_COUNT, &b"*"[..]);
-        let options = if value.kind() == Some(kind) { &args[3..] } else { &[] };
-        for option in options.chunks(2) {
+        let (mut options, mut omits_values) =
+            (if value.kind() == Some(kind) { &args[3..] } else { &[] }, false);
+        while let Some(first) = options.first() {
+            let is_flag = kind == Type::Hash && is(first, "novalues");
+            let option = options.split_off(..if is_flag { 1 } else { 2 }).ok_or(Fault::SYNTAX)?;
             match option {
+                [_] => omits_values = true,
                 [name, text] if is(name, "match") => pattern = text,
                 [name, text] if is(name, "count") => match number::integer(text)? {
                     positive @ 1.. => count = positive as u64,
@@ -40,7 +45,15 @@ impl<'a> Scan<'a> {
                 _ => return Err(Fault::SYNTAX),
             }
         }
-        Ok(Scan { cursor, count, pattern, budget: Some(BASE_STEPS), items: Output::default(), item_count: 0 })
+        Ok(Scan {
+            cursor,
+            count,
+            pattern,
+            omits_values,
+            budget: Some(BASE_STEPS),
+            items: Output::default(),
+            item_count: 0,
+        })
     }
 
     /// Adds a member, and its value or score if it has one, provided that the member matches.
@@ -49,6 +62,7 @@ impl<'a> Scan<'a> {
         *budget += entry[0].len() * STEPS_PER_BYTE;
         match glob::matches_within(self.pattern, entry[0], budget) {
             Some(true) => {
+                let entry = if self.omits_values { &entry[..1] } else { entry };
                 entry.iter().for_each(|item| self.items.bulk(item));
                 self.item_count += entry.len() as u64;
             }

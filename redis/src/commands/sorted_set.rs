@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use super::{Listing, count_changed, is, pop_count, window};
 use crate::{
+    event::Event,
     fault::{Fault, Result},
     number,
     resp::Output,
@@ -84,7 +85,7 @@ fn add(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, mut options: Opt
     for [score, member] in pairs {
         entries.push((number::float(score)?, member));
     }
-    let (mut set, mut stored) = (value.sorted_set()?, None);
+    let (changes, mut set, mut stored) = (value.changes(), value.sorted_set()?, None);
     let changed = count_changed(&entries, |&(given, member)| {
         stored = options.new_score(&set, member, given)?;
         let Some(score) = stored else { return Ok(false) };
@@ -92,6 +93,9 @@ fn add(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, mut options: Opt
     })?;
     if options.incr {
         write_score(stored, out);
+        if value.changes() != changes {
+            value.notify(Event::Zincr);
+        }
     } else {
         out.count(changed);
     }

@@ -1,11 +1,14 @@
 //! DUMP and RESTORE.
 
-use super::{Error, Item, Payload, PayloadWriter};
+use super::{Error, Item, Payload, PayloadWriter, Piece, WholeGroup};
 use crate::{
     fault::{Fault, Result},
     number,
     resp::Output,
-    value::{Type, Value},
+    value::{
+        KeyType, Value,
+        stream::{Id, parse_fields},
+    },
 };
 
 /// The first allowance for decompression. A larger one is checked against the limits of the node that runs the command.
@@ -19,37 +22,80 @@ impl From<Error> for Fault {
 }
 
 pub fn dump(value: &mut Value<'_>, _args: &[&[u8]], out: &mut Output) -> Result<()> {
-    let Some(kind) = value.kind() else {
-        out.null();
-        return Ok(());
-    };
+    let payload = serialize(value)?;
+    value.check_output(payload.as_ref().map_or(0, PayloadWriter::size))?;
+    out.optional(payload.map(PayloadWriter::finish).as_deref());
+    Ok(())
+}
+
+/// Serializes a value, unless its key is absent.
+pub fn serialize(value: &mut Value<'_>) -> Result<Option<PayloadWriter>> {
+    let Some(kind) = value.key_type() else { return Ok(None) };
     let mut writer = PayloadWriter::default();
-    let mut push = |item: Item<'_>| {
-        writer.push(item);
+    let mut push = |piece: Piece<'_>| {
+        writer.push_piece(piece);
         Ok(true)
     };
     match kind {
-        Type::String => _ = push(Item::String(&value.string()?.read(0..u64::MAX)?))?,
-        Type::List => {
+        KeyType::String => _ = push(Piece::Item(Item::String(&value.string()?.read(0..u64::MAX)?)))?,
+        KeyType::List => {
             let list = value.list()?;
-            list.each(0..list.len(), false, |element| push(Item::Element(element)))?;
+            list.each(0..list.len(), false, |element| push(Piece::Item(Item::Element(element))))?;
         }
-        Type::Set => {
+        KeyType::Set => {
             let set = value.set()?;
-            set.each(0..set.len(), |member, _| push(Item::Member(member)))?;
+            set.each(0..set.len(), |member, _| push(Piece::Item(Item::Member(member))))?;
         }
-        Type::SortedSet => {
+        KeyType::SortedSet => {
             let set = value.sorted_set()?;
-            set.each(0..set.len(), false, |member, score| push(Item::Scored(member, score)))?;
+            set.each(0..set.len(), false, |member, score| push(Piece::Item(Item::Scored(member, score))))?;
         }
-        Type::Hash => {
+        KeyType::Hash => {
             let hash = value.hash()?;
-            hash.each(0..hash.len(), |field, content| push(Item::Field(field, content)))?;
+            hash.each(0..hash.len(), |field, content| match hash.expiry(field)? {
+                Some(time) => push(Piece::ExpiringField(field, content, time)),
+                None => push(Piece::Item(Item::Field(field, content))),
+            })?;
+        }
+        KeyType::Stream => {
+            let stream = value.stream()?;
+            stream.each(0..stream.len(), false, |id, stored| {
+                push(Piece::Entry(id, &parse_fields(stored)?)).map(drop)
+            })?;
+            push(Piece::Stream(stream.state()))?;
+            for (name, group) in stream.groups()? {
+                let (consumers, pending) =
+                    (stream.consumers(&name)?, stream.pending_in(&name, None, Id::ZERO..=Id::MAX, u64::MAX)?);
+                push(Piece::Group(&WholeGroup { name, group, consumers, pending }))?;
+            }
         }
     }
-    value.check_output(writer.size())?;
-    out.bulk(&writer.finish());
-    Ok(())
+    Ok(Some(writer))
+}
+
+fn add(value: &mut Value<'_>, piece: Piece<'_>) -> Result<()> {
+    match piece {
+        Piece::Item(Item::String(string)) => value.set_string(string),
+        Piece::Item(Item::Element(element)) => {
+            value.list().and_then(|mut list| list.insert(list.len(), element))
+        }
+        Piece::Item(Item::Member(member)) => value.set()?.insert(member, b"").map(drop),
+        Piece::Item(Item::Scored(member, score)) => value.sorted_set()?.insert(member, score).map(drop),
+        Piece::Item(Item::Field(field, content)) => value.hash()?.insert(field, content).map(drop),
+        Piece::ExpiringField(.., time) if time <= value.now() => Ok(()),
+        Piece::ExpiringField(field, content, time) => {
+            let mut hash = value.hash()?;
+            hash.insert(field, content).and_then(|_| hash.set_expiry(field, Some(time)))
+        }
+        Piece::Entry(id, words) => value.stream()?.append(id, words),
+        Piece::Stream(state) => value.stream().map(|mut stream| stream.set_state(state)),
+        Piece::Group(WholeGroup { name, group, consumers, pending }) => {
+            let mut stream = value.stream()?;
+            stream.set_group(name, *group)?;
+            consumers.iter().try_for_each(|(consumer, seen)| stream.set_consumer(name, consumer, *seen))?;
+            pending.iter().try_for_each(|pending| stream.set_pending(name, pending))
+        }
+    }
 }
 
 pub fn restore(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
@@ -67,13 +113,7 @@ pub fn restore(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Resul
         Payload::new(payload).ok_or(Fault::reply("ERR DUMP payload version or checksum are wrong"))?;
     validate(value, &payload)?;
     value.delete();
-    payload.read(usize::MAX, |item| match item {
-        Item::String(string) => value.set_string(string),
-        Item::Element(element) => value.list().and_then(|mut list| list.insert(list.len(), element)),
-        Item::Member(member) => value.set()?.insert(member, b"").map(drop),
-        Item::Scored(member, score) => value.sorted_set()?.insert(member, score).map(drop),
-        Item::Field(field, content) => value.hash()?.insert(field, content).map(drop),
-    })?;
+    payload.read_pieces(usize::MAX, |piece| add(value, piece))?;
     value.set_expiry((ttl != 0).then_some(expiry as u64));
     out.ok();
     Ok(())
@@ -84,9 +124,9 @@ fn validate(value: &Value<'_>, payload: &Payload<'_>) -> Result<()> {
     let mut allowance = DECODED_BYTES;
     loop {
         let mut is_empty = true;
-        let result = payload.read(allowance, |item| {
+        let result = payload.read_pieces(allowance, |piece| {
             is_empty = false;
-            item.check_size()
+            piece.check_size()
         });
         match result {
             Err(Fault::TooLarge) => allowance *= 2,

@@ -96,7 +96,8 @@ impl<R: Read> Input<R> {
         Ok(integer.to_string().into_bytes())
     }
 
-    fn count_decoded(&mut self, length: usize) -> Result<(), Error> {
+    /// Accounts for bytes that decoding produces.
+    pub fn count_decoded(&mut self, length: usize) -> Result<(), Error> {
         self.decoded = self.decoded.saturating_add(length);
         if self.decoded > self.decoded_max { Err(Error::TooLarge(self.decoded)) } else { Ok(()) }
     }

@@ -9,12 +9,15 @@ mod packed;
 mod payload;
 mod skip;
 mod snapshot;
+mod stream;
 #[cfg(test)]
 mod tests;
 
 use std::{fmt, io};
 
 pub(crate) use self::commands::{dump, restore};
+#[doc(hidden)]
+pub use self::{commands::serialize, snapshot::SnapshotWriter, stream::WholeGroup};
 pub use self::{
     payload::{Payload, PayloadWriter},
     snapshot::{Key, Record, Snapshot},
@@ -22,6 +25,10 @@ pub use self::{
 use crate::{
     fault::{Fault, check_size},
     layout::{ELEMENT_BYTES_MAX, MEMBER_BYTES_MAX, STRING_BYTES_MAX},
+    value::{
+        groups::check_name,
+        stream::{Id, State, check_entry},
+    },
 };
 
 /// A string value, or one entry of a collection.
@@ -56,7 +63,57 @@ impl Item<'_> {
     }
 }
 
-/// A feature that Twofold lacks, as a plural noun: "streams". The input remains readable after it.
+/// A part of a value, including those that [`Item`] lacks.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Piece<'a> {
+    Item(Item<'a>),
+    /// A field of a hash, with its value and its expiry time in Unix milliseconds.
+    ExpiringField(&'a [u8], &'a [u8], u64),
+    /// The next entry of a stream, with its fields and values.
+    Entry(Id, &'a [&'a [u8]]),
+    /// Follows the entries of a stream.
+    Stream(State),
+    /// Follows the state of a stream.
+    Group(&'a WholeGroup),
+}
+
+impl Piece<'_> {
+    /// Fails if the piece is too large for Twofold.
+    pub fn check_size(&self) -> Result<(), Fault> {
+        match *self {
+            Piece::Item(item) => item.check_size(),
+            Piece::ExpiringField(field, value, _) => Item::Field(field, value).check_size(),
+            Piece::Entry(_, words) => check_entry(words),
+            Piece::Stream(_) => Ok(()),
+            Piece::Group(group) => group
+                .consumers
+                .iter()
+                .map(|(name, _)| name)
+                .chain([&group.name])
+                .try_for_each(|name| check_name(name)),
+        }
+    }
+}
+
+/// Reads a value for a visitor of items, to which a value with other pieces is unsupported.
+fn read_items<E>(
+    read: impl FnOnce(&mut dyn FnMut(Piece<'_>) -> Result<(), E>) -> Result<Option<Unsupported>, E>,
+    mut visit: impl FnMut(Item<'_>) -> Result<(), E>,
+) -> Result<Option<Unsupported>, E> {
+    let mut unsupported = None;
+    let other = read(&mut |piece| {
+        unsupported = match piece {
+            Piece::Item(item) => return visit(item),
+            Piece::ExpiringField(..) => Some("expiring hash fields"),
+            Piece::Entry(..) | Piece::Stream(_) | Piece::Group(_) => Some("streams"),
+        };
+        Ok(())
+    })?;
+    Ok(unsupported.or(other))
+}
+
+/// A feature that a reader lacks, as a plural noun: "arrays". The input remains readable after it.
 pub type Unsupported = &'static str;
 
 /// Why the input cannot be read any further.

@@ -3,11 +3,12 @@
 use std::io::Read;
 
 use super::{
-    Error, Item, Unsupported,
+    Error, Item, Piece, Unsupported,
     input::{Input, VALKEY_VERSION_MIN},
     packed::{Packed, Packing},
-    skip,
+    skip, stream,
 };
+use crate::{number, value::field_expiry::TIME_MAX};
 
 pub const STRING: u8 = 0;
 pub const LIST: u8 = 1;
@@ -26,11 +27,11 @@ const SORTED_SET_LISTPACK: u8 = 17;
 const LIST_OF_LISTPACKS: u8 = 18;
 const SET_LISTPACK: u8 = 20;
 const VALKEY_HASH_EXPIRING: u8 = 22;
-const HASH_EXPIRING: u8 = 24;
+pub const HASH_EXPIRING: u8 = 24;
 const HASH_LISTPACK_EXPIRING: u8 = 25;
 const ARRAY: u8 = 28;
 /// The revisions of the stream encoding, oldest first.
-const STREAMS: [u8; 5] = [15, 19, 21, 26, 27];
+pub const STREAMS: [u8; 5] = [15, 19, 21, 26, 27];
 
 const PLAIN_NODE: u64 = 1;
 const PACKED_NODE: u64 = 2;
@@ -39,13 +40,14 @@ const PACKED_NODE: u64 = 2;
 pub fn read<E: From<Error>>(
     input: &mut Input<impl Read>,
     code: u8,
-    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+    visit_piece: &mut dyn FnMut(Piece<'_>) -> Result<(), E>,
 ) -> Result<Option<Unsupported>, E> {
     // The two projects assign the later codes independently.
     let is_valkey = input.version >= VALKEY_VERSION_MIN;
     if code >= VALKEY_HASH_EXPIRING && is_valkey != (code == VALKEY_HASH_EXPIRING) {
         return Err(Error::UnknownType(code).into());
     }
+    let visit = &mut |item: Item<'_>| visit_piece(Piece::Item(item));
     match code {
         STRING => visit(Item::String(&input.string()?))?,
         LIST | SET | HASH | SORTED_SET | SORTED_SET_TEXT => plain(input, code, visit)?,
@@ -65,7 +67,7 @@ pub fn read<E: From<Error>>(
             _ => Err(Error::Damaged("unknown kind of list node").into()),
         })?,
         HASH_EXPIRING | HASH_LISTPACK_EXPIRING | VALKEY_HASH_EXPIRING => {
-            return Ok(expiring_hash(input, code, visit)?.then_some("expiring hash fields"));
+            expiring_hash(input, code, visit_piece)?
         }
         ARRAY => {
             skip::array(input)?;
@@ -77,8 +79,7 @@ pub fn read<E: From<Error>>(
         }
         _ => {
             let index = STREAMS.iter().position(|stream| *stream == code).ok_or(Error::UnknownType(code))?;
-            skip::stream(input, index + 1)?;
-            return Ok(Some("streams"));
+            return stream::read(input, index + 1, visit_piece);
         }
     }
     Ok(None)
@@ -130,31 +131,39 @@ fn packed<E: From<Error>>(
     Ok(())
 }
 
-/// Returns whether any field expires. A hash can keep this encoding after its last expiry time is removed.
+/// A hash can keep this encoding after its last expiry time is removed.
 fn expiring_hash<E: From<Error>>(
     input: &mut Input<impl Read>,
     code: u8,
-    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
-) -> Result<bool, E> {
-    let mut expires = false;
-    if code != VALKEY_HASH_EXPIRING {
-        let _earliest_expiry: [u8; 8] = input.array()?;
-    }
+    visit: &mut dyn FnMut(Piece<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut visit = |field: &[u8], value: &[u8], time: Option<u64>| {
+        visit(time.map_or(Piece::Item(Item::Field(field, value)), |time| {
+            Piece::ExpiringField(field, value, time.min(TIME_MAX))
+        }))
+    };
+    let earliest = if code == VALKEY_HASH_EXPIRING { 0 } else { u64::from_le_bytes(input.array()?) };
     if code == HASH_LISTPACK_EXPIRING {
         let bytes = input.string()?;
         let mut entries = Packed::new(Packing::Listpack, &bytes)?;
         while !entries.is_finished() {
-            visit(Item::Field(&entries.entry()?, &entries.entry()?))?;
-            expires |= *entries.entry()? != *b"0";
+            let (field, value, time) = (entries.entry()?, entries.entry()?, entries.entry()?);
+            let time =
+                number::unsigned(&time, "").map_err(|_| Error::Damaged("invalid expiry time of a field"))?;
+            visit(&field, &value, (time != 0).then_some(time))?;
         }
-        return Ok(expires);
+        return Ok(());
     }
     for _ in 0..input.length()? {
-        expires |= code == HASH_EXPIRING && input.length()? != 0;
-        visit(Item::Field(&input.string()?, &input.string()?))?;
-        expires |= code == VALKEY_HASH_EXPIRING && i64::from_le_bytes(input.array()?) != -1;
+        let offset = if code == HASH_EXPIRING { input.length()?.checked_sub(1) } else { None };
+        let (field, value) = (input.string()?, input.string()?);
+        let time = match code {
+            HASH_EXPIRING => offset.map(|offset| earliest.saturating_add(offset)),
+            _ => i64::from_le_bytes(input.array()?).try_into().ok(),
+        };
+        visit(&field, &value, time)?;
     }
-    Ok(expires)
+    Ok(())
 }
 
 fn parse_score(text: &[u8]) -> f64 {

@@ -133,3 +133,47 @@ impl<'a> Packed<'a> {
 fn decimal(integer: i64) -> Cow<'static, [u8]> {
     integer.to_string().into_bytes().into()
 }
+
+/// The entries of a listpack that is being written.
+#[derive(Default)]
+pub struct ListpackWriter {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl ListpackWriter {
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub fn integer(&mut self, integer: i64) {
+        match integer {
+            0..0x80 => self.entry(&[integer as u8], &[]),
+            _ => self.entry(&[0xF4], &integer.to_le_bytes()),
+        }
+    }
+
+    pub fn string(&mut self, string: &[u8]) {
+        match string.len() {
+            length @ ..0x40 => self.entry(&[0x80 | length as u8], string),
+            length => self.entry(&[&[0xF0][..], &(length as u32).to_le_bytes()].concat(), string),
+        }
+    }
+
+    fn entry(&mut self, header: &[u8], content: &[u8]) {
+        let length = header.len() + content.len();
+        self.bytes.extend(header.iter().chain(content));
+        // Redis 7 expects the longer trailer at 2^14 - 1 and 2^21 - 1.
+        let groups = if length < 0x80 { 1 } else { (length + 1).ilog2() as usize / 7 + 1 };
+        let group = |at: usize| (length >> (7 * at)) as u8 & 0x7F | if at + 1 < groups { 0x80 } else { 0 };
+        self.bytes.extend((0..groups).rev().map(group));
+        self.count += 1;
+    }
+
+    /// The listpack with these entries and then those of `rest`.
+    pub fn followed_by(&self, rest: &ListpackWriter) -> Vec<u8> {
+        let total = (size_of::<u32>() + size_of::<u16>() + self.size() + rest.size() + 1) as u32;
+        let count = u16::try_from(self.count + rest.count).unwrap_or(u16::MAX);
+        [&total.to_le_bytes()[..], &count.to_le_bytes(), &self.bytes, &rest.bytes, &[END]].concat()
+    }
+}

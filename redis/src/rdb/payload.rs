@@ -1,9 +1,13 @@
 //! The serialized value of DUMP and RESTORE: a type code, the value, a format version and a checksum.
 
-use super::{Error, Item, Unsupported, checksum::crc64, input::Input, object};
+use super::{
+    Error, Item, Piece, Unsupported, checksum::crc64, input::Input, object, read_items, stream::StreamWriter,
+};
 
-/// The version of Redis 5. Every later server accepts it.
-const WRITTEN_VERSION: u16 = 9;
+/// The versions of Redis 5, 7.0 and 7.4. A payload has the oldest that can express it, because every later server accepts that.
+const PLAIN_VERSION: u16 = 9;
+const STREAM_VERSION: u16 = 10;
+const FIELD_EXPIRY_VERSION: u16 = 12;
 
 /// A serialized value with a correct checksum.
 pub struct Payload<'a> {
@@ -27,7 +31,23 @@ impl<'a> Payload<'a> {
     pub fn read<E: From<Error>>(
         &self,
         bytes_max: usize,
-        mut visit: impl FnMut(Item<'_>) -> Result<(), E>,
+        visit: impl FnMut(Item<'_>) -> Result<(), E>,
+    ) -> Result<Option<Unsupported>, E> {
+        read_items(|visit| self.read_pieces(bytes_max, visit), visit)
+    }
+
+    /// Whether it is in an encoding of streams or of expiring fields, which cluster versions before 19 cannot store.
+    #[doc(hidden)]
+    pub fn has_pieces(&self) -> bool {
+        self.body.first().is_some_and(|code| object::STREAMS.contains(code) || *code > object::STREAMS[2])
+    }
+
+    /// Like [`Payload::read`], for all kinds of values.
+    #[doc(hidden)]
+    pub fn read_pieces<E: From<Error>>(
+        &self,
+        bytes_max: usize,
+        mut visit: impl FnMut(Piece<'_>) -> Result<(), E>,
     ) -> Result<Option<Unsupported>, E> {
         let mut input = Input::new(self.body, self.version, bytes_max);
         let code = input.byte()?;
@@ -41,12 +61,15 @@ pub struct PayloadWriter {
     code: u8,
     count: usize,
     bytes: Vec<u8>,
+    /// Of each field of a hash, its offset in `bytes` and its expiry time.
+    fields: Vec<(usize, Option<u64>)>,
+    stream: Option<Box<StreamWriter>>,
 }
 
 impl PayloadWriter {
     /// The size of the items so far.
     pub fn size(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.stream.as_ref().map_or(0, |stream| stream.size())
     }
 
     /// Appends an item. All items must be of one kind, and a string must be the only item.
@@ -59,37 +82,74 @@ impl PayloadWriter {
             Item::Field(field, _) => (object::HASH, field),
         };
         (self.code, self.count) = (code, self.count + 1);
-        self.string(first);
+        self.fields.extend((code == object::HASH).then_some((self.bytes.len(), None)));
+        write_string(&mut self.bytes, first);
         match item {
             Item::Scored(_, score) => self.bytes.extend(score.to_le_bytes()),
-            Item::Field(_, value) => self.string(value),
+            Item::Field(_, value) => write_string(&mut self.bytes, value),
             _ => {}
         }
     }
 
-    fn string(&mut self, string: &[u8]) {
-        write_length(&mut self.bytes, string.len());
-        self.bytes.extend_from_slice(string);
+    /// Appends a piece. All pieces must belong to one type.
+    #[doc(hidden)]
+    pub fn push_piece(&mut self, piece: Piece<'_>) {
+        match piece {
+            Piece::Item(item) => self.push(item),
+            Piece::ExpiringField(field, value, time) => {
+                self.push(Item::Field(field, value));
+                self.fields[self.count - 1].1 = Some(time);
+            }
+            Piece::Entry(id, words) => self.stream.get_or_insert_default().push_entry(id, words),
+            Piece::Stream(state) => self.stream.get_or_insert_default().state = state,
+            Piece::Group(group) => self.stream.get_or_insert_default().push_group(group),
+        }
+    }
+
+    /// The type code with the value, and the version that they need.
+    pub(super) fn into_object(self) -> (Vec<u8>, u16) {
+        if let Some(stream) = self.stream {
+            let mut bytes = vec![object::STREAMS[1]];
+            stream.finish(&mut bytes);
+            return (bytes, STREAM_VERSION);
+        }
+        if let Some(earliest) = self.fields.iter().filter_map(|(_, time)| *time).min() {
+            let mut bytes = [&[object::HASH_EXPIRING][..], &earliest.to_le_bytes()].concat();
+            write_length(&mut bytes, self.count as u64);
+            let ends = self.fields.iter().skip(1).map(|(start, _)| *start).chain([self.bytes.len()]);
+            for (&(start, time), end) in self.fields.iter().zip(ends) {
+                write_length(&mut bytes, time.map_or(0, |time| time - earliest + 1));
+                bytes.extend_from_slice(&self.bytes[start..end]);
+            }
+            return (bytes, FIELD_EXPIRY_VERSION);
+        }
+        let (mut bytes, mut header) = (self.bytes, vec![self.code]);
+        if self.code != object::STRING {
+            write_length(&mut header, self.count as u64);
+        }
+        bytes.splice(..0, header);
+        (bytes, PLAIN_VERSION)
     }
 
     /// Returns the payload.
     pub fn finish(self) -> Vec<u8> {
-        let (mut bytes, mut header) = (self.bytes, vec![self.code]);
-        if self.code != object::STRING {
-            write_length(&mut header, self.count);
-        }
-        bytes.splice(..0, header);
-        bytes.extend(WRITTEN_VERSION.to_le_bytes());
+        let (mut bytes, version) = self.into_object();
+        bytes.extend(version.to_le_bytes());
         bytes.extend(crc64(0, &bytes).to_le_bytes());
         bytes
     }
 }
 
-fn write_length(bytes: &mut Vec<u8>, length: usize) {
+pub(super) fn write_string(bytes: &mut Vec<u8>, string: &[u8]) {
+    write_length(bytes, string.len() as u64);
+    bytes.extend_from_slice(string);
+}
+
+pub(super) fn write_length(bytes: &mut Vec<u8>, length: u64) {
     match u32::try_from(length) {
         Ok(..0x40) => bytes.push(length as u8),
         Ok(0x40..0x4000) => bytes.extend((length as u16 | 0x4000).to_be_bytes()),
         Ok(length) => bytes.extend([0x80].into_iter().chain(length.to_be_bytes())),
-        Err(_) => bytes.extend([0x81].into_iter().chain((length as u64).to_be_bytes())),
+        Err(_) => bytes.extend([0x81].into_iter().chain(length.to_be_bytes())),
     }
 }

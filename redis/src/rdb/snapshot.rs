@@ -1,8 +1,15 @@
-//! Reads a snapshot in one pass, holding one item at a time.
+//! Reads or writes a snapshot in one pass, holding one item at a time.
 
 use std::io::Read;
 
-use super::{Error, Item, Unsupported, input::Input, object, skip};
+use super::{
+    Error, Item, PayloadWriter, Piece, Unsupported,
+    checksum::crc64,
+    input::Input,
+    object,
+    payload::{write_length, write_string},
+    read_items, skip,
+};
 
 /// Lower codes are the types of values.
 const OPCODE_MIN: u8 = 224;
@@ -111,8 +118,65 @@ impl<R: Read> Snapshot<R> {
     pub fn value<E: From<Error>>(
         &mut self,
         key: &Key,
-        mut visit: impl FnMut(Item<'_>) -> Result<(), E>,
+        visit: impl FnMut(Item<'_>) -> Result<(), E>,
+    ) -> Result<Option<Unsupported>, E> {
+        read_items(|visit| self.pieces(key, visit), visit)
+    }
+
+    /// Like [`Snapshot::value`], for all kinds of values.
+    #[doc(hidden)]
+    pub fn pieces<E: From<Error>>(
+        &mut self,
+        key: &Key,
+        mut visit: impl FnMut(Piece<'_>) -> Result<(), E>,
     ) -> Result<Option<Unsupported>, E> {
         object::read(&mut self.input, key.code, &mut visit)
+    }
+}
+
+/// Writes an RDB file of Redis 7.0. Each method appends to a buffer, which the caller may empty in between.
+#[derive(Debug, Default)]
+pub struct SnapshotWriter {
+    crc: u64,
+    database: Option<u8>,
+}
+
+impl SnapshotWriter {
+    /// Appends the header.
+    pub fn new(out: &mut Vec<u8>) -> SnapshotWriter {
+        let mut writer = SnapshotWriter::default();
+        writer.put(b"REDIS0010", out);
+        writer
+    }
+
+    fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
+        self.crc = crc64(self.crc, bytes);
+        out.extend_from_slice(bytes);
+    }
+
+    /// Appends a key.
+    pub fn key(
+        &mut self,
+        (database, name): (u8, &[u8]),
+        expiry: Option<u64>,
+        value: PayloadWriter,
+        out: &mut Vec<u8>,
+    ) {
+        let (mut header, (object, _)) = (Vec::new(), value.into_object());
+        if self.database.replace(database) != Some(database) {
+            header.push(SELECT);
+            write_length(&mut header, database.into());
+        }
+        header.extend(expiry.into_iter().flat_map(|time| [EXPIRY_MS].into_iter().chain(time.to_le_bytes())));
+        header.push(object[0]);
+        write_string(&mut header, name);
+        self.put(&header, out);
+        self.put(&object[1..], out);
+    }
+
+    /// Appends the end and the checksum.
+    pub fn finish(mut self, out: &mut Vec<u8>) {
+        self.put(&[END], out);
+        out.extend(self.crc.to_le_bytes());
     }
 }

@@ -30,6 +30,10 @@ pub const NO_MULTI: Flags = 1 << 11;
 /// Has keys whose positions depend on other arguments.
 pub const MOVABLEKEYS: Flags = 1 << 12;
 
+/// Requires cluster version 19.
+#[doc(hidden)]
+pub const SINCE_V19: Flags = 1 << 15;
+
 pub(super) const KEYSPACE: Flags = 1 << 16;
 pub(super) const STRING: Flags = 1 << 17;
 pub(super) const BITMAP: Flags = 1 << 18;
@@ -39,6 +43,9 @@ pub(super) const SET: Flags = 1 << 21;
 pub(super) const SORTEDSET: Flags = 1 << 22;
 pub(super) const CONNECTION: Flags = 1 << 23;
 pub(super) const DANGEROUS: Flags = 1 << 24;
+pub(super) const STREAM: Flags = 1 << 25;
+pub(super) const GEO: Flags = 1 << 26;
+pub(super) const HYPERLOGLOG: Flags = 1 << 27;
 
 pub(super) const FLAG_NAMES: &[(Flags, &str)] = &[
     (WRITE, "write"),
@@ -66,6 +73,9 @@ pub(super) const CATEGORY_NAMES: &[(Flags, &str)] = &[
     (HASH, "@hash"),
     (STRING, "@string"),
     (BITMAP, "@bitmap"),
+    (HYPERLOGLOG, "@hyperloglog"),
+    (GEO, "@geo"),
+    (STREAM, "@stream"),
     (PUBSUB, "@pubsub"),
     (ADMIN, "@admin"),
     (FAST, "@fast"),

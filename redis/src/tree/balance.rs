@@ -12,7 +12,7 @@ use crate::fault::{Fault, Result};
 /// A larger page is split if it has enough entries. Every write replicates and logs whole pages, so they are small.
 pub(super) const PAGE_BYTES: usize = 512;
 /// A smaller page is merged with a neighbor if they fit in one.
-const SPARSE_BYTES: usize = PAGE_BYTES / 3;
+pub(super) const SPARSE_BYTES: usize = PAGE_BYTES / 3;
 
 /// Where in the whole tree an entry was added. Splitting there leaves full pages behind a series of such inserts.
 #[derive(Clone, Copy)]

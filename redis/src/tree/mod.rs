@@ -87,6 +87,30 @@ fn descend<'p>(pages: &'p Pages<'_>, child: Child, above: u8) -> Result<&'p [u8]
 impl<'a> Tree<'a> {
     pub const EMPTY: Tree<'static> = Tree { root: Cow::Borrowed(EMPTY), len: 0 };
 
+    /// The tree under a stored root, which is empty if there is no tree.
+    pub fn of_root(root: &'a [u8]) -> Result<Tree<'a>> {
+        let Some(&height) = root.first() else { return Ok(Tree::EMPTY) };
+        Ok(Tree {
+            root: root.into(),
+            len: page::entries(root).map(|entry| entry?.weight(height)).sum::<Result<u64>>()?,
+        })
+    }
+
+    /// Estimates the bytes and the number of the pages below the root, from the paths to evenly spaced entries.
+    pub fn estimated_size(&self, pages: &Pages<'_>, samples: u64) -> Result<(u64, u64)> {
+        let (samples, mut bytes, mut count) = (samples.min(self.len), 0.0, 0.0);
+        for sample in 0..samples {
+            let (at, _) = self.seek_rank(pages, (2 * sample + 1) * self.len / (2 * samples))?;
+            for &(parent, offset) in &at.path {
+                let child = Entry::at(self.page(pages, parent)?, offset)?.child()?;
+                let similar = self.len as f64 / f64::from(child.count.max(1)) / samples as f64;
+                (bytes, count) =
+                    (bytes + similar * self.page(pages, child.page)?.len() as f64, count + similar);
+            }
+        }
+        Ok((bytes as u64, count as u64))
+    }
+
     /// Finds the first entry of a leaf for which `stops` holds. It descends into the last child for which `enters` holds.
     /// Both get an entry's key and the rank at which it starts.
     #[inline(always)]
@@ -159,15 +183,28 @@ impl<'a> Tree<'a> {
         if !overwrites && self.len == u64::from(u32::MAX) {
             return Err(Fault::reply("ERR a collection can have at most 4294967295 elements"));
         }
+        if !overwrites {
+            self.count(pages, &at.path, 1)?;
+        }
+        self.write_entry(pages, at, (key, value), overwrites, root_bytes)
+    }
+
+    /// [`Tree::put`], apart from the counts.
+    #[inline]
+    fn write_entry(
+        &mut self,
+        pages: &mut Pages<'_>,
+        at: Position,
+        (key, value): (&[u8], &[u8]),
+        overwrites: bool,
+        root_bytes: usize,
+    ) -> Result<()> {
         let mut encoded = Scratch::default();
         page::put_entry(key, value, &mut encoded);
         let bytes = self.edit(pages, at.leaf, |page| {
             let end = if overwrites { Entry::at(page, at.offset)?.end } else { at.offset };
             page::replace(page, at.offset..end, &encoded.0)
         })?;
-        if !overwrites {
-            self.count(pages, &at, 1)?;
-        }
         let limit = if at.leaf == ROOT { root_bytes } else { balance::PAGE_BYTES };
         if bytes > limit { self.split(pages, at) } else { Ok(()) }
     }
@@ -182,8 +219,37 @@ impl<'a> Tree<'a> {
             }
             page::replace(page, at.offset..end, &[])
         })?;
-        self.count(pages, &at, -(removed as i32))?;
+        self.count(pages, &at.path, -(removed as i32))?;
         self.merge(pages, at).map(|()| removed)
+    }
+
+    /// Changes the key of an entry without a value. The ancestors that its old and new leaves share are not written.
+    pub fn change_key(
+        &mut self,
+        pages: &mut Pages<'_>,
+        old: &[u8],
+        new: &[u8],
+        root_bytes: usize,
+    ) -> Result<()> {
+        let (mut from, Some(_)) = self.seek_key(pages, old)? else { return Err(Fault::Corrupt) };
+        let (bytes, end) = self
+            .page(pages, from.leaf)
+            .and_then(|page| Ok((page.len(), Entry::at(page, from.offset)?.end)))?;
+        if bytes - (end - from.offset) < balance::SPARSE_BYTES {
+            self.remove(pages, from, 1)?;
+            let (to, _) = self.seek_key(pages, new)?;
+            return self.put(pages, to, (new, &[]), false, root_bytes);
+        }
+        let (mut to, _) = self.seek_key(pages, new)?;
+        self.edit(pages, from.leaf, |page| page::replace(page, from.offset..end, &[]))?;
+        if to.leaf == from.leaf && to.offset > from.offset {
+            to.offset -= end - from.offset;
+        }
+        let shared = from.path.iter().zip(&to.path).take_while(|(own, other)| own == other).count();
+        from.path.drain(..shared);
+        self.count(pages, &from.path, -1)?;
+        self.count(pages, &to.path[shared..], 1)?;
+        self.write_entry(pages, to, (new, &[]), false, root_bytes)
     }
 
     pub fn remove_ranks(&mut self, pages: &mut Pages<'_>, ranks: Range<u64>) -> Result<()> {
@@ -196,9 +262,9 @@ impl<'a> Tree<'a> {
     }
 
     /// Adds to the counts above a leaf.
-    fn count(&mut self, pages: &mut Pages<'_>, at: &Position, change: i32) -> Result<()> {
+    fn count(&mut self, pages: &mut Pages<'_>, path: &[(u64, usize)], change: i32) -> Result<()> {
         self.len = self.len.checked_add_signed(change.into()).ok_or(Fault::Corrupt)?;
-        for &(number, offset) in &at.path {
+        for &(number, offset) in path {
             self.edit(pages, number, |page| {
                 let entry = Entry::at(page, offset)?;
                 let (end, count) = (entry.end, entry.child()?.count.wrapping_add_signed(change));

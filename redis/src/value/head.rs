@@ -2,17 +2,20 @@
 //!
 //! ```text
 //! kind 0   the string itself
-//! others   u8 flags: 1 has pages, 2 is indexed
+//! others   u8 flags: 1 has pages, 2 is indexed, 4 has a state
 //!          with pages: u64 generation, u64 highest page number
+//!          with a state: LEB128 bytes, the state of a stream or of a hash with expiring fields
 //!          LEB128 number of elements, or bytes of a chunked string
-//!          LEB128 bytes of the main root; the main root; the member root of an indexed sorted set
+//!          LEB128 bytes of the main root; the main root; the root of the second tree, if there is one
 //!
 //! leaf entries        key                                   value
 //! list                                                      element
 //! hash, set           field; if indexed, after its CRC-32   value
 //! sorted set, main    8 bytes of score, member
-//! sorted set, member  CRC-32, member                        8 bytes of score
+//! sorted set, second  CRC-32, member                        8 bytes of score
 //! ```
+//!
+//! `stream.rs`, `groups.rs` and `field_expiry.rs` give the other trees and the states.
 //!
 //! A hash or set that is not indexed is one leaf in insertion order. Page `n` of a chunked string holds the bytes from
 //! `n * CHUNK_BYTES` on, and bytes that no page holds are zero.
@@ -29,9 +32,10 @@ use crate::{
 pub const CHUNK_BYTES: u64 = 8000;
 const HAS_PAGES: u8 = 1;
 const IS_INDEXED: u8 = 2;
+const HAS_STATE: u8 = 4;
 const CHUNKED: u8 = 5;
 
-/// The type of a key.
+/// The type of a key. A stream appears as a list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Type {
@@ -51,14 +55,62 @@ impl Type {
     /// The type that a `kind` column stands for.
     #[inline]
     pub fn of_kind(kind: u8) -> Option<Type> {
-        [Type::String, Type::List, Type::Set, Type::SortedSet, Type::Hash, Type::String]
-            .get(usize::from(kind))
-            .copied()
+        KeyType::of_kind(kind).map(KeyType::nearest)
     }
 
     /// Its name in the reply to TYPE.
     pub fn name(self) -> &'static str {
-        ["string", "list", "set", "zset", "hash"][self as usize]
+        KeyType::from(self).name()
+    }
+}
+
+/// The type of a key, including those that [`Type`] lacks. The numbers are those of the `kind` column.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(u8)]
+pub enum KeyType {
+    String = 0,
+    List = 1,
+    Set = 2,
+    SortedSet = 3,
+    Hash = 4,
+    Stream = 6,
+}
+
+impl KeyType {
+    /// Indexed by the `kind` column.
+    pub const BY_KIND: [KeyType; 7] = {
+        use KeyType::*;
+        [String, List, Set, SortedSet, Hash, String, Stream]
+    };
+
+    /// The type that a `kind` column stands for.
+    #[inline]
+    pub fn of_kind(kind: u8) -> Option<KeyType> {
+        KeyType::BY_KIND.get(usize::from(kind)).copied()
+    }
+
+    /// Its name in the reply to TYPE.
+    pub fn name(self) -> &'static str {
+        ["string", "list", "set", "zset", "hash", "string", "stream"][self as usize]
+    }
+
+    #[inline]
+    pub(super) fn nearest(self) -> Type {
+        match self {
+            KeyType::String => Type::String,
+            KeyType::List | KeyType::Stream => Type::List,
+            KeyType::Set => Type::Set,
+            KeyType::SortedSet => Type::SortedSet,
+            KeyType::Hash => Type::Hash,
+        }
+    }
+}
+
+impl From<Type> for KeyType {
+    #[inline]
+    fn from(kind: Type) -> KeyType {
+        KeyType::BY_KIND[kind as usize]
     }
 }
 
@@ -67,7 +119,8 @@ impl Type {
 pub struct Head<'a> {
     /// The key's type.
     pub kind: Type,
-    /// Whether a string is chunked, or a collection other than a list has outgrown its small form.
+    /// Whether a string is chunked, or a collection other than a list has outgrown its small form. A stream appears as an
+    /// indexed list.
     pub is_indexed: bool,
     /// The generation of its pages; 0 if it has none.
     pub generation: u64,
@@ -77,7 +130,7 @@ pub struct Head<'a> {
     pub len: u64,
     /// The root page of the main tree, or a string that is not chunked.
     pub root: &'a [u8],
-    /// The root page of an indexed sorted set's member tree; otherwise empty.
+    /// The root page of the second tree; empty if there is none.
     pub member_root: &'a [u8],
 }
 
@@ -85,9 +138,16 @@ impl<'a> Head<'a> {
     /// Decodes the `kind` and `value` columns.
     #[inline]
     pub fn parse(code: u8, value: &'a [u8]) -> Result<Head<'a>> {
+        Ok(Head::with_state(code, value)?.0)
+    }
+
+    /// Decodes the `kind` and `value` columns, and also returns the state.
+    #[doc(hidden)]
+    #[inline]
+    pub fn with_state(code: u8, value: &'a [u8]) -> Result<(Head<'a>, &'a [u8])> {
         let (kind, len) = (Type::of_kind(code).ok_or(Fault::Corrupt)?, value.len() as u64);
         if code == Type::String as u8 {
-            return Ok(Head {
+            let head = Head {
                 kind,
                 is_indexed: false,
                 generation: 0,
@@ -95,18 +155,31 @@ impl<'a> Head<'a> {
                 len,
                 root: value,
                 member_root: &[],
-            });
+            };
+            return Ok((head, &[]));
         }
         let mut reader = Reader::new(value, "head");
         let flags = reader.u8()?;
         let (generation, last_page) =
             if flags & HAS_PAGES != 0 { (reader.u64()?, reader.u64()?) } else { (0, 0) };
-        let (len, root_bytes) = (reader.varint()?.into(), reader.varint()?);
+        let state_bytes = if flags & HAS_STATE != 0 { reader.varint()? } else { 0 };
+        let (state, len, root_bytes) =
+            (reader.bytes(state_bytes as usize)?, reader.varint()?.into(), reader.varint()?);
         let (root, is_indexed) = (reader.bytes(root_bytes as usize)?, flags & IS_INDEXED != 0);
-        if len == 0 || code == CHUNKED && (!is_indexed || len > STRING_BYTES_MAX) {
-            return Err(Fault::Corrupt);
-        }
-        Ok(Head { kind, is_indexed, generation, last_page, len, root, member_root: reader.rest() })
+        let is_valid = match code {
+            CHUNKED => is_indexed && (1..=STRING_BYTES_MAX).contains(&len),
+            _ if code == KeyType::Stream as u8 => is_indexed && !state.is_empty(),
+            _ => len > 0 && !(kind == Type::List && is_indexed),
+        };
+        let head = Head { kind, is_indexed, generation, last_page, len, root, member_root: reader.rest() };
+        if is_valid { Ok((head, state)) } else { Err(Fault::Corrupt) }
+    }
+
+    /// The key's type.
+    #[doc(hidden)]
+    #[inline]
+    pub fn key_type(&self) -> KeyType {
+        if self.kind == Type::List && self.is_indexed { KeyType::Stream } else { self.kind.into() }
     }
 
     /// Decodes the body of a head row.
@@ -114,6 +187,15 @@ impl<'a> Head<'a> {
     pub fn of_body(body: &'a [u8]) -> Result<Head<'a>> {
         let (kind, value) = parse_head_body(body)?;
         Head::parse(kind, value)
+    }
+
+    /// Appends the body of a head row that differs from `body` only in the generation of its pages.
+    #[doc(hidden)]
+    pub fn put_with_generation(body: &[u8], generation: u64, out: &mut Vec<u8>) -> Result<()> {
+        let (code, value) = parse_head_body(body)?;
+        let (head, state) = Head::with_state(code, value)?;
+        Head { generation, ..head }.encode(state, out);
+        Ok(())
     }
 
     /// The generation in the body of a head row; 0 if it has no pages. Needs only [`Head::GENERATION_BYTES`] of `value`.
@@ -131,17 +213,25 @@ impl<'a> Head<'a> {
 
     /// Appends the body of its row.
     #[inline]
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, state: &[u8], out: &mut Vec<u8>) {
         let code = match self.kind {
             Type::String if self.is_indexed => CHUNKED,
             Type::String => return put_head_body(Type::String as u8, &[self.root], out),
-            kind => kind as u8,
+            _ => self.key_type() as u8,
         };
         let mut fields = Scratch::default();
-        fields.put_u8(HAS_PAGES * u8::from(self.generation != 0) + IS_INDEXED * u8::from(self.is_indexed));
+        fields.put_u8(
+            HAS_PAGES * u8::from(self.generation != 0)
+                + IS_INDEXED * u8::from(self.is_indexed)
+                + HAS_STATE * u8::from(!state.is_empty()),
+        );
         if self.generation != 0 {
             fields.put_u64(self.generation);
             fields.put_u64(self.last_page);
+        }
+        if !state.is_empty() {
+            fields.put_varint(state.len() as u32);
+            fields.put(state);
         }
         fields.put_varint(self.len as u32);
         fields.put_varint(self.root.len() as u32);

@@ -60,12 +60,13 @@ impl SortedSet<'_, '_> {
         }
         let Value { main, pages, is_indexed, changes, .. } = self.0;
         *changes += 1;
+        let (key, root_bytes) = (scored(score, member), if *is_indexed { ROOT_BYTES } else { usize::MAX });
         if let Some(old) = old {
-            remove_known(main, pages, &scored(old, member))?;
+            main.change_key(pages, &scored(old, member).0, &key.0, root_bytes)?;
+        } else {
+            let (at, _) = main.seek_key(pages, &key.0)?;
+            main.put(pages, at, (&key.0, &[]), false, root_bytes)?;
         }
-        let key = scored(score, member);
-        let (at, _) = main.seek_key(pages, &key.0)?;
-        main.put(pages, at, (&key.0, &[]), false, if *is_indexed { ROOT_BYTES } else { usize::MAX })?;
         if !*is_indexed && main.root.len() > SMALL_BYTES {
             *is_indexed = true;
             let small = std::mem::replace(main, Tree::EMPTY);

@@ -99,6 +99,15 @@ fn a_list_matches_a_vector() {
 }
 
 #[test]
+fn a_small_change_of_a_score_writes_two_pages() {
+    let (mut rows, name) = (Rows::default(), |number: u32| format!("member{number}").into_bytes());
+    rows.step(|value| (0..20_000).try_for_each(|n| value.sorted_set()?.insert(&name(n), n.into()).map(drop)))
+        .unwrap();
+    let written = rows.step(|value| value.sorted_set()?.insert(&name(7777), 7777.5).map(drop));
+    assert_eq!(written.unwrap(), 2);
+}
+
+#[test]
 fn a_sorted_set_matches_an_ordered_map() {
     let (mut rows, mut random) = (Rows::default(), Random::new(2));
     let (mut scores, mut order) = (BTreeMap::new(), Vec::<(i32, Vec<u8>)>::new());

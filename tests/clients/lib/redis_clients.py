@@ -68,6 +68,7 @@ def test_a_root_password_requires_auth():
     replies = client.pipeline("AUTH secret", "EXISTS" + " cli" * 20, "RESET", "GET cli")
     assert replies == ["OK", 20, "RESET", "-NOAUTH Authentication required."]
     assert client("AUTH", "x" * 20_000) == "-ERR Protocol error: unauthenticated bulk length"
+    sql("ALTER USER root@localhost IDENTIFIED BY ''", password="secret")
 
 
 if __name__ == "__main__":

@@ -68,9 +68,9 @@ def until(condition):
         time.sleep(0.01)
 
 
-def sql(*statements):
+def sql(*statements, password=""):
     """Runs statements as root, and returns the rows of the last."""
-    with pymysql.connect(host="127.0.0.1", port=int(os.environ["SQL_PORT"]), user="root") as connection:
+    with pymysql.connect(host="127.0.0.1", port=int(os.environ["SQL_PORT"]), user="root", password=password) as connection:
         cursor = connection.cursor()
         for statement in statements:
             cursor.execute(statement)

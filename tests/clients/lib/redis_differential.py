@@ -1,4 +1,4 @@
-"""Sends the same random commands to Twofold and to Redis 7.0, and compares the replies and the resulting data."""
+"""Sends the same random commands to Twofold and to Redis 7.0 or 8, and compares the replies and the resulting data."""
 
 import argparse
 import os
@@ -10,17 +10,21 @@ from contextlib import closing
 from random import Random
 
 import suite
-from redis_grammar import Grammar
+from redis_grammar import FIELD_EXPIRY, GEO_AND_SKETCHES, STREAMS, Grammar
 
 UNORDERED = {"KEYS", "HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
 # Each server reads its own clock.
 TIME_TOLERANCE = {"TTL": 300, "EXPIRETIME": 300, "PTTL": 300_000, "PEXPIRETIME": 300_000}
+TIME_TOLERANCE |= {f"H{name}": tolerance for name, tolerance in TIME_TOLERANCE.items()}
+# These fields of XINFO depend on the clock or on the internals of Redis.
+UNSTABLE_FIELDS = {"idle", "seen-time", "radix-tree-keys", "radix-tree-nodes"}
 READ_ALL = {
     "string": ["GET"],
     "list": ["LRANGE", "0", "-1"],
     "hash": ["HGETALL"],
     "set": ["SMEMBERS"],
     "zset": ["ZRANGE", "0", "-1", "WITHSCORES"],
+    "stream": ["XRANGE", "-", "+"],
 }
 
 
@@ -68,11 +72,24 @@ def map_leaves(reply, change):
     return marker, [map_leaves(item, change) for item in content] if isinstance(content, list) else change(content)
 
 
+def without_times(reply):
+    marker, content = reply
+    if not isinstance(content, list):
+        return (marker, "") if marker == ":" and 10**12 < int(content) < 10**13 else reply
+    names = ["", *(item[1] if isinstance(item[1], str) else "" for item in content)]
+    return marker, [without_times(item) for name, item in zip(names, content, strict=False) if name not in UNSTABLE_FIELDS]
+
+
 def normalize(name, reply):
     """Removes what Redis leaves to chance or to a value's internal encoding."""
     marker, content = reply
     if marker == "-":
-        return reply
+        # Redis quotes such an argument up to its first control character.
+        return marker, content.partition("unknown argument: ")[0]
+    if name == "XINFO":
+        return without_times(reply)
+    if name == "XPENDING" and all(isinstance(entry[1], list) for entry in content):
+        return [[*entry[:2], entry[3]] for _, entry in content]
     if name in UNORDERED and isinstance(content, list):
         return marker, sorted(content)
     if name == "HGETALL":
@@ -90,6 +107,10 @@ def compare(command, expected, actual):
     name = command[0]
     if expected == actual:
         return
+    if name in TIME_TOLERANCE and expected[0] == actual[0] == "*":
+        for pair in zip(expected[1], actual[1], strict=True):
+            compare(command, *pair)
+        return
     if name in TIME_TOLERANCE and expected[0] == actual[0] == ":" and int(expected[1]) > 0:
         agrees = abs(int(expected[1]) - int(actual[1])) <= TIME_TOLERANCE[name]
     else:
@@ -100,8 +121,8 @@ def compare(command, expected, actual):
 class Comparison:
     """Both servers, emptied."""
 
-    def __init__(self, protocol):
-        self.redis = Server(socket.AF_UNIX, os.environ["REFERENCE_SOCKET"])
+    def __init__(self, protocol, reference="REFERENCE_SOCKET"):
+        self.redis = Server(socket.AF_UNIX, os.environ[reference])
         self.twofold = Server(socket.AF_INET, ("127.0.0.1", int(os.environ["REDIS_PORT"])))
         for server in (self.redis, self.twofold):
             server.call("HELLO", str(protocol))
@@ -155,27 +176,30 @@ class Comparison:
         for keys in self.databases():
             commands = []
             for key, kind in zip(keys, self.run([["TYPE", key] for key in keys])):
-                name, *arguments = READ_ALL[kind]
+                # The bytes of a HyperLogLog depend on the order of its changes.
+                name, *arguments = ["PFCOUNT"] if key.startswith("sketch") else READ_ALL[kind]
+                commands += [["XINFO", "STREAM", key, "FULL", "COUNT", "0"]] if kind == "stream" else []
                 commands += [[name, key, *arguments], ["PEXPIRETIME", key]]
             self.run([*commands, ["KEYS", "*"]])
             assert sorted(set(self.scan("SCAN", count=100))) == keys
             assert int(self.twofold.call("DBSIZE")) == len(keys)
 
 
-def run_seed(seed, size, padding, commands):
-    grammar = Grammar(Random(f"{seed} {size} {padding}"), size, padding)
-    with closing(Comparison(protocol=2 + seed % 2)) as both:
-        for command in grammar.fill():
-            both.run([command])
+def run_seed(seed, size, padding, commands, templates):
+    grammar = Grammar(Random(f"{seed} {size} {padding}"), size, padding, templates)
+    reference = "REDIS_8_SOCKET" if templates is FIELD_EXPIRY else "REFERENCE_SOCKET"
+    with closing(Comparison(2 + seed % 2, reference)) as both:
+        for batch in [list(grammar.fill_special())] if templates else ([command] for command in grammar.fill()):
+            both.run(batch)
         while commands > 0:
             commands -= both.step(grammar)
         both.compare_data()
 
 
-def run_seeds(count, size, padding=0, commands=200):
+def run_seeds(count, size, padding=0, commands=200, templates=None):
     for seed in range(options.seed, options.seed + count):
         try:
-            run_seed(seed, size, padding, commands)
+            run_seed(seed, size, padding, commands, templates)
         except (AssertionError, OSError) as error:
             raise AssertionError(f"repeat with --seed {seed} --verbose: {error}") from error
 
@@ -193,6 +217,38 @@ def test_trees_of_several_levels():
     # These exceed what one operation at a data node may read or write.
     run_seeds(options.scale // 50, size=250_000)
     run_seeds(options.scale // 20, size=400, padding=250_000)
+
+
+def run_at_both_sizes(templates):
+    run_seeds(2 * options.scale, size=8, templates=templates)
+    run_seeds(options.scale, size=300, templates=templates)
+
+
+def test_streams():
+    run_at_both_sizes(STREAMS)
+
+
+def test_geo_commands_and_hyperloglog():
+    run_at_both_sizes(GEO_AND_SKETCHES)
+
+
+def test_expiring_hash_fields():
+    run_at_both_sizes(FIELD_EXPIRY)
+
+
+def test_expired_fields_vanish_from_every_command():
+    fields = [f"field{number}" for number in range(400)]
+    reads = [["HLEN"], ["HGETALL"], ["HGET", "field0"], ["HTTL", "FIELDS", "1", "field0"], ["HRANDFIELD", "999"]]
+    with closing(Comparison(2, "REDIS_8_SOCKET")) as both:
+        for key, expiring in [("some", fields[:-3]), ("all", fields)]:
+            both.run([["HSET", key, *(word for field in fields for word in (field, "1"))]])
+            both.run([["HPEXPIRE", key, "50", "FIELDS", str(len(expiring)), *expiring]])
+        # Redis counts a field until it has removed it.
+        while both.redis.call("DBSIZE") != "1" or both.redis.call("HLEN", "some") != "3":
+            time.sleep(0.05)
+        time.sleep(0.1)
+        both.run([[name, key, *rest] for key in ("some", "all") for name, *rest in [*reads, ["HINCRBY", "field1", "5"]]])
+        both.compare_data()
 
 
 def test_small_collections_have_the_order_of_redis():

@@ -17,11 +17,6 @@ def exchange(request):
     return connection.file.read()
 
 
-def test_an_unused_frontend_creates_no_tables():
-    assert first("PING") == "PONG" and "redis_mode:standalone" in first("INFO")
-    assert not sql("SELECT table_name FROM information_schema.tables WHERE table_schema = 'redis'")
-
-
 def test_inline_and_malformed_requests():
     assert exchange(b'SET inline "a b"\r\n\r\nGET inline\nQUIT\r\nPING\r\n') == b"+OK\r\n$3\r\na b\r\n+OK\r\n"
     assert exchange(b"DEL inline\r\n*1\r\n$999999999\r\n") == b":1\r\n-ERR Protocol error: invalid bulk length\r\n"
@@ -50,9 +45,9 @@ def test_connection_state():
 
 
 def test_unsupported_features_are_refused_by_name():
-    for line in ("XADD s * a b", "GEOADD g 1 2 a", "PFADD h a", "MODULE LIST", "MONITOR", "CLIENT TRACKING on"):
+    for line in ("FCALL f 0", "PFSELFTEST", "MODULE LIST", "SYNC", "SENTINEL MASTERS", "CLIENT PAUSE 1"):
         assert first(line).startswith(f"-ERR {line.split()[0]}") and "not supported" in first(line)
-    assert first("CONFIG SET set-max-intset-entries 1 notify-keyspace-events KEA").startswith("-ERR CONFIG SET failed")
+    assert first("CONFIG SET set-max-intset-entries 1 notify-keyspace-events KEm").startswith("-ERR CONFIG SET failed")
     assert first("CONFIG GET set-max-*") == ["set-max-intset-entries", "512"]
 
 

@@ -77,6 +77,57 @@ ZADD LEX <0 member>
 KEYS pattern
 """.strip().splitlines()
 
+# Explicit IDs, and idle times that are either 0 or never reached, keep these independent of the clock.
+STREAMS = """
+XADD stream [NOMKSTREAM] [{MAXLEN [=] index|MINID [=] id}] newid <member value>
+XADD stream newid member value
+XADD stream newid member value
+XADD stream newid member value
+{XLEN stream|XDEL stream <id>|XTRIM stream {MAXLEN [=] index|MINID id} [LIMIT count]}
+{XRANGE|XREVRANGE} stream {edge edge|- +|+ -} [COUNT count]
+XSETID stream id [ENTRIESADDED index] [MAXDELETEDID id]
+XREAD [COUNT count] STREAMS {stream {id|$}|stream stream id {id|>}}
+XGROUP CREATE stream group {id|$|0} [MKSTREAM] [ENTRIESREAD count]
+XGROUP {SETID stream group {edge|$} [ENTRIESREAD count]|DESTROY stream group}
+XGROUP {CREATECONSUMER|CREATECONSUMER|DELCONSUMER} stream group consumer
+XREADGROUP GROUP group consumer [COUNT count] [NOACK] STREAMS {stream {id|$|0}|stream stream > {id|0}}
+XREADGROUP GROUP group consumer COUNT count STREAMS stream >
+XREADGROUP GROUP group consumer COUNT count STREAMS {stream >|stream stream > >}
+XACK stream group <id>
+XPENDING stream group [[IDLE idle] {edge edge|- +} count [consumer]]
+XCLAIM stream group consumer idle <id> [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]
+XAUTOCLAIM stream group consumer idle edge [COUNT count] [JUSTID]
+XINFO {STREAM stream [FULL [COUNT count]]|GROUPS stream|CONSUMERS stream group}
+{{DEL|TYPE|GET} stream|RENAME stream stream|COPY stream stream REPLACE}
+""".strip().splitlines()
+
+GEO_AND_SKETCHES = """
+PFADD sketch <member> <value>
+{PFCOUNT|PFMERGE} <sketch>
+GEOADD places [{NX|XX}] [CH] <longitude latitude member>
+GEOADD places <longitude latitude member>
+{GEOPOS|GEOHASH} places <member>
+GEODIST places member member [unit]
+{GEORADIUS[_RO] places longitude latitude|GEORADIUSBYMEMBER[_RO] places member} radius unit [WITHDIST] [WITHCOORD] [WITHHASH] [COUNT count [ANY]] [{ASC|DESC}]
+{GEORADIUS places longitude latitude|GEORADIUSBYMEMBER places member} radius unit [COUNT count] STORE places
+GEOSEARCH places {FROMMEMBER member|FROMLONLAT longitude latitude} {BYRADIUS radius|BYBOX radius radius} unit [{ASC|DESC}] [COUNT count] [WITHDIST]
+GEOSEARCHSTORE {places|zset} places {FROMMEMBER member|FROMLONLAT longitude latitude} {BYRADIUS radius|BYBOX radius radius} unit [COUNT count]
+GEOSEARCHSTORE zset places FROMLONLAT longitude latitude BYRADIUS radius unit STOREDIST
+""".strip().splitlines()
+
+# These need Redis 8. A time is either far ahead or has passed.
+FIELD_EXPIRY = """
+{HSET|HSET|HSETNX} hash member value
+{HDEL|HMGET} hash <member>
+{HLEN|HKEYS|HGETALL|EXISTS|PEXPIRETIME|PERSIST} hash
+{HINCRBY hash member 1|PEXPIREAT hash deadline|RENAME hash hash|COPY hash hash REPLACE}
+{{HEXPIRE|HPEXPIRE} hash {0|1000000000}|{HEXPIREAT|HPEXPIREAT} hash deadline} fields
+HPEXPIREAT hash deadline [{NX|XX|GT|LT}] fields
+{HTTL|HPTTL|HEXPIRETIME|HPEXPIRETIME|HPERSIST|HGETDEL} hash fields
+HGETEX hash [{EX 1000000000|PX 0|PXAT deadline|EXAT deadline|PERSIST}] fields
+HSETEX hash [{FNX|FXX}] [{PX 1000000000|PXAT deadline|KEEPTTL}] FIELDS {1 member value|2 member value member value}
+""".replace("fields", "FIELDS {1 member|2 member member|3 member member member}").strip().splitlines()
+
 # These take too long on large values, or return only a part of them.
 SMALL_ONLY = """
 LCS string string [{LEN|IDX [MINMATCHLEN count] [WITHMATCHLEN]}]
@@ -98,6 +149,7 @@ FLOATS = ["0.1", "0.2", "-0", ".5", "5.", "1e17", "1e-5", "0x1.8p3"]
 FLOATS += ["1e308", "-1e308", "1e309", "5e-324", "1e-400", "1e5000", "inf", "-inf", "+Infinity", "nan"]
 JUNK = ["", " 1", "1 ", "+1", "01", "1e", "-", "(", "[", "x"]
 JUNK += ["NX", "XX", "GET", "LIMIT", "COUNT", "WITHSCORES", "REV", "PERSIST"]
+IDS = ["0-0", "0-1", "1-", "01-1", f"5-{2**64 - 1}", f"{2**64}-0"]
 PATTERNS = ["*", "*1", "?", "[a-m]*", "[^s]*t?", "*[2-0]", "\\m*", "[m", "**e*t*", ""]
 GROUP = re.compile(r"([{\[])([^{}\[\]]*)[}\]]")
 REPEATED = re.compile(r"<(.*?)>")
@@ -106,9 +158,10 @@ REPEATED = re.compile(r"<(.*?)>")
 class Grammar:
     """Generates commands for collections of about `size` members, of which some have up to `padding` extra bytes."""
 
-    def __init__(self, random, size, padding):
+    def __init__(self, random, size, padding, templates=None):
         self.random, self.size, self.padding = random, size, padding
-        self.templates = DATA + (SMALL_ONLY if size < 100 and not padding else [])
+        self.templates = templates or DATA + (SMALL_ONLY if size < 100 and not padding else [])
+        self.is_special, self.last_id = templates is not None, size
         self.is_numeric = random.random() < 0.3
         self.string_bytes = size * 20 if size >= 100 else size
         choice, between, either = random.choice, random.randint, self.either
@@ -130,6 +183,20 @@ class Grammar:
             "ttl": lambda: either(between(10**9, 10**12), INTEGERS),
             "time": lambda: either(10**13 + between(0, 5) * 250, INTEGERS),
             "pattern": lambda: choice(PATTERNS),
+            "stream": lambda: self.key(either("stream", ["stream"] * 3 + ["hash"])),
+            "sketch": lambda: self.key(either("sketch", ["sketch", "list", "counter"])),
+            "places": lambda: self.key(either("places", ["places", "set"])),
+            "id": lambda: either(f"{between(0, self.last_id)}{choice(['', '-0', '-0', '-1'])}", IDS),
+            "edge": lambda: either(choice(["", "("]) + self.word("id"), "-+"),
+            "newid": self.new_id,
+            "group": lambda: either("g0", ["g1", ""]),
+            "consumer": lambda: f"c{between(0, 2)}",
+            "idle": lambda: either(0, [-1, 10**9]),
+            "longitude": lambda: either(random.uniform(8, 12), [-180, 179.999, 181, random.uniform(-180, 180)]),
+            "latitude": lambda: either(random.uniform(48, 52), [85.05, -86, random.uniform(-85, 85)]),
+            "radius": lambda: either(random.uniform(0, 9) * 10 ** between(0, 5), [0, -1]),
+            "unit": lambda: choice(["m", "km", "KM", "ft", "mi"]),
+            "deadline": lambda: either(4 * 10**12 + between(0, 5) * 250, [1, 10**10, 2**46 - 1, 2**46]),
         }
 
     def either(self, usual, unusual):
@@ -137,6 +204,10 @@ class Grammar:
 
     def key(self, kind):
         return f"{kind}{self.random.randrange(KEYS_PER_KIND)}"
+
+    def new_id(self):
+        self.last_id += self.random.choice([0, 1, 1])
+        return self.either(f"{self.last_id}{self.random.choice(['', '-*', '-*', '-1'])}", IDS)
 
     def member(self, number):
         if self.is_numeric and not self.padding or number % 4 == 0:
@@ -166,11 +237,26 @@ class Grammar:
 
     def command(self, in_transaction=False):
         while True:
-            command = self.expand(self.random.choice(self.templates + (BLOCKING if in_transaction else [])))
+            command = self.expand(self.random.choice(self.templates + (BLOCKING if in_transaction and not self.is_special else [])))
             while command[:2] != ["ZADD", "LEX"] and self.random.random() < 0.15:
                 self.damage(command)
             if is_comparable(command):
                 return command
+
+    def fill_special(self):
+        """Commands that create large streams, sketches and geo indexes, or hashes with expiring fields."""
+        for number in range(KEYS_PER_KIND - 1):
+            members = [self.member(n) for n in range(self.size)]
+            yield ["HSET", f"hash{number}", *(word for member in members for word in (member, "1"))]
+            if self.templates is FIELD_EXPIRY:
+                chosen = members[:: number + 1]
+                yield ["HPEXPIREAT", f"hash{number}", str(4 * 10**12), "FIELDS", str(len(chosen)), *chosen]
+                continue
+            yield from (["XADD", f"stream{number}", str(n), "f", member] for n, member in enumerate(members, 1))
+            yield ["XGROUP", "CREATE", f"stream{number}", "g0", "0"]
+            yield f"XREADGROUP GROUP g0 c0 COUNT {self.size // 2} STREAMS stream{number} >".split()
+            yield ["PFADD", f"sketch{number}", *(f"{number} {n}" for n in range(self.size * 8))]
+            yield from (["GEOADD", f"places{number}", *self.expand("longitude latitude"), member] for member in members)
 
     def fill(self):
         """Commands that give each collection most of the possible members."""
@@ -191,6 +277,13 @@ def is_comparable(command):
     """Whether Redis's behaviour is defined, repeatable and affordable."""
     name, words = command[0], set(command)
     numbers = [int(word) for word in command[2:] if re.fullmatch(r"-?[0-9]{1,20}", word)]
+    if name in ("XCLAIM", "XAUTOCLAIM", "XPENDING"):
+        # The idle time must not be reached during the test.
+        idle = command[4:5] if name != "XPENDING" or "IDLE" in words else []
+        return not any(re.fullmatch(r"[1-9][0-9]{0,8}", word) for word in idle) and not any(n > 2**40 for n in numbers)
+    if name.startswith("H") and ("EXPIRE" in name or name.endswith("EX")):
+        relative = [b for a, b in zip([name, *command[2:]], command[2:], strict=False) if a.endswith(("EX", "PX", "EXPIRE"))]
+        return not any(re.fullmatch(r"[1-9][0-9]{0,8}", word) for word in relative)
     if words & {"EX", "PX", "SETEX", "PSETEX", "EXPIRE", "PEXPIRE"}:
         # The key must outlive the test, and two equal relative times compare by the clock.
         return not any(0 < n < 10**9 for n in numbers) and not (words & {"GT", "LT"} and words & set(INTEGERS))

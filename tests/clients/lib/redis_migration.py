@@ -43,9 +43,9 @@ def test_mistakes_change_nothing():
     cluster = empty_cluster()
     with redis_server() as redis:
         cluster("SET", "ours", 1)
-        redis("XADD", "events", "*", "a", 1)
+        redis("XADD", "events", "*", "a", "x" * (2 << 20))
         importing(redis.port).run(1, "--replace")
-        importing(redis.port, "--replace").run(1, 'key "events" in database 0: Twofold does not support streams')
+        importing(redis.port, "--replace").run(1, 'key "events" in database 0: a stream entry of')
         importing(redis.port, "--replace", to=redis.port).run(1, "--to must name")
         importing(PORT, "--replace").run(1, "--from must name")
         exporting(redis.port).run(1, "--replace")

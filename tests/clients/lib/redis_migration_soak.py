@@ -83,22 +83,45 @@ def test_flushes_swaps_and_newer_commands_are_followed():
 def test_skipped_keys_stay_absent():
     cluster, huge = empty_cluster(), "x" * (2 << 20)
     with redis_server("--databases", 20) as redis:
-        redis.pipeline([("XADD", "stream", "*", "a", 1), ("XGROUP", "CREATE", "stream", "group", 0)])
-        redis.pipeline([("XREADGROUP", "GROUP", "group", "me", "STREAMS", "stream", ">"), ("PFADD", "visitors", 1)])
+        redis("XADD", "stream", "*", "a", huge)
         redis.pipeline([("HSET", "hash", "a", huge), ("SET", "k" * 3001, 1), ("RPUSH", "list", 1), ("SET", "far", 1)])
-        redis.pipeline([("HSET", "fields", *["f" * 99] * 2), ("MOVE", "far", 17)])
-        if redis.pipeline([("HEXPIRE", "fields", 9000, "FIELDS", 1, "f" * 99)]) != [[1]]:
-            redis("DEL", "fields")
+        redis("MOVE", "far", 17)
         with importing(redis.port, "--skip-unsupported") as process:
             process.prints("following Redis")
             redis("RPUSH", "list", huge)
             catch_up(process, redis, cluster)
             assert all(f'skipped key "{key}"' in process.output() for key in ("stream", "hash", "list", "far"))
         redis.pipeline([("HSET", "hash", "b", 1), ("RPUSH", "list", 2), ("RENAME", "list", "old"), ("LPUSH", "old", 3)])
-        redis.pipeline([("XADD", "later", "*", "a", 1), ("DEL", "stream"), ("INCR", "stream"), ("RPUSH", "list", 4)])
+        redis.pipeline([("XADD", "later", "*", "a", huge), ("DEL", "stream"), ("INCR", "stream"), ("RPUSH", "list", 4)])
         importing(redis.port).run(1, "--skip-unsupported")
         importing(redis.port, "--skip-unsupported", "--cutover").run(0, "keys skipped")
-        redis("DEL", "hash", "old", "later", "visitors", "fields", "k" * 3001)
+        redis("DEL", "hash", "old", "later", "k" * 3001)
+        assert_same(redis)
+
+
+def test_expiring_fields_and_large_streams_move_in_and_back():
+    cluster = empty_cluster()
+    with redis_server(program=os.environ["REDIS_8"]) as redis:
+        fields = [f"field{n}" for n in range(600)]
+        redis("HSETEX", "expiring0", "EX", 9000, "FIELDS", 600, *(word for field in fields for word in (field, 1)))
+        redis.pipeline([("HSET", "expiring1", "a", 1, "b", 2), ("HEXPIRE", "expiring1", 9000, "FIELDS", 1, "a")])
+        redis.pipeline([("XADD", "large", "*", "text", os.urandom(100_000)) for _ in range(200)])
+        redis.pipeline([("XGROUP", "CREATE", "large", "g", 0), ["XREADGROUP", "GROUP", "g", "c", "COUNT", "3", "STREAMS", "large", ">"]])
+        with importing(redis.port) as process:
+            process.prints("following Redis")
+            redis("HSETEX", "expiring2", "FNX", "PX", 9_000_000, "FIELDS", 1, "a", 1)
+            redis("HGETEX", "expiring0", "EX", 8000, "FIELDS", 1, "field1")
+            redis("RESTORE", "expiring3", 0, redis("DUMP", "expiring1"))
+            redis.pipeline([("HPERSIST", "expiring0", "FIELDS", 1, "field2"), ("EXPIRE", "expiring1", 9999)])
+            catch_up(process, redis, cluster)
+            cutover().run()
+        assert_same(redis)
+        redis("RESTORE", "expiring0", 0, cluster("DUMP", "expiring0"), "REPLACE")
+        assert_same(redis)
+        with exporting(redis.port, "--replace") as process:
+            process.prints("following the cluster")
+            cluster("HINCRBY", "expiring0", "field3", 1)
+            catch_up(process, cluster, redis)
         assert_same(redis)
 
 
@@ -108,7 +131,7 @@ def test_restarted_source_does_not_empty_the_cluster():
         redis("SET", "kept", 1, "EX", 9000)
         with importing(port) as process:
             process.prints("following Redis")
-            redis("PFADD", "visitors", 1)
+            redis("SADD", "visitors", "x" * (1 << 20))
             process.exits(1, 'key "visitors"')
     with redis_server(port=port):
         importing(port).run(1, "cannot continue")

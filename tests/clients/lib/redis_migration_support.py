@@ -131,8 +131,8 @@ def cutover(*options):
 
 
 @contextlib.contextmanager
-def redis_server(*options, port=None):
-    program, port = os.environ.get("REDIS_SERVER", "redis-server"), port or free_port()
+def redis_server(*options, port=None, program=None):
+    program, port = program or os.environ.get("REDIS_SERVER", "redis-server"), port or free_port()
     settings = ["--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", 0, "--repl-backlog-size", "64mb"]
     with (
         tempfile.TemporaryDirectory() as directory,
@@ -174,6 +174,15 @@ class Link:
         process.until(lambda: self.trigger is None)
 
 
+def groups(client, key):
+    """The state of a stream, and the progress, consumers and pending entries of each of its groups."""
+    state = [client("XINFO", "STREAM", key)[6:12]]
+    for group in client("XINFO", "GROUPS", key):
+        pending = client("XPENDING", key, group[1], "-", "+", 10**6)
+        state += [group[:8], [(*entry[:2], entry[3]) for entry in pending]]
+    return state
+
+
 def contents(port):
     """The type, value and expiry time of every key. Before Redis 7, the time is only True or False."""
     client, data = Client(port), {}
@@ -183,6 +192,7 @@ def contents(port):
         "set": (["SMEMBERS"], sorted),
         "hash": (["HGETALL"], lambda items: sorted(zip(items[::2], items[1::2], strict=True))),
         "zset": (["ZRANGE", 0, -1, "WITHSCORES"], lambda items: (items[::2], list(map(float, items[1::2])))),
+        "stream": (["XRANGE", "-", "+"], list),
     }
     for db in range(16):
         client("SELECT", db)
@@ -190,7 +200,14 @@ def contents(port):
             kind, expiry = client.pipeline([("TYPE", key), ("PEXPIRETIME", key)])
             (name, *arguments), decode = readers[kind]
             expiry = client("PTTL", key) > 0 if isinstance(expiry, Error) else expiry
-            data[db, key] = kind, decode(client(name, key, *arguments)), expiry
+            value = decode(client(name, key, *arguments))
+            if kind == "stream":
+                value += groups(client, key)
+            elif kind == "string" and value.startswith(b"HYLL"):
+                value = client("PFCOUNT", key)
+            elif kind == "hash" and key.startswith(b"expiring"):
+                value += client("HPEXPIRETIME", key, "FIELDS", len(value), *dict(value))
+            data[db, key] = kind, value, expiry
     return data
 
 
@@ -217,6 +234,20 @@ def populate(client):
     client("SETRANGE", "string0", 50_000, "end")
     client("SET", "", "empty name")
     client("EXPIRE", "hash0", 9000)
+    for n, items in enumerate([large, numbers + long, []]):
+        client("XGROUP", "CREATE", f"stream{n}", "group", 0, "MKSTREAM")
+        client.pipeline([("XADD", f"stream{n}", "*", "text", item, item, n) for item in items])
+        client("XREADGROUP", "GROUP", "group", "first", "COUNT", 200, "STREAMS", f"stream{n}", ">")
+        client("PFADD", f"sketch{n}", *items, "one")
+
+
+ACKNOWLEDGE = """
+local id = redis.call('XPENDING', KEYS[1], 'group')[2]
+if id then
+    redis.call('XACK', KEYS[1], 'group', id)
+    redis.pcall(ARGV[1], KEYS[1], id)
+end
+"""
 
 
 def random_write(rng):
@@ -251,6 +282,13 @@ def random_write(rng):
         ("MOVE", f"{kind}{other}", rng.choice(DATABASES)),
         ("EVAL", "redis.call('INCR', KEYS[1]) redis.call('EXPIRE', KEYS[1], 9000)", 1, "scripted"),
         ("PUBLISH", "channel", item),
+        ("XADD", f"stream{n}", "*", *many),
+        ("XADD", "capped", "MAXLEN", *rng.choice([["~", 20], [30]]), "*", "text", item * 9),
+        ("XREADGROUP", "GROUP", "group", f"reader{other}", "COUNT", 3, "STREAMS", f"stream{n}", ">"),
+        ("XAUTOCLAIM", f"stream{n}", "group", f"reader{other}", 0, 0, "COUNT", other),
+        ("EVAL", ACKNOWLEDGE, 1, f"stream{n}", rng.choice(["XLEN", "XDEL"])),
+        ("PFADD", f"sketch{n}", *many),
+        ("GEOADD", "places", rng.random(), rng.random(), item),
     ]
     return rng.choice(commands)
 

@@ -35,6 +35,11 @@ def error(text, query=sql):
     return raises(pymysql.MySQLError, lambda: query(text)).args[0]
 
 
+def test_an_unused_frontend_creates_no_tables():
+    assert first.ping() and first.info()["redis_mode"] == "standalone"
+    assert not sql("SELECT table_name FROM information_schema.tables WHERE table_schema = 'redis'")
+
+
 def test_a_new_database_appears_in_a_repeated_statement():
     query = "SELECT db, `key`, value, expiry_ms FROM information_schema.redis_strings ORDER BY db"
     assert sql(query) == []

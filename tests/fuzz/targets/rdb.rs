@@ -2,7 +2,7 @@
 #![no_main]
 
 use twofold_redis::{
-    rdb::{Error, Item, Payload, PayloadWriter, Record, Snapshot},
+    rdb::{Error, Item, Payload, PayloadWriter, Piece, Record, Snapshot},
     resp::{Output, Protocol},
     spec::Command,
     value::Value,
@@ -47,10 +47,16 @@ fn run(input: &[u8]) {
     if let Some((items, written)) = copy(&payload) {
         assert_eq!(copy(&Payload::new(&written).unwrap()).unwrap().0, items, "a value does not round-trip");
     }
+    _ = payload.read_pieces(DECODED_BYTES_MAX, |piece: Piece<'_>| {
+        _ = piece.check_size();
+        Ok::<_, Error>(())
+    });
     let (mut value, mut out) = (Value::empty(1), Output::new(Protocol::Resp2));
     let mut call = |words: &[&[u8]]| value.run(&Command::new(words.into()).unwrap(), &mut out);
     if call(&[b"restore", b"k", b"0", &sealed]).is_ok() {
         call(&[b"dump", b"k"]).unwrap();
+        _ = call(&[b"xinfo", b"stream", b"k", b"full"]);
+        _ = call(&[b"xautoclaim", b"k", b"g", b"c", b"0", b"0"]);
     }
 }
 
@@ -58,7 +64,7 @@ fn read_file(input: &[u8]) -> Result<(), Error> {
     let mut snapshot = Snapshot::open(input)?;
     while let Some(record) = snapshot.record()? {
         if let Record::Key(key) = record {
-            snapshot.value(&key, |_| Ok::<_, Error>(()))?;
+            snapshot.pieces(&key, |_| Ok::<_, Error>(()))?;
         }
         assert!(snapshot.position() <= input.len() as u64);
     }

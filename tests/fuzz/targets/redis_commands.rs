@@ -21,11 +21,26 @@ const WORDS_MAX: usize = 2000;
 
 /// Each command follows one that creates a large value of each type.
 fn seeds() -> Vec<Vec<u8>> {
-    let values = ["set k 1*9000", "rpush k e#900", "hset k f#900", "sadd k m#900", "zadd k #900"];
+    let values = [
+        "set k 1*9000",
+        "rpush k e#900",
+        "hset k f#900",
+        "sadd k m#900",
+        "zadd k #900",
+        "xadd k 1 f#900",
+        "hsetex k px 9 fields 450 f#900",
+        "pfadd k e#2000",
+        "geoadd k #81",
+    ];
     let commands = spec::all().iter().filter(|spec| spec.handler.is_some()).map(|spec| {
         format!("{} k{}", spec.name, " 1".repeat((spec.arity.unsigned_abs() as usize).saturating_sub(2)))
     });
-    commands.flat_map(|command| values.map(|value| format!("{value}\n{command}").into())).collect()
+    let groups =
+        "_xgroup k create g 0\n_xreadgroup k > g c 9\nxclaim k g d 0 1\n_xinfo k stream full".to_owned();
+    commands
+        .chain([groups])
+        .flat_map(|command| values.map(|value| format!("{value}\n{command}").into()))
+        .collect()
 }
 
 fn expand(word: &[u8], words: &mut Vec<Vec<u8>>) {
@@ -63,7 +78,7 @@ fn run(input: &[u8]) {
     for (step, line) in input.split(|byte| *byte == b'\n').enumerate() {
         let mut words = Vec::new();
         line.split(|byte| *byte == b' ').for_each(|word| expand(word, &mut words));
-        if let Ok(command) = Command::new(words.iter().map(Vec::as_slice).collect())
+        if let Ok(command) = Command::internal(words.iter().map(Vec::as_slice).collect())
             && command.is_single_key()
         {
             rows.execute(&command, step as u64);
@@ -93,7 +108,7 @@ impl Rows {
         }
         assert!(command.spec.writes(), "{} has changed the value", command.spec.name);
         let mut body = Vec::new();
-        let head = value.encode(&mut body).unwrap().then_some((body, value.expiry()));
+        let head = value.encode(&mut body).unwrap().then_some((body, value.row_expiry()));
         let (generation, changed) = value.into_pages();
         // The sweeper frees the pages of earlier generations.
         if generation != self.generation || head.is_none() {

@@ -94,6 +94,14 @@ pub const REDIS_SEEDS: std::ops::Range<u64> = 1_000_000..2_000_000;
 /// The first seed that can run Redis connections with the other types, or with eviction.
 pub const FIRST_COLLECTION_SEED: u64 = 4_000_000;
 
+/// The first seed that can run Redis connections with streams and scripts.
+pub const FIRST_SCRIPT_SEED: u64 = 9_000_000;
+
+/// Whether the scenario of a seed runs those. A third of the later Redis seeds do.
+pub fn has_scripts(seed: u64) -> bool {
+    seed >= FIRST_SCRIPT_SEED && seed.is_multiple_of(3) && has_redis(seed)
+}
+
 /// Whether the scenario of a seed runs Redis connections instead of the other workloads.
 pub fn has_redis(seed: u64) -> bool {
     REDIS_SEEDS.contains(&seed) || seed >= FIRST_COLLECTION_SEED && matches!(seed % 13, 1 | 3)
@@ -336,6 +344,10 @@ impl Scenario {
                 Pace { slice: if slice.is_multiple_of(3) { slice } else { 100 + slice / 20 }, least };
         }
         self.shorten_retention();
+        if has_scripts(self.seed) {
+            self.use_redis(&[Style::Streams, Style::Scripts]);
+            return self;
+        }
         if has_redis(self.seed) {
             let mut styles = Style::BASIC.to_vec();
             if self.seed >= FIRST_COLLECTION_SEED {

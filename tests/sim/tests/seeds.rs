@@ -23,9 +23,10 @@ use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
         BINARY_LOG_SEEDS, DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED,
-        FIRST_RELAY_SEED, FIRST_SCHEDULE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario,
-        feature_of, has_foreign_keys, has_isolation_checks, has_large_values, has_moves, has_queries,
-        has_rebuilds, has_redis, has_relays, has_streams, has_swaps, sql_style,
+        FIRST_RELAY_SEED, FIRST_SCHEDULE_SEED, FIRST_SCRIPT_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS,
+        STABLE_SEEDS, Scenario, feature_of, has_foreign_keys, has_isolation_checks, has_large_values,
+        has_moves, has_queries, has_rebuilds, has_redis, has_relays, has_scripts, has_streams, has_swaps,
+        sql_style,
     },
     sql::{Flaw, Style},
 };
@@ -531,6 +532,21 @@ fn the_fixed_set_of_seeds_with_collections_and_eviction() {
     ];
     let least = FIRST_COLLECTION_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 600 } else { 60 };
     let seeds = (FIRST_COLLECTION_SEED..FIRST_COLLECTION_SEED + 1000).filter(|&seed| has_redis(seed));
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_consumer_groups_and_scripts() {
+    let rare = [
+        "a history of consumer groups was checked",
+        "a history of scripts was checked",
+        "scripts ran in a group",
+        "a script's key was wrongly assumed to be absent",
+        "a Redis write was in doubt",
+    ];
+    let least = FIRST_SCRIPT_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 1200 } else { 0 };
+    let seeds = (FIRST_SCRIPT_SEED..FIRST_SCRIPT_SEED + 2000).filter(|&seed| has_scripts(seed));
     run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
 }

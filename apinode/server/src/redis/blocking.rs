@@ -1,6 +1,7 @@
-//! Blocking pops.
+//! Blocking pops and stream reads.
 //!
-//! The clients that wait for a key form a queue, and only the first one polls the data node. A poll takes nothing, so it
+//! The clients that wait for a key form a queue, and only the first one polls the data node. XREAD takes nothing from
+//! others, so each such client has a queue of its own. A poll takes nothing, so it
 //! can be abandoned when its client disconnects or times out.
 
 use std::{
@@ -17,7 +18,14 @@ use std::{
 
 use tokio::time::{Instant, sleep, sleep_until};
 use twofold_apinode::redis::{Engine, Stop, multikey};
-use twofold_redis::{fault::Fault, layout::check_key, resp::Output, spec::Command, value::Type};
+use twofold_redis::{
+    fault::Fault,
+    layout::check_key,
+    resp::Output,
+    spec::{Args, Command},
+    stream_read::{StreamRead, is_stream_read},
+    value::{KeyType, Type},
+};
 
 use super::{
     clients::{Client, Signal},
@@ -38,7 +46,18 @@ const KEY_OVERHEAD: usize = 2048;
 const BLOCKED_BYTES: usize = 256 << 10;
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 
-type Key = (u8, Type, Vec<u8>);
+/// About 30 years. A longer timeout counts as none, so that deadlines cannot overflow.
+const TIMEOUT_MS_MAX: u64 = 1_000_000_000_000;
+
+/// What a client waits for in one key.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Wanted {
+    Element(Type),
+    /// The words of the [probe](StreamRead::probe), and for XREAD the client's ID.
+    Entry(Vec<Vec<u8>>, Option<u64>),
+}
+
+type Key = (u8, Wanted, Vec<u8>);
 /// Clients by their order of arrival.
 type Queue = BTreeMap<u64, Arc<Client>>;
 
@@ -114,9 +133,15 @@ enum Event {
 }
 
 /// Returns when an attempt is worthwhile. If the cluster fails, the attempt reports that.
-async fn poll_key(engine: &Engine, (db, kind, key): &Key) {
+async fn poll_key(engine: &Engine, (db, wanted, key): &Key) {
     loop {
-        match engine.wait_for(*db, key, *kind).await {
+        let is_ready = match wanted {
+            Wanted::Element(kind) => engine.wait_for(*db, key, *kind).await,
+            Wanted::Entry(probe, _) => {
+                engine.wait_until(*db, &probe.iter().map(Vec::as_slice).collect::<Args<'_>>()).await
+            }
+        };
+        match is_ready {
             Ok(true) => return,
             Ok(false) => {}
             Err(_) => return sleep(RETRY_WAIT).await,
@@ -125,7 +150,11 @@ async fn poll_key(engine: &Engine, (db, kind, key): &Key) {
 }
 
 async fn any_is_ready(engine: &Engine, keys: &[Key]) -> Result<bool, Stop> {
-    for (db, kind, key) in keys {
+    for (db, wanted, key) in keys {
+        let kind = match wanted {
+            Wanted::Element(kind) => (*kind).into(),
+            Wanted::Entry(..) => KeyType::Stream,
+        };
         if engine.call(*db, &[b"type", key]).await?.as_bytes() == Some(kind.name().as_bytes()) {
             return Ok(true);
         }
@@ -135,23 +164,75 @@ async fn any_is_ready(engine: &Engine, keys: &[Key]) -> Result<bool, Stop> {
 
 impl Session {
     pub async fn block(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+        if is_stream_read(command.spec.name) {
+            return self.read_streams(command).await;
+        }
         let blocking = multikey::blocking(command)?;
-        if blocking.keys.len() > KEYS_MAX {
+        let keys = blocking.keys.iter().map(|key| (self.db, Wanted::Element(blocking.kind), key.to_vec()));
+        self.wait_for_keys(command, keys.collect(), blocking.timeout).await
+    }
+
+    async fn read_streams(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+        let read = StreamRead::parse(&command.args)?;
+        let Some(timeout) = read.timeout else { return self.run_alone(command).await };
+        // `$` means the last ID at the start of the command.
+        let mut ids = Vec::new();
+        for (key, id) in read.keys.iter().zip(read.ids) {
+            let is_last = *id == b"$" && read.group.is_none();
+            ids.push(if is_last {
+                self.thread.engine.call(self.db, &[b"_xlast", key]).await?.as_bytes().map(Vec::from)
+            } else {
+                None
+            });
+        }
+        let mut command = Command { spec: command.spec, args: Args::from_slice(&command.args) };
+        command
+            .args
+            .iter_mut()
+            .rev()
+            .zip(ids.iter().rev())
+            .for_each(|(word, id)| *word = id.as_deref().unwrap_or(word));
+        let read = StreamRead::parse(&command.args)?;
+        let wanted = |index| {
+            Wanted::Entry(
+                read.probe(index).iter().map(|word| word.to_vec()).collect(),
+                read.group.is_none().then_some(self.client.id),
+            )
+        };
+        let keys =
+            read.keys.iter().enumerate().map(|(index, key)| (self.db, wanted(index), key.to_vec())).collect();
+        self.wait_for_keys(
+            &command,
+            keys,
+            (1..TIMEOUT_MS_MAX).contains(&timeout).then(|| Duration::from_millis(timeout)),
+        )
+        .await
+    }
+
+    async fn wait_for_keys(
+        &mut self,
+        command: &Command<'_>,
+        keys: Vec<Key>,
+        timeout: Option<Duration>,
+    ) -> Result<(), Stop> {
+        if keys.len() > KEYS_MAX {
             return Err(Fault::reply(format!("ERR a command can wait for at most {KEYS_MAX} keys")).into());
         }
-        blocking.keys.iter().try_for_each(|key| check_key(key))?;
-        let deadline = blocking.timeout.map(|timeout| Instant::now() + timeout);
-        let keys: Vec<Key> = blocking.keys.iter().map(|key| (self.db, blocking.kind, key.to_vec())).collect();
+        keys.iter().try_for_each(|(.., key)| check_key(key))?;
+        let deadline = timeout.map(|timeout| Instant::now() + timeout);
         let thread = self.thread.clone();
         let queues = &thread.server.queues;
         let ticket = queues.tickets.fetch_add(1, Ordering::Relaxed);
-        let mut has_tried = !queues.all_have_waiters(&keys);
+        // A consumer may read its own pending entries, whoever else waits.
+        let mut has_tried = is_stream_read(command.spec.name) || !queues.all_have_waiters(&keys);
         if has_tried && self.attempt(command, &[]).await? {
             return Ok(());
         }
         let mut memory = BufferMemory::default();
-        memory
-            .grow(&self.user()?.share, blocking.keys.iter().map(|key| 3 * key.len() + KEY_OVERHEAD).sum())?;
+        let size = |(_, wanted, key): &Key| {
+            3 * (key.len() + if let Wanted::Entry(probe, _) = wanted { probe.concat().len() } else { 0 })
+        };
+        memory.grow(&self.user()?.share, keys.iter().map(|key| size(key) + KEY_OVERHEAD).sum())?;
         let waiter = queues.join(ticket, keys, self.client.clone());
         loop {
             match self.wait(&thread.engine, &waiter, deadline).await {
@@ -179,7 +260,25 @@ impl Session {
     /// Runs the command without waiting. Returns whether it replied.
     async fn attempt(&mut self, command: &Command<'_>, awaited: &[Key]) -> Result<bool, Stop> {
         let mut reply = Output::new(self.output.protocol);
-        self.thread.engine.run(self.db, std::slice::from_ref(command), &mut reply).await?;
+        let (engine, alone) = (&self.thread.engine, std::slice::from_ref(command));
+        if awaited.is_empty() || command.spec.writes() {
+            engine.run(self.db, alone, &mut reply).await?;
+        } else {
+            // The write that has ended the wait may not have committed yet.
+            engine.exec_locking(self.db, alone, &mut reply).await?;
+        }
+        let is_gone = reply.bytes.starts_with(b"-NOGROUP") || reply.bytes.starts_with(b"-WRONGTYPE");
+        if is_gone && command.spec.name == "xreadgroup" && !awaited.is_empty() {
+            for (db, _, key) in awaited {
+                if engine.call(*db, &[b"type", key]).await?.as_bytes() != Some(b"stream") {
+                    return Err(Fault::reply("UNBLOCKED the stream key no longer exists").into());
+                }
+            }
+            return Err(Fault::reply(
+                "NOGROUP the consumer group this client was blocked on no longer exists",
+            )
+            .into());
+        }
         // A client that is already blocked keeps waiting when its key gets another type.
         if reply.bytes.starts_with(b"-WRONGTYPE") && !awaited.is_empty() {
             // A key may have become ready since, so the error counts only if it recurs.

@@ -15,7 +15,10 @@ use std::{
 use twofold_apinode::sql::account::Account;
 use twofold_redis::spec::{self, Spec};
 
-use super::pubsub::Mailbox;
+use super::{
+    pubsub::{Mailbox, Message},
+    stats::{Counter, Stats},
+};
 use crate::{access::Way, auth::lock};
 
 /// A request to a connection's task. The task checks for these when it waits, so none interrupts a transaction.
@@ -44,6 +47,11 @@ pub(super) struct Details {
     pub queued: Option<usize>,
     /// The numbers of channels, patterns and shard channels.
     pub subscriptions: [usize; 3],
+    /// With tracking, the ID of the client that gets the invalidations, or 0.
+    pub redirect: Option<u64>,
+    pub is_monitor: bool,
+    /// Whether it has subscribed to the announcements of a Sentinel.
+    pub awaits_failovers: bool,
 }
 
 pub(super) struct Client {
@@ -70,6 +78,20 @@ impl Client {
         if !self.signals[signal as usize].swap(true, Ordering::AcqRel) {
             self.task.wake_by_ref();
         }
+    }
+
+    /// Sends a message, or disconnects the client if it is too far behind.
+    pub fn deliver(&self, message: &Arc<Message>, stats: &Stats) {
+        if self.has(Signal::Close) {
+            return;
+        }
+        if self.mailbox.push(message) {
+            return self.signal(Signal::Mail);
+        }
+        tracing::warn!("Redis: disconnecting the subscriber at {}, which reads too slowly", self.way.peer);
+        stats.add(Counter::Overflows, 1);
+        self.signal(Signal::Close);
+        self.mailbox.clear();
     }
 
     pub fn has(&self, signal: Signal) -> bool {
@@ -126,6 +148,10 @@ impl Clients {
 
     pub fn remove(&self, client: &Client) {
         lock(&self.by_id).remove(&client.id);
+    }
+
+    pub fn get(&self, id: u64) -> Option<Arc<Client>> {
+        lock(&self.by_id).get(&id).filter(|client| !client.has(Signal::Close)).cloned()
     }
 
     pub fn all(&self) -> Vec<Arc<Client>> {

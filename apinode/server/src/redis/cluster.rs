@@ -23,6 +23,8 @@ use crate::{
 tokio::task_local! {
     /// The user of the connection that a task serves. All connections of a thread share one engine, which does not know them.
     pub(super) static CALLER: RefCell<Share>;
+    /// The ID of that connection.
+    pub(super) static CLIENT_ID: u64;
 }
 
 /// The engine of the thread that has this handle.

@@ -11,10 +11,11 @@ use twofold_redis::{
 
 use super::{
     clients::Signal,
+    discovery::is_divided,
     multi::Multi,
     pubsub,
     session::{Replies, Session},
-    stats::Counter,
+    stats::{CommandCounter, Counter},
     words::{database, unsupported},
 };
 
@@ -35,16 +36,18 @@ impl Session {
         }
         // Confirmations of subscriptions are push messages, which `CLIENT REPLY` does not suppress.
         let is_push = command.as_ref().is_ok_and(pubsub::changes_subscriptions);
-        let was_muted = self.is_muted();
-        let result = match command.and_then(|command| self.admit(command)) {
-            Ok(None) => Ok(()),
-            Ok(Some(command)) => Box::pin(self.dispatch(&command)).await,
+        let (was_muted, spec) = (self.is_muted(), command.as_ref().ok().map(|command| command.spec));
+        match command.and_then(|command| self.admit(command)) {
+            Ok(None) => {}
+            Ok(Some(command)) => Box::pin(self.run_admitted(&command)).await,
             Err(fault) => {
                 self.multi.iter_mut().for_each(Multi::abort);
-                Err(fault.into())
+                spec.inspect(|spec| self.thread.stats.count(spec, CommandCounter::Rejected));
+                self.thread.stats.count_error(fault.text());
+                self.output.error(fault.text());
             }
-        };
-        result.unwrap_or_else(|stop| self.fail(&stop));
+        }
+        self.has_caching_hint &= self.multi.is_some() || spec.is_some_and(|spec| spec.name == "client");
         if was_muted && !is_push {
             self.discard_if_muted();
         }
@@ -58,9 +61,14 @@ impl Session {
     /// Checks that the command is allowed now. Returns it unless it was queued for `EXEC`.
     fn admit<'a>(&mut self, command: Command<'a>) -> Result<Option<Command<'a>>, Fault> {
         let (name, class) = (command.spec.name, command.spec.class);
+        if self.is_for_sentinel(&command) {
+            self.answer_as_sentinel(&command);
+            return Ok(None);
+        }
         if !command.spec.has(NO_AUTH) {
             self.user()?.permit(self.multi.as_ref().map_or(self.db, Multi::db), &command)?;
         }
+        self.check_slot(&command)?;
         if let Class::Refused(feature) = class {
             return Err(unsupported(name, &format!("Twofold does not implement {feature}")));
         }
@@ -85,10 +93,29 @@ impl Session {
         }
     }
 
+    async fn run_admitted(&mut self, command: &Command<'_>) {
+        let (began, start, alone) = (Instant::now(), self.output.bytes.len(), std::slice::from_ref(command));
+        self.client.record(command.spec, began);
+        self.observe(alone);
+        let result = self.dispatch(command).await;
+        let is_failed = result.inspect_err(|stop| self.fail(stop)).is_err();
+        match command.spec.class {
+            // Waiting does not make a command slow.
+            Class::Blocking => {
+                self.thread.stats.count_batch(alone, 0, self.output.bytes.get(start..).unwrap_or_default())
+            }
+            // Other commands may have flushed the output.
+            _ => self.record(
+                began.elapsed(),
+                alone,
+                if is_failed || command.spec.class == Class::Data { start } else { usize::MAX },
+            ),
+        }
+    }
+
     /// Runs an admitted command. After an error, the output has no part of its reply.
     async fn dispatch(&mut self, command: &Command<'_>) -> Result<(), Stop> {
-        let (began, args, alone) = (Instant::now(), &command.args[1..], std::slice::from_ref(command));
-        self.client.record(command.spec, began);
+        let (args, alone) = (&command.args[1..], std::slice::from_ref(command));
         if command.spec.class != Class::Server && !pubsub::changes_subscriptions(command) {
             self.await_subscriptions().await;
         }
@@ -96,12 +123,10 @@ impl Session {
         if !matches!(command.spec.class, Class::Transaction | Class::Server) {
             self.charge(1).await?;
         }
-        let result = match (command.spec.class, command.spec.name) {
-            (Class::Blocking, _) => return Box::pin(self.block(command)).await,
+        match (command.spec.class, command.spec.name) {
+            (Class::Blocking, _) => Box::pin(self.block(command)).await,
             (Class::Data, _) => Box::pin(self.run_alone(command)).await,
-            (Class::Flush, _) => {
-                Box::pin(keyspace::flush(&self.thread.engine, self.db, command, &mut self.output)).await
-            }
+            (Class::Flush, _) => Box::pin(self.flush_databases(command)).await,
             (Class::Script, _) => Box::pin(self.transact(alone, &[], false)).await,
             (Class::PubSub, _) => Box::pin(self.pubsub(command)).await,
             (Class::Transaction, _) => Box::pin(self.transaction_command(command)).await,
@@ -122,14 +147,25 @@ impl Session {
                 Ok(())
             }
             _ => self.server_command(command).await,
-        };
-        self.record_duration(began, alone);
-        result
+        }
     }
 
-    async fn run_alone(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+    async fn flush_databases(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+        keyspace::flush(&self.thread.engine, self.db, command, &mut self.output).await?;
+        if self.thread.server.tracking.is_active() {
+            // This node's tracking clients are told before the reply. If the stream fails, they are disconnected.
+            let _ = self.thread.server.changes.catch_up(&self.thread).await;
+        }
+        Ok(())
+    }
+
+    pub async fn run_alone(&mut self, command: &Command<'_>) -> Result<(), Stop> {
         let start = self.output.bytes.len();
         let result = self.thread.engine.run(self.db, std::slice::from_ref(command), &mut self.output).await;
-        result.map(drop).inspect_err(|_| self.output.bytes.truncate(start))
+        result.inspect_err(|_| self.output.bytes.truncate(start))?;
+        if is_divided(command) {
+            self.keep_own_share(start);
+        }
+        Ok(())
     }
 }

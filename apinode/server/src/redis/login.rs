@@ -127,7 +127,10 @@ impl Session {
         if let Some((user, password)) = login {
             self.authenticate(user, password).await?;
         }
-        self.user()?;
+        // Clients greet a Sentinel without a password.
+        if self.topology.is_none() {
+            self.user()?;
+        }
         if let Some(name) = name {
             self.client.details().name = name;
         }
@@ -145,11 +148,14 @@ impl Session {
         out.count(if out.is_resp3() { 3 } else { 2 });
         out.bulk(b"id");
         out.count(self.client.id);
-        ["mode", "standalone", "role", "master", "modules"].iter().for_each(|word| out.bulk(word.as_bytes()));
+        ["mode", if self.topology.is_some() { "cluster" } else { "standalone" }, "role", "master", "modules"]
+            .iter()
+            .for_each(|word| out.bulk(word.as_bytes()));
         out.array(0);
     }
 
     pub async fn reset(&mut self) -> Result<(), Stop> {
+        self.stop_observing();
         self.drop_subscriptions().await;
         (self.db, self.multi, self.watches) = (0, None, Watches::default());
         (self.replies, self.output.protocol) = (Replies::On, Protocol::Resp2);

@@ -2,8 +2,10 @@
 
 mod admin;
 mod blocking;
+mod changes;
 mod clients;
 mod cluster;
+mod discovery;
 mod dispatch;
 mod login;
 mod memory;
@@ -11,8 +13,10 @@ mod multi;
 mod pubsub;
 mod script;
 mod session;
+mod settings;
 mod socket;
 mod stats;
+mod tracking;
 mod user;
 mod words;
 
@@ -21,13 +25,14 @@ use std::{
     io,
     pin::pin,
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::Poll,
     time::{Duration, Instant},
 };
 
 use tokio::{
     net::{TcpListener, TcpStream},
+    task::spawn_local,
     time::timeout,
 };
 use twofold_apinode::redis::Engine;
@@ -35,13 +40,19 @@ use twofold_client::handle::Handle;
 use twofold_proto::figure::Figure;
 use twofold_runtime::revocation::Watch;
 
+#[doc(hidden)]
+pub use self::discovery::Member;
 use self::{
     blocking::Queues,
+    changes::{Changes, EngineHooks},
     clients::{Clients, Signal},
+    discovery::Discovery,
     pubsub::Broker,
     session::Session,
+    settings::Settings,
     socket::Socket,
     stats::Stats,
+    tracking::Tracking,
 };
 use crate::{
     access::{Access, Way},
@@ -66,6 +77,14 @@ pub struct Server {
     barrier: pubsub::Barrier,
     thresholds: admin::Thresholds,
     usage: admin::UsageCache,
+    settings: Settings,
+    changes: Changes,
+    tracking: Arc<Tracking>,
+    monitors: admin::Monitors,
+    slow_log: admin::SlowLog,
+    rate: stats::Rate,
+    /// Set if the node has a discovery port.
+    discovery: OnceLock<Discovery>,
 }
 
 impl Server {
@@ -82,7 +101,20 @@ impl Server {
             barrier: pubsub::Barrier::default(),
             thresholds: admin::Thresholds::default(),
             usage: admin::UsageCache::default(),
+            settings: Settings::default(),
+            changes: Changes::default(),
+            tracking: Arc::default(),
+            monitors: admin::Monitors::default(),
+            slow_log: admin::SlowLog::default(),
+            rate: stats::Rate::default(),
+            discovery: OnceLock::new(),
         })
+    }
+
+    /// Makes this node a member of the emulated Redis Cluster, and a Sentinel for masters with these names.
+    #[doc(hidden)]
+    pub fn enable_discovery(&self, own: Member, master_names: Vec<String>) {
+        self.discovery.get_or_init(|| Discovery::new(own, master_names));
     }
 
     /// Serves the connections of thread number `place`. See [`Seats::serve`].
@@ -93,14 +125,28 @@ impl Server {
         handle: Handle,
         access: Access,
     ) {
+        self.serve_ports(place, (listener, None), handle, access).await;
+    }
+
+    /// Like [`Server::serve`], with an optional listener on the discovery port.
+    #[doc(hidden)]
+    pub async fn serve_ports(
+        self: Arc<Server>,
+        place: usize,
+        (listener, discovery): (TcpListener, Option<TcpListener>),
+        handle: Handle,
+        access: Access,
+    ) {
         let (seats, stats) = (self.seats.clone(), self.stats[place].clone());
-        let engine = cluster::engine(handle.clone());
-        let thread = Rc::new(Thread { server: self, stats, engine, handle, access });
+        let engine =
+            cluster::engine(handle.clone()).with_hooks(Box::new(EngineHooks(self.clone(), stats.clone())));
+        let thread =
+            Rc::new(Thread { server: self, stats, engine, handle, access, scripts: Default::default() });
         if place == 0 {
-            let thread = thread.clone();
-            tokio::task::spawn_local(
-                async move { thread.server.broker.run(&thread.engine, &thread.stats).await },
-            );
+            spawn_local(thread.clone().run_services());
+        }
+        if let Some(listener) = discovery {
+            spawn_local(seats.clone().accept(place, listener, thread.clone()));
         }
         seats.serve(place, listener, thread).await;
     }
@@ -126,6 +172,25 @@ struct Thread {
     engine: Engine,
     handle: Handle,
     access: Access,
+    scripts: script::Scheduler,
+}
+
+impl Thread {
+    /// Runs the tasks of which a process has one.
+    async fn run_services(self: Rc<Thread>) {
+        let server = &self.server;
+        let discovery = async {
+            if let Some(discovery) = server.discovery.get() {
+                discovery.run(&self).await;
+            }
+        };
+        tokio::join!(
+            server.broker.run(&self.engine, &self.stats),
+            server.settings.follow(&self),
+            server.changes.run(&self),
+            discovery
+        );
+    }
 }
 
 impl Frontend for Thread {
@@ -153,7 +218,7 @@ impl Frontend for Thread {
         tokio::select! {
             biased;
             () = close_if_revoked => {}
-            () = cluster::CALLER.scope(Default::default(), requests) => {}
+            () = cluster::CLIENT_ID.scope(client.id, cluster::CALLER.scope(Default::default(), requests)) => {}
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! `MULTI`, `EXEC` and `WATCH`, and the transaction around a script.
 
-use std::{cell::Cell, collections::BTreeSet};
+use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_apinode::{
     redis::{Stop, Transaction, Watch},
@@ -17,8 +17,10 @@ use super::{
     Thread, admin,
     memory::{BufferMemory, SMALL_BUFFER},
     pubsub::{self, Store},
-    script::{self, Caller},
+    script::{self, Attempt, Caller},
     session::Session,
+    stats::CommandCounter,
+    tracking::Tracker,
     user::User,
     words::database,
 };
@@ -59,6 +61,7 @@ impl Multi {
         if command.spec.has(NO_MULTI | NO_AUTH) || pubsub::changes_subscriptions(command) || sets_reply_mode {
             return Err(Fault::reply("ERR Command not allowed inside a transaction"));
         }
+        twofold_apinode::redis::multikey::check_subcommand(command)?;
         self.db = database_after(self.db, command);
         if !self.is_aborted {
             let arguments: usize = command.args.iter().map(|word| word.len() + ARGUMENT_OVERHEAD).sum();
@@ -168,6 +171,11 @@ impl Session {
         // A privilege may have been revoked since a command was queued.
         with_databases(self.db, &commands).try_for_each(|(db, command)| self.user()?.permit(db, command))?;
         self.charge(commands.len()).await?;
+        self.track(&commands);
+        for (db, command) in with_databases(self.db, &commands) {
+            self.thread.server.monitors.show(db, &self.client.way.peer, command, &self.thread.stats);
+            self.thread.stats.count(command.spec, CommandCounter::Calls);
+        }
         if !watches.is_empty()
             || commands.is_empty()
             || commands.iter().any(|command| command.spec.class != Class::Data)
@@ -188,27 +196,22 @@ impl Session {
         is_exec: bool,
     ) -> Result<(), Stop> {
         let has_script = commands.iter().any(|command| command.spec.class == Class::Script);
-        let headroom = Cell::new(0);
-        let attempt = async |tx: &mut Transaction<'_>| {
+        let attempt = Attempt::default();
+        let run = async |tx: &mut Transaction<'_>| {
             if is_exec {
                 tx.lock(locks(self.db, commands, watches)).await?;
             }
             if !watches.is_empty() && !tx.is_unchanged(watches).await? {
                 return Ok(None);
             }
-            let mut runner = Runner {
-                thread: &self.thread,
-                user: self.user()?,
-                outbox: has_script.then(Multi::default),
-                headroom: &headroom,
-            };
+            let mut runner = Runner::new(self, &attempt, has_script)?;
             runner.run(tx, self.db, commands, Output::new(self.output.protocol)).await.map(Some)
         };
         let outcome = loop {
-            let before = headroom.get();
-            match self.thread.engine.transact(&attempt).await {
-                // A script has outgrown its reservation, and was rolled back.
-                Err(stop) if headroom.get() > before && !stop.is_in_doubt() => {}
+            let before = attempt.demands();
+            match self.thread.engine.transact(&run).await {
+                // A script has outgrown its reservation or its fiber, and was rolled back.
+                Err(stop) if attempt.demands() != before && !stop.is_in_doubt() => {}
                 result => break result?,
             }
         };
@@ -258,16 +261,31 @@ struct Outcome<'c, 'a> {
 }
 
 /// Runs commands inside a transaction.
-struct Runner<'s> {
+pub(super) struct Runner<'s> {
     thread: &'s Thread,
     user: &'s User,
     /// In a transaction with a script, the messages to publish at its end. Publishing locks the subscribers' inboxes, so
     /// a long script would otherwise stop all deliveries.
     outbox: Option<Multi>,
-    headroom: &'s Cell<usize>,
+    attempt: &'s Attempt,
+    /// Registers the keys that scripts read.
+    tracker: Option<&'s Arc<Tracker>>,
 }
 
-impl Runner<'_> {
+impl<'s> Runner<'s> {
+    pub fn new(session: &'s Session, attempt: &'s Attempt, has_script: bool) -> Result<Runner<'s>, Fault> {
+        let (thread, user, tracker) = (&session.thread, session.user()?, session.reading_tracker());
+        Ok(Runner { thread, user, outbox: has_script.then(Multi::default), attempt, tracker })
+    }
+
+    /// Publishes the messages of scripts. This must be the transaction's last step.
+    pub async fn publish(&mut self, tx: &mut Transaction<'_>) -> Result<(), Stop> {
+        match self.outbox.take().filter(|outbox| outbox.commands > 0) {
+            Some(outbox) => Box::pin(pubsub::publish_all(tx, &outbox.parse()?)).await,
+            None => Ok(()),
+        }
+    }
+
     async fn run<'c, 'a>(
         &mut self,
         tx: &mut Transaction<'_>,
@@ -292,9 +310,7 @@ impl Runner<'_> {
             db = database_after(db, command);
             memory.resize(&self.user.share, out.bytes.len().saturating_sub(SMALL_BUFFER))?;
         }
-        if let Some(outbox) = self.outbox.take().filter(|outbox| outbox.commands > 0) {
-            Box::pin(pubsub::publish_all(tx, &outbox.parse()?)).await?;
-        }
+        self.publish(tx).await?;
         Ok(Outcome { replies: out.bytes, deferred, _memory: memory })
     }
 }
@@ -313,8 +329,15 @@ impl Caller for Runner<'_> {
         &self.user.share
     }
 
-    fn headroom(&self) -> &Cell<usize> {
-        self.headroom
+    fn attempt(&self) -> &Attempt {
+        self.attempt
+    }
+
+    fn observe(&self, db: u8, command: &Command<'_>) {
+        let Thread { server, stats, .. } = self.thread;
+        self.tracker.inspect(|tracker| server.tracking.register(tracker, command, stats));
+        server.monitors.show(db, &"lua", command, stats);
+        stats.count(command.spec, CommandCounter::Calls);
     }
 
     fn is_admin(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The loop of one connection: read, execute, reply.
 
 use std::{
+    borrow::Cow,
     future::poll_fn,
     pin::pin,
     rc::Rc,
@@ -23,12 +24,16 @@ use twofold_runtime::panics::{Panicked, contain};
 
 use super::{
     Thread,
+    admin::Handshake,
     clients::{Client, Signal},
+    discovery::{Topology, is_divided},
     memory::SMALL_BUFFER,
     multi::{Multi, Watches},
     pubsub::{self, Store, Subscriptions},
+    script,
     socket::{Broken, Input, Socket},
     stats::Counter,
+    tracking::Tracker,
     user::User,
 };
 use crate::durations::{self, Slow};
@@ -40,6 +45,8 @@ const STARTUP_WAIT: Duration = Duration::from_secs(5);
 const STARTUP_POLL: Duration = Duration::from_millis(5);
 /// A batch takes at most this fraction of a second's rate limit, because a user who gets far ahead of it is refused.
 const BATCHES_PER_SECOND: usize = 100;
+
+pub(super) const NOT_AUTHENTICATED: Fault = Fault::Reply(Cow::Borrowed("NOAUTH Authentication required."));
 
 /// The mode set by `CLIENT REPLY`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,10 +71,18 @@ pub(super) struct Session {
     pub watches: Watches,
     pub subscriptions: Subscriptions,
     pub replies: Replies,
+    pub tracker: Option<Arc<Tracker>>,
+    /// Whether `CLIENT CACHING` applies to the next command.
+    pub has_caching_hint: bool,
+    /// On the discovery port, the topology at the time of connecting.
+    pub topology: Option<Arc<Topology>>,
+    pub handshake: Handshake,
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
+        self.stop_observing();
+        self.client.signal(Signal::Close);
         self.thread.server.clients.remove(&self.client);
         self.watchdog.iter().for_each(JoinHandle::abort);
     }
@@ -75,7 +90,13 @@ impl Drop for Session {
 
 impl Session {
     pub fn new(thread: Rc<Thread>, client: Arc<Client>, socket: Socket) -> Session {
+        let discovery =
+            thread.server.discovery.get().filter(|discovery| discovery.own.port == client.local.port());
         Session {
+            topology: discovery.map(|discovery| discovery.topology()),
+            tracker: None,
+            has_caching_hint: false,
+            handshake: Handshake::default(),
             thread,
             client,
             socket,
@@ -99,8 +120,15 @@ impl Session {
             self.report_panic(panicked);
         }
         self.user = None;
+        self.stop_observing();
         Box::pin(self.drop_subscriptions()).await;
         Box::pin(self.socket.close(&self.output.bytes)).await;
+    }
+
+    /// Ends tracking and monitoring.
+    pub fn stop_observing(&mut self) {
+        self.stop_tracking();
+        self.thread.server.monitors.set(&self.client, false);
     }
 
     /// Replaces the unsent output, which may end within a reply, by an error.
@@ -133,6 +161,7 @@ impl Session {
         } else if let Err(stop) = Box::pin(self.log_in_anonymously()).await {
             self.close_with(&stop.text());
         }
+        Box::pin(self.thread.server.settings.load()).await;
         let (mut input, mut parser) = (Input::default(), Parser::default());
         while !self.is_closing() {
             if let Err(broken) = self.receive(&mut input).await {
@@ -225,7 +254,9 @@ impl Session {
     /// Whether the command needs none of the special cases of [`Session::execute`].
     #[inline]
     fn can_batch(&self, command: &Command<'_>) -> bool {
-        (command.spec.class == Class::Data || pubsub::is_publish(command))
+        (command.spec.class == Class::Data || pubsub::is_publish(command) || script::is_eval(command))
+            && !self.has_caching_hint
+            && (self.topology.is_none() || !is_divided(command) && self.check_slot(command).is_ok())
             && self.multi.is_none()
             && self.replies == Replies::On
             && !self.is_subscriber_only()
@@ -235,9 +266,10 @@ impl Session {
                 .is_some_and(|user| user.is_current() && user.permit(self.db, command).is_ok())
     }
 
-    /// Executes permitted commands, which either all operate on data or all publish.
+    /// Executes permitted commands, which all operate on data, all publish or all run scripts.
     async fn execute_batch(&mut self, batch: &[Command<'_>]) {
         let (mut rest, mut unpaid) = (batch, batch.len());
+        self.observe(batch);
         while let Some(last) = rest.last()
             && !self.is_closing()
         {
@@ -248,6 +280,7 @@ impl Session {
                 Ok(()) if last.spec.class == Class::Data => {
                     self.thread.engine.run(self.db, rest, &mut self.output).await
                 }
+                Ok(()) if last.spec.class == Class::Script => Box::pin(self.run_scripts(rest)).await,
                 Ok(()) => {
                     Box::pin(pubsub::publish(
                         &mut Store::Autocommit(&self.thread.engine),
@@ -264,14 +297,14 @@ impl Session {
                 1
             });
             self.thread.stats.add(Counter::Commands, answered);
-            self.record_duration(began, &rest[..answered]);
+            self.record(began.elapsed(), &rest[..answered], start);
             rest = &rest[answered..];
             self.flush_if_large().await;
         }
     }
 
     pub fn user(&self) -> Result<&User, Fault> {
-        self.user.as_ref().ok_or_else(|| Fault::reply("NOAUTH Authentication required."))
+        self.user.as_ref().ok_or(NOT_AUTHENTICATED)
     }
 
     /// Applies changes to the account, and closes the connection if its login is no longer valid.
@@ -297,9 +330,29 @@ impl Session {
         }
     }
 
-    /// The slow log gets only command names, because arguments can be secret.
-    pub fn record_duration(&self, began: Instant, commands: &[Command<'_>]) {
-        durations::REDIS.ended(began, || {
+    /// Shows commands that are about to run to the monitors, and tracks the keys that they read.
+    #[inline]
+    pub fn observe(&self, commands: &[Command<'_>]) {
+        self.track(commands);
+        commands.iter().for_each(|command| {
+            self.thread.server.monitors.show(self.db, &self.client.way.peer, command, &self.thread.stats)
+        });
+    }
+
+    /// Accounts for commands that ran together, and whose replies start at this offset of the output.
+    pub fn record(&self, duration: Duration, commands: &[Command<'_>], start: usize) {
+        let (microseconds, slow_log) = (duration.as_micros() as u64, &self.thread.server.slow_log);
+        self.thread.stats.count_batch(
+            commands,
+            microseconds,
+            self.output.bytes.get(start..).unwrap_or_default(),
+        );
+        let mean = microseconds / commands.len().max(1) as u64;
+        if slow_log.is_slow(mean) {
+            commands.iter().for_each(|command| slow_log.add(&self.client, self.db, command, mean));
+        }
+        // The node's log gets only command names, because arguments can be secret.
+        durations::REDIS.record(duration.as_nanos() as u64, || {
             let mut names: Vec<_> = commands.iter().map(|command| command.spec.name).collect();
             names.dedup();
             Slow {

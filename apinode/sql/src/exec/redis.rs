@@ -263,7 +263,7 @@ impl<'e> Decoder<'e, '_> {
 
     async fn emit(&mut self, key: &mut Key<'_>, mut element: Element<'_>, env: &mut Env<'e>) -> Flow {
         let fields = self.decoding.fields.iter().map(|(_, field)| match field {
-            Field::Type => key.head.kind.name().into(),
+            Field::Type => key.head.key_type().name().into(),
             Field::Length => Datum::Int(key.head.len as i64),
             Field::Position => Datum::Int(key.rows as i64),
             Field::Member => Datum::Binary(element.member.to_vec()),

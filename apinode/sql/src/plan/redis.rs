@@ -1,6 +1,6 @@
 //! Translates a relation of Redis data: for each database, an ordinary scan finds the keys and another node decodes them.
 
-use twofold_redis::value::Type;
+use twofold_redis::value::{KeyType, Type};
 
 use super::{
     conditions::integer,
@@ -57,7 +57,7 @@ impl Lowering<'_> {
 
 /// The condition that the `kind` column stands for a type.
 fn has_type(column: &Expr, kind: Type) -> Expr {
-    let codes = (0..=u8::MAX).filter(|code| Type::of_kind(*code) == Some(kind));
+    let codes = (0..=u8::MAX).filter(|code| KeyType::of_kind(*code) == Some(kind.into()));
     let mut tests: Vec<_> =
         codes.map(|code| Expr::binary(Binary::Equal, column.clone(), integer(code.into()))).collect();
     if tests.len() == 1 { tests.remove(0) } else { Expr::Any(tests) }

@@ -2,16 +2,19 @@
 //! their own transaction has written.
 
 mod flush;
+mod snapshot;
 mod walk;
 
 use std::collections::BTreeMap;
 
 use twofold_cluster_client::query::{QuerySource, Streams};
 use twofold_proto::{message::ALL_TAGS, time::ClusterTime};
-use twofold_redis::{fault::Fault, glob, number, resp::Output, value::Type};
+use twofold_redis::{fault::Fault, glob, number, resp::Output, value::KeyType};
 
 pub(super) use self::flush::delete_all;
 pub use self::flush::flush;
+#[doc(hidden)]
+pub use self::snapshot::Dump;
 use self::walk::{Heads, Key, Walk, count_live, count_rows};
 use super::{
     Engine, Stop, Transaction,
@@ -33,7 +36,14 @@ pub async fn size(engine: &Engine, db: u8) -> Result<u64, Stop> {
     let mut retries = Retries::default();
     while let Some(database) = engine.existing(db) {
         let cluster = engine.cluster();
-        match count_live(&Heads { cluster, schema: database.heads.clone(), now: cluster.time() }).await {
+        match count_live(&Heads {
+            cluster,
+            schema: database.heads.clone(),
+            now: cluster.time(),
+            snapshot: None,
+        })
+        .await
+        {
             Ok(count) => return Ok(count),
             Err(stop) => retries.after(engine.cluster(), stop).await?,
         }
@@ -42,7 +52,7 @@ pub async fn size(engine: &Engine, db: u8) -> Result<u64, Stop> {
 }
 
 /// The current type of each key that the transaction may have changed.
-async fn own_keys(tx: &mut Transaction<'_>, db: u8) -> Result<BTreeMap<Vec<u8>, Option<Type>>, Stop> {
+async fn own_keys(tx: &mut Transaction<'_>, db: u8) -> Result<BTreeMap<Vec<u8>, Option<KeyType>>, Stop> {
     let keys = tx.written(db);
     let types = on_each(tx, db, "type", &keys).await?;
     keys.into_iter().zip(types).map(|(key, reply)| Ok((key, kind(reply)?))).collect()
@@ -50,7 +60,7 @@ async fn own_keys(tx: &mut Transaction<'_>, db: u8) -> Result<BTreeMap<Vec<u8>, 
 
 async fn heads<'e>(tx: &mut Transaction<'e>, db: u8) -> Result<Heads<'e>, Stop> {
     let schema = tx.database(db).await?.heads.clone();
-    Ok(Heads { cluster: tx.engine().cluster(), schema, now: ClusterTime(tx.now()) })
+    Ok(Heads { cluster: tx.engine().cluster(), schema, now: ClusterTime(tx.now()), snapshot: None })
 }
 
 async fn walk<'e>(tx: &mut Transaction<'e>, db: u8, from: u64, step: u32) -> Result<Walk<'e>, Stop> {

@@ -17,11 +17,11 @@ use twofold_proto::{
     time::ClusterTime,
     wire::Malformed,
 };
-use twofold_redis::value::Type;
+use twofold_redis::value::KeyType;
 
 use crate::{
     redis::{Cluster, Stop},
-    request::Request,
+    request::{Request, Scope},
 };
 
 const KEY: u16 = 0;
@@ -36,11 +36,11 @@ pub(super) struct Key {
     pub position: u64,
     pub name: Vec<u8>,
     /// `None` if the row is damaged.
-    pub kind: Option<Type>,
+    pub kind: Option<KeyType>,
 }
 
 impl Key {
-    fn new(cluster: &dyn Cluster, name: &[u8], kind: Option<Type>) -> Key {
+    fn new(cluster: &dyn Cluster, name: &[u8], kind: Option<KeyType>) -> Key {
         Key {
             position: Streams::position_of(&KeyHash::of(name), cluster.partitions()),
             name: name.to_vec(),
@@ -55,15 +55,18 @@ pub(super) struct Heads<'e> {
     pub schema: Arc<Schema>,
     /// The time that commands on single keys use too, so that they agree on which keys exist.
     pub now: ClusterTime,
+    /// The handle of the snapshot that a [`Walk`] reads, if any.
+    pub snapshot: Option<u64>,
 }
 
 /// The keys of a database from a position on, as a transaction sees them.
 pub(super) struct Walk<'e> {
     cluster: &'e dyn Cluster,
     streams: Streams,
+    snapshot: Option<u64>,
     step: usize,
     /// The keys whose committed rows do not count.
-    own: BTreeMap<Vec<u8>, Option<Type>>,
+    own: BTreeMap<Vec<u8>, Option<KeyType>>,
     /// Keys that have not been returned yet, by position.
     ahead: BTreeMap<u64, Vec<Key>>,
 }
@@ -71,7 +74,7 @@ pub(super) struct Walk<'e> {
 impl<'e> Walk<'e> {
     pub fn new(
         heads: &Heads<'e>,
-        own: BTreeMap<Vec<u8>, Option<Type>>,
+        own: BTreeMap<Vec<u8>, Option<KeyType>>,
         from: u64,
         step: u32,
     ) -> Result<Walk<'e>, Stop> {
@@ -83,7 +86,7 @@ impl<'e> Walk<'e> {
         present
             .filter(|key| key.position >= from)
             .for_each(|key| ahead.entry(key.position).or_default().push(key));
-        Ok(Walk { cluster, streams, step: step as usize, own, ahead })
+        Ok(Walk { cluster, streams, snapshot: heads.snapshot, step: step as usize, own, ahead })
     }
 
     /// Exactly the keys below this position have been returned.
@@ -104,14 +107,17 @@ impl<'e> Walk<'e> {
             if keys.len() >= self.step {
                 return Ok(keys);
             }
-            let Some(request) = self.streams.next_in_hash_order() else { return Ok(keys) };
-            for row in step(self.cluster, &mut self.streams, request).await?.rows.rows() {
+            let Some((id, mut request)) = self.streams.next_in_hash_order() else { return Ok(keys) };
+            if let Some(snapshot) = self.snapshot {
+                request = Request::Within(Scope::Snapshot(snapshot), Box::new(request));
+            }
+            for row in step(self.cluster, &mut self.streams, (id, request)).await?.rows.rows() {
                 let [Datum::Binary(name), code] = row else { return Err(Malformed("head row").into()) };
                 if !self.own.contains_key(name) {
                     let key = Key::new(
                         self.cluster,
                         name,
-                        code.to_i128().and_then(|code| Type::of_kind(code as u8)),
+                        code.to_i128().and_then(|code| KeyType::of_kind(code as u8)),
                     );
                     self.ahead.entry(key.position).or_default().push(key);
                 }

@@ -14,7 +14,7 @@ use twofold_redis::{
 
 use super::{
     operand::{BATCH_MEMBERS, Entry, Operand, entries},
-    support::{Budget, ELEMENTS_PER_PAUSE, at_least, is, pace},
+    support::{Budget, ELEMENTS_PER_PAUSE, at_least, is, pace, store_result},
 };
 use crate::redis::{Stop, Transaction};
 
@@ -73,7 +73,7 @@ pub(super) async fn sets(
     let operands = Operand::open(tx, db, keys, false).await?;
     let result = combine(tx, operator, operands, Aggregate::Sum).await?;
     if let Some(target) = target {
-        return store(tx, db, target, Type::Set, result, out).await;
+        return store(tx, (db, target), command.spec.name, Type::Set, result, out).await;
     }
     out.set(result.len() as u64);
     result.iter().for_each(|(member, _)| out.bulk(member));
@@ -109,7 +109,7 @@ pub(super) async fn sorted_sets(
     // Adding zero makes -0 equal to 0.
     result.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
     if let Some(target) = target {
-        return store(tx, db, target, Type::SortedSet, result, out).await;
+        return store(tx, (db, target), command.spec.name, Type::SortedSet, result, out).await;
     }
     out.array(result.len() as u64 * if with_scores && !out.is_resp3() { 2 } else { 1 });
     for (member, score) in result {
@@ -298,13 +298,30 @@ pub(super) async fn zrangestore(
             entry.1 = score.unwrap_or_default();
         }
     }
-    store(tx, db, args[1], Type::SortedSet, result, out).await
+    store(tx, (db, args[1]), "zrangestore", Type::SortedSet, result, out).await
+}
+
+/// GEOSEARCHSTORE, and GEORADIUS or GEORADIUSBYMEMBER with a destination.
+pub(super) async fn geo_store(
+    tx: &mut Transaction<'_>,
+    db: u8,
+    command: &Command<'_>,
+    out: &mut Output,
+) -> Result<(), Stop> {
+    let (name, args) = (command.spec.name, &command.args[..]);
+    let (internal, target, search): (&[u8], _, _) = match name {
+        "geosearchstore" => (b"_geosearchstore", args[1], &args[2..]),
+        "georadius" => (b"_georadius", command.keys()[1], &args[1..]),
+        _ => (b"_georadiusbymember", command.keys()[1], &args[1..]),
+    };
+    let result = entries(tx.call(db, &[&[internal], search].concat()).await?)?;
+    store(tx, (db, target), name, Type::SortedSet, result, out).await
 }
 
 async fn store(
     tx: &mut Transaction<'_>,
-    db: u8,
-    key: &[u8],
+    (db, key): (u8, &[u8]),
+    command: &str,
     kind: Type,
     result: Vec<Entry>,
     out: &mut Output,
@@ -318,7 +335,7 @@ async fn store(
         }
         pace(tx, step, ELEMENTS_PER_PAUSE).await;
     }
-    tx.store(db, key, value).await?;
+    store_result(tx, db, key, value, command).await?;
     out.count(len as u64);
     Ok(())
 }

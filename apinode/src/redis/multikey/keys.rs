@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use twofold_redis::{fault::Fault, resp::Output};
+use twofold_redis::{event::Event, fault::Fault, resp::Output, value::Value};
 
 use super::support::{count, exists, is, parse_database, together};
 use crate::redis::{Stop, Transaction};
@@ -24,10 +24,11 @@ pub(super) async fn rename(
     if count(source)? == 0 {
         return Err(Fault::reply("ERR no such key").into());
     }
-    let is_renamed =
-        from != to && (replaces || count(target)? == 0) && duplicate(tx, (db, from), (db, to), true).await?;
+    let is_renamed = from != to
+        && (replaces || count(target)? == 0)
+        && duplicate(tx, (db, from), (db, to), true, Event::RenameTo).await?;
     if is_renamed {
-        tx.call(db, &[b"del", from]).await?;
+        tx.replace(db, from, Value::empty(tx.now()), Event::RenameFrom).await?;
     }
     if replaces {
         out.ok()
@@ -51,7 +52,7 @@ pub(super) async fn copy(
             _ => return Err(Fault::SYNTAX.into()),
         }
     }
-    out.integer(duplicate(tx, (db, args[1]), (target, args[2]), replaces).await?.into());
+    out.integer(duplicate(tx, (db, args[1]), (target, args[2]), replaces, Event::CopyTo).await?.into());
     Ok(())
 }
 
@@ -62,9 +63,9 @@ pub(super) async fn move_key(
     out: &mut Output,
 ) -> Result<(), Stop> {
     let (key, target) = (args[1], parse_database(args[2])?);
-    let is_moved = duplicate(tx, (db, key), (target, key), false).await?;
+    let is_moved = duplicate(tx, (db, key), (target, key), false, Event::MoveTo).await?;
     if is_moved {
-        tx.call(db, &[b"del", key]).await?;
+        tx.replace(db, key, Value::empty(tx.now()), Event::MoveFrom).await?;
     }
     out.integer(is_moved.into());
     Ok(())
@@ -76,6 +77,7 @@ async fn duplicate(
     from: Location<'_>,
     to: Location<'_>,
     replaces: bool,
+    event: Event,
 ) -> Result<bool, Stop> {
     if from == to {
         return Err(SAME_OBJECT.into());
@@ -86,10 +88,5 @@ async fn duplicate(
     if !replaces && exists(tx, to.0, to.1).await? {
         return Ok(false);
     }
-    let value = tx.load(from.0, from.1).await?;
-    if value.kind().is_none() {
-        return Ok(false);
-    }
-    tx.store(to.0, to.1, value).await?;
-    Ok(true)
+    tx.copy(from, to, event).await
 }

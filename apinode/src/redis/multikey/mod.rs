@@ -9,11 +9,15 @@ mod lcs;
 mod object;
 mod operand;
 mod pops;
+mod single;
 mod sort;
+mod streams;
 mod strings;
 pub(super) mod support;
 
 pub use pops::{Blocking, blocking};
+pub use single::check_subcommand;
+pub(super) use single::equivalent;
 pub use support::{checked, parse_database};
 use twofold_redis::{fault::Fault, resp::Output, spec::Command};
 
@@ -28,7 +32,16 @@ pub(super) async fn run(
     out: &mut Output,
 ) -> Result<(), Stop> {
     let (name, args) = (command.spec.name, &command.args[..]);
+    if let Some(single) = equivalent(command) {
+        return tx.execute(db, &[single], out).await;
+    }
     match name {
+        "xread" | "xreadgroup" => streams::read(tx, db, command, out).await,
+        "xgroup" | "xinfo" | "memory" => Ok(single::explain(command, out)?),
+        "pfcount" | "pfmerge" => strings::unite(tx, db, args, name == "pfmerge", out).await,
+        "geosearchstore" | "georadius" | "georadiusbymember" => {
+            algebra::geo_store(tx, db, command, out).await
+        }
         "msetnx" => strings::msetnx(tx, db, args, out).await,
         "bitop" => strings::bitop(tx, db, args, out).await,
         "lcs" => lcs::run(tx, db, args, out).await,

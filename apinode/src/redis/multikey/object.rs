@@ -1,6 +1,6 @@
 //! OBJECT. Tools expect Redis's names of encodings, so ENCODING reports the one that Redis would choose for the value.
 
-use twofold_redis::{fault::Fault, number, resp::Output, value::Type};
+use twofold_redis::{fault::Fault, number, resp::Output, value::KeyType};
 
 use super::support::{bulk, bulks, count, is, kind};
 use crate::redis::{Stop, Transaction};
@@ -58,13 +58,14 @@ pub(super) async fn run(
     Ok(())
 }
 
-async fn encoding(tx: &mut Transaction<'_>, db: u8, key: &[u8], kind: Type) -> Result<&'static str, Stop> {
+async fn encoding(tx: &mut Transaction<'_>, db: u8, key: &[u8], kind: KeyType) -> Result<&'static str, Stop> {
     let (length, length_max, read, [compact, general]): (_, _, &[&[u8]], _) = match kind {
-        Type::List => return Ok("quicklist"),
-        Type::String => ("strlen", EMBEDDED_BYTES_MAX, &[b"get", key], ["embstr", "raw"]),
-        Type::Set => ("scard", INTSET_LEN_MAX, &[b"smembers", key], ["intset", "hashtable"]),
-        Type::Hash => ("hlen", PACKED_HASH_LEN_MAX, &[b"hgetall", key], ["listpack", "hashtable"]),
-        Type::SortedSet => {
+        KeyType::List => return Ok("quicklist"),
+        KeyType::Stream => return Ok("stream"),
+        KeyType::String => ("strlen", EMBEDDED_BYTES_MAX, &[b"get", key], ["embstr", "raw"]),
+        KeyType::Set => ("scard", INTSET_LEN_MAX, &[b"smembers", key], ["intset", "hashtable"]),
+        KeyType::Hash => ("hlen", PACKED_HASH_LEN_MAX, &[b"hgetall", key], ["listpack", "hashtable"]),
+        KeyType::SortedSet => {
             ("zcard", PACKED_SORTED_SET_LEN_MAX, &[b"zrange", key, b"0", b"-1"], ["listpack", "skiplist"])
         }
     };
@@ -73,8 +74,10 @@ async fn encoding(tx: &mut Transaction<'_>, db: u8, key: &[u8], kind: Type) -> R
     }
     let contents = tx.call(db, read).await?;
     let is_compact = match kind {
-        Type::String => return Ok(if number::integer(&bulk(contents)?).is_ok() { "int" } else { compact }),
-        Type::Set => bulks(contents)?.iter().all(|member| number::integer(member).is_ok()),
+        KeyType::String => {
+            return Ok(if number::integer(&bulk(contents)?).is_ok() { "int" } else { compact });
+        }
+        KeyType::Set => bulks(contents)?.iter().all(|member| number::integer(member).is_ok()),
         _ => bulks(contents)?.iter().all(|element| element.len() <= PACKED_BYTES_MAX),
     };
     Ok(if is_compact { compact } else { general })

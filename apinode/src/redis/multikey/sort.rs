@@ -8,10 +8,12 @@ use twofold_redis::{
     number,
     resp::Output,
     spec::Args,
-    value::{Type, Value},
+    value::{KeyType, Value},
 };
 
-use super::support::{Budget, ELEMENTS_PER_PAUSE, bulks, count, is, is_wrong_type, kind, optional, pace};
+use super::support::{
+    Budget, ELEMENTS_PER_PAUSE, bulks, count, is, is_wrong_type, kind, optional, pace, store_result,
+};
 use crate::redis::{Stop, Transaction};
 
 /// Keys of a pattern that are read in one round trip.
@@ -175,7 +177,7 @@ pub(super) async fn run(
         list.list()?.insert(position as u64, value.unwrap_or_default())?;
         pace(tx, position, ELEMENTS_PER_PAUSE).await;
     }
-    tx.store(db, target, list).await?;
+    store_result(tx, db, target, list, "sort").await?;
     out.count(len);
     Ok(())
 }
@@ -189,11 +191,11 @@ async fn ordered(
 ) -> Result<Vec<Vec<u8>>, Stop> {
     let read: &[&[u8]] = match kind(tx.call(db, &[b"type", key]).await?)? {
         None => return Ok(Vec::new()),
-        Some(Type::String | Type::Hash) => return Err(Fault::WRONG_TYPE.into()),
-        Some(Type::Set) => &[b"smembers", key],
+        Some(KeyType::String | KeyType::Hash | KeyType::Stream) => return Err(Fault::WRONG_TYPE.into()),
+        Some(KeyType::Set) => &[b"smembers", key],
         Some(kind) if options.keeps_order => return stored_range(tx, db, key, kind, options).await,
-        Some(Type::List) => &[b"lrange", key, b"0", b"-1"],
-        Some(Type::SortedSet) => &[b"zrange", key, b"0", b"-1"],
+        Some(KeyType::List) => &[b"lrange", key, b"0", b"-1"],
+        Some(KeyType::SortedSet) => &[b"zrange", key, b"0", b"-1"],
     };
     let elements = bulks(tx.call(db, read).await?)?;
     // A set has no order to keep. Redis promises scripts and STORE an alphabetical one.
@@ -223,8 +225,10 @@ fn score(weight: &[u8]) -> Result<f64, Fault> {
     let score = if text.is_empty() { Ok(0.0) } else { number::float(text.trim_ascii_start()) };
     // Adding zero makes -0 equal to 0.
     score
+        .ok()
+        .filter(|score| !score.is_subnormal())
         .map(|score| score + 0.0)
-        .map_err(|_| Fault::reply("ERR One or more scores can't be converted into double"))
+        .ok_or_else(|| Fault::reply("ERR One or more scores can't be converted into double"))
 }
 
 /// Reads only the part of a list or sorted set that LIMIT selects.
@@ -232,11 +236,11 @@ async fn stored_range(
     tx: &mut Transaction<'_>,
     db: u8,
     key: &[u8],
-    kind: Type,
+    kind: KeyType,
     options: &Options<'_>,
 ) -> Result<Vec<Vec<u8>>, Stop> {
     let [length, range]: [&[u8]; 2] =
-        if kind == Type::List { [b"llen", b"lrange"] } else { [b"zcard", b"zrange"] };
+        if kind == KeyType::List { [b"llen", b"lrange"] } else { [b"zcard", b"zrange"] };
     let len = count(tx.call(db, &[length, key]).await?)?;
     let window = options.window(len);
     if window.is_empty() {

@@ -1,8 +1,8 @@
-//! MSETNX and BITOP.
+//! MSETNX, BITOP, and the union of HyperLogLogs.
 
-use twofold_redis::{fault::Fault, resp::Output, spec::Args, value::Value};
+use twofold_redis::{fault::Fault, hyperloglog::Registers, resp::Output, spec::Args, value::Value};
 
-use super::support::{Budget, checked, count, is, on_each, optional};
+use super::support::{Budget, bulk, checked, count, is, on_each, optional, pace, store_result};
 use crate::redis::{Stop, Transaction};
 
 /// Bytes of short BITOP sources that are read in one round trip.
@@ -64,8 +64,41 @@ pub(super) async fn bitop(
         value.set_string(&result)?;
     }
     drop((result, budget));
-    tx.store(db, args[2], value).await?;
+    store_result(tx, db, args[2], value, "bitop").await?;
     out.count(length as u64);
+    Ok(())
+}
+
+/// PFCOUNT of several keys, or PFMERGE.
+pub(super) async fn unite(
+    tx: &mut Transaction<'_>,
+    db: u8,
+    args: &[&[u8]],
+    stores: bool,
+    out: &mut Output,
+) -> Result<(), Stop> {
+    /// A valid string has at most 33 KiB.
+    const GROUP_KEYS: usize = 32;
+    let mut union = Registers::default();
+    for (step, keys) in args[1..].chunks(GROUP_KEYS).enumerate() {
+        let reads: Vec<_> = keys
+            .iter()
+            .flat_map(|key| {
+                [Args::from_slice(&[b"exists", key]), Args::from_slice(&[b"getrange", key, b"0", b"33000"])]
+            })
+            .collect();
+        let mut replies = tx.calls(db, &reads).await?.into_iter();
+        while let Some((exists, string)) = replies.next().zip(replies.next()) {
+            if count(exists)? > 0 {
+                union.merge(&bulk(string)?)?;
+            }
+        }
+        pace(tx, step, GROUP_KEYS).await;
+    }
+    match stores {
+        true => out.reply(&tx.call(db, &[b"_pfmerge", args[1], &union.encode()]).await?),
+        false => out.count(union.count()),
+    }
     Ok(())
 }
 

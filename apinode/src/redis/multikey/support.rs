@@ -2,7 +2,15 @@
 
 use std::{any::Any, time::Duration};
 
-use twofold_redis::{fault::Fault, layout::DATABASES, number, resp::Reply, spec::Args, value::Type};
+use twofold_redis::{
+    event::Event,
+    fault::Fault,
+    layout::DATABASES,
+    number,
+    resp::Reply,
+    spec::Args,
+    value::{KeyType, OwnedValue},
+};
 
 use crate::redis::{Cluster, Stop, Transaction};
 
@@ -126,11 +134,9 @@ pub fn is_wrong_type(reply: &Reply) -> bool {
 }
 
 /// Decodes the reply to TYPE.
-pub fn kind(reply: Reply) -> Result<Option<Type>, Fault> {
+pub fn kind(reply: Reply) -> Result<Option<KeyType>, Fault> {
     let Reply::Simple(name) = checked(reply)? else { return Err(Fault::Corrupt) };
-    Ok([Type::String, Type::List, Type::Set, Type::SortedSet, Type::Hash]
-        .into_iter()
-        .find(|kind| kind.name() == name))
+    Ok(KeyType::BY_KIND.into_iter().find(|kind| kind.name() == name))
 }
 
 /// Runs single-key commands in one round trip.
@@ -153,6 +159,18 @@ pub async fn on_each(
     let commands: Vec<_> =
         keys.iter().map(|key| Args::from_slice(&[name.as_bytes(), key.as_ref()])).collect();
     tx.calls(db, &commands).await
+}
+
+/// Replaces a key by the result of a command, which deletes it if the result is empty.
+pub async fn store_result(
+    tx: &mut Transaction<'_>,
+    db: u8,
+    key: &[u8],
+    value: OwnedValue,
+    command: &str,
+) -> Result<(), Stop> {
+    let event = Event::of_command(command).filter(|_| value.kind().is_some());
+    tx.replace(db, key, value, event.unwrap_or(Event::Del)).await
 }
 
 pub async fn exists(tx: &mut Transaction<'_>, db: u8, key: &[u8]) -> Result<bool, Stop> {

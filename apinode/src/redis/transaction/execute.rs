@@ -3,6 +3,7 @@
 use twofold_proto::{
     error::{Error, ErrorCode},
     limits::TRANSACTION_BYTES_MAX,
+    operation::LockMode,
 };
 use twofold_redis::{
     fault::Fault,
@@ -17,7 +18,7 @@ use super::{Name, PROGRAM_BYTES_MAX, RESERVED_STEP, RESULTS_BYTES, Transaction};
 use crate::{
     redis::{
         Pending, Stop,
-        batch::{self, Batch, Part, is_divisible, lock_for},
+        batch::{self, Batch, Part, count_reads, is_divisible, lock_for},
         engine::parse_reply,
         multikey,
     },
@@ -44,14 +45,16 @@ impl Transaction<'_> {
     /// Runs one command. An error reply is returned as [`Stop::Fault`].
     pub async fn call(&mut self, db: u8, args: &[&[u8]]) -> Result<Reply, Stop> {
         let mut out = Output::new(Protocol::Resp3);
-        self.execute(db, &[Command::new(Args::from_slice(args))?], &mut out).await?;
+        self.execute(db, &[Command::internal(Args::from_slice(args))?], &mut out).await?;
         Ok(multikey::checked(parse_reply(&out.bytes)?)?)
     }
 
     /// Runs several commands, and returns their replies including errors.
     pub async fn calls(&mut self, db: u8, calls: &[Args<'_>]) -> Result<Vec<Reply>, Stop> {
-        let commands =
-            calls.iter().map(|args| Command::new(Args::from_slice(args))).collect::<Result<Vec<_>, _>>()?;
+        let commands = calls
+            .iter()
+            .map(|args| Command::internal(Args::from_slice(args)))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut out = Output::new(Protocol::Resp3);
         out.array(commands.len() as u64);
         self.execute(db, &commands, &mut out).await?;
@@ -72,12 +75,14 @@ impl Transaction<'_> {
             self.lock(keys).await?;
             while let Some(first) = commands.first() {
                 let start = out.bytes.len();
-                let divisible =
-                    commands.iter().take_while(|command| is_divisible(command) == Ok(true)).count();
+                let divisible = commands.iter().take_while(|command| self.engine.can_batch(command)).count();
                 if divisible > 0 {
                     self.run_batch(db, &Batch::new(&commands[..divisible]), out).await?;
                 } else {
-                    let result = match is_divisible(first)
+                    let result = match self
+                        .engine
+                        .check_version(first)
+                        .and_then(|()| is_divisible(first))
                         .and_then(|_| first.keys().into_iter().try_for_each(layout::check_key))
                     {
                         Ok(()) => Box::pin(multikey::run(self, db, first, out)).await,
@@ -100,18 +105,35 @@ impl Transaction<'_> {
         })
     }
 
+    /// Runs a command and appends its reply, if that takes no request. This is the short path of [`Transaction::execute`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn try_execute(&mut self, db: u8, command: &Command<'_>, out: &mut Output) -> Result<bool, Stop> {
+        let found = (command.is_single_key() && self.engine.check_version(command).is_ok())
+            .then(|| self.find(db, command.args[1]));
+        match found.flatten().filter(|(_, locked)| locked.is_exclusive || !command.spec.writes()) {
+            Some((name, _)) => self.run_here(&name.clone(), command, out),
+            None => Ok(false),
+        }
+    }
+
     async fn run_batch(&mut self, db: u8, batch: &Batch<'_>, out: &mut Output) -> Result<(), Stop> {
         let mut replies = Replies {
             protocol: out.protocol,
             by_index: vec![Vec::new(); batch.parts.len()],
             bytes: out.bytes.len(),
         };
-        let groups = batch
-            .groups()
-            .map(|parts| (Name { db, hash: parts[0].hash, key: parts[0].key().to_vec() }, parts));
-        let (together, mut alone): (Vec<Group<'_>>, Vec<_>) = groups.partition(|(name, parts)| {
-            self.is_remote(name) && parts.iter().map(Part::bytes).sum::<usize>() <= RESULTS_BYTES / SENT_KEYS
-        });
+        let mut groups = Vec::new();
+        for mut parts in batch.groups() {
+            let name = Name { db, hash: parts[0].hash, key: parts[0].key().into() };
+            self.run_parts_here(&name, &mut parts, &mut replies)?;
+            groups.extend((!parts.is_empty()).then_some((name, parts)));
+        }
+        let (together, mut alone): (Vec<Group<'_>>, Vec<_>) =
+            groups.into_iter().partition(|(name, parts)| {
+                self.is_remote(name)
+                    && parts.iter().map(Part::bytes).sum::<usize>() <= RESULTS_BYTES / SENT_KEYS
+            });
         for some in together.chunks(SENT_KEYS) {
             let overflows = if some.len() > 1 { self.send(some, &mut replies).await? } else { vec![Some(0)] };
             alone.extend(
@@ -126,7 +148,7 @@ impl Transaction<'_> {
     }
 
     fn is_remote(&self, name: &Name) -> bool {
-        self.keys[name].local.is_none() && self.keys[name].written < WRITTEN_MAX
+        self.state(name).local.is_none() && self.state(name).written < WRITTEN_MAX
     }
 
     /// Runs the commands of one key at its primary for as long as they fit, and the rest on a local copy.
@@ -152,12 +174,26 @@ impl Transaction<'_> {
                 None => (parts, most) = (rest, 2 * some.len()),
             }
         }
-        for part in parts {
-            if self.keys[name].local.is_none() {
-                Box::pin(self.make_local(name)).await?;
+        if !parts.is_empty() && self.state(name).local.is_none() {
+            Box::pin(self.make_local(name)).await?;
+        }
+        self.run_parts_here(name, &mut parts, replies)
+    }
+
+    /// Runs and removes the first parts, for as long as they need no request.
+    fn run_parts_here(
+        &mut self,
+        name: &Name,
+        parts: &mut &[Part<'_>],
+        replies: &mut Replies,
+    ) -> Result<(), Stop> {
+        while let [part, rest @ ..] = *parts {
+            let mut out = Output::new(replies.protocol);
+            if !self.run_here(name, &part.command()?, &mut out)? {
+                break;
             }
-            let reply = self.run_locally(name, part, replies.protocol)?;
-            self.record(replies, part, reply)?;
+            self.record(replies, part, out.bytes)?;
+            *parts = rest;
         }
         Ok(())
     }
@@ -169,8 +205,14 @@ impl Transaction<'_> {
         replies: &mut Replies,
     ) -> Result<Vec<Option<usize>>, Stop> {
         let (mut operations, mut commands) = (Operations::default(), Vec::new());
+        let changed = groups.iter().map(|(name, _)| name);
+        let changed: Vec<_> = changed
+            .filter(|name| self.state(name).partial.as_ref().is_some_and(|partial| partial.is_changed))
+            .collect();
+        changed.iter().for_each(|name| self.write_partial(name, &mut operations));
+        let first = usize::from(operations.count);
         for (name, parts) in groups {
-            batch::encode(parts, replies.protocol, &mut commands);
+            batch::encode(parts, replies.protocol, self.engine.options(name.db), &mut commands);
             let program = Program {
                 commands: &commands,
                 reply_limit: RESULTS_BYTES / groups.len(),
@@ -178,14 +220,25 @@ impl Transaction<'_> {
             };
             self.encode(program, name, lock_for(parts), &mut operations);
         }
+        // The ends of these values have served, and probably will again.
+        for name in &changed {
+            self.encode_fetch(self.program(Task::Fetch), (name, LockMode::Shared), true, &mut operations);
+        }
         let found = match self.statement(operations).await {
             Err(stop) if stop.code() == Some(ErrorCode::TooLarge) && self.failure.is_none() => {
                 return Ok(vec![Some(0); groups.len()]);
             }
             found => found?,
         };
+        groups.iter().for_each(|(name, _)| self.forget_partial(name));
+        for (name, result) in changed.into_iter().zip(found.iter().skip(first + groups.len())) {
+            self.locked(name).partial =
+                result.ok().and_then(|result| self.fetched(result, true).ok()?.partial);
+        }
         let mut overflows = vec![None; groups.len()];
-        for (((name, parts), result), overflow) in groups.iter().zip(found.iter()).zip(&mut overflows) {
+        for (((name, parts), result), overflow) in
+            groups.iter().zip(found.iter().skip(first)).zip(&mut overflows)
+        {
             // A result that the client had no room for leaves nothing in doubt, since the transaction is rolled back.
             let outcome = Outcome::parse(result.map_err(|_| {
                 Error::new(ErrorCode::Overloaded, "too many results are waiting to be read")
@@ -198,31 +251,60 @@ impl Transaction<'_> {
                 Outcome::Read { .. } | Outcome::Token(_) => {}
             }
             if let Some(mut reader) = outcome.replies() {
+                self.engine
+                    .hooks(name.db)
+                    .inspect(|hooks| hooks.count_reads(count_reads(parts), outcome.misses().into()));
                 parts.iter().try_for_each(|part| self.record(replies, part, reader.block()?.to_vec()))?;
             }
         }
         Ok(overflows)
     }
 
-    fn run_locally(&mut self, name: &Name, part: &Part<'_>, protocol: Protocol) -> Result<Vec<u8>, Stop> {
-        let (locked, mut out, command) = (self.locked(name), Output::new(protocol), part.command()?);
-        let value = locked.local.as_mut().expect("the value is local");
-        // Such a command can meet an invalid element after it has added others.
-        let may_fail_halfway =
-            part.writes && part.bytes() > MEMBER_BYTES_MAX || command.spec.name == "restore";
-        let (backup, changes, bytes) =
-            (may_fail_halfway.then(|| value.clone()), value.changes(), value.bytes());
-        if let Err(fault) = value.run(&command, &mut out) {
-            match backup {
-                Some(backup) => *value = backup,
-                None if value.changes() != changes => return Err(self.fail(fault)),
-                None => {}
+    /// Runs a single-key command on the transaction's copy of the value, and appends its reply. Returns false if that is not enough.
+    fn run_here(&mut self, name: &Name, command: &Command<'_>, out: &mut Output) -> Result<bool, Stop> {
+        let (engine, now) = (self.engine, self.now);
+        let (records_events, locked) =
+            (command.spec.writes() && engine.options(name.db).origin.is_some(), self.locked(name));
+        let (grown, is_absent) = match (&mut locked.local, &mut locked.partial) {
+            (None, None) => return Ok(false),
+            (None, Some(partial)) => {
+                let (bytes, is_absent) = (partial.changed_bytes(), partial.head.is_none());
+                if locked.written >= WRITTEN_MAX
+                    || !partial.run(command, (now, engine.random()), records_events, out)
+                {
+                    return Ok(false);
+                }
+                (partial.changed_bytes().saturating_sub(bytes), is_absent)
             }
-            out.error(fault.text());
-        }
-        locked.is_changed |= value.changes() != changes;
-        let grown = value.bytes().saturating_sub(bytes);
-        self.hold(grown).map(|()| out.bytes)
+            (Some(value), _) => {
+                // Such a command can meet an invalid element after it has added others.
+                let may_fail_halfway = command.spec.writes()
+                    && command.args.iter().map(|word| word.len() + 3).sum::<usize>() > MEMBER_BYTES_MAX
+                    || command.spec.name == "restore";
+                let (backup, changes, bytes) =
+                    (may_fail_halfway.then(|| value.clone()), value.changes(), value.bytes());
+                let is_absent = value.kind().is_none();
+                if records_events {
+                    value.record_events();
+                }
+                if let Err(fault) = value.run(command, out) {
+                    match backup {
+                        Some(backup) => *value = backup,
+                        None if value.changes() != changes => return Err(self.fail(fault)),
+                        None => {}
+                    }
+                    out.error(fault.text());
+                }
+                locked.events.append(&mut value.take_events());
+                locked.is_changed |= value.changes() != changes;
+                (value.bytes().saturating_sub(bytes), is_absent)
+            }
+        };
+        engine
+            .hooks(name.db)
+            .filter(|_| !command.spec.writes())
+            .inspect(|hooks| hooks.count_reads(1, is_absent.into()));
+        self.hold(grown).map(|()| true)
     }
 
     fn record(&mut self, replies: &mut Replies, part: &Part<'_>, reply: Vec<u8>) -> Result<(), Stop> {

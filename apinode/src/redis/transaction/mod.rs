@@ -1,19 +1,22 @@
 //! Interactive transactions, for scripts, WATCH, commands on several keys, and anything too large for one operation.
 //!
 //! Locking a key fetches its value if that is small. Commands then run on this local copy, which is written back at the commit.
-//! Commands on other values run at their primaries.
+//! Of a large list or stream it fetches both ends, which serve in the same way until a command needs another page. Other commands
+//! run at their primaries.
 
 mod execute;
-mod transfer;
+mod fetch;
+pub(super) mod transfer;
 
 use std::{any::Any, collections::BTreeMap, rc::Rc};
 
-use twofold_proto::{message::TransactionState, operation::LockMode, placement::KeyHash};
+use hashbrown::HashTable;
+use twofold_proto::{error::ErrorCode, message::TransactionState, operation::LockMode, placement::KeyHash};
 use twofold_redis::{
+    event::Event,
     fault::Fault,
-    layout,
-    operation::{Outcome, Program, Task},
-    value::OwnedValue,
+    operation::{Program, Task},
+    value::{OwnedValue, partial::PartialValue},
 };
 
 use super::{
@@ -27,9 +30,8 @@ use crate::request::{Answer, Begin, End, Operations, Request, Results, Statement
 pub(super) const PROGRAM_BYTES_MAX: usize = 2 << 20;
 /// Bytes of the replies to one request.
 pub(super) const RESULTS_BYTES: usize = 12 << 20;
-/// Keys that one statement locks, and the size of a head row that is fetched with its lock.
+/// Keys that one statement locks.
 const STATEMENT_KEYS: usize = 1024;
-const FETCHED_BYTES_MAX: usize = 8 << 10;
 /// Memory is reserved in steps of this size. A transaction that needs less reserves nothing.
 const RESERVED_STEP: usize = 256 << 10;
 
@@ -38,13 +40,18 @@ const RESERVED_STEP: usize = 256 << 10;
 struct Name {
     db: u8,
     hash: KeyHash,
-    key: Vec<u8>,
+    key: Rc<[u8]>,
 }
 
 impl Name {
     fn new(db: u8, key: &[u8]) -> Name {
-        Name { db, hash: KeyHash::of(key), key: key.to_vec() }
+        Name { db, hash: KeyHash::of(key), key: key.into() }
     }
+}
+
+/// A hash for finding a locked key. Scripts do that for every command, and it is much cheaper than the key's MD5.
+fn quick_hash(key: &[u8]) -> u64 {
+    u64::from(crc32fast::hash(key)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 /// A locked key.
@@ -55,8 +62,24 @@ struct Locked {
     local: Option<OwnedValue>,
     /// Whether `local` must be written.
     is_changed: bool,
+    /// A part of its current value, if `local` is `None`.
+    partial: Option<Box<PartialValue>>,
+    /// Whether it is not locked yet, and is assumed to have been absent.
+    is_assumed: bool,
+    /// The keyspace events of the changes in `local`.
+    events: Vec<Event>,
     /// Bytes that commands have written at the primary.
     written: usize,
+}
+
+impl Locked {
+    fn is_absent(&self) -> bool {
+        self.local.as_ref().is_some_and(|value| value.kind().is_none())
+    }
+
+    fn has_changes(&self) -> bool {
+        self.is_changed || self.written > 0 || self.partial.as_ref().is_some_and(|partial| partial.is_changed)
+    }
 }
 
 /// An open transaction. Dropping it rolls it back.
@@ -68,7 +91,19 @@ pub struct Transaction<'e> {
     timestamp: Option<u64>,
     now: u64,
     databases: BTreeMap<u8, Rc<Database>>,
-    keys: BTreeMap<Name, Locked>,
+    keys: HashTable<(Name, Locked)>,
+    /// The keys that are assumed to be absent and not locked yet.
+    assumed: Vec<Name>,
+    /// The keys of an attempt that ended in a conflict, with whether their locks are exclusive.
+    contended: Vec<(Name, bool)>,
+    /// Only the first attempt assumes anything.
+    may_assume: bool,
+    has_assumed: bool,
+    has_misjudged: bool,
+    /// How often the running script will run again in it.
+    pub(super) further_runs: usize,
+    /// Whether commands run on partial values. Unlike a command at the primary, writing their pages fails when memory is full.
+    may_write_pages: bool,
     /// Why it can no longer commit.
     failure: Option<Stop>,
     unreserved_bytes: usize,
@@ -76,12 +111,14 @@ pub struct Transaction<'e> {
 }
 
 impl Engine {
-    /// Runs `body` in a transaction, and commits if it succeeds. After a deadlock or a failover, `body` runs again.
+    /// Runs `body` in a transaction, and commits if it succeeds. After a deadlock or a failover, `body` runs again, and
+    /// its first locks include all keys that it used before.
     pub async fn transact<T>(
         &self,
         mut body: impl AsyncFnMut(&mut Transaction<'_>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
-        let (mut retries, mut timestamp) = (Retries::default(), None);
+        let (mut retries, mut timestamp, mut contended) = (Retries::default(), None, Vec::new());
+        let (mut may_assume, mut may_write_pages, mut has_misjudged) = (true, true, false);
         loop {
             let mut transaction = Transaction {
                 engine: self,
@@ -90,7 +127,14 @@ impl Engine {
                 timestamp,
                 now: self.cluster().time().0,
                 databases: BTreeMap::new(),
-                keys: BTreeMap::new(),
+                keys: HashTable::new(),
+                assumed: Vec::new(),
+                contended,
+                may_assume,
+                has_assumed: false,
+                has_misjudged,
+                further_runs: 0,
+                may_write_pages,
                 failure: None,
                 unreserved_bytes: 0,
                 reservations: Vec::new(),
@@ -102,9 +146,16 @@ impl Engine {
                     Err(stop) => stop,
                 },
             };
-            timestamp = transaction.timestamp;
-            drop(transaction);
-            retries.after(self.cluster(), stop).await?;
+            (timestamp, has_misjudged, may_assume) =
+                (transaction.timestamp, transaction.has_misjudged, false);
+            let is_full = matches!(stop.code(), Some(ErrorCode::TableFull | ErrorCode::DiskFull));
+            let has_partial_changes =
+                transaction.keys.iter().any(|(_, locked)| locked.partial.is_some() && locked.has_changes());
+            contended = transaction.into_used_keys();
+            contended.retain(|_| stop.code() == Some(ErrorCode::Deadlock));
+            if !(is_full && has_partial_changes && std::mem::take(&mut may_write_pages)) {
+                retries.after(self.cluster(), stop).await?;
+            }
         }
     }
 }
@@ -123,7 +174,21 @@ impl<'e> Transaction<'e> {
     /// The keys of a database that it may have changed.
     pub fn written(&self, db: u8) -> Vec<Vec<u8>> {
         let exclusive = self.keys.iter().filter(|(name, locked)| name.db == db && locked.is_exclusive);
-        exclusive.map(|(name, _)| name.key.clone()).collect()
+        let mut names: Vec<_> = exclusive.map(|(name, _)| name).collect();
+        names.sort_unstable();
+        names.into_iter().map(|name| name.key.to_vec()).collect()
+    }
+
+    /// Whether an earlier attempt has assumed that a key was absent, and was wrong.
+    #[doc(hidden)]
+    pub fn has_misjudged(&self) -> bool {
+        self.has_misjudged
+    }
+
+    /// The keys that it has locked or tried to lock. A script can derive new keys on every run, so their number is limited.
+    fn into_used_keys(self) -> Vec<(Name, bool)> {
+        let locked = self.keys.into_iter().map(|(name, locked)| (name, locked.is_exclusive));
+        self.contended.into_iter().chain(locked).take(STATEMENT_KEYS).collect()
     }
 
     /// A database, with the same tables throughout the transaction.
@@ -194,56 +259,24 @@ impl<'e> Transaction<'e> {
         Program { is_time_fixed: true, ..Program::new(task, self.now) }
     }
 
+    #[inline]
+    fn find(&self, db: u8, key: &[u8]) -> Option<&(Name, Locked)> {
+        self.keys.find(quick_hash(key), |(name, _)| name.db == db && *name.key == *key)
+    }
+
+    fn state(&self, name: &Name) -> &Locked {
+        &self.find(name.db, &name.key).expect("the key is locked").1
+    }
+
     fn locked(&mut self, name: &Name) -> &mut Locked {
-        self.keys.get_mut(name).expect("the key is locked")
+        &mut self.keys.find_mut(quick_hash(&name.key), |(own, _)| own == name).expect("the key is locked").1
     }
 
-    /// Locks keys, each given with its database and whether the lock is exclusive. Transactions that lock all of their keys in
-    /// one call cannot deadlock. Keys that are too long are left for their commands to report.
-    pub async fn lock<'k>(
-        &mut self,
-        keys: impl IntoIterator<Item = (u8, &'k [u8], bool)>,
-    ) -> Result<(), Stop> {
-        let mut wanted = BTreeMap::<Name, bool>::new();
-        for (db, key, is_exclusive) in keys.into_iter().filter(|(_, key, _)| layout::check_key(key).is_ok()) {
-            let name = Name::new(db, key);
-            if self.keys.get(&name).is_none_or(|locked| is_exclusive && !locked.is_exclusive) {
-                *wanted.entry(name).or_default() |= is_exclusive;
-            }
-        }
-        while !wanted.is_empty() {
-            let some = std::iter::from_fn(|| wanted.pop_first()).take(STATEMENT_KEYS).collect();
-            Box::pin(self.lock_and_fetch(some)).await?;
-        }
-        Ok(())
-    }
-
-    async fn lock_and_fetch(&mut self, keys: Vec<(Name, bool)>) -> Result<(), Stop> {
-        let mut operations = Operations::default();
-        for (name, is_exclusive) in &keys {
-            self.database(name.db).await?;
-            let program = Program { reply_limit: FETCHED_BYTES_MAX, ..Program::new(Task::Fetch, self.now) };
-            self.encode(
-                program,
-                name,
-                if *is_exclusive { LockMode::Exclusive } else { LockMode::Shared },
-                &mut operations,
-            );
-        }
-        self.hold(operations.bytes.len() + keys.len() * size_of::<Locked>())?;
-        let found = self.statement(operations).await?;
-        self.hold(found.bytes())?;
-        for ((name, is_exclusive), result) in keys.into_iter().zip(found.iter()) {
-            let local = match Outcome::parse(result?)? {
-                Outcome::Token(head) => {
-                    Some(self.copy_of(head)).filter(|(_, head)| head.is_none()).map(|(value, _)| value)
-                }
-                _ => None,
-            };
-            self.keys.entry(name).or_insert(Locked { local, ..Locked::default() }).is_exclusive =
-                is_exclusive;
-        }
-        Ok(())
+    /// Adds a key unless it is known, and returns its state.
+    fn insert(&mut self, name: &Name, locked: Locked) -> &mut Locked {
+        let entry =
+            self.keys.entry(quick_hash(&name.key), |(own, _)| own == name, |(own, _)| quick_hash(&own.key));
+        &mut entry.or_insert_with(|| (name.clone(), locked)).into_mut().1
     }
 
     /// Locks watched keys, and returns whether none has been modified. This must precede the transaction's commands.

@@ -166,17 +166,17 @@ impl Batch {
         else {
             return out.send("UNLINK", &[]);
         };
-        let (old, new) = (
-            change.old.as_ref().filter(|_| is_editable),
-            Value { store, side: Side::New, name, head: row.head()? },
-        );
-        match old {
-            Some(old) => difference::update(&Value { side: Side::Old, head: old.head()?, ..new }, &new, out)?,
+        let (old, (head, state)) = (change.old.as_ref().filter(|_| is_editable), row.head()?);
+        let new = Value { store, side: Side::New, name, head, state };
+        match old.map(HeadRow::head).transpose()? {
+            Some((head, state)) => {
+                difference::update(&Value { side: Side::Old, head, state, ..new }, &new, out)?
+            }
             None => new.copy(out)?,
         }
-        match row.expiry() {
+        match row.key_expiry() {
             Some(expiry) => out.send("PEXPIREAT", &[&decimal(expiry.min(i64::MAX as u64))]),
-            None if old.and_then(HeadRow::expiry).is_some() => out.send("PERSIST", &[]),
+            None if old.and_then(HeadRow::key_expiry).is_some() => out.send("PERSIST", &[]),
             None => Ok(()),
         }
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use twofold_redis::value::Type;
+use twofold_redis::value::{KeyType, Type};
 
 use super::{
-    list,
+    list, stream,
     value::{Value, Writer, leaf_entries},
 };
 use crate::redis::stop::Result;
@@ -16,10 +16,15 @@ const COMPARED_BYTES_MAX: usize = 64 << 20;
 /// Changes the key from `old` to `new`, apart from its expiry time.
 pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<()> {
     let form = |value: &Value<'_>| (value.head.kind, value.head.generation, value.head.is_indexed);
-    if form(old) != form(new) {
+    // Redis removes fields by its own clock, so one whose life was extended may be gone there.
+    let has_expiring_fields = new.head.kind == Type::Hash && !(old.state.is_empty() && new.state.is_empty());
+    if form(old) != form(new) || has_expiring_fields {
         return new.copy(out);
     }
     let changed = new.store.changed_pages(new.name, new.head.generation)?;
+    if new.head.key_type() == KeyType::Stream {
+        return stream::update(old, new, &changed, out);
+    }
     if new.head.kind == Type::String {
         // Within a generation, a string and its chunks only grow.
         if new.head.len > old.head.len {
@@ -27,7 +32,9 @@ pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<
         }
         return new.write_chunks(&changed, out);
     }
-    let (Some(old_pages), Some(new_pages)) = (load(old, &changed)?, load(new, &changed)?) else {
+    let (Some(old_pages), Some(new_pages)) =
+        (load(old, old.head.root, &changed)?, load(new, new.head.root, &changed)?)
+    else {
         return new.copy(out);
     };
     let removal = match new.head.kind {
@@ -47,9 +54,9 @@ pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<
     out.send_all(removal, &removed.into_iter().map(Vec::from).collect::<Vec<_>>())
 }
 
-/// The root and those of the pages that exist, unless they are too large.
-fn load(value: &Value<'_>, numbers: &[u64]) -> Result<Option<Vec<Vec<u8>>>> {
-    let (mut pages, mut bytes) = (vec![value.head.root.to_vec()], 0);
+/// A root and those of the pages that exist, unless they are too large.
+pub fn load(value: &Value<'_>, root: &[u8], numbers: &[u64]) -> Result<Option<Vec<Vec<u8>>>> {
+    let (mut pages, mut bytes) = (vec![root.to_vec()], 0);
     for &number in numbers {
         pages.extend(value.page(number)?.inspect(|page| bytes += page.len()));
         if bytes > COMPARED_BYTES_MAX {

@@ -6,6 +6,7 @@ mod list;
 mod mirror;
 mod server;
 mod store;
+mod stream;
 mod value;
 
 use std::{cell::Cell, convert::Infallible, thread, time::Duration};

@@ -13,7 +13,10 @@ use std::{fs::Permissions, io, ops::Bound, os::unix::fs::PermissionsExt, path::P
 
 use sled::{IVec, Tree};
 use tempfile::TempDir;
-use twofold_redis::{fault::Fault, value::head::Head};
+use twofold_redis::{
+    fault::Fault,
+    value::{Type, field_expiry, head::Head},
+};
 
 use crate::redis::stop::{Result, Stop};
 
@@ -69,9 +72,20 @@ impl HeadRow {
         self.0.first_chunk().map(|bytes| u64::from_be_bytes(*bytes)).filter(|time| *time != 0)
     }
 
-    pub fn head(&self) -> Result<Head<'_>> {
+    /// The key's own expiry time. The row of a hash can expire earlier, with its last field.
+    pub fn key_expiry(&self) -> Option<u64> {
+        match self.head() {
+            Ok((head, state @ [_, ..])) if head.kind == Type::Hash => {
+                field_expiry::State::parse(state).ok()?.key_expiry
+            }
+            _ => self.expiry(),
+        }
+    }
+
+    /// The head and its state.
+    pub fn head(&self) -> Result<(Head<'_>, &[u8])> {
         let Some([kind, value @ ..]) = self.0.get(8..) else { return Err(Fault::Corrupt.into()) };
-        Ok(Head::parse(*kind, value)?)
+        Ok(Head::with_state(*kind, value)?)
     }
 }
 
@@ -160,7 +174,7 @@ impl Store {
             let (row, value) = entry?;
             let is_page = Name::of_row(&row).0.len() < row.len();
             if !value.is_empty()
-                && (is_page || HeadRow(value.clone()).head().is_ok_and(|head| head.generation != 0))
+                && (is_page || HeadRow(value.clone()).head().is_ok_and(|(head, _)| head.generation != 0))
             {
                 self.applied.insert(&row, value)?;
             } else {

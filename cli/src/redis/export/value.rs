@@ -6,12 +6,15 @@ use twofold_redis::{
     fault::Fault,
     tree::page::{self, Child, Entry},
     value::{
-        Type,
+        KeyType, Type, field_expiry,
         head::{CHUNK_BYTES, Head, split_hashed, split_scored},
     },
 };
 
-use super::store::{Name, Side, Store};
+use super::{
+    store::{Name, Side, Store},
+    stream,
+};
 use crate::redis::{connection::Connection, decimal, score_text, stop::Result};
 
 /// One version of a key.
@@ -20,6 +23,8 @@ pub struct Value<'a> {
     pub side: Side,
     pub name: &'a Name,
     pub head: Head<'a>,
+    /// Empty except in a stream, and in a hash with expiring fields.
+    pub state: &'a [u8],
 }
 
 /// Sends commands on one key.
@@ -57,8 +62,14 @@ impl Value<'_> {
 
     /// The leaves of the main tree in order, unless its root is the only one. Reads only inner pages.
     pub fn leaves(&self) -> Result<Vec<Child>> {
-        let (mut level, mut seen) = (page::children(self.head.root)?, BTreeSet::new());
-        for height in (1..page::height(self.head.root)?).rev() {
+        self.leaves_under(self.head.root)
+    }
+
+    /// Like [`Value::leaves`], for the tree with this root. An empty root stands for no tree.
+    pub fn leaves_under(&self, root: &[u8]) -> Result<Vec<Child>> {
+        let root = if root.is_empty() { page::EMPTY } else { root };
+        let (mut level, mut seen) = (page::children(root)?, BTreeSet::new());
+        for height in (1..page::height(root)?).rev() {
             for child in std::mem::take(&mut level) {
                 // SQL can write any rows, and shared pages would multiply.
                 if !seen.insert(child.page) {
@@ -68,6 +79,14 @@ impl Value<'_> {
             }
         }
         Ok(level)
+    }
+
+    /// Visits the keys and values of the tree with this root, in order.
+    pub fn each_entry(&self, root: &[u8], mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>) -> Result<()> {
+        let mut visit_page =
+            |page: &[u8]| leaf_entries(page)?.into_iter().try_for_each(|(key, value)| visit(key, value));
+        visit_page(root)?;
+        self.leaves_under(root)?.iter().try_for_each(|leaf| visit_page(&self.tree_page(leaf.page, 0)?))
     }
 
     /// The member or field in the key of an entry of the main tree.
@@ -124,16 +143,25 @@ impl Value<'_> {
             out.extend_to(self.head.len)?;
             return self.write_chunks(&self.head.pages()?, out);
         }
+        if self.head.key_type() == KeyType::Stream {
+            return stream::copy(self, out);
+        }
         self.add(leaf_entries(self.head.root)?, out)?;
         self.leaves()?
             .iter()
-            .try_for_each(|leaf| self.add(leaf_entries(&self.tree_page(leaf.page, 0)?)?, out))
+            .try_for_each(|leaf| self.add(leaf_entries(&self.tree_page(leaf.page, 0)?)?, out))?;
+        self.each_entry(if self.state.is_empty() { &[] } else { self.head.member_root }, |key, value| {
+            let expiry = field_expiry::parse_entry(key, value);
+            expiry.map_or(Ok(()), |(field, time)| {
+                out.send("HPEXPIREAT", &[&decimal(time), b"FIELDS", b"1", field])
+            })
+        })
     }
 }
 
 /// The keys and values of a leaf; nothing for an inner page.
 pub fn leaf_entries(page: &[u8]) -> Result<Vec<(&[u8], &[u8])>> {
-    if page::height(page)? > 0 {
+    if page.first() != Some(&0) {
         return Ok(Vec::new());
     }
     page::entries(page).map(|entry| Ok(entry.map(|Entry { key, value, .. }| (key, value))?)).collect()

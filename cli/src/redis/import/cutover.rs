@@ -10,7 +10,7 @@ use twofold_proto::error::counted;
 
 use super::{
     START_OVER, expiry,
-    state::{CUTOVER_KEY, Phase, SKIPPED_KEY},
+    state::{CUTOVER_KEY, Expiries, Phase, SKIPPED_KEY},
     target::Target,
     words,
 };
@@ -120,7 +120,7 @@ impl Request {
 /// Sets the real expiry times and removes the import's keys.
 pub fn finish(target: &mut Target, request: &mut Request) -> Result<()> {
     target.enter(Phase::Finishing)?;
-    if target.state.has_expiries {
+    if target.state.expiries != Expiries::Nothing {
         let mut progress = Progress::new();
         expiry::activate(target, |target, keys| {
             let text = || format!("setting expiry times: {} checked", counted(keys, "key"));

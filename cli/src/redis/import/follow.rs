@@ -105,7 +105,7 @@ impl Follower {
             skipped: &mut self.skipped,
             db,
             arrival,
-            has_expiries: &mut state.has_expiries,
+            expiries: &mut state.expiries,
             output: Vec::new(),
         };
         for command in commands {

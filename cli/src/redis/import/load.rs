@@ -6,11 +6,15 @@ use std::{
 };
 
 use twofold_proto::error::counted;
-use twofold_redis::rdb::{Item, Key, PayloadWriter, Record, Snapshot};
+use twofold_redis::{
+    rdb::{Item, Key, PayloadWriter, Piece, Record, Snapshot, WholeGroup},
+    value::groups,
+};
 
 use super::{
     Words, expiry,
-    skipped::{Skipped, item_problem, key_problem, lacks},
+    skipped::{Skipped, key_problem, lacks, piece_problem},
+    state::Expiries,
     target::Target,
     words,
 };
@@ -19,6 +23,7 @@ use crate::redis::{
     report::{self, Progress, key_name},
     score_text,
     stop::{Result, Stop},
+    stream,
 };
 
 /// This much of a collection is sent as one RESTORE, which writes each page once.
@@ -46,8 +51,8 @@ pub fn check(file: &File, skipped: &mut Skipped) -> Result<u64> {
             }
             Record::Key(key) => {
                 let mut problem = key_problem(key.database, &key.name)?;
-                let unsupported = snapshot.value(&key, |item| {
-                    problem = problem.take().or_else(|| item_problem(item));
+                let unsupported = snapshot.pieces(&key, |piece| {
+                    problem = problem.take().or_else(|| piece_problem(piece));
                     Ok::<_, Stop>(())
                 });
                 let unsupported =
@@ -68,16 +73,16 @@ pub fn load(file: &File, skipped: &Skipped, target: &mut Target) -> Result<()> {
     while let Some(record) = snapshot.record()? {
         let Record::Key(key) = record else { continue };
         if skipped.contains(key.database, &key.name) {
-            snapshot.value(&key, |_| Ok::<_, Stop>(()))?;
+            snapshot.pieces(&key, |_| Ok::<_, Stop>(()))?;
             continue;
         }
-        target.state.has_expiries |= key.expiry.is_some();
+        target.state.expiries.include(if key.expiry.is_some() { Expiries::Keys } else { Expiries::Nothing });
         let percent = 100 * snapshot.position() / size;
         let payload = Some(PayloadWriter::default());
         let mut loader = Loader { target, key: &key, payload, extension: Vec::new(), items: 0, bytes: 0 };
-        snapshot.value(&key, |item| {
+        snapshot.pieces(&key, |piece| {
             progress.show(|| format!("loading the snapshot: {percent}%, {}", counted(keys, "key")));
-            loader.add(item)
+            loader.add(piece)
         })?;
         loader.send()?;
         keys += 1;
@@ -100,9 +105,10 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn add(&mut self, item: Item<'_>) -> Result<()> {
-        let (name, args) = match (item, &mut self.payload) {
-            (Item::String(string), _) => {
+    fn add(&mut self, piece: Piece<'_>) -> Result<()> {
+        let (piece, key) = (expiry::defer_piece(piece, &mut self.target.state.expiries), &self.key.name[..]);
+        let (name, args) = match (piece, &mut self.payload) {
+            (Piece::Item(Item::String(string)), _) => {
                 let mut command = words(&[b"SET", &self.key.name, string]);
                 command.extend(
                     self.key.expiry.into_iter().flat_map(|time| ["PXAT".into(), expiry::defer(time)]),
@@ -110,13 +116,35 @@ impl Loader<'_> {
                 return self.target.push(vec![(self.key.database, command)]);
             }
             (_, Some(payload)) => {
-                payload.push(item);
+                payload.push_piece(piece);
                 return if payload.size() >= RESTORE_BYTES { self.send() } else { Ok(()) };
             }
-            (Item::Element(element), _) => ("RPUSH", words(&[element])),
-            (Item::Member(member), _) => ("SADD", words(&[member])),
-            (Item::Scored(member, score), _) => ("ZADD", vec![score_text(score), member.into()]),
-            (Item::Field(field, value), _) => ("HSET", words(&[field, value])),
+            (Piece::Item(Item::Element(element)), _) => ("RPUSH", words(&[element])),
+            (Piece::Item(Item::Member(member)), _) => ("SADD", words(&[member])),
+            (Piece::Item(Item::Scored(member, score)), _) => ("ZADD", vec![score_text(score), member.into()]),
+            (Piece::Item(Item::Field(field, value)), _) => ("HSET", words(&[field, value])),
+            (Piece::ExpiringField(field, value, time), _) => {
+                return self.push([words(&[
+                    b"HSETEX",
+                    key,
+                    b"PXAT",
+                    time.to_string().as_bytes(),
+                    b"FIELDS",
+                    b"1",
+                    field,
+                    value,
+                ])]);
+            }
+            (Piece::Entry(id, fields), _) => return self.push([stream::add(key, id, fields)]),
+            (Piece::Stream(state), _) => return self.push([stream::set_state(key, state)]),
+            (Piece::Group(WholeGroup { name, group, consumers, pending }), _) => {
+                let consumers =
+                    consumers.iter().map(|(consumer, seen)| groups::Record::Consumer(name, consumer, *seen));
+                let pending = pending.iter().map(|pending| groups::Record::Pending(name, pending.clone()));
+                let records =
+                    [groups::Record::Group(name, *group)].into_iter().chain(consumers).chain(pending);
+                return self.push(records.filter_map(|record| stream::put(key, &record, true)));
+            }
         };
         if self.extension.is_empty() {
             (self.extension, self.items, self.bytes) = (words(&[name.as_bytes(), &self.key.name]), 0, 0);
@@ -125,6 +153,10 @@ impl Loader<'_> {
         self.bytes += args.iter().map(Vec::len).sum::<usize>();
         self.extension.extend(args);
         if self.items >= EXTENSION_ITEMS || self.bytes >= EXTENSION_BYTES { self.send() } else { Ok(()) }
+    }
+
+    fn push(&mut self, commands: impl IntoIterator<Item = Words>) -> Result<()> {
+        commands.into_iter().try_for_each(|command| self.target.push(vec![(self.key.database, command)]))
     }
 
     fn send(&mut self) -> Result<()> {

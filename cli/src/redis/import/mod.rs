@@ -80,7 +80,7 @@ impl Import {
                 target.take_over()?;
                 target.run_alone(0, &["FLUSHALL"])?;
             }
-            target.state = State { phase: Phase::Loading, position, db, has_expiries: false };
+            target.state = State { phase: Phase::Loading, position, db, expiries: Default::default() };
             load::load(&snapshot, &skipped, &mut target)?;
             source
         } else {

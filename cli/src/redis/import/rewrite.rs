@@ -4,14 +4,15 @@
 
 use twofold_redis::{
     layout::DATABASES,
-    rdb::{Item, Payload},
+    rdb::{Item, Payload, PayloadWriter, Piece},
     spec::{Class, Command},
+    value::stream::Id,
 };
 
 use super::{
     Words, expiry,
-    skipped::{Skipped, item_problem, key_problem, lacks},
-    state::{CUTOVER_KEY, SKIPPED_KEY},
+    skipped::{Skipped, item_problem, key_problem, lacks, piece_problem},
+    state::{CUTOVER_KEY, Expiries, SKIPPED_KEY},
     target::Commands,
     words,
 };
@@ -33,7 +34,7 @@ pub struct Rewriter<'a> {
     pub db: u64,
     /// When the commands arrived. Versions before Redis 7 replicate relative expiry times.
     pub arrival: i64,
-    pub has_expiries: &'a mut bool,
+    pub expiries: &'a mut Expiries,
     pub output: Commands,
 }
 
@@ -82,7 +83,12 @@ impl Rewriter<'_> {
                 self.restore(key, time, payload, find(options, "ABSTTL").is_some())
             }
             [b"HGETDEL", key, _, _, ref fields @ ..] => self.forward(&[&[b"HDEL", key], fields].concat()),
-            [b"HSETEX", key, ref rest @ ..] => self.set_fields(key, rest),
+            [b"HSETEX" | b"HGETEX", _, ..] => self.set_fields(args),
+            [b"HPEXPIREAT", key, time, ref rest @ ..] => {
+                self.expiries.include(Expiries::Fields);
+                self.forward(&[&[b"HPEXPIREAT", key, &expiry::defer(number(time)?)[..]], rest].concat())
+            }
+            [b"XADD" | b"XTRIM", _, ..] => self.add_or_trim(args),
             [b"RENAME" | b"RENAMENX" | b"MOVE", key, _] => {
                 self.forward(args)?;
                 self.output.extend(self.skipped.remove(self.db, key));
@@ -140,7 +146,7 @@ impl Rewriter<'_> {
 
     /// The time to store. `unit` is an option of SET or the name of an EXPIRE command.
     fn expiry(&mut self, unit: &[u8], time: &[u8]) -> Result<Vec<u8>> {
-        *self.has_expiries = true;
+        self.expiries.include(Expiries::Keys);
         let milliseconds = number::<i64>(time)?.saturating_mul(if unit.starts_with(b"P") { 1 } else { 1000 });
         Ok(expiry::defer(milliseconds.saturating_add(if unit.ends_with(b"AT") { 0 } else { self.arrival })))
     }
@@ -198,20 +204,55 @@ impl Rewriter<'_> {
         self.replace(key, command, item_problem(Item::String(value)))
     }
 
-    fn set_fields(&mut self, key: &[u8], args: &[&[u8]]) -> Result<()> {
-        let Some((options, [_, _, pairs @ ..])) = find(args, "FIELDS").map(|at| args.split_at(at)) else {
-            return fail(MALFORMED);
-        };
-        // Options can also follow the fields.
-        let count: usize = number(args[options.len() + 1])?;
-        let Some((pairs, more)) = pairs.split_at_checked(count.saturating_mul(2)) else {
-            return fail(MALFORMED);
-        };
-        if ["EX", "PX", "EXAT", "PXAT"].iter().any(|unit| find(options, unit).or(find(more, unit)).is_some())
-        {
-            return self.skip(&[(self.db, key)], &lacks("expiring hash fields"));
+    /// HSETEX or HGETEX, whose options can precede or follow the fields.
+    fn set_fields(&mut self, args: &[&[u8]]) -> Result<()> {
+        let (mut command, mut rest, mut problem) = (words(&args[..2]), &args[2..], None);
+        while let Some(word) = rest.split_off_first() {
+            let argument = rest.first().copied().unwrap_or_default();
+            match &word.to_ascii_uppercase()[..] {
+                b"NX" | b"XX" | b"FNX" | b"FXX" => {}
+                b"FIELDS" => {
+                    let width = 1 + usize::from(args[0] == b"HSETEX");
+                    let Some(fields) = rest.split_off(..=number::<u32>(argument)? as usize * width) else {
+                        return fail(MALFORMED);
+                    };
+                    problem = argument_problem(&[&[&b"HSET"[..]], fields].concat()).filter(|_| width == 2);
+                    command.extend(words(&[&[*word], fields].concat()));
+                }
+                unit @ (b"EX" | b"PX" | b"EXAT" | b"PXAT") => {
+                    self.expiries.include(Expiries::Fields);
+                    command.extend(["PXAT".into(), self.expiry(unit, argument)?]);
+                    rest.split_off_first();
+                }
+                _ => command.push(word.to_vec()),
+            }
         }
-        self.forward(&[&[b"HSET", key], pairs].concat())
+        match problem {
+            Some(problem) => self.skip(&[(self.db, args[1])], &problem),
+            None => self.forward(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()),
+        }
+    }
+
+    /// XADD or XTRIM. Redis makes the threshold exact, so LIMIT no longer applies.
+    fn add_or_trim(&mut self, args: &[&[u8]]) -> Result<()> {
+        let (mut command, mut rest, place) = (args[..2].to_vec(), &args[2..], [(self.db, args[1])]);
+        while let Some(option) = rest.first().filter(|word| word.first().is_some_and(u8::is_ascii_alphabetic))
+        {
+            let (length, is_kept) = match &option.to_ascii_uppercase()[..] {
+                b"MAXLEN" | b"MINID" => {
+                    (2 + usize::from(matches!(rest.get(1).copied(), Some(b"=" | b"~"))), true)
+                }
+                b"LIMIT" => (2, false),
+                b"NOMKSTREAM" | b"KEEPREF" => (1, false),
+                _ => return self.skip(&place, &lacks(&format!("the stream option {}", quoted(option)))),
+            };
+            let Some(words) = rest.split_off(..length) else { return fail(MALFORMED) };
+            command.extend(words.iter().filter(|_| is_kept));
+        }
+        match piece_problem(Piece::Entry(Id::ZERO, rest.get(1..).unwrap_or_default())) {
+            Some(problem) => self.skip(&place, &problem),
+            None => self.forward(&[&command, rest].concat()),
+        }
     }
 
     fn restore(&mut self, key: &[u8], time: &[u8], bytes: &[u8], is_absolute: bool) -> Result<()> {
@@ -223,11 +264,15 @@ impl Rewriter<'_> {
         let Some(payload) = Payload::new(bytes) else {
             return self.skip(&[(self.db, key)], "RESTORE has a wrong checksum");
         };
-        let mut problem = None;
-        let outcome = payload.read(usize::MAX, |item| {
-            problem = problem.take().or_else(|| item_problem(item));
+        let (mut problem, mut rewritten) = (None, PayloadWriter::default());
+        let outcome = payload.read_pieces(usize::MAX, |piece| {
+            problem = problem.take().or_else(|| piece_problem(piece));
+            rewritten.push_piece(expiry::defer_piece(piece, self.expiries));
             Ok::<_, Stop>(())
         });
+        // Only the expiry times of fields can differ.
+        let rewritten = (payload.has_pieces() && rewritten.size() > 0).then(|| rewritten.finish());
+        let bytes = rewritten.as_deref().unwrap_or(bytes);
         let problem =
             outcome.map_or_else(|stop| Some(stop.to_string()), |feature| feature.map(lacks).or(problem));
         self.replace(key, words(&[b"RESTORE", key, &time, bytes, b"REPLACE", b"ABSTTL"]), problem)
@@ -267,7 +312,7 @@ impl Rewriter<'_> {
         };
         let (first, others) = places.split_at(places.len().min(1));
         match args[0] {
-            b"COPY" | b"SORT" => self.skip(others, &problem),
+            b"COPY" | b"SORT" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => self.skip(others, &problem),
             name if name == b"BITOP" || name.ends_with(b"STORE") => self.skip(first, &problem),
             _ => self.skip(&places, &problem),
         }
@@ -294,15 +339,12 @@ fn argument_problem(args: &[&[u8]]) -> Option<String> {
 fn unsupported<'a>(args: &[&'a [u8]]) -> Option<(&'a [u8], &'static str)> {
     Some(match *args {
         [name, key, ..] if name.contains(&b'.') => (key, "module types"),
-        [b"XGROUP", _, key, ..] | [[b'X', ..], key, ..] => (key, "streams"),
-        [b"PFDEBUG", _, key, ..] | [[b'P', b'F', ..], key, ..] => (key, "HyperLogLog"),
+        [b"XDELEX" | b"XACKDEL" | b"XNACK" | b"XCFGSET" | b"XIDMPRECORD", key, ..] => {
+            (key, "the stream commands of Redis 8")
+        }
+        [b"PFDEBUG", _, key, ..] => (key, "PFDEBUG"),
         [[b'A', b'R', ..], key, ..] => (key, "arrays"),
         [b"VADD" | b"VREM" | b"VSETATTR", key, ..] => (key, "vector sets"),
-        [b"HPEXPIREAT" | b"HPERSIST" | b"HGETEX", key, ..] => (key, "expiring hash fields"),
-        [b"GEOSEARCHSTORE", key, ..] => (key, "geo searches"),
-        [b"GEORADIUS" | b"GEORADIUSBYMEMBER", _, _, ref rest @ ..] => {
-            (*rest.get(find(rest, "STORE").or(find(rest, "STOREDIST"))? + 1)?, "geo searches")
-        }
         [b"BITOP", operator, key, ..]
             if !matches!(&operator.to_ascii_uppercase()[..], b"AND" | b"OR" | b"XOR" | b"NOT") =>
         {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{error::counted, placement::KeyHash};
 use twofold_redis::{
     layout::{DATABASES, check_key},
-    rdb::Item,
+    rdb::{Item, Piece},
 };
 
 use super::{
@@ -46,12 +46,11 @@ pub fn key_problem(db: u64, key: &[u8]) -> Result<Option<String>> {
 }
 
 pub fn item_problem(item: Item<'_>) -> Option<String> {
-    match item {
-        Item::String([b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, rest @ ..]) if rest.len() > 8 => {
-            Some(lacks("HyperLogLog"))
-        }
-        _ => item.check_size().err().map(|fault| Stop::from(fault).to_string()),
-    }
+    piece_problem(Piece::Item(item))
+}
+
+pub fn piece_problem(piece: Piece<'_>) -> Option<String> {
+    piece.check_size().err().map(|fault| Stop::from(fault).to_string())
 }
 
 fn id(db: u64, key: &[u8]) -> Id {

@@ -37,20 +37,38 @@ pub struct State {
     pub position: Position,
     /// The database that the stream has selected at this position.
     pub db: u64,
-    /// Whether any key has been given an expiry time.
-    pub has_expiries: bool,
+    pub expiries: Expiries,
+}
+
+/// What has been given an expiry time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Expiries {
+    #[default]
+    Nothing,
+    Keys,
+    /// Hash fields, and possibly keys.
+    Fields,
+}
+
+impl Expiries {
+    const WORDS: [(Expiries, &str); 3] =
+        [(Expiries::Nothing, "false"), (Expiries::Keys, "true"), (Expiries::Fields, "fields")];
+
+    pub fn include(&mut self, other: Expiries) {
+        *self = other.max(*self);
+    }
 }
 
 impl State {
     /// The text differs on every call, so that it identifies the transaction that writes it.
     pub fn encode(&self) -> Option<String> {
-        let State { phase, position: Position { history, offset }, db, has_expiries } = self;
-        (*phase != Phase::Absent)
-            .then(|| format!("{phase:?} {history} {offset} {db} {has_expiries} {}", nonce()))
+        let State { phase, position: Position { history, offset }, db, expiries } = self;
+        let expiries = Expiries::WORDS[*expiries as usize].1;
+        (*phase != Phase::Absent).then(|| format!("{phase:?} {history} {offset} {db} {expiries} {}", nonce()))
     }
 
     pub fn decode(text: &str) -> Option<State> {
-        let [name, history, offset, db, has_expiries, _] = text.split(' ').collect::<Vec<_>>()[..] else {
+        let [name, history, offset, db, expiries, _] = text.split(' ').collect::<Vec<_>>()[..] else {
             return None;
         };
         let phases = [Phase::Loading, Phase::Following, Phase::Finishing, Phase::Failed];
@@ -58,7 +76,7 @@ impl State {
             phase: phases.into_iter().find(|phase| format!("{phase:?}") == name)?,
             position: Position { history: history.into(), offset: offset.parse().ok()? },
             db: db.parse().ok()?,
-            has_expiries: has_expiries.parse().ok()?,
+            expiries: Expiries::WORDS.into_iter().find(|(_, word)| *word == expiries)?.0,
         })
     }
 }

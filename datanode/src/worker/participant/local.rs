@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 use twofold_proto::{
+    change::{Notes, RowChange},
     ids::{Endpoint, IndexId, PartitionId, TableId, TransactionId, Version},
     limits::PARTITIONS,
     links::LinkId,
@@ -62,6 +63,13 @@ impl LocalPartition {
     /// The image of a pending version.
     pub fn image(&self, write: &PendingWrite) -> Image<'_> {
         Image::parse(&mut Reader::new(&self.images[write.from as usize..], "image")).expect("written here")
+    }
+
+    /// The notes of a pending version.
+    pub fn notes(&self, write: &PendingWrite) -> Notes<'_> {
+        RowChange::parse(&mut Reader::new(&self.images[write.from as usize..], "image"))
+            .expect("written here")
+            .notes
     }
 
     /// The row as a pending version has it.

@@ -25,7 +25,7 @@ const RELEASED_TOGETHER: usize = 256;
 impl ParticipantState {
     /// Forgets a local transaction: its request for a lock, its pending versions and the locks it still holds. Its slot stays
     /// taken until all of them are released.
-    pub(super) fn end_local(&mut self, cx: &mut Context, write_sets: &mut WriteSets, slot: u32) {
+    pub fn end_local(&mut self, cx: &mut Context, write_sets: &mut WriteSets, slot: u32) {
         self.end_statement(cx, write_sets, slot);
         let Some(local) = self.locals.get_mut(slot) else { return };
         let (id, origin) = (local.id, std::mem::take(&mut local.origin));

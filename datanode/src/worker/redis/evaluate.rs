@@ -11,21 +11,23 @@ use twofold_proto::{
     placement::KeyHash,
     schema::Schema,
     time::ClusterTime,
-    wire::Malformed,
+    wire::{Malformed, Writer},
 };
 use twofold_redis::{
+    event::{Event, Note},
     layout,
-    operation::{Outcome, Program},
+    operation::{Options, Outcome, Program},
     tree::PageSource,
     value::{
-        Limits, Value,
+        Limits, Value, field_expiry,
         head::{Head, Type},
+        partial,
     },
 };
 use twofold_storage::{
     evaluate::Action,
     fragment::row_tag,
-    lock::{LockKey, LockTable},
+    lock::{LockId, LockKey, LockTable},
     store::{Place, Store},
 };
 
@@ -94,7 +96,12 @@ struct StoredPages<'w> {
     cold: RefCell<(BTreeSet<u64>, Option<u64>)>,
 }
 
-impl StoredPages<'_> {
+impl<'w> StoredPages<'w> {
+    #[inline]
+    fn new(rows: Rows<'w>, table: &'w Schema, head: &'w LockKey<'w>) -> StoredPages<'w> {
+        StoredPages { rows, table, head, lookup: RefCell::new(None), cold: RefCell::default() }
+    }
+
     #[inline]
     fn with_key<T>(&self, generation: u64, number: u64, visit: impl FnOnce(&LockKey<'_>) -> T) -> T {
         let mut lookup = self.lookup.borrow_mut();
@@ -155,6 +162,21 @@ pub(super) struct Changes {
     pub head: Action,
     pub generation: u64,
     pub pages: BTreeMap<u64, Option<Vec<u8>>>,
+    /// The [`Note`] of the keyspace events; empty unless the program asks for it.
+    pub note: Vec<u8>,
+}
+
+/// Only a key's last pending version is committed, so its note must include the events of the one before, if there are any.
+#[inline]
+pub(in crate::worker) fn carried_events(
+    participant: &ParticipantState,
+    slot: u32,
+    lock: LockId,
+    note: &[u8],
+) -> Option<Vec<u8>> {
+    let earlier = participant.locks().pending(lock)? as usize;
+    let here = participant.locals().get(slot)?.partitions.get(participant.locks().key(lock).partition)?;
+    Some(Note::parse(here.notes(&here.writes[earlier]).key_values)?.followed_by(Note::parse(note)))
 }
 
 impl Redis {
@@ -168,16 +190,32 @@ impl Redis {
         slot: Option<u32>,
         result: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        self.database(key.table).ok_or_else(|| no_database(key.table))?;
+        let database = self.database(key.table).ok_or_else(|| no_database(key.table))?;
         let stored = || {
             cx.store
                 .read(key.table, key.partition, key.tag, key.key)
                 .map(|row| (row.expiry(), cx.store.or_fetched(row).body()))
         };
-        let head = rows_of_transaction(cx, participant, slot, key).pending(key).unwrap_or_else(stored);
+        let (rows, (options, _)) =
+            (rows_of_transaction(cx, participant, slot, key), Options::split(program.commands)?);
+        let head = rows.pending(key).unwrap_or_else(stored);
         match head.filter(|(expiry, _)| expiry.0 == 0 || expiry.0 > time_of(cx, program)) {
             None => Outcome::Token(&[]).encode(result),
             Some((_, body)) if body.len() > program.reply_limit => Outcome::Overflow(0).encode(result),
+            Some((expiry, body)) if options.fetches_ends => {
+                let (mut token, pages) =
+                    (expiry.0.to_le_bytes().to_vec(), StoredPages::new(rows, &database.pages, key));
+                token.put_block(body);
+                // The commands may not need pages that would have to be read from disk.
+                let head = Head::of_body(body)
+                    .ok()
+                    .filter(|head| head.generation != 0 && !database.pages.is_on_disk());
+                for (number, data) in head.iter().flat_map(|head| partial::ends(head, &pages)) {
+                    token.put_u64(number);
+                    token.put_block(data);
+                }
+                Outcome::Token(&token).encode(result);
+            }
             Some((expiry, body)) => Outcome::Token(&[&expiry.0.to_le_bytes(), body].concat()).encode(result),
         }
         Ok(())
@@ -201,13 +239,8 @@ impl Worker {
         layout::check_key(key.key).map_err(|fault| Error::new(ErrorCode::KeyTooLarge, fault.text()))?;
         let (rows, now) =
             (rows_of_transaction(&self.cx, &self.participant, slot, key), time_of(&self.cx, program));
-        let pages = StoredPages {
-            rows,
-            table: &database.pages,
-            head: key,
-            lookup: RefCell::new(None),
-            cold: RefCell::default(),
-        };
+        let (pages, (options, _)) =
+            (StoredPages::new(rows, &database.pages, key), Options::split(program.commands)?);
         let stored = self.cx.store.read(key.table, key.partition, key.tag, key.key);
         let mut value = Value::absent(now, seed, Limits::WORKER);
         let head = rows
@@ -230,6 +263,10 @@ impl Worker {
         };
         let (number, was_absent) = (database.number, value.kind().is_none());
         let mut changes = None;
+        if options.origin.is_some() && stored.is_some_and(|row| (1..=now).contains(&row.expiry().0)) {
+            value.record_events();
+            value.notify(Event::Expired);
+        }
         let overflow = program.run(key.key, &mut value, &mut replies);
         let work = value.work() + ((program.commands.len() + replies.bytes.len()) * TEXT_WEIGHT) as u64;
         if self.cx.store.has_missed() {
@@ -237,6 +274,10 @@ impl Worker {
             self.cx.pacing.charge(work / BYTES_PER_UNIT as u64);
             return Ok(None);
         }
+        let expiry = if value.changes() == 0 { head.map(|(expiry, _)| expiry.0) } else { value.row_expiry() };
+        let due = expiry.filter(|&expiry| expiry != 0 && options.origin.is_some());
+        let fields_due =
+            head.and_then(|(_, body)| field_expiry::State::of_body(body)).map(|state| state.earliest);
         let outcome = match overflow? {
             Some(fit) => Outcome::Overflow(fit),
             None if value.changes() == 0 => {
@@ -245,13 +286,15 @@ impl Worker {
             None => {
                 let body = body.ok_or(Malformed("command operation: a read changes its key"))?;
                 let (exists, expiry, bytes) =
-                    (value.encode(body), ClusterTime(value.expiry().unwrap_or(0)), value.bytes());
+                    (value.encode(body), ClusterTime(value.row_expiry().unwrap_or(0)), value.bytes());
+                let note =
+                    options.origin.map_or_else(Vec::new, |origin| Note::encode(origin, value.take_events()));
                 let (generation, pages) = value.into_pages();
                 let bytes = bytes + pages.len() * key.key.len();
                 match exists {
                     Ok(exists) if bytes <= Limits::WORKER.written => {
                         let head = if exists { Action::Put { expiry } } else { Action::Delete };
-                        changes = Some(Changes { head, generation, pages });
+                        changes = Some(Changes { head, generation, pages, note });
                         Outcome::Written { bytes: bytes as u32, replies: &replies.bytes }
                     }
                     _ => Outcome::Overflow(0),
@@ -269,6 +312,7 @@ impl Worker {
         outcome.encode(result);
         spare(&mut replies.bytes);
         self.redis.replies = replies;
+        due.into_iter().chain(fields_due).for_each(|time| self.redis.timers.set(time, key));
         // The commands have created the key and deleted it again, which WATCH must notice.
         if was_absent && matches!(changes, Some(Changes { head: Action::Delete, .. })) {
             self.redis.signal(

@@ -4,6 +4,7 @@
 
 mod cache;
 mod evaluate;
+mod expiry;
 mod sweep;
 mod watch;
 mod write;
@@ -26,8 +27,8 @@ use twofold_redis::{
 };
 use twofold_storage::{lock::LockKey, store::Place};
 
-pub(super) use self::cache::ValuePages;
-use self::{sweep::Sweeper, watch::Watches};
+pub(super) use self::{cache::ValuePages, evaluate::carried_events};
+use self::{expiry::Timers, sweep::Sweeper, watch::Watches};
 use super::{Worker, context::Context, slab::spare};
 
 /// The tables of a database that commands can use.
@@ -49,6 +50,7 @@ pub(super) struct Redis {
     result: Vec<u8>,
     watches: Watches,
     sweeper: Sweeper,
+    timers: Timers,
 }
 
 impl Redis {
@@ -61,6 +63,7 @@ impl Redis {
             result: Vec::new(),
             watches: Default::default(),
             sweeper: Default::default(),
+            timers: Default::default(),
         }
     }
 
@@ -122,8 +125,14 @@ impl Redis {
         if cx.store.rows_of(pages.id, place.partition) > 0 {
             self.note_replaced_pages(cx, number, place, key, body);
         }
-        if body.is_some() {
-            self.signal(cx, number, place);
+        match body {
+            Some(body) => {
+                let Place { table, partition, tag } = place;
+                self.timers.set_for_fields(body, &LockKey { table, partition, tag, key });
+                self.signal(cx, number, place);
+            }
+            // The consumers of a stream stop waiting.
+            None => self.wake_waiters(cx, number, place),
         }
     }
 }
@@ -163,7 +172,7 @@ impl Worker {
             Task::Fetch => {
                 self.redis.fetch_head(&self.cx, &self.participant, &program, &key, None, &mut result)
             }
-            Task::Await(kind) => self.await_type(&program, &key, kind, (client, request)),
+            Task::Await(kind) => self.await_type(&program, &key, kind, (client, request), &mut result),
         });
         match done {
             Ok(()) if result.is_empty() => {}

@@ -31,7 +31,7 @@ const SLICE_TARGETS: usize = 64;
 const REPLACED_MAX: usize = 256;
 
 /// A database and a partition.
-type Target = (u8, PartitionId);
+pub(super) type Target = (u8, PartitionId);
 
 #[derive(Debug, Default)]
 struct Sweep {
@@ -92,12 +92,12 @@ impl Redis {
         }
     }
 
-    fn can_sweep(&self, cx: &Context, redo: &Redo) -> bool {
+    pub(super) fn can_sweep(&self, cx: &Context, redo: &Redo) -> bool {
         // Rows of an unknown table may be the heads of a database that was flushed in a newer catalog.
         !self.databases.is_empty() && !cx.tables.has_unheard() && cx.has_lease() && redo.takes_writes(cx)
     }
 
-    fn next_target(&self, cx: &Context, (database, partition): Target) -> Target {
+    pub(super) fn next_target(&self, cx: &Context, (database, partition): Target) -> Target {
         let numbers = self.databases.iter().map(|database| database.number);
         match numbers.clone().filter(|&number| number > database).min() {
             Some(next) => (next, partition),

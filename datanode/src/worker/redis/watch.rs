@@ -11,7 +11,7 @@ use twofold_proto::{
 use twofold_redis::{
     layout,
     operation::{Outcome, Program},
-    value::Type,
+    value::{KeyType, Type},
 };
 use twofold_storage::{arena::StoredRow, lock::LockKey, store::Place};
 
@@ -90,7 +90,13 @@ impl Redis {
         }
         let (id, watches) = ((database, place.partition, place.tag), &mut self.watches);
         watches.absent.iter_mut().for_each(|tokens| _ = tokens.remove(&id));
-        if let Some(waiters) = watches.waiters.remove(&id) {
+        self.wake_waiters(cx, database, place);
+    }
+
+    #[inline]
+    pub(super) fn wake_waiters(&mut self, cx: &mut Context, database: u8, place: Place) {
+        let watches = &mut self.watches;
+        if let Some(waiters) = watches.waiters.remove(&(database, place.partition, place.tag)) {
             watches.waiting -= waiters.len();
             answer_waiters(cx, waiters, true);
         }
@@ -108,19 +114,30 @@ impl Redis {
 }
 
 impl Worker {
-    /// Answers a request as soon as its key may have a type.
+    /// Answers a request as soon as its key may have a type, or the program's command may return 1. `result` is a buffer.
     pub(super) fn await_type(
         &mut self,
         program: &Program<'_>,
         key: &LockKey<'_>,
         kind: Type,
         waiter: (LinkId, u32),
+        result: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let id = self.redis.key_id(key)?;
-        let found = live_head(&self.cx, program, key).and_then(|row| {
-            Type::of_kind(layout::parse_head_body(self.cx.store.or_fetched(row).body()).ok()?.0)
-        });
-        if found == Some(kind) || is_being_written(&self.cx, &self.participant, &self.batches, key) {
+        let is_ready = if program.commands.is_empty() {
+            let found = live_head(&self.cx, program, key).and_then(|row| {
+                KeyType::of_kind(layout::parse_head_body(self.cx.store.or_fetched(row).body()).ok()?.0)
+            });
+            found == Some(kind.into())
+        } else {
+            self.evaluate_commands(program, key, None, None, result)?;
+            // The request runs again once its rows have been fetched.
+            if result.is_empty() {
+                return Ok(());
+            }
+            !std::mem::take(result).ends_with(b":0\r\n")
+        };
+        if is_ready || is_being_written(&self.cx, &self.participant, &self.batches, key) {
             answer_waiters(&mut self.cx, [waiter], true);
         } else if self.redis.watches.waiting < WAITERS_MAX {
             self.redis.watches.waiting += 1;

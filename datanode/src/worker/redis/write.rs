@@ -31,13 +31,14 @@ use crate::worker::{
 };
 
 impl Worker {
-    /// Evaluates a command operation for a batch, leaving the new row in `scratch`. `None` if it needs a transaction.
+    /// Evaluates a command operation for a batch, leaving the new row in `scratch`. Also returns the note of its keyspace
+    /// events. `None` if it needs a transaction.
     pub(in crate::worker) fn evaluate_for_batch(
         &mut self,
         operation: &OperationRef<'_>,
         key: &LockKey<'_>,
         result: &mut Vec<u8>,
-    ) -> Option<Action> {
+    ) -> Option<(Action, Vec<u8>)> {
         let program = self.redis.program(operation).ok().filter(|program| program.task == Task::Run)?;
         let stored = self.cx.store.row(key.table, key.partition, key.tag, key.key);
         if self.cx.pacing.defers_commands() || stored.is_some_and(|row| Head::generation_of(row.body()) != 0)
@@ -47,9 +48,9 @@ impl Worker {
         let mut body = std::mem::take(&mut self.cx.scratch);
         let changes = self.evaluate_commands(&program, key, None, Some(&mut body), result);
         self.cx.scratch = body;
-        changes
-            .ok()?
-            .map_or(Some(Action::Nothing), |changes| changes.pages.is_empty().then_some(changes.head))
+        changes.ok()?.map_or(Some((Action::Nothing, Vec::new())), |changes| {
+            changes.pages.is_empty().then_some((changes.head, changes.note))
+        })
     }
 
     /// Runs a command operation of a statement, which has taken the head's lock. If it has to wait, it later runs again.
@@ -111,7 +112,7 @@ impl Worker {
     }
 
     /// Locks all changed pages, and only then adds the pending versions. Returns why the operation cannot go on yet, if so.
-    fn pend_changes(
+    pub(super) fn pend_changes(
         &mut self,
         (slot, index): (u32, u16),
         operation: &OperationRef<'_>,
@@ -174,7 +175,7 @@ impl Worker {
         let replaced = replaced.map(|(bytes, expiry)| (bytes + old_bytes, expiry));
         let grows = head.is_some_and(|(expiry, _)| may_grow((new_bytes, expiry), replaced));
         self.cx.pacing.charge(locks.len() as u64 * ROW_WORK + (new_bytes / BYTES_PER_UNIT) as u64);
-        self.pend(slot, lock, 1, head, Notes::default(), grows)?;
+        self.pend(slot, lock, 1, head, Notes { key_values: &changes.note, ..Notes::default() }, grows)?;
         for (lock, data) in locks.into_iter().zip(changes.pages.values()) {
             let row = page_row(data.as_deref(), &mut page_body).map(|body| (ClusterTime(0), body));
             self.pend(slot, lock, 1, row, Notes::default(), grows && row.is_some())?;

@@ -3,8 +3,10 @@
 use twofold_proto::{
     change::Notes,
     evaluate::CurrentRow,
+    format::ClusterVersion,
     ids::{PartitionId, TableId, TransactionId},
 };
+use twofold_redis::event::{Event, Note};
 use twofold_storage::{lock::LockKey, store::Expired};
 
 use crate::worker::{Worker, write::former_key};
@@ -54,7 +56,7 @@ impl Worker {
     }
 
     /// Begins to delete a row, unless it is locked. Returns the slot and the ID of that transaction.
-    pub(super) fn purge_row(
+    pub(in crate::worker) fn purge_row(
         &mut self,
         partition: PartitionId,
         expired: &Expired,
@@ -66,6 +68,10 @@ impl Worker {
         let lock = self.participant.lock_or_end(&mut self.cx, &mut self.write_sets, (slot, id), &key)?;
         let row = self.cx.store.row(expired.table, partition, expired.tag, &expired.key);
         let key_values = &row.map_or_else(Vec::new, |row| {
+            if self.redis.has_heads(expired.table) && self.cx.version >= ClusterVersion::V19 {
+                let has_expired = (1..=self.cx.time.0).contains(&row.expiry().0);
+                return Note::encode(0, [if has_expired { Event::Expired } else { Event::Evicted }]);
+            }
             former_key(
                 &self.cx,
                 &plan,

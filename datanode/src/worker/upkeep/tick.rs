@@ -128,6 +128,7 @@ impl Worker {
             self.purge_expired();
             self.patrol_pages();
         }
+        self.run_redis_timers();
         self.redis.release_waiters(&mut self.cx, false);
         self.tick_eviction();
         self.tick_disk_tables();

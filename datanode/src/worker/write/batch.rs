@@ -334,14 +334,16 @@ impl Worker {
         let session = self.batches.all.get(slot).expect("it is open").session;
         self.cx.scratch.clear();
         self.batches.result.clear();
-        let mut commanded = None;
+        let (mut commanded, mut events) = (None, Vec::new());
         if is_command(operation) {
             let mut result = std::mem::take(&mut self.batches.result);
             let is_short = operation.body.len() <= ROW_BYTES_MAX;
-            commanded = is_short.then(|| self.evaluate_for_batch(operation, &key, &mut result)).flatten();
-            if commanded.is_none() {
+            let Some((action, note)) =
+                is_short.then(|| self.evaluate_for_batch(operation, &key, &mut result)).flatten()
+            else {
                 return false;
-            }
+            };
+            (commanded, events) = (Some(action), note);
             self.batches.result = result;
         }
         let stored = self.cx.store.row(table, partition, tag, operation.key);
@@ -377,7 +379,8 @@ impl Worker {
         };
         let former_key =
             former_key(&self.cx, plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
-        let notes = Notes { key_values: &former_key, ..Notes::default() };
+        let notes =
+            Notes { key_values: if events.is_empty() { &former_key } else { &events }, ..Notes::default() };
         let noted = super::before_image::with_before_image(&self.cx, &key, notes);
         let notes = noted.as_ref().map_or(notes, |key_values| Notes { key_values, ..notes });
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));

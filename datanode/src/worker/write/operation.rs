@@ -50,6 +50,7 @@ use crate::worker::{
     Worker,
     context::BYTES_PER_UNIT,
     participant::{Blocker, Local, Progress, is_search, lock_mode},
+    redis::carried_events,
     replica::Part,
 };
 
@@ -624,6 +625,10 @@ impl Worker {
     ) -> Result<(), Error> {
         let key = self.participant.locks().key(lock);
         let local = self.participant.locals().get(slot).expect("it runs");
+        let is_head = self.redis.has_heads(key.table);
+        let events =
+            is_head.then(|| carried_events(&self.participant, slot, lock, notes.key_values)).flatten();
+        let notes = events.as_ref().map_or(notes, |key_values| Notes { key_values, ..notes });
         let noted = with_before_image(&self.cx, &key, notes);
         let notes = noted.as_ref().map_or(notes, |key_values| Notes { key_values, ..notes });
         let bytes =
@@ -653,7 +658,6 @@ impl Worker {
                 self.check_memory(&key, row, bytes + usize::from(index_bytes), local)?;
             }
         }
-        let is_head = self.redis.has_heads(key.table);
         self.participant.add_pending(
             &mut self.cx,
             slot,

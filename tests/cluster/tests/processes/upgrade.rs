@@ -257,6 +257,14 @@ fn a_paused_move_of_cluster_version_11_resumes() {
     check(&cluster, "version-11");
 }
 
+/// Sends inline commands, and returns their replies.
+fn redis(cluster: &Cluster, requests: &str) -> String {
+    let (mut connection, mut replies) = (cluster.connect("api1", "redis_port"), String::new());
+    connection.write_all(format!("{requests}QUIT\r\n").as_bytes()).unwrap();
+    connection.read_to_string(&mut replies).unwrap();
+    replies.strip_suffix("+OK\r\n").unwrap().to_owned()
+}
+
 /// The fixture has fixed ports, so only this test may open it. `fixtures/redis.lua` wrote the values.
 #[test]
 fn redis_values_of_cluster_version_12_are_kept() {
@@ -279,10 +287,10 @@ fn redis_values_of_cluster_version_12_are_kept() {
         requests += &format!("GETRANGE string{size} {} -1\r\n", 1000 * size - 1);
         expected += &bulk("\0end".into());
     }
-    let (mut redis, mut replies) = (cluster.connect("api1", "redis_port"), String::new());
-    redis.write_all((requests + "QUIT\r\n").as_bytes()).unwrap();
-    redis.read_to_string(&mut replies).unwrap();
-    assert!(replies == expected + "+OK\r\n", "{replies}");
+    let replies = redis(&cluster, &requests);
+    assert!(replies == expected, "{replies}");
+    let refusal = redis(&cluster, "XADD stream * field value\r\n");
+    assert!(refusal.contains("requires cluster version 19"), "{refusal}");
     assert!(sql(&cluster, "SHOW CREATE TABLE redis.db0").contains("EVICT_LRU"));
     check(&cluster, "version-12");
 
@@ -378,6 +386,33 @@ fn the_binary_log_of_cluster_version_18_continues() {
     sql(&cluster, "UPDATE twofold.appended SET id = 18");
     assert_eq!(gtids(&sql(&cluster, "SHOW BINARY LOG STATUS")), (uuid, recorded + 4));
     check(&cluster, "version-18");
+}
+
+/// The fixture has fixed ports, so only this test may open it. `fixtures/redis.lua` wrote the values.
+#[test]
+fn streams_and_expiring_fields_of_cluster_version_19_are_kept() {
+    let cluster = open("version-19");
+    assert_eq!(versions(&cluster), [19, NEWEST]);
+    let words = |request: String| {
+        let reply = redis(&cluster, &(request + "\r\n"));
+        reply.lines().filter(|line| !line.starts_with(['*', '$'])).collect::<Vec<_>>().join(" ")
+    };
+    for (size, estimate) in [(3_u64, 3), (3000, 3005)] {
+        let entries: Vec<_> = (1..=size).map(|n| format!("{n}-0 field value{n}")).collect();
+        assert_eq!(words(format!("XRANGE stream{size} - +")), entries.join(" "));
+        let (pending, last) = (size - 2, size - 1);
+        assert_eq!(
+            words(format!("XPENDING stream{size} group")),
+            format!(":{pending} 2-0 {last}-0 consumer {pending}")
+        );
+        let read = words(format!("XREADGROUP GROUP group other STREAMS stream{size} >"));
+        assert_eq!(read, format!("stream{size} {size}-0 field value{size}"));
+        let times = words(format!("HEXPIRETIME fields{size} FIELDS 2 field1 field{size}"));
+        assert_eq!(times, format!(":40000000001 :{}", 40_000_000_000 + size));
+        assert_eq!(words(format!("PFCOUNT sketch{size}")), format!(":{estimate}"));
+    }
+    assert!(words("CONFIG GET notify-keyspace-events".into()).ends_with(" AKE"));
+    check(&cluster, "version-19");
 }
 
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

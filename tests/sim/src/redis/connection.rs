@@ -19,6 +19,8 @@ use super::{
     collections::Verb,
     history::Event,
     oracle::{self, Call, KEYS, Key, key_name, ok},
+    scripts::{self, Job},
+    streams,
 };
 
 /// A key outside the groups, whose pages are left to the sweeper by its expiry.
@@ -102,6 +104,12 @@ impl Connection {
         let calls: Vec<Call> = (0..count).map(|_| self.call()).collect();
         match (self.style, self.random.below(16)) {
             (Style::Flushed, _) if self.number == 0 => visit.flush().await,
+            (Style::Scripts, 5..) => {
+                let (number, is_reversed) = (self.random.below(1_000_000) as i64, self.random.one_in(2));
+                visit.script(self.client, Job { group: visit.group, number, is_reversed }).await
+            }
+            (Style::Streams, 0) => visit.expire_fields(self.random.below(1000)).await,
+            (Style::Streams, 5) => _ = visit.transact(None, &calls).await,
             (Style::Paged, 0) => visit.expire_copy(key).await,
             (Style::Queues, 0) => visit.wait(key).await,
             (_, 1..3) => visit.pipeline(&calls).await,
@@ -130,6 +138,12 @@ impl Connection {
         let other = (key + self.random.between(1, KEYS as u64 - 1) as Key) % KEYS;
         let push = |(count, bytes): (i64, usize)| Call::Push(key, number..number + count, bytes);
         match (self.style, self.random.below(16)) {
+            (Style::Streams, _) => {
+                Call::Stream(key, streams::Verb::generate(self.number as i64, &mut self.random))
+            }
+            (Style::Scripts, 0..3) => Call::Get(scripts::COUNTER),
+            (Style::Scripts, 3..6) => Call::Elements(scripts::LIST),
+            (Style::Scripts, _) => Call::Pop(scripts::LIST, 1),
             (Style::Collection(_), 1) => Call::Rename(key, other),
             (Style::Collection(_), 2) => Call::Copy(key, other),
             (Style::Collection(kind), 3..) => {
@@ -165,6 +179,10 @@ pub async fn read_group(shared: &Shared, client: usize, style: Style, group: usi
         Style::Collection(kind) => {
             [Verb::Count, Verb::List].map(|verb| Call::Collection(kind, key, verb)).into()
         }
+        Style::Streams => {
+            let histories = (0..super::CONNECTIONS as i64).map(streams::Verb::History);
+            histories.chain([streams::Verb::Len]).map(|verb| Call::Stream(key, verb)).collect()
+        }
         _ => vec![Call::Get(key), Call::Len(key), Call::Elements(key)],
     };
     let calls: Vec<Call> = (0..KEYS).flat_map(reads).collect();
@@ -182,8 +200,7 @@ impl Visit<'_> {
 
     fn event(&self, start: Time, calls: &[Call], replies: Option<Vec<Reply>>) -> Event {
         for reply in replies.iter().flatten() {
-            let is_unexpected =
-                matches!(reply, Reply::Error(text) if text != oracle::WRONG_TYPE && text != oracle::NO_KEY);
+            let is_unexpected = matches!(reply, Reply::Error(text) if !oracle::ERRORS.contains(&&text[..]));
             assert!(!is_unexpected, "{calls:?} in group {} got {reply:?} at {:?}", self.group, self.now());
         }
         Event { start, calls: calls.to_vec(), end: replies.map(|replies| (self.now(), replies)) }
@@ -210,7 +227,13 @@ impl Visit<'_> {
         match (call, after.0 - all) {
             (Call::MGet, 1) => self.shared.mark("several keys were read without locks"),
             (Call::MGet, _) => self.shared.mark("an unlocked read was repeated with locks"),
-            (Call::Move(..) | Call::Rename(..) | Call::Copy(..), _) => {}
+            (
+                Call::Move(..)
+                | Call::Rename(..)
+                | Call::Copy(..)
+                | Call::Stream(_, streams::Verb::History(_)),
+                _,
+            ) => {}
             (Call::Collection(.., verb), _) if verb.other_key().is_some() => {}
             (_, 0) => self.shared.mark("a write was combined with another connection's"),
             (_, requests) => assert_eq!(requests, 1, "{call:?} took several requests"),
@@ -270,6 +293,30 @@ impl Visit<'_> {
             Some(result) => self.record(start, calls, result),
         }
         result.and_then(Result::ok).unwrap_or_default()
+    }
+
+    async fn script(&self, client: usize, job: Job) {
+        let (start, scripts) =
+            (self.now(), self.shared.scripts.borrow_mut().entry(client).or_default().clone());
+        let result = scripts.run(self.shared, &self.engine, job).await;
+        self.record(start, &[Call::Script(job.number)], result.map(|reply| vec![reply]));
+    }
+
+    /// Adds fields to a hash outside the groups. Its primary removes them, and the check of pages sees the result.
+    async fn expire_fields(&self, first: u64) {
+        let fields = (first..first + 30).map(|number| format!("{} 1", oracle::element(number as i64, 100)));
+        let set = format!(
+            "HSETEX fields PX {} FIELDS 30 {}",
+            1 + first % 200,
+            fields.collect::<Vec<_>>().join(" ")
+        );
+        let lines =
+            ["HSET fields kept 1", &set].map(|line| line.split(' ').map(String::from).collect::<Vec<_>>());
+        _ = self
+            .engine
+            .exec(self.db, &lines.each_ref().map(|words| command(words)), &mut Output::default())
+            .await
+            .inspect_err(check_stop);
     }
 
     async fn watch(&self, key: Key) -> Option<Watch> {

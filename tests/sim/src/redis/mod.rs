@@ -8,6 +8,8 @@ mod oracle;
 mod pages;
 mod port;
 mod record;
+mod scripts;
+mod streams;
 
 use std::{
     cell::{Cell, RefCell},
@@ -29,6 +31,7 @@ use self::{
     connection::{Connection, read_group},
     port::{Port, Scheduler},
     record::Record,
+    scripts::{NotingHooks, Scripts},
 };
 use crate::{
     checkers::{Verdict, Violation},
@@ -58,6 +61,10 @@ pub enum Style {
     Collection(Type),
     /// Write more lists than fit in memory to a cache database. These connections share no keys.
     Cached,
+    /// Add to streams, and read, acknowledge and claim their entries in a consumer group. Also let hash fields expire.
+    Streams,
+    /// Run a script that does not declare its keys, and pop from its list.
+    Scripts,
 }
 
 impl Style {
@@ -78,6 +85,9 @@ struct Shared {
     scheduler: Rc<Scheduler>,
     /// By the place of each client that is ready.
     engines: RefCell<BTreeMap<usize, (Port, Rc<Engine>)>>,
+    /// By the place of each client.
+    scripts: RefCell<BTreeMap<usize, Rc<Scripts>>>,
+    notes_events: bool,
     record: RefCell<Record>,
     rest: Duration,
     is_ending: Cell<bool>,
@@ -120,7 +130,11 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub fn start(scenario: &Scenario, world: &mut World) -> Redis {
-        let shared = Rc::new(Shared { rest: scenario.rest, ..Shared::default() });
+        let shared = Rc::new(Shared {
+            rest: scenario.rest,
+            notes_events: scenario.redis.contains(&Style::Scripts),
+            ..Shared::default()
+        });
         let (random, clients) = (Random::new(scenario.seed ^ 0x4ed1), world.places(Kind::Client));
         let mut redis = Redis { random, shared, clients, ports: Vec::new(), tasks: Vec::new() };
         for &style in &scenario.redis {
@@ -175,7 +189,15 @@ impl Redis {
                 engines.entry(place).or_insert_with(|| {
                     let port = Port::new(world, place, self.shared.scheduler.clone());
                     self.ports.push(port.clone());
-                    (port.clone(), Rc::new(Engine::new(Box::new(port), self.random.next_u64())))
+                    let engine = Engine::new(Box::new(port.clone()), self.random.next_u64());
+                    (
+                        port,
+                        Rc::new(if self.shared.notes_events {
+                            engine.with_hooks(Box::new(NotingHooks))
+                        } else {
+                            engine
+                        }),
+                    )
                 });
             }
         }

@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
 use twofold_redis::{resp::Reply, value::Type};
 
-use super::collections::{Members, Verb};
+use super::{
+    collections::{Members, Verb},
+    scripts::{COUNTER, JOBS, LIST},
+    streams::{self, GROUP_EXISTS, NO_GROUP, Stream},
+};
 
 /// The number of keys in a group.
 pub const KEYS: usize = 3;
@@ -32,6 +36,9 @@ pub enum Call {
     Flush,
     /// A command on a hash, a set or a sorted set.
     Collection(Type, Key, Verb),
+    Stream(Key, streams::Verb),
+    /// The [script](super::scripts), with the number that it pushes.
+    Script(i64),
     /// A connection watches a key.
     Watch(usize, Key),
     /// The key that a connection watches is unchanged. EXEC may also fail without a change, so failures are not recorded.
@@ -71,14 +78,24 @@ impl Call {
             Call::Copy(from, to) => format!("COPY {} {} REPLACE", name(from), name(to)),
             Call::Flush => "FLUSHDB".into(),
             Call::Collection(kind, key, ref verb) => return verb.words(kind, key, name),
-            Call::Watch(..) | Call::Unchanged(_) | Call::NoList(_) => panic!("{self:?} is not a command"),
+            Call::Stream(key, ref verb) => verb.text(&name(key)),
+            Call::Script(_) | Call::Watch(..) | Call::Unchanged(_) | Call::NoList(_) => {
+                panic!("{self:?} is not a command")
+            }
         };
         text.split(' ').map(String::from).collect()
     }
 
     pub fn is_read(&self) -> bool {
-        matches!(self, Call::Get(_) | Call::MGet | Call::Len(_) | Call::Elements(_) | Call::NoList(_))
-            || matches!(self, Call::Collection(.., verb) if verb.is_read())
+        matches!(
+            self,
+            Call::Stream(_, streams::Verb::Len)
+                | Call::Get(_)
+                | Call::MGet
+                | Call::Len(_)
+                | Call::Elements(_)
+                | Call::NoList(_)
+        ) || matches!(self, Call::Collection(.., verb) if verb.is_read())
     }
 }
 
@@ -99,24 +116,34 @@ pub fn abbreviate(reply: Reply) -> Reply {
         None => text.parse().ok(),
     };
     match reply {
+        // The name of a key.
+        Reply::Bulk(bytes) if bytes.contains(&b':') => ok(),
+        Reply::Map(pairs) => Reply::Array(
+            pairs.into_iter().map(|(key, value)| abbreviate(Reply::Array(vec![key, value]))).collect(),
+        ),
         Reply::Bulk(bytes) => {
             str::from_utf8(&bytes).ok().and_then(number_in).map_or(Reply::Bulk(bytes), Reply::Integer)
         }
         Reply::Array(items) => Reply::Array(items.into_iter().map(abbreviate).collect()),
-        Reply::Error(text) if text.starts_with(WRONG_TYPE) => Reply::Error(WRONG_TYPE.into()),
+        Reply::Error(text) => {
+            Reply::Error(ERRORS.into_iter().find(|known| text.starts_with(known)).map_or(text, String::from))
+        }
         Reply::NullArray => Reply::Null,
         reply => reply,
     }
 }
 
-pub const WRONG_TYPE: &str = "WRONGTYPE";
-pub const NO_KEY: &str = "ERR no such key";
+const WRONG_TYPE: &str = "WRONGTYPE";
+const NO_KEY: &str = "ERR no such key";
+/// The errors that the workload can cause.
+pub const ERRORS: [&str; 4] = [WRONG_TYPE, NO_KEY, NO_GROUP, GROUP_EXISTS];
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Value {
     Number(i64),
     List(Rc<[i64]>),
     Collection(Type, Rc<Members>),
+    Stream(Rc<Stream>),
 }
 
 /// The keys of a group.
@@ -184,6 +211,22 @@ impl State {
                         self.put(key, (!after.is_empty()).then(|| Value::Collection(kind, after.into())));
                     }
                 }
+            }
+            Call::Stream(key, ref verb) => {
+                let mut stream = if let Some(Value::Stream(stream)) = &self.values[key] {
+                    stream.clone()
+                } else {
+                    Rc::default()
+                };
+                reply = verb.apply(Rc::make_mut(&mut stream))?;
+                self.put(key, Some(Value::Stream(stream)));
+            }
+            Call::Script(number) => {
+                let (run, length) = (
+                    self.try_apply(&Call::Incr(COUNTER))?.as_integer().unwrap_or(0),
+                    self.push(LIST, number..number + 1)?,
+                );
+                reply = array(&[run, length as i64, (run - 1) / JOBS + 1]);
             }
             Call::Watch(connection, key) => _ = self.watches.insert(connection, key),
             Call::Unchanged(connection) => {

@@ -28,13 +28,21 @@ pub fn garbage(world: &World, db: u8) -> usize {
         if head.kind == Type::String || name == super::connection::EXPIRING_KEY {
             continue;
         }
-        let roots = [head.root, head.member_root].into_iter().filter(|root| !root.is_empty());
-        let mut open: Vec<_> = roots.map(|root| (root.to_vec(), head.len)).collect();
+        // Only in a sorted set does the head count the second tree.
+        let roots = [
+            (head.root, Some(head.len)),
+            (head.member_root, (head.kind == Type::SortedSet).then_some(head.len)),
+        ];
+        let mut open: Vec<_> = roots
+            .into_iter()
+            .filter(|(root, _)| !root.is_empty())
+            .map(|(root, len)| (root.to_vec(), len))
+            .collect();
         while let Some((data, expected)) = open.pop() {
             let children = page::children(&data).expect("pages are intact");
             let below = children.iter().map(|child| u64::from(child.count)).sum();
             let found = if children.is_empty() { page::entries(&data).count() as u64 } else { below };
-            assert_eq!(found, expected, "a count in key {name} of database {db} is wrong");
+            assert_eq!(found, expected.unwrap_or(found), "a count in key {name} of database {db} is wrong");
             for child in children {
                 let mut page_key = Vec::new();
                 layout::put_page_key(&key, head.generation, child.page, &mut page_key);
@@ -43,7 +51,7 @@ pub fn garbage(world: &World, db: u8) -> usize {
                     .unwrap_or_else(|| panic!("key {name} of database {db} has lost {child:?}"));
                 open.push((
                     layout::parse_page_body(&body).expect("pages are intact").to_vec(),
-                    child.count.into(),
+                    Some(child.count.into()),
                 ));
             }
         }

@@ -113,6 +113,8 @@ impl Record {
                 Style::Collection(Type::Hash) => "a history of hashes was checked",
                 Style::Collection(Type::Set) => "a history of sets was checked",
                 Style::Collection(_) => "a history of sorted sets was checked",
+                Style::Streams => "a history of consumer groups was checked",
+                Style::Scripts => "a history of scripts was checked",
                 _ => continue,
             };
             *self.marks.entry(kind).or_default() += u64::from(mark == CHECKED);

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use twofold_apinode::sql::privilege::Privilege;
+use twofold_apinode::{redis::Stop, sql::privilege::Privilege};
 use twofold_redis::{
     fault::{Fault, Result, check_size},
     number,
@@ -16,6 +16,7 @@ use crate::redis::{
 };
 
 const USAGE: &[&str] = &[
+    "CACHING (YES | NO)",
     "GETNAME",
     "GETREDIR",
     "ID",
@@ -25,6 +26,8 @@ const USAGE: &[&str] = &[
     "REPLY (ON | OFF | SKIP)",
     "SETINFO (LIB-NAME | LIB-VER) <value>",
     "SETNAME <name>",
+    "TRACKING (ON | OFF) [REDIRECT <id>] [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+    "TRACKINGINFO",
     "UNBLOCK <id> [TIMEOUT | ERROR]",
 ];
 const NAME_MAX: usize = 1024;
@@ -40,12 +43,24 @@ pub(in crate::redis) fn client_name(name: &[u8]) -> Result<String> {
 }
 
 impl Session {
-    pub(super) fn client_command(&mut self, command: &Command<'_>) -> Result<()> {
+    pub(super) async fn client_command(&mut self, command: &Command<'_>) -> Result<(), Stop> {
         self.user()?;
+        match &command.args[1..] {
+            [name, switch, options @ ..] if keyword(name) == "tracking" => {
+                Box::pin(self.set_tracking(switch, options)).await
+            }
+            _ => Ok(self.local_client_command(command)?),
+        }
+    }
+
+    /// The subcommands that do not involve the cluster.
+    fn local_client_command(&mut self, command: &Command<'_>) -> Result<()> {
         match (keyword(command.args[1]).as_str(), &command.args[2..]) {
             ("id", []) => self.output.count(self.client.id),
             ("info", []) => self.output.verbatim(&describe(&self.client)),
-            ("getredir", []) => self.output.integer(-1),
+            ("getredir", []) => {
+                self.output.integer(self.client.details().redirect.map_or(-1, |id| id as i64))
+            }
             ("getname", []) => self
                 .output
                 .optional(Some(self.client.details().name.as_bytes()).filter(|name| !name.is_empty())),
@@ -77,13 +92,9 @@ impl Session {
             ("unblock", [id]) => self.unblock(id, b"timeout")?,
             ("unblock", [id, reason]) => self.unblock(id, reason)?,
             ("reply", [mode]) => self.set_replies(mode)?,
-            ("tracking" | "no-evict", [mode]) if keyword(mode) == "off" => self.output.ok(),
-            (name @ ("tracking" | "trackinginfo" | "caching"), _) => {
-                return Err(unsupported(
-                    &format!("client {name}"),
-                    "Twofold does not implement client-side caching",
-                ));
-            }
+            ("no-evict", [mode]) if keyword(mode) == "off" => self.output.ok(),
+            ("caching", [answer]) => self.set_caching(answer)?,
+            ("trackinginfo", []) => self.describe_tracking(),
             (name @ ("pause" | "unpause" | "no-evict"), _) => {
                 return Err(unsupported(&format!("client {name}"), "see CLIENT HELP"));
             }
@@ -188,15 +199,20 @@ fn retain_type(clients: &mut Vec<Arc<Client>>, kind: &[u8]) -> Result<()> {
 fn describe(client: &Client) -> String {
     let details = client.details();
     let [channels, patterns, shards] = details.subscriptions;
-    let flags =
-        [(details.subscriptions != [0; 3], 'P'), (details.queued.is_some(), 'x'), (details.is_blocked, 'b')];
+    let flags = [
+        (details.subscriptions != [0; 3], 'P'),
+        (details.queued.is_some(), 'x'),
+        (details.is_blocked, 'b'),
+        (details.is_monitor, 'O'),
+        (details.redirect.is_some(), 't'),
+    ];
     let flags: String = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
     let user = details.account.as_ref().map_or("", |account| &account.user);
     // Buffer sizes are not tracked per connection, but libraries fail to parse a line without them.
     format!(
         "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shards} multi={} \
          qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
-         cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}\n",
+         cmd={} user={} redir={} resp={} lib-name={} lib-ver={}\n",
         client.id,
         client.way.peer,
         client.local,
@@ -208,6 +224,7 @@ fn describe(client: &Client) -> String {
         details.queued.map_or(-1, |commands| commands as i64),
         client.last_command().map_or("NULL", |spec| spec.name),
         user.replace(char::is_whitespace, "_"),
+        details.redirect.map_or(-1, |id| id as i64),
         if details.is_resp3 { 3 } else { 2 },
         details.lib_name,
         details.lib_version,

@@ -1,8 +1,11 @@
 //! `CONFIG`: the Redis settings that describe this server's behavior.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, atomic::Ordering},
+};
 
-use twofold_apinode::sql::privilege::Privilege;
+use twofold_apinode::{redis::Stop, sql::privilege::Privilege};
 use twofold_redis::{
     fault::{Fault, Result, check_size},
     glob,
@@ -13,10 +16,14 @@ use twofold_redis::{
     spec::Command,
 };
 
+use super::slowlog;
 use crate::{
     auth::lock,
     redis::{
         Thread,
+        pubsub::MAILBOX_BYTES_MAX,
+        settings::{NOTIFY, Notifications, ORDER, parse_order},
+        tracking,
         user::User,
         words::{keyword, other_subcommand},
     },
@@ -25,6 +32,9 @@ use crate::{
 const USAGE: &[&str] =
     &["GET <pattern> [<pattern> ...]", "SET <name> <value> [<name> <value> ...]", "RESETSTAT"];
 const PATTERN_BYTES_MAX: usize = 4096;
+const SLOW_THRESHOLD: &str = "slowlog-log-slower-than";
+const TRACKED_KEYS: &str = "tracking-table-max-keys";
+const SLOW_LENGTH: &str = "slowlog-max-len";
 
 const FIXED: &[(&str, &str)] = &[
     ("appendonly", "no"),
@@ -34,9 +44,9 @@ const FIXED: &[(&str, &str)] = &[
     ("lua-time-limit", "5000"),
     ("maxmemory", "0"),
     ("min-replicas-to-write", "0"),
-    ("notify-keyspace-events", ""),
     ("replica-read-only", "yes"),
     ("save", ""),
+    ("stream-node-max-entries", "100"),
     ("slave-read-only", "yes"),
     ("timeout", "0"),
 ];
@@ -72,6 +82,15 @@ fn settings(thread: &Thread) -> BTreeMap<String, String> {
         ("maxmemory-policy", eviction_policy(thread).into()),
         ("port", thread.server.port.to_string()),
         ("proto-max-bulk-len", BULK_MAX.to_string()),
+        (
+            "client-output-buffer-limit",
+            format!("normal {} 0 0 slave 0 0 0 pubsub {MAILBOX_BYTES_MAX} 0 0", 1 << 30),
+        ),
+        (TRACKED_KEYS, thread.server.tracking.keys_max().to_string()),
+        (NOTIFY, thread.server.settings.notifications().text()),
+        (ORDER, if thread.server.settings.orders_by_key() { "key" } else { "connection" }.into()),
+        (SLOW_THRESHOLD, thread.server.slow_log.threshold.load(Ordering::Relaxed).to_string()),
+        (SLOW_LENGTH, thread.server.slow_log.length.load(Ordering::Relaxed).to_string()),
     ];
     let fixed = FIXED.iter().map(|&(name, value)| (name, value.to_owned()));
     let mut settings: BTreeMap<_, _> =
@@ -84,7 +103,12 @@ fn settings(thread: &Thread) -> BTreeMap<String, String> {
     settings
 }
 
-pub(super) fn run(thread: &Thread, user: &User, command: &Command<'_>, out: &mut Output) -> Result<()> {
+pub(super) async fn run(
+    thread: &Thread,
+    user: &User,
+    command: &Command<'_>,
+    out: &mut Output,
+) -> Result<(), Stop> {
     match (keyword(command.args[1]).as_str(), &command.args[2..]) {
         ("get", patterns @ [_, ..]) => {
             check_size(
@@ -104,7 +128,7 @@ pub(super) fn run(thread: &Thread, user: &User, command: &Command<'_>, out: &mut
         }
         ("set", pairs @ [_, _, ..]) => {
             user.require_global(Privilege::Super)?;
-            set(thread, pairs)?;
+            set(thread, pairs).await?;
             out.ok();
         }
         ("resetstat", []) => {
@@ -119,32 +143,62 @@ pub(super) fn run(thread: &Thread, user: &User, command: &Command<'_>, out: &mut
 }
 
 /// Applies all pairs or none.
-fn set(thread: &Thread, pairs: &[&[u8]]) -> Result<()> {
-    let settings = settings(thread);
-    let mut thresholds = lock(&thread.server.thresholds.0);
-    let mut changed = thresholds.clone();
+async fn set(thread: &Thread, pairs: &[&[u8]]) -> Result<(), Stop> {
+    let (settings, server) = (settings(thread), &thread.server);
+    let (mut numbers, mut shared) = (Vec::new(), Vec::new());
     for pair in pairs.chunks(2) {
-        let [name, value] = pair else { return Err(Fault::SYNTAX) };
+        let [name, value] = pair else { return Err(Fault::SYNTAX.into()) };
         let name = keyword(name);
         let failed = |reason: &str| {
             Fault::reply(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
         };
-        match (changed.get_mut(&name.replace("ziplist", "listpack")), settings.get(&name)) {
-            (Some(threshold), _) => {
-                *threshold = number::integer(value)
-                    .map_err(|_| failed("argument couldn't be parsed into an integer"))?
+        let Some(current) = settings.get(&name) else {
+            return Err(Fault::reply(format!(
+                "ERR Unknown option or number of arguments for CONFIG SET - '{name}'"
+            ))
+            .into());
+        };
+        let canonical = name.replace("ziplist", "listpack");
+        match name.as_str() {
+            NOTIFY => shared.extend(
+                (Notifications::parse(value).map_err(failed)? != server.settings.notifications())
+                    .then_some((NOTIFY, *value)),
+            ),
+            ORDER => shared.extend(
+                (parse_order(value).map_err(failed)? != server.settings.orders_by_key())
+                    .then_some((ORDER, *value)),
+            ),
+            name if [SLOW_THRESHOLD, SLOW_LENGTH, TRACKED_KEYS].contains(&name)
+                || lock(&server.thresholds.0).contains_key(&canonical) =>
+            {
+                let number = number::integer(value)
+                    .map_err(|_| failed("argument couldn't be parsed into an integer"))?;
+                let (least, most) = match name {
+                    SLOW_LENGTH => (0, slowlog::LENGTH_MAX),
+                    TRACKED_KEYS => (1, tracking::KEYS_MAX as i64),
+                    _ => (i64::MIN, i64::MAX),
+                };
+                if !(least..=most).contains(&number) {
+                    return Err(
+                        failed(&format!("argument must be between {least} and {most} inclusive")).into()
+                    );
+                }
+                numbers.push((canonical, number));
             }
-            (None, Some(current)) if *current == keyword(value) => {}
-            (None, Some(current)) => {
-                return Err(failed(&format!("CONFIG cannot change it from '{current}' in Twofold")));
-            }
-            (None, None) => {
-                return Err(Fault::reply(format!(
-                    "ERR Unknown option or number of arguments for CONFIG SET - '{name}'"
-                )));
-            }
+            _ if *current == keyword(value) => {}
+            _ => return Err(failed(&format!("CONFIG cannot change it from '{current}' in Twofold")).into()),
         }
     }
-    *thresholds = changed;
+    if !shared.is_empty() {
+        server.settings.change(thread, &shared).await?;
+    }
+    for (name, number) in numbers {
+        match name.as_str() {
+            SLOW_THRESHOLD => server.slow_log.threshold.store(number, Ordering::Relaxed),
+            TRACKED_KEYS => server.tracking.set_keys_max(number as usize, &thread.stats),
+            SLOW_LENGTH => server.slow_log.length.store(number, Ordering::Relaxed),
+            _ => _ = lock(&server.thresholds.0).insert(name, number),
+        }
+    }
     Ok(())
 }

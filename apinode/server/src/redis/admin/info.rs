@@ -10,20 +10,33 @@ use twofold_apinode::sql::{
     bind::TableName,
     system::{System, table_usage},
 };
-use twofold_redis::layout::{DATABASES, heads_name, pages_name};
+use twofold_redis::{
+    layout::{DATABASES, heads_name, pages_name},
+    spec,
+};
 
 use super::{config::eviction_policy, inspect};
 use crate::{
     evictions,
     redis::{
         REDIS_VERSION, Server, Thread,
-        stats::{Counter, total},
+        stats::{Counter, command_totals, error_totals, total},
         user::User,
     },
 };
 
-const SECTIONS: [&str; 8] =
-    ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "Cluster", "Keyspace"];
+const SECTIONS: [&str; 10] = [
+    "Server",
+    "Clients",
+    "Memory",
+    "Persistence",
+    "Stats",
+    "Replication",
+    "Commandstats",
+    "Errorstats",
+    "Cluster",
+    "Keyspace",
+];
 /// Some libraries send a plain `INFO` on every connection, which must not query every worker each time.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -66,7 +79,8 @@ async fn measure(thread: &Thread) -> Option<Usage> {
     Some(usage)
 }
 
-pub(super) async fn report(thread: &Thread, user: &User, requested: &[&[u8]]) -> String {
+/// `is_cluster` is whether the client has connected to the discovery port.
+pub(super) async fn report(thread: &Thread, user: &User, requested: &[&[u8]], is_cluster: bool) -> String {
     let is_named = |name: &str| requested.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let wants_all = requested.is_empty() || ["default", "all", "everything"].into_iter().any(is_named);
     let usage = match ["memory", "stats", "keyspace"].into_iter().any(is_named) {
@@ -74,10 +88,13 @@ pub(super) async fn report(thread: &Thread, user: &User, requested: &[&[u8]]) ->
         false if wants_all => usage(thread, Instant::now(), USAGE_AGE_MAX).await,
         false => None,
     };
-    let sections = SECTIONS.into_iter().filter(|name| wants_all || is_named(name)).map(|name| {
+    let is_wanted = |name: &&str| {
+        is_named(name) || wants_all && (*name != "Commandstats" || is_named("all") || is_named("everything"))
+    };
+    let sections = SECTIONS.into_iter().filter(is_wanted).map(|name| {
         let mut section = Section(format!("# {name}\r\n"));
         match name {
-            "Server" => section.server(thread),
+            "Server" => section.server(thread, is_cluster),
             "Clients" => section.clients(&thread.server),
             "Memory" => section.memory(thread, usage),
             "Persistence" => section.zeros(&[
@@ -91,7 +108,11 @@ pub(super) async fn report(thread: &Thread, user: &User, requested: &[&[u8]]) ->
                 section.field("role", "master");
                 section.zeros(&["connected_slaves", "master_repl_offset"]);
             }
-            "Cluster" => section.zeros(&["cluster_enabled"]),
+            "Commandstats" => section.commands(&thread.server),
+            "Errorstats" => error_totals(&thread.server.stats).iter().for_each(|(code, count)| {
+                section.field(&format!("errorstat_{code}"), format!("count={count}"))
+            }),
+            "Cluster" => section.field("cluster_enabled", u8::from(is_cluster)),
             _ => section.keyspace(user, &usage.unwrap_or_default()),
         }
         section.0
@@ -110,11 +131,11 @@ impl Section {
         names.iter().for_each(|name| self.field(name, 0));
     }
 
-    fn server(&mut self, thread: &Thread) {
+    fn server(&mut self, thread: &Thread, is_cluster: bool) {
         let uptime = thread.server.started.elapsed().as_secs();
         self.field("redis_version", REDIS_VERSION);
         self.field("twofold_version", env!("CARGO_PKG_VERSION"));
-        self.field("redis_mode", "standalone");
+        self.field("redis_mode", if is_cluster { "cluster" } else { "standalone" });
         self.field("os", std::env::consts::OS);
         self.field("arch_bits", usize::BITS);
         self.field("process_id", std::process::id());
@@ -128,6 +149,7 @@ impl Section {
         self.field("connected_clients", server.seats.taken());
         self.field("maxclients", server.seats.most());
         self.field("blocked_clients", server.clients.blocked());
+        self.field("tracking_clients", server.tracking.clients());
     }
 
     fn memory(&mut self, thread: &Thread, usage: Option<Usage>) {
@@ -135,6 +157,7 @@ impl Section {
             self.field("used_memory", bytes);
             self.field("used_memory_human", format!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
         }
+        self.field("number_of_cached_scripts", crate::redis::script::cached_scripts());
         self.field("maxmemory", 0);
         self.field("maxmemory_policy", eviction_policy(thread));
         self.field("mem_clients_normal", crate::memory::used(crate::memory::Purpose::RedisBuffers));
@@ -144,12 +167,33 @@ impl Section {
         let [accepted, refused] = server.seats.counted();
         self.field("total_connections_received", accepted);
         self.field("total_commands_processed", total(&server.stats, Counter::Commands));
+        self.field("instantaneous_ops_per_sec", server.rate.update(total(&server.stats, Counter::Commands)));
         self.field("total_net_input_bytes", total(&server.stats, Counter::ReadBytes));
         self.field("total_net_output_bytes", total(&server.stats, Counter::WrittenBytes));
         self.field("rejected_connections", refused);
         self.field("evicted_clients", total(&server.stats, Counter::Overflows));
         if let Some(usage) = usage {
             self.field("evicted_keys", usage.evicted);
+        }
+        let [reads, misses] = [Counter::Reads, Counter::Misses].map(|counter| total(&server.stats, counter));
+        self.field("keyspace_hits", reads.saturating_sub(misses));
+        self.field("keyspace_misses", misses);
+        for (name, count) in ["keys", "items", "prefixes"].into_iter().zip(server.tracking.totals()) {
+            self.field(&format!("tracking_total_{name}"), count);
+        }
+        self.field("total_error_replies", total(&server.stats, Counter::ErrorReplies));
+    }
+
+    fn commands(&mut self, server: &Server) {
+        for spec in spec::all() {
+            let [calls, time, rejected, failed] = command_totals(&server.stats, spec);
+            if calls + rejected > 0 {
+                let mean = time as f64 / calls.max(1) as f64;
+                let totals = format!(
+                    "calls={calls},usec={time},usec_per_call={mean:.2},rejected_calls={rejected},failed_calls={failed}"
+                );
+                self.field(&format!("cmdstat_{}", spec.name), totals);
+            }
         }
     }
 

@@ -4,30 +4,61 @@ mod client;
 mod command;
 mod config;
 mod info;
+mod monitor;
+mod slowlog;
+mod sync;
 
 use twofold_apinode::{
     redis::Stop,
     request::{Answer, Inspected, Request},
+    sql::privilege::Privilege,
 };
 use twofold_proto::{ids::PartitionId, message::Subject, placement::PartitionMap};
 use twofold_redis::{fault::Fault, number, resp::Output, spec::Command};
 
-pub(super) use self::{client::client_name, config::Thresholds, info::UsageCache};
+pub(super) use self::{
+    client::client_name, config::Thresholds, info::UsageCache, monitor::Monitors, slowlog::SlowLog,
+    sync::Handshake,
+};
 use super::{
     Thread,
-    session::Session,
+    session::{NOT_AUTHENTICATED, Session},
     user::User,
     words::{keyword, unsupported},
 };
 
 impl Session {
     pub async fn server_command(&mut self, command: &Command<'_>) -> Result<(), Stop> {
-        match &self.user {
-            Some(user) if command.spec.name != "client" => {
-                run(&self.thread, user, command, &mut self.output).await
+        let (thread, args) = (self.thread.clone(), &command.args[1..]);
+        match (command.spec.name, self.topology.as_ref().and(thread.server.discovery.get())) {
+            ("sentinel", Some(discovery)) => discovery.sentinel(command, &mut self.output)?,
+            ("sentinel", None) => {
+                return Err(unsupported(
+                    "sentinel",
+                    "connect to the discovery port; see --redis-discovery-port",
+                )
+                .into());
             }
-            _ => Ok(self.client_command(command)?),
+            ("cluster", Some(discovery)) => discovery.cluster(command, &mut self.output)?,
+            ("asking" | "readonly" | "readwrite", Some(_)) => self.output.ok(),
+            ("info", Some(_)) => {
+                let report = Box::pin(info::report(&thread, self.user()?, args, true)).await;
+                self.output.verbatim(&report);
+            }
+            ("client", _) => self.client_command(command).await?,
+            ("replconf", _) => self.configure_sync(args)?,
+            ("sync", _) => Box::pin(self.sync()).await?,
+            ("monitor", _) => {
+                self.user()?.require_global(Privilege::Process)?;
+                self.client.mailbox.charge_to(&self.user()?.share);
+                thread.server.monitors.set(&self.client, true);
+                self.output.ok();
+            }
+            _ => {
+                run(&thread, self.user.as_ref().ok_or(NOT_AUTHENTICATED)?, command, &mut self.output).await?
+            }
         }
+        Ok(())
     }
 }
 
@@ -53,9 +84,10 @@ pub(super) async fn run(
             out.array(0);
         }
         ("wait", [replicas, timeout]) => out.count(Box::pin(wait(thread, replicas, timeout)).await?),
-        ("info", sections) => out.verbatim(&Box::pin(info::report(thread, user, sections)).await),
+        ("info", sections) => out.verbatim(&Box::pin(info::report(thread, user, sections, false)).await),
         ("command", _) => command::run(command, out)?,
-        ("config", _) => config::run(thread, user, command, out)?,
+        ("config", _) => Box::pin(config::run(thread, user, command, out)).await?,
+        ("slowlog", _) => thread.server.slow_log.run(user, command, out)?,
         ("acl", [subcommand]) if keyword(subcommand) == "whoami" => {
             out.bulk(user.identity.account.user.as_bytes())
         }
@@ -76,8 +108,7 @@ fn refusal(name: &str) -> Fault {
             "data nodes write to disk continuously; see `twofold backup`"
         }
         "shutdown" => "stop nodes with the `twofold` command",
-        "slowlog" | "latency" | "monitor" => "see the API node's slow log and metrics",
-        "memory" => "see INFO memory",
+        "latency" => "see SLOWLOG and the API node's metrics",
         _ => "it depends on the internals of Redis",
     };
     unsupported(name, reason)

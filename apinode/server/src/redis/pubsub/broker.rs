@@ -21,15 +21,16 @@ use twofold_redis::{
 };
 
 use super::{
-    Kind, Store,
-    mailbox::Message,
+    Kind, MATCH_STEPS, Store,
+    mailbox::{Message, Requires},
+    matches, may_be_keyspace,
     registry::{Node, RENEWAL_INTERVAL, TAKE_CHUNKS},
 };
 use crate::{
     auth::lock,
     redis::{
         clients::{Client, Signal},
-        stats::{Counter, Stats},
+        stats::Stats,
     },
 };
 
@@ -51,6 +52,8 @@ pub(in crate::redis) struct Broker {
     /// At most one for each connection.
     pending: Mutex<Vec<Pending>>,
     wake: Notify,
+    /// Indexed by [`Kind`].
+    subscribers: Mutex<[Subscribers; 3]>,
 }
 
 impl Broker {
@@ -75,6 +78,27 @@ impl Broker {
         }
     }
 
+    /// Sends a keyspace notification of a database to this process's subscribers.
+    pub fn notify(&self, db: u8, channel: &[u8], payload: &[u8], stats: &Stats) {
+        let [channels, patterns, _] = &*lock(&self.subscribers);
+        let mut steps = MATCH_STEPS;
+        deliver(channels, &[b"message", channel, payload], Requires::Database(db), stats);
+        for pattern in patterns.keys().filter(|pattern| matches(pattern, channel, &mut steps) == Ok(true)) {
+            deliver(patterns, &[b"pmessage", pattern, channel, payload], Requires::Database(db), stats);
+        }
+    }
+
+    /// Disconnects the subscribers that may have missed keyspace notifications.
+    pub fn disconnect_keyspace_subscribers(&self) {
+        for (kind, subscribers) in Kind::ALL.into_iter().zip(&*lock(&self.subscribers)) {
+            let clients = subscribers
+                .iter()
+                .filter(|(name, _)| may_be_keyspace(kind, name))
+                .flat_map(|(_, clients)| clients.values());
+            clients.for_each(|client| client.signal(Signal::Close));
+        }
+    }
+
     fn take_pending(&self) -> Vec<Pending> {
         std::mem::take(&mut lock(&self.pending))
     }
@@ -91,7 +115,7 @@ impl Broker {
             stats,
             node: &node,
             renewal: Instant::now() + RENEWAL_INTERVAL,
-            subscribers: Default::default(),
+            subscribers: &self.subscribers,
             partial: Vec::new(),
             parser: Parser::default(),
         };
@@ -101,8 +125,8 @@ impl Broker {
                 "Redis: disconnecting all subscribers, because messages may be lost: {}",
                 stop.text()
             );
-            let clients =
-                registration.subscribers.iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
+            let subscribers = std::mem::take(&mut *lock(&self.subscribers));
+            let clients = subscribers.iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
             clients.for_each(|client| client.signal(Signal::Close));
         }
         // If this fails, the lease expires.
@@ -126,8 +150,7 @@ struct Registration<'r> {
     stats: &'r Stats,
     node: &'r Node,
     renewal: Instant,
-    /// Indexed by [`Kind`].
-    subscribers: [Subscribers; 3],
+    subscribers: &'r Mutex<[Subscribers; 3]>,
     /// The start of a message whose other chunks are still in the inbox.
     partial: Vec<u8>,
     parser: Parser,
@@ -148,7 +171,7 @@ impl Registration<'_> {
             tokio::select! {
                 () = broker.wake.notified() => *changes = broker.take_pending(),
                 () = sleep_until(self.renewal) => {
-                    if self.subscribers.iter().all(BTreeMap::is_empty) {
+                    if lock(self.subscribers).iter().all(BTreeMap::is_empty) {
                         return Ok(());
                     }
                     self.renew().await?;
@@ -180,7 +203,7 @@ impl Registration<'_> {
     async fn apply(&mut self, changes: &[Pending]) -> Result<(), Stop> {
         let mut counts = Vec::new();
         for (Change { client, kind, names, subscribes }, _) in changes {
-            let subscribers = &mut self.subscribers[*kind as usize];
+            let subscribers = &mut lock(self.subscribers)[*kind as usize];
             for name in names {
                 let clients = subscribers.entry(name.clone()).or_default();
                 match subscribes {
@@ -238,22 +261,15 @@ impl Registration<'_> {
         Ok(())
     }
 
-    /// Sends a message to the subscribers of the name in its second word.
     fn deliver(&self, kind: Kind, words: &[&[u8]]) {
-        let Some(clients) = self.subscribers[kind as usize].get(words[1]) else { return };
-        let mut message = None;
-        for client in clients.values().filter(|client| !client.has(Signal::Close)) {
-            if client.mailbox.push(message.get_or_insert_with(|| Message::new(words, clients.len()))) {
-                client.signal(Signal::Mail);
-            } else {
-                tracing::warn!(
-                    "Redis: disconnecting the subscriber at {}, which reads too slowly",
-                    client.way.peer
-                );
-                self.stats.add(Counter::Overflows, 1);
-                client.signal(Signal::Close);
-                client.mailbox.clear();
-            }
-        }
+        deliver(&lock(self.subscribers)[kind as usize], words, Requires::Channels, self.stats);
+    }
+}
+
+/// Sends a message to the subscribers of the name in its second word.
+fn deliver(subscribers: &Subscribers, words: &[&[u8]], requires: Requires, stats: &Stats) {
+    if let Some(clients) = subscribers.get(words[1]) {
+        let message = Message::new(words, requires, clients.len());
+        clients.values().for_each(|client| client.deliver(&message, stats));
     }
 }

@@ -22,7 +22,7 @@ use twofold_redis::{
 pub(super) use self::{
     barrier::Barrier,
     broker::Broker,
-    mailbox::Mailbox,
+    mailbox::{MAILBOX_BYTES_MAX, Mailbox, Message, Requires},
     publish::{count_receivers, publish, publish_all},
     registry::Store,
     subscriber::Subscriptions,
@@ -59,6 +59,20 @@ pub(super) fn is_publish(command: &Command<'_>) -> bool {
 
 pub(super) fn changes_subscriptions(command: &Command<'_>) -> bool {
     command.spec.class == Class::PubSub && command.spec.name.ends_with("subscribe")
+}
+
+/// Whether a subscription may be to keyspace notifications.
+fn may_be_keyspace(kind: Kind, name: &[u8]) -> bool {
+    const PREFIX: &[u8] = b"__key";
+    match kind {
+        Kind::Channel => name.starts_with(PREFIX),
+        Kind::Pattern => name
+            .iter()
+            .take_while(|byte| !b"*?[\\".contains(byte))
+            .zip(PREFIX)
+            .all(|(own, wanted)| own == wanted),
+        Kind::Shard => false,
+    }
 }
 
 fn check_names(names: &[&[u8]]) -> Result<(), Fault> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twofold_apinode::redis::Stop;
 use twofold_redis::{fault::Fault, spec::Command};
 
-use super::{Kind, Store, broker::Change, changes_subscriptions, check_names, run};
+use super::{Kind, Store, broker::Change, changes_subscriptions, check_names, may_be_keyspace, run};
 use crate::redis::{clients::Signal, memory::BufferMemory, session::Session, user::User};
 
 #[derive(Default)]
@@ -52,8 +52,16 @@ impl Session {
         let bytes = names.iter().map(|name| cost(name)).sum();
         self.subscriptions.memory.grow(&share, bytes)?;
         self.client.mailbox.charge_to(&share);
-        let change = self.change(kind, names.clone(), true);
-        let result = self.thread.server.barrier.during(self.client.way.peer.ip(), change).await;
+        let (server, is_keyspace) =
+            (&self.thread.server, names.iter().any(|name| may_be_keyspace(kind, name)));
+        let change = async {
+            // The subscriber gets the events of all later writes, and of no earlier one.
+            if is_keyspace && server.settings.notifications().is_enabled() {
+                server.changes.catch_up(&self.thread).await.map_err(|stop| Fault::reply(stop.text()))?;
+            }
+            self.change(kind, names.clone(), true).await
+        };
+        let result = server.barrier.during(self.client.way.peer.ip(), change).await;
         result.inspect_err(|_| self.subscriptions.memory.shrink(bytes))?;
         for name in names {
             if !self.subscriptions.names[kind as usize].insert(name.clone()) {
@@ -141,13 +149,16 @@ impl Session {
 
     fn move_messages(&mut self) -> usize {
         self.refresh_user();
-        if self.client.mailbox.waiting() > 0 && !self.user().is_ok_and(User::may_subscribe) {
+        if self.subscriptions.counts() != [0; 3]
+            && self.client.mailbox.waiting() > 0
+            && !self.user().is_ok_and(User::may_subscribe)
+        {
             self.client.signal(Signal::Close);
         }
         if self.is_closing() {
             return 0;
         }
-        let moved = self.client.mailbox.pop_into(&mut self.output);
+        let moved = self.client.mailbox.pop_into(self.user.as_ref(), &mut self.output);
         if self.client.mailbox.waiting() > 0 {
             self.client.signal(Signal::Mail);
         }

@@ -63,6 +63,11 @@ pub(super) async fn refresh_if_due(engine: &Engine) -> Result<(), Stop> {
     if due { refresh(engine).await } else { Ok(()) }
 }
 
+/// The cached script with the same digest, which knows how its earlier runs went, or else this one.
+pub(super) fn known(script: Script) -> Arc<Script> {
+    lock(&CACHE).scripts.get(&script.sha).cloned().unwrap_or_else(|| Arc::new(script))
+}
+
 pub(super) fn remember(script: &Arc<Script>) {
     let mut cache = lock(&CACHE);
     if cache.scripts.contains_key(&script.sha) {
@@ -128,4 +133,9 @@ pub(super) async fn flush(engine: &Engine) -> Result<(), Stop> {
     };
     engine.transact(clear).await?;
     refresh(engine).await
+}
+
+/// The number of scripts that this API node has cached.
+pub(in crate::redis) fn cached_scripts() -> usize {
+    lock(&CACHE).scripts.len()
 }

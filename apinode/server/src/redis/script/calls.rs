@@ -1,18 +1,25 @@
 //! Runs the commands of `redis.call` in the script's transaction.
 
+use std::cell::RefCell;
 use std::slice;
 
-use twofold_apinode::redis::{INTERNAL, Stop, Transaction};
+use twofold_apinode::redis::{Habits, INTERNAL, Stop, Transaction};
 use twofold_redis::fault::Fault;
 use twofold_redis::number;
 use twofold_redis::resp::{Output, Protocol};
 use twofold_redis::spec::{self, Class, Command};
+use twofold_redis::stream_read::StreamRead;
 
 use super::Caller;
 use super::limits::{Abort, BUFFER_BYTES};
 
 /// Bytes charged for a published message in addition to its arguments.
 const MESSAGE_OVERHEAD: usize = 128;
+/// The undeclared keys of a run that its habits record.
+const RECORDED_KEYS: usize = 16;
+
+/// The habits of a script, and its declared keys.
+type Learning<'a> = (&'a RefCell<Habits>, &'a [&'a [u8]]);
 
 pub(super) struct Calls<'a, C> {
     pub caller: &'a mut C,
@@ -23,6 +30,9 @@ pub(super) struct Calls<'a, C> {
     exclusive: bool,
     /// Bytes of messages that wait for the commit.
     published: usize,
+    learning: Option<Learning<'a>>,
+    /// The undeclared keys that it has used, with their databases.
+    undeclared: Vec<(u8, Vec<u8>)>,
 }
 
 enum Route {
@@ -32,9 +42,40 @@ enum Route {
 }
 
 impl<'a, C: Caller> Calls<'a, C> {
-    pub fn new(caller: &'a mut C, db: u8, read_only: bool) -> Self {
-        let exclusive = !read_only && may_write(caller, db);
-        Calls { caller, db, read_only, exclusive, published: 0 }
+    pub fn new(caller: &'a mut C, db: u8, read_only: bool, learning: Option<Learning<'a>>) -> Self {
+        let exclusive = learning.is_some() || !read_only && may_write(|command| caller.permit(db, command));
+        Calls { caller, db, read_only, exclusive, published: 0, learning, undeclared: Vec::new() }
+    }
+
+    /// Records the run in the script's habits.
+    pub fn finish(self) {
+        self.learning.inspect(|(habits, declared)| habits.borrow_mut().record_run(declared, self.undeclared));
+    }
+
+    async fn run(
+        &mut self,
+        tx: &mut Transaction<'_>,
+        command: &Command<'_>,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        let keys = command.keys();
+        if let Some((habits, declared)) = self.learning.filter(|_| self.exclusive) {
+            for &key in keys.iter().filter(|key| !declared.contains(key)) {
+                if self.undeclared.len() < RECORDED_KEYS
+                    && !self.undeclared.iter().any(|(_, known)| known == key)
+                {
+                    self.undeclared.push((self.db, key.to_vec()));
+                }
+                if keys.len() == 1 {
+                    tx.lock_for_script((self.db, key), command.spec.name, habits).await?;
+                }
+            }
+        }
+        if !tx.try_execute(self.db, command, out)? {
+            self.lock(tx, &keys).await?;
+            tx.execute(self.db, slice::from_ref(command), out).await?;
+        }
+        Ok(())
     }
 
     pub async fn lock(&self, tx: &mut Transaction<'_>, keys: &[&[u8]]) -> Result<(), Stop> {
@@ -51,10 +92,7 @@ impl<'a, C: Caller> Calls<'a, C> {
         let mut out = Output::new(protocol);
         match parse(args).and_then(|command| Ok((self.route(&command)?, command))) {
             Err(fault) => out.error(fault.text()),
-            Ok((Route::Transaction, command)) => {
-                self.lock(tx, &command.keys()).await?;
-                tx.execute(self.db, slice::from_ref(&command), &mut out).await?
-            }
+            Ok((Route::Transaction, command)) => self.run(tx, &command, &mut out).await?,
             Ok((Route::Caller, command)) => {
                 if publishes(&command) {
                     self.published += MESSAGE_OVERHEAD + args.iter().map(Vec::len).sum::<usize>();
@@ -66,7 +104,7 @@ impl<'a, C: Caller> Calls<'a, C> {
             }
             Ok((Route::Select(db), _)) => {
                 self.db = db;
-                self.exclusive = !self.read_only && may_write(self.caller, db);
+                self.exclusive = !self.read_only && may_write(|command| self.caller.permit(db, command));
                 out.ok();
             }
         }
@@ -96,6 +134,13 @@ impl<'a, C: Caller> Calls<'a, C> {
                 )));
             }
             _ if command.spec.has(spec::NOSCRIPT) => return Err(not_allowed),
+            (_, name @ ("xread" | "xreadgroup"))
+                if StreamRead::parse(&command.args).is_ok_and(|read| read.timeout.is_some()) =>
+            {
+                return Err(Fault::reply(format!(
+                    "ERR {name} command is not allowed with BLOCK option from scripts"
+                )));
+            }
             (Class::Data | Class::Blocking | Class::Flush, _) => Route::Transaction,
             (
                 _,
@@ -112,13 +157,14 @@ impl<'a, C: Caller> Calls<'a, C> {
         if self.read_only && (command.spec.writes() || publishes(command)) {
             return Err(Fault::reply("ERR Write commands are not allowed from read-only scripts."));
         }
+        self.caller.observe(self.db, command);
         Ok(route)
     }
 }
 
-fn may_write(caller: &impl Caller, db: u8) -> bool {
+pub(super) fn may_write(permit: impl Fn(&Command<'_>) -> Result<(), Fault>) -> bool {
     let write = Command::new([b"INCR".as_slice(), b""].into_iter().collect());
-    write.is_ok_and(|write| caller.permit(db, &write).is_ok())
+    write.is_ok_and(|write| permit(&write).is_ok())
 }
 
 fn publishes(command: &Command<'_>) -> bool {

@@ -8,8 +8,16 @@ use twofold_redis::fault::Fault;
 
 use crate::memory::Refusal;
 
-/// Scripts that run at once on an API node.
+/// Scripts that run at once on threads of their own.
 pub(super) const INTERPRETERS: usize = 16;
+/// Scripts that run at once on each thread that serves connections, beside those.
+pub(super) const FIBERS: usize = 16;
+/// What a script may use on such a thread: time in Lua, memory and source. Beyond that it runs on a thread of its own.
+pub(super) const FIBER_TIME: Duration = Duration::from_millis(10);
+pub(super) const FIBER_BYTES: usize = 2 << 20;
+pub(super) const FIBER_SOURCE_BYTES: usize = 96 << 10;
+/// Enough for Lua's 200 nested C calls and `NESTING` levels of ours, even without optimization.
+pub(super) const STACK_BYTES: usize = 32 << 20;
 /// Also bounds the time of compilation, which cannot be interrupted.
 pub(super) const SOURCE_BYTES: usize = 512 << 10;
 /// One interpreter's Lua heap, including garbage.
@@ -33,6 +41,8 @@ pub(super) enum Abort {
     Heap,
     /// An allocation exceeded the reservation. The transaction runs again, and its scripts reserve this many bytes ahead.
     Outgrown(usize),
+    /// The script is too large for a fiber. The transaction runs again, without fibers.
+    NeedsThread,
     Buffer,
     /// The user's quota or the node's working memory is exhausted.
     Memory(Refusal),
@@ -53,6 +63,7 @@ impl Abort {
             Abort::Panicked => "hit an internal error, which the API node has logged".into(),
             Abort::Heap => format!("exceeded the memory limit of {} MiB", HEAP_BYTES >> 20),
             Abort::Outgrown(_) => "outgrew the memory that was reserved for it".into(),
+            Abort::NeedsThread => "needs a thread of its own".into(),
             Abort::Buffer => {
                 format!("exceeded the memory limit of {} MiB for arguments or a result", BUFFER_BYTES >> 20)
             }

@@ -1,26 +1,30 @@
 //! EVAL, EVALSHA and SCRIPT. See `docs/reference/redis-scripts.md`.
 //!
-//! The connection's thread owns the transaction. Lua runs on a thread of the pool and sends each command back.
+//! The connection's thread owns the transaction. Lua runs in a fiber or on a thread of the pool, and sends each command back.
 
 mod cache;
 mod calls;
 mod execution;
+mod fiber;
+mod group;
 mod limits;
 mod lua;
 mod pool;
 mod source;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use twofold_apinode::redis::{Engine, Stop, Transaction};
+use twofold_apinode::redis::{Engine, Habits, Stop, Transaction};
 use twofold_redis::fault::Fault;
 use twofold_redis::number;
 use twofold_redis::resp::{Output, Reply};
 use twofold_redis::spec::Command;
 
+pub(super) use self::cache::cached_scripts;
 use self::calls::Calls;
 use self::execution::Execution;
+pub(super) use self::group::{Scheduler, is_eval};
 use self::limits::{Abort, BUFFER_BYTES, HEAP_STEP};
 use self::pool::{Event, Input};
 use self::source::Script;
@@ -34,6 +38,24 @@ const HELP: [&str; 5] = [
     "LOAD <script>: store a script for all API nodes and return its SHA-1 digest.",
 ];
 
+/// What the scripts of a transaction have turned out to need. One that needs more records that here and fails, and the transaction
+/// must then run again.
+#[derive(Default)]
+pub(crate) struct Attempt {
+    /// The bytes that they reserve ahead of their heaps, or 0 at first.
+    headroom: Cell<usize>,
+    needs_thread: Cell<bool>,
+    /// Whether one was stopped, and must not run again.
+    is_killed: Cell<bool>,
+}
+
+impl Attempt {
+    /// Changes whenever another attempt is worthwhile.
+    pub fn demands(&self) -> (usize, bool) {
+        (self.headroom.get(), self.needs_thread.get())
+    }
+}
+
 /// The connection for which a script runs.
 pub(crate) trait Caller {
     /// Checks the user's privileges for a command.
@@ -44,9 +66,10 @@ pub(crate) trait Caller {
     /// The quota to which the script's heap is charged.
     fn share(&self) -> &crate::limits::Share;
 
-    /// The bytes that the transaction's scripts reserve ahead of their heaps, or 0 in its first attempt. A script that needs more
-    /// raises this and fails, and the transaction must then run again.
-    fn headroom(&self) -> &Cell<usize>;
+    fn attempt(&self) -> &Attempt;
+
+    /// Reports a permitted command that is about to run.
+    fn observe(&self, db: u8, command: &Command<'_>);
 
     /// Whether the user may flush scripts and kill those of other users.
     fn is_admin(&self) -> bool;
@@ -71,17 +94,17 @@ pub(crate) async fn run(
     caller: &mut impl Caller,
     out: &mut Output,
 ) -> Result<(), Stop> {
-    let headroom = caller.headroom().get();
+    let demands = caller.attempt().demands();
     let result = if command.spec.name == "script" {
         manage(tx.engine(), &command.args, caller).await.map(|reply| out.reply(&reply))
     } else {
         match Invocation::resolve(tx.engine(), command).await {
-            Ok(invocation) => return invocation.run(tx, db, caller, out).await,
+            Ok(invocation) => return invocation.run(tx, db, caller, None, out).await,
             Err(stop) => Err(stop),
         }
     };
     match result {
-        Err(Stop::Fault(fault)) if caller.headroom().get() == headroom => out.error(fault.text()),
+        Err(Stop::Fault(fault)) if caller.attempt().demands() == demands => out.error(fault.text()),
         result => result?,
     }
     Ok(())
@@ -111,7 +134,7 @@ impl<'a> Invocation<'a> {
                 .await?
                 .ok_or(Fault::reply("NOSCRIPT No matching script. Please use EVAL."))?
         } else {
-            Arc::new(Script::parse(args[1])?)
+            cache::known(Script::parse(args[1])?)
         };
         let read_only = match (command.spec.name.ends_with("_ro"), script.declares_writes) {
             (true, Some(true)) => {
@@ -122,20 +145,28 @@ impl<'a> Invocation<'a> {
         Ok(Invocation { script, keys, arguments, read_only, by_digest })
     }
 
+    fn bytes(&self) -> usize {
+        self.keys.iter().chain(self.arguments).map(|arg| arg.len()).sum()
+    }
+
+    /// With `habits`, the caller has locked the declared keys exclusively.
     async fn run(
         self,
         tx: &mut Transaction<'_>,
         db: u8,
         caller: &mut impl Caller,
+        habits: Option<&RefCell<Habits>>,
         out: &mut Output,
     ) -> Result<(), Stop> {
-        let bytes: usize = self.keys.iter().chain(self.arguments).map(|arg| arg.len()).sum();
+        let bytes = self.bytes();
         if bytes > BUFFER_BYTES {
             return Err(Abort::Buffer.fault().into());
         }
-        let mut calls = Calls::new(caller, db, self.read_only);
-        // Locking first keeps the scripts that queue for a busy key from occupying interpreters.
-        calls.lock(tx, self.keys).await?;
+        let mut calls = Calls::new(caller, db, self.read_only, habits.map(|habits| (habits, self.keys)));
+        if habits.is_none() {
+            // Locking first keeps the scripts that queue for a busy key from occupying interpreters.
+            calls.lock(tx, self.keys).await?;
+        }
 
         let mut memory = Reservation::new(calls.caller.share().account(), Purpose::Scripts);
         let copied = bytes + (self.keys.len() + self.arguments.len()) * size_of::<Vec<u8>>();
@@ -145,12 +176,13 @@ impl<'a> Invocation<'a> {
             Input { keys: copy(self.keys), arguments: copy(self.arguments), protocol: out.protocol, memory };
         let mut execution = Execution::start(self.script.clone(), Some(input), &*calls.caller).await?;
         let result = loop {
-            match execution.next(calls.caller.headroom()).await? {
+            match execution.next(calls.caller.attempt()).await? {
                 Event::Call(args, protocol) => execution.reply(calls.call(tx, &args, protocol).await?),
                 Event::MayCall(args) => execution.reply(calls.may_call(&args)),
                 Event::Finished(result) => break result,
             }
         };
+        calls.finish();
         if result.is_ok() && !self.by_digest {
             cache::remember(&self.script);
         }
@@ -170,7 +202,7 @@ async fn manage(engine: &Engine, args: &[&[u8]], caller: &impl Caller) -> Result
         ("load", [text]) => {
             let script = Arc::new(Script::parse(text)?);
             let compiled =
-                Execution::start(script.clone(), None, caller).await?.next(caller.headroom()).await?;
+                Execution::start(script.clone(), None, caller).await?.next(caller.attempt()).await?;
             if let Event::Finished(Err(error)) = compiled {
                 return refuse(error);
             }

@@ -9,14 +9,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use twofold_redis::resp::Protocol;
 use twofold_runtime::panics;
 
-use super::limits::{Abort, INTERPRETERS, Signal};
+use super::limits::{Abort, INTERPRETERS, STACK_BYTES, Signal};
 use super::lock;
 use super::lua::Interpreter;
 use super::source::Script;
 use crate::memory::Reservation;
-
-/// Enough for Lua's 200 nested C calls and `NESTING` levels of ours, even without optimization.
-const STACK_BYTES: usize = 32 << 20;
 
 pub(super) static PERMITS: Semaphore = Semaphore::const_new(INTERPRETERS);
 /// A stack, so that light traffic keeps using the threads that have its scripts compiled.
@@ -42,13 +39,12 @@ pub(super) struct Input {
 
 /// The interpreter's connection to the transaction. At most one message is in flight.
 pub(super) struct Link {
-    pub events: UnboundedSender<Event>,
-    /// One RESP reply for each `Call` or `MayCall`.
-    pub replies: mpsc::Receiver<Vec<u8>>,
+    /// The events, and one RESP reply for each `Call` or `MayCall`. A fiber has its own means.
+    pub channels: Option<(UnboundedSender<Event>, mpsc::Receiver<Vec<u8>>)>,
     pub signal: Arc<Signal>,
     /// Pays for the growth of the heap and for buffers outside it, and finally for the result.
     pub memory: Arc<Mutex<Reservation>>,
-    /// See [`Caller::headroom`](super::Caller::headroom).
+    /// See [`Attempt::headroom`](super::Attempt::headroom).
     pub headroom: usize,
 }
 
@@ -66,8 +62,25 @@ pub(super) fn start(job: Job, permit: Permit) -> io::Result<()> {
     thread.send((job, permit)).map_err(|_| io::ErrorKind::BrokenPipe.into())
 }
 
-fn keep_only(memory: &mut Reservation, bytes: usize) {
-    memory.shrink(memory.bytes().saturating_sub(bytes));
+impl Job {
+    /// Returns the content of `Event::Finished`, and whether the interpreter can be used again.
+    pub fn run_in(self, interpreter: &mut Interpreter) -> (Result<Vec<u8>, String>, bool) {
+        let (signal, memory) = (self.link.signal.clone(), self.link.memory.clone());
+        let run = || {
+            panics::provoke("panic-in-script", &self.input.as_ref().map(|input| &input.arguments));
+            interpreter.run(self)
+        };
+        let result = panics::catch(run).unwrap_or_else(|_| {
+            let _ = signal.set(Abort::Panicked);
+            Err(Abort::Panicked.fault().text().to_owned())
+        });
+        let is_reusable = signal.get().is_none() && interpreter.retain();
+        // Only the result stays charged.
+        let mut memory = lock(&memory);
+        let unused = memory.bytes().saturating_sub(result.as_ref().map_or(0, Vec::len));
+        memory.shrink(unused);
+        (result, is_reusable)
+    }
 }
 
 fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
@@ -76,29 +89,19 @@ fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
     thread::Builder::new().name("lua".into()).stack_size(STACK_BYTES).spawn(move || {
         let mut reusable = None;
         for (job, permit) in jobs {
-            let (events, signal) = (job.link.events.clone(), job.link.signal.clone());
-            let memory = job.link.memory.clone();
+            let events = job.link.channels.as_ref().map(|(events, _)| events.clone());
             let result = match reusable.take().map_or_else(Interpreter::new, Ok) {
                 Ok(mut interpreter) => {
-                    let run = || {
-                        panics::provoke("panic-in-script", &job.input.as_ref().map(|input| &input.arguments));
-                        interpreter.run(job)
-                    };
-                    let result = panics::catch(run).unwrap_or_else(|_| {
-                        let _ = signal.set(Abort::Panicked);
-                        Err(Abort::Panicked.fault().text().to_owned())
-                    });
-                    reusable = (signal.get().is_none() && interpreter.retain()).then_some(interpreter);
+                    let (result, is_reusable) = job.run_in(&mut interpreter);
+                    reusable = is_reusable.then_some(interpreter);
                     result
                 }
                 Err(error) => Err(format!("ERR cannot create a Lua interpreter: {error}")),
             };
-            keep_only(&mut lock(&memory), result.as_ref().map_or(0, Vec::len));
-            drop(memory);
             // In this order, there are never more threads than permits.
             lock(&IDLE).push(this_thread.clone());
             drop(permit);
-            let _ = events.send(Event::Finished(result));
+            let _ = events.map(|events| events.send(Event::Finished(result)));
         }
     })?;
     Ok(sender)

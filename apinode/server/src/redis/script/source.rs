@@ -1,9 +1,14 @@
 //! A script's text, digest and shebang line.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use twofold_redis::fault::{Fault, Result};
 
-use super::limits::SOURCE_BYTES;
+use super::limits::{FIBER_SOURCE_BYTES, SOURCE_BYTES};
+
+/// After a script has outgrown a fiber, this many of its runs do not try one.
+const THREAD_RUNS: u32 = 16;
 
 /// A script with a valid shebang line, or none. It may still fail to compile.
 pub(super) struct Script {
@@ -13,6 +18,8 @@ pub(super) struct Script {
     /// Whether the shebang line allows writes, if there is one.
     pub declares_writes: Option<bool>,
     code_start: usize,
+    /// How many more runs take a thread at once.
+    thread_runs: AtomicU32,
 }
 
 impl Script {
@@ -23,7 +30,25 @@ impl Script {
             code_start = memchr::memchr(b'\n', text).ok_or(Fault::reply("ERR Invalid script shebang"))?;
             declares_writes = Some(allows_writes(&String::from_utf8_lossy(&text[..code_start]))?);
         }
-        Ok(Script { sha: sha1_hex(text), text: text.to_vec(), declares_writes, code_start })
+        Ok(Script {
+            sha: sha1_hex(text),
+            text: text.to_vec(),
+            declares_writes,
+            code_start,
+            thread_runs: 0.into(),
+        })
+    }
+
+    pub fn suits_fiber(&self) -> bool {
+        self.text.len() <= FIBER_SOURCE_BYTES && self.thread_runs.load(Ordering::Relaxed) == 0
+    }
+
+    pub fn record_outgrown_fiber(&self) {
+        self.thread_runs.store(THREAD_RUNS, Ordering::Relaxed);
+    }
+
+    pub fn record_thread_run(&self) {
+        self.thread_runs.store(self.thread_runs.load(Ordering::Relaxed).saturating_sub(1), Ordering::Relaxed);
     }
 
     /// The Lua code. It keeps the shebang's line break, so that line numbers are those of the text.

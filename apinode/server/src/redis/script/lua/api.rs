@@ -88,10 +88,8 @@ fn ask(call: &Call<'_>, event: impl FnOnce(Vec<Vec<u8>>) -> Event) -> Result<Rep
         call.run.check_size(size)?;
         args.push(arg);
     }
-    let link = &call.run.link;
     call.run.pause(call.lua);
-    let resp = link.events.send(event(args)).ok().and_then(|()| link.replies.recv().ok());
-    let resp = resp.ok_or_else(|| call.run.abort(Abort::Abandoned))?;
+    let resp = call.run.exchange(event(args)).ok_or_else(|| call.run.abort(Abort::Abandoned))?;
     let parsed = resp.len() + elements_max(&resp) * size_of::<Reply>();
     call.run.reserve(call.lua, resp.len() + parsed, 0)?;
     let Ok(Some((reply, _))) = Reply::parse(&resp) else { return Err(call.run.abort(Abort::Abandoned)) };

@@ -66,7 +66,7 @@ impl Heap {
             && self.settled.contains(&lua.used_memory().saturating_add(expected))
     }
 
-    fn growth(&self, lua: &Lua) -> usize {
+    pub fn growth(&self, lua: &Lua) -> usize {
         lua.used_memory().saturating_sub(self.initial)
     }
 

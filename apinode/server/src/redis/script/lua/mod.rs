@@ -73,10 +73,17 @@ impl Interpreter {
         lua.set_memory_limit(HEAP_BYTES)?;
         // Coroutines inherit only the global hook.
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS), |lua, _| {
-            Run::current(lua)?.check_heap(lua).map(|()| VmState::Continue)
+            let run = Run::current(lua)?;
+            run.check_time();
+            run.check_heap(lua).map(|()| VmState::Continue)
         })?;
         let retained = Reservation::new(own_account(), Purpose::Interpreters);
         Ok(Interpreter { environment, enter, compiled: lua.create_table()?, json, lua, retained })
+    }
+
+    /// Another handle to its state.
+    pub fn lua(&self) -> Lua {
+        self.lua.clone()
     }
 
     /// Charges the heap to the node until the next call. Returns false if the interpreter must be discarded instead.

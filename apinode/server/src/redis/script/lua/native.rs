@@ -5,20 +5,25 @@ use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value, WeakLua};
 use twofold_redis::resp::Protocol;
 use twofold_runtime::panics::catch;
 
-use super::super::limits::{Abort, BUFFER_BYTES};
+use super::super::fiber::Exchange;
+use super::super::limits::{Abort, BUFFER_BYTES, FIBER_BYTES, FIBER_TIME};
 use super::super::lock;
-use super::super::pool::Link;
+use super::super::pool::{Event, Link};
 use super::super::source::Script;
 use super::errors;
 use super::heap::Heap;
 
 /// Lua's limit on the results of a C function.
 const MAX_RESULTS: usize = 8000;
+
+/// A fiber reads the clock once in this many checks, unless the hook makes the check.
+const CHECKS_PER_READING: u32 = 16;
 
 /// The state of one run of a script.
 pub(super) struct Run {
@@ -31,6 +36,9 @@ pub(super) struct Run {
     pub log_lines: Cell<u64>,
     lua: WeakLua,
     heap: RefCell<Heap>,
+    /// In a fiber, the way to its transaction and the time by which the script must end. Waiting for commands postpones that.
+    fiber: Option<(Rc<Exchange>, Cell<Instant>)>,
+    checks: Cell<u32>,
 }
 
 impl Run {
@@ -45,6 +53,10 @@ impl Run {
             log_lines: Cell::new(0),
             lua: lua.weak(),
             heap,
+            fiber: lua
+                .app_data_ref::<Rc<Exchange>>()
+                .map(|exchange| (exchange.clone(), Cell::new(Instant::now() + FIBER_TIME))),
+            checks: Cell::new(0),
         }
     }
 
@@ -55,7 +67,33 @@ impl Run {
 
     /// Fails if the script has to stop. Every loop that is not linear in one argument must call this.
     pub fn check(&self) -> Result<()> {
+        if self.checks.replace(self.checks.get().wrapping_add(1)).is_multiple_of(CHECKS_PER_READING) {
+            self.check_time();
+        }
         self.link.signal.get().map_or(Ok(()), |abort| Err(self.abort(*abort)))
+    }
+
+    /// Makes the next check fail if the script has run too long for its fiber.
+    pub fn check_time(&self) {
+        if self.fiber.as_ref().is_some_and(|(_, deadline)| Instant::now() > deadline.get()) {
+            let _ = self.link.signal.set(Abort::NeedsThread);
+        }
+    }
+
+    /// Sends an event to the transaction, and waits for the reply.
+    pub fn exchange(&self, event: Event) -> Option<Vec<u8>> {
+        let Some((exchange, deadline)) = &self.fiber else {
+            let (events, replies) = self.link.channels.as_ref()?;
+            return events.send(event).ok().and_then(|()| replies.recv().ok());
+        };
+        let suspended = Instant::now();
+        let reply = exchange.ask(event);
+        deadline.set(deadline.get() + suspended.elapsed());
+        if reply.is_none() {
+            // Suspending needs room on Lua's stack, which the arguments may have filled.
+            let _ = self.link.signal.set(Abort::NeedsThread);
+        }
+        reply
     }
 
     /// Like `check`, and also reserves memory: for `buffers` bytes outside the heap, and if possible for `expected` more inside it.
@@ -64,6 +102,11 @@ impl Run {
         let mut heap = self.heap.borrow_mut();
         if heap.is_settled(lua, buffers, expected) {
             return Ok(());
+        }
+        if self.fiber.is_some()
+            && heap.growth(lua).saturating_add(buffers).saturating_add(expected) > FIBER_BYTES
+        {
+            return Err(self.abort(Abort::NeedsThread));
         }
         heap.adjust(lua, &mut lock(&self.link.memory), buffers, expected).map_err(|abort| self.abort(abort))
     }

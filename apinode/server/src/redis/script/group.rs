@@ -1,0 +1,219 @@
+//! Runs the scripts of several connections, or of one pipeline, in one transaction. See [`Groups`].
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use twofold_apinode::redis::{Group, Groups, Habits, Stop, Transaction};
+use twofold_apinode::sql::session::Identity;
+use twofold_proto::error::{Error, ErrorCode};
+use twofold_redis::resp::{Output, Protocol};
+use twofold_redis::spec::{Args, Command};
+
+use super::calls::may_write;
+use super::source::Script;
+use super::{Attempt, Invocation};
+use crate::redis::memory::{BufferMemory, SMALL_BUFFER};
+use crate::redis::multi::Runner;
+use crate::redis::session::Session;
+
+/// The scripts of one pipeline that are submitted together.
+const PIPELINED_JOBS: usize = 32;
+/// A script with more declared keys, or larger arguments, runs on its own.
+const KEYS_MAX: usize = 64;
+const ARGUMENT_BYTES_MAX: usize = 256 << 10;
+/// The scripts whose habits a thread remembers.
+const HABITS_MAX: usize = 1024;
+
+/// The state of one thread.
+#[derive(Default)]
+pub(in crate::redis) struct Scheduler {
+    groups: Groups<Job, Outcome>,
+    habits: RefCell<BTreeMap<u64, Rc<RefCell<Habits>>>>,
+    hasher: RandomState,
+}
+
+/// A call of a script, which another connection may run.
+struct Job {
+    script: Arc<Script>,
+    by_digest: bool,
+    /// The keys, and then the arguments.
+    words: Vec<Vec<u8>>,
+    keys: usize,
+    protocol: Protocol,
+    habits: Rc<RefCell<Habits>>,
+    /// The user and the database, which the leader of its group must share.
+    caller: Rc<(Identity, u8)>,
+}
+
+#[derive(Clone)]
+enum Outcome {
+    Replied(Vec<u8>),
+    Failed(Stop),
+    /// The group was rolled back, so the script must run on its own.
+    Returned,
+}
+
+impl Scheduler {
+    /// Libraries use one script for all of their queues, and name the queue in the first key.
+    fn habits_of(&self, db: u8, invocation: &Invocation<'_>) -> Rc<RefCell<Habits>> {
+        let first: Vec<u8> = invocation
+            .keys
+            .first()
+            .into_iter()
+            .flat_map(|key| key.iter().copied())
+            .filter(|byte| !byte.is_ascii_digit())
+            .collect();
+        let (id, mut all) =
+            (self.hasher.hash_one((&invocation.script.sha, db, first)), self.habits.borrow_mut());
+        if all.len() >= HABITS_MAX && !all.contains_key(&id) {
+            all.pop_first();
+        }
+        all.entry(id).or_default().clone()
+    }
+}
+
+impl Job {
+    /// Calls `visit` with each key to lock before it runs.
+    fn each_key(&self, mut visit: impl FnMut(&[u8])) {
+        self.words[..self.keys].iter().for_each(|key| visit(key));
+        self.habits
+            .borrow()
+            .usual_keys(&self.words[..self.keys])
+            .filter(|(db, _)| *db == self.caller.1)
+            .for_each(|(_, key)| visit(&key));
+    }
+}
+
+async fn lock_keys(tx: &mut Transaction<'_>, db: u8, jobs: &[Job]) -> Result<(), Stop> {
+    let mut keys = BTreeSet::new();
+    for job in jobs {
+        job.each_key(|key| {
+            if !keys.contains(key) {
+                keys.insert(key.to_vec());
+            }
+        });
+    }
+    tx.lock(keys.iter().map(|key| (db, &key[..], true))).await
+}
+
+/// Whether a command may run in a group.
+pub(in crate::redis) fn is_eval(command: &Command<'_>) -> bool {
+    matches!(command.spec.name, "eval" | "evalsha")
+}
+
+impl Session {
+    /// Runs the first of some [scripts](is_eval), and any that can accompany it. Returns how many were answered. An error is the
+    /// reply to the first.
+    pub(in crate::redis) async fn run_scripts(&mut self, commands: &[Command<'_>]) -> Result<usize, Stop> {
+        let outcomes = self.run_grouped(commands).await?;
+        for (index, outcome) in outcomes.iter().enumerate() {
+            let result = match outcome {
+                Outcome::Replied(reply) => {
+                    self.output.bytes.extend_from_slice(reply);
+                    Ok(())
+                }
+                Outcome::Failed(stop) => Err(stop.clone()),
+                Outcome::Returned => Box::pin(self.transact(&commands[index..=index], &[], false)).await,
+            };
+            result.unwrap_or_else(|stop| self.fail(&stop));
+            if self.is_closing() {
+                break;
+            }
+        }
+        Ok(outcomes.len())
+    }
+
+    async fn run_grouped(&self, commands: &[Command<'_>]) -> Result<Vec<Outcome>, Stop> {
+        let (scheduler, user) = (&self.thread.scripts, self.user()?);
+        let (caller, mut jobs, mut claims) =
+            (Rc::new((user.identity.clone(), self.db)), Vec::new(), Vec::new());
+        // Tracking must know which connection reads and writes a key.
+        let can_group = self.tracker.is_none() && may_write(|command| user.permit(self.db, command));
+        for command in commands.iter().take(if can_group { PIPELINED_JOBS } else { 0 }) {
+            let is_small = |invocation: &Invocation<'_>| {
+                invocation.keys.len() <= KEYS_MAX && invocation.bytes() <= ARGUMENT_BYTES_MAX
+            };
+            let invocation = Invocation::resolve(&self.thread.engine, command).await.ok();
+            let Some(invocation) =
+                invocation.filter(|own| !own.read_only && is_small(own) && own.script.suits_fiber())
+            else {
+                break;
+            };
+            let job = Job {
+                habits: scheduler.habits_of(self.db, &invocation),
+                words: command.args[3..].iter().map(|word| word.to_vec()).collect(),
+                keys: invocation.keys.len(),
+                protocol: self.output.protocol,
+                by_digest: invocation.by_digest,
+                script: invocation.script,
+                caller: caller.clone(),
+            };
+            job.each_key(|key| {
+                claims.push(scheduler.hasher.hash_one((&user.identity.account.user, self.db, key)))
+            });
+            jobs.push(job);
+        }
+        if jobs.is_empty() {
+            return Ok(vec![Outcome::Returned]);
+        }
+        let (own, db) = &*caller;
+        let can_run = |job: &Job| matches!(&*job.caller, (other, its) if its == db && other.account == own.account && other.grants == own.grants);
+        let outcomes =
+            scheduler.groups.run(claims, jobs, can_run, async |group| self.execute_group(group).await).await;
+        Ok(outcomes.ok_or_else(|| Error::new(ErrorCode::OutcomePending, "the script was abandoned"))?)
+    }
+
+    async fn execute_group(&self, group: &mut Group<'_, Job, Outcome>) -> Vec<Outcome> {
+        let (attempt, running, has_misjudged) = (Attempt::default(), Cell::new(None), Cell::new(false));
+        let run = async |tx: &mut Transaction<'_>| {
+            if tx.has_misjudged() && !has_misjudged.replace(true) {
+                group.jobs().iter().for_each(|job| job.habits.borrow_mut().record_mistake());
+            }
+            let known = group.jobs().len();
+            lock_keys(tx, self.db, group.jobs()).await?;
+            if group.admit() {
+                lock_keys(tx, self.db, &group.jobs()[known..]).await?;
+            }
+            let jobs = group.jobs();
+            let (mut runner, mut replies, mut memory) =
+                (Runner::new(self, &attempt, true)?, Vec::new(), BufferMemory::default());
+            for (index, job) in jobs.iter().enumerate() {
+                running.set(Some(index));
+                tx.expect_runs(
+                    jobs[index + 1..].iter().filter(|next| Rc::ptr_eq(&next.habits, &job.habits)).count(),
+                );
+                let (words, mut out): (Args<'_>, _) =
+                    (job.words.iter().map(Vec::as_slice).collect(), Output::new(job.protocol));
+                let (keys, arguments) = words.split_at(job.keys);
+                let invocation = Invocation {
+                    script: job.script.clone(),
+                    keys,
+                    arguments,
+                    read_only: false,
+                    by_digest: job.by_digest,
+                };
+                invocation.run(tx, self.db, &mut runner, Some(&job.habits), &mut out).await?;
+                memory.grow(&self.user()?.share, out.bytes.len().saturating_sub(SMALL_BUFFER))?;
+                replies.push(Outcome::Replied(out.bytes));
+            }
+            running.set(None);
+            runner.publish(tx).await.map(|()| replies)
+        };
+        let stop = match self.thread.engine.transact(run).await {
+            Ok(replies) => return replies,
+            Err(stop) => stop,
+        };
+        // Trying each on its own would only multiply the wait for a cluster that is unavailable.
+        if stop.is_in_doubt() || stop.text().starts_with("TRYAGAIN") {
+            return vec![Outcome::Failed(stop); group.jobs().len()];
+        }
+        let mut outcomes = vec![Outcome::Returned; group.jobs().len()];
+        if let Some(index) = running.get().filter(|_| attempt.is_killed.get()) {
+            outcomes[index] = Outcome::Failed(stop);
+        }
+        outcomes
+    }
+}

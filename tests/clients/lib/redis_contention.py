@@ -1,0 +1,60 @@
+"""The requests and the memory that scripts on shared keys and large copies need."""
+
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
+
+import suite
+from redis_connection import PORT, Connection, user
+
+ADD = "local id = redis.call('incr', 'id') redis.call('hset', 'job:' .. id, 'state', 'new') redis.call('lpush', 'wait', id)"
+TAKE = "local id = redis.call('rpop', 'wait') redis.call('incr', 'id') return redis.call('hget', 'job:' .. id, 'state')"
+first = Connection()
+
+
+def requests():
+    """The number of requests that the first API node has sent to data nodes."""
+    with urlopen(f"http://127.0.0.1:{PORT - 6379 + 9464}/metrics") as page:
+        return sum(int(line.split()[1]) for line in page if line.startswith(b"twofold_client_submitted_total"))
+
+
+def run(script, times, node=0):
+    client = Connection(node)
+    for _ in range(times):
+        client.send("EVAL", script, 0)
+    return [client.read() for _ in range(times)]
+
+
+def test_queued_scripts_share_their_requests():
+    for script, reply in [(ADD, None), (TAKE, "new")]:
+        before = requests()
+        assert run(script, 1000) == [reply] * 1000
+        assert requests() - before < 700, script
+
+
+def test_scripts_in_opposite_orders_take_effect_once():
+    first("FLUSHDB")
+    run(ADD, 200)
+    with ThreadPoolExecutor(8) as pool:
+        replies = list(pool.map(lambda n: run([ADD, TAKE][n % 2], 50, n // 4), range(8)))
+    assert replies[1::2] == [["new"] * 50] * 4
+    assert first.pipeline("GET id", "LLEN wait", "DBSIZE") == ["600", 200, 402]
+
+
+def test_a_key_that_was_always_new_may_exist():
+    first("FLUSHDB")
+    first("HSET job:90 owner other")
+    run(ADD, 100)
+    assert first.pipeline("HLEN job:90", "HLEN job:91", "LLEN wait") == [2, 1, 100]
+
+
+def test_rename_needs_less_memory_than_its_value():
+    for _ in range(24):
+        first("RPUSH", "large", *["x" * 1000] * 1000)
+    mover = user("mover", "ALL ON redis.db0", limits="WITH MAX_MEMORY 8")
+    assert mover.pipeline("RENAME large moved", "COPY moved copied", "LLEN copied", "EXISTS large") == ["OK", 1, 24_000, 0]
+    assert first("FLUSHDB") == "OK"
+
+
+if __name__ == "__main__":
+    suite.run(sys.modules[__name__])

@@ -1,0 +1,99 @@
+"""Statistics, SLOWLOG, MONITOR and the tools of redis-cli, with their privileges; and clients of the discovery port."""
+
+import os
+import subprocess
+import sys
+import tempfile
+
+import suite
+from redis_connection import PORT, Connection, until, user
+
+import redis
+
+DISCOVERY = PORT + int(os.environ["TWOFOLD_REDIS_DISCOVERY_PORT"])
+first = Connection()
+
+
+def cli(*arguments):
+    done = subprocess.run(["redis-cli", "-p", str(PORT), *arguments], capture_output=True, text=True, check=False)
+    return done.stdout + done.stderr
+
+
+def test_info_counts_hits_misses_and_commands():
+    first.pipeline("HSET counted a 1", "CONFIG RESETSTAT")
+    first.pipeline("HGET counted b", "GET missing", "MGET missing gone", "INCR counted", "GET")
+    first.pipeline("MULTI", "HSET counted b 1", "HLEN counted", "EXEC")
+    first("EVAL return(redis.call('get','missing')) 0")
+    info = redis.Redis(port=PORT).info("all")
+    assert (info["keyspace_hits"], info["keyspace_misses"]) == (2, 4)
+    assert [info[f"cmdstat_{name}"]["calls"] for name in ("get", "hlen", "eval")] == [2, 1, 1]
+    assert info["cmdstat_incr"]["failed_calls"] == 1 and info["errorstat_WRONGTYPE"] == {"count": 1}
+
+
+def test_the_slow_log_and_monitor_hide_secrets():
+    watcher = user("watcher", "PROCESS ON *.*", "SELECT ON redis.db0")
+    other = user("other", "ALL ON redis.db0")
+    assert other("MONITOR").startswith("-NOPERM") and other("SLOWLOG RESET").startswith("-NOPERM")
+    assert first.pipeline("CONFIG SET slowlog-log-slower-than 0", "SLOWLOG RESET") == ["OK", "OK"]
+    assert watcher("MONITOR") == "OK"
+    first.pipeline("SELECT 1", "SET hidden 1", "SELECT 0")
+    other("AUTH other secret")
+    other("EVAL", "redis.call('set', 'shown', 'a\\n')", 0)
+    lines = [watcher.read().split("] ", 1) for _ in range(4)]
+    assert lines[1][1] == '"AUTH" "(redacted)" "(redacted)"' and lines[2][1].startswith('"EVAL"')
+    assert lines[3][0].endswith("[0 lua") and lines[3][1] == '"set" "shown" "a\\n"'
+    assert [entry[3][:2] for entry in other("SLOWLOG GET")][1] == ["AUTH", "(redacted)"] and other("SLOWLOG LEN") == 3
+    assert ["SET", "hidden", "1"] in [entry[3] for entry in first("SLOWLOG GET 100")]
+    first("CONFIG SET slowlog-log-slower-than 10000")
+
+
+def test_redis_cli_finds_large_keys():
+    first.pipeline("SELECT 5", *(f"XADD events * text {'x' * 100}" for _ in range(1000)), "SET small 1")
+    assert 120_000 < first("MEMORY USAGE events") < 180_000 and first("MEMORY USAGE none") is None
+    assert "Biggest stream found '\"events\"' has 1000 entries" in cli("-n", "5", "--bigkeys")
+    assert "Biggest string found '\"small\"'" in cli("-n", "5", "--memkeys")
+    first("SELECT 0")
+
+
+def test_an_rdb_file_shows_one_moment():
+    client = redis.Redis(port=PORT, db=6)
+    client.mset({f"account{n}": 0 for n in range(3000)})
+    client.expireat("account0", 4_000_000_000)
+    transfer = "for n=1,20 do redis.call('incr','account'..math.random(0,1499)) redis.call('decr','account'..math.random(1500,2999)) end"
+    load = ["redis-benchmark", "-p", str(PORT + 1), "--dbnum", "6", "-l", "-c", "1", "EVAL", transfer, "0"]
+    with tempfile.TemporaryDirectory() as directory:
+        with subprocess.Popen(load, stdout=subprocess.DEVNULL) as writer:
+            until(lambda: any(value != b"0" for value in client.mget(f"account{n}" for n in range(200))))
+            output = cli("--rdb", f"{directory}/dump.rdb")
+            writer.kill()
+        assert "Transfer finished with success" in output, output
+        server = ["redis-server", "--port", "0", "--unixsocket", "socket", "--dir", directory]
+        with subprocess.Popen(server, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                assert any("eady to accept" in line for line in process.stdout)
+                copy = redis.Redis(unix_socket_path=f"{directory}/socket", db=6)
+                balances = [int(value) for value in copy.mget(f"account{n}" for n in range(3000))]
+                assert sum(balances) == 0 and any(balances) and copy.expiretime("account0") == 4_000_000_000
+                assert redis.Redis(unix_socket_path=f"{directory}/socket", db=5).xlen("events") == 1000
+            finally:
+                process.kill()
+        assert "NOPERM" in cli("--user", "other", "--pass", "secret", "--rdb", f"{directory}/partial.rdb")
+
+
+def test_cluster_and_sentinel_clients_survive_an_api_node():
+    until(lambda: "cluster_size:2" in cli("-p", str(DISCOVERY), "CLUSTER", "INFO"))
+    first("FLUSHDB")
+    cluster, keys = redis.RedisCluster("127.0.0.1", DISCOVERY + 1), [b"key%d" % n for n in range(101)]
+    master = redis.Sentinel([("127.0.0.1", DISCOVERY + 1), ("127.0.0.1", DISCOVERY)]).master_for("mymaster")
+    assert all(cluster.set(key, 1) for key in keys) and len(cluster.get_nodes()) == 2
+    assert sorted(cluster.scan_iter()) == sorted(cluster.keys(target_nodes="all")) == sorted(keys)
+    assert cluster.dbsize(target_nodes="all") == len(keys) and master.info()["tcp_port"] == PORT + 1
+    listener = redis.Redis(port=DISCOVERY).pubsub(ignore_subscribe_messages=True)
+    listener.subscribe("+switch-master")
+    os.kill(master.info()["process_id"], 9)
+    assert next(listener.listen())["data"] == f"mymaster 127.0.0.1 {PORT + 1} 127.0.0.1 {PORT}".encode()
+    assert all(cluster.get(key) == b"1" for key in keys) and master.dbsize() == len(keys)
+
+
+if __name__ == "__main__":
+    suite.run(sys.modules[__name__])
