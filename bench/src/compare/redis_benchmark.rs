@@ -104,7 +104,7 @@ pub fn measure(words: &str, processes: &Processes) -> Result<PhaseResult, Failur
 /// Reads the last line: the test, requests per second, and latencies in milliseconds.
 fn parse(text: &str) -> Option<PhaseResult> {
     let mut fields = text.lines().last()?.split("\",\"").map(|field| field.trim_matches('"'));
-    let phase = fields.next()?.to_lowercase();
+    let phase = fields.next()?.split(' ').next()?.to_lowercase();
     let numbers: Vec<f64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
     let (&per_second, latencies) = numbers.split_first()?;
     let [mean, _min, p50, p95, p99, max] = <[f64; 6]>::try_from(latencies).ok()?.map(|ms| ms * 1000.0);
