@@ -87,7 +87,8 @@ pub enum ToRowFiles {
 pub enum FromRowFiles {
     /// Before loading: the number of the worker's first new file, and the distance between its numbers.
     Numbers(u32, u32),
-    /// The worker's share of each earlier file's size; 0 if the file is missing.
+    /// The worker's share of each earlier file's size; 0 if the file is missing. A later message names a file that another worker has
+    /// released, so that this one's rows keep all of it on disk.
     Shares(Vec<(u32, u64)>),
     /// Whether the oldest block was written.
     Written(bool),
@@ -236,7 +237,13 @@ impl Disk {
             }
             ToRowFiles::Release(numbers) => {
                 for number in numbers {
-                    self.row_files.files.get_mut(&number).expect("the worker had rows in it").releases += 1;
+                    let file = self.row_files.files.get_mut(&number).expect("the worker had rows in it");
+                    file.releases += 1;
+                    for (&other, &share) in
+                        file.shares.iter().filter(|(other, _)| file.releases == 1 && **other != worker)
+                    {
+                        tell(other, FromRowFiles::Shares(vec![(number, share)]), effects);
+                    }
                     self.retire_if_unused(number, now);
                 }
             }

@@ -78,7 +78,9 @@ impl Cold {
             |percent: u64| all_dead > all_live * percent / 100 + cx.spill_limits.file_bytes_min as u64 / 2;
         let percent = if is_full { DEAD_PERCENT_WHEN_FULL } else { DEAD_PERCENT };
         candidates.retain(|(_, file, live)| {
-            file.is_damaged || exceeds(percent) && file.bytes > live + live * percent / 100
+            file.is_damaged
+                || file.is_abandoned
+                || exceeds(percent) && file.bytes > live + live * percent / 100
         });
         candidates.sort_by_key(|(_, file, live)| (!file.is_damaged, live * 1000 / file.bytes.max(1)));
 

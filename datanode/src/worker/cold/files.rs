@@ -32,6 +32,8 @@ pub(super) struct File {
     /// Its size, or this worker's share of it.
     pub bytes: u64,
     pub is_damaged: bool,
+    /// Whether another worker that shared it has released it.
+    pub is_abandoned: bool,
     /// It is not compacted again before this time.
     pub rests_until: Time,
 }
@@ -54,6 +56,7 @@ struct Output {
 
 #[derive(Debug, Default)]
 pub(super) struct Files {
+    has_adopted: bool,
     pub all: BTreeMap<u32, File>,
     /// The number of the next file, and the distance to the one after it.
     pub numbers: Option<(u32, u32)>,
@@ -74,9 +77,15 @@ impl Files {
         self.all.values().map(|file| file.bytes).sum::<u64>() + self.released_bytes
     }
 
-    /// Adopts the files of earlier incarnations. One that is smaller than its rows is missing or truncated.
+    /// Adopts the files of earlier incarnations. One that is smaller than its rows is missing or truncated. A file that is named
+    /// again must be vacated.
     pub fn adopt(&mut self, shares: Vec<(u32, u64)>, usage: &ColdUsage) {
+        let is_repeated = std::mem::replace(&mut self.has_adopted, true);
         for (number, bytes) in shares {
+            if is_repeated {
+                self.all.entry(number).and_modify(|file| file.is_abandoned = true);
+                continue;
+            }
             let is_damaged = usage.files.get(&number).is_some_and(|live| *live > bytes);
             self.all.insert(number, File { bytes, is_damaged, ..File::default() });
         }
