@@ -61,6 +61,10 @@ pub struct Arguments {
     )]
     pub redis_sentinel_names: Vec<String>,
 
+    /// Version of Redis that HELLO and INFO report instead of 7.0.15, for libraries that check it
+    #[arg(long, env = "TWOFOLD_REDIS_REPORTED_VERSION", value_name = "X.Y.Z", value_parser = redis_version)]
+    pub redis_reported_version: Option<String>,
+
     /// HTTP/JSON port, or 0 to disable it; overrides the config
     #[arg(long, env = "TWOFOLD_HTTP_PORT", value_name = "PORT")]
     pub http_port: Option<u16>,
@@ -165,6 +169,11 @@ pub struct Arguments {
 fn host_name(text: &str) -> Result<String, String> {
     let is_valid = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
     is_valid.then(|| text.into()).ok_or_else(|| "specify a host name without scheme, port or wildcard".into())
+}
+
+fn redis_version(text: &str) -> Result<String, String> {
+    let is_valid = text.split('.').count() == 3 && text.split('.').all(|part| part.parse::<u8>().is_ok());
+    is_valid.then(|| text.into()).ok_or_else(|| "specify three numbers, such as 7.4.0".into())
 }
 
 fn query_memory(text: &str) -> Result<usize, String> {

@@ -280,6 +280,7 @@ fn start(
     metrics.ask(move |tell| requests.figures(tell));
     let redis =
         redis::Server::new(section.redis_port.unwrap_or(0), threads.into(), arguments.max_connections);
+    arguments.redis_reported_version.iter().for_each(|version| redis.set_version(version.clone()));
     if let Some((port, redis_port)) = arguments.discovery_port(section)?.zip(section.redis_port) {
         let host = arguments
             .redis_announce_host

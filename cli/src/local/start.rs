@@ -317,7 +317,7 @@ fn launch(
     Ok(Launched { id, name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement, discovery or the limits of SQL statements.
+/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement, what Redis clients are told or the limits of SQL statements.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let inherited = [
@@ -335,6 +335,7 @@ fn is_setting(name: &OsStr) -> bool {
         "TWOFOLD_REDIS_DISCOVERY_PORT",
         "TWOFOLD_REDIS_ANNOUNCE_HOST",
         "TWOFOLD_REDIS_SENTINEL_NAMES",
+        "TWOFOLD_REDIS_REPORTED_VERSION",
     ];
     name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
 }

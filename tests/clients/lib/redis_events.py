@@ -118,6 +118,7 @@ def test_notifications_name_each_event_in_order():
         ("HSETEX k PX 9000 FIELDS 2 a 1 b 2", "hset hexpire"),
         ("HPEXPIRE k 1 FIELDS 1 a", "hexpire hexpired"),
         ("PEXPIRE k 1", "expire expired"),
+        ("HSETEX k PX 50 FIELDS 1 a 1", "hset hexpire hexpired del"),
     ]
     for line, events in steps:
         first(line)

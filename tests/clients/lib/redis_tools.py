@@ -6,6 +6,7 @@ import sys
 import tempfile
 
 import suite
+from redis.cache import CacheConfig
 from redis_connection import PORT, Connection, until, user
 
 import redis
@@ -45,6 +46,23 @@ def test_the_slow_log_and_monitor_hide_secrets():
     assert [entry[3][:2] for entry in other("SLOWLOG GET")][1] == ["AUTH", "(redacted)"] and other("SLOWLOG LEN") == 3
     assert ["SET", "hidden", "1"] in [entry[3] for entry in first("SLOWLOG GET 100")]
     first("CONFIG SET slowlog-log-slower-than 10000")
+
+
+def test_monitor_shows_a_transaction_in_order():
+    watcher = Connection()
+    watcher("MONITOR")
+    first.pipeline("MULTI", "INCR shown", "EXEC")
+    assert [watcher.read().split('"')[1].upper() for _ in range(3)] == ["MULTI", "INCR", "EXEC"]
+    watcher.close()
+
+
+def test_the_cache_of_redis_py_is_invalidated():
+    cached = redis.Redis(port=PORT + 1, protocol=3, cache_config=CacheConfig())
+    first("SET price 1")
+    assert cached.get("price") == b"1" and cached.get_cache().size == 1
+    first("SET price 2")
+    until(lambda: cached.get("price") == b"2")
+    cached.close()
 
 
 def test_redis_cli_finds_large_keys():

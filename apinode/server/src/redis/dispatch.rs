@@ -96,8 +96,11 @@ impl Session {
     async fn run_admitted(&mut self, command: &Command<'_>) {
         let (began, start, alone) = (Instant::now(), self.output.bytes.len(), std::slice::from_ref(command));
         self.client.record(command.spec, began);
-        self.observe(alone);
+        // MONITOR shows EXEC after its commands.
+        let (before, after) = alone.split_at(usize::from(command.spec.name != "exec"));
+        self.observe(before);
         let result = self.dispatch(command).await;
+        self.observe(after);
         let is_failed = result.inspect_err(|stop| self.fail(stop)).is_err();
         match command.spec.class {
             // Waiting does not make a command slow.

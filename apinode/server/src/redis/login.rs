@@ -12,7 +12,6 @@ use twofold_redis::{
 };
 
 use super::{
-    REDIS_VERSION,
     admin::client_name,
     clients::Signal,
     cluster::CALLER,
@@ -142,7 +141,7 @@ impl Session {
     fn greet(&mut self) {
         let out = &mut self.output;
         out.map(7);
-        ["server", "redis", "version", REDIS_VERSION, "proto"]
+        ["server", "redis", "version", self.thread.server.version(), "proto"]
             .iter()
             .for_each(|word| out.bulk(word.as_bytes()));
         out.count(if out.is_resp3() { 3 } else { 2 });

@@ -85,6 +85,7 @@ pub struct Server {
     rate: stats::Rate,
     /// Set if the node has a discovery port.
     discovery: OnceLock<Discovery>,
+    version: OnceLock<String>,
 }
 
 impl Server {
@@ -108,7 +109,17 @@ impl Server {
             slow_log: admin::SlowLog::default(),
             rate: stats::Rate::default(),
             discovery: OnceLock::new(),
+            version: OnceLock::new(),
         })
+    }
+
+    /// Makes HELLO and INFO report another version of Redis.
+    pub fn set_version(&self, version: String) {
+        self.version.get_or_init(|| version);
+    }
+
+    fn version(&self) -> &str {
+        self.version.get().map_or(REDIS_VERSION, String::as_str)
     }
 
     /// Makes this node a member of the emulated Redis Cluster, and a Sentinel for masters with these names.

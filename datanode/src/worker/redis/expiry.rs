@@ -78,7 +78,7 @@ impl Timers {
 
 impl Database {
     /// A standby's source purges for it. The rows of a disk table may have to be fetched, which only a command can wait for.
-    fn purges_fields(&self) -> bool {
+    pub(super) fn purges_fields(&self) -> bool {
         [&self.heads, &self.pages]
             .iter()
             .all(|table| table.role() == Role::Ordinary && !table.is_closed() && !table.is_on_disk())

@@ -89,6 +89,18 @@ impl Redis {
         self.database(table).is_some()
     }
 
+    /// Whether a head row's expiry time is that of the last field of a hash, and not the key's own.
+    pub fn expires_with_field<'r>(
+        &self,
+        table: TableId,
+        body: impl FnOnce() -> &'r [u8],
+        expiry: u64,
+    ) -> bool {
+        self.database(table).is_some_and(|database| database.purges_fields())
+            && twofold_redis::value::field_expiry::State::of_body(body())
+                .is_some_and(|state| state.key_expiry != Some(expiry))
+    }
+
     /// Finds the databases in a new catalog.
     pub fn find_redis_databases(&mut self, cx: &mut Context) {
         let named = cx.tables.with_upkeep().map(|plan| &plan.schema);

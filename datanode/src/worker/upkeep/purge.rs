@@ -70,6 +70,10 @@ impl Worker {
         let key_values = &row.map_or_else(Vec::new, |row| {
             if self.redis.has_heads(expired.table) && self.cx.version >= ClusterVersion::V19 {
                 let has_expired = (1..=self.cx.time.0).contains(&row.expiry().0);
+                if has_expired && self.redis.expires_with_field(expired.table, || row.body(), row.expiry().0)
+                {
+                    return Note::encode(0, [Event::Hexpired, Event::Del]);
+                }
                 return Note::encode(0, [if has_expired { Event::Expired } else { Event::Evicted }]);
             }
             former_key(

@@ -19,7 +19,7 @@ use super::{config::eviction_policy, inspect};
 use crate::{
     evictions,
     redis::{
-        REDIS_VERSION, Server, Thread,
+        Server, Thread,
         stats::{Counter, command_totals, error_totals, total},
         user::User,
     },
@@ -133,7 +133,7 @@ impl Section {
 
     fn server(&mut self, thread: &Thread, is_cluster: bool) {
         let uptime = thread.server.started.elapsed().as_secs();
-        self.field("redis_version", REDIS_VERSION);
+        self.field("redis_version", thread.server.version());
         self.field("twofold_version", env!("CARGO_PKG_VERSION"));
         self.field("redis_mode", if is_cluster { "cluster" } else { "standalone" });
         self.field("os", std::env::consts::OS);
