@@ -469,7 +469,8 @@ def test_scripts_and_copies_count_towards_the_quota():
     assert re.match("-OOM Script .* 4 MiB", client("EVAL", script, 0, 60)) and client("GET undone") is None
     assert client("EVAL", script, 0, 20) == 20
     assert client("EVAL", "for i = 1, 200 do local garbage = string.rep('x', 500000) .. i end return 1", 0) == 1
-    assert "4 MiB" in client("COPY large copy")
+    assert "4 MiB" in client("BITOP NOT copy large")
+    assert client.pipeline("COPY large copy", "DEL copy") == [1, 1]
     until(lambda: accounts("bytes", "user = 'cy@%'") == ((0,),))
 
 

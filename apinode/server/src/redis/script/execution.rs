@@ -98,7 +98,7 @@ impl Execution {
                 attempt.needs_thread.set(true);
                 self.script.record_outgrown_fiber();
             }
-            Abort::Killed | Abort::TotalTime => attempt.is_killed.set(true),
+            Abort::Killed | Abort::TotalTime | Abort::Panicked => attempt.is_killed.set(true),
             _ => {}
         }
         Err(abort.fault())
