@@ -114,6 +114,7 @@ impl Server {
     }
 
     /// Makes HELLO and INFO report another version of Redis.
+    #[doc(hidden)]
     pub fn set_version(&self, version: String) {
         self.version.get_or_init(|| version);
     }
