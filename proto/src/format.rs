@@ -69,6 +69,8 @@ impl ClusterVersion {
     pub const V18: ClusterVersion = ClusterVersion(18);
     /// Adds Redis streams, HyperLogLog, geo commands, expiring hash fields and keyspace events.
     pub const V19: ClusterVersion = ClusterVersion(19);
+    /// Adds blind transactions, and Redis commands whose replies the sender has assumed.
+    pub const V20: ClusterVersion = ClusterVersion(20);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

@@ -374,6 +374,14 @@ pub const ALONE: u8 = 32;
 pub const ENTER: u8 = 64;
 /// [`ExecuteReq`] flag, from cluster version 6: stop at an operation that would wait for a lock, and be ready for a [`YieldOrd`].
 pub const TENTATIVE: u8 = 128;
+/// [`TransactionReq`] flag, with [`BEGIN`] and [`COMMIT`], from cluster version 20: the client needs no results, and accepts a
+/// refusal instead of a wait. It shares its bit with [`ALONE`].
+#[doc(hidden)]
+pub const BLIND: u8 = 32;
+/// [`ExecuteReq`] flag, from cluster version 20: prepare as soon as the operations have run. They are preceded by a bincode
+/// [`PrepareReq`] and a block with the reply to keep. It shares its bit with [`BEGIN`].
+#[doc(hidden)]
+pub const PREPARE: u8 = 16;
 
 /// The [timestamp](TransactionReq::timestamp) of a transaction that holds only table locks. It is the victim of every deadlock
 /// with another transaction, and it outlives a locked table that is dropped or truncated.

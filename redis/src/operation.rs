@@ -40,7 +40,30 @@ const EVENTS: u8 = 1;
 const COUNTS_MISSES: u8 = 1;
 const HAS_ORIGIN: u8 = 2;
 const FETCHES_ENDS: u8 = 4;
+const ASSUMES_OK: u8 = 8;
+const ASSUMES_ONE: u8 = 16;
 const MISSES_BYTES: usize = size_of::<u16>();
+
+/// A reply that the sender of a command has acted on without waiting for it. Requires cluster version 20.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Assumed {
+    /// `OK`.
+    Ok,
+    /// The integer 1.
+    One,
+}
+
+impl Assumed {
+    /// Its encoding, in either protocol.
+    #[inline]
+    pub fn reply(self) -> &'static [u8] {
+        match self {
+            Assumed::Ok => b"+OK\r\n",
+            Assumed::One => b":1\r\n",
+        }
+    }
+}
 
 /// What the commands of a [`Program`] can start with. Requires cluster version 19.
 #[doc(hidden)]
@@ -53,6 +76,8 @@ pub struct Options {
     /// Whether [`Task::Fetch`] returns the body as a block, followed by the number and the block of each page at the
     /// [ends](crate::value::partial::ends) of the value.
     pub fetches_ends: bool,
+    /// Any other reply counts as exceeding a limit, so the program has no effect.
+    pub assumed: Option<Assumed>,
 }
 
 impl Options {
@@ -61,7 +86,9 @@ impl Options {
     pub fn encode(self, out: &mut Vec<u8>) {
         let flags = COUNTS_MISSES * u8::from(self.counts_misses)
             + HAS_ORIGIN * u8::from(self.origin.is_some())
-            + FETCHES_ENDS * u8::from(self.fetches_ends);
+            + FETCHES_ENDS * u8::from(self.fetches_ends)
+            + ASSUMES_OK * u8::from(self.assumed == Some(Assumed::Ok))
+            + ASSUMES_ONE * u8::from(self.assumed == Some(Assumed::One));
         if flags != 0 {
             out.put(&[OPTIONS, flags]);
             self.origin.into_iter().for_each(|origin| out.put_u32(origin));
@@ -78,6 +105,11 @@ impl Options {
             counts_misses: flags & COUNTS_MISSES != 0,
             origin,
             fetches_ends: flags & FETCHES_ENDS != 0,
+            assumed: match flags & (ASSUMES_OK | ASSUMES_ONE) {
+                0 => None,
+                ASSUMES_OK => Some(Assumed::Ok),
+                _ => Some(Assumed::One),
+            },
         };
         Ok((options, reader.rest()))
     }
@@ -259,7 +291,9 @@ impl<'a> Program<'a> {
                 }
                 Err(fault) => out.error(fault.text()),
             }
-            if out.bytes.len() + MISSES_BYTES * usize::from(misses > 0) > self.reply_limit {
+            if out.bytes.len() + MISSES_BYTES * usize::from(misses > 0) > self.reply_limit
+                || options.assumed.is_some_and(|assumed| out.bytes[start..] != *assumed.reply())
+            {
                 return Ok(Some(done));
             }
             let length = (out.bytes.len() - start) as u32;

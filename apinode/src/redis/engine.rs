@@ -29,6 +29,7 @@ use twofold_redis::{
 
 use super::{
     Cluster, Hooks, Stop,
+    blind::Backoff,
     lanes::Lanes,
     multikey::checked,
     stop::{Retries, results},
@@ -64,6 +65,7 @@ pub struct Engine {
     pub(super) complete: Cell<Epoch>,
     /// Each pipeline that is running holds a clone.
     pub(super) pipelines: Rc<()>,
+    pub(super) blind_backoff: Backoff,
     random: RefCell<Random>,
     hooks: Option<Box<dyn Hooks>>,
 }
@@ -78,6 +80,7 @@ impl Engine {
             lanes: Rc::default(),
             complete: Cell::default(),
             pipelines: Rc::default(),
+            blind_backoff: Backoff::default(),
             random: RefCell::new(Random::new(seed)),
             hooks: None,
         }
@@ -99,7 +102,7 @@ impl Engine {
     pub(super) fn options(&self, db: u8) -> operation::Options {
         match self.hooks(db).filter(|_| self.cluster.version() >= ClusterVersion::V19) {
             Some(hooks) => {
-                operation::Options { counts_misses: true, origin: hooks.origin(), fetches_ends: false }
+                operation::Options { counts_misses: true, origin: hooks.origin(), ..Default::default() }
             }
             None => operation::Options::default(),
         }

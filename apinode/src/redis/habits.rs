@@ -1,10 +1,13 @@
 //! What earlier runs of a script say about the keys that it uses without declaring them.
 //!
 //! Each such key costs a round trip while the script holds its other locks, and locking it late can deadlock. So the keys that most
-//! runs use are locked in advance, a key that has always been new is assumed to be absent, and numbered keys are locked ahead. None
-//! of this affects the result.
+//! runs use are locked in advance, a key that has always been new is assumed to be absent, and numbered keys are locked ahead.
+//! Likewise, the script does not wait for a command that has always added a new element to a large value. None of this affects the
+//! result.
 
 use std::{borrow::Cow, collections::BTreeMap};
+
+use twofold_redis::{operation::Assumed, resp::Output, spec::Command};
 
 use super::{Stop, Transaction};
 
@@ -22,7 +25,7 @@ const SERIES_GAP_MAX: u64 = 256;
 /// An undeclared key: its database, the index of the declared key with which it starts if there is one, and the rest.
 type Pattern = (u8, Option<usize>, Vec<u8>);
 
-/// How the keys that one command of a script met first have turned out.
+/// How the keys that one command of a script met first, or the elements that it added, have turned out.
 #[derive(Clone, Copy)]
 struct Absences {
     streak: u32,
@@ -123,6 +126,31 @@ impl Transaction<'_> {
         let ahead = habits.borrow_mut().successors(command, key, self.further_runs);
         self.lock(ahead.iter().map(Vec::as_slice).chain([key]).map(|key| (db, key, true))).await?;
         habits.borrow_mut().record_key(command, !self.knows_absence(db, key));
+        Ok(())
+    }
+
+    /// Runs a command of a script that [needs a request](Transaction::try_execute), or defers it if its reply is predictable.
+    #[doc(hidden)]
+    pub async fn execute_for_script(
+        &mut self,
+        db: u8,
+        command: &Command<'_>,
+        habits: &std::cell::RefCell<Habits>,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        let element = match (command.spec.name, command.args.len()) {
+            ("zadd", 4) => "zadd member",
+            ("sadd", 3) => "sadd member",
+            ("hset", 4) => "hset field",
+            _ => return self.execute(db, std::slice::from_ref(command), out).await,
+        };
+        let (start, added) = (out.bytes.len(), Assumed::One.reply());
+        if habits.borrow().expects_absence(element) && self.defer(db, command) {
+            out.bytes.extend_from_slice(added);
+            return Ok(());
+        }
+        self.execute(db, std::slice::from_ref(command), out).await?;
+        habits.borrow_mut().record_key(element, out.bytes[start..] != *added);
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Runs Redis commands on a cluster, without I/O. See `docs/internals/redis-storage.md`.
 
 mod batch;
+mod blind;
 mod cluster;
 mod engine;
 mod groups;

@@ -3,9 +3,12 @@
 use std::{borrow::Cow, rc::Rc};
 
 use smallvec::{SmallVec, smallvec};
-use twofold_proto::{error::ErrorCode, operation::LockMode, reply::LONG_RESULTS_BYTES_MAX, wire::Reader};
+use twofold_proto::{
+    error::ErrorCode, format::ClusterVersion, operation::LockMode, reply::LONG_RESULTS_BYTES_MAX,
+    wire::Reader,
+};
 use twofold_redis::{
-    operation::{self, Outcome, Program, RESULT_OVERHEAD, Target, Task},
+    operation::{self, Assumed, Outcome, Program, RESULT_OVERHEAD, Target, Task},
     resp::{Output, Protocol},
     spec::Command,
 };
@@ -13,6 +16,7 @@ use twofold_redis::{
 use super::{
     Engine, Stop,
     batch::{self, Batch, Part, count_reads, is_divisible, lock_for},
+    blind::replies_ok,
     multikey::equivalent,
     stop::{Retries, results},
     transaction::{PROGRAM_BYTES_MAX, RESULTS_BYTES},
@@ -106,6 +110,10 @@ impl Engine {
         let commands = single.as_ref().map_or(commands, std::slice::from_ref);
         if !commands.is_empty() && commands.iter().all(|command| self.can_batch(command)) {
             let (batch, mut retries) = (Batch::new(commands), Retries::default());
+            if batch.parts.len() > 1 && commands.iter().all(replies_ok) && self.run_blind(db, &batch).await? {
+                commands.iter().for_each(|_| out.ok());
+                return Ok(());
+            }
             loop {
                 match self.run_batch((db, self.database(db).await?.heads.id), &batch, mode, out).await {
                     Ok(()) => return Ok(()),
@@ -120,6 +128,37 @@ impl Engine {
             transaction.execute(db, commands, out).await
         }));
         result.await.inspect_err(|_| out.bytes.truncate(start))
+    }
+
+    /// Tries to commit commands that should all reply OK as a blind transaction. Returns false if nothing was done.
+    async fn run_blind(&self, db: u8, batch: &Batch<'_>) -> Result<bool, Stop> {
+        let is_suitable = self.cluster().version() >= ClusterVersion::V20
+            && (2..=BATCH_COMMANDS).contains(&batch.groups().count())
+            && batch.parts.iter().map(Part::bytes).sum::<usize>() <= PROGRAM_BYTES_MAX;
+        let Some(database) = self.existing(db).filter(|_| is_suitable && self.blind_backoff.allows_attempt())
+        else {
+            return Ok(false);
+        };
+        let program = Program { must_fit: true, ..Program::new(Task::Run, self.cluster().time().0) };
+        let options = operation::Options { assumed: Some(Assumed::Ok), ..self.options(db) };
+        let operations =
+            encode((db, database.heads.id), batch, (program, options), Protocol::Resp2, lock_for);
+        match results(self.cluster().submit(Request::blind_transaction(operations)).await) {
+            Ok(_) => {
+                if let Some(hooks) = self.hooks(db) {
+                    batch.groups().for_each(|parts| hooks.written(db, parts[0].key(), false));
+                }
+                Ok(true)
+            }
+            Err(stop) if stop.is_in_doubt() => {
+                self.report_failure(db, batch, &stop);
+                Err(stop)
+            }
+            Err(_) => {
+                self.blind_backoff.record_refusal();
+                Ok(false)
+            }
+        }
     }
 
     async fn run_batch(
@@ -147,18 +186,17 @@ impl Engine {
             if writes { LONG_RESULTS_BYTES_MAX } else { RESULTS_BYTES } / keys - RESULT_OVERHEAD;
         let program =
             Program { reply_limit, must_fit: true, ..Program::new(Task::Run, self.cluster().time().0) };
-        let (protocol, options) = (out.protocol, Options::default());
+        let (program, protocol, options) =
+            ((program, self.options(target.0)), out.protocol, Options::default());
         let mut found = None;
         if !writes && mode != Mode::Locking {
-            found = self
-                .read_unlocked(self.operations(target, batch, program, protocol, |_| LockMode::None))
-                .await?;
+            found = self.read_unlocked(encode(target, batch, program, protocol, |_| LockMode::None)).await?;
         }
         let found = match found {
             Some(found) => found,
             None => {
                 let (operations, isolation) =
-                    (self.operations(target, batch, program, protocol, lock_for), Isolation::ReadCommitted);
+                    (encode(target, batch, program, protocol, lock_for), Isolation::ReadCommitted);
                 let answer =
                     self.cluster().submit(Request::Transaction { operations, isolation, options }).await;
                 let found = results(answer).and_then(|found| {
@@ -188,8 +226,13 @@ impl Engine {
         let lock = |parts: &[Part<'_>]| {
             if count_reads(parts) == parts.len() { LockMode::None } else { LockMode::Exclusive }
         };
-        let operations =
-            self.operations(target, &batch, Program { reply_limit, ..program }, out.protocol, lock);
+        let operations = encode(
+            target,
+            &batch,
+            (Program { reply_limit, ..program }, self.options(db)),
+            out.protocol,
+            lock,
+        );
         let found = results(
             self.cluster().submit(Request::Independent { operations, options: Options::default() }).await,
         );
@@ -284,30 +327,29 @@ impl Engine {
             commands.iter().take(BATCH_COMMANDS).take_while(joins).count().max(1)
         }
     }
+}
 
-    /// One operation for each key of a batch.
-    fn operations(
-        &self,
-        target: Target,
-        batch: &Batch<'_>,
-        program: Program<'_>,
-        protocol: Protocol,
-        lock_for: impl Fn(&[Part<'_>]) -> LockMode,
-    ) -> Operations {
-        let mut operations = Operations { count: 0, bytes: Vec::with_capacity(96 * batch.parts.len()) };
-        let (mut commands, options) = (Vec::with_capacity(64), self.options(target.0));
-        for parts in batch.groups() {
-            batch::encode(parts, protocol, options, &mut commands);
-            Program { commands: &commands, ..program }.encode(
-                target,
-                (parts[0].key(), parts[0].hash),
-                lock_for(parts),
-                &mut operations.bytes,
-            );
-            operations.count += 1;
-        }
-        operations
+/// One operation for each key of a batch.
+fn encode(
+    target: Target,
+    batch: &Batch<'_>,
+    (program, options): (Program<'_>, operation::Options),
+    protocol: Protocol,
+    lock_for: impl Fn(&[Part<'_>]) -> LockMode,
+) -> Operations {
+    let mut operations = Operations { count: 0, bytes: Vec::with_capacity(96 * batch.parts.len()) };
+    let mut commands = Vec::with_capacity(64);
+    for parts in batch.groups() {
+        batch::encode(parts, protocol, options, &mut commands);
+        Program { commands: &commands, ..program }.encode(
+            target,
+            (parts[0].key(), parts[0].hash),
+            lock_for(parts),
+            &mut operations.bytes,
+        );
+        operations.count += 1;
     }
+    operations
 }
 
 fn answer<'r, 'b, 'c>(

@@ -205,6 +205,9 @@ pub enum Scope {
     Locking(Locking),
 }
 
+/// Marks a [blind transaction](Request::blind_transaction). No other transaction can run in a snapshot.
+pub(crate) const BLIND_SCOPE: Scope = Scope::Snapshot(u64::MAX);
+
 /// What a frontend asks.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
@@ -283,6 +286,14 @@ impl Request {
     #[doc(hidden)]
     pub fn optimistic_snapshot(handle: u64, tables: TableSet, is_exact: bool) -> Request {
         Request::Within(Scope::Snapshot(handle), Box::new(Request::OpenSnapshot { handle, tables, is_exact }))
+    }
+
+    /// Like [`Request::Transaction`], for writes whose results do not matter, in one round trip less. It fails instead of waiting,
+    /// and is not retried. Requires cluster version 20.
+    #[doc(hidden)]
+    pub fn blind_transaction(operations: Operations) -> Request {
+        let (isolation, options) = Default::default();
+        Request::Within(BLIND_SCOPE, Box::new(Request::Transaction { operations, isolation, options }))
     }
 
     /// Asks for the optimistic snapshot that shows the same moment as an open one. It takes no round trip, and is answered with
@@ -463,6 +474,14 @@ impl Results {
     pub fn push(&mut self, result: &[u8]) {
         self.slots.push(Slot::Missing);
         self.set(self.slots.len() - 1, result);
+    }
+
+    /// The results of all operations but the first `count`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_first(mut self, count: usize) -> Results {
+        self.slots.drain(..count);
+        self
     }
 
     /// How many operations there are.

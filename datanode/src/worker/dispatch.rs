@@ -206,9 +206,11 @@ impl Worker {
                 self.cx.peers.note_view(id, view.number);
                 self.adopt_view(Arc::new(view));
             }
-            Kind::ExecuteReq => self.on_execute(coordinator, body, Default::default())?,
+            Kind::ExecuteReq => self.on_execute((coordinator, said_under), body, Default::default())?,
             Kind::LockingReq => match parse_locking(body)? {
-                (options, Kind::ExecuteReq, body) => self.on_execute(coordinator, body, options)?,
+                (options, Kind::ExecuteReq, body) => {
+                    self.on_execute((coordinator, said_under), body, options)?
+                }
                 _ => return Err(Malformed("LockingReq")),
             },
             Kind::ExecuteConf | Kind::BlockedConf => {

@@ -11,7 +11,7 @@ use super::{
     Worker,
     ahead::GROUP,
     context::Action,
-    participant::{Results, Wait, decided_everywhere},
+    participant::{BlindPart, Results, Wait, decided_everywhere},
     read::Observer,
     replica::on_counted,
 };
@@ -41,6 +41,8 @@ pub(super) enum Task {
     DecideConfirmed(message::DecideConf),
     /// For the local handler: the TC here has operations of a statement.
     Execute { request: message::ExecuteReq, operations: Vec<u8>, options: message::LockOptions },
+    /// For the participants here, with the reply and the operations.
+    Blind(Box<(BlindPart, Vec<u8>, Vec<u8>)>),
     /// For the local handler.
     Yield(Coordinator, message::YieldOrd),
     /// A step of a search for a deadlock.
@@ -89,6 +91,10 @@ impl Worker {
                 Task::DecideConfirmed(conf) => self.coordinator.on_decide_conf(&mut self.cx, None, conf),
                 Task::Execute { request, operations, options } => {
                     self.execute(self.cx.coordinator_here(), &request, &operations, options);
+                }
+                Task::Blind(blind) => {
+                    let (part, reply, operations) = *blind;
+                    self.on_blind(self.cx.coordinator_here(), part, &reply, &operations);
                 }
                 Task::Yield(coordinator, order) => {
                     self.participant.on_yield(&mut self.cx, coordinator, order)

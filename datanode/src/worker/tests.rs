@@ -30,6 +30,7 @@ use super::*;
 use crate::disk::FromDisk;
 
 mod batches;
+mod blind;
 mod bounds;
 mod cancel;
 mod checkpoints;

@@ -1,4 +1,4 @@
-"""The requests and the memory that scripts on shared keys and large copies need."""
+"""The requests and the memory that scripts on shared keys, pipelined writes and large copies need."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -46,6 +46,30 @@ def test_a_key_that_was_always_new_may_exist():
     first("HSET job:90 owner other")
     run(ADD, 100)
     assert first.pipeline("HLEN job:90", "HLEN job:91", "LLEN wait") == [2, 1, 100]
+
+
+def test_a_script_does_not_wait_for_members_that_were_always_new():
+    first("FLUSHDB")
+    first("ZADD", "done", *[word for n in range(2000) for word in (n, f"old:{n}")], 0, "job:900")
+    finish = "local id = redis.call('incr', 'id') return redis.call('zadd', 'done', id, 'job:' .. id)"
+    before = requests()
+    assert run(finish, 800) == [1] * 800
+    assert requests() - before < 200
+    assert run(finish, 200) == [1] * 99 + [0] + [1] * 100
+    assert run(finish.replace("return", "") + " return redis.call('zcard', 'done')", 50) == list(range(3001, 3051))
+    assert first.pipeline("GET id", "ZSCORE done job:900") == ["1050", "900"]
+
+
+def test_pipelined_sets_report_each_error():
+    first("FLUSHDB")
+    first("RPUSH list a")
+    good, syntax, wrong_type, kept = first.pipeline("SET a 1", "SET b 1 EX 0", "HMSET list f v", "SET c 1 KEEPTTL")
+    assert (good, kept) == ("OK", "OK")
+    assert "invalid expire time" in str(syntax) and "WRONGTYPE" in str(wrong_type)
+    before = requests()
+    assert first.pipeline(*[f"SET key:{n} {n} EX 100" for n in range(16)]) == ["OK"] * 16
+    assert requests() - before < 4
+    assert first.pipeline("MGET a b c key:15", "TYPE list") == [["1", None, "1", "15"], "list"]
 
 
 def test_rename_needs_less_memory_than_its_value():

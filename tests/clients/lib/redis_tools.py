@@ -98,6 +98,20 @@ def test_an_rdb_file_shows_one_moment():
         assert "NOPERM" in cli("--user", "other", "--pass", "secret", "--rdb", f"{directory}/partial.rdb")
 
 
+def test_a_cache_follows_writes_through_the_loss_of_a_data_node():
+    cached = redis.Redis(port=PORT + 1, protocol=3, cache_config=CacheConfig(), decode_responses=True)
+    keys = [f"followed:{n}" for n in range(16)]
+    kill = ["scripts/cluster", "--dir", os.environ["CLUSTER_DIR"], "kill", "data1"]
+    for number in range(8):
+        for key in keys:
+            first.send("SET", key, number)
+        if number == 4:
+            subprocess.run(kill, check=True, capture_output=True)
+        assert [first.read() for _ in keys] == ["OK"] * len(keys)
+        until(lambda number=number: [cached.get(key) for key in keys] == [str(number)] * len(keys))
+    assert cached.get_cache().size == len(keys)
+
+
 def test_cluster_and_sentinel_clients_survive_an_api_node():
     until(lambda: "cluster_size:2" in cli("-p", str(DISCOVERY), "CLUSTER", "INFO"))
     first("FLUSHDB")

@@ -7,6 +7,8 @@ pub mod active_active;
 pub mod backup_reads;
 pub mod batch;
 #[doc(hidden)]
+pub mod blind;
+#[doc(hidden)]
 pub mod catalog;
 pub mod change_stream;
 pub mod check;

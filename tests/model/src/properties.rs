@@ -1,6 +1,8 @@
 //! What must hold in every state.
 
-use stateright::Property;
+use std::sync::LazyLock;
+
+use stateright::{Expectation, Property};
 
 use crate::{
     Model,
@@ -44,6 +46,13 @@ pub fn all() -> Vec<Property<Model>> {
             state.client.knows.is_some() && state.said.is_none()
         }),
     ]
+}
+
+/// The first of them that must always hold and does not.
+pub fn violated(model: &Model, state: &State) -> Option<&'static str> {
+    static ALL: LazyLock<Vec<Property<Model>>> = LazyLock::new(all);
+    let mut invariants = ALL.iter().filter(|property| property.expectation == Expectation::Always);
+    invariants.find(|property| !(property.condition)(model, state)).map(|property| property.name)
 }
 
 fn committed_is_there(model: &Model, state: &State) -> bool {

@@ -1,6 +1,9 @@
 //! The protocol holds in the small configurations, and no rule of it can be left out.
 
+use stateright::{Checker as _, Model as _};
 use twofold_model::{
+    Model,
+    blind::Blind,
     check::check,
     config::{Config, Mutation},
 };
@@ -110,6 +113,26 @@ fn a_late_question_needs_no_planting() {
     for config in [Config::two_groups(), Config::hand_over()] {
         holds(config.mutated(Mutation::NotFoundIsAborted), &TAKEN_OVER);
     }
+}
+
+#[test]
+fn a_blind_transaction_has_one_outcome() {
+    let configs = [
+        Config::one_group(),
+        Config::hand_over(),
+        Config::hand_over_there(),
+        Config::apart(),
+        Config::rejoin(),
+    ];
+    for config in configs {
+        Blind { model: Model(config), checks_view: true }.checker().spawn_bfs().join().assert_properties();
+    }
+}
+
+#[test]
+fn a_blind_transaction_must_be_refused_in_a_later_view() {
+    let blind = Blind { model: Model(Config::hand_over_there()), checks_view: false };
+    blind.checker().spawn_bfs().join().assert_any_discovery("the properties of the main model hold");
 }
 
 macro_rules! mutations {

@@ -500,6 +500,8 @@ fn the_fixed_set_of_seeds_with_redis() {
         "a watched key was modified",
         "a watched key stayed absent",
         "a wait found its list",
+        "a blind transaction committed",
+        "a blind transaction failed",
         "pages were staged",
         "a page was swept",
         "a database was flushed",
@@ -542,6 +544,7 @@ fn the_fixed_set_of_seeds_with_consumer_groups_and_scripts() {
         "a history of consumer groups was checked",
         "a history of scripts was checked",
         "scripts ran in a group",
+        "a script's command was deferred",
         "a script's key was wrongly assumed to be absent",
         "a Redis write was in doubt",
     ];

@@ -77,13 +77,18 @@ struct Table {
     unsent: BTreeMap<(u64, usize, u8), Vec<Vec<u8>>>,
 }
 
-#[derive(Default)]
 pub(super) struct Tracking {
     table: Mutex<Table>,
     /// Whether there are trackers, which spares writes the lock.
     is_active: AtomicBool,
-    /// How far `tracking-table-max-keys` is below [`KEYS_MAX`].
-    reduction: AtomicUsize,
+    /// `tracking-table-max-keys`
+    keys_max: AtomicUsize,
+}
+
+impl Default for Tracking {
+    fn default() -> Tracking {
+        Tracking { table: Mutex::default(), is_active: false.into(), keys_max: KEYS_MAX.into() }
+    }
 }
 
 impl Tracker {
@@ -178,12 +183,12 @@ impl Tracking {
     }
 
     pub fn keys_max(&self) -> usize {
-        KEYS_MAX - self.reduction.load(Ordering::Relaxed)
+        self.keys_max.load(Ordering::Relaxed)
     }
 
     /// `most` must be from 1 to [`KEYS_MAX`].
     pub fn set_keys_max(&self, most: usize, stats: &Stats) {
-        self.reduction.store(KEYS_MAX - most, Ordering::Relaxed);
+        self.keys_max.store(most, Ordering::Relaxed);
         lock(&self.table).shrink(most, b"", stats);
     }
 

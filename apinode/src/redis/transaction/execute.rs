@@ -147,7 +147,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn is_remote(&self, name: &Name) -> bool {
+    pub(super) fn is_remote(&self, name: &Name) -> bool {
         self.state(name).local.is_none() && self.state(name).written < WRITTEN_MAX
     }
 

@@ -86,10 +86,11 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Makes the transaction run again, because a key that it assumed to be absent exists.
+    /// Makes the transaction run again, because a key or an element that it assumed to be absent exists.
     pub(super) fn misjudged(&mut self) -> Stop {
         self.has_misjudged = true;
-        Error::new(ErrorCode::Deadlock, "a key that a script was expected to create exists").into()
+        Error::new(ErrorCode::Deadlock, "a key or an element that a script was expected to create exists")
+            .into()
     }
 
     pub(super) fn uses_partial_values(&self) -> bool {

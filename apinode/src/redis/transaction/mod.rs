@@ -4,6 +4,7 @@
 //! Of a large list or stream it fetches both ends, which serve in the same way until a command needs another page. Other commands
 //! run at their primaries.
 
+mod deferred;
 mod execute;
 mod fetch;
 pub(super) mod transfer;
@@ -94,6 +95,7 @@ pub struct Transaction<'e> {
     keys: HashTable<(Name, Locked)>,
     /// The keys that are assumed to be absent and not locked yet.
     assumed: Vec<Name>,
+    deferred: deferred::Deferred,
     /// The keys of an attempt that ended in a conflict, with whether their locks are exclusive.
     contended: Vec<(Name, bool)>,
     /// Only the first attempt assumes anything.
@@ -129,6 +131,7 @@ impl Engine {
                 databases: BTreeMap::new(),
                 keys: HashTable::new(),
                 assumed: Vec::new(),
+                deferred: Vec::new(),
                 contended,
                 may_assume,
                 has_assumed: false,
@@ -179,7 +182,7 @@ impl<'e> Transaction<'e> {
         names.into_iter().map(|name| name.key.to_vec()).collect()
     }
 
-    /// Whether an earlier attempt has assumed that a key was absent, and was wrong.
+    /// Whether an earlier attempt has assumed that a key or an element was absent, and was wrong.
     #[doc(hidden)]
     pub fn has_misjudged(&self) -> bool {
         self.has_misjudged
@@ -205,7 +208,20 @@ impl<'e> Transaction<'e> {
         self.submit(operations, End::Stay).await
     }
 
-    async fn submit(&mut self, operations: Operations, end: End) -> Result<Results, Stop> {
+    /// Sends the deferred commands and these operations. Returns the results of the latter.
+    async fn submit(&mut self, mut operations: Operations, end: End) -> Result<Results, Stop> {
+        let deferred = self.prepend_deferred(&mut operations);
+        match self.submit_statement(operations, end).await {
+            found if deferred == 0 => found,
+            Ok(found) => Ok(found.without_first(deferred)),
+            Err(stop) => {
+                let stop = if stop.is_about_size() { self.misjudged() } else { stop };
+                Err(self.failure.insert(stop).clone())
+            }
+        }
+    }
+
+    async fn submit_statement(&mut self, operations: Operations, end: End) -> Result<Results, Stop> {
         self.failure.clone().map_or(Ok(()), Err)?;
         let cluster = self.engine.cluster();
         let begin = self.handle.is_none().then_some(Begin { timestamp: self.timestamp, ..Begin::default() });

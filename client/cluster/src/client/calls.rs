@@ -110,6 +110,7 @@ pub(super) enum Within {
     Nothing,
     Snapshot(u64),
     Locking(LockOptions),
+    Blind,
 }
 
 impl Within {

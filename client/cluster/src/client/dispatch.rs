@@ -342,6 +342,7 @@ impl Client {
         };
         whole
             && !call.cancelled
+            && call.within != Within::Blind
             && match error.code {
                 // Only space can help, and that does not come by asking.
                 ErrorCode::TableFull | ErrorCode::DiskFull | ErrorCode::TooMany => false,

@@ -524,6 +524,9 @@ impl Client {
     fn resolve(&self, scope: Scope, request: &Request) -> Result<Within, Error> {
         use Request::{Independent, Primaries, QueryStep, RangeStep, ScanStep, Statement, Transaction};
         match (scope, request) {
+            (crate::request::BLIND_SCOPE, Transaction { .. }) => {
+                self.require(ClusterVersion::V20, "blind transactions").map(|()| Within::Blind)
+            }
             (
                 Scope::Snapshot(handle),
                 Independent { .. } | ScanStep { .. } | RangeStep(_) | Primaries | QueryStep(_),

@@ -9,7 +9,7 @@ use twofold_proto::{
     ids::{Epoch, PartitionId, TableId},
     links::LinkId,
     message::{
-        BEGIN, COMMIT, LockOptions, ROLLBACK, SERIALIZABLE, TransactionConf, TransactionRef,
+        BEGIN, BLIND, COMMIT, LockOptions, ROLLBACK, SERIALIZABLE, TransactionConf, TransactionRef,
         TransactionState, UNDO,
     },
     operation::{LockMode, OperationRef},
@@ -161,7 +161,10 @@ impl Client {
         let locked = locks(None, &operations.bytes, operations.count, serializable, partitions);
         let statement = Statement {
             handle: None,
-            flags: BEGIN | COMMIT | if serializable { SERIALIZABLE } else { 0 },
+            flags: BEGIN
+                | COMMIT
+                | if serializable { SERIALIZABLE } else { 0 }
+                | if within == Within::Blind { BLIND } else { 0 },
             number: 1,
             operations: operations.count,
             writes: locked.is_some_and(|locked| locked.writes),

@@ -118,10 +118,10 @@ impl CoordinatorState {
                         self.fail_coordinated(cx, id, Error::new(ErrorCode::PrimaryChanged, text));
                     }
                 }
-                Stage::Preparing => self.send_prepare(cx, id, moved),
+                Stage::Preparing => self.send_prepare(cx, id, |partition| moved.contains(&partition)),
                 Stage::Decided(outcome) => {
                     moved.retain(|partition| !coordinated.parts[partition].knows);
-                    self.send_decision(cx, id, outcome, moved);
+                    self.send_decision(cx, id, outcome, |partition| moved.contains(&partition));
                 }
             }
         }

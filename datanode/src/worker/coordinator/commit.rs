@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
 use twofold_proto::{
     ids::{Endpoint, PartitionId, TransactionId},
     links::LinkId,
@@ -17,6 +18,58 @@ use super::{
     answers::{Reply, answer_transaction, refuse_transaction},
 };
 use crate::worker::{context::Context, participant::Origin, tasks::Task};
+
+impl Coordinated {
+    /// From here on, only a participant's refusal aborts it.
+    pub(super) fn begin_prepare(&mut self, cx: &mut Context) {
+        (self.stage, self.unconfirmed, self.prepared) = (Stage::Preparing, self.parts.len(), cx.epoch);
+        if let Some(committing) = self.committing.as_ref().filter(|_| self.wrote) {
+            self.reply.bytes = committing.reply();
+            cx.memory.hold_for_statement(self.reply.bytes.len());
+        }
+        cx.epochs.open(cx.epoch);
+    }
+
+    /// The Prepare for each primary of the selected participants, with the reply that it is to keep.
+    pub(super) fn prepare_requests(
+        &self,
+        transaction: TransactionId,
+        selects: impl Fn(PartitionId) -> bool,
+    ) -> impl Iterator<Item = (Endpoint, PrepareReq, &[u8])> {
+        self.by_worker(selects).into_iter().map(move |(worker, mut partitions)| {
+            let reply = self.reply.address(&mut partitions);
+            let participants = self.parts.iter();
+            let request = PrepareReq {
+                transaction,
+                commit_number: self.commit_number,
+                read_only: !self.wrote,
+                epoch: self.prepared,
+                participants: participants
+                    .map(|(&partition, part)| Participant { partition, operations: part.operations })
+                    .collect(),
+                partitions,
+            };
+            (worker, request, reply)
+        })
+    }
+
+    /// The selected participants by their primary, in ascending order.
+    fn by_worker(
+        &self,
+        selects: impl Fn(PartitionId) -> bool,
+    ) -> SmallVec<[(Endpoint, Vec<PartitionId>); 4]> {
+        let mut workers = SmallVec::<[(Endpoint, Vec<PartitionId>); 4]>::new();
+        for (&partition, part) in self.parts.iter().filter(|(partition, _)| selects(**partition)) {
+            let place = workers.binary_search_by_key(&part.endpoint, |(worker, _)| *worker);
+            let place = place.unwrap_or_else(|place| {
+                workers.insert(place, (part.endpoint, Vec::with_capacity(self.parts.len().min(16))));
+                place
+            });
+            workers[place].1.push(partition);
+        }
+        workers
+    }
+}
 
 impl CoordinatorState {
     /// The partition of an independent write that is prepared is handed over: from here on this worker is its TC as
@@ -66,44 +119,21 @@ impl CoordinatorState {
     /// Asks all participants to prepare.
     pub(super) fn prepare_all(&mut self, cx: &mut Context, id: TransactionId) {
         let coordinated = self.coordinated.get_mut(&id).expect("it commits");
-        (coordinated.stage, coordinated.unconfirmed) = (Stage::Preparing, coordinated.parts.len());
-        coordinated.prepared = cx.epoch;
-        if let Some(committing) = coordinated.committing.as_ref().filter(|_| coordinated.wrote) {
-            coordinated.reply.bytes = committing.reply();
-            cx.memory.hold_for_statement(coordinated.reply.bytes.len());
-        }
-        cx.epochs.open(cx.epoch);
+        coordinated.begin_prepare(cx);
         if coordinated.parts.is_empty() {
             return self.conclude(cx, id, Outcome::Committed(cx.epoch));
         }
-        let partitions = coordinated.parts.keys().copied().collect();
-        self.send_prepare(cx, id, partitions);
+        self.send_prepare(cx, id, |_| true);
     }
 
+    /// Asks the selected participants to prepare.
     pub(super) fn send_prepare(
         &self,
         cx: &mut Context,
         id: TransactionId,
-        partitions: BTreeSet<PartitionId>,
+        selects: impl Fn(PartitionId) -> bool,
     ) {
-        let coordinated = &self.coordinated[&id];
-        let participants: Vec<Participant> = coordinated
-            .parts
-            .iter()
-            .map(|(&partition, part)| Participant { partition, operations: part.operations })
-            .collect();
-        let (commit_number, read_only, epoch) =
-            (coordinated.commit_number, !coordinated.wrote, coordinated.prepared);
-        for (worker, mut partitions) in self.by_worker(id, partitions) {
-            let reply = coordinated.reply.address(&mut partitions);
-            let request = PrepareReq {
-                transaction: id,
-                commit_number,
-                read_only,
-                epoch,
-                participants: participants.clone(),
-                partitions,
-            };
+        for (worker, request, reply) in self.coordinated[&id].prepare_requests(id, selects) {
             if worker == cx.own {
                 cx.tasks.push_back(Task::Prepare(request, reply.into()));
             } else if let Some(link) =
@@ -115,19 +145,6 @@ impl CoordinatorState {
                 });
             }
         }
-    }
-
-    fn by_worker(
-        &self,
-        id: TransactionId,
-        partitions: BTreeSet<PartitionId>,
-    ) -> BTreeMap<Endpoint, Vec<PartitionId>> {
-        let parts = &self.coordinated[&id].parts;
-        let mut workers: BTreeMap<Endpoint, Vec<PartitionId>> = BTreeMap::new();
-        for partition in partitions {
-            workers.entry(parts[&partition].endpoint).or_default().push(partition);
-        }
-        workers
     }
 
     /// A participant is prepared (`PrepareConf`). `sender`: `None` is this worker.
@@ -181,8 +198,7 @@ impl CoordinatorState {
         let (client, committing) = (coordinated.client, coordinated.committing.take());
         let commit_number = coordinated.commit_number;
         cx.counters.rows_entered += u64::from(self.entering.decided(id, outcome));
-        let (read_only, parts) =
-            (!coordinated.wrote, coordinated.parts.keys().copied().collect::<BTreeSet<_>>());
+        let read_only = !coordinated.wrote;
         match outcome {
             Outcome::Committed(epoch) => {
                 cx.counters.commits += 1;
@@ -206,7 +222,7 @@ impl CoordinatorState {
             }
             Outcome::Aborted => cx.counters.aborts += 1,
         }
-        self.send_decision(cx, id, outcome, parts);
+        self.send_decision(cx, id, outcome, |_| true);
     }
 
     pub(super) fn send_decision(
@@ -214,9 +230,9 @@ impl CoordinatorState {
         cx: &mut Context,
         id: TransactionId,
         outcome: Outcome,
-        partitions: BTreeSet<PartitionId>,
+        selects: impl Fn(PartitionId) -> bool,
     ) {
-        for (worker, partitions) in self.by_worker(id, partitions) {
+        for (worker, partitions) in self.coordinated[&id].by_worker(selects) {
             let request = DecideReq { transaction: id, outcome, partitions };
             if worker == cx.own {
                 cx.tasks.push_back(Task::Decide(request));

@@ -10,12 +10,14 @@
 //! | `lookups` | reads of rows by their entries in a unique index |
 //! | `range_write` | a write whose rows the workers find |
 //! | `routines` | the statements of a stored procedure that one request runs |
+//! | `blind` | writes that are sent together with their Prepare |
 //! | `commit`, `abort` | the end of a transaction |
 //! | `backfill` | the worker's own transactions that give existing rows their entries and copies |
 
 mod abort;
 mod answers;
 mod backfill;
+mod blind;
 mod commit;
 mod entries;
 mod foreign_keys;

@@ -8,8 +8,8 @@ use twofold_proto::{
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
     message::{
-        BEGIN, COMMIT, IndependentWrite, Kind, LockOptions, ROLLBACK, SERIALIZABLE, TABLE_LOCK_TIMESTAMP,
-        TransactionConf, TransactionReq, TransactionState, UNDO, UndoOrd,
+        BEGIN, BLIND, COMMIT, IndependentWrite, Kind, LockOptions, ROLLBACK, SERIALIZABLE,
+        TABLE_LOCK_TIMESTAMP, TransactionConf, TransactionReq, TransactionState, UNDO, UndoOrd,
     },
     metadata_lock::MetadataRequest,
     operation::{LockMode, OperationKind, OperationRef},
@@ -230,6 +230,12 @@ impl CoordinatorState {
             || operations.len() > TRANSACTION_BYTES_MAX + size_of::<PartitionId>()
         {
             return Err(Malformed("TransactionReq: too large"));
+        }
+        if request.has(BLIND)
+            && options == LockOptions::default()
+            && self.begin_blind(cx, id, request, operations)?
+        {
+            return Ok(());
         }
         let may_split = cx.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
         let split = || Segments::split(operations, request.operations, request.has(COMMIT), &cx.tables);

@@ -28,11 +28,14 @@ impl ParticipantState {
             Error::new(ErrorCode::PrimaryChanged, text)
         };
         let error = self.refused.get(&transaction).map_or_else(lacks, |(_, error)| error.clone());
-        let refusal = PrepareRef { transaction, partition, error };
-        match link_to_coordinator(cx, &coordinator) {
-            None => cx.tasks.push_back(Task::PrepareRefused(refusal)),
-            Some(link) => cx.send_control(link, Kind::PrepareRef, &refusal),
-        }
+        send_refusal(cx, coordinator, PrepareRef { transaction, partition, error });
+    }
+}
+
+pub(super) fn send_refusal(cx: &mut Context, coordinator: Coordinator, refusal: PrepareRef) {
+    match link_to_coordinator(cx, &coordinator) {
+        None => cx.tasks.push_back(Task::PrepareRefused(refusal)),
+        Some(link) => cx.send_control(link, Kind::PrepareRef, &refusal),
     }
 }
 

@@ -13,10 +13,12 @@
 //! | `lock_wait`, `deadlock` | statements that wait |
 //! | `pending` | results, follow-ups and pending versions |
 //! | `prepare`, `answers` | Prepare and the decision |
+//! | `blind` | operations that arrive with their Prepare |
 //! | `unwind` | undoing statements and releasing locks |
 //! | `handover` | changes of primaries and coordinators |
 
 mod answers;
+mod blind;
 mod children;
 mod deadlock;
 mod handover;
@@ -46,6 +48,7 @@ use twofold_storage::{
 
 pub(super) use self::{
     answers::{decided_everywhere, send_prepare_conf},
+    blind::BlindPart,
     children::{Found, is_search, search},
     local::{HeldTable, LOCKED_KEY_BYTES, Local, LocalPartition, Origin, Wait, reservation},
     lock_wait::Blocker,

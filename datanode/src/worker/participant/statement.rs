@@ -2,11 +2,11 @@
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::TransactionId,
+    ids::{TransactionId, ViewNumber},
     limits::TRANSACTION_BYTES_MAX,
     message::{
         self, ALONE, Coordinator, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, IndependentWrite, Kind,
-        LockOptions, SERIALIZABLE, TENTATIVE, WhenLocked,
+        LockOptions, PREPARE, SERIALIZABLE, TENTATIVE, WhenLocked,
     },
     metadata_lock::Binding,
     operation::{OperationKind, OperationRef},
@@ -15,7 +15,7 @@ use twofold_proto::{
 };
 
 use super::{
-    ParticipantState,
+    BlindPart, ParticipantState,
     local::{Local, Origin, Statement, Wait},
     locking::lock_mode,
 };
@@ -42,7 +42,7 @@ pub(in crate::worker) enum Progress {
 }
 
 /// How a statement went.
-enum Ran<'a> {
+pub(super) enum Ran<'a> {
     Complete,
     /// It is tentative, and this operation would have to wait.
     Blocked(u16),
@@ -62,13 +62,20 @@ impl Worker {
     /// A TC wants operations run (`ExecuteReq`).
     pub(in crate::worker) fn on_execute(
         &mut self,
-        coordinator: Coordinator,
+        (coordinator, view): (Coordinator, ViewNumber),
         body: &[u8],
         options: LockOptions,
     ) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "ExecuteReq");
         let request = ExecuteReq::parse(&mut reader)?;
-        self.execute(coordinator, &request, reader.rest(), options);
+        if request.flags & PREPARE == 0 {
+            self.execute(coordinator, &request, reader.rest(), options);
+            return Ok(());
+        }
+        let (prepare, tail) = message::control_with_tail(reader.rest())?;
+        let mut reader = Reader::new(tail, "ExecuteReq");
+        let reply = reader.block()?;
+        self.on_blind(coordinator, BlindPart { execute: request, prepare, view }, reply, reader.rest());
         Ok(())
     }
 
@@ -79,11 +86,32 @@ impl Worker {
         operations: &[u8],
         options: LockOptions,
     ) {
+        match self.begin_statement(coordinator, request, operations, options) {
+            Ok(slot) if request.flags & PACED != 0 && self.cx.pacing.is_spent() => {
+                self.participant.suspend(&mut self.cx, &mut self.write_sets, slot, Wait::Turn, operations)
+            }
+            Ok(slot) => self.run_statement(slot, operations),
+            Err(error) => {
+                let &ExecuteReq { transaction, statement, .. } = request;
+                refuse_statement(&mut self.cx, coordinator, transaction, statement, None, false, error)
+            }
+        }
+    }
+
+    /// Returns the slot of the statement's transaction. An error ends the transaction.
+    pub(super) fn begin_statement(
+        &mut self,
+        coordinator: Coordinator,
+        request: &ExecuteReq,
+        operations: &[u8],
+        options: LockOptions,
+    ) -> Result<u32, Error> {
         let id = request.transaction;
         if self.participant.refused.contains_key(&id) {
-            let error =
-                Error::new(ErrorCode::TransactionFailed, format!("transaction {id:?} has lost its locks"));
-            return refuse_statement(&mut self.cx, coordinator, id, request.statement, None, false, error);
+            return Err(Error::new(
+                ErrorCode::TransactionFailed,
+                format!("transaction {id:?} has lost its locks"),
+            ));
         }
         let slot = match self.participant.local_ids.get(&id) {
             Some(&slot) => slot,
@@ -99,8 +127,7 @@ impl Worker {
             let text = format!(
                 "transaction {id:?} already has another coordinator: a client reused a transaction number"
             );
-            let error = Error::new(ErrorCode::Malformed, text);
-            return refuse_statement(&mut self.cx, coordinator, id, request.statement, None, false, error);
+            return Err(Error::new(ErrorCode::Malformed, text));
         }
         assert!(
             local.statement.is_none() && !local.prepared,
@@ -125,16 +152,7 @@ impl Worker {
             left: request.operations,
             ..Statement::default()
         });
-        if has(PACED) && self.cx.pacing.is_spent() {
-            return self.participant.suspend(
-                &mut self.cx,
-                &mut self.write_sets,
-                slot,
-                Wait::Turn,
-                operations,
-            );
-        }
-        self.run_statement(slot, operations);
+        Ok(slot)
     }
 
     /// Goes on with the statement that waited for this, unless it has ended meanwhile.
@@ -186,7 +204,7 @@ impl Worker {
         }
     }
 
-    fn run_operations<'a>(&mut self, slot: u32, reader: &mut Reader<'a>) -> Ran<'a> {
+    pub(super) fn run_operations<'a>(&mut self, slot: u32, reader: &mut Reader<'a>) -> Ran<'a> {
         if self.participant.locals.get(slot).is_some_and(|local| local.extra.is_some()) {
             if let Err(error) = self.participant.check_table_locks(&self.cx, slot) {
                 return Ran::Failed { operation: 0, open: false, error };

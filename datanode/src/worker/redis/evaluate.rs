@@ -14,7 +14,7 @@ use twofold_proto::{
     wire::{Malformed, Writer},
 };
 use twofold_redis::{
-    event::{Event, Note},
+    event::Note,
     layout,
     operation::{Options, Outcome, Program},
     tree::PageSource,
@@ -263,9 +263,14 @@ impl Worker {
         };
         let (number, was_absent) = (database.number, value.kind().is_none());
         let mut changes = None;
-        if options.origin.is_some() && stored.is_some_and(|row| (1..=now).contains(&row.expiry().0)) {
+        if let Some(row) =
+            stored.filter(|row| options.origin.is_some() && (1..=now).contains(&row.expiry().0))
+        {
             value.record_events();
-            value.notify(Event::Expired);
+            database
+                .expiry_events(|| row.body(), row.expiry().0)
+                .iter()
+                .for_each(|&event| value.notify(event));
         }
         let overflow = program.run(key.key, &mut value, &mut replies);
         let work = value.work() + ((program.commands.len() + replies.bytes.len()) * TEXT_WEIGHT) as u64;

@@ -12,6 +12,7 @@ use twofold_proto::{
     replication::Role,
 };
 use twofold_redis::{
+    event::Event,
     layout,
     operation::{Options, Program, Task, put_command},
     resp::Protocol,
@@ -83,6 +84,19 @@ impl Database {
             .iter()
             .all(|table| table.role() == Role::Ordinary && !table.is_closed() && !table.is_on_disk())
     }
+
+    /// The state of the expiring fields in a head row, if it has any that this worker purges.
+    fn expiring_fields<'r>(&self, body: impl FnOnce() -> &'r [u8]) -> Option<field_expiry::State> {
+        self.purges_fields().then(body).and_then(field_expiry::State::of_body)
+    }
+
+    /// The keyspace events of a head row that has expired at this time, which may be that of the last field of a hash.
+    pub(super) fn expiry_events<'r>(&self, body: impl FnOnce() -> &'r [u8], expiry: u64) -> &'static [Event] {
+        match self.expiring_fields(body) {
+            Some(state) if state.key_expiry != Some(expiry) => &[Event::Hexpired, Event::Del],
+            _ => &[Event::Expired],
+        }
+    }
 }
 
 impl Worker {
@@ -103,7 +117,7 @@ impl Worker {
                 .row(table, partition, tag, &key)
                 .filter(|_| self.cx.partitions.serves(partition));
             let Some((row, database)) = row.zip(self.redis.database(table)) else { continue };
-            let fields = database.purges_fields().then(|| field_expiry::State::of_body(row.body())).flatten();
+            let fields = database.expiring_fields(|| row.body());
             let (has_expired, head) = ((1..=now).contains(&row.expiry().0), Expired { table, tag, key });
             if has_expired {
                 self.cx.counters.purged += u64::from(self.purge_row(partition, &head).is_some());

@@ -21,6 +21,7 @@ use twofold_proto::{
     schema::Schema,
 };
 use twofold_redis::{
+    event::Event,
     layout,
     operation::{Program, Task, intended_database},
     resp::Output,
@@ -89,16 +90,14 @@ impl Redis {
         self.database(table).is_some()
     }
 
-    /// Whether a head row's expiry time is that of the last field of a hash, and not the key's own.
-    pub fn expires_with_field<'r>(
+    /// The keyspace events of a head row that has expired at this time.
+    pub fn expiry_events<'r>(
         &self,
         table: TableId,
         body: impl FnOnce() -> &'r [u8],
         expiry: u64,
-    ) -> bool {
-        self.database(table).is_some_and(|database| database.purges_fields())
-            && twofold_redis::value::field_expiry::State::of_body(body())
-                .is_some_and(|state| state.key_expiry != Some(expiry))
+    ) -> &'static [Event] {
+        self.database(table).map_or(&[Event::Expired], |database| database.expiry_events(body, expiry))
     }
 
     /// Finds the databases in a new catalog.

@@ -69,12 +69,11 @@ impl Worker {
         let row = self.cx.store.row(expired.table, partition, expired.tag, &expired.key);
         let key_values = &row.map_or_else(Vec::new, |row| {
             if self.redis.has_heads(expired.table) && self.cx.version >= ClusterVersion::V19 {
-                let has_expired = (1..=self.cx.time.0).contains(&row.expiry().0);
-                if has_expired && self.redis.expires_with_field(expired.table, || row.body(), row.expiry().0)
-                {
-                    return Note::encode(0, [Event::Hexpired, Event::Del]);
-                }
-                return Note::encode(0, [if has_expired { Event::Expired } else { Event::Evicted }]);
+                let events = match (1..=self.cx.time.0).contains(&row.expiry().0) {
+                    true => self.redis.expiry_events(expired.table, || row.body(), row.expiry().0),
+                    false => &[Event::Evicted],
+                };
+                return Note::encode(0, events.iter().copied());
             }
             former_key(
                 &self.cx,

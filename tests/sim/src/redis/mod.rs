@@ -250,6 +250,10 @@ impl Redis {
         }
         world.marks.append(&mut record.marks);
         world.marks.insert("pages were staged", self.shared.scheduler.stagings.get());
+        let [committed, refused] = self.shared.scheduler.blind.each_ref().map(Cell::get);
+        world
+            .marks
+            .extend([("a blind transaction committed", committed), ("a blind transaction failed", refused)]);
         Ok(())
     }
 }

@@ -226,7 +226,7 @@ impl State {
                     self.try_apply(&Call::Incr(COUNTER))?.as_integer().unwrap_or(0),
                     self.push(LIST, number..number + 1)?,
                 );
-                reply = array(&[run, length as i64, (run - 1) / JOBS + 1]);
+                reply = array(&[run, length as i64, (run - 1) / JOBS + 1, (run <= JOBS).into()]);
             }
             Call::Watch(connection, key) => _ = self.watches.insert(connection, key),
             Call::Unchanged(connection) => {

@@ -41,6 +41,8 @@ pub struct Scheduler {
     pub requests: Cell<(u64, u64)>,
     /// Transactions that have staged pages.
     pub stagings: Cell<u64>,
+    /// Blind transactions that have committed, and that have failed.
+    pub blind: [Cell<u64>; 2],
     numbers: Cell<u64>,
 }
 
@@ -149,12 +151,14 @@ impl Cluster for Port {
     fn submit(&self, request: Request) -> Pending<'_, Answer> {
         Box::pin(async move {
             let slot = Slot::default();
+            let is_blind = matches!(&request, Request::Within(_, inner) if matches!(**inner, Request::Transaction { .. }));
             self.exchange.borrow_mut().commands.push(Command::Submit(Box::new(request), slot.clone()));
             let answer = poll_fn(|_| slot.take().map_or(Poll::Pending, Poll::Ready)).await;
             let has_failed = match &answer {
                 Answer::Operations(results) => results.iter().any(|result| result.is_err()),
                 answer => matches!(answer, Answer::Failed(_)),
             };
+            self.scheduler.blind[usize::from(has_failed)].update(|count| count + u64::from(is_blind));
             let (all, failed) = self.scheduler.requests.get();
             self.scheduler.requests.set((all + 1, failed + u64::from(has_failed)));
             answer

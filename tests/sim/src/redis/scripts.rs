@@ -1,15 +1,16 @@
 //! A script with undeclared keys, which runs in groups and with learned habits as Lua scripts do.
 //!
 //! It increments a counter, pushes to a list, and increments a *job* key that is named after the counter. The first jobs of a group
-//! are new keys, so the transaction comes to assume that. Later ones exist.
+//! are new keys, and new members of a large set, so the transaction comes to assume that. Later ones exist.
 
 use std::cell::{Cell, RefCell};
 
 use twofold_apinode::redis::{Engine, Group, Groups, Habits, Hooks, Stop, Transaction};
-use twofold_redis::resp::Reply;
+use twofold_redis::resp::{Output, Reply};
 
 use super::{
     Shared,
+    connection::{command, replies},
     oracle::{Key, element, key_name},
 };
 
@@ -18,6 +19,7 @@ pub const LIST: Key = 1;
 /// The number of job keys in a group.
 pub const JOBS: i64 = 50;
 const ELEMENT_BYTES: usize = 120;
+const MEMBER_BYTES: usize = 500;
 
 /// A call of the script.
 #[derive(Clone, Copy)]
@@ -36,7 +38,7 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    /// Returns the counter, the length of the list and the job's count.
+    /// Returns the counter, the length of the list, the job's count and whether it is a new member.
     pub async fn run(&self, shared: &Shared, engine: &Engine, job: Job) -> Result<Reply, Stop> {
         let has_misjudged = Cell::new(false);
         let execute = async |group: &mut Group<'_, Job, _>| {
@@ -54,7 +56,7 @@ impl Scripts {
                 }
                 for (job, index) in group.jobs().iter().zip(1..) {
                     tx.expect_runs(group.jobs().len() - index);
-                    replies.push(Ok(self.script(tx, *job).await?));
+                    replies.push(Ok(self.script(shared, tx, *job).await?));
                 }
                 Ok(replies)
             });
@@ -64,25 +66,34 @@ impl Scripts {
         results.and_then(|mut results| results.pop()).expect("no task is dropped")
     }
 
-    async fn script(&self, tx: &mut Transaction<'_>, job: Job) -> Result<Reply, Stop> {
+    async fn script(&self, shared: &Shared, tx: &mut Transaction<'_>, job: Job) -> Result<Reply, Stop> {
         let ([counter, list], value) =
             ([COUNTER, LIST].map(|key| key_name(job.group, key)), element(job.number, ELEMENT_BYTES));
         let mut used = Vec::new();
         let mut call = async |name: &'static str, key: &str, argument: &str| {
             used.push((0, key.into()));
             tx.lock_for_script((0, key.as_bytes()), name, &self.habits).await?;
-            tx.call(0, &[name.as_bytes(), key.as_bytes(), argument.as_bytes()]).await
+            let (words, mut out) = ([name, key, argument].map(String::from), Output::default());
+            if !tx.try_execute(0, &command(&words), &mut out)? {
+                let before = shared.scheduler.requests.get();
+                tx.execute_for_script(0, &command(&words), &self.habits, &mut out).await?;
+                if shared.scheduler.requests.get() == before {
+                    shared.mark("a script's command was deferred");
+                }
+            }
+            Ok::<Reply, Stop>(replies(&out.bytes).remove(0))
         };
         let pushed = if job.is_reversed { Some(call("rpush", &list, &value).await?) } else { None };
         let count = call("incrby", &counter, "1").await?;
-        let name = format!("{}:job{}", job.group, (count.as_integer().unwrap_or(0) - 1) % JOBS);
-        let runs = call("decrby", &name, "-1").await?;
+        let number = (count.as_integer().unwrap_or(0) - 1) % JOBS;
+        let runs = call("decrby", &format!("{}:job{number}", job.group), "-1").await?;
+        let added = call("sadd", &format!("{}:jobs", job.group), &element(number, MEMBER_BYTES)).await?;
         let length = match pushed {
             Some(length) => length,
             None => call("rpush", &list, &value).await?,
         };
         self.habits.borrow_mut().record_run(&[], used);
-        Ok(Reply::Array(vec![count, length, runs]))
+        Ok(Reply::Array(vec![count, length, runs, added]))
     }
 }
 

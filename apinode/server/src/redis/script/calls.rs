@@ -73,7 +73,10 @@ impl<'a, C: Caller> Calls<'a, C> {
         }
         if !tx.try_execute(self.db, command, out)? {
             self.lock(tx, &keys).await?;
-            tx.execute(self.db, slice::from_ref(command), out).await?;
+            match self.learning {
+                Some((habits, _)) => tx.execute_for_script(self.db, command, habits, out).await?,
+                None => tx.execute(self.db, slice::from_ref(command), out).await?,
+            }
         }
         Ok(())
     }

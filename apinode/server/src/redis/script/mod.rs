@@ -207,6 +207,7 @@ async fn manage(engine: &Engine, args: &[&[u8]], caller: &impl Caller) -> Result
                 return refuse(error);
             }
             cache::store(engine, &script).await?;
+            cache::remember(&script);
             Ok(Reply::Bulk(script.sha.clone().into_bytes()))
         }
         ("exists", digests @ [_, ..]) => {

@@ -1,0 +1,69 @@
+//! Commands that a script does not wait for, because their reply is nearly certain.
+//!
+//! They run at the start of the transaction's next request, so every later command sees their effect. If a reply differs, that request
+//! fails, and the transaction runs again without assumptions.
+
+use twofold_proto::{format::ClusterVersion, operation::LockMode};
+use twofold_redis::{
+    operation::{Assumed, Options, Program, Task, put_command},
+    resp::Protocol,
+    spec::Command,
+};
+
+use super::{Name, Transaction};
+use crate::request::Operations;
+
+/// The keys that can have deferred commands, and the bytes of those of one key.
+const KEYS_MAX: usize = 16;
+const COMMAND_BYTES_MAX: usize = 16 << 10;
+/// More than the pages that adding one small element rewrites.
+const WRITTEN_BYTES: usize = 16 << 10;
+
+/// The encoded options and commands of each key.
+pub(super) type Deferred = Vec<(Name, Vec<u8>)>;
+
+impl Transaction<'_> {
+    /// Defers a write of a locked key, on the assumption that it returns 1. Returns false if it has to run now.
+    pub(in crate::redis) fn defer(&mut self, db: u8, command: &Command<'_>) -> bool {
+        let Some((name, locked)) = self.find(db, command.args[1]) else { return false };
+        let place = self.deferred.iter().position(|(own, _)| own == name);
+        let bytes = place.map_or(0, |place| self.deferred[place].1.len())
+            + command.args.iter().map(|argument| argument.len()).sum::<usize>();
+        let can_defer = self.may_assume
+            && self.engine.cluster().version() >= ClusterVersion::V20
+            && locked.is_exclusive
+            && self.is_remote(name)
+            && locked.partial.as_ref().is_none_or(|partial| !partial.is_changed)
+            && place.unwrap_or(self.deferred.len()) < KEYS_MAX
+            && bytes <= COMMAND_BYTES_MAX;
+        if !can_defer {
+            return false;
+        }
+        let name = name.clone();
+        let locked = self.locked(&name);
+        (locked.partial, locked.written) = (None, locked.written + WRITTEN_BYTES);
+        let place = place.unwrap_or_else(|| {
+            let mut commands = Vec::new();
+            Options { assumed: Some(Assumed::One), ..self.engine.options(db) }.encode(&mut commands);
+            self.deferred.push((name, commands));
+            self.deferred.len() - 1
+        });
+        put_command(command.spec.name, &command.args[2..], Protocol::Resp2, &mut self.deferred[place].1);
+        true
+    }
+
+    /// Puts the deferred commands before these operations. Returns how many operations that adds.
+    pub(super) fn prepend_deferred(&mut self, operations: &mut Operations) -> usize {
+        let (deferred, mut all) = (std::mem::take(&mut self.deferred), Operations::default());
+        if deferred.is_empty() {
+            return 0;
+        }
+        for (name, commands) in &deferred {
+            let program = Program { commands, must_fit: true, ..self.program(Task::Run) };
+            self.encode(program, name, LockMode::Exclusive, &mut all);
+        }
+        all.bytes.append(&mut operations.bytes);
+        *operations = Operations { bytes: all.bytes, count: all.count + operations.count };
+        deferred.len()
+    }
+}
