@@ -415,6 +415,14 @@ fn streams_and_expiring_fields_of_cluster_version_19_are_kept() {
     check(&cluster, "version-19");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn data_of_cluster_version_20_keeps_its_meaning() {
+    let cluster = open("version-20");
+    assert_eq!(versions(&cluster), [20, NEWEST]);
+    check(&cluster, "version-20");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
