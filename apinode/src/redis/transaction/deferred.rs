@@ -5,19 +5,20 @@
 
 use twofold_proto::{format::ClusterVersion, operation::LockMode};
 use twofold_redis::{
-    operation::{Assumed, Options, Program, Task, put_command},
+    operation::{Assumed, Options, Outcome, Program, Task, put_command},
     resp::Protocol,
     spec::Command,
 };
 
 use super::{Name, Transaction};
-use crate::request::Operations;
+use crate::{
+    redis::Stop,
+    request::{End, Operations, Results},
+};
 
-/// The keys that can have deferred commands, and the bytes of those of one key.
+/// The keys that can have deferred commands, and the bytes of those of one key. Their pages are counted only once they have run.
 const KEYS_MAX: usize = 16;
-const COMMAND_BYTES_MAX: usize = 16 << 10;
-/// More than the pages that adding one small element rewrites.
-const WRITTEN_BYTES: usize = 16 << 10;
+const COMMAND_BYTES_MAX: usize = 8 << 10;
 
 /// The encoded options and commands of each key.
 pub(super) type Deferred = Vec<(Name, Vec<u8>)>;
@@ -41,7 +42,7 @@ impl Transaction<'_> {
         }
         let name = name.clone();
         let locked = self.locked(&name);
-        (locked.partial, locked.written) = (None, locked.written + WRITTEN_BYTES);
+        (locked.partial, locked.written) = (None, locked.written.max(1));
         let place = place.unwrap_or_else(|| {
             let mut commands = Vec::new();
             Options { assumed: Some(Assumed::One), ..self.engine.options(db) }.encode(&mut commands);
@@ -52,18 +53,28 @@ impl Transaction<'_> {
         true
     }
 
-    /// Puts the deferred commands before these operations. Returns how many operations that adds.
-    pub(super) fn prepend_deferred(&mut self, operations: &mut Operations) -> usize {
+    /// Sends the deferred commands and these operations. Returns the results of the latter.
+    pub(super) async fn submit_with_deferred(
+        &mut self,
+        mut operations: Operations,
+        end: End,
+    ) -> Result<Results, Stop> {
         let (deferred, mut all) = (std::mem::take(&mut self.deferred), Operations::default());
-        if deferred.is_empty() {
-            return 0;
-        }
         for (name, commands) in &deferred {
             let program = Program { commands, must_fit: true, ..self.program(Task::Run) };
             self.encode(program, name, LockMode::Exclusive, &mut all);
         }
         all.bytes.append(&mut operations.bytes);
-        *operations = Operations { bytes: all.bytes, count: all.count + operations.count };
-        deferred.len()
+        all.count += operations.count;
+        let found = self.submit_statement(all, end).await.map_err(|stop| {
+            let stop = if stop.is_about_size() { self.misjudged() } else { stop };
+            self.failure.insert(stop).clone()
+        })?;
+        for ((name, _), result) in deferred.iter().zip(found.iter()) {
+            if let Ok(Ok(Outcome::Written { bytes, .. })) = result.map(Outcome::parse) {
+                self.locked(name).written += bytes as usize;
+            }
+        }
+        Ok(found.without_first(deferred.len()))
     }
 }

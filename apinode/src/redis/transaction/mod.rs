@@ -208,16 +208,10 @@ impl<'e> Transaction<'e> {
         self.submit(operations, End::Stay).await
     }
 
-    /// Sends the deferred commands and these operations. Returns the results of the latter.
-    async fn submit(&mut self, mut operations: Operations, end: End) -> Result<Results, Stop> {
-        let deferred = self.prepend_deferred(&mut operations);
-        match self.submit_statement(operations, end).await {
-            found if deferred == 0 => found,
-            Ok(found) => Ok(found.without_first(deferred)),
-            Err(stop) => {
-                let stop = if stop.is_about_size() { self.misjudged() } else { stop };
-                Err(self.failure.insert(stop).clone())
-            }
+    async fn submit(&mut self, operations: Operations, end: End) -> Result<Results, Stop> {
+        match self.deferred.is_empty() {
+            true => self.submit_statement(operations, end).await,
+            false => Box::pin(self.submit_with_deferred(operations, end)).await,
         }
     }
 

@@ -6,11 +6,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, Yielder};
+use rustix::time::{ClockId, clock_gettime};
 
-use super::limits::{FIBERS, STACK_BYTES};
+use super::limits::{FIBER_TIME, FIBERS, STACK_BYTES};
 use super::lua::Interpreter;
 use super::pool::{Event, Job};
 
@@ -41,6 +43,38 @@ impl Exchange {
     pub fn ask(&self, event: Event) -> Option<Vec<u8>> {
         self.event.set(Some(event));
         self.suspend.call::<()>(()).ok().and_then(|()| self.reply.take())
+    }
+}
+
+/// The [`FIBER_TIME`] of one run, which excludes its waits for commands.
+///
+/// On a busy machine, the thread can be preempted for that long. Reading its CPU time takes a system call, so only the second half
+/// is measured that way.
+pub(super) struct Allowance {
+    next_reading: Cell<Instant>,
+    /// The thread's CPU time at which it ends, once the first half has passed.
+    end: Cell<Option<Duration>>,
+}
+
+impl Allowance {
+    pub fn new() -> Allowance {
+        Allowance { next_reading: Cell::new(Instant::now() + FIBER_TIME / 2), end: Cell::new(None) }
+    }
+
+    pub fn extend(&self, waited: Duration) {
+        self.next_reading.set(self.next_reading.get() + waited);
+    }
+
+    pub fn is_spent(&self) -> bool {
+        let now = Instant::now();
+        if now < self.next_reading.get() {
+            return false;
+        }
+        let used = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        let end = self.end.get().unwrap_or(used + FIBER_TIME / 2);
+        self.end.set(Some(end));
+        self.next_reading.set(now + end.saturating_sub(used));
+        used >= end
     }
 }
 
@@ -119,6 +153,24 @@ impl Drop for BusyFiber {
         if let Some(fiber) = self.fiber.take().filter(|fiber| self.is_finished && !fiber.coroutine.done()) {
             // The list is gone only when the thread exits.
             let _ = IDLE.try_with(|idle| idle.borrow_mut().push(fiber));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_without_the_processor_does_not_count() {
+        let allowance = Allowance::new();
+        for _ in 0..4 {
+            std::thread::sleep(FIBER_TIME);
+            assert!(!allowance.is_spent());
+        }
+        let start = Instant::now();
+        while !allowance.is_spent() {
+            assert!(start.elapsed() < Duration::from_secs(60));
         }
     }
 }

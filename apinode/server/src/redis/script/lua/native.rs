@@ -11,8 +11,8 @@ use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, V
 use twofold_redis::resp::Protocol;
 use twofold_runtime::panics::catch;
 
-use super::super::fiber::Exchange;
-use super::super::limits::{Abort, BUFFER_BYTES, FIBER_BYTES, FIBER_TIME};
+use super::super::fiber::{Allowance, Exchange};
+use super::super::limits::{Abort, BUFFER_BYTES, FIBER_BYTES};
 use super::super::lock;
 use super::super::pool::{Event, Link};
 use super::super::source::Script;
@@ -36,8 +36,8 @@ pub(super) struct Run {
     pub log_lines: Cell<u64>,
     lua: WeakLua,
     heap: RefCell<Heap>,
-    /// In a fiber, the way to its transaction and the time by which the script must end. Waiting for commands postpones that.
-    fiber: Option<(Rc<Exchange>, Cell<Instant>)>,
+    /// In a fiber, the way to its transaction and the time that the script may take.
+    fiber: Option<(Rc<Exchange>, Allowance)>,
     checks: Cell<u32>,
 }
 
@@ -53,9 +53,7 @@ impl Run {
             log_lines: Cell::new(0),
             lua: lua.weak(),
             heap,
-            fiber: lua
-                .app_data_ref::<Rc<Exchange>>()
-                .map(|exchange| (exchange.clone(), Cell::new(Instant::now() + FIBER_TIME))),
+            fiber: lua.app_data_ref::<Rc<Exchange>>().map(|exchange| (exchange.clone(), Allowance::new())),
             checks: Cell::new(0),
         }
     }
@@ -75,20 +73,20 @@ impl Run {
 
     /// Makes the next check fail if the script has run too long for its fiber.
     pub fn check_time(&self) {
-        if self.fiber.as_ref().is_some_and(|(_, deadline)| Instant::now() > deadline.get()) {
+        if self.fiber.as_ref().is_some_and(|(_, allowance)| allowance.is_spent()) {
             let _ = self.link.signal.set(Abort::NeedsThread);
         }
     }
 
     /// Sends an event to the transaction, and waits for the reply.
     pub fn exchange(&self, event: Event) -> Option<Vec<u8>> {
-        let Some((exchange, deadline)) = &self.fiber else {
+        let Some((exchange, allowance)) = &self.fiber else {
             let (events, replies) = self.link.channels.as_ref()?;
             return events.send(event).ok().and_then(|()| replies.recv().ok());
         };
         let suspended = Instant::now();
         let reply = exchange.ask(event);
-        deadline.set(deadline.get() + suspended.elapsed());
+        allowance.extend(suspended.elapsed());
         if reply.is_none() {
             // Suspending needs room on Lua's stack, which the arguments may have filled.
             let _ = self.link.signal.set(Abort::NeedsThread);
