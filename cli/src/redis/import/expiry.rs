@@ -70,7 +70,9 @@ fn activate_fields(
     keys: &[Vec<u8>],
     step: &mut dyn FnMut(&mut Target) -> Result<()>,
 ) -> Result<()> {
-    let mut scans: Vec<(&[u8], Vec<u8>)> = keys.iter().map(|key| (&key[..], b"0".into())).collect();
+    let types = pipeline(target, db, &keys.iter().map(|key| words(&[b"TYPE", key])).collect::<Vec<_>>())?;
+    let hashes = keys.iter().zip(types).filter(|(_, kind)| kind.as_bytes() == Some(b"hash"));
+    let mut scans: Vec<(&[u8], Vec<u8>)> = hashes.map(|(key, _)| (&key[..], b"0".into())).collect();
     while !scans.is_empty() {
         let commands: Vec<_> = scans
             .iter()
@@ -79,7 +81,6 @@ fn activate_fields(
         let mut hashes = Vec::new();
         for ((key, _), reply) in std::mem::take(&mut scans).into_iter().zip(pipeline(target, db, &commands)?)
         {
-            // Keys of other types get an error.
             if let [Reply::Bulk(cursor), Reply::Array(fields)] = &reply.into_items()[..] {
                 scans.extend((cursor != b"0").then(|| (key, cursor.clone())));
                 let fields: Vec<Vec<u8>> = fields.iter().filter_map(Reply::as_bytes).map(Vec::from).collect();

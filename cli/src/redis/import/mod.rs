@@ -25,7 +25,7 @@ use self::{
 };
 use super::{
     connection::Connection,
-    endpoint::{ClusterAccess, RedisAccess},
+    endpoint::{ClusterAccess, Endpoint, RedisAccess},
     report,
     stop::{Result, fail, retry},
 };
@@ -82,25 +82,40 @@ impl Import {
             }
             target.state = State { phase: Phase::Loading, position, db, expiries: Default::default() };
             load::load(&snapshot, &skipped, &mut target)?;
+            target.enter(Phase::Following)?;
             source
         } else {
-            match target.state.phase {
-                Phase::Absent => {
-                    return fail("the cluster already has Redis keys; specify --replace to delete them");
+            let link = match resume(&mut target, &mut skipped, &endpoint, patience) {
+                // The last transaction of an import that was killed can commit after its state was read.
+                Err(_) if target.take_over().unwrap_or(false) => {
+                    resume(&mut target, &mut skipped, &endpoint, patience)?
                 }
-                Phase::Loading | Phase::Failed => {
-                    return fail(format!("the previous import cannot be resumed; {START_OVER}"));
-                }
-                Phase::Finishing => {
-                    return fail("a cut-over has begun; `twofold redis cutover --force` completes it");
-                }
-                Phase::Following => {}
-            }
-            skipped.restore(&mut target)?;
-            let link = retry(patience, || source::resume(&endpoint, &mut target.state.position))?;
+                link => link?,
+            };
             Source::start(endpoint, link, &target.state.position, patience)
         };
-        target.enter(Phase::Following)?;
         Follower::new(source, target, skipped).run(self.cutover)
     }
+}
+
+/// Continues the replication stream of an earlier import, and takes its place.
+fn resume(
+    target: &mut Target,
+    skipped: &mut Skipped,
+    endpoint: &Endpoint,
+    patience: Duration,
+) -> Result<Connection> {
+    match target.state.phase {
+        Phase::Absent => return fail("the cluster already has Redis keys; specify --replace to delete them"),
+        Phase::Loading | Phase::Failed => {
+            return fail(format!("the previous import cannot be resumed; {START_OVER}"));
+        }
+        Phase::Finishing => {
+            return fail("a cut-over has begun; `twofold redis cutover --force` completes it");
+        }
+        Phase::Following => {}
+    }
+    skipped.restore(target)?;
+    let link = retry(patience, || source::resume(endpoint, &mut target.state.position))?;
+    target.enter(Phase::Following).map(|()| link)
 }

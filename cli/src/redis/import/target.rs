@@ -62,11 +62,11 @@ impl Target {
         Ok(target)
     }
 
-    /// Adopts the stored state. Any other import stops after our next commit.
-    pub fn take_over(&mut self) -> Result<()> {
-        self.stored = self.request(|connection| connection.text(&["GET", STATE_KEY]))?;
-        self.state = self.stored.as_deref().and_then(State::decode).unwrap_or_default();
-        Ok(())
+    /// Adopts the stored state, and returns whether another import has changed it. Any other import stops after our next commit.
+    pub fn take_over(&mut self) -> Result<bool> {
+        let stored = self.request(|connection| connection.text(&["GET", STATE_KEY]))?;
+        self.state = stored.as_deref().and_then(State::decode).unwrap_or_default();
+        Ok(std::mem::replace(&mut self.stored, stored) != self.stored)
     }
 
     /// Runs an exchange that is safe to repeat, and reconnects as needed.
