@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smallvec::SmallVec;
 use twofold_proto::{
     ids::{Endpoint, PartitionId, TransactionId},
     links::LinkId,
@@ -36,36 +35,30 @@ impl Coordinated {
         transaction: TransactionId,
         selects: impl Fn(PartitionId) -> bool,
     ) -> impl Iterator<Item = (Endpoint, PrepareReq, &[u8])> {
+        let participants: Vec<Participant> = self
+            .parts
+            .iter()
+            .map(|(&partition, part)| Participant { partition, operations: part.operations })
+            .collect();
         self.by_worker(selects).into_iter().map(move |(worker, mut partitions)| {
             let reply = self.reply.address(&mut partitions);
-            let participants = self.parts.iter();
             let request = PrepareReq {
                 transaction,
                 commit_number: self.commit_number,
                 read_only: !self.wrote,
                 epoch: self.prepared,
-                participants: participants
-                    .map(|(&partition, part)| Participant { partition, operations: part.operations })
-                    .collect(),
+                participants: participants.clone(),
                 partitions,
             };
             (worker, request, reply)
         })
     }
 
-    /// The selected participants by their primary, in ascending order.
-    fn by_worker(
-        &self,
-        selects: impl Fn(PartitionId) -> bool,
-    ) -> SmallVec<[(Endpoint, Vec<PartitionId>); 4]> {
-        let mut workers = SmallVec::<[(Endpoint, Vec<PartitionId>); 4]>::new();
+    /// The selected participants by their primary.
+    fn by_worker(&self, selects: impl Fn(PartitionId) -> bool) -> BTreeMap<Endpoint, Vec<PartitionId>> {
+        let mut workers: BTreeMap<Endpoint, Vec<PartitionId>> = BTreeMap::new();
         for (&partition, part) in self.parts.iter().filter(|(partition, _)| selects(**partition)) {
-            let place = workers.binary_search_by_key(&part.endpoint, |(worker, _)| *worker);
-            let place = place.unwrap_or_else(|place| {
-                workers.insert(place, (part.endpoint, Vec::with_capacity(self.parts.len().min(16))));
-                place
-            });
-            workers[place].1.push(partition);
+            workers.entry(part.endpoint).or_default().push(partition);
         }
         workers
     }
