@@ -54,12 +54,20 @@ def held(protocol):
     return accounts("SUM(bytes), state", condition)
 
 
-def check(protocol, stall, count, healthy):
-    """`count` clients ask for more than a budget and do not read. Then `healthy` needs some of that budget."""
+def check(protocol, stall, count, healthy, least_held=0):
+    """`count` clients ask for more than a budget and do not read. Then `healthy` needs some of that budget.
+
+    One such client can evict another after most of its own requests were refused, which leaves the budget free. Further ones
+    are therefore added until they hold `least_held` bytes.
+    """
     with contextlib.ExitStack() as stack:
         for _ in range(count):
             stack.callback(stall())
         until(lambda: {state for _, state in held(protocol)} == {"stalled"})
+        while sum(size for size, _ in held(protocol)) < least_held:
+            stack.callback(stall())
+            count += 1
+            until(lambda: {state for _, state in held(protocol)} == {"stalled"})
         before = closed()
         assert [healthy() for _ in range(ATTEMPTS)] == [ROWS] * ATTEMPTS
         assert 0 < closed() - before <= count
@@ -151,7 +159,7 @@ def test_memcached():
 
 
 def test_grpc():
-    check("gRPC", unread_session, 4, grpc_read)
+    check("gRPC", unread_session, 4, grpc_read, least_held=20 * MIB)
 
 
 def test_one_connection_leaves_room_before_it_is_known_to_be_stalled():
