@@ -63,6 +63,8 @@ pub(crate) mod column {
     pub const ENUM: u8 = 247;
     pub const SET: u8 = 248;
     pub const BLOB: u8 = 252;
+    pub const VECTOR: u8 = 242;
+    pub const GEOMETRY: u8 = 255;
     pub const STRING: u8 = 254;
 }
 

@@ -35,6 +35,8 @@ pub struct Column {
     pub(crate) charset: Charset,
     pub(crate) collation: u16,
     pub(crate) is_set: bool,
+    /// The type of a spatial column, as MySQL numbers it.
+    pub(crate) geometry: Option<usize>,
     /// Those of an ENUM or a SET.
     pub(crate) members: Vec<String>,
 }
@@ -83,6 +85,7 @@ impl Column {
             charset,
             collation: id,
             is_set: declared.is_set,
+            geometry: twofold_expr::spatial::column_kind(column),
             members: members(column.sql_type_text()),
         }
     }

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use twofold_proto::{
-    catalog::{ColumnAttributes, Generated, split_declaration},
+    catalog::{ColumnAttributes, GEOMETRY_TYPES, Generated, split_declaration},
     schema::Column,
 };
 
@@ -193,6 +193,9 @@ impl fmt::Display for Declared {
 pub fn declared_type(column: &Column) -> String {
     match Declared::of_column(column) {
         Declared { sql_type: Enum(_), .. } => column.sql_type_text().to_owned(),
+        _ if column.vector_dimensions().is_some() || crate::spatial::column_kind(column).is_some() => {
+            column.sql_type_text().to_owned()
+        }
         other => other.type_text(),
     }
 }
@@ -277,6 +280,8 @@ fn parse_type(name: &str, arguments: &str, unsigned: bool) -> Option<SqlType> {
         "blob" => Some(Blob(0xffff)),
         "mediumblob" => Some(Blob(0xff_ffff)),
         "longblob" => Some(Blob(u32::MAX)),
+        "vector" => Some(Varbinary(one()?.checked_mul(4)?)),
+        _ if GEOMETRY_TYPES.contains(&name) => Some(Blob(u32::MAX)),
         "json" => Some(Json),
         "year" => Some(Year),
         "time" => Some(Time(digits()?)),

@@ -672,6 +672,104 @@ codes! {
     USER_LOCK_DEADLOCK = 3058, "HY000";
     /// The name of a user lock is too long.
     USER_LOCK_NAME_TOO_LONG = 4163, "42000";
+    /// MATCH names other columns than any FULLTEXT index.
+    NO_FULLTEXT_INDEX = 1191, "HY000";
+    /// MATCH names columns of a derived table.
+    NOT_SEARCHABLE = 1214, "HY000";
+    /// A column cannot be part of a FULLTEXT index.
+    WRONG_FULLTEXT_COLUMN = 1283, "HY000";
+    /// WITH PARSER names an unknown parser.
+    UNKNOWN_PARSER = 1128, "HY000";
+    /// An element is out of the range of a multi-valued index.
+    ARRAY_ELEMENT_RANGE = 3752, "22003";
+    /// An element cannot be converted to the type of a multi-valued index.
+    INVALID_ARRAY_ELEMENT = 3903, "22018";
+    /// A row has too many elements for a multi-valued index.
+    TOO_MANY_ARRAY_ELEMENTS = 3906, "HY000";
+    /// An element is too long for a multi-valued index.
+    ARRAY_ELEMENT_TOO_LONG = 3907, "22001";
+    /// An element for a multi-valued index is an array or an object.
+    NESTED_ARRAY_ELEMENT = 3908, "HY000";
+    /// A vector has too many dimensions.
+    TOO_MANY_DIMENSIONS = 6137, "HY000";
+    /// A value is not a vector, or has the wrong number of dimensions for its column.
+    INVALID_VECTOR = 6138, "HY000";
+    /// All columns of a table would be invisible.
+    NO_VISIBLE_COLUMN = 4028, "HY000";
+    /// A primary key cannot be invisible.
+    INVISIBLE_PRIMARY_KEY = 3522, "HY000";
+    /// The column of a spatial or vector index is nullable.
+    NULLABLE_INDEXED = 1252, "42000";
+    /// A spatial index has other columns than one geometry.
+    WRONG_SPATIAL_COLUMN = 1687, "42000";
+    /// A value is not a geometry of the type of its column.
+    NOT_GEOMETRY = 1416, "22003";
+    /// Two geometries have different reference systems.
+    DIFFERENT_SRIDS = 3033, "HY000";
+    /// An argument is not a valid geometry.
+    INVALID_GEOMETRY = 3037, "22023";
+    /// An argument is not valid GeoJSON.
+    INVALID_GEOJSON = 3072, "HY000";
+    /// A geometry has another type than the function needs.
+    WRONG_GEOMETRY_TYPE = 3516, "22S01";
+    /// The spatial reference system is unknown.
+    UNKNOWN_SRID = 3548, "SR001";
+    /// A longitude is out of range.
+    LONGITUDE_RANGE = 3616, "22S02";
+    /// A latitude is out of range.
+    LATITUDE_RANGE = 3617, "22S03";
+    /// A function does not take such geometries on the globe.
+    NOT_FOR_GEOGRAPHY = 3618, "22S00";
+    /// A geometry has another reference system than its column.
+    WRONG_SRID_FOR_COLUMN = 3643, "HY000";
+    /// The radius of a sphere is not positive.
+    INVALID_RADIUS = 3706, "22003";
+    /// A function needs a geographic reference system.
+    ONLY_FOR_GEOGRAPHY = 3726, "22S00";
+    /// VALUES LESS THAN or VALUES IN does not suit the kind of partitioning.
+    PARTITION_VALUES_KIND = 1480, "HY000";
+    /// MAXVALUE is not in the last partition.
+    PARTITION_MAXVALUE = 1481, "HY000";
+    /// PARTITION BY RANGE or LIST defines no partitions.
+    PARTITIONS_UNDEFINED = 1492, "HY000";
+    /// The bounds of partitions do not ascend.
+    PARTITION_ORDER = 1493, "HY000";
+    /// A value is in the lists of two partitions.
+    PARTITION_VALUE_REPEATED = 1495, "HY000";
+    /// A statement manages the partitions of a table that has none.
+    NOT_PARTITIONED = 1505, "HY000";
+    /// DROP PARTITION names an unknown partition.
+    NO_PARTITION_TO_DROP = 1507, "HY000";
+    /// DROP PARTITION would leave no partition.
+    LAST_PARTITION = 1508, "HY000";
+    /// Two partitions have the same name.
+    DUPLICATE_PARTITION = 1517, "HY000";
+    /// A row belongs to no partition.
+    NO_PARTITION_FOR_VALUE = 1526, "HY000";
+    /// A statement names an unknown partition.
+    UNKNOWN_PARTITION = 1735, "HY000";
+    /// The event already exists.
+    EVENT_EXISTS = 1537, "HY000";
+    /// The event does not exist.
+    UNKNOWN_EVENT = 1539, "HY000";
+    /// The interval of an event is not positive, or too long.
+    EVENT_INTERVAL = 1542, "HY000";
+    /// ENDS of an event is before its STARTS.
+    EVENT_ENDS_EARLY = 1543, "HY000";
+    /// An event was disabled because its time has passed.
+    EVENT_DISABLED_AS_PAST = 1544, "HY000";
+    /// An event was dropped because its time has passed.
+    EVENT_DROPPED_AS_PAST = 1588, "HY000";
+    /// The account is locked.
+    ACCOUNT_LOCKED = 3118, "HY000";
+    /// The role or user does not exist.
+    UNKNOWN_ROLE = 3523, "HY000";
+    /// The role is not granted to the user.
+    ROLE_NOT_GRANTED = 3530, "HY000";
+    /// RENAME USER names an account that is granted as a role.
+    ROLE_RENAMED = 3532, "HY000";
+    /// A role would be granted to itself.
+    ROLE_CYCLE = 4027, "HY000";
 }
 
 /// An error that a client is told.

@@ -18,7 +18,11 @@ pub mod interval;
 pub mod key;
 pub mod kind;
 pub mod program;
+#[doc(hidden)]
+pub mod search;
 pub mod sort;
+#[doc(hidden)]
+pub mod spatial;
 pub mod sql_mode;
 pub mod temporal;
 pub mod temporal_input;

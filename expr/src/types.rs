@@ -361,7 +361,7 @@ pub(crate) mod tests {
             assert_eq!(SqlType::of_column(&column), sql_type);
         }
         assert_eq!(Declared::parse(""), None);
-        assert_eq!(Declared::parse("point"), None);
+        assert_eq!(Declared::parse("circle"), None);
     }
 
     #[test]

@@ -260,6 +260,7 @@ pub fn positions(table: &Table, names: &[String]) -> Option<Vec<u16>> {
 /// Whether an index can find the rows that have given values in these columns.
 pub fn supports(table: &Table, index: &Index, columns: &[u16]) -> bool {
     table.key_columns(index).starts_with(columns)
+        && table.search_method(index).is_none()
         && table.key_parts(index).iter().take(columns.len()).all(|part| part.prefix.is_none())
 }
 

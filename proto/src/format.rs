@@ -71,6 +71,9 @@ impl ClusterVersion {
     pub const V19: ClusterVersion = ClusterVersion(19);
     /// Adds blind transactions, and Redis commands whose replies the sender has assumed.
     pub const V20: ClusterVersion = ClusterVersion(20);
+    /// Adds search indexes, vector and spatial columns, invisible columns and indexes, logical partitions, row expiry in SQL, events,
+    /// roles and column privileges.
+    pub const V21: ClusterVersion = ClusterVersion(21);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -97,6 +100,11 @@ impl ClusterVersion {
     pub fn objection_to_table(self, table: &Table) -> Option<Error> {
         if let Some((feature, since)) = self.missing_option(table) {
             return Some(self.unsupported(feature, since));
+        }
+        if self < ClusterVersion::V21
+            && let Some(feature) = table.feature_of_version_21()
+        {
+            return Some(self.unsupported(feature, ClusterVersion::V21));
         }
         if self >= ClusterVersion::V9 {
             return None;

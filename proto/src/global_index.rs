@@ -28,7 +28,7 @@ impl KeyPart {
     /// Whether it belongs to a global index.
     #[doc(hidden)]
     pub fn is_global(&self) -> bool {
-        self.method == METHOD
+        self.plain_method() == METHOD
     }
 }
 

@@ -13,10 +13,32 @@ pub struct KeyPart {
     pub prefix: Option<u32>,
     /// DESC. Entries are stored ascending regardless, and can be read in both directions.
     pub descending: bool,
-    /// The index method: BTREE, HASH, GLOBAL, or empty. All parts of an index have the same.
+    /// The index method: BTREE, HASH, GLOBAL, that of a search index, or empty. ` INVISIBLE` may follow. All parts of an index have the same.
     pub method: String,
     /// The comment of the index. All its parts have the same.
     pub comment: String,
+}
+
+const INVISIBLE: &str = " INVISIBLE";
+
+impl KeyPart {
+    /// Its method, without the mark of an invisible index.
+    #[doc(hidden)]
+    pub fn plain_method(&self) -> &str {
+        self.method.strip_suffix(INVISIBLE).unwrap_or(&self.method)
+    }
+
+    /// Whether SQL queries ignore its index.
+    #[doc(hidden)]
+    pub fn is_invisible(&self) -> bool {
+        self.method.ends_with(INVISIBLE)
+    }
+
+    /// Changes that.
+    #[doc(hidden)]
+    pub fn set_invisible(&mut self, is_invisible: bool) {
+        self.method = [self.plain_method(), if is_invisible { INVISIBLE } else { "" }].concat();
+    }
 }
 
 impl Column {
@@ -53,6 +75,13 @@ impl Table {
     pub fn key_parts(&self, index: &Index) -> Vec<KeyPart> {
         let columns = self.key_columns(index).iter().filter_map(|&at| self.columns.get(usize::from(at)));
         columns.map(|column| column.key_part(&index.name)).collect()
+    }
+
+    /// Whether SQL queries ignore an index.
+    #[doc(hidden)]
+    pub fn is_invisible(&self, index: &Index) -> bool {
+        let first = index.columns.first().and_then(|&at| self.columns.get(usize::from(at)));
+        first.is_some_and(|column| column.key_part(&index.name).is_invisible())
     }
 
     /// Whether an index covers only a prefix of some column.

@@ -59,6 +59,8 @@ pub mod route;
 pub mod routine;
 pub mod row;
 pub mod schema;
+#[doc(hidden)]
+pub mod search;
 pub mod sql_profile;
 pub mod sql_view;
 pub mod stored_program;

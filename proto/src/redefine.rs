@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     index::truncation,
     schema::{Column, ColumnType, Index, Table},
+    search::SearchIndex,
     sql_view::SqlView,
 };
 
@@ -58,6 +59,7 @@ impl Redefinition {
                     (&before.columns, old.entry_table_id(before))
                         == (&index.columns, new.entry_table_id(index))
                         && truncation(old, before) == truncation(new, index)
+                        && SearchIndex::of(old, before) == SearchIndex::of(new, index)
                         && prefixes(old, before) == prefixes(new, index)
                 })
         };
@@ -96,6 +98,7 @@ pub fn keeps_values(old: &Column, new: &Column) -> bool {
     };
     is_wider
         && (old.collation, old.nullable, old.since) == (new.collation, new.nullable, new.since)
+        && old.vector_dimensions() == new.vector_dimensions()
         && old.attributes().is_spread == new.attributes().is_spread
         && (old.since == 1 || old.initial_value() == new.initial_value())
 }

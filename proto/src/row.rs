@@ -334,6 +334,9 @@ fn check_column(
                 return Reference::parse(bytes).map(drop).map_err(|_| refuse(ResultCode::Malformed));
             }
             let text = column.column_type.family() == Family::Text;
+            if !text && !null && !column.fits_vector(bytes) {
+                return Err(refuse(ResultCode::WrongType));
+            }
             if !canonical || null && length != 0 || text && std::str::from_utf8(bytes).is_err() {
                 return Err(refuse(ResultCode::Malformed));
             }

@@ -16,6 +16,7 @@ use crate::{
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     replication::Role,
     result::ResultCode,
+    search::SearchIndex,
     value::{Value, ValueRef},
     wire::Malformed,
 };
@@ -390,11 +391,17 @@ impl Column {
         {
             return Err(ResultCode::WrongType);
         }
+        if value.as_bytes().is_some_and(|bytes| !self.fits_vector(bytes)) {
+            return Err(ResultCode::WrongType);
+        }
         self.column_type.fit(value)
     }
 
     /// The values that the column takes, for error messages.
     pub fn domain(&self) -> String {
+        if let Some(dimensions) = self.vector_dimensions() {
+            return format!("{dimensions} finite 32-bit floats, little-endian");
+        }
         let repertoire = match self.collation.repertoire() {
             Repertoire::Ascii => " in ASCII",
             Repertoire::Latin1 => " in Windows-1252 (latin1)",
@@ -675,6 +682,11 @@ impl Table {
                 }
                 bytes += found.key_bytes(found.key_part(&index.name).prefix);
             }
+            match SearchIndex::of(self, index) {
+                Err(what) => return fault(what.to_owned()),
+                Ok(Some(_)) => continue,
+                Ok(None) => {}
+            }
             if bytes > KEY_BYTES_MAX {
                 return fault(format!(
                     "its columns can be up to {bytes} bytes long; the maximum is {KEY_BYTES_MAX}"
@@ -857,6 +869,9 @@ pub struct Schema {
     layouts: Vec<Layout>,
     has_unique: bool,
     global_indexes: Vec<IndexId>,
+    search_indexes: Vec<SearchIndex>,
+    /// The names of the invisible indexes.
+    invisible_indexes: Vec<String>,
     parts: Option<TableId>,
     /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
     owns_parts: bool,
@@ -894,6 +909,10 @@ impl Schema {
         let has_unique = table.indexes.iter().any(Index::is_unique);
         let global_indexes =
             table.indexes.iter().filter(|index| table.is_global(index)).map(|index| index.id).collect();
+        let search_indexes =
+            table.indexes.iter().filter_map(|index| SearchIndex::of(&table, index).ok().flatten()).collect();
+        let invisible = table.indexes.iter().filter(|index| table.is_invisible(index));
+        let invisible_indexes = invisible.map(|index| index.name.clone()).collect();
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
         let (parts, row_bytes_max, constraints) = (None, ROW_BYTES_MAX, None);
         let attributes = TableAttributes::of(&table);
@@ -914,6 +933,8 @@ impl Schema {
             layouts,
             has_unique,
             global_indexes,
+            search_indexes,
+            invisible_indexes,
             parts,
             owns_parts,
             is_closed: false,
@@ -963,6 +984,34 @@ impl Schema {
     /// Whether rows are placed by [`KeyHash::spread`](crate::placement::KeyHash::spread), as PARTITION BY HASH asks.
     pub fn is_spread(&self) -> bool {
         self.is_spread
+    }
+
+    /// Its search indexes, in any state.
+    #[doc(hidden)]
+    #[inline]
+    pub fn search_indexes(&self) -> &[SearchIndex] {
+        &self.search_indexes
+    }
+
+    /// The search index with this ID.
+    #[doc(hidden)]
+    #[inline]
+    pub fn search_index(&self, id: IndexId) -> Option<&SearchIndex> {
+        self.search_indexes.iter().find(|index| index.id == id)
+    }
+
+    /// Whether SQL queries may use an index.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_usable(&self, index: &Index) -> bool {
+        index.is_public() && !self.invisible_indexes.contains(&index.name)
+    }
+
+    /// Whether they may also read ranges of it.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_ranges(&self, index: &Index) -> bool {
+        self.is_usable(index) && self.search_index(index.id).is_none()
     }
 
     /// The length of the prefix by which a unique index compares this column; `None` if it compares whole values.

@@ -72,6 +72,33 @@ pub fn encode_entry_key<'v>(
     Ok(true)
 }
 
+/// The sorted keys of all entries of a row with these values. Only a multi-valued index can have several: one for each element.
+///
+/// # Errors
+/// As [`encode_entry_key`].
+#[doc(hidden)]
+pub fn entry_keys(schema: &Schema, index: &Index, values: &[ValueRef<'_>]) -> Result<Vec<Vec<u8>>, Refusal> {
+    let mut keys = Vec::new();
+    let mut add = |values: &mut dyn Iterator<Item = ValueRef<'_>>| {
+        let mut key = Vec::new();
+        encode_entry_key(schema, index, values, &mut key).map(|has| keys.extend(has.then_some(key)))
+    };
+    let array = schema.search_index(index.id).map(|search| search.columns[0]);
+    match index.columns.iter().position(|column| Some(*column) == array) {
+        None => add(&mut values.iter().map(ValueRef::borrowed))?,
+        Some(array) => {
+            for term in crate::search::elements(values[array].as_bytes().unwrap_or_default()) {
+                let element = ValueRef::Binary(term.get(1..).unwrap_or_default().into());
+                let all = values.iter().enumerate();
+                add(&mut all.map(|(at, value)| if at == array { &element } else { value }.borrowed()))?;
+            }
+        }
+    }
+    keys.sort_unstable();
+    keys.dedup();
+    Ok(keys)
+}
+
 /// The first `length` characters of a text, or bytes of a binary value.
 fn prefix<'v>(value: &'v ValueRef<'_>, length: usize) -> ValueRef<'v> {
     match value {
@@ -228,6 +255,22 @@ pub fn entry_changes(
         if before.zip(after).is_some_and(|(before, after)| before.has_entry_of(after, &index.columns)) {
             continue;
         }
+        let is_added = !matches!(index.state, IndexState::DeleteOnly | IndexState::Leaving);
+        if schema.search_index(index.id).is_some() {
+            let keys = |row: Option<&RowRef<'_>>| {
+                let Some(row) = row else { return Ok(Vec::new()) };
+                let values = index.columns.iter().map(|&column| row.get(column));
+                entry_keys(schema, index, &values.collect::<Result<Vec<_>, _>>()?)
+            };
+            let (old, new) = (keys(before)?, keys(after)?);
+            let removed =
+                old.iter().filter(|entry| new.binary_search(entry).is_err()).map(|entry| (false, entry));
+            let added = new.iter().filter(|entry| is_added && old.binary_search(entry).is_err());
+            for (comes, entry) in removed.chain(added.map(|entry| (true, entry))) {
+                EntryChange { operation, table, comes, version: 0, entry, row }.encode(out);
+            }
+            continue;
+        }
         let key = |row: Option<&RowRef<'_>>, key: &mut Vec<u8>| -> Result<bool, Refusal> {
             key.clear();
             let Some(row) = row else { return Ok(false) };
@@ -241,8 +284,7 @@ pub fn entry_changes(
         if was && is && old == new {
             continue;
         }
-        let is_made = is && !matches!(index.state, IndexState::DeleteOnly | IndexState::Leaving);
-        for (changes, comes, entry) in [(was, false, &old), (is_made, true, &new)] {
+        for (changes, comes, entry) in [(was, false, &old), (is && is_added, true, &new)] {
             if changes {
                 EntryChange { operation, table, comes, version: 0, entry, row }.encode(out);
             }

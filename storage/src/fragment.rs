@@ -238,10 +238,15 @@ impl Fragment {
 
     /// Takes any row out, of a fragment that is to go: from now on nothing can be found in it. It is not freed.
     pub fn pop(&mut self) -> Option<RowId> {
+        self.pop_tagged().map(|(_, row)| row)
+    }
+
+    /// Like [`Fragment::pop`], with the row's tag.
+    pub(crate) fn pop_tagged(&mut self) -> Option<(u32, RowId)> {
         while let Some(entry) = self.slots.pop() {
             if !entry.is_empty() {
                 self.rows -= 1;
-                return Some(entry.row);
+                return Some((entry.tag, entry.row));
             }
         }
         None

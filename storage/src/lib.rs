@@ -5,6 +5,7 @@ pub mod cold;
 pub mod disk;
 pub mod evaluate;
 pub mod fragment;
+mod inverted;
 pub mod lock;
 pub mod ordered;
 mod pages;

@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use proptest::prelude::*;
 use twofold_proto::{
-    ids::{Epoch, Version},
+    ids::{Epoch, IndexId, TableId, Version},
     message::Image,
     operation::{BodyRef, Projection, ResultRef},
     row::encode_row,
-    schema::{Column, ColumnType, Table},
+    schema::{Column, ColumnType, IndexState, Table},
     time::ClusterTime,
     value::{Value, ValueRef},
     wire::Reader,

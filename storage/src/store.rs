@@ -31,6 +31,7 @@ mod fetched;
 mod fragments;
 mod recency;
 mod reclaim;
+mod search;
 mod spill;
 mod steps;
 mod walk;
@@ -454,6 +455,8 @@ impl Store {
             let schema_version = schema_version.into();
             NewRow { version, schema_version, expiry, key, body }
         });
+        let place = Place { table, partition, tag };
+        self.indexes.update_terms(place, (old, row.as_ref()), version.epoch, &mut self.arena);
         self.indexes.leave(table, old, row.as_ref(), version.epoch, &mut self.arena);
         let Some(row) = row else {
             if let Some(old) = old {
@@ -557,6 +560,11 @@ impl Store {
                     }
                 }
             }
+            match self.build_inverted(table, &mut left, has_room) {
+                BuildProgress::Done => {}
+                BuildProgress::Full if is_freeing => return BuildProgress::Unfinished,
+                other => return other,
+            }
         }
         BuildProgress::Done
     }
@@ -583,6 +591,7 @@ impl Store {
             entries.collect()
         };
         self.indexes.check(rows_of, &self.arena);
+        self.check_inverted();
     }
 
     /// Whether fragments tell what their rows take. Walks them all: for tests and samples.

@@ -289,7 +289,7 @@ impl Versions {
             return;
         }
         if let Some(schema) = self.schemas.get(&place.table) {
-            for index in &schema.indexes {
+            for index in schema.indexes.iter().filter(|index| schema.search_index(index.id).is_none()) {
                 let Some(entry) = entry(schema, index.id, &old) else { continue };
                 let (known, order) =
                     table.by_index.entry(index.id).or_insert_with(|| (schema.clone(), Order::default()));

@@ -137,6 +137,16 @@ pub enum Who {
     Account(Account),
 }
 
+impl Who {
+    /// The account that it means in a session.
+    pub(crate) fn account(&self, identity: &crate::session::Identity) -> Account {
+        match self {
+            Who::Current => identity.account.clone(),
+            Who::Account(account) => account.clone(),
+        }
+    }
+}
+
 /// What is said of a user that is made or changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Described {

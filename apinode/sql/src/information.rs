@@ -4,6 +4,7 @@ pub(crate) mod added;
 mod constraints;
 mod keywords;
 mod layout;
+mod partitions;
 pub mod performance;
 pub mod privileges;
 pub mod programs;
@@ -151,18 +152,7 @@ impl View {
     /// Whether it never has a row.
     pub fn is_empty(self) -> bool {
         use View::*;
-        matches!(
-            self,
-            ApplicableRoles
-                | ColumnPrivileges
-                | ColumnStatistics
-                | ColumnsPriv
-                | EnabledRoles
-                | Events
-                | Files
-                | Plugins
-                | ViewRoutineUsage
-        )
+        matches!(self, ColumnStatistics | Files | Plugins | ViewRoutineUsage)
     }
 
     /// Names and types of its columns.
@@ -292,13 +282,7 @@ impl View {
             }
             View::Keywords => keywords::rows(),
             View::Partitions => {
-                let row = |(name, _): &(TableName, Arc<Schema>)| {
-                    let mut row = ["def", &name.database, &name.table].map(Datum::from).to_vec();
-                    row.extend(iter::repeat_n(Datum::Null, 19));
-                    row.extend(["".into(), "".into(), Datum::Null]);
-                    row
-                };
-                catalog.tables.iter().map(row).collect()
+                catalog.tables.iter().flat_map(|(name, schema)| partitions::rows(name, schema)).collect()
             }
             // Those that are empty, or whose rows do not come from the catalog.
             _ => Vec::new(),
@@ -351,17 +335,18 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
         describe(schema).into_iter().zip(shown_columns(schema).map(|(_, column)| column)).enumerate();
     let row = |(place, (described, column)): (usize, (Vec<Datum>, &Column))| {
         let declared = Declared::of_column(column);
-        let (sql_type, words) = (declared.sql_type, declared.type_text());
+        let (sql_type, words) = (declared.sql_type, twofold_expr::declared::declared_type(column));
         let generation = declared.is_generated().then(|| listed_expression(column));
         let data_type = words.split(['(', ' ']).next().unwrap_or_default();
         let text = sql_type.is_text() && sql_type != SqlType::Json;
         let charset = collation::charset(column.collation);
-        let chars = (text || sql_type.is_binary()).then(|| match sql_type {
-            SqlType::Text(bytes) | SqlType::Blob(bytes) => u64::from(bytes),
-            SqlType::Char(many) | SqlType::Varchar(many) | SqlType::Enum(many) => many.into(),
-            SqlType::Binary(many) | SqlType::Varbinary(many) => many.into(),
-            _ => 0,
-        });
+        let chars = (text || sql_type.is_binary() && twofold_expr::spatial::column_kind(column).is_none())
+            .then(|| match sql_type {
+                SqlType::Text(bytes) | SqlType::Blob(bytes) => u64::from(bytes),
+                SqlType::Char(many) | SqlType::Varchar(many) | SqlType::Enum(many) => many.into(),
+                SqlType::Binary(many) | SqlType::Varbinary(many) => many.into(),
+                _ => 0,
+            });
         let octets = match sql_type {
             SqlType::Char(chars) | SqlType::Varchar(chars) | SqlType::Enum(chars) => {
                 Some(u64::from(chars) * u64::from(charset.char_bytes))
@@ -405,7 +390,7 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
             "select,insert,update,references".into(),
             column.comment.as_str().into(),
             Datum::Text(generation.unwrap_or_default()),
-            Datum::Null,
+            number(column.attributes().srid.map(u64::from)),
         ]
     };
     described.map(row).collect()
@@ -444,6 +429,9 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
         columns.iter().enumerate().map(move |(place, &column)| {
             let column = &schema.columns[usize::from(column)];
             let (part, is_expression) = (column.key_part(key), key_expression(column).is_some());
+            let search = crate::bind::search_kind(part.search_method());
+            let method =
+                Some(part.plain_method()).filter(|it| !it.is_empty() && part.search_method().is_none());
             vec![
                 "def".into(),
                 name.database.as_str().into(),
@@ -453,15 +441,18 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
                 key.into(),
                 Datum::UInt(place as u64 + 1),
                 if is_expression { Datum::Null } else { column.name.as_str().into() },
-                if part.descending { "D" } else { "A" }.into(),
+                match search {
+                    Some("FULLTEXT") => Datum::Null,
+                    _ => if part.descending { "D" } else { "A" }.into(),
+                },
                 Datum::Null,
                 part.prefix.map_or(Datum::Null, |length| Datum::Int(length.into())),
                 Datum::Null,
                 if column.nullable { "YES" } else { "" }.into(),
-                if part.method.is_empty() { kind } else { &part.method }.into(),
+                search.or(method).unwrap_or(kind).into(),
                 "".into(),
                 part.comment.as_str().into(),
-                "YES".into(),
+                if part.is_invisible() { "NO" } else { "YES" }.into(),
                 if is_expression { Datum::Text(listed_expression(column)) } else { Datum::Null },
             ]
         })

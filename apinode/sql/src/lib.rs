@@ -12,6 +12,8 @@ mod counter;
 pub mod delimited;
 #[cfg(test)]
 mod evaluate_tests;
+#[doc(hidden)]
+pub mod event;
 pub mod exec;
 #[doc(hidden)]
 pub mod file_charset;
@@ -23,6 +25,8 @@ pub mod plan;
 pub mod privilege;
 pub mod program;
 pub mod redis;
+#[doc(hidden)]
+pub mod role;
 #[doc(hidden)]
 pub mod runner;
 pub mod session;

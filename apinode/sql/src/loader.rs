@@ -121,7 +121,7 @@ impl<'l> Loading<'l> {
         let blank = Row { slots, values: vec![None; table.columns.len()], number: 0, has_excess: false };
         let is_binary = charset.native() == Some(Charset::Binary);
         let mut loading = Loading { load, loader, charset, is_binary, now, blank };
-        for column in table.visible_columns() {
+        for column in (0..table.columns.len()).filter(|&column| !table.columns[column].is_hidden) {
             let value = loading.default(column, context).unwrap_or_else(|_| {
                 // Unlike INSERT, LOAD DATA gives such a column its implicit value without a warning.
                 loading.blank.values[column] = loading.implicit(column, context).ok();

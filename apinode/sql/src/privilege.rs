@@ -1,6 +1,7 @@
 //! MySQL's static privileges, and the objects on which they are granted.
 
 mod checks;
+mod columns;
 mod grants;
 mod partial;
 

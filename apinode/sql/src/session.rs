@@ -202,6 +202,8 @@ pub struct Session {
     pub locked_tables: bool,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
     pub no_auto_value_on_zero: bool,
+    /// False while DROP PARTITION deletes rows.
+    pub(crate) fires_triggers: bool,
     /// `sql_mode`.
     pub sql_mode: SqlMode,
     /// The value of `FOUND_ROWS()`.
@@ -270,6 +272,7 @@ impl Session {
             unicode_only: false,
             locked_tables: false,
             no_auto_value_on_zero: false,
+            fires_triggers: true,
             sql_mode: SqlMode::default(),
             found_rows: 0,
             cluster_version: ClusterVersion::NEWEST,
@@ -398,6 +401,7 @@ impl Session {
         context.sql_mode = self.sql_mode;
         context.time_zone = self.time_zone.clone();
         context.lacks_zero_dates = self.cluster_version < ClusterVersion::V7;
+        context.searches.probes = self.number("vector_index_probes").unwrap_or(0) as usize;
         context
     }
 

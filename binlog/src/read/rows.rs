@@ -71,7 +71,9 @@ impl TableMap {
         let column = |(&kind, column): (&u8, &Column)| {
             let metadata = match kind {
                 TINY | SHORT | INT24 | LONG | LONGLONG | YEAR | DATE => [0; 2],
-                FLOAT | DOUBLE | BLOB | JSON | TIMESTAMP2 | DATETIME2 | TIME2 => [reader.u8()?, 0],
+                FLOAT | DOUBLE | BLOB | GEOMETRY | VECTOR | JSON | TIMESTAMP2 | DATETIME2 | TIME2 => {
+                    [reader.u8()?, 0]
+                }
                 VARCHAR | BIT | DECIMAL | STRING => [reader.u8()?, reader.u8()?],
                 _ => {
                     return Err(Invalid(format!(
@@ -156,7 +158,7 @@ fn put_value(
         }
         DATE | TIME2 | DATETIME2 | TIMESTAMP2 => put_temporal(kind, first, reader, out)?,
         JSON => put_text(&json::decode(reader.prefixed(first.into())?)?, out),
-        BLOB => put_string(reader.prefixed(first.into())?, column, out)?,
+        BLOB | GEOMETRY | VECTOR => put_string(reader.prefixed(first.into())?, column, out)?,
         VARCHAR => {
             put_string(reader.prefixed(length_bytes(u16::from_le_bytes([first, second])))?, column, out)?
         }

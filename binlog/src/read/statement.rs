@@ -173,7 +173,7 @@ impl Classifier<'_> {
                 let name = self.name();
                 match &*object {
                     "EVENT" | "SEQUENCE" if self.scope.has(&name.database) => {
-                        self.refuse("Twofold has no events or sequences")
+                        self.refuse("events and sequences are not replicated")
                     }
                     "VIEW" => self.define_in(&name.database, vec![self.query.text.clone()], replaces),
                     _ if replaces => self.replace(&object, &name),

@@ -68,7 +68,11 @@ impl Shown<'_> {
             .map(|((at, column), line)| (at as u16, column, line));
         let columns = columns.collect();
         let (constraints, keys): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("CONSTRAINT"));
-        let options = options.split("\nPARTITION BY").next().unwrap_or_default();
+        let options = options
+            .split("\n/*!")
+            .next()
+            .and_then(|rest| rest.split("\nPARTITION BY").next())
+            .unwrap_or_default();
         Shown {
             name: TableName::from_catalog(&entry.table.name),
             columns,
@@ -283,10 +287,9 @@ impl Objects {
             Statement::new(&name.database, format!("DROP {kind} IF EXISTS {}", qualified(&name)))
         };
         let programs = self.programs_missing_in(new, recreated).map(|program| {
-            drop(
-                program.kind.keyword(),
-                TableName { database: program.database.clone(), table: program.name.clone() },
-            )
+            let event = twofold_sql::event::name_of(&program.name);
+            let (kind, name) = event.map_or((program.kind.keyword(), &*program.name), |name| ("EVENT", name));
+            drop(kind, TableName { database: program.database.clone(), table: name.to_owned() })
         });
         let views = self.shown_views().filter(|(_, old)| new.views.iter().all(|view| view.name != old.name));
         let dropped = programs.chain(views.map(|(name, _)| drop("VIEW", name))).collect();

@@ -17,6 +17,7 @@ const CHARSETS: u8 = 3;
 const NAMES: u8 = 4;
 const SET_MEMBERS: u8 = 5;
 const ENUM_MEMBERS: u8 = 6;
+const GEOMETRY_TYPES: u8 = 7;
 const PRIMARY_KEY: u8 = 8;
 const MEMBER_CHARSETS: u8 = 11;
 
@@ -83,6 +84,7 @@ impl Column {
             SqlType::Varchar(length) | SqlType::Varbinary(length) => {
                 (VARCHAR, &(self.string_bytes(length) as u16).to_le_bytes())
             }
+            SqlType::Blob(_) if self.geometry.is_some() => (GEOMETRY, &[width]),
             SqlType::Text(_) | SqlType::Blob(_) => (BLOB, &[width]),
             SqlType::Enum(_) => (STRING, &[if self.is_set { SET } else { ENUM }, width]),
             SqlType::Json => (JSON, &[width]),
@@ -231,6 +233,13 @@ impl TableEncoder {
         });
         put_field(NAMES, &mut map, |out| {
             table.columns.iter().for_each(|column| out.counted(column.name.as_bytes()))
+        });
+        put_field(GEOMETRY_TYPES, &mut map, |out| {
+            table
+                .columns
+                .iter()
+                .filter_map(|column| column.geometry)
+                .for_each(|kind| out.packed(kind as u64));
         });
         put_field(MEMBER_CHARSETS, &mut map, |out| {
             table.columns.iter().filter(has_members).for_each(|column| out.packed(column.collation.into()));

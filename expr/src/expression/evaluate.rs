@@ -222,6 +222,12 @@ fn call(
     {
         return instant.evaluate(row, context);
     }
+    if function == Function::Stored
+        && let Some((named, arguments)) = super::named_function::NamedFunction::of_call(arguments)
+    {
+        let values = arguments.iter().map(|argument| argument.evaluate(row, context));
+        return named.evaluate(&context.together(values)?, context);
+    }
     let values = arguments.iter().map(|argument| argument.evaluate(row, context));
     function.compute(&context.together(values)?, context)
 }

@@ -22,6 +22,8 @@ mod time;
 pub mod typing;
 pub mod user_lock;
 pub mod variable;
+#[doc(hidden)]
+pub mod vector;
 mod xml;
 
 use std::{
@@ -304,6 +306,11 @@ pub struct Context<'a> {
     pub generators: Option<&'a function::Generators<'a>>,
     /// The session's time zone, in which TIMESTAMP values are stored and shown.
     pub time_zone: TimeZone,
+    /// A running statement's full-text searches.
+    #[doc(hidden)]
+    pub searches: crate::search::Searches,
+    /// The work of functions that take much longer than the size of their arguments suggests, in units of about 10 ns.
+    work: Cell<u64>,
     /// The values that are given, of all that the statement keeps.
     kept: Kept,
     /// The regular expression that was asked for last.
@@ -338,6 +345,8 @@ impl<'a> Context<'a> {
             stored_calls: RefCell::default(),
             generators: None,
             time_zone: TimeZone::default(),
+            searches: Default::default(),
+            work: Cell::default(),
             kept,
             pattern: RefCell::default(),
         }
@@ -370,8 +379,18 @@ impl<'a> Context<'a> {
             user_locks: self.user_locks,
             generators: self.generators,
             time_zone: self.time_zone.clone(),
+            searches: self.searches.within(),
             ..Context::new(self.parameters, kept)
         })
+    }
+
+    pub(crate) fn charge(&self, work: u64) {
+        self.work.set(self.work.get() + work);
+    }
+
+    #[inline]
+    pub(crate) fn work(&self) -> u64 {
+        self.work.get()
     }
 
     /// The value that the statement has given to `LAST_INSERT_ID()`, if any.
@@ -613,7 +632,7 @@ impl Expr {
     pub fn is_constant(&self) -> bool {
         let mut constant = match self {
             Expr::Column(..) => return false,
-            Expr::Call(function, _) => !function.is_volatile(),
+            Expr::Call(function, _) => !function.is_volatile() || self.as_named().is_some(),
             _ => true,
         };
         self.each_child(&mut |child| constant = constant && child.is_constant());
@@ -622,7 +641,8 @@ impl Expr {
 
     /// Whether each evaluation can give another value, as with RAND.
     pub fn is_volatile(&self) -> bool {
-        let mut volatile = matches!(self, Expr::Call(function, _) if function.is_volatile());
+        let mut volatile =
+            matches!(self, Expr::Call(function, _) if function.is_volatile() && self.as_named().is_none());
         self.each_child(&mut |child| volatile = volatile || child.is_volatile());
         volatile
     }
@@ -652,7 +672,7 @@ impl Expr {
 /// For golden tests, and for EXPLAIN.
 impl fmt::Display for Expr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |f: &mut fmt::Formatter<'_>, list: &[Expr], by: &str| {
+        let list = |f: &mut fmt::Formatter<'_>, list: &[Expr], by: &str| -> fmt::Result {
             for (index, expr) in list.iter().enumerate() {
                 write!(f, "{}{expr}", if index > 0 { by } else { "" })?;
             }

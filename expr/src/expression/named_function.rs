@@ -1,63 +1,130 @@
 //! Built-in functions that an expression calls by name, because the released enum `Function` cannot grow.
 //!
-//! Such a call has the form of a [stored one](super::stored_call) without a database. Only API nodes evaluate it.
+//! Such a call has the form of a [stored one](super::stored_call) without a database.
 
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
 use super::{
-    Expr,
+    Expr, Function,
     function::{Argument, Call},
-    json, xml,
+    json::{self, elements},
+    stored_call::FIRST_ARGUMENT,
+    vector, xml,
 };
-use crate::{error::SqlError, types::SqlType, value::Datum};
+use crate::{error::SqlError, search, spatial, types::SqlType, value::Datum};
 
-/// The declaration of a function. It returns NULL if an argument is NULL.
+pub(crate) type Body = fn(&Call<'_>) -> Result<Datum, SqlError>;
+
+/// The declaration of a deterministic function.
 #[derive(Debug)]
 pub struct NamedFunction {
-    /// Its name in lower case.
-    pub name: &'static str,
+    /// In lower case. Calls have the first one. SQL cannot write one that starts with a sign.
+    names: &'static [&'static str],
     /// How the binder converts the arguments that SQL gives it.
-    pub arguments: &'static [Argument],
+    arguments: &'static [Argument],
+    least: usize,
+    /// Whether the last argument can be repeated.
+    repeats: bool,
     returns: SqlType,
-    body: fn(&Call<'_>) -> Result<Datum, SqlError>,
+    body: Body,
+    /// Otherwise it returns NULL if an argument is NULL.
+    handles_nulls: bool,
+    /// Whether workers evaluate it, from cluster version 21. It must return a number, in a time that is linear in its arguments.
+    pub(crate) is_pushed: bool,
 }
 
-static FUNCTIONS: [NamedFunction; 4] = [
-    NamedFunction {
-        name: "extractvalue",
-        arguments: &[Argument::Text, Argument::Text],
-        returns: SqlType::Text(u32::MAX),
-        body: xml::extract_value,
-    },
-    NamedFunction {
-        name: "format_bytes",
-        arguments: &[Argument::Real],
-        returns: SqlType::Varchar(13),
-        body: format_bytes,
-    },
-    NamedFunction {
-        name: "format_pico_time",
-        arguments: &[Argument::Real],
-        returns: SqlType::Varchar(13),
-        body: format_pico_time,
-    },
-    NamedFunction {
-        name: "json_schema_valid",
-        arguments: &[Argument::Json, Argument::Json],
-        returns: SqlType::BIGINT,
-        body: json::schema::is_valid,
-    },
+const ANY: Argument = Argument::Any;
+const BYTES: SqlType = SqlType::Blob(0xff_ffff);
+
+static FUNCTIONS: [NamedFunction; 9] = [
+    NamedFunction::new(&[search::MATCH], &[ANY; 2], SqlType::Double, search::score)
+        .repeats()
+        .handles_nulls()
+        .pushed(),
+    NamedFunction::new(&[search::SEARCH], &[ANY; 4], BYTES, search::search).handles_nulls(),
+    NamedFunction::new(&[elements::HAS_ELEMENTS], &[ANY; 3], SqlType::BIGINT, elements::has)
+        .handles_nulls()
+        .pushed(),
+    NamedFunction::new(&[elements::ELEMENTS], &[ANY; 2], BYTES, elements::of_document),
+    NamedFunction::new(&[elements::WANTED_ELEMENTS], &[ANY; 2], BYTES, elements::wanted),
+    NamedFunction::new(&["extractvalue"], &[Argument::Text; 2], SqlType::Text(u32::MAX), xml::extract_value),
+    NamedFunction::new(&["format_bytes"], &[Argument::Real], SqlType::Varchar(13), format_bytes),
+    NamedFunction::new(&["format_pico_time"], &[Argument::Real], SqlType::Varchar(13), format_pico_time),
+    NamedFunction::new(&["json_schema_valid"], &[Argument::Json; 2], SqlType::BIGINT, json::schema::is_valid),
 ];
 
 impl NamedFunction {
+    pub(crate) const fn new(
+        names: &'static [&'static str],
+        arguments: &'static [Argument],
+        returns: SqlType,
+        body: Body,
+    ) -> NamedFunction {
+        let least = arguments.len();
+        NamedFunction {
+            names,
+            arguments,
+            least,
+            repeats: false,
+            returns,
+            body,
+            handles_nulls: false,
+            is_pushed: false,
+        }
+    }
+
+    pub(crate) const fn least(self, least: usize) -> NamedFunction {
+        NamedFunction { least, ..self }
+    }
+
+    pub(crate) const fn repeats(self) -> NamedFunction {
+        NamedFunction { repeats: true, ..self }
+    }
+
+    const fn handles_nulls(self) -> NamedFunction {
+        NamedFunction { handles_nulls: true, ..self }
+    }
+
+    pub(crate) const fn pushed(self) -> NamedFunction {
+        NamedFunction { is_pushed: true, ..self }
+    }
+
+    /// All of them.
+    pub fn all() -> impl Iterator<Item = &'static NamedFunction> {
+        FUNCTIONS.iter().chain(&vector::FUNCTIONS).chain(spatial::FUNCTIONS)
+    }
+
     /// The function of this name, in lower case.
     pub fn find(name: &str) -> Option<&'static NamedFunction> {
-        FUNCTIONS.iter().find(|function| function.name == name)
+        NamedFunction::all().find(|function| function.names.contains(&name))
+    }
+
+    /// Its first name.
+    pub fn name(&self) -> &'static str {
+        self.names[0]
+    }
+
+    /// Whether it takes this many arguments.
+    pub fn takes(&self, count: usize) -> bool {
+        count >= self.least && (self.repeats || count <= self.arguments.len())
+    }
+
+    /// What it expects of the argument at `index`.
+    pub fn argument(&self, index: usize) -> Argument {
+        self.arguments[index.min(self.arguments.len() - 1)]
     }
 
     /// A call with converted arguments.
     pub fn call(&self, arguments: Vec<Expr>) -> Expr {
-        Expr::stored_call(&key(self.name), self.returns, arguments)
+        Expr::stored_call(&key(self.name()), self.returns, arguments)
+    }
+
+    /// A call of the function with this name.
+    ///
+    /// # Panics
+    /// Panics if there is none.
+    pub fn call_of(name: &str, arguments: Vec<Expr>) -> Expr {
+        NamedFunction::find(name).expect("the function is declared").call(arguments)
     }
 
     /// The function that the database and name of a stored call stand for.
@@ -68,11 +135,33 @@ impl NamedFunction {
         }
     }
 
-    pub(super) fn evaluate(&self, call: &Call<'_>) -> Result<Datum, SqlError> {
-        if call.values.len() < self.arguments.len() || call.values.iter().any(Datum::is_null) {
+    /// The function and the arguments of a call of [`Function::Stored`] with these values.
+    pub(super) fn of_call(values: &[Expr]) -> Option<(&'static NamedFunction, &[Expr])> {
+        let [_, Expr::Constant(database, _), Expr::Constant(name, _), ..] = values else { return None };
+        Some((NamedFunction::of(database, name)?, values.get(FIRST_ARGUMENT..)?))
+    }
+
+    pub(super) fn evaluate(&self, values: &[Datum], context: &super::Context<'_>) -> Result<Datum, SqlError> {
+        if values.len() < self.least || !self.handles_nulls && values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
-        (self.body)(call)
+        (self.body)(&Call { function: Function::Stored, named: Some(self.name()), values, context })
+    }
+}
+
+impl Expr {
+    /// The function and the arguments, if it is a call of a [`NamedFunction`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn as_named(&self) -> Option<(&'static NamedFunction, &[Expr])> {
+        if let Expr::Call(Function::Stored, values) = self { NamedFunction::of_call(values) } else { None }
+    }
+
+    /// The arguments, if it is a call of the [`NamedFunction`] with this name.
+    #[doc(hidden)]
+    #[inline]
+    pub fn arguments_of(&self, name: &str) -> Option<&[Expr]> {
+        self.as_named().filter(|(function, _)| function.name() == name).map(|(_, arguments)| arguments)
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn sql_type(call: &Typed<'_>) -> SqlType {
 }
 
 /// Computes a numeric function. No argument is NULL.
-pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context, .. }: &Call<'_>) -> Result<Datum, SqlError> {
     let number = match &values[0] {
         exact @ (Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_)) => exact.clone(),
         other => Datum::Double(to_float(other, context)?),

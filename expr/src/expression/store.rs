@@ -361,6 +361,20 @@ impl Target<'_> {
             Datum::Double(value) => double_text_within(*value, length).into_bytes(),
             other => other.clone().into_bytes(),
         };
+        if let Some(wanted) = self.column.vector_dimensions()
+            && let found = twofold_proto::search::vector::dimensions(&bytes)
+            && found != Some(wanted)
+        {
+            let found =
+                found.map_or("a value that is not a vector of finite floats".into(), |it| it.to_string());
+            return Err(self.error(
+                codes::INVALID_VECTOR,
+                &format!("Incorrect vector value: {wanted} dimensions expected, found {found}"),
+            ));
+        }
+        if let Some(kind) = crate::spatial::column_kind(self.column) {
+            crate::spatial::check_stored(&bytes, self.column, kind)?;
+        }
         if bytes.len() > length {
             self.misfit(self.too_long())?;
         }

@@ -34,7 +34,7 @@ pub struct CallingView {
 
 /// The position of a call's first argument. Before it come the result's type, the function's database and name, and the three
 /// values of a [`CallingView`].
-const FIRST_ARGUMENT: usize = 6;
+pub(super) const FIRST_ARGUMENT: usize = 6;
 
 /// The calls that one expression makes for one row.
 #[derive(Debug, Default)]
@@ -93,11 +93,7 @@ impl Expr {
 
     /// Whether it contains a call of a stored function.
     pub fn calls_stored(&self) -> bool {
-        let mut calls = match self {
-            Expr::Call(Function::Stored, values) => !matches!(&values[..],
-                [_, Expr::Constant(database, _), Expr::Constant(name, _), ..] if NamedFunction::of(database, name).is_some()),
-            _ => false,
-        };
+        let mut calls = matches!(self, Expr::Call(Function::Stored, _)) && self.as_named().is_none();
         self.each_child(&mut |child| calls = calls || child.calls_stored());
         calls
     }
@@ -111,7 +107,7 @@ pub fn misplaced() -> SqlError {
 /// Evaluates the expression that [`Expr::stored_call`] builds.
 pub(super) fn call(call: &Call<'_>) -> Result<Datum, SqlError> {
     if let Some(function) = NamedFunction::of(&call.values[1], &call.values[2]) {
-        return function.evaluate(&Call { values: &call.values[FIRST_ARGUMENT..], ..*call });
+        return function.evaluate(&call.values[FIRST_ARGUMENT..], call.context);
     }
     let mut calls = call.context.stored_calls.borrow_mut();
     let calls = calls.as_mut().ok_or_else(misplaced)?;

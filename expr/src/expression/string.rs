@@ -44,7 +44,7 @@ pub(super) fn sql_type(call: &Typed<'_>) -> SqlType {
 }
 
 /// Computes a string function. No argument is NULL, except the items of CONCAT_WS.
-pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context, .. }: &Call<'_>) -> Result<Datum, SqlError> {
     use Function::*;
     let is_binary = |value: &Datum| matches!(value, Datum::Binary(_));
     let binary = if matches!(function, Concat | ConcatWs) {

@@ -59,7 +59,7 @@ pub(super) fn sql_type(&Typed { function, types, arguments }: &Typed<'_>) -> Sql
 }
 
 /// Computes a date or time function. No argument is NULL.
-pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context, .. }: &Call<'_>) -> Result<Datum, SqlError> {
     let at = |index: usize| to_time(&values[index], context);
     let day = |at: i64| temporal::split(at).0;
     let result = match function {

@@ -70,7 +70,7 @@ pub fn misplaced() -> SqlError {
 }
 
 /// Evaluates a call. Its first value is its position.
-pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context, .. }: &Call<'_>) -> Result<Datum, SqlError> {
     // Failing outside a running statement also keeps the planner from folding the call.
     let (Some(calls), [Datum::UInt(position), arguments @ ..]) = (context.user_locks, values) else {
         return Err(misplaced());

@@ -10,6 +10,7 @@ use twofold_proto::{format::ClusterVersion, limits::ROW_BYTES_MAX};
 
 use crate::{
     expression::{Conversion, Expr, Function, function::Size, json, typing},
+    search::{self, TextQuery},
     types::SqlType,
     value::Datum,
     wide::DIGITS_MAX,
@@ -205,6 +206,19 @@ impl Meter {
             },
             Expr::SortKey(..) => operands[0] * KEY_GROWTH,
             Expr::Convert(_, conversion) => converted(*conversion, operands[0])?,
+            Expr::Call(Function::Stored, _) => {
+                let (function, arguments) = expr.as_named().filter(|(function, _)| function.is_pushed)?;
+                self.version = self.version.max(Some(ClusterVersion::V21));
+                self.cost += Linear::fixed(CALL_COST);
+                if function.name() == search::MATCH {
+                    let Some(Expr::Constant(query, _)) = arguments.first() else { return None };
+                    // The planner asks with NULL in place of a value that it does not know yet.
+                    let cost = |query| Some(TextQuery::decode(query)?.cost());
+                    let (per_byte, fixed) = query.as_bytes().map_or(Some((1, 0)), cost)?;
+                    self.cost += Linear { fixed, per_byte: per_byte * (arguments.len() as u64 - 1) };
+                }
+                scalar
+            }
             Expr::Call(function, arguments) => {
                 self.cost += Linear::fixed(CALL_COST);
                 if function.compares() || *function == Function::Field {

@@ -3,6 +3,7 @@
 
 use twofold_proto::{
     ids::{IndexId, TableId},
+    search::Search,
     time::ClusterTime,
     wire::{Malformed, Reader, Writer},
 };
@@ -42,20 +43,27 @@ impl Program {
         out.put_u64(now.0);
     }
 
+    /// Like [`Program::encode`], for a scan of a search index. Requires cluster version 21.
+    #[doc(hidden)]
+    pub fn encode_with_search(&self, search: &Search, out: &mut Vec<u8>) {
+        self.encode_with_time(ClusterTime::default(), out);
+        search.encode(out);
+    }
+
     /// Reads and checks a program from an untrusted source.
     ///
     /// # Errors
     /// If the bytes are no program, or it fails [`Program::check`].
     pub fn decode(bytes: &[u8]) -> Result<Program, Malformed> {
-        match Program::decode_with_time(bytes)? {
-            (program, None) => Ok(program),
-            (_, Some(_)) => Err(Malformed("program: unexpected time")),
+        match Program::decode_whole(bytes)? {
+            (program, None, None) => Ok(program),
+            _ => Err(Malformed("program: unexpected time or search")),
         }
     }
 
-    /// Like [`Program::decode`], but also reads what [`Program::encode_with_time`] writes.
+    /// Like [`Program::decode`], but also reads what [`Program::encode_with_time`] and [`Program::encode_with_search`] write.
     #[doc(hidden)]
-    pub fn decode_with_time(bytes: &[u8]) -> Result<(Program, Option<ClusterTime>), Malformed> {
+    pub fn decode_whole(bytes: &[u8]) -> Result<(Program, Option<ClusterTime>, Option<Search>), Malformed> {
         if bytes.len() > PROGRAM_BYTES_MAX {
             return Err(Malformed("program: too long"));
         }
@@ -71,8 +79,9 @@ impl Program {
             strict: read_flag(reader)?,
         };
         let now = if reader.is_empty() { None } else { Some(ClusterTime(reader.u64()?)) };
+        let search = if reader.is_empty() { None } else { Some(Search::parse(reader)?) };
         reader.finish()?;
-        program.check().map(|()| (program, now))
+        program.check().map(|()| (program, now, search))
     }
 }
 

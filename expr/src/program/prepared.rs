@@ -4,6 +4,7 @@ use twofold_proto::{
     ids::TableId,
     row::Accessor,
     schema::{ColumnType, Schema},
+    search::vector::Probe,
     wire::Malformed,
 };
 
@@ -38,6 +39,10 @@ pub struct Prepared {
     pub(super) key_filters: Vec<PreparedKeyFilter>,
     pub(super) joins: Vec<PreparedJoin>,
     pub(super) output: Stage,
+    /// Set if the output is the first rows of an order whose further keys read only the scanned row. It has their columns.
+    pub(super) tie_loads: Option<Vec<Source>>,
+    /// Set if the first key of such an order is a distance: the table's column, and the vector.
+    pub(super) probe: Option<(u16, Probe<Vec<u8>>)>,
     /// The most columns that the row has at any stage.
     pub(super) width: usize,
     /// The length of the longest string for which the cost of a row stays within [`COST_MAX`].
@@ -107,6 +112,7 @@ impl Prepared {
             is_loaded: vec![false; program.columns.len()],
             strings: program.columns.iter().map(|(_, sql_type)| sql_type.is_string()).collect(),
         };
+        let (tie_loads, probe) = ranking(&program, &compiler.sources);
         let filter = compiler.filters(&program.filter);
         let key_filters =
             program.key_filters.iter().map(|filter| compiler.key_filter(&filter.values)).collect();
@@ -116,7 +122,7 @@ impl Prepared {
         let width = joins.iter().map(|join| join.columns.end).fold(program.columns.len(), usize::max);
         let string_max =
             (COST_MAX - costs.total.fixed).checked_div(costs.total.per_byte).unwrap_or(COST_MAX) as usize;
-        Ok(Prepared { program, filter, key_filters, joins, output, width, string_max })
+        Ok(Prepared { program, filter, key_filters, joins, output, tie_loads, probe, width, string_max })
     }
 
     /// The program.
@@ -134,6 +140,22 @@ impl Prepared {
         };
         self.program.joins.iter().zip(&self.joins).map(bytes).sum()
     }
+}
+
+type Ranking = (Option<Vec<Source>>, Option<(u16, Probe<Vec<u8>>)>);
+
+/// See [`Prepared::tie_loads`] and [`Prepared::probe`].
+fn ranking(program: &Program, sources: &[Source]) -> Ranking {
+    let Output::Top { values, order, .. } = &program.output else { return (None, None) };
+    let Some((first, further)) = order.split_first() else { return (None, None) };
+    let of_key = |key: &crate::sort::SortKey| match values[key.column].sorted().0 {
+        Expr::Column(column, _) => sources.get(*column).cloned(),
+        _ => None,
+    };
+    let probe = values[first.column].as_distance().and_then(|(metric, column, vector)| {
+        Some((sources.get(column)?.column, Probe::new(metric, vector.to_vec())))
+    });
+    (further.iter().map(of_key).collect(), probe)
 }
 
 fn output_exprs(output: &Output) -> Vec<&Expr> {

@@ -158,7 +158,7 @@ impl<'p> Runner<'p> {
     /// The work so far.
     #[inline]
     pub fn work(&self) -> u64 {
-        self.usage.cost / WORK_UNIT
+        self.usage.cost / WORK_UNIT + self.context.work()
     }
 
     /// The size of the result so far, as [`Limits::bytes`] counts it.
@@ -196,6 +196,43 @@ impl<'p> Runner<'p> {
         }
     }
 
+    /// If the output is the first rows of an order: the first key that a row must reach, once that is known and a DOUBLE.
+    #[doc(hidden)]
+    pub fn last_score(&self) -> Option<f64> {
+        if let Sink::Top(top) = &self.sink { top.last_score() } else { None }
+    }
+
+    /// Whether a row cannot be among those rows, if its first key is no better than `score`. This spares evaluating that key.
+    #[doc(hidden)]
+    pub fn is_outranked(&mut self, stored: &RowRef<'_>, score: f64) -> bool {
+        let Sink::Top(top) = &self.sink else { return false };
+        match (top.compare_score(score), &self.prepared.tie_loads) {
+            (Some(std::cmp::Ordering::Equal), Some(loads)) => {
+                self.load(loads, stored).is_ok() && !self.wins_tie()
+            }
+            (order, _) => order.is_some_and(std::cmp::Ordering::is_gt),
+        }
+    }
+
+    fn wins_tie(&mut self) -> bool {
+        if let Sink::Top(top) = &mut self.sink { top.wins_tie(&self.row, &self.context) } else { true }
+    }
+
+    /// Computes the distance from the stored bytes, so that most vectors are never copied.
+    #[inline(never)]
+    fn is_too_far(&mut self, stored: &RowRef<'_>) -> bool {
+        let Some((column, probe)) = self.prepared.probe.as_ref().filter(|_| self.last_score().is_some())
+        else {
+            return false;
+        };
+        self.usage.cost += probe.bytes() as u64 / 2;
+        let value = stored.get(*column);
+        let vector =
+            value.as_ref().ok().and_then(|value| value.as_bytes()).filter(|it| it.len() == probe.bytes());
+        let distance = vector.map(|vector| probe.distance(vector)).filter(|distance| distance.is_finite());
+        distance.is_some_and(|distance| self.is_outranked(stored, distance))
+    }
+
     #[cold]
     fn stopped(&mut self, stop: Stop) -> Result<Pushed, Malformed> {
         let positions = std::mem::take(&mut self.positions);
@@ -214,7 +251,9 @@ impl<'p> Runner<'p> {
     fn run(&mut self, stored: &RowRef<'_>, partners: &dyn Partners) -> Result<(), Stop> {
         self.usage.longest = 0;
         self.usage.cost += WORK_UNIT;
-        if !self.passes(&self.prepared.filter, stored)? {
+        if !self.passes(&self.prepared.filter, stored)?
+            || self.prepared.probe.is_some() && self.is_too_far(stored)
+        {
             return Ok(());
         }
         if !self.prepared.key_filters.is_empty() && !self.passes_key_filters(stored)? {

@@ -213,6 +213,32 @@ pub(super) struct Top<'p> {
 }
 
 impl Top<'_> {
+    /// The first key of the last row that can be returned, if there are enough rows and it is a DOUBLE.
+    pub fn last_score(&self) -> Option<f64> {
+        let last = self.count.checked_sub(1).filter(|_| self.is_pruned)?;
+        if let Datum::Double(score) = self.rows.row(last)[self.order.first()?.column] {
+            Some(score)
+        } else {
+            None
+        }
+    }
+
+    /// How a row with this first key compares with that row, in the direction of the order.
+    pub fn compare_score(&self, score: f64) -> Option<Ordering> {
+        let order = score.partial_cmp(&self.last_score()?)?;
+        Some(if self.order[0].descending { order.reverse() } else { order })
+    }
+
+    /// Whether the further keys of a row put it before the last one. There must be a [`Top::last_score`].
+    pub fn wins_tie(&mut self, row: &[Datum], context: &Context<'_>) -> bool {
+        let further = &self.order[1..];
+        let mut evaluate = |key: &SortKey| {
+            self.values[key.column].evaluate_into(row, context, &mut self.candidate[key.column])
+        };
+        further.iter().any(|key| evaluate(key).is_err())
+            || compare_rows(&self.candidate, self.rows.row(self.count - 1), further).is_lt()
+    }
+
     fn push(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
         let Some(last) = self.count.checked_sub(1) else { return Ok(0) };
         // Most rows lose by their first key, which then need not be copied.

@@ -112,7 +112,7 @@ pub(super) async fn settings(
     check_target(handle, subject, link, findings).await?;
     compare_behavior(handle, source, findings).await?;
     for event in inventory::events(source, subject.databases).await? {
-        findings.add(Level::Warning, format!("event `{event}` is not copied, because Twofold has no scheduler; run it from outside after the cutover"));
+        findings.add(Level::Warning, format!("event `{event}` is not copied; create it after the cutover"));
     }
     Ok(())
 }

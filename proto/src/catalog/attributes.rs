@@ -6,6 +6,18 @@ use std::collections::BTreeMap;
 use crate::schema::{Column, Table};
 use crate::{disk_table::Storage, key_part::KeyPart};
 
+/// The declared types of spatial columns, by their numbers in well-known binary.
+pub const GEOMETRY_TYPES: [&str; 8] = [
+    "geometry",
+    "point",
+    "linestring",
+    "polygon",
+    "multipoint",
+    "multilinestring",
+    "multipolygon",
+    "geomcollection",
+];
+
 /// What a table is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Purpose {
@@ -43,6 +55,10 @@ pub struct TableOptions {
     pub comment: String,
     /// The name of the default collation, or `binary`; `None` if it is that of the first text column.
     pub default_collation: Option<String>,
+    /// The SQL text of PARTITION BY RANGE or LIST.
+    pub partitioning: Option<String>,
+    /// The SQL text of the time at which a row expires.
+    pub expiry: Option<String>,
 }
 
 /// A generated column's definition.
@@ -65,6 +81,10 @@ pub struct ColumnAttributes {
     pub update_now: bool,
     /// Whether it is the key of a table without a primary key, or holds an indexed expression.
     pub is_hidden: bool,
+    /// INVISIBLE: `*` and an INSERT without a column list omit it.
+    pub is_invisible: bool,
+    /// The SRID of a spatial column that declares one.
+    pub srid: Option<u32>,
     /// Whether it places the rows of a table with PARTITION BY HASH; see [`crate::placement::KeyHash::spread`].
     pub is_spread: bool,
     /// The SQL text of `DEFAULT (expression)`.

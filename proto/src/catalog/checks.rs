@@ -1,12 +1,12 @@
 //! The combinations of features that a table cannot have.
 
 use super::{
-    Definitions, Purpose, TableDef,
+    Definitions, GEOMETRY_TYPES, Purpose, TableDef,
     legacy::{redis_keys_of, redis_pages_of},
 };
 use crate::{
     error::{Error, ErrorCode},
-    schema::Index,
+    schema::{Column, Index, Table},
 };
 
 fn first<const N: usize>(obstacles: [(bool, &'static str); N]) -> Option<&'static str> {
@@ -58,6 +58,26 @@ impl Definitions {
             (table.has_global_index(), "it has a global index"),
             (has_foreign_key, "it is the child or the parent of a foreign key"),
             (table.parts.is_some(), "it has rows of more than 1 MiB"),
+        ])
+    }
+}
+
+impl Table {
+    /// The first of its features that nodes before cluster version 21 would misread.
+    pub(crate) fn feature_of_version_21(&self) -> Option<&'static str> {
+        let has_column = |is: fn(&Column) -> bool| self.columns.iter().any(is);
+        let options = self.options();
+        first([
+            (
+                self.indexes.iter().any(|index| self.search_method(index).is_some()),
+                "a full-text, multi-valued, vector or spatial index",
+            ),
+            (self.indexes.iter().any(|index| self.is_invisible(index)), "an invisible index"),
+            (has_column(|column| column.attributes().is_invisible), "an invisible column"),
+            (has_column(|column| column.vector_dimensions().is_some()), "a VECTOR column"),
+            (has_column(|column| GEOMETRY_TYPES.contains(&column.sql_type_text())), "a spatial column"),
+            (options.partitioning.is_some(), "PARTITION BY RANGE or LIST"),
+            (options.expiry.is_some(), "TTL"),
         ])
     }
 }

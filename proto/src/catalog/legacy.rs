@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! Table::name        tells the purpose
-//! Table::comment     ["\0twofold=DISK\0"] comment ["\0collate=" name]
+//! Table::comment     {"\0collate=\0" name " " length "\0" value} ["\0twofold=DISK\0"] comment ["\0collate=" name]
 //! Column::declared   type [" auto_increment"] [" default now"] [" on update now"] {"\0" name "=" value "\0"}
 //! ```
 //!
@@ -26,11 +26,20 @@ use crate::{
 const ON_DISK: &str = "\0twofold=DISK\0";
 const DEFAULT_COLLATION: &str = "\0collate=";
 
+/// Starts a section, whose length lets readers skip it. It extends the mark above, so no earlier comment begins with it.
+const SECTION: &str = "\0collate=\0";
+const PARTITIONING: &str = "partitioning";
+const EXPIRY: &str = "expiry";
+/// The generation follows.
+const CENTROIDS: &str = "centroids";
+
 const AUTO_INCREMENT: &str = " auto_increment";
 const DEFAULT_NOW: &str = " default now";
 const UPDATE_NOW: &str = " on update now";
 
 const HIDDEN: &str = "hidden";
+const INVISIBLE: &str = "invisible";
+const SRID: &str = "srid";
 const DEFAULT: &str = "default";
 /// The name of an index follows.
 const KEY: &str = "key ";
@@ -68,9 +77,31 @@ pub(super) fn redis_keys_of(pages: &str) -> Option<&str> {
     pages.strip_suffix(REDIS_PAGES).filter(|keys| Purpose::of(keys) == Purpose::RedisKeys)
 }
 
+/// Splits the name and value of the first section off a stored comment.
+#[inline]
+fn split_section(comment: &str) -> Option<((&str, &str), &str)> {
+    let (head, rest) = comment.strip_prefix(SECTION)?.split_once('\0')?;
+    let (name, length) = head.split_once(' ')?;
+    let (value, rest) = rest.split_at_checked(length.parse().ok()?)?;
+    Some(((name, value), rest))
+}
+
+fn sections(comment: &str) -> impl Iterator<Item = (&str, &str)> {
+    std::iter::successors(split_section(comment), |(_, rest)| split_section(rest)).map(|(section, _)| section)
+}
+
+#[inline]
+fn without_sections(mut comment: &str) -> &str {
+    while let Some((_, rest)) = split_section(comment) {
+        comment = rest;
+    }
+    comment
+}
+
 /// Splits a stored comment into the table's storage and the rest.
 #[inline]
 pub(crate) fn split_storage(comment: &str) -> (Storage, &str) {
+    let comment = without_sections(comment);
     comment.strip_prefix(ON_DISK).map_or((Storage::Memory, comment), |rest| (Storage::Disk, rest))
 }
 
@@ -91,7 +122,39 @@ impl Table {
     #[doc(hidden)]
     pub fn options(&self) -> TableOptions {
         let (storage, comment, collation) = split_options(&self.comment);
-        TableOptions { storage, comment: comment.to_owned(), default_collation: collation.map(str::to_owned) }
+        TableOptions {
+            storage,
+            comment: comment.to_owned(),
+            default_collation: collation.map(str::to_owned),
+            partitioning: self.section(PARTITIONING).map(str::to_owned),
+            expiry: self.section(EXPIRY).map(str::to_owned),
+        }
+    }
+
+    fn section(&self, name: &str) -> Option<&str> {
+        sections(&self.comment).find(|(own, _)| *own == name).map(|(_, value)| value)
+    }
+
+    /// Sets a section, or removes it.
+    fn set_section(&mut self, name: &str, value: Option<&str>) {
+        let others = sections(&self.comment).filter(|(own, _)| *own != name);
+        let mut all: Vec<(&str, &str)> = others.chain(value.map(|value| (name, value))).collect();
+        // Equal definitions must have equal bytes.
+        all.sort_unstable();
+        let text = all.into_iter().map(|(name, value)| format!("{SECTION}{name} {}\0{value}", value.len()));
+        self.comment = text.collect::<String>() + without_sections(&self.comment);
+    }
+
+    /// The [centroids](crate::search::centroids) of the vector index of this generation.
+    #[doc(hidden)]
+    pub fn centroids(&self, generation: u32) -> Option<&str> {
+        self.section(&format!("{CENTROIDS}{generation}"))
+    }
+
+    /// Sets or removes them.
+    #[doc(hidden)]
+    pub fn set_centroids(&mut self, generation: u32, text: Option<&str>) {
+        self.set_section(&format!("{CENTROIDS}{generation}"), text);
     }
 
     /// [`TableOptions::comment`], without a copy.
@@ -111,9 +174,12 @@ impl Table {
     pub fn edit_options(&mut self, change: impl FnOnce(&mut TableOptions)) {
         let mut options = self.options();
         change(&mut options);
-        let TableOptions { storage, comment, default_collation } = options;
-        self.comment = [when(storage == Storage::Disk, ON_DISK), &comment].concat();
+        let TableOptions { storage, comment, default_collation, partitioning, expiry } = options;
+        self.comment.truncate(self.comment.len() - without_sections(&self.comment).len());
+        self.comment.extend([when(storage == Storage::Disk, ON_DISK), &comment]);
         self.comment.extend(default_collation.iter().flat_map(|name| [DEFAULT_COLLATION, name]));
+        self.set_section(PARTITIONING, partitioning.as_deref());
+        self.set_section(EXPIRY, expiry.as_deref());
     }
 }
 
@@ -144,6 +210,8 @@ pub fn split_declaration(declared: &str) -> (&str, ColumnAttributes) {
     for (name, value) in raw_annotations(declared) {
         match name {
             HIDDEN => attributes.is_hidden = true,
+            INVISIBLE => attributes.is_invisible = true,
+            SRID => attributes.srid = value.parse().ok(),
             SPREAD => attributes.is_spread = true,
             DEFAULT => attributes.default_expression = Some(unescaped(value)),
             VIRTUAL | STORED => {
@@ -196,15 +264,21 @@ impl Column {
             default_now,
             update_now,
             is_hidden,
+            is_invisible,
+            srid,
             is_spread,
             default_expression,
             generated,
             key_parts,
         } = attributes;
-        let is_known =
-            |name: &str| [HIDDEN, SPREAD, DEFAULT, VIRTUAL, STORED].contains(&name) || name.starts_with(KEY);
+        let is_known = |name: &str| {
+            [HIDDEN, INVISIBLE, SRID, SPREAD, DEFAULT, VIRTUAL, STORED].contains(&name)
+                || name.starts_with(KEY)
+        };
         let mut all: Vec<_> = annotations(&self.declared).filter(|(name, _)| !is_known(name)).collect();
         all.extend(is_hidden.then(|| (HIDDEN.into(), String::new())));
+        all.extend(is_invisible.then(|| (INVISIBLE.into(), String::new())));
+        all.extend(srid.map(|srid| (SRID.into(), srid.to_string())));
         all.extend(is_spread.then(|| (SPREAD.into(), String::new())));
         all.extend(default_expression.map(|text| (DEFAULT.into(), text)));
         all.extend(generated.map(|it| (if it.is_stored { STORED } else { VIRTUAL }.into(), it.expression)));

@@ -23,7 +23,7 @@ use std::{
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 
 pub use self::{
-    attributes::{ColumnAttributes, Generated, Purpose, TableAttributes, TableOptions},
+    attributes::{ColumnAttributes, GEOMETRY_TYPES, Generated, Purpose, TableAttributes, TableOptions},
     legacy::split_declaration,
     update::{CatalogReceiver, Update},
 };

@@ -128,6 +128,8 @@ proptest! {
             default_expression: Some(text.clone()),
             generated: Some(Generated { expression: text.clone(), is_stored }),
             key_parts: [(text, part)].into(),
+            is_invisible: is_spread,
+            srid: is_hidden.then_some(4326),
         };
         let sql_type = "enum('\0a=b\0',' default now')";
         let mut column = Column { declared: sql_type.into(), ..Column::new("c", ColumnType::Bool) };
@@ -148,6 +150,7 @@ fn attributes_have_their_released_encodings() {
             storage: Storage::Disk,
             comment: EVICT_LRU.into(),
             default_collation: Some("binary".into()),
+            ..TableOptions::default()
         };
     });
     table.columns[0].set_sql_type_text("int");

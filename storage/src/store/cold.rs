@@ -299,6 +299,11 @@ impl Store {
         for index in self.indexes.of_mut(table) {
             index.enter(id, partition, &mut self.arena);
         }
+        let at = crate::inverted::Position::new(partition, tag);
+        for index in self.indexes.inverted_mut(table).iter_mut().filter(|index| index.covers(at)) {
+            let terms = index.addition(self.arena.row(id));
+            index.change(at, terms, version.epoch, &mut self.arena);
+        }
         self.dirty.forget(version.epoch);
         let of = self.partitions[usize::from(partition.0)].entry(table);
         of.writes += 1;

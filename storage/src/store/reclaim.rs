@@ -19,6 +19,9 @@ pub struct Compaction {
     cursor: CopyCursor,
 }
 
+/// Removing a row from a search index takes about as long as discarding this many other rows.
+const SEARCHED_ROW_COST: usize = 64;
+
 impl Store {
     /// Frees rows of a partition, counting `budget` down, and retains no versions. Returns whether the partition is empty.
     /// Until it is, it must not be read or written.
@@ -28,11 +31,15 @@ impl Store {
             if *budget == 0 {
                 return false;
             }
-            let rows: SmallVec<[RowId; FREED_TOGETHER]> =
-                std::iter::from_fn(|| fragment.pop()).take(FREED_TOGETHER).collect();
+            let rows: SmallVec<[(u32, RowId); FREED_TOGETHER]> =
+                std::iter::from_fn(|| fragment.pop_tagged()).take(FREED_TOGETHER).collect();
             *budget = budget.saturating_sub(rows.len().max(1));
-            rows.iter().for_each(|row| prefetch::lines(self.arena.cell(*row)));
-            for row in rows {
+            rows.iter().for_each(|(_, row)| prefetch::lines(self.arena.cell(*row)));
+            for (tag, row) in rows {
+                let searched = self.indexes.inverted_mut(*table).len();
+                *budget = budget.saturating_sub(searched * SEARCHED_ROW_COST);
+                let place = super::Place { table: *table, partition, tag };
+                self.indexes.update_terms(place, (Some(row), None), Epoch::default(), &mut self.arena);
                 self.indexes.leave(*table, Some(row), None, Epoch::default(), &mut self.arena);
                 self.expiring -= u64::from(self.arena.row(row).expiry().0 != 0);
                 self.disk_tables.uncount(*table, self.arena.row(row));

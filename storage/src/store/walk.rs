@@ -33,7 +33,7 @@ const ROWS_AHEAD: usize = 12;
 
 // Work is counted in units of about 10 ns.
 const ROW_WORK: u64 = 2;
-const KEY_WORK: u64 = 12;
+pub(super) const KEY_WORK: u64 = 12;
 const FRAGMENT_WORK: u64 = 8;
 const NEAR_SEEK_WORK: u64 = 10;
 const FAR_SEEK_WORK: u64 = 60;
@@ -51,6 +51,12 @@ pub trait Visitor<'a> {
     /// Takes a row, which may have expired. `at_start` tells whether it is exactly at the position where the walk began.
     /// Returns false to end the walk at this row.
     fn visit(&mut self, partition: PartitionId, row: StoredRow<'a>, at_start: bool) -> bool;
+
+    /// Whether a candidate of a search need not be visited, given a bound on its score.
+    #[doc(hidden)]
+    fn is_outranked(&mut self, _row: StoredRow<'a>, _score: f32) -> bool {
+        false
+    }
 }
 
 /// Where a walk has ended.
@@ -65,17 +71,21 @@ pub struct Stop {
 }
 
 #[derive(Clone, Copy)]
-struct Candidate<'a> {
-    item: u32,
-    partition: PartitionId,
-    /// Set by [`Fragments`] only.
-    tag: u32,
-    row: RowId,
+pub(super) struct Candidate<'a> {
+    pub item: u32,
+    pub partition: PartitionId,
+    /// Set by walks in hash order only.
+    pub tag: u32,
+    pub row: RowId,
+    /// A bound on its score, if the source [has scores](Source::HAS_SCORES).
+    pub score: f32,
     /// The counter of the fragment or index that found the row.
-    reads: &'a Cell<u64>,
+    pub reads: &'a Cell<u64>,
 }
 
-trait Source<'a> {
+pub(super) trait Source<'a> {
+    const HAS_SCORES: bool = false;
+
     /// Appends the next rows, if any, and returns the work done. Always advances.
     fn fill(&mut self, batch: &mut Vec<Candidate<'a>>) -> u64;
 
@@ -175,9 +185,9 @@ impl Store {
         })
     }
 
-    fn drain<'a>(
+    pub(super) fn drain<'a, S: Source<'a>>(
         &'a self,
-        mut source: impl Source<'a>,
+        mut source: S,
         mut merger: Merger<'a, '_>,
         from: &[u8],
         visitor: &mut impl Visitor<'a>,
@@ -204,7 +214,13 @@ impl Store {
                 let is_done = (is_first || !visitor.is_full()) && {
                     candidate.reads.set(candidate.reads.get() + 1);
                     visitor.charge(ROW_WORK);
-                    row.is_none_or(|row| visitor.visit(candidate.partition, row, at_start))
+                    row.is_none_or(|row| {
+                        // The score is that of the current version.
+                        S::HAS_SCORES
+                            && row.version() == self.arena.row(candidate.row).version()
+                            && visitor.is_outranked(row, candidate.score)
+                            || visitor.visit(candidate.partition, row, at_start)
+                    })
                 };
                 if !is_done {
                     let position = source.position(candidate);
@@ -241,6 +257,13 @@ fn visit_old<'a>(
         old.row.is_none_or(|row| visitor.visit(old.partition, row, at_start))
     };
     (!is_done).then(|| Stop { finished: old.item as usize, position: old.position.to_vec(), count: 0 })
+}
+
+/// Compares a position in hash order with a candidate's.
+pub(super) fn compare_places(position: &[u8], candidate: &Candidate<'_>, store: &Store) -> Ordering {
+    let (partition, tag) = (candidate.partition.0.to_be_bytes(), candidate.tag.to_be_bytes());
+    let key = store.arena.row(candidate.row).key();
+    (&position[..2], &position[2..6], &position[6..]).cmp(&(&partition, &tag, key))
 }
 
 /// Rows by partition, tag and key. A position is those three, big-endian.
@@ -288,7 +311,14 @@ impl<'a, 's> Fragments<'a, 's> {
             let (start, tag) = (batch.len(), group.tag);
             let rows = group.rows.iter().map(|entry| entry.row());
             let rows = rows.filter(|&row| tag != self.tag || arena.row(row).key() >= self.key);
-            batch.extend(rows.map(|row| Candidate { item: 0, partition, tag, row, reads: &of.reads }));
+            batch.extend(rows.map(|row| Candidate {
+                item: 0,
+                partition,
+                tag,
+                row,
+                score: 0.0,
+                reads: &of.reads,
+            }));
             if group.rows.len() > 1 {
                 // Replicas keep rows of equal tag in different orders.
                 batch[start..].sort_unstable_by_key(|candidate| arena.row(candidate.row).key());
@@ -324,9 +354,7 @@ impl<'a> Source<'a> for Fragments<'a, '_> {
     }
 
     fn compare(&mut self, position: &[u8], candidate: &Candidate<'a>) -> Ordering {
-        let (partition, tag) = (candidate.partition.0.to_be_bytes(), candidate.tag.to_be_bytes());
-        let key = self.store.arena.row(candidate.row).key();
-        (&position[..2], &position[2..6], &position[6..]).cmp(&(&partition, &tag, key))
+        compare_places(position, candidate, self.store)
     }
 
     fn stop(&mut self) -> Stop {
@@ -365,9 +393,14 @@ impl<'a> Source<'a> for Keys<'a, '_> {
         for (item, Place { partition, tag, .. }) in places {
             let Some(of) = store.of_table(table, partition) else { continue };
             match of.fragment.find(tag, self.keys[item].1, &store.arena) {
-                Some(row) => {
-                    batch.push(Candidate { item: item as u32, partition, tag, row, reads: &of.reads })
-                }
+                Some(row) => batch.push(Candidate {
+                    item: item as u32,
+                    partition,
+                    tag,
+                    row,
+                    score: 0.0,
+                    reads: &of.reads,
+                }),
                 None => {
                     of.reads.set(of.reads.get() + 1);
                     self.as_of.pass_missing(tag);
@@ -431,6 +464,7 @@ impl<'a> Source<'a> for Ranges<'a, '_> {
                 partition: entry.partition,
                 tag: 0,
                 row: entry.row,
+                score: 0.0,
                 reads,
             }));
             self.last = run.last().filter(|_| self.reader.is_at_end_of_leaf()).map(|entry| entry.row);

@@ -15,7 +15,11 @@ use std::{
 
 use tokio::{sync::Notify, time::sleep};
 use twofold_apinode::sql::{
-    account::Account, runner::accounts::user::User, session::Identity, wire::password::StoredPassword,
+    account::{Account, Grants},
+    role::RoleChoice,
+    runner::accounts::user::User,
+    session::Identity,
+    wire::password::StoredPassword,
 };
 use twofold_client::handle::Handle;
 use twofold_proto::error::{Error, ErrorCode};
@@ -68,6 +72,8 @@ struct Login {
 #[derive(Debug)]
 struct State {
     user: User,
+    /// The roles of SET ROLE, or else those that were the default at the login.
+    active_roles: RoleChoice,
     is_encrypted: bool,
     /// A password that this connection is setting itself, and so may stay open with.
     next_password: Option<Option<StoredPassword>>,
@@ -77,6 +83,10 @@ struct State {
 }
 
 impl State {
+    fn grants(&self) -> Arc<Grants> {
+        self.user.roles.activate(&self.user.grants, &self.active_roles)
+    }
+
     fn is_valid_for(&self, user: &User) -> bool {
         user.id == self.user.id
             && (user.password == self.user.password || self.next_password.as_ref() == Some(&user.password))
@@ -125,8 +135,14 @@ impl Logins {
         is_encrypted: bool,
         connection: Option<Arc<dyn Disconnect>>,
     ) -> AccountWatch {
-        let state =
-            State { user: user.clone(), is_encrypted, next_password: None, has_ended: false, kept_open: 0 };
+        let state = State {
+            user: user.clone(),
+            active_roles: user.roles.defaults(),
+            is_encrypted,
+            next_password: None,
+            has_ended: false,
+            kept_open: 0,
+        };
         let login = Arc::new(Login {
             version: AtomicU64::new(0),
             state: Mutex::new(state),
@@ -260,11 +276,20 @@ impl AccountWatch {
         if state.has_ended {
             return Err(state.error());
         }
-        let before = std::mem::replace(&mut identity.grants, state.user.grants.clone());
+        let before = std::mem::replace(&mut identity.grants, state.grants());
         let version = login.version.load(Ordering::Acquire);
         drop(state);
         self.seen = version;
         Ok(before.exceeds(&identity.grants))
+    }
+
+    /// Replaces the active roles.
+    pub(crate) fn activate(&self, roles: RoleChoice, identity: &mut Identity) {
+        if let Some(login) = self.login() {
+            let mut state = lock(&login.state);
+            state.active_roles = roles;
+            identity.grants = state.grants();
+        }
     }
 
     /// Waits until the connection has to close, and returns the reason.

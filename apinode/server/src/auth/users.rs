@@ -10,6 +10,7 @@ use twofold_apinode::{
         bind::{BoundTable, PRIMARY, TableName},
         error::SqlError,
         plan::rows,
+        role::RoleGraph,
         runner::accounts::user::{NAME_MAX, TABLE, User, users_of},
         session::Identity,
         value::Datum,
@@ -58,12 +59,15 @@ pub(super) async fn identify(
         };
         Error::new(ErrorCode::NotKnown, text)
     })?;
+    if user.is_locked {
+        return Err(Error::new(ErrorCode::NotKnown, format!("the account of user {said} is locked")));
+    }
     let share = auth.usage.share(&user.account, user.limits);
     let watch = auth.watch(&user, way.is_encrypted, None);
     let signer = auth.token_key.signer(&user.account, user.id);
     let signer = if is_silent && user.grants.all { signer.trusting() } else { signer };
     Ok(Principal {
-        identity: Identity { said, account: user.account, grants: user.grants },
+        identity: Identity { said, grants: user.default_grants(), account: user.account },
         share,
         handle: handle.clone(),
         watch,
@@ -84,7 +88,11 @@ impl Authenticator {
         }
         let mut users = users_of(name, &rows_named(handle, name).await?);
         users.retain(|user| user.account.comes_from(peer.ip()));
-        Ok(users.into_iter().max_by_key(|user| user.account.precision()))
+        let mut found = users.into_iter().max_by_key(|user| user.account.precision());
+        if let Some(user) = &mut found {
+            inherit(handle, user, &mut RoleGraph::new()).await?;
+        }
+        Ok(found)
     }
 
     pub(crate) fn watch(
@@ -132,8 +140,35 @@ async fn rows_named(handle: &Handle, name: &str) -> Result<Vec<Vec<Datum>>, SqlE
     Ok(found)
 }
 
-/// Reads the committed row of each account. It takes no locks and skips admission, so that load does not delay a revocation.
+/// Looks up the privileges of a user's roles. `graph` has the roles that were read for other users.
+async fn inherit(handle: &Handle, user: &mut User, graph: &mut RoleGraph) -> Result<(), SqlError> {
+    while let unread @ [_, ..] = &user.roles.unread(graph)[..] {
+        for (role, row) in unread.iter().zip(read_rows(handle, unread).await?) {
+            graph.insert(role.clone(), row?.map(|role| (role.grants, role.roles)).unwrap_or_default());
+        }
+    }
+    user.roles.inherit(graph);
+    Ok(())
+}
+
+/// Reads each account, with the privileges of its roles.
 pub(crate) async fn read_users(
+    handle: &Handle,
+    accounts: &[Account],
+) -> Result<Vec<Result<Option<User>, SqlError>>, SqlError> {
+    let (mut users, mut graph) = (read_rows(handle, accounts).await?, RoleGraph::new());
+    for found in &mut users {
+        if let Ok(Some(user)) = found
+            && let Err(error) = inherit(handle, user, &mut graph).await
+        {
+            *found = Err(error);
+        }
+    }
+    Ok(users)
+}
+
+/// Reads the committed row of each account. It takes no locks and skips admission, so that load does not delay a revocation.
+async fn read_rows(
     handle: &Handle,
     accounts: &[Account],
 ) -> Result<Vec<Result<Option<User>, SqlError>>, SqlError> {

@@ -314,6 +314,13 @@ impl Connection {
             let text = format!("Access denied for user {who} (using password: {using})");
             return Err(SqlError::new(codes::ACCESS_DENIED, text).into());
         };
+        if user.is_locked {
+            let text = format!(
+                "Access denied for user {}. Account is locked.",
+                Account::new(login.user, host(peer))
+            );
+            return Err(SqlError::new(codes::ACCOUNT_LOCKED, text).into());
+        }
         let most = user.limits.connections;
         self.become_user(user, &login.user, peer);
         // It gives up the one that it had as another user.
@@ -346,7 +353,8 @@ impl Connection {
         self.share = Rc::new(auth.usage.share(&user.account, user.limits).on(&self.memory));
         self.thread.charge(&mut self.runner, &self.presence, self.share.clone());
         let said = Account::new(said, host(peer));
-        self.runner.session.identity = Identity { said, account: user.account, grants: user.grants };
+        self.runner.session.identity =
+            Identity { said, grants: user.default_grants(), account: user.account };
     }
 
     async fn serve(&mut self, peer: SocketAddr) -> io::Result<()> {

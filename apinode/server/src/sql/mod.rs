@@ -154,6 +154,7 @@ impl Server {
         let sessions = runner::Thread::new(host::new(self.clone(), handle.clone()), self.node.clone());
         if !self.is_sweeping.swap(true, Ordering::Relaxed) {
             tokio::task::spawn_local(sessions.clone().sweeper());
+            tokio::task::spawn_local(sessions.clone().scheduler());
         }
         Rc::new(Thread {
             digests: self.digests.add_table(),

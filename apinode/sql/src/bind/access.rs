@@ -4,7 +4,10 @@
 
 use twofold_proto::hidden::is_hidden;
 
-use super::{Apply, Binder, BoundTable, Made, Order, Rows, Source, TableName, What, constraint::Declaration};
+use super::{
+    Apply, Binder, BoundTable, From, Made, Order, Output, Rows, Source, TableName, What,
+    constraint::Declaration,
+};
 use crate::{
     error::{SqlError, codes},
     expression::Expr,
@@ -59,6 +62,82 @@ impl Binder<'_> {
         }
     }
 
+    /// The privileges that were granted on some column of a table or a view.
+    pub(super) fn held_on_columns(&self, name: &TableName) -> Privileges {
+        self.session.identity.grants.on_some_column(&name.database, &name.table)
+    }
+
+    /// Lets the statement read a table whose columns have SELECT grants. Each reference to a column is then checked.
+    pub(super) fn restrict_to_columns(&self, name: &TableName) -> bool {
+        let is_restricted = self.held_on_columns(name).contains(Privilege::Select)
+            && !self.held(name).contains(Privilege::Select);
+        self.restricted.borrow_mut().extend(is_restricted.then(|| name.clone()));
+        is_restricted
+    }
+
+    /// Checks for a privilege on a column, or on its whole table.
+    pub(super) fn require_on_column(
+        &self,
+        needed: Privilege,
+        name: &TableName,
+        column: &str,
+    ) -> Result<(), SqlError> {
+        let identity = &self.session.identity;
+        if self.require(needed, name).is_ok()
+            || identity.grants.on_column(&name.database, &name.table, column).contains(needed)
+        {
+            return Ok(());
+        }
+        let (command, user, table) = (needed.name(), &identity.said, &name.table);
+        let text =
+            format!("{command} command denied to user {user} for column '{column}' in table '{table}'");
+        Err(SqlError::new(codes::COLUMN_DENIED, text))
+    }
+
+    /// Checks a privilege on the columns that a statement assigns, if it has passed [`Binder::require_on_some_column`].
+    pub(super) fn require_assigning(
+        &self,
+        needed: Privilege,
+        name: &TableName,
+        table: &BoundTable,
+        mut columns: impl Iterator<Item = usize>,
+    ) -> Result<(), SqlError> {
+        if !self.held_on_columns(name).contains(needed) {
+            return Ok(());
+        }
+        columns
+            .try_for_each(|column| self.require_on_column(needed, name, &table.schema.columns[column].name))
+    }
+
+    /// Like [`Binder::require`], but INSERT and UPDATE on a column of a table suffice.
+    pub(super) fn require_on_some_column(
+        &self,
+        needed: Privileges,
+        name: &TableName,
+    ) -> Result<(), SqlError> {
+        let partial = self.held_on_columns(name) & (Privilege::Insert | Privilege::Update);
+        self.require(needed - partial.when(!partial.is_empty() && self.stored_view(name).is_none()), name)
+    }
+
+    /// Checks that the user may read a column of a source.
+    pub(super) fn require_column(&self, source: &Source, column: usize) -> Result<(), SqlError> {
+        match source.view.as_ref().or(source.table().map(|table| &table.name)) {
+            Some(name) if self.restricted.borrow().contains(name) => {
+                self.require_on_column(Privilege::Select, name, source.name(column))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the columns that `*` stands for. As in MySQL, the error does not reveal their names.
+    pub(super) fn require_wildcard(&self, from: &From, output: &[Output]) -> Result<(), SqlError> {
+        let mut columns = output.iter().filter_map(|item| from.source_of(item.column?));
+        match columns.find(|(source, at)| self.require_column(source, *at).is_err()) {
+            Some((source, _)) => Err(self.session.table_denied(Privilege::Select.name(), &source.alias)),
+            None => Ok(()),
+        }
+    }
+
     /// Checks for one of these privileges. `command` names the statement in the error.
     pub(super) fn require_any(
         &self,
@@ -89,13 +168,17 @@ impl Binder<'_> {
         exprs.for_each(|expr| {
             expr.each_column(&mut |column| first = first.or((column < width).then_some(column)))
         });
-        let Some(column) = first.filter(|_| !self.held(name).contains(Privilege::Select)) else {
-            return Ok(());
-        };
-        let (user, column) = (&self.session.identity.said, &table.schema.columns[column].name);
-        let text =
-            format!("SELECT command denied to user {user} for column '{column}' in table '{}'", name.table);
-        Err(SqlError::new(codes::COLUMN_DENIED, text))
+        match first.filter(|_| !self.restricted.borrow().contains(name) || self.stored_view(name).is_some()) {
+            Some(column) if !self.held(name).contains(Privilege::Select) => {
+                let (user, column) = (&self.session.identity.said, &table.schema.columns[column].name);
+                let text = format!(
+                    "SELECT command denied to user {user} for column '{column}' in table '{}'",
+                    name.table
+                );
+                Err(SqlError::new(codes::COLUMN_DENIED, text))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that FOR UPDATE may lock the rows of a source.
@@ -104,6 +187,7 @@ impl Binder<'_> {
             return self.require_redis_locking(source);
         }
         match source.view.as_ref().or(source.table().map(|table| &table.name)) {
+            Some(name) if self.held_on_columns(name).contains(Privilege::Update) => Ok(()),
             Some(name) => self.require_any(Privileges::LOCKING, "SELECT with locking clause", name),
             None => Ok(()),
         }
@@ -117,7 +201,13 @@ impl Binder<'_> {
                 Some(table) => TableName { database: database.to_owned(), table: table.to_owned() },
                 None => TableName::from_catalog(&key.parent),
             };
-            self.session.require_on_table(Privilege::References, &parent)?;
+            let grants = &self.session.identity.grants;
+            let has_own = |column: &String| {
+                grants.on_column(&parent.database, &parent.table, column).contains(Privilege::References)
+            };
+            if key.parent_columns.is_empty() || !key.parent_columns.iter().all(has_own) {
+                self.session.require_on_table(Privilege::References, &parent)?;
+            }
         }
         Ok(())
     }

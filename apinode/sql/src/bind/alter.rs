@@ -199,7 +199,9 @@ impl Binder<'_> {
         drafts.check_dependencies(self, &keys)?;
         constraints.check_columns(&drafts)?;
         let partitioning = match &self.parsed.partition_by {
-            None if !options.removes_partitioning => partitioning(&old.schema, &drafts)?,
+            None if !options.removes_partitioning && self.parsed.mysql.partitions.is_none() => {
+                partitioning(&old.schema, &drafts)?
+            }
             declared => declared.clone(),
         };
 
@@ -208,6 +210,7 @@ impl Binder<'_> {
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
         drafts.bind(self, options.converted, &mut columns)?;
         keys.bind(&drafts, &mut columns)?;
+        self.change_visibility(&name, &mut columns)?;
         for clause in clauses {
             match clause {
                 Clause::Add(key) if matches!(**key, ast::TableConstraint::PrimaryKey(_)) => {
@@ -237,6 +240,7 @@ impl Binder<'_> {
             Some(comment) => new.comment = comment,
             None => (new.comment, new.copies) = (old.schema.options().comment, old.schema.copies),
         }
+        super::search_index::inherit_centroids(&mut new, &old.schema);
         new = new.with_storage(options.storage.unwrap_or(old.schema.storage()));
         let definitions = clauses.iter().filter_map(|clause| match clause {
             Clause::AddColumn(column, _) | Clause::ChangeColumn(_, column, _) => Some(&**column),
@@ -248,6 +252,12 @@ impl Binder<'_> {
             record_binary(&mut new);
         }
         collation.into_iter().for_each(|collation| settle_default_collation(&mut new, collation));
+        self.set_retention(
+            &name,
+            &mut new,
+            Some(&old.schema.attributes().options),
+            options.removes_partitioning,
+        )?;
         let changes_more =
             |clause: &Clause| !matches!(clause, Clause::Add(_) | Clause::Algorithm(_) | Clause::Lock(_));
         Ok(Alteration {
@@ -306,6 +316,29 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::CONFLICTING_DECLARATIONS, text));
         }
         Ok(Options { collation: converted.or(default), converted, next_id, comment, storage, ..options })
+    }
+
+    /// Applies ALTER INDEX … INVISIBLE, ALTER COLUMN … SET INVISIBLE, and their opposites.
+    fn change_visibility(&self, table: &TableName, columns: &mut Columns) -> Result<(), SqlError> {
+        for (name, is_invisible) in &self.parsed.mysql.index_visibility {
+            if *is_invisible && name.eq_ignore_ascii_case(super::PRIMARY) {
+                return Err(SqlError::new(
+                    codes::INVISIBLE_PRIMARY_KEY,
+                    "A primary key index cannot be invisible.",
+                ));
+            }
+            let is_meant =
+                |key: &&mut Key| key.name.as_ref().is_some_and(|own| super::names::same_name(own, name));
+            let parts = columns.indexes.iter_mut().filter(is_meant).flat_map(|key| &mut key.parts);
+            parts.for_each(|(_, part)| part.set_invisible(*is_invisible));
+        }
+        for (name, is_invisible) in &self.parsed.mysql.column_visibility {
+            let at = super::define::find_column(&columns.list, name).ok_or_else(|| {
+                SqlError::new(codes::UNKNOWN_COLUMN, format!("Unknown column '{name}' in '{}'", table.table))
+            })?;
+            columns.list[at].edit_attributes(|attributes| attributes.is_invisible = *is_invisible);
+        }
+        Ok(())
     }
 
     /// The name after RENAME TO, which must be free.

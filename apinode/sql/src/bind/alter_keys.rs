@@ -51,6 +51,8 @@ impl<'c> DraftKeys<'c> {
             old.schema.indexes.iter().filter(|index| !index.columns.is_empty() && !index.state.is_going());
         let kept = secondary
             .filter(|index| !enforces_key_prefixes(&old.schema, index))
+            // The statement abandons the replacement of a vector index, which is then started again.
+            .filter(|index| !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX))
             .map(|index| Kept { index, new_name: None })
             .collect();
         let mut keys = DraftKeys { old, keeps_primary_key: !declared_key(&old.schema).is_empty(), kept };
@@ -71,6 +73,7 @@ impl<'c> DraftKeys<'c> {
                     let at = keys.untouched(old)?;
                     keys.kept[at].new_name = Some(new);
                 }
+                Clause::ShowIndex(name) if name.eq_ignore_ascii_case(super::PRIMARY) => {}
                 Clause::ShowIndex(name) => _ = keys.untouched(name)?,
                 _ => {}
             }

@@ -46,9 +46,11 @@ pub(super) fn keeps_meaning(old: &Column, new: &Column) -> bool {
         }
         (a, b) => a == b,
     };
+    let geometry = |column: &Column| (twofold_expr::spatial::column_kind(column), column.attributes().srid);
     // A column that starts to count replaces its zeros, and needs a counter.
     is_wider
         && (from.auto_increment || !to.auto_increment)
+        && geometry(old) == geometry(new)
         && (from.is_set, from.format) == (to.is_set, to.format)
         && (!to.is_generated() || Computed::of_column(old) == Computed::of_column(new))
 }
@@ -91,6 +93,7 @@ impl Alteration {
                 table.columns[usize::from(at)].set_key_part(&index.name, &part);
             }
         }
+        super::search_index::inherit_centroids(&mut table, old);
         // Of a cold row, only the key and the indexed columns are in memory.
         if old.is_on_disk() && (!table.is_on_disk() || old.nonresident_indexed(&table).is_some()) {
             return None;

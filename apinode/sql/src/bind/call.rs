@@ -80,6 +80,9 @@ impl Binder<'_> {
         if let Some(call) = self.user_lock_call(&name, function, &plain, names)? {
             return Ok(call);
         }
+        if let Some(call) = self.search_call(&name, &plain, names)? {
+            return Ok(call);
+        }
         if name == "values"
             && let Some(value) = self.inserted_value(&plain, names)?
         {
@@ -408,6 +411,10 @@ impl Binder<'_> {
             }
             "user" | "session_user" | "system_user" => Datum::Text(session.identity.said.plain()),
             "current_user" => Datum::Text(session.identity.account.plain()),
+            "current_role" => match &session.identity.grants.partial.active_roles[..] {
+                [] => "NONE".into(),
+                roles => Datum::Text(crate::role::quoted_accounts(roles)),
+            },
             "version" => VERSION.into(),
             "connection_id" => Datum::UInt(session.connection.into()),
             "last_insert_id" => {
@@ -435,23 +442,28 @@ impl Binder<'_> {
         arguments: &[&Ast],
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        if arguments.len() != function.arguments.len() {
-            return Err(wrong_count(function.name));
+        // With a second argument, ST_SRID returns a geometry.
+        let setter =
+            NamedFunction::find("+ st_srid").filter(|_| function.name() == "st_srid" && arguments.len() == 2);
+        let function = setter.unwrap_or(function);
+        if !function.takes(arguments.len()) {
+            return Err(wrong_count(function.name()));
         }
         let mut values = Vec::new();
-        for (index, (argument, kind)) in arguments.iter().zip(function.arguments).enumerate() {
+        for (index, argument) in arguments.iter().enumerate() {
             let value = self.expr(argument, names)?;
-            values.push(match kind {
-                Argument::Json => json::document(value, index, function.name),
+            values.push(match function.argument(index) {
+                Argument::Json => json::document(value, index, function.name()),
                 Argument::Real => names.real(value),
+                Argument::Count => names.number(value),
                 _ => names.string(value),
             });
         }
-        if function.arguments[0] == Argument::Text {
+        if function.name() == "extractvalue" {
             let collation = self.collation_of(&values, names)?;
             values.push(constant(&collation.is_none_or(|collation| collation.is_exact()).into()));
         }
-        Ok(function.call(values))
+        super::search::specialized(function, values)
     }
 }
 

@@ -8,6 +8,7 @@ use super::view_text::ViewText;
 use crate::{
     error::{SqlError, codes},
     expression::Function,
+    parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_NATURAL},
     parse::{parse_expression, text::quoted},
 };
 
@@ -396,6 +397,14 @@ impl<'a> Printer<'a> {
             ("isnull", [of]) => format!("({of} is null)"),
             ("json_value", [document, path, returning, clauses @ ..]) => {
                 json_value(document, path, returning, clauses)
+            }
+            (ARRAY_CAST, [cast]) => {
+                let open = cast.strip_suffix(')').unwrap_or(cast);
+                format!("{} array)", open.strip_suffix(" charset utf8mb4").unwrap_or(open))
+            }
+            (MATCH_NATURAL | MATCH_BOOLEAN, [text, columns @ ..]) => {
+                let mode = if name == MATCH_BOOLEAN { " in boolean mode" } else { "" };
+                format!("(match {} against ({text}{mode}))", columns.join(","))
             }
             ("date", [of]) => format!("cast({of} as date)"),
             ("mod", [left, right]) => format!("({left} % {right})"),

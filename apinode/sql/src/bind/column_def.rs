@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use sqlparser::ast::{self, ColumnOption};
+use twofold_expr::spatial;
 use twofold_proto::{
     catalog::Generated, collation::Collation, format::ClusterVersion, schema::Column, value::Value,
 };
@@ -154,8 +155,24 @@ impl Binder<'_> {
         }
         column.declared = match sql_type {
             SqlType::Enum(_) => list_of(&type_name.members, declared.is_set),
-            _ => declared.to_string(),
+            _ => type_name.stored_name().unwrap_or_else(|| declared.to_string()),
         };
+        for attribute in definition.options.iter().filter_map(|option| Attribute::of(&option.option)) {
+            match attribute {
+                Attribute::Invisible => column.edit_attributes(|attributes| attributes.is_invisible = true),
+                Attribute::Srid(_) if spatial::column_kind(&column).is_none() => {
+                    return Err(SqlError::new(
+                        codes::WRONG_USAGE,
+                        "Incorrect usage of SRID and non-geometry column",
+                    ));
+                }
+                Attribute::Srid(srid) => {
+                    let srid = spatial::check_srid(srid.into())?;
+                    column.edit_attributes(|attributes| attributes.srid = Some(srid));
+                }
+                _ => {}
+            }
+        }
         if let Some((role, text)) = generated {
             if declared.auto_increment || declared.update_now {
                 return Err(not_with_generated(if declared.update_now {

@@ -94,6 +94,7 @@ impl Binder<'_> {
         table: &mut BoundTable,
         wants_default: impl Fn(usize) -> bool,
     ) -> Result<(), SqlError> {
+        self.check_coverage(table)?;
         table.computed = self.computed_columns(table, wants_default)?;
         table.time_zone = self.session.time_zone().clone();
         Ok(())
@@ -147,7 +148,11 @@ impl Binder<'_> {
         let from = From::of_table(table.clone());
         let names = Names::of(
             &from,
-            if is_default { "default value expression" } else { "generated column function" },
+            match is_default {
+                true => "default value expression",
+                false if table.columns[column].is_hidden => super::expression_index::INDEX_CLAUSE,
+                false => "generated column function",
+            },
         );
         let bound = binder.assigned(binder.expr(&expr, &names)?, table.sql_type(column), &names);
         if binder.calls_user_locks.get() {

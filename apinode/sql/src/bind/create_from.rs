@@ -166,11 +166,14 @@ impl Binder<'_> {
             comment: source.options().comment,
             ..source.table().clone()
         };
-        table.retain_indexes(Index::is_public);
+        table.retain_indexes(|index| {
+            index.is_public() && !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX)
+        });
         if table.indexes.iter().all(|index| !index.columns.is_empty()) && table.index_named(PRIMARY).is_none()
         {
             table.indexes.insert(0, Index::new(PRIMARY, Vec::new()));
         }
+        self.set_retention(&name, &mut table, Some(&source.attributes().options), false)?;
         default_collation(&source).into_iter().for_each(|collation| record_default(&mut table, collation));
         if is_binary_table(&source) {
             record_binary(&mut table);

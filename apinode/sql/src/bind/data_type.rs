@@ -13,6 +13,8 @@ use crate::{
 
 /// Members of an ENUM.
 const ENUM_MEMBERS_MAX: usize = 65_535;
+/// Those of VECTOR without a number, as in MySQL.
+const DEFAULT_DIMENSIONS: u32 = 2048;
 /// Members of a SET.
 const SET_MEMBERS_MAX: usize = 64;
 /// The largest display width of a number.
@@ -71,6 +73,15 @@ impl TypeName {
     /// Whether it implies the character set `utf8mb3`.
     pub fn is_national(&self) -> bool {
         ["national", "nchar", "nvarchar"].iter().any(|start| self.name.starts_with(start))
+    }
+
+    /// The declaration of a vector or spatial type, which [`SqlType`] knows only as a binary string.
+    pub fn stored_name(&self) -> Option<String> {
+        match &*self.name {
+            "vector" => Some(format!("vector({})", self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS))),
+            "geometrycollection" => Some("geomcollection".to_owned()),
+            name => twofold_proto::catalog::GEOMETRY_TYPES.contains(&name).then(|| name.to_owned()),
+        }
     }
 
     /// Whether it implies NOT NULL, AUTO_INCREMENT and UNIQUE.
@@ -210,6 +221,14 @@ impl TypeName {
             ("time", digits) => Time(fraction(digits)?),
             ("datetime", digits) => DateTime(fraction(digits)?),
             ("timestamp", digits) => Timestamp(fraction(digits)?),
+            ("vector", [] | [1..=16_383]) => {
+                Varbinary(4 * self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS))
+            }
+            ("vector", [_]) => {
+                let text = format!("The vector column '{column}' must have 1 to 16383 dimensions");
+                return Err(SqlError::new(codes::TOO_MANY_DIMENSIONS, text));
+            }
+            (_, []) if self.stored_name().is_some() => Blob(u32::MAX),
             (name, _) => return Err(SqlError::not_supported(format_args!("type {}", name.to_uppercase()))),
         })
     }
@@ -280,7 +299,9 @@ pub(super) fn cast_type(data_type: &DataType) -> Result<SqlType, SqlError> {
     match data_type {
         Ast::Signed | Ast::SignedInteger => Ok(SqlType::BIGINT),
         Ast::Unsigned | Ast::UnsignedInteger => Ok(SqlType::UNSIGNED),
-        _ if type_name.unsigned || type_name.is_national() => Err(refused()),
+        _ if type_name.unsigned || type_name.is_national() || type_name.stored_name().is_some() => {
+            Err(refused())
+        }
         Ast::Char(None) | Ast::Character(None) => Ok(SqlType::Varchar(u32::MAX)),
         Ast::Binary(None) => Ok(SqlType::Varbinary(u32::MAX)),
         _ => match type_name.sql_type("CAST") {

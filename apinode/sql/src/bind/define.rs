@@ -315,6 +315,7 @@ impl Binder<'_> {
         } else if let Some(collation) = collation {
             record_default(&mut table, collation);
         }
+        self.set_retention(&name, &mut table, None, false)?;
         let if_not_exists = create.if_not_exists;
         Ok(Define::CreateTable {
             table,
@@ -347,6 +348,12 @@ impl Binder<'_> {
     /// Checks the complete definition of a new or altered table.
     fn check_table(&self, table: &Table) -> Result<(), SqlError> {
         check_auto_increment(table)?;
+        if super::shown_columns(table).all(|(_, column)| column.attributes().is_invisible) {
+            return Err(SqlError::new(
+                codes::NO_VISIBLE_COLUMN,
+                "A table must have at least one visible column.",
+            ));
+        }
         if auto_increment_column(table).is_some_and(|column| column != table.primary_key[0]) {
             self.require_version_8("AUTO_INCREMENT on a column that does not start the primary key")?;
         }

@@ -6,6 +6,7 @@ use twofold_proto::{
     collation::Collation,
     constraint::Constraints,
     schema::{Column, ColumnType, Index, Schema, Table},
+    search::{Method, vector::Metric, words::Parser},
     value::Value,
 };
 
@@ -87,13 +88,32 @@ fn key_definition(table: &Table, name: &str, columns: &[u16]) -> String {
         columns.first().map(|&at| table.columns[usize::from(at)].key_part(name)).unwrap_or_default();
     if options.is_global() {
         text.extend([" ", crate::parse::text::GLOBAL_INDEX]);
-    } else if !options.method.is_empty() {
-        text += &format!(" USING {}", options.method);
+    } else if let Some(method) = options.search_method() {
+        text += match method {
+            Method::Words(Parser::Ngram) => " /*!50100 WITH PARSER `ngram` */ ",
+            Method::Vector { metric: Metric::Cosine, .. } => " `DISTANCE`='cosine'",
+            _ => "",
+        };
+    } else if !options.plain_method().is_empty() {
+        text += &format!(" USING {}", options.plain_method());
     }
     if !options.comment.is_empty() {
         text += &format!(" COMMENT '{}'", literal(&options.comment));
     }
+    if options.is_invisible() {
+        text += " /*!80000 INVISIBLE */";
+    }
     text
+}
+
+/// FULLTEXT, SPATIAL or VECTOR. SQL shows a multi-valued index as an ordinary one.
+pub(crate) fn search_kind(method: Option<Method>) -> Option<&'static str> {
+    match method? {
+        Method::Words(_) => Some("FULLTEXT"),
+        Method::Spatial => Some("SPATIAL"),
+        Method::Vector { .. } => Some("VECTOR"),
+        Method::Array => None,
+    }
 }
 
 /// A table as a session in this time zone is shown it: the defaults of TIMESTAMP columns are local times.
@@ -161,6 +181,10 @@ pub fn show_create_with_constraints(
         } else if matches!(declared.sql_type, SqlType::Timestamp(_)) {
             line += " NULL";
         }
+        let attributes = column.attributes();
+        if let Some(srid) = attributes.srid {
+            line += &format!(" /*!80003 SRID {srid} */");
+        }
         match &column.default {
             _ if declared.default_now => line += &format!(" DEFAULT {now}"),
             _ if declared.is_generated() => {}
@@ -178,7 +202,10 @@ pub fn show_create_with_constraints(
                     _ => format!(" DEFAULT '{}'", literal(&default_text(value, column, declared))),
                 };
             }
-            None if column.nullable && !matches!(declared.sql_type, SqlType::Text(_) | SqlType::Blob(_)) => {
+            None if column.nullable
+                && (!matches!(declared.sql_type, SqlType::Text(_) | SqlType::Blob(_))
+                    || twofold_expr::spatial::column_kind(column).is_some()) =>
+            {
                 line += " DEFAULT NULL"
             }
             None => {}
@@ -189,6 +216,9 @@ pub fn show_create_with_constraints(
         if declared.auto_increment {
             line += " AUTO_INCREMENT";
         }
+        if attributes.is_invisible {
+            line += " /*!80023 INVISIBLE */";
+        }
         if !column.comment.is_empty() {
             line += &format!(" COMMENT '{}'", literal(&column.comment));
         }
@@ -198,7 +228,8 @@ pub fn show_create_with_constraints(
         lines.push(format!("  PRIMARY KEY {}", key_definition(table, PRIMARY, key)));
     }
     for index in shown_indexes(table) {
-        let unique = if index.is_unique() { "UNIQUE " } else { "" };
+        let kind = index.is_unique().then_some("UNIQUE").or(search_kind(table.search_method(index)));
+        let unique = kind.map(|kind| format!("{kind} ")).unwrap_or_default();
         lines.push(format!(
             "  {unique}KEY {} {}",
             quoted(&index.name),
@@ -221,6 +252,13 @@ pub fn show_create_with_constraints(
     if !comment.is_empty() {
         options += &format!(" COMMENT='{}'", literal(comment));
     }
+    let stored = table.options();
+    if let Some(expiry) = &stored.expiry {
+        options += &format!(" {}{expiry} */", crate::parse::text::TTL_COMMENT);
+    }
+    if let Some(partitioning) = &stored.partitioning {
+        options += &format!("\n/*!50500 {partitioning} */");
+    }
     let is_spread =
         table.distribution_key.iter().any(|&at| table.columns[usize::from(at)].attributes().is_spread);
     if is_spread || table.distribution_key != table.primary_key {
@@ -239,6 +277,7 @@ pub fn show_create_with_constraints(
 pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
     let shown = table.indexes.iter().filter(|index| index.is_public() && !index.columns.is_empty());
     let mut shown: Vec<&Index> = shown.filter(|index| !super::enforces_key_prefixes(table, index)).collect();
+    shown.retain(|index| !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX));
     shown.sort_by_key(|index| index_rank(table, index));
     shown.into_iter()
 }
@@ -246,7 +285,11 @@ pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
 /// The order in which MySQL lists indexes and looks for duplicates: unique and NOT NULL, then unique, then the rest.
 pub fn index_rank(table: &Table, index: &Index) -> u8 {
     let nullable = index.columns.iter().any(|&column| table.columns[usize::from(column)].nullable);
-    if index.is_unique() { nullable.into() } else { 2 }
+    if index.is_unique() {
+        nullable.into()
+    } else {
+        2 + u8::from(matches!(table.search_method(index), Some(Method::Words(_))))
+    }
 }
 
 /// The expression of a generated column or of a default, as SHOW CREATE TABLE prints it; empty if there is none.
@@ -303,7 +346,10 @@ pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
             if column.nullable { "YES" } else { "NO" }.into(),
             key.into(),
             default,
-            extra.into(),
+            match column.attributes().is_invisible {
+                true => format!("{extra} INVISIBLE").trim_start().into(),
+                false => extra.into(),
+            },
         ]
     };
     shown_columns(table).map(row).collect()

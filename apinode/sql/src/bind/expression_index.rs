@@ -35,6 +35,9 @@ use crate::{
 /// The name of an unnamed index that starts with an expression.
 pub(super) const DEFAULT_NAME: &str = "functional_index";
 
+/// The clause in which the expression of an index is bound.
+pub(super) const INDEX_CLAUSE: &str = "functional index";
+
 /// The text of the expression whose values a hidden column holds; `None` for other columns.
 pub fn key_expression(column: &Column) -> Option<String> {
     let attributes = column.attributes();
@@ -80,6 +83,9 @@ fn disallowed_function(index: &str) -> SqlError {
 /// The type of the column for an expression.
 fn indexed_type(expr: &Expr) -> Result<SqlType, SqlError> {
     let (code, text) = match expr.bound_type() {
+        array if expr.arguments_of(twofold_expr::expression::json::elements::ELEMENTS).is_some() => {
+            return Ok(array);
+        }
         SqlType::Json => (
             codes::INDEX_ON_JSON,
             "Cannot create a functional index on a function that returns a JSON or GEOMETRY value.",
@@ -154,12 +160,17 @@ impl Binder<'_> {
     }
 
     /// Binds an expression of the named index, with default settings, and returns it with its collation.
-    fn key_part(&self, table: &BoundTable, index: &str, text: &str) -> Result<(Expr, Collation), SqlError> {
+    pub(super) fn key_part(
+        &self,
+        table: &BoundTable,
+        index: &str,
+        text: &str,
+    ) -> Result<(Expr, Collation), SqlError> {
         let session = self.session.with_defaults();
         let (parsed, expr) = parse_expression(text)?;
         let binder = Binder::new(self.tables, &session, self.now, &parsed);
         let from = From::of_table(table.clone());
-        let names = Names::of(&from, "functional index");
+        let names = Names::of(&from, INDEX_CLAUSE);
         let bound = binder.expr(&expr, &names)?;
         let mut counts = false;
         bound.each_column(&mut |column| counts |= table.columns[column].auto_increment);
@@ -183,7 +194,7 @@ impl Binder<'_> {
     ) -> Result<Expr, SqlError> {
         let mut filter = with_plain_equalities(self.filter(condition, names)?, items, names.sources);
         self.use_indexed_columns(&mut [&mut filter], items, names.sources)?;
-        Ok(filter)
+        self.with_element_conditions(filter, items, names.sources)
     }
 
     /// Replaces indexed expressions by their generated columns, so that the planner can use the indexes.

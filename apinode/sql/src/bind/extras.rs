@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use twofold_proto::ids::TableId;
+
 use super::{Binder, TableName, variable_copies::VariableCopies};
 use crate::{
     error::{SqlError, codes},
@@ -23,25 +25,57 @@ pub struct Extras {
     pub(crate) shares_sources: bool,
     /// Whether SHOW STATUS has GLOBAL.
     pub(crate) shows_global: bool,
-    pub(crate) view_check: Option<Rc<ViewCheck>>,
+    pub(crate) account: Option<Rc<crate::role::AccountClauses>>,
+    pub(crate) row_checks: Option<Rc<RowChecks>>,
+    pub(crate) partition_work: Option<Rc<super::retention::PartitionWork>>,
     /// Set if its copies of user variables are large enough to be charged.
     pub(crate) variable_copies: Option<Rc<VariableCopies>>,
 }
 
-/// The WITH CHECK OPTION of the view that a statement writes through.
-#[derive(Debug)]
-pub(crate) struct ViewCheck {
-    pub view: TableName,
-    /// A condition on the table's rows, as they are stored.
-    pub condition: Expr,
+/// The conditions that the API node tests on each row that a statement writes, as it is stored.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RowChecks {
+    /// The view that it writes through, and the condition of its WITH CHECK OPTION.
+    pub view: Option<(TableName, Expr)>,
+    pub partitions: Vec<PartitionCheck>,
 }
 
-impl ViewCheck {
-    /// Error 1369 if the view would not show this row.
-    pub fn violation(&self, row: &[Datum], context: &Context<'_>) -> Result<Option<SqlError>, SqlError> {
-        let error =
-            || SqlError::new(codes::CHECK_OPTION_FAILED, format!("CHECK OPTION failed '{}'", self.view));
-        Ok((!self.condition.holds(row, context)?).then(error))
+/// That a row belongs to some logical partition of its table.
+#[derive(Clone, Debug)]
+pub(crate) struct PartitionCheck {
+    pub table: TableId,
+    pub condition: Expr,
+    /// The partitioning expression, unless it is a list of columns.
+    pub value: Option<Expr>,
+}
+
+impl RowChecks {
+    /// Error 1369 if the view would not show this row, and 1526 if it has no partition.
+    pub fn violation(
+        &self,
+        table: TableId,
+        row: &[Datum],
+        context: &Context<'_>,
+    ) -> Result<Option<SqlError>, SqlError> {
+        if let Some((view, condition)) = &self.view
+            && !condition.holds(row, context)?
+        {
+            return Ok(Some(SqlError::new(
+                codes::CHECK_OPTION_FAILED,
+                format!("CHECK OPTION failed '{view}'"),
+            )));
+        }
+        for check in self.partitions.iter().filter(|check| check.table == table) {
+            if !check.condition.holds(row, context)? {
+                let value = check.value.as_ref().map(|value| value.evaluate(row, context)).transpose()?;
+                let value = value.map_or("from column_list".to_owned(), |value| value.text());
+                return Ok(Some(SqlError::new(
+                    codes::NO_PARTITION_FOR_VALUE,
+                    format!("Table has no partition for value {value}"),
+                )));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -242,7 +242,7 @@ impl Source {
 
     /// Whether a column is the hidden key of a table without a primary key.
     pub fn is_hidden(&self, column: usize) -> bool {
-        self.table().is_some_and(|table| table.columns[column].is_hidden)
+        self.table().is_some_and(|table| !table.is_visible(column))
     }
 
     /// The type of a column.
@@ -497,7 +497,9 @@ impl Binder<'_> {
             other if let Some(source) = self.common_table(other, names)? => Source { offset, ..source },
             other => match self.named(other)? {
                 Some((name, alias)) => {
-                    self.require(Privilege::Select, &name)?;
+                    if !self.restrict_to_columns(&name) {
+                        self.require(Privilege::Select, &name)?;
+                    }
                     let shown = alias.clone().unwrap_or_else(|| name.table.clone());
                     let view = self.stored_view(&name).map(|_| name.clone());
                     let rows = match self.view(&name)? {
@@ -570,12 +572,12 @@ impl Binder<'_> {
             let system = System::definition(table);
             return Ok(system.map(|(system, columns)| Made { columns, what: What::System(system) }));
         }
+        if let Some(table) = Added::named(name) {
+            return Ok(Some(Made { columns: table.columns(), what: What::View(table.carrier) }));
+        }
         if name.database == "mysql" {
             let view = View::grant_table(&name.table);
             return Ok(view.map(|view| Made { columns: view.columns(), what: What::View(view) }));
-        }
-        if let Some(table) = Added::named(name) {
-            return Ok(Some(Made { columns: table.columns(), what: What::View(table.carrier) }));
         }
         if !name.database.eq_ignore_ascii_case(DATABASE) {
             let view = Performance::named(name).map(View::Performance);
@@ -625,6 +627,10 @@ impl Binder<'_> {
                     self.note_common_column(constraint, sources, [left, right]);
                     let sides = [Expr::Column(left, left_type), Expr::Column(right, right_type)];
                     let names = Names { sources: &sources[all.clone()], ..*names };
+                    sides
+                        .iter()
+                        .filter_map(|side| names.source_of(side))
+                        .try_for_each(|(source, at)| self.require_column(source, at))?;
                     let [left_side, right_side] = sides;
                     on.push(self.comparison(Binary::Equal, left_side, right_side, &names)?);
                     // The one that is never a NULL of the join's.

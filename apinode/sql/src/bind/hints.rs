@@ -12,7 +12,7 @@ pub(super) fn index_hints(factor: &ast::TableFactor, source: &Source) -> Result<
     let is_keyless = source.table().is_some_and(|table| super::is_keyless(&table.schema));
     let position = |name: &ast::Ident| {
         let found = indexes.iter().position(|index| {
-            index.is_public()
+            source.table().is_some_and(|table| table.schema.is_usable(index))
                 && !(is_keyless && index.columns.is_empty())
                 && index.name.eq_ignore_ascii_case(&name.value)
         });

@@ -6,16 +6,20 @@ use twofold_proto::{
     key_part::KeyPart,
     limits::KEY_BYTES_MAX,
     schema::{Column, ColumnType, Index, Table},
+    search::Method,
 };
 
 use super::{
     define::{PRIMARY, check_name, find_column},
     expression_index::{DEFAULT_NAME, declared_text, key_expression},
     index::duplicate_name,
-    refuse, syntax_error,
+    refuse,
+    search_index::checked_prefixes,
+    syntax_error,
 };
 use crate::{
     error::{SqlError, codes},
+    parse::search::{ARRAY_CAST, INVISIBLE_OPTION, SEARCH_OPTION},
     types::{Computed, Declared, SqlType},
 };
 
@@ -85,8 +89,18 @@ impl Key {
         let mut common = KeyPart::default();
         let is_global =
             |method: &ast::IndexType| method.to_string().eq_ignore_ascii_case(global_index::METHOD);
+        let is_array = |column: &ast::IndexColumn| matches!(super::names::unwrapped(&column.column.expr), ast::Expr::Function(call) if call.name.to_string() == ARRAY_CAST);
+        let (mut search, mut is_invisible) = (columns.iter().any(is_array).then_some(Method::Array), false);
         for option in options {
             match option {
+                ast::IndexOption::Using(ast::IndexType::Custom(name)) if name.value == INVISIBLE_OPTION => {
+                    is_invisible = true
+                }
+                ast::IndexOption::Using(ast::IndexType::Custom(name))
+                    if let Some(text) = name.value.strip_prefix(SEARCH_OPTION) =>
+                {
+                    search = Method::parse(text);
+                }
                 // BTREE and HASH have no effect, so they give way.
                 ast::IndexOption::Using(named) => {
                     method = method.filter(|first| is_global(first)).or(Some(named))
@@ -95,12 +109,17 @@ impl Key {
             }
         }
         common.method = match method {
+            _ if let Some(search) = search => {
+                refuse([(method.is_some_and(is_global), "GLOBAL for this kind of index")])?;
+                search.to_string()
+            }
             None => String::new(),
             // Primary and unique keys are always global.
             Some(method) if is_global(method) => if unique { "" } else { global_index::METHOD }.to_owned(),
             Some(known @ (ast::IndexType::BTree | ast::IndexType::Hash)) => known.to_string(),
             Some(other) => return Err(SqlError::not_supported(format_args!("index type {other}"))),
         };
+        common.set_invisible(is_invisible);
         if common.comment.chars().count() > COMMENT_MAX {
             let text =
                 format!("Comment for index '{}' is too long (max = {COMMENT_MAX})", name.unwrap_or_default());
@@ -156,6 +175,16 @@ impl Key {
             let (Indexed::Column(name) | Indexed::Expression(name)) = indexed;
             push_distinct(&mut key, at, name)?;
         }
+        if let Some(method) = self.parts.first().and_then(|(_, part)| part.search_method()) {
+            let all: Vec<_> = key
+                .iter()
+                .zip(&self.parts)
+                .map(|(at, (_, part))| (&columns[usize::from(*at)], part))
+                .collect();
+            let parts = all.iter().zip(checked_prefixes(method, &all)?);
+            let parts = parts.map(|((_, part), prefix)| KeyPart { prefix, ..(*part).clone() }).collect();
+            return Ok((key, parts));
+        }
         let (mut parts, mut bytes) = (Vec::new(), 0);
         for (&at, (_, part)) in key.iter().zip(&self.parts) {
             let column = &columns[usize::from(at)];
@@ -190,6 +219,9 @@ pub(super) fn checked_prefix(column: &Column, prefix: Option<u32>) -> Result<Opt
     let (code, text) = match (SqlType::of_column(column), prefix) {
         (Json, _) => {
             (codes::JSON_KEY, format!("JSON column '{name}' supports indexing only via generated columns on a specified JSON path."))
+        }
+        _ if column.vector_dimensions().is_some() || twofold_expr::spatial::column_kind(column).is_some() => {
+            return Err(SqlError::not_supported(format_args!("an ordinary key on '{name}': use a VECTOR or SPATIAL index")));
         }
         (_, Some(0)) => (codes::EMPTY_PREFIX, format!("Key part '{name}' length cannot be 0")),
         (Text(_) | Blob(_), None) => {
@@ -267,6 +299,9 @@ pub(super) fn keyed_table(
             codes::EXPRESSION_IN_PRIMARY_KEY,
             "The primary key cannot be a functional index",
         ));
+    }
+    if key.is_some_and(|key| key.parts.iter().any(|(_, part)| part.is_invisible())) {
+        return Err(SqlError::new(codes::INVISIBLE_PRIMARY_KEY, "A primary key index cannot be invisible"));
     }
     let (declared, parts) = key.map(|key| key.resolve(&columns)).transpose()?.unwrap_or_default();
     for &at in &declared {

@@ -44,6 +44,7 @@ impl Select {
                 column.details = Details {
                     flags: Some(flags(table, index)),
                     format: table.columns[index].format,
+                    is_geometry: twofold_expr::spatial::column_kind(&table.schema.columns[index]).is_some(),
                     ..column.details
                 };
                 column.origin = Some(Origin {

@@ -30,6 +30,7 @@ mod define;
 mod delivery;
 mod dependence;
 mod describe;
+mod event;
 mod expansion;
 mod expr;
 mod expression_index;
@@ -60,8 +61,11 @@ mod program_statement;
 mod query_tests;
 mod redis;
 mod rename;
+pub(crate) mod retention;
 mod row;
 mod row_defaults;
+mod search;
+pub(crate) mod search_index;
 mod select;
 mod show;
 mod storage;
@@ -92,6 +96,7 @@ use std::{
     sync::Arc,
 };
 
+pub(crate) use describe::search_kind;
 use sqlparser::ast;
 pub use twofold_expr::{
     aggregate::{Aggregate, AggregateKind},
@@ -249,9 +254,13 @@ impl BoundTable {
         self.columns.iter().position(|column| column.auto_increment)
     }
 
-    /// The columns that a statement means when it lists none: all but the hidden ones.
+    /// The columns that a statement means when it lists none: all but the hidden and the invisible ones.
     pub fn visible_columns(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.columns.len()).filter(|&column| !self.columns[column].is_hidden)
+        (0..self.columns.len()).filter(|&column| self.is_visible(column))
+    }
+
+    fn is_visible(&self, column: usize) -> bool {
+        !self.columns[column].is_hidden && !self.schema.attributes().columns[column].is_invisible
     }
 
     /// Whether these assignments can change the primary key.
@@ -396,6 +405,8 @@ pub struct Binder<'a> {
     placeholder_types: RefCell<PlaceholderTypes>,
     loader: RefCell<Option<Box<crate::loader::Loader>>>,
     extras: RefCell<Extras>,
+    /// The tables and views of which the user may read only some columns.
+    restricted: RefCell<Vec<TableName>>,
 }
 
 impl<'a> Binder<'a> {
@@ -414,6 +425,7 @@ impl<'a> Binder<'a> {
             volatile: Cell::new(false),
             warnings: RefCell::default(),
             copied: Cell::new(0),
+            restricted: RefCell::default(),
             calls_user_locks: Cell::new(false),
             volatile_calls: Cell::new(0),
             variable_types: RefCell::default(),
@@ -490,6 +502,7 @@ impl<'a> Binder<'a> {
             Syntax::Account(statement) => {
                 // It has passwords, which are not to be kept with its text.
                 self.volatile.set(true);
+                self.extras.borrow_mut().account = Some(std::rc::Rc::new(self.parsed.mysql.account.clone()));
                 Ok(Statement::Account(Box::new(statement.clone())))
             }
         }

@@ -50,6 +50,7 @@ impl Binder<'_> {
                 let source = from.sources.partition_point(|source| source.range().end <= column);
                 let table = self.target_table(&from.sources[source], Privilege::Update)?;
                 let column = column - from.sources[source].offset;
+                self.require_assigning(Privilege::Update, &table.name, table, std::iter::once(column))?;
                 let assignment =
                     (column, value.map(|value| self.assigned(value, table.sql_type(column), names)));
                 refuse_generated(table, std::slice::from_ref(&assignment))?;
@@ -134,7 +135,7 @@ impl Binder<'_> {
     fn target_table<'s>(&self, source: &'s Source, needed: Privilege) -> Result<&'s BoundTable, SqlError> {
         let table = source.table().ok_or_else(|| not_updatable(&source.alias, needed.name()))?;
         self.check_writable(&table.name)?;
-        self.require(needed, &table.name)?;
+        self.require_on_some_column(needed.into(), &table.name)?;
         Ok(table)
     }
 }

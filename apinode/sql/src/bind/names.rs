@@ -135,20 +135,25 @@ impl<'n> Names<'n> {
         Some((source, column - source.offset))
     }
 
-    /// The table column that an expression is, through derived tables and outer references.
-    pub fn origin(&self, expr: &Expr) -> Option<(&'n BoundTable, usize)> {
+    /// The column of a source that an expression is, through outer references.
+    fn referenced(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
         if let Expr::Given(index, _) = expr {
             let frame = self.frame?;
             let given = frame.given.borrow();
             let Given::Outer(outer) = given.get(*index)? else { return None };
-            return frame.parent?.origin(outer);
+            return frame.parent?.referenced(outer);
         }
         if let (true, Expr::Column(column, _), [table, ..]) = (self.new_row, expr, self.sources)
             && *column < 2 * table.width()
         {
-            return table.origin(column % table.width());
+            return Some((table, column % table.width()));
         }
-        let (source, at) = self.source_of(expr)?;
+        self.source_of(expr)
+    }
+
+    /// The table column that an expression is, through derived tables and outer references.
+    pub fn origin(&self, expr: &Expr) -> Option<(&'n BoundTable, usize)> {
+        let (source, at) = self.referenced(expr)?;
         source.origin(at)
     }
 
@@ -302,6 +307,11 @@ impl Binder<'_> {
             return Ok(variable.typed(Expr::Parameter(variable.slot)));
         }
         let expr = names.resolve(qualifier, name)?;
+        if !self.restricted.borrow().is_empty()
+            && let Some((source, at)) = names.referenced(&expr)
+        {
+            self.require_column(source, at)?;
+        }
         self.check_reference(&expr, &name, names)?;
         Ok(expr)
     }

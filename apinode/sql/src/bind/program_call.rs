@@ -24,24 +24,15 @@ use crate::{
 };
 
 /// MySQL's built-in functions that are refused as unsupported instead of being reported as missing stored functions.
-const UNSUPPORTED: [&str; 28] = [
+const UNSUPPORTED: [&str; 19] = [
     "benchmark",
-    "current_role",
-    "geomcollection",
-    "geometrycollection",
     "gtid_subset",
     "gtid_subtract",
     "icu_version",
-    "linestring",
     "load_file",
     "master_pos_wait",
     "match",
-    "multilinestring",
-    "multipoint",
-    "multipolygon",
     "name_const",
-    "point",
-    "polygon",
     "ps_current_thread_id",
     "ps_thread_id",
     "roles_graphml",
@@ -203,6 +194,9 @@ impl<'a> Binder<'a> {
     fn callee(&self, kind: ProgramKind, name: &ProgramName, count: usize) -> Result<Rc<Program>, SqlError> {
         let database = name.database.clone().map_or_else(|| self.database(), Ok)?;
         let stored = self.stored_program(&ProgramKey::new(kind, &database, &name.name));
+        // The procedure of an event is for the scheduler, which has all privileges.
+        let stored =
+            stored.filter(|it| crate::event::name_of(&it.name).is_none() || self.session.identity.grants.all);
         self.require_on_routine(Privilege::Execute, kind, &database, &name.name, stored.as_deref())?;
         let (Some(programs), Some(stored)) = (self.programs, stored) else {
             return Err(program::missing(kind, format_args!("{database}.{}", name.name)));
@@ -294,7 +288,7 @@ impl<'a> Binder<'a> {
                 || UNSUPPORTED_PREFIXES.iter().any(|prefix| lower.starts_with(prefix)));
         let exists = || self.has_function(&lower);
         if name.database.is_none()
-            && let Some(function) = NamedFunction::find(&lower)
+            && let Some(function) = NamedFunction::find(&lower).filter(|_| !lower.starts_with('+'))
             && !exists()
         {
             return self.named_call(function, arguments, names);
@@ -331,6 +325,10 @@ impl<'a> Binder<'a> {
 
     /// Records the triggers that a statement fires with these events on a table that it writes.
     pub(super) fn bind_triggers(&self, table: &mut BoundTable, events: &[TriggerEvent]) {
+        if !self.session.fires_triggers {
+            // Cached plans do not distinguish such a session.
+            return self.volatile.set(true);
+        }
         // The binary log of a MySQL server has the effects of its triggers.
         let Some(programs) = self.programs.filter(|_| !table.schema.is_link_target()) else { return };
         let all =

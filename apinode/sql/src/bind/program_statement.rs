@@ -45,11 +45,11 @@ pub enum ProgramDefinition {
     },
 }
 
-fn defining(definition: ProgramDefinition) -> Statement {
+pub(super) fn defining(definition: ProgramDefinition) -> Statement {
     Statement::Define(Box::new(Define::Program(Box::new(definition))))
 }
 
-fn apply(changes: &Characteristics, program: StoredProgram) -> Result<StoredProgram, SqlError> {
+pub(super) fn apply(changes: &Characteristics, program: StoredProgram) -> Result<StoredProgram, SqlError> {
     let program = StoredProgram {
         comment: changes.comment.clone().unwrap_or(program.comment),
         deterministic: changes.deterministic.unwrap_or(program.deterministic),
@@ -97,12 +97,15 @@ impl Binder<'_> {
     }
 
     /// The database of a program that a statement creates, changes or shows. Such a statement is never cached.
-    fn database_of(&self, name: &ProgramName) -> Result<String, SqlError> {
+    pub(super) fn database_of(&self, name: &ProgramName) -> Result<String, SqlError> {
         self.volatile.set(true);
         name.database.clone().map_or_else(|| self.database(), Ok)
     }
 
     pub(super) fn create_program(&self, definition: &Definition) -> Result<Statement, SqlError> {
+        if definition.kind == ProgramKind::Procedure && !definition.returns.is_empty() {
+            return self.define_event(definition);
+        }
         let (session, name) = (self.session, &definition.name.name);
         if session.cluster_version < ClusterVersion::V9 {
             let feature = "a stored procedure, function or trigger";
@@ -225,6 +228,7 @@ impl Binder<'_> {
         changes: &Characteristics,
     ) -> Result<Statement, SqlError> {
         let (key, stored) = self.changed_program(kind, name)?;
+        let stored = stored.filter(|stored| crate::event::name_of(&stored.name).is_none());
         let old =
             stored.ok_or_else(|| program::missing(kind, format_args!("{}.{}", key.database, name.name)))?;
         let new = apply(changes, StoredProgram { altered: self.now, ..StoredProgram::clone(&old) })?;
@@ -241,6 +245,9 @@ impl Binder<'_> {
         name: &ProgramName,
         if_exists: bool,
     ) -> Result<Statement, SqlError> {
+        if let Some(event) = crate::event::name_of(&name.name) {
+            return self.drop_event(name, event, if_exists);
+        }
         let (key, _) = self.changed_program(kind, name)?;
         let missing = program::missing(kind, format_args!("{}.{}", key.database, name.name));
         Ok(defining(ProgramDefinition::Drop { key, missing, if_exists }))
@@ -251,6 +258,9 @@ impl Binder<'_> {
         kind: ProgramKind,
         name: &ProgramName,
     ) -> Result<Statement, SqlError> {
+        if let Some(event) = crate::event::name_of(&name.name) {
+            return self.show_create_event(name, event);
+        }
         let stored = self.stored_program(&ProgramKey::new(kind, &self.database_of(name)?, &name.name));
         let stored = stored.filter(|stored| is_visible(&self.session.identity, stored));
         let row = create_row(&*stored.ok_or_else(|| program::missing(kind, &name.name))?, self.session);

@@ -298,6 +298,12 @@ impl Binder<'_> {
         } else if let Some(having) = having {
             bound.require(having);
         }
+        let is_plain = !is_grouped && bound.distinct.is_none() && bound.windows.is_empty();
+        if let Some(filter) =
+            bound.filter.as_ref().filter(|_| is_plain && order_by.is_none() && parent.is_none())
+        {
+            bound.order = super::search::by_relevance(filter, &bound.from.sources);
+        }
         if !is_grouped && bound.distinct.is_none() && !bound.order.is_empty() {
             let mut keys: Vec<&mut Expr> = bound.order.iter_mut().map(|key| &mut key.expr).collect();
             self.use_indexed_columns(&mut keys, &bound.from.items, &bound.from.sources)?;
@@ -313,7 +319,7 @@ impl Binder<'_> {
                 ast::SelectItem::UnnamedExpr(expr) => (expr, None),
                 ast::SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias.value.clone())),
                 ast::SelectItem::Wildcard(_) => {
-                    output.extend(self.note_wildcard(item, from, all_columns(from, None)?));
+                    output.extend(self.note_wildcard(item, from, self.all_columns(from, None)?));
                     continue;
                 }
                 ast::SelectItem::QualifiedWildcard(
@@ -323,7 +329,7 @@ impl Binder<'_> {
                     output.extend(self.note_wildcard(
                         item,
                         from,
-                        all_columns(from, Some(&super::identifiers(name)?))?,
+                        self.all_columns(from, Some(&super::identifiers(name)?))?,
                     ));
                     continue;
                 }
@@ -421,24 +427,28 @@ pub(super) fn check_width(columns: usize) -> Result<(), SqlError> {
     Err(SqlError::new(codes::TOO_MANY_COLUMNS, text))
 }
 
-fn all_columns(from: &From, of: Option<&[&str]>) -> Result<Vec<Output>, SqlError> {
-    let meant = |source: &&Source| of.is_some_and(|of| source.is_meant(of));
-    let columns: Vec<usize> = match of {
-        None => from.star.clone(),
-        Some(_) => from.sources.iter().find(meant).map(|source| source.range().collect()).unwrap_or_default(),
-    };
-    let output = |column: usize| {
-        let (source, at) = from.source_of(column).filter(|(source, at)| !source.is_hidden(*at))?;
-        let expr = Expr::Column(column, source.sql_type(at));
-        let (name, coercibility) = (source.name(at).to_owned(), source.coercibility(at));
-        Some(Output { name, expr, column: Some(column), coercibility })
-    };
-    let output: Vec<Output> = columns.into_iter().filter_map(output).collect();
-    match (output.is_empty(), of) {
-        (false, _) => Ok(output),
-        (true, None) => Err(SqlError::new(codes::NO_TABLES_USED, "No tables used")),
-        (true, Some(of)) => {
-            Err(SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{}'", of.join("."))))
+impl Binder<'_> {
+    fn all_columns(&self, from: &From, of: Option<&[&str]>) -> Result<Vec<Output>, SqlError> {
+        let meant = |source: &&Source| of.is_some_and(|of| source.is_meant(of));
+        let columns: Vec<usize> = match of {
+            None => from.star.clone(),
+            Some(_) => {
+                from.sources.iter().find(meant).map(|source| source.range().collect()).unwrap_or_default()
+            }
+        };
+        let output = |column: usize| {
+            let (source, at) = from.source_of(column).filter(|(source, at)| !source.is_hidden(*at))?;
+            let expr = Expr::Column(column, source.sql_type(at));
+            let (name, coercibility) = (source.name(at).to_owned(), source.coercibility(at));
+            Some(Output { name, expr, column: Some(column), coercibility })
+        };
+        let output: Vec<Output> = columns.into_iter().filter_map(output).collect();
+        match (output.is_empty(), of) {
+            (false, _) => self.require_wildcard(from, &output).map(|()| output),
+            (true, None) => Err(SqlError::new(codes::NO_TABLES_USED, "No tables used")),
+            (true, Some(of)) => {
+                Err(SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{}'", of.join("."))))
+            }
         }
     }
 }

@@ -16,6 +16,16 @@ use crate::{
     wire::result::ResultColumn,
 };
 
+const EVENT_COLUMNS: [&str; 7] = [
+    "Event",
+    "sql_mode",
+    "time_zone",
+    "Create Event",
+    "character_set_client",
+    "collation_connection",
+    "Database Collation",
+];
+
 /// What SHOW and DESCRIBE tell.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Show {
@@ -112,6 +122,12 @@ impl Show {
             }
             Show::CreateView { .. } => {
                 &["View", "Create View", "character_set_client", "collation_connection"]
+            }
+            // Only the row of an event has this many values.
+            Show::CreateProgram(ProgramKind::Procedure, row) if row.len() == EVENT_COLUMNS.len() => {
+                return EVENT_COLUMNS
+                    .map(|name| ResultColumn::computed(name, SqlType::Varchar(1024)))
+                    .to_vec();
             }
             Show::CreateProgram(kind, row) => {
                 let (name, statement) = match kind {
@@ -227,7 +243,9 @@ impl Binder<'_> {
         full: bool,
     ) -> Result<Show, SqlError> {
         let name = self.table_name(name)?;
-        self.require_any(Privileges::COLUMN, "SELECT", &name)?;
+        if self.held_on_columns(&name).is_empty() {
+            self.require_any(Privileges::COLUMN, "SELECT", &name)?;
+        }
         Ok(match self.trusting_definers(|| self.view(&name))? {
             Some(view) if self.stored_view(&name).is_some() => {
                 let columns = Table::new(name.catalog(), self.view_columns(&view), Vec::new());

@@ -93,8 +93,7 @@ fn what_is_not_supported_is_named() {
         ("CREATE TABLE x (a INT PRIMARY KEY) ENCRYPTION='Y'", "ENCRYPTION"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COMMENT='twofold=COPIED'", "table COMMENT 'twofold=COPIED'"),
         ("SET @@persist.sql_mode = ''", "SET PERSIST"),
-        ("ALTER TABLE w DROP PARTITION p0", "ALTER TABLE … DROP PARTITION"),
-        ("ALTER TABLE u ALTER INDEX ab INVISIBLE", "invisible indexes"),
+        ("ALTER TABLE w COALESCE PARTITION 1", "ALTER TABLE … COALESCE PARTITION"),
         ("SHOW PROFILES", "SHOW PROFILES"),
     ];
     let wrong: Vec<_> = cases.into_iter().filter(|(query, name)| refused(query) != *name).collect();
@@ -264,7 +263,6 @@ fn rows_are_placed_by_columns_of_the_primary_key() {
     let error = |by: &str| made(by).unwrap_err().number();
     assert_eq!((made("()"), made("(b, A)"), made("(b)")), (Ok(vec![0, 1]), Ok(vec![0, 1]), Ok(vec![1])));
     assert_eq!((error("(c)"), error("(x)"), error("(a, a)")), (1503, 1072, 1060));
-    assert_eq!(refused("CREATE TABLE x (a INT PRIMARY KEY) PARTITION BY RANGE (a)"), "PARTITION BY RANGE");
 }
 
 #[test]

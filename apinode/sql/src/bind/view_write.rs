@@ -8,7 +8,7 @@ use std::{rc::Rc, sync::Arc};
 use twofold_proto::{format::ClusterVersion, schema::Schema};
 
 use super::{
-    Binder, BoundTable, Made, Rows, Select, Statement, TableName, What, extras::ViewCheck,
+    Binder, BoundTable, Made, Rows, Select, Statement, TableName, What, extras::RowChecks,
     modify::not_updatable, view::invalid,
 };
 use crate::{
@@ -76,7 +76,8 @@ impl Binder<'_> {
                 normalized(Expr::All(view.checked.clone()), &view.table.schema),
                 self.session.time_zone(),
             );
-            self.extras.borrow_mut().view_check = Some(Rc::new(ViewCheck { view: name.clone(), condition }));
+            self.extras.borrow_mut().row_checks =
+                Some(Rc::new(RowChecks { view: Some((name.clone(), condition)), partitions: Vec::new() }));
         }
         let mut renamed = view.table.schema.table().clone();
         for (place, column) in renamed.columns.iter_mut().enumerate() {

@@ -193,6 +193,7 @@ impl Binder<'_> {
             let (columns, values) = set.into_iter().unzip();
             (columns, NewRows::Rows(vec![values]))
         };
+        self.require_assigning(Privilege::Insert, &name, &table, columns.iter().copied())?;
         for (index, column) in columns.iter().enumerate() {
             if columns[..index].contains(column) {
                 let name = &table.schema.columns[*column].name;
@@ -236,6 +237,12 @@ impl Binder<'_> {
             Some(_) => return Err(SqlError::not_supported("ON CONFLICT")),
         };
         if let Conflict::Update(assignments) = &conflict {
+            self.require_assigning(
+                Privilege::Update,
+                &name,
+                &table,
+                assignments.iter().map(|(column, _)| *column),
+            )?;
             let values = assignments.iter().filter_map(|(_, value)| value.as_ref());
             self.require_reading(&name, &table, values)?;
         }
@@ -312,6 +319,12 @@ impl Binder<'_> {
         frame.width.set(Some(from.width()));
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
         let assignments = self.assignments(assignments, &names)?;
+        self.require_assigning(
+            Privilege::Update,
+            &name,
+            &table,
+            assignments.iter().map(|(column, _)| *column),
+        )?;
         refuse_generated(&table, &assignments)?;
         let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
@@ -413,10 +426,13 @@ impl Binder<'_> {
         needed: Privileges,
     ) -> Result<BoundTable, SqlError> {
         self.check_writable(name)?;
-        self.require(needed, name)?;
+        self.require_on_some_column(needed, name)?;
         match self.expand_view(name)? {
             Some(made) => self.view_as_table(name.clone(), alias, made, verb, needed),
-            None => self.table_of(name.clone(), alias),
+            None => {
+                self.restrict_to_columns(name);
+                self.table_of(name.clone(), alias)
+            }
         }
     }
 

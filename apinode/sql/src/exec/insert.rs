@@ -300,8 +300,9 @@ impl<'i, 'c> Inserter<'i, 'c> {
             (values[column], key_is_generated) = (Some(Value::UInt(self.next_row_id().await?)), true);
         }
         let values: Vec<Value> = values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect();
-        if self.env.extras.view_check.is_some()
-            && let Some(error) = Box::pin(self.env.view_violation(&rows::datums(table, &values))).await?
+        if self.env.extras.row_checks.is_some()
+            && let Some(error) =
+                Box::pin(self.env.check_violation(table, &rows::datums(table, &values))).await?
         {
             if insert.conflict != Conflict::Ignore && !self.env.extras.ignores {
                 return Err(error);
@@ -538,7 +539,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
     fn reads_conflicts(&self) -> bool {
         let extras = &self.env.extras;
         matches!(self.insert.conflict, Conflict::Update(_))
-            && (extras.ignores || extras.view_check.is_some() || !self.query.upsert_inputs.is_empty())
+            && (extras.ignores || extras.row_checks.is_some() || !self.query.upsert_inputs.is_empty())
     }
 
     /// Like [`Inserter::read_and_write`], under IGNORE: a row that would be a duplicate or violate a constraint is skipped.
@@ -586,7 +587,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
                     false => Some(Box::pin(self.run_upsert_subqueries(&[&row[..], &new].concat())).await?),
                 };
                 let is_written = table.triggers.watch(TriggerEvent::Update)
-                    || self.env.extras.view_check.is_some()
+                    || self.env.extras.row_checks.is_some()
                     || self.env.must_wait_for(assignments.iter().flat_map(|(_, value)| value));
                 let values = if is_written {
                     let change =

@@ -11,7 +11,7 @@ use twofold_proto::{
     operation::{LockMode, Operation, OperationKind, ResultCode},
     range_lock::Release,
     row::RowRef,
-    unique::{duplicate, encode_entry_key},
+    unique::{duplicate, entry_keys},
 };
 
 use super::{
@@ -193,9 +193,10 @@ fn new_keys(table: &BoundTable, insert: &Operation) -> Result<Vec<NewKey>, Error
     unique.sort_by_key(|(_, index)| index_rank(schema, index));
     for (place, index) in unique {
         let values = index.columns.iter().map(|&column| row.get(column)).collect::<Result<Vec<_>, _>>();
-        let mut entry = Vec::new();
         // A value without an entry has no lock, and the insert reports one that is invalid.
-        if values.is_ok_and(|values| encode_entry_key(schema, index, values, &mut entry) == Ok(true)) {
+        for entry in
+            values.ok().and_then(|values| entry_keys(schema, index, &values).ok()).unwrap_or_default()
+        {
             let read = entry_read(&entries_of(table, place)?, &entry, LockMode::Shared)?;
             keys.push(NewKey { read, duplicate: Some(duplicate(schema, index, &entry)) });
         }

@@ -44,6 +44,7 @@ mod rows;
 mod runs;
 mod sample;
 mod scan;
+mod search;
 mod seek;
 mod sort;
 mod spill;

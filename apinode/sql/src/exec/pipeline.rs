@@ -44,6 +44,8 @@ pub(super) struct Pipeline<'e> {
     pub top: &'e Plan,
     pub scan: &'e Scan,
     pub source: QuerySource,
+    /// Set if it reads a search index.
+    pub lookup: Option<super::search::Lookup>,
     /// Whether the source consists of lookups that a global index serves.
     pub uses_global_index: bool,
     /// The range locks that the transaction takes first.
@@ -192,12 +194,21 @@ impl<'e> Pipeline<'e> {
         }
         self.program.key_filters = std::mem::take(&mut self.key_filters);
         let (source, mut program) = (std::mem::replace(&mut self.source, QuerySource::Table), Vec::new());
-        self.program.encode(&mut program);
+        match &self.lookup {
+            Some(lookup) => {
+                self.program
+                    .encode_with_search(&lookup.search(&self.program, &self.scan.table.schema), &mut program);
+            }
+            None => self.program.encode(&mut program),
+        }
         Query { schema: self.scan.table.schema.clone(), source, program, limit: self.limit() }
     }
 
     /// Runs it without counting its rows for EXPLAIN.
     pub async fn stream(mut self: Box<Self>, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        if self.lookup.as_ref().is_some_and(super::search::Lookup::is_approximate) {
+            return Box::pin(self.stream_nearest(env, sink)).await;
+        }
         let (width, limit) = (self.values.len(), self.limit());
         let (mut replies, mut repeat) = match self.started.take() {
             Some(replies) => (replies, None),

@@ -17,7 +17,9 @@ use super::{
     pipeline::{KEY_FILTERS_MAX, Pipeline, is_acceptable},
     range_locks::RangeLocks,
     read::{Path, Reader, key_index},
-    rows, seek,
+    rows,
+    search::Lookup,
+    seek,
     trace::AccessReport,
 };
 use crate::{
@@ -32,7 +34,7 @@ use crate::{
         index_choice::workers_skip,
         push,
         range::{Ranges, columns_of, is_contradiction},
-        tree::{Plan, Scan},
+        tree::{Plan, Preference, Scan},
     },
 };
 
@@ -58,6 +60,8 @@ struct Way {
     /// The columns that the path restricts.
     columns: usize,
     key_filters: Vec<KeyFilter>,
+    /// Set if a search index finds the rows. The path is then the table.
+    search: Option<Lookup>,
 }
 
 pub(super) fn open<'e>(
@@ -88,6 +92,9 @@ pub(super) fn open<'e>(
     let own = merges.then(|| OwnRows::for_scan(scan, env)).flatten();
     let can_sort = wants_order && (!has_written || own.is_some() || may_walk);
     let mut way = find_way(scan, env, &demand, can_query, can_sort, locks)?;
+    if !scan.table.schema.search_indexes().is_empty() {
+        way.prefer_search(scan, &env.context)?;
+    }
     if way.columns == 0
         && !env.is_dry()
         && scan.filter.as_ref().is_some_and(|filter| is_contradiction(&scan.table, filter, &env.context))
@@ -103,14 +110,14 @@ pub(super) fn open<'e>(
     way.is_global = global_index::serves(scan, &way.path, env);
     let is_sorted_later = !way.sorted && (wants_order || demand.sorting.is_some());
     let walked = match &way.path {
-        _ if !may_walk || !locks && is_sorted_later => None,
+        _ if !may_walk || !locks && is_sorted_later || way.search.is_some() => None,
         Path::Ranges { index, ranges, .. } => {
             Some(*index).filter(|_| !locks_ranges || way.sorted || ranges.len() <= FEW_KEYS)
         }
         Path::Table => key_index,
         Path::Keys(_) | Path::Unique(_) => None,
     };
-    if env.requires_key && scan.returns_key() && !way.is_lookup {
+    if env.requires_key && scan.returns_key() && !way.is_lookup && way.search.is_none() {
         check_uses_key(scan, &env.context)?;
     }
     let mut conditions = FilterBuilder::new();
@@ -123,6 +130,7 @@ pub(super) fn open<'e>(
         && match &way.path {
             Path::Keys(keys) => keys.len() > FEW_KEYS && !env.locks_plain_reads(),
             Path::Unique(_) => false,
+            _ if way.search.is_some() => true,
             _ if way.sorted => false,
             // LIMIT without ORDER BY should return the same rows each time.
             _ if demand.visible
@@ -152,17 +160,20 @@ pub(super) fn open<'e>(
             Path::Table => true,
         };
     if env.trace.is_some() {
-        let report = describe(scan, &way, is_query, pushed, &demand, env);
+        let mut report = describe(scan, &way, is_query, pushed, &demand, env);
+        way.search.iter().for_each(|search| search.describe(&scan.table.schema, &mut report));
         env.report(plan).into_iter().for_each(|own| own.access = Some(report.clone()));
     }
     if is_query {
         return Ok(query(plan, scan, way, &demand, env));
     }
-    let Way { path, sorted, key_filters, is_lookup, is_global, columns } = way;
-    let own = match has_written && !sorted && !locks && walked.is_none() && !scan.returns_key() {
-        true => OwnRows::for_tidy_result(scan, &path, &demand, env),
-        false => own,
-    };
+    let Way { path, sorted, key_filters, is_lookup, is_global, columns, search } = way;
+    let own =
+        match has_written && search.is_none() && !sorted && !locks && walked.is_none() && !scan.returns_key()
+        {
+            true => OwnRows::for_tidy_result(scan, &path, &demand, env),
+            false => own,
+        };
     let mut reader = Reader {
         scan,
         locks,
@@ -175,6 +186,9 @@ pub(super) fn open<'e>(
         returned: 0,
         mode: env.latest(scan),
     };
+    if let Some(search) = search {
+        return Ok(Opened::new(async move |env, sink| Box::pin(reader.by_search(search, env, sink)).await));
+    }
     if locks
         && is_sorted_later
         && scan.when_locked == WhenLocked::Skip
@@ -372,7 +386,28 @@ fn is_narrow(scan: &Scan, way: &Way) -> bool {
 
 impl Way {
     fn of(path: Path, columns: usize) -> Way {
-        Way { path, sorted: false, is_lookup: false, is_global: false, columns, key_filters: Vec::new() }
+        Way {
+            path,
+            sorted: false,
+            is_lookup: false,
+            is_global: false,
+            columns,
+            key_filters: Vec::new(),
+            search: None,
+        }
+    }
+
+    /// Changes to a search index, unless the way reads only a few rows.
+    #[cold]
+    fn prefer_search(&mut self, scan: &Scan, context: &Context<'_>) -> Result<(), SqlError> {
+        let is_selective = self.is_lookup
+            || matches!(self.path, Path::Keys(_) | Path::Unique(_))
+            || self.columns > 0 && matches!(scan.preference, Preference::Index(_));
+        if !is_selective && let search @ Some(_) = Lookup::of(scan, context)? {
+            *self =
+                Way { search, key_filters: std::mem::take(&mut self.key_filters), ..Way::of(Path::Table, 0) };
+        }
+        Ok(())
     }
 
     /// Puts a list of keys into the order that the planner asked for, if that is the primary key's.
@@ -464,6 +499,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
     let locks = RangeLocks::of(&way.path, scan, env);
     let has_one_partition = way.path.has_one_partition(&table.schema, env.backend.cluster().partitions);
     let source = match way.path {
+        _ if let Some(search) = &way.search => search.source(),
         Path::Keys(keys) => QuerySource::Keys(keys),
         Path::Ranges { index, ranges, .. } => {
             QuerySource::Ranges { index: table.schema.indexes[index].id, ranges }
@@ -478,6 +514,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         top: plan,
         scan,
         source,
+        lookup: way.search,
         uses_global_index: way.is_global,
         locks,
         extent: if has_one_partition { Extent::Partition } else { Extent::Wide },

@@ -188,8 +188,9 @@ async fn index_of_groups<'e>(
     let table = &scan.table;
     let begins_with_keys = |(place, index): (usize, &Index)| {
         let leading = table.schema.key_columns(index).get(..keys.len())?;
-        let is_usable =
-            index.is_public() && !table.schema.has_prefix(index) && !scan.hints.ignored.contains(&place);
+        let is_usable = table.schema.has_ranges(index)
+            && !table.schema.has_prefix(index)
+            && !scan.hints.ignored.contains(&place);
         (is_usable && leading.iter().all(|own| keys.contains(&(*own).into()))).then_some(place)
     };
     let Some(index) = table.schema.indexes.iter().enumerate().find_map(begins_with_keys) else {
@@ -239,7 +240,7 @@ impl<'e> Seek<'e> {
             let declared = table.schema.key_columns(index);
             let is_declared = |column: usize| declared.contains(&(column as u16));
             // Another index might serve a condition on other columns better.
-            if !index.is_public()
+            if !table.schema.has_ranges(index)
                 || scan.hints.ignored.contains(&place)
                 || !keys.iter().all(|key| is_declared(*key))
                 || !scan.filter.iter().all(|filter| all_columns(filter, is_declared))

@@ -79,6 +79,7 @@ pub(super) async fn open<'e>(
             && pipeline.close(program::Output::Top { values: values.collect(), order: order.clone(), count })
         {
             env.note(plan, || format!("Using top {count} at data nodes"));
+            pipeline.use_vector_index(env);
             computed.clear();
         }
     }

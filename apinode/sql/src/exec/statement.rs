@@ -250,6 +250,10 @@ pub(super) async fn run_subqueries<'e>(
     memory: &mut Kept,
     env: &mut Env<'e>,
 ) -> Result<bool, Halt> {
+    let has_searches = !query.searches.is_empty();
+    if has_searches {
+        Box::pin(env.weigh_searches(query)).await?;
+    }
     for subquery in &query.subqueries[which] {
         if let Some(spooled) = query.spooled.iter().find(|spooled| spooled.slot == subquery.slot) {
             Box::pin(apply::spool(&subquery.plan, spooled.id(), env)).await?;
@@ -262,6 +266,9 @@ pub(super) async fn run_subqueries<'e>(
             memory.more_for(value)?;
         }
         env.context.given[subquery.slot] = answer;
+        if has_searches {
+            Box::pin(env.weigh_searches(query)).await?;
+        }
     }
     Ok(true)
 }

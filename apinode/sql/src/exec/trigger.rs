@@ -73,15 +73,19 @@ fn is_computed(insert: &Insert, given: &[Option<Datum>], column: usize) -> bool 
 }
 
 impl Env<'_> {
-    /// Whether triggers or a view's check option read the rows that the statement writes.
+    /// Whether triggers, a view's check option or logical partitions read the rows that the statement writes.
     pub(super) fn needs_whole_rows(&self, table: &BoundTable) -> bool {
-        !table.triggers.is_empty() || self.extras.view_check.is_some()
+        !table.triggers.is_empty() || self.extras.row_checks.is_some()
     }
 
-    /// The error if a row does not satisfy the check option of the view that it is written through.
-    pub(super) async fn view_violation(&mut self, row: &[Datum]) -> Result<Option<SqlError>, SqlError> {
-        let Some(check) = self.extras.view_check.clone() else { return Ok(None) };
-        self.with_calls(|context| check.violation(row, context)).await
+    /// The error if a row does not satisfy the check option of the view that it is written through, or has no partition.
+    pub(super) async fn check_violation(
+        &mut self,
+        table: &BoundTable,
+        row: &[Datum],
+    ) -> Result<Option<SqlError>, SqlError> {
+        let Some(check) = self.extras.row_checks.clone() else { return Ok(None) };
+        self.with_calls(|context| check.violation(table.schema.id, row, context)).await
     }
 
     /// Fires the triggers for one row, given as it is stored. Returns NEW as they have left it, in local time.
@@ -208,7 +212,7 @@ impl Env<'_> {
         }
         let is_changed = write::derive(table, &mut current, &mut values, old, now, number, &self.context)?;
         if is_changed {
-            if let Some(error) = self.view_violation(&current[..old.len()]).await? {
+            if let Some(error) = self.check_violation(table, &current[..old.len()]).await? {
                 return Ok(Err(error));
             }
             let entered = self.backend.enter();

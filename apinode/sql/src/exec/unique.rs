@@ -347,11 +347,10 @@ impl Env<'_> {
         // Of one that is being built nobody knows yet whether it will be: on account of it no row is replaced, changed or left out.
         let is_kept = |(_, index): &(usize, &Index)| index.is_unique() && index.is_public();
         for (place, index) in table.schema.indexes.iter().enumerate().filter(is_kept) {
-            let mut entry = Vec::new();
-            let columns = index.columns.iter().map(|&column| values[usize::from(column)].borrowed());
-            let has = encode_entry_key(&table.schema, index, columns, &mut entry)
-                .map_err(|refusal| refusal.error(&table.schema, Some(&key)))?;
-            if has {
+            let columns: Vec<_> =
+                index.columns.iter().map(|&column| values[usize::from(column)].borrowed()).collect();
+            let keys = twofold_proto::unique::entry_keys(&table.schema, index, &columns);
+            for entry in keys.map_err(|refusal| refusal.error(&table.schema, Some(&key)))? {
                 reads.push(entry_read(&entries_of(table, place)?, &entry, LockMode::Exclusive)?);
                 entries.push((place, entry));
             }

@@ -1,4 +1,4 @@
-//! The tables of `information_schema` and `performance_schema` that have no [`View`] of their own.
+//! The tables of `information_schema`, `performance_schema` and `mysql` that have no [`View`] of their own.
 //!
 //! The released enums that name a plan's sources cannot grow. Each of these tables is therefore planned as another view, its
 //! *carrier*, and is recognized by its number of columns. One whose carrier is always empty has no rows and needs no more code.
@@ -25,8 +25,16 @@ pub(crate) const GLOBAL_STATUS: Added = Added {
     columns: "VARIABLE_NAME VARIABLE_VALUE:value",
 };
 
+pub(crate) const TIME_ZONE_NAME: Added = Added {
+    database: "mysql",
+    name: "time_zone_name",
+    carrier: View::TablesPriv,
+    columns: "Name Time_zone_id:count",
+};
+
 const ALL: &[Added] = &[
     GLOBAL_STATUS,
+    TIME_ZONE_NAME,
     // There are no compressed pages.
     Added {
         database: DATABASE,

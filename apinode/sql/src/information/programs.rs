@@ -38,6 +38,9 @@ fn shows_body(identity: &Identity, stored: &StoredProgram) -> bool {
 
 /// Whether a user may know of a program.
 pub fn is_visible(identity: &Identity, stored: &StoredProgram) -> bool {
+    if crate::event::name_of(&stored.name).is_some() {
+        return false;
+    }
     if let Some(on) = &stored.activation {
         let table = TableName::from_catalog(&on.table);
         return identity.grants.on_table(&table.database, &table.table).contains(Privilege::Trigger);
@@ -68,6 +71,9 @@ pub fn visible_definition(identity: &Identity, stored: &StoredProgram) -> Option
 /// A program's CREATE statement.
 #[doc(hidden)]
 pub fn create_statement(stored: &StoredProgram) -> String {
+    if let Some(event) = crate::event::create_statement(stored) {
+        return event;
+    }
     let (user, host, name) =
         (quoted(&stored.definer_user), quoted(&stored.definer_host), quoted(&stored.name));
     let mut text = format!("CREATE DEFINER={user}@{host} {} {name}", stored.kind.keyword());

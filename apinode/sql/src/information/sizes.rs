@@ -64,7 +64,8 @@ pub fn reads_cardinality(view: View, is_read: &[bool]) -> bool {
 /// Completes rows of `TABLES` or `PARTITIONS`.
 pub fn add_sizes(view: View, rows: &mut [Vec<Datum>], sizes: &BTreeMap<TableName, TableSize>) {
     let positions = SIZE_COLUMNS.map(|column| position(view, column));
-    for row in rows {
+    // The rows of logical partitions are not counted separately.
+    for row in rows.iter_mut().filter(|row| view != View::Partitions || row[3].is_null()) {
         let Some(size) = sizes.get(&TableName { database: row[1].text(), table: row[2].text() }) else {
             continue;
         };

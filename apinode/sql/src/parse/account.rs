@@ -4,6 +4,7 @@ use super::{Parse, Parser, Scanner, Syntax, lexer::Kind};
 use crate::{
     account::{Account, AccountStatement, Described, LOCALHOST, Options, Who},
     error::SqlError,
+    role::RoleChoice,
     wire::password::{Method, StoredPassword},
 };
 
@@ -45,13 +46,17 @@ impl Parser<'_> {
 
     pub(super) fn create_user(&mut self) -> Parse<Syntax> {
         let if_not_exists = self.take("IF NOT EXISTS");
-        let (users, options) = (self.list(Self::described)?, self.account_options()?);
+        let users = self.list(Self::described)?;
+        self.parsed.mysql.account.roles = self.after("DEFAULT ROLE", Self::roles)?.map(RoleChoice::Only);
+        let options = self.account_options()?;
         self.account_statement(AccountStatement::Create { users, options, if_not_exists })
     }
 
     pub(super) fn alter_user(&mut self) -> Parse<Syntax> {
         let if_exists = self.take("IF EXISTS");
-        let (users, options) = (self.list(Self::described)?, self.account_options()?);
+        let users = self.list(Self::described)?;
+        self.parsed.mysql.account.roles = self.after("DEFAULT ROLE", Self::role_choice)?;
+        let options = self.account_options()?;
         if self.kind == Kind::Number && self.advanced().is("FACTOR") {
             return Err(SqlError::not_supported("multifactor authentication"));
         }
@@ -83,6 +88,7 @@ impl Parser<'_> {
 
     pub(super) fn show_grants(&mut self) -> Parse<Syntax> {
         let who = self.after("FOR", |parser| parser.who())?.unwrap_or(Who::Current);
+        self.parsed.mysql.account.roles = self.after("USING", Self::roles)?.map(RoleChoice::Only);
         self.account_statement(AccountStatement::Show(who))
     }
 
@@ -139,7 +145,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `[REQUIRE {SSL | NONE}] [WITH limit …]`
+    /// `[REQUIRE {SSL | NONE}] [WITH limit …] [ACCOUNT {LOCK | UNLOCK}]`
     fn account_options(&mut self) -> Parse<Options> {
         const LIMITS: [&str; 3] = ["MAX_USER_CONNECTIONS", "MAX_OPERATIONS_PER_SECOND", "MAX_MEMORY"];
         const HOURLY: [&str; 3] =
@@ -160,6 +166,8 @@ impl Parser<'_> {
             *limit = Some(self.integer()?);
             has_more = self.is_any(&LIMITS) || self.is_any(&HOURLY);
         }
+        self.parsed.mysql.account.is_locked =
+            self.choose(&[("ACCOUNT LOCK", true), ("ACCOUNT UNLOCK", false)]);
         Ok(options)
     }
 }
@@ -284,16 +292,13 @@ mod tests {
     #[test]
     fn what_there_is_not_is_refused() {
         for text in [
-            "GRANT SELECT (a) ON shop.t TO a",
             "GRANT BACKUP_ADMIN ON *.* TO a",
             "GRANT ALL ON `shop.mysql`.* TO a",
-            "GRANT admins TO a",
             "CREATE USER a IDENTIFIED WITH auth_socket",
             "CREATE USER a IDENTIFIED BY 'x' PASSWORD EXPIRE",
             "CREATE USER a REQUIRE X509",
             "CREATE USER a IDENTIFIED BY PASSWORD 'x'",
             "ALTER USER a IDENTIFIED BY 'x' REPLACE 'y'",
-            "RENAME USER a TO b",
         ] {
             assert_eq!(parsed(text), Err(1235), "{text}");
         }

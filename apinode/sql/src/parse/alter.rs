@@ -39,7 +39,7 @@ pub enum Clause {
     DropIndex(String),
     /// RENAME INDEX, with the old and the new name.
     RenameIndex(String, String),
-    /// ALTER INDEX … VISIBLE.
+    /// ALTER INDEX … VISIBLE or INVISIBLE.
     ShowIndex(String),
     /// DROP FOREIGN KEY, DROP CHECK or DROP CONSTRAINT.
     DropConstraint(ConstraintKind, String),
@@ -138,12 +138,8 @@ impl Lock {
 }
 
 /// Clauses that MySQL has and Twofold does not, by their first words.
-const REFUSED: [&str; 17] = [
-    "ADD PARTITION",
-    "DROP PARTITION",
-    "TRUNCATE PARTITION",
+const REFUSED: [&str; 13] = [
     "COALESCE PARTITION",
-    "REORGANIZE PARTITION",
     "EXCHANGE PARTITION",
     "ANALYZE PARTITION",
     "CHECK PARTITION",
@@ -257,6 +253,14 @@ impl Parser<'_> {
     /// Reads up to the next comma that separates clauses.
     fn alter_clause(&mut self, clauses: &mut Vec<Clause>) -> Parse<()> {
         self.refuse_named("ALTER TABLE … ", &REFUSED)?;
+        if let change @ Some(_) = self.partition_change()? {
+            self.parsed.mysql.partitions = change;
+            return self.expect_end();
+        }
+        if self.take("REMOVE TTL") {
+            self.parsed.mysql.expiry = Some(None);
+            return Ok(());
+        }
         let clause = if self.take("ADD") {
             return self.add_clauses(clauses);
         } else if self.take("DROP") {
@@ -268,7 +272,7 @@ impl Parser<'_> {
         } else if self.take_any(&["CHANGE COLUMN", "CHANGE"]) {
             Clause::ChangeColumn(self.altered_name()?, Box::new(self.column_definition()?), self.position()?)
         } else if self.take("ALTER") {
-            self.alter_part()?
+            return self.alter_part().map(|clause| clauses.extend(clause));
         } else if self.take("RENAME COLUMN") {
             self.renaming(Self::altered_name).map(|(old, new)| Clause::RenameColumn(old, new))?
         } else if self.take_any(&["RENAME INDEX", "RENAME KEY"]) {
@@ -350,22 +354,26 @@ impl Parser<'_> {
     }
 
     /// The rest of ALTER INDEX, ALTER CHECK, ALTER CONSTRAINT or ALTER COLUMN.
-    fn alter_part(&mut self) -> Parse<Clause> {
+    fn alter_part(&mut self) -> Parse<Option<Clause>> {
         if self.take("INDEX") {
             let name = self.altered_name()?;
-            self.refuse(&["INVISIBLE"], "invisible indexes")?;
-            return self.expect("VISIBLE").map(|()| Clause::ShowIndex(name));
+            let is_invisible = self.expect_one(&["VISIBLE", "INVISIBLE"])? == "INVISIBLE";
+            self.parsed.mysql.index_visibility.push((name.clone(), is_invisible));
+            return Ok(Some(Clause::ShowIndex(name)));
         }
         if let Some(kind) = self.choose(&CONSTRAINT_KINDS[..2]) {
             let (name, is_enforced) = (self.altered_name()?, !self.take("NOT"));
-            return self.expect("ENFORCED").map(|()| Clause::Enforce(kind, name, is_enforced));
+            return self.expect("ENFORCED").map(|()| Some(Clause::Enforce(kind, name, is_enforced)));
         }
         self.take("COLUMN");
         let name = self.altered_name()?;
-        self.refuse(&["SET VISIBLE", "SET INVISIBLE"], "invisible columns")?;
-        Ok(match self.expect_one(&["SET DEFAULT", "DROP DEFAULT"])? {
+        if let Some(is_invisible) = self.choose(&[("SET VISIBLE", false), ("SET INVISIBLE", true)]) {
+            self.parsed.mysql.column_visibility.push((name, is_invisible));
+            return Ok(None);
+        }
+        Ok(Some(match self.expect_one(&["SET DEFAULT", "DROP DEFAULT"])? {
             "SET DEFAULT" => Clause::SetDefault(name, Some(Box::new(self.column_default()?))),
             _ => Clause::SetDefault(name, None),
-        })
+        }))
     }
 }

@@ -1,7 +1,10 @@
 //! Which statements the audit log records, and with which text.
 
 use super::{Parsed, Syntax};
-use crate::account::{AccountStatement, Described, Options, Who};
+use crate::{
+    account::{AccountStatement, Described, Options, Who},
+    role::{AccountClauses, RoleChoice},
+};
 
 /// Exceeds what the log keeps of a text.
 const TEXT_MAX: usize = 17 << 10;
@@ -26,13 +29,18 @@ fn list<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
     items.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
-fn without_passwords(verb: &str, users: &[Described], options: &Options) -> String {
+fn without_passwords(verb: &str, users: &[Described], options: &Options, clauses: &AccountClauses) -> String {
     let user = |user: &Described| match user.password {
         Some(Some(_)) => format!("{} IDENTIFIED BY <secret>", name(&user.who)),
         Some(None) => format!("{} IDENTIFIED BY ''", name(&user.who)),
         None => name(&user.who),
     };
     let mut text = format!("{verb} USER {}", list(users, user));
+    text.extend(clauses.roles.as_ref().map(|choice| match choice {
+        RoleChoice::Only(roles) if roles.is_empty() => " DEFAULT ROLE NONE".to_owned(),
+        RoleChoice::Only(roles) => format!(" DEFAULT ROLE {}", list(roles, ToString::to_string)),
+        _ => " DEFAULT ROLE ALL".to_owned(),
+    }));
     text.extend(
         options.require_tls.map(|is_required| if is_required { " REQUIRE SSL" } else { " REQUIRE NONE" }),
     );
@@ -42,6 +50,9 @@ fn without_passwords(verb: &str, users: &[Described], options: &Options) -> Stri
         ("MAX_MEMORY", options.max_memory),
     ];
     text.extend(limits.into_iter().filter_map(|(name, value)| Some(format!(" {name} {}", value?))));
+    text.extend(
+        clauses.is_locked.map(|is_locked| if is_locked { " ACCOUNT LOCK" } else { " ACCOUNT UNLOCK" }),
+    );
     text
 }
 
@@ -66,7 +77,10 @@ impl Audited {
             }
             _ => return Some(Audited { event: "ddl", text: as_written() }),
         };
+        let clauses = &parsed.mysql.account;
+        let without_passwords = |verb, users, options| without_passwords(verb, users, options, clauses);
         let text = match statement {
+            _ if clauses.names_roles => as_written(),
             AccountStatement::Create { users, options, .. } => without_passwords("CREATE", users, options),
             AccountStatement::Alter { users, options, .. } => without_passwords("ALTER", users, options),
             AccountStatement::Drop { .. }

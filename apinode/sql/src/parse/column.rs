@@ -24,9 +24,12 @@ pub(crate) enum Attribute {
     Storage(Option<Storage>),
     /// COLUMN_FORMAT, which only selects NDB's row layout.
     Format,
+    Invisible,
+    Srid(u64),
 }
 
-const ATTRIBUTES: [(&str, Attribute); 8] = [
+const ATTRIBUTES: [(&str, Attribute); 9] = [
+    ("INVISIBLE", Attribute::Invisible),
     ("AUTO_INCREMENT", Attribute::AutoIncrement),
     ("BINARY", Attribute::Binary),
     ("STORAGE DISK", Attribute::Storage(Some(Storage::Disk))),
@@ -40,6 +43,9 @@ const ATTRIBUTES: [(&str, Attribute); 8] = [
 impl Attribute {
     pub fn of(option: &ColumnOption) -> Option<Attribute> {
         let text = matches!(option, ColumnOption::DialectSpecific(_)).then(|| option.to_string())?;
+        if let Some(srid) = text.strip_prefix("SRID ") {
+            return Some(Attribute::Srid(srid.parse().unwrap_or(u64::MAX)));
+        }
         ATTRIBUTES
             .iter()
             .find(|(words, _)| words.eq_ignore_ascii_case(&text))
@@ -69,8 +75,7 @@ impl Parser<'_> {
             ast::ColumnDef { name: self.ident()?, data_type: self.data_type()?, options: Vec::new() };
         let unnamed = |option| ast::ColumnOptionDef { name: None, option };
         loop {
-            self.refuse(&["INVISIBLE"], "invisible columns")?;
-            let refused = ["SRID", "NOT SECONDARY", "ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"];
+            let refused = ["NOT SECONDARY", "ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"];
             self.refuse_named("column attribute ", &refused)?;
             if self.take("SERIAL DEFAULT VALUE") {
                 let unique = ColumnOption::Unique(unique_key());
@@ -100,6 +105,8 @@ impl Parser<'_> {
             ColumnOption::OnUpdate(self.default_expr()?)
         } else if self.take("COMMENT") {
             ColumnOption::Comment(self.string()?)
+        } else if self.take("SRID") {
+            attribute(&format!("SRID {}", self.literal()?))
         } else if self.take("COLLATE") {
             ColumnOption::Collation(self.charset_name()?)
         } else if let Some(charset) = self.type_charset()? {

@@ -87,7 +87,9 @@ impl<'t> Parser<'t> {
     pub(super) fn cast_type(&mut self) -> Parse<(DataType, Option<ObjectName>)> {
         let (data_type, charset) = (self.data_type()?, self.type_charset()?);
         self.refuse(&["BINARY"], "the attribute BINARY in a cast: use COLLATE")?;
-        self.refuse(&["ARRAY"], "CAST to an ARRAY")?;
+        if charset.is_some() {
+            self.refuse(&["ARRAY"], "specifying charset for multi-valued index")?;
+        }
         Ok((data_type, charset))
     }
 

@@ -147,6 +147,11 @@ impl Parser<'_> {
     /// Reads one option of a table or database. False if none comes next.
     pub(super) fn table_option(&mut self, options: &mut Vec<SqlOption>) -> Parse<bool> {
         self.refuse_named("table option ", &["START TRANSACTION", "UNION"])?;
+        if self.take("TTL") {
+            self.take("=");
+            self.parsed.mysql.expiry = Some(Some(self.expiry()?));
+            return Ok(true);
+        }
         let option = if self.take("COMMENT") {
             let comment = if self.take("=") { ast::CommentDef::WithEq } else { ast::CommentDef::WithoutEq };
             SqlOption::Comment(comment(self.string()?))
@@ -180,13 +185,26 @@ impl Parser<'_> {
 
     /// `name [USING method] ON table (parts) [options] [ALGORITHM …] [LOCK …]`. Unlike in MySQL, the name is optional.
     pub(super) fn create_index(&mut self, unique: bool) -> Parse<Syntax> {
+        self.create_any_index(unique, None)
+    }
+
+    /// Likewise, or for a search index.
+    pub(super) fn create_any_index(
+        &mut self,
+        unique: bool,
+        search: Option<twofold_proto::search::Method>,
+    ) -> Parse<Syntax> {
         self.refuse(&["IF NOT EXISTS"], "IF NOT EXISTS for an index")?;
         let name = if self.is("ON") { None } else { Some(self.ident()?.into()) };
         let using = self.index_method()?;
         self.expect("ON")?;
         let table_name = self.object_name()?;
         let using = self.index_method()?.or(using);
-        let (columns, index_options) = (self.key_parts()?, self.index_options()?);
+        let columns = self.key_parts()?;
+        let index_options = match search {
+            Some(method) => self.search_options(method)?,
+            None => self.index_options()?,
+        };
         let mut alter_options = Vec::new();
         while let Some(clause) = self.alter_method()? {
             let lock = |lock| AlterTableOperation::Lock { equals: true, lock };

@@ -93,6 +93,13 @@ impl Parser<'_> {
         if self.is("SELECT") || self.starts_query() { self.query().map(Expr::Subquery) } else { self.expr() }
     }
 
+    /// The text of a search, which IN can follow.
+    pub(super) fn search_text(&mut self) -> Parse<Expr> {
+        let node = self.nested(|parser| parser.bit_expr(0))?;
+        self.nesting.height = self.nesting.height.max(node.height);
+        Ok(*node.expr)
+    }
+
     fn whole_expr(&mut self, is_default: bool) -> Parse<Expr> {
         let outer = std::mem::replace(&mut self.nesting.is_default, is_default);
         let node = self.nested(Self::or)?;

@@ -14,43 +14,57 @@ const PATTERN_MAX: usize = 2 * NAME_MAX;
 impl Parser<'_> {
     /// The rest of GRANT.
     pub(super) fn grant(&mut self) -> Parse<Syntax> {
-        let (object, mut privileges) = self.privileges_on()?;
+        if self.lists_roles("TO") {
+            return self.grant_roles();
+        }
+        let (object, mut privileges, columns) = self.privileges_on()?;
         self.expect("TO")?;
         let users = self.accounts()?;
         privileges = privileges | Privileges::GRANT_OPTION.when(self.take("WITH GRANT OPTION"));
-        self.account_statement(AccountStatement::Grant {
-            privileges: Clause::list(object, privileges),
-            users,
-        })
+        let privileges = [columns, Clause::list(object, privileges)].concat();
+        self.account_statement(AccountStatement::Grant { privileges, users })
     }
 
     /// The rest of REVOKE.
     pub(super) fn revoke(&mut self) -> Parse<Syntax> {
         self.refuse(&["IF EXISTS"], "REVOKE IF EXISTS")?;
+        if self.lists_roles("FROM") {
+            return self.revoke_roles();
+        }
         let privileges = if self.take_any(&["ALL PRIVILEGES , GRANT OPTION", "ALL , GRANT OPTION"]) {
             Clause::everything()
         } else {
-            let (object, privileges) = self.privileges_on()?;
-            Clause::list(object, privileges)
+            let (object, privileges, columns) = self.privileges_on()?;
+            [columns, Clause::list(object, privileges)].concat()
         };
         self.expect("FROM")?;
         let users = self.accounts()?;
         self.account_statement(AccountStatement::Revoke { privileges, users })
     }
 
-    fn privileges_on(&mut self) -> Parse<(Object, Privileges)> {
-        let listed =
-            if self.take_any(&["ALL PRIVILEGES", "ALL"]) { None } else { Some(self.list(Self::privilege)?) };
-        if listed.is_some() {
-            self.refuse(&["TO", "FROM"], "roles")?;
-        }
+    /// An object, the privileges on it, and those on its columns.
+    fn privileges_on(&mut self) -> Parse<(Object, Privileges, Vec<Clause>)> {
+        let mut columns = Vec::new();
+        let listed = match self.take_any(&["ALL PRIVILEGES", "ALL"]) {
+            true => None,
+            false => Some(self.list(|parser| parser.privilege(&mut columns))?),
+        };
         self.expect("ON")?;
         let object = self.granted_object()?;
         let all = object.level.all();
         let privileges = listed.map_or(all, |listed| listed.into_iter().fold(Privileges::NONE, |a, b| a | b));
         match object.level {
-            _ if (all | Privilege::GrantOption).contains(privileges) => Ok((object, privileges)),
-            Level::Database => {
+            level
+                if (all | Privilege::GrantOption).contains(privileges)
+                    && (level == Level::Table || columns.is_empty()) =>
+            {
+                let columns = columns
+                    .iter()
+                    .map(|(name, privilege)| Clause::On(object.with_column(name), (*privilege).into()))
+                    .collect();
+                Ok((object, privileges, columns))
+            }
+            Level::Database if columns.is_empty() => {
                 Err(SqlError::new(codes::WRONG_USAGE, "Incorrect usage of DB GRANT and GLOBAL PRIVILEGES"))
             }
             _ => {
@@ -60,7 +74,7 @@ impl Parser<'_> {
         }
     }
 
-    fn privilege(&mut self) -> Result<Privileges, SqlError> {
+    fn privilege(&mut self, columns: &mut Vec<(String, Privilege)>) -> Result<Privileges, SqlError> {
         if self.take("USAGE") {
             return Ok(Privileges::NONE);
         }
@@ -69,11 +83,14 @@ impl Parser<'_> {
         longest_first.sort_by_key(|privilege| std::cmp::Reverse(privilege.name().len()));
         let found = longest_first.into_iter().find(|privilege| self.take(privilege.name()));
         match found {
-            Some(_) if self.is("(") => Err(SqlError::not_supported("column privileges; use a view")),
+            Some(privilege) if self.is("(") && Privileges::COLUMN.contains(privilege) => {
+                columns.extend(self.parenthesized_list(|parser| Ok((parser.name()?, privilege)))?);
+                Ok(Privileges::NONE)
+            }
             Some(privilege) => Ok(privilege.into()),
             None if self.is_name() || self.is_string() => {
                 let name = self.value();
-                Err(SqlError::not_supported(format_args!("roles, proxies and dynamic privileges ({name})")))
+                Err(SqlError::not_supported(format_args!("proxies and dynamic privileges ({name})")))
             }
             None => Err(self.wanted("a privilege")),
         }
@@ -95,7 +112,7 @@ impl Parser<'_> {
         match name {
             None if level == Level::Table => Ok(Object::database(&database)),
             None => Err(self.wanted("the name of a routine")),
-            Some(name) if !(1..=NAME_MAX).contains(&name.chars().count()) => {
+            Some(name) if !(1..=NAME_MAX).contains(&name.chars().count()) || name.contains('\0') => {
                 Err(SqlError::new(codes::WRONG_TABLE_NAME, format!("Incorrect table name '{name:.100}'")))
             }
             Some(name) if level == Level::Table => Ok(Object { level, database, name }),

@@ -53,7 +53,9 @@ pub(super) fn unique_key() -> ast::UniqueConstraint {
 impl Parser<'_> {
     /// A key, index or constraint of a table, if one comes next.
     pub(super) fn table_constraint(&mut self) -> Parse<Option<TableConstraint>> {
-        self.refuse_special_index()?;
+        if let Some(index) = self.search_index()? {
+            return Ok(Some(index));
+        }
         if let Some(display_as_key) = self.choose(&[("KEY", true), ("INDEX", false)]) {
             let (name, index_type, columns) = (self.index_name()?, self.index_method()?, self.key_parts()?);
             let index_options = self.index_options()?;
@@ -85,11 +87,6 @@ impl Parser<'_> {
         }))
     }
 
-    pub(super) fn refuse_special_index(&self) -> Parse<()> {
-        self.refuse(&["FULLTEXT"], "FULLTEXT indexes")?;
-        self.refuse(&["SPATIAL"], "SPATIAL indexes")
-    }
-
     /// `[CONSTRAINT [name]]`
     pub(super) fn constraint_name(&mut self) -> Parse<Option<Ident>> {
         let is_named = self.take("CONSTRAINT") && !self.is_any(&["CHECK", "PRIMARY", "UNIQUE", "FOREIGN"]);
@@ -115,7 +112,7 @@ impl Parser<'_> {
         })
     }
 
-    fn index_name(&mut self) -> Parse<Option<Ident>> {
+    pub(super) fn index_name(&mut self) -> Parse<Option<Ident>> {
         (!self.is_any(&["(", "USING"])).then(|| self.ident()).transpose()
     }
 
@@ -158,10 +155,11 @@ impl Parser<'_> {
     pub(super) fn index_options(&mut self) -> Parse<Vec<IndexOption>> {
         let mut options = Vec::new();
         loop {
-            self.refuse(&["INVISIBLE"], "invisible indexes")?;
             self.refuse_named("index option ", &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"])?;
             if let Some(method) = self.index_method()? {
                 options.push(IndexOption::Using(method));
+            } else if self.take("INVISIBLE") {
+                options.push(super::search::option(super::search::INVISIBLE_OPTION));
             } else if self.take("GLOBAL") {
                 options.push(IndexOption::Using(IndexType::Custom(global_index::METHOD.into())));
             } else if self.take("COMMENT") {

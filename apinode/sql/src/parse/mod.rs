@@ -23,6 +23,8 @@ pub mod create_as;
 mod data_type;
 mod define;
 pub mod digest;
+pub(crate) mod event;
+pub(crate) mod expiry;
 mod expression;
 pub mod flush;
 mod grant;
@@ -32,6 +34,7 @@ mod kind;
 mod label;
 mod lexer;
 pub mod load;
+pub(crate) mod logical_partitions;
 pub mod named;
 mod operand;
 mod parser;
@@ -39,8 +42,10 @@ pub mod partition;
 pub mod program;
 mod query;
 pub mod quoting;
+mod role;
 pub mod rows;
 mod scanner;
+pub(crate) mod search;
 mod session;
 pub mod show;
 mod show_query;
@@ -125,6 +130,13 @@ pub(crate) struct MysqlClauses {
     pub orders_rows: bool,
     /// Whether SHOW STATUS has GLOBAL.
     pub shows_global: bool,
+    /// The indexes and the columns of which ALTER TABLE changes the visibility, and whether each becomes invisible.
+    pub index_visibility: Vec<(String, bool)>,
+    pub column_visibility: Vec<(String, bool)>,
+    pub partitions: Option<logical_partitions::PartitionChange>,
+    /// The option TTL, or `Some(None)` for REMOVE TTL.
+    pub expiry: Option<Option<expiry::Expiry>>,
+    pub account: crate::role::AccountClauses,
 }
 
 /// A statement as it was written.
@@ -259,8 +271,8 @@ mod tests {
         );
         assert_eq!(parse("LOAD DATA INFILE 'x' INTO TABLE t").unwrap_err().number(), 1235);
         assert_eq!(
-            parse("RENAME  USER x TO y").unwrap_err().text,
-            "This version of Twofold doesn't yet support 'RENAME USER'"
+            parse("LOCK  INSTANCE FOR BACKUP").unwrap_err().text,
+            "This version of Twofold doesn't yet support 'LOCK INSTANCE'"
         );
     }
 

@@ -134,7 +134,7 @@ impl Parser<'_> {
                 Ok(Expr::Function(function(name.into(), ast::FunctionArguments::None)))
             }
             Kind::Word | Kind::Qualified | Kind::QuotedName if word.is("MATCH") && self.has_against() => {
-                Err(SqlError::not_supported("MATCH … AGAINST"))
+                self.match_against()
             }
             _ => self.json_path(Expr::Identifier(name)),
         }

@@ -18,7 +18,12 @@ impl Parser<'_> {
         if !self.take("PARTITION BY") {
             return Ok(());
         }
-        self.refuse_named("PARTITION BY ", &["LINEAR", "RANGE", "LIST", "KEY ALGORITHM"])?;
+        if self.is_any(&["RANGE", "LIST"]) {
+            self.parsed.mysql.partitions =
+                Some(super::logical_partitions::PartitionChange::Define(self.logical_partitions()?));
+            return Ok(());
+        }
+        self.refuse_named("PARTITION BY ", &["LINEAR", "KEY ALGORITHM"])?;
         let is_hash = self.expect_one(&["KEY", "HASH"])? == "HASH";
         if is_hash && self.is("(") && !(self.advanced().is_name() && self.advanced().advanced().is(")")) {
             return Err(SqlError::not_supported("PARTITION BY HASH of anything but one column"));
@@ -47,7 +52,7 @@ mod tests {
         assert_eq!(by("ENGINE=NDB PARTITION BY KEY (`a`, b)"), Ok(Some(("a,b".into(), false))));
         assert_eq!(by("partition by key ()"), Ok(Some((String::new(), false))));
         assert_eq!(by("PARTITION BY HASH (a) PARTITIONS 4"), Ok(Some(("a".into(), true))));
-        for refused in ["RANGE (a)", "HASH (a + 1)", "HASH (a) (PARTITION p)"] {
+        for refused in ["LINEAR KEY (a)", "HASH (a + 1)", "HASH (a) (PARTITION p)"] {
             assert_eq!(by(&format!("PARTITION BY {refused}")), Err(1235), "{refused}");
         }
         assert_eq!((by("PARTITION BY KEY"), by("PARTITION BY KEY (a")), (Err(1064), Err(1064)));

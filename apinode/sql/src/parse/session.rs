@@ -32,7 +32,12 @@ const NOISE: [(&str, ast::BeginTransactionKind); 3] = [
 impl Parser<'_> {
     pub(super) fn set(&mut self) -> Parse<Syntax> {
         if !self.at_assigned_name() {
-            self.refuse_named("SET ", &["GLOBAL TRANSACTION", "ROLE", "DEFAULT ROLE", "RESOURCE GROUP"])?;
+            self.refuse_named("SET ", &["GLOBAL TRANSACTION", "RESOURCE GROUP"])?;
+            match self.take_one(&["ROLE", "DEFAULT ROLE"]) {
+                Some("ROLE") => return self.set_role(),
+                Some(_) => return self.set_default_role(),
+                None => {}
+            }
         }
         let mut scope = self.scope()?;
         if !self.at_assigned_name() {

@@ -146,7 +146,11 @@ impl Parser<'_> {
         if self.take("USER") {
             return self.show_create_user();
         }
-        if let Some(kind) = self.program_kind()? {
+        if self.take("EVENT") {
+            let kind = twofold_proto::stored_program::ProgramKind::Procedure;
+            return Ok(ProgramSyntax::ShowCreate(kind, self.event_name()?).into_syntax());
+        }
+        if let Some(kind) = self.program_kind() {
             return Ok(ProgramSyntax::ShowCreate(kind, self.program_name()?).into_syntax());
         }
         if self.take_any(&["DATABASE", "SCHEMA"]) {

@@ -6,7 +6,7 @@ use super::{Parse, Parser, Syntax, program::ProgramSyntax};
 use crate::error::{SqlError, codes};
 
 /// The first words of MySQL's statements that Twofold does not have.
-const REFUSED: [&str; 20] = [
+const REFUSED: [&str; 19] = [
     "BINLOG",
     "CACHE INDEX",
     "CHANGE",
@@ -17,7 +17,6 @@ const REFUSED: [&str; 20] = [
     "INSTALL",
     "LOCK INSTANCE",
     "PURGE",
-    "RENAME USER",
     "RESET",
     "RESTART",
     "SHUTDOWN",
@@ -30,12 +29,11 @@ const REFUSED: [&str; 20] = [
 ];
 
 /// The kinds of object that Twofold cannot create, alter or drop.
-const REFUSED_OBJECTS: [&str; 9] = [
+const REFUSED_OBJECTS: [&str; 8] = [
     "AGGREGATE FUNCTION",
     "LOGFILE GROUP",
     "OR REPLACE SPATIAL REFERENCE SYSTEM",
     "RESOURCE GROUP",
-    "ROLE",
     "SERVER",
     "SPATIAL REFERENCE SYSTEM",
     "TABLESPACE",
@@ -60,6 +58,7 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("COMMIT", |parser| parser.commit()),
     ("CREATE DATABASE", |parser| parser.create_database()),
     ("CREATE INDEX", |parser| parser.create_index(false)),
+    ("CREATE ROLE", |parser| parser.create_role()),
     ("CREATE SCHEMA", |parser| parser.create_database()),
     ("CREATE TABLE", |parser| parser.create_table(false)),
     ("CREATE TEMP TABLE", |parser| parser.create_table(true)),
@@ -73,6 +72,7 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("DO", |parser| parser.do_expressions()),
     ("DROP INDEX", |parser| parser.drop_index()),
     ("DROP PREPARE", |_| Err(not_preparable())),
+    ("DROP ROLE", |parser| parser.drop_role()),
     ("DROP USER", |parser| parser.drop_user()),
     ("DROP", |parser| parser.drop_other()),
     ("EXECUTE", |_| Err(not_preparable())),
@@ -86,6 +86,7 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("OPTIMIZE", |parser| parser.optimize()),
     ("PREPARE", |_| Err(not_preparable())),
     ("RELEASE", |parser| parser.release_savepoint()),
+    ("RENAME USER", |parser| parser.rename_users()),
     ("RENAME", |parser| parser.rename_tables()),
     ("REPAIR", |parser| parser.repair_tables()),
     ("RESIGNAL", |parser| parser.signal(true)),
@@ -189,13 +190,18 @@ impl Parser<'_> {
     fn create_other(&mut self) -> Parse<Syntax> {
         self.refuse_named("CREATE ", &REFUSED_OBJECTS)?;
         self.refuse(&["OR REPLACE TABLE"], "CREATE OR REPLACE")?;
-        self.refuse_special_index()?;
+        if self.advanced().is("INDEX")
+            && let Some(method) = self.search_kind()
+        {
+            self.expect("INDEX")?;
+            return self.create_any_index(false, Some(method));
+        }
         self.create_view()
     }
 
     fn alter_other(&mut self) -> Parse<Syntax> {
         self.refuse_named("ALTER ", &REFUSED_OBJECTS)?;
-        match self.program_kind()? {
+        match self.program_kind() {
             Some(kind) => self.alter_program(kind),
             None => self.alter_view(),
         }
@@ -203,7 +209,12 @@ impl Parser<'_> {
 
     fn drop_other(&mut self) -> Parse<Syntax> {
         self.refuse_named("DROP ", &REFUSED_OBJECTS)?;
-        let Some(kind) = self.program_kind()? else { return self.drop_objects() };
+        if self.take("EVENT") {
+            let (if_exists, kind) =
+                (self.take("IF EXISTS"), twofold_proto::stored_program::ProgramKind::Procedure);
+            return Ok(ProgramSyntax::Drop(kind, self.event_name()?, if_exists).into_syntax());
+        }
+        let Some(kind) = self.program_kind() else { return self.drop_objects() };
         let if_exists = self.take("IF EXISTS");
         Ok(ProgramSyntax::Drop(kind, self.program_name()?, if_exists).into_syntax())
     }

@@ -24,6 +24,8 @@ const QUOTING_CHANGES_MAX: usize = 64;
 const COMMENT_VERSION: u32 = 80_036;
 /// How SHOW CREATE TABLE marks a global index. MySQL's parsers skip this comment, and its clients pass it on.
 pub(crate) const GLOBAL_INDEX: &str = "/*!99999 GLOBAL */";
+/// Likewise the start of the option TTL.
+pub(crate) const TTL_COMMENT: &str = "/*!99999 TTL=";
 
 /// Cuts a query in UTF-8 into its statements: [`cut`], then [`decode`].
 ///
@@ -232,7 +234,9 @@ pub(super) fn comment(text: &[u8], executable: &mut bool) -> Result<Option<usize
             };
             let version =
                 body[..digits].iter().fold(0, |version, digit| version * 10 + u32::from(digit - b'0'));
-            if version > COMMENT_VERSION && !text.starts_with(GLOBAL_INDEX.as_bytes()) {
+            if version > COMMENT_VERSION
+                && ![GLOBAL_INDEX, TTL_COMMENT].iter().any(|own| text.starts_with(own.as_bytes()))
+            {
                 return block_comment(text, true).map(Some);
             }
             *executable = true;

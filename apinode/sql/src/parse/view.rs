@@ -96,7 +96,6 @@ impl Parser<'_> {
             self.after("ALGORITHM =", |parser| parser.expect_one(&["UNDEFINED", "MERGE", "TEMPTABLE"]))?;
         let definer = self.after("DEFINER =", |parser| parser.who())?;
         let invoker = self.sql_security()?;
-        self.refuse(&["EVENT"], "events")?;
         if !self.take("VIEW") {
             return Err(self.wanted("a kind of object, such as TABLE or VIEW"));
         }

@@ -85,7 +85,7 @@ pub struct Choice<'c> {
 impl Choice<'_> {
     /// Whether the index at this position may be used.
     pub(super) fn allows(&self, table: &BoundTable, index: usize) -> bool {
-        table.schema.indexes[index].is_public() && !self.ignored.contains(&index)
+        table.schema.has_ranges(&table.schema.indexes[index]) && !self.ignored.contains(&index)
     }
 
     /// Likewise for a join, which needs an index whose entries have whole values.

@@ -13,6 +13,8 @@ use crate::{
 
 /// The largest value that [`fold`] computes in advance.
 const FOLDED_BYTES_MAX: usize = 4096;
+/// The same for the vector or the text of a search, which must not be computed again for each row.
+const FOLDED_ARGUMENT_BYTES_MAX: usize = 64 << 10;
 
 /// The ID of an expression that is a column.
 pub fn column(expr: &Expr) -> Option<ColumnId> {
@@ -166,12 +168,16 @@ pub fn rejects_nulls(condition: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
 
 /// Replaces the parts that read no column by their values. A part that warns or fails stays, so that it does so for each row.
 pub fn fold(expr: Expr, context: &Context<'_>) -> Expr {
+    fold_within(expr, context, FOLDED_BYTES_MAX)
+}
+
+fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
     let has_effect = |part: &Expr| matches!(part, Expr::Call(Function::SetInsertId, _));
     if !matches!(expr, Expr::Constant(..)) && expr.is_constant() && !contains(&expr, &has_effect) {
         let earlier = context.warnings.take();
         let value = expr.evaluate(&[], context);
         let has_warned = context.warnings.replace(earlier).count > 0;
-        if let Some(value) = value.ok().filter(|value| !has_warned && value.bytes() <= FOLDED_BYTES_MAX) {
+        if let Some(value) = value.ok().filter(|value| !has_warned && value.bytes() <= bytes_max) {
             return Expr::Constant(value, expr.sql_type(context.parameters));
         }
     }
@@ -179,7 +185,8 @@ pub fn fold(expr: Expr, context: &Context<'_>) -> Expr {
     if let Expr::Collated(_, collation) = expr {
         context.collation.set(collation);
     }
-    let folded = map_operands(expr, |operand| fold(operand, context));
+    let bytes_max = if expr.as_named().is_some() { FOLDED_ARGUMENT_BYTES_MAX } else { FOLDED_BYTES_MAX };
+    let folded = map_operands(expr, |operand| fold_within(operand, context, bytes_max));
     context.collation.set(around);
     folded
 }

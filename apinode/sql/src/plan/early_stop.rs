@@ -33,7 +33,7 @@ fn scan_of(plan: &Plan, id: ColumnId) -> Option<&Scan> {
 fn indexed_keys(scan: &Scan, order: &[OrderKey]) -> usize {
     let own = order.iter().take_while(|key| key.2 == order[0].2).map_while(|key| scan.column(key.0));
     let own: Vec<usize> = own.collect();
-    let indexes = scan.table.schema.indexes.iter().filter(|index| index.is_public());
+    let indexes = scan.table.schema.indexes.iter().filter(|index| scan.table.schema.has_ranges(index));
     let lengths = indexes.map(|index| {
         let columns = columns_of(&scan.table, index).skip_while(|column| *column != own[0]);
         columns.zip(&own).take_while(|(a, b)| a == *b).count()

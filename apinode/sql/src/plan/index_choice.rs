@@ -80,6 +80,18 @@ pub(super) fn estimate_with(
         return ScanEstimate { rows: scan.examined, cost: REQUEST + scan.examined * SEEK, has_choice: false };
     }
     let candidates = analysis.candidates();
+    if super::search::searchable(scan).next().is_some() {
+        let statistics = scan.statistics.as_deref();
+        let rows =
+            (statistics.map_or(UNKNOWN_ROWS, |known| known.rows) * super::search::ASSUMED_SHARE).max(1.0);
+        let other = statistics
+            .map(|known| analysis.cheapest(known, &candidates, rows))
+            .filter(|it| it.examined < rows);
+        (scan.examined, scan.preference) =
+            other.map_or((rows, Preference::ByRule), |it| (it.examined, it.preference));
+        let cost = REQUEST + scan.examined * SEEK;
+        return ScanEstimate { rows: scan.examined, cost, has_choice: !candidates.is_empty() };
+    }
     let ordering = limit.and_then(|_| analysis.ordering(&scan.wish));
     let skipped = candidates.is_empty().then(|| analysis.skippable()).flatten();
     let disjunction = index_merge::disjunction(analysis, &candidates, limit).filter(|_| may_merge);

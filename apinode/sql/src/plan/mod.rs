@@ -36,6 +36,7 @@ pub mod range;
 mod redis;
 mod resolve;
 pub mod rows;
+pub(crate) mod search;
 pub(crate) mod sequence;
 mod simplify;
 mod sort_ahead;

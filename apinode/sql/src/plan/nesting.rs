@@ -93,7 +93,7 @@ fn has_index_on(source: &Source, column: usize) -> bool {
 
 /// These columns in the order of an index that begins with them, if there is one. MySQL reads it to find their distinct values.
 pub(crate) fn index_led_by<'t>(table: &'t BoundTable, columns: &[usize]) -> Option<&'t [u16]> {
-    let secondary = table.schema.indexes.iter().filter(|index| index.is_public());
+    let secondary = table.schema.indexes.iter().filter(|index| table.schema.has_ranges(index));
     let keys = [&table.schema.primary_key].into_iter().chain(secondary.map(|index| &index.columns));
     keys.filter_map(|key| key.get(..columns.len()))
         .find(|prefix| prefix.iter().all(|column| columns.contains(&usize::from(*column))))

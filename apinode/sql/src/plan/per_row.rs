@@ -35,7 +35,8 @@ pub(super) fn conditions(
 ) -> Option<Vec<Expr>> {
     let scan = lone_scan(&item.plan)?;
     let is_indexed = |id: ColumnId| {
-        let mut indexes = scan.table.schema.indexes.iter().filter(|index| index.is_public());
+        let mut indexes =
+            scan.table.schema.indexes.iter().filter(|index| scan.table.schema.has_ranges(index));
         indexes.any(|index| columns_of(&scan.table, index).any(|own| scan.first + own == id))
     };
     let is_searchable =

@@ -65,6 +65,8 @@ pub struct Query {
     pub(crate) upsert_subqueries: usize,
     /// The slots that those read, each with its column in the row of the assignments.
     pub(crate) upsert_inputs: Vec<(usize, usize)>,
+    /// The arguments of its full-text searches. Set by [`Query::optimized`].
+    pub(crate) searches: Vec<Vec<Expr>>,
 }
 
 /// The properties of a plan that decide on its snapshot and its locks.
@@ -208,6 +210,7 @@ impl Query {
             spooled,
             upsert_subqueries,
             upsert_inputs,
+            searches: Vec::new(),
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
             let text = format!(
@@ -319,6 +322,7 @@ impl Query {
         self.is_single_scan &= !repeats && scans == 1;
         self.footprint.is_single_read = scans == 1 && !repeats && self.subqueries.is_empty();
         self.footprint.has_exact_limit = !discards;
+        self.searches = super::search::searches(&mut self);
         Ok((self, optimizer.uses_statistics))
     }
 }

@@ -144,7 +144,7 @@ pub(super) fn best_ranges(
 /// Whether a column is in the primary key or in an index.
 pub(crate) fn is_indexed(schema: &Schema, column: u16) -> bool {
     schema.primary_key.contains(&column)
-        || schema.indexes.iter().any(|index| index.is_public() && index.columns.contains(&column))
+        || schema.indexes.iter().any(|index| schema.has_ranges(index) && index.columns.contains(&column))
 }
 
 /// The columns by which an index is ordered.

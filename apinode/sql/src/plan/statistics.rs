@@ -87,7 +87,7 @@ impl TableStatistics {
     ) -> TableStatistics {
         let total = (total as f64).max(rows.len() as f64).max(1.0);
         let mut sets: Vec<Vec<u16>> = columns.iter().map(|column| vec![*column]).collect();
-        for index in &schema.indexes {
+        for index in schema.indexes.iter().filter(|index| schema.search_index(index.id).is_none()) {
             let key = schema.key_columns(index);
             sets.extend((2..=key.len()).map(|length| key[..length].to_vec()));
         }

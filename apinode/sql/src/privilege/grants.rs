@@ -98,6 +98,9 @@ impl Grants {
         let Object { level, database, name } = object;
         match level {
             Level::Global => self.global(),
+            Level::Table if let Some((table, _)) = object.as_column() => {
+                self.on_table(database, table) | self.granted(object)
+            }
             Level::Table => self.on_table(database, name),
             Level::Procedure | Level::Function => self.on_routine(*level == Level::Function, database, name),
             Level::Database => match split_pattern(database) {
@@ -128,7 +131,7 @@ impl Grants {
 
     /// Whether listings include this table or view.
     pub fn shows_table(&self, database: &str, table: &str) -> bool {
-        self.on_table(database, table).intersects(Privileges::TABLE)
+        (self.on_table(database, table) | self.on_some_column(database, table)).intersects(Privileges::TABLE)
     }
 
     /// The privileges that were granted on exactly this object.
@@ -180,6 +183,12 @@ impl Grants {
         objects.into_iter().map(|object| (object.clone(), self.granted(&object)))
     }
 
+    /// Like [`Grants::list`], with a table in place of its columns.
+    pub(crate) fn list_without_columns(&self) -> impl Iterator<Item = (Object, Privileges)> {
+        let objects: BTreeSet<Object> = self.list().map(|(object, _)| object.without_column()).collect();
+        objects.into_iter().map(|object| (object.clone(), self.granted(&object)))
+    }
+
     /// Whether these grants may allow something that `later` does not.
     pub fn exceeds(&self, later: &Grants) -> bool {
         let loses = |before: Privileges, after: Privileges| {
@@ -201,6 +210,11 @@ impl Grants {
         let line = |(object, privileges): (Object, Privileges)| {
             let option = if privileges.contains(Privilege::GrantOption) { " WITH GRANT OPTION" } else { "" };
             let names = match privileges - Privileges::GRANT_OPTION {
+                own if object.level == Level::Table
+                    && self.columns(&object.database, &object.name).next().is_some() =>
+                {
+                    self.listed_with_columns(&object, own)
+                }
                 Privileges::NONE => "USAGE".to_owned(),
                 all if all == object.level.all() && object.level <= Level::Table => {
                     "ALL PRIVILEGES".to_owned()
@@ -209,7 +223,7 @@ impl Grants {
             };
             format!("GRANT {names} ON {object} {to}{option}")
         };
-        self.list().map(line).collect()
+        self.list_without_columns().map(line).collect()
     }
 }
 

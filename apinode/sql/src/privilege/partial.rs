@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{Level, Object, Privileges};
+use crate::account::Account;
 
 /// The levels, by their numbers in the stored form.
 const LEVELS: [Level; 5] = [Level::Global, Level::Database, Level::Table, Level::Procedure, Level::Function];
@@ -16,6 +17,8 @@ pub struct PartialGrants {
     entries: Vec<(Object, Privileges)>,
     /// The entries as a JSON array of `[level, database, name, bits]`, or empty. Plan caches compare grants by it.
     stored: String,
+    /// In the grants of a session, the roles that have contributed to them. They are not stored.
+    pub(crate) active_roles: Vec<Account>,
 }
 
 impl PartialGrants {
@@ -27,7 +30,7 @@ impl PartialGrants {
         };
         let mut entries: Vec<_> = rows.into_iter().filter_map(entry).collect();
         entries.sort_by(|a, b| a.0.cmp(&b.0));
-        PartialGrants { entries, stored: text.to_owned() }
+        PartialGrants { entries, stored: text.to_owned(), active_roles: Vec::new() }
     }
 
     /// The stored form.
@@ -63,6 +66,17 @@ impl PartialGrants {
         self.entries[start..].iter().take_while(move |(object, _)| object.level == level)
     }
 
+    /// The entries that sort after a table's own. Those of its columns come first.
+    pub(super) fn after_table(
+        &self,
+        database: &str,
+        table: &str,
+    ) -> impl Iterator<Item = &(Object, Privileges)> {
+        let start =
+            self.position((Level::Table, database, table)).map_or_else(|place| place, |found| found + 1);
+        self.entries[start..].iter()
+    }
+
     pub(super) fn set(&mut self, object: &Object, privileges: Privileges) {
         match self.position((object.level, &object.database, &object.name)) {
             Ok(found) if privileges.is_empty() => drop(self.entries.remove(found)),
@@ -82,7 +96,7 @@ impl PartialGrants {
 
 impl PartialEq for PartialGrants {
     fn eq(&self, other: &PartialGrants) -> bool {
-        self.stored == other.stored
+        self.stored == other.stored && self.active_roles == other.active_roles
     }
 }
 
@@ -96,6 +110,6 @@ impl PartialOrd for PartialGrants {
 
 impl Ord for PartialGrants {
     fn cmp(&self, other: &PartialGrants) -> Ordering {
-        self.stored.cmp(&other.stored)
+        (&self.stored, &self.active_roles).cmp(&(&other.stored, &other.active_roles))
     }
 }

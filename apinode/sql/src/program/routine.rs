@@ -207,7 +207,7 @@ impl Translator<'_> {
     fn statement(&self, statement: &Compiled, callee: &mut Callees<'_>) -> Option<Instruction> {
         let extras = &statement.extras;
         if statement.program_tables.is_some()
-            || extras.view_check.is_some()
+            || extras.row_checks.is_some()
             || extras.is_evaluation
             || extras.ignores
         {

@@ -32,6 +32,7 @@ mod presence;
 mod programs;
 mod read_only;
 mod run;
+mod scheduler;
 mod settings;
 mod show;
 mod statement;

@@ -95,6 +95,9 @@ pub trait Watch {
     /// Brings the grants of `identity` up to date, and returns whether it lost a privilege. Fails once the login is invalid.
     fn update(&mut self, identity: &mut Identity) -> Result<bool, Error>;
 
+    /// Replaces the active roles, which are the default ones at first.
+    fn activate(&mut self, roles: crate::role::RoleChoice, identity: &mut Identity);
+
     /// The account as the API node last saw it.
     fn user(&self) -> Option<User>;
 

@@ -388,8 +388,11 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         match &**statement {
-            Statement::Analyze(_) => {
+            Statement::Analyze(tables) => {
                 self.commit().await?;
+                for schema in tables.iter().filter_map(|(_, schema)| schema.as_ref()) {
+                    Box::pin(self.analyze_vectors(schema)).await?;
+                }
                 self.run_query(statement, None, context, output).await
             }
             Statement::Signal(signal) => {
@@ -425,11 +428,15 @@ impl Runner {
                 output.limit = self.select_limit().unwrap_or(u64::MAX);
                 self.show(show, &statement.extras, context, output).await.map(|()| Outcome::Rows)
             }
-            Statement::Account(statement) => {
-                if !matches!(**statement, AccountStatement::Show(_) | AccountStatement::ShowCreate(_)) {
+            Statement::Account(account) => {
+                let clauses = statement.extras.account.clone().unwrap_or_default();
+                let changes_nothing =
+                    matches!(**account, AccountStatement::Show(_) | AccountStatement::ShowCreate(_))
+                        || matches!(clauses.statement, Some(crate::role::RoleStatement::Activate(_)));
+                if !changes_nothing {
                     self.commit().await?;
                 }
-                self.administer(statement, context, output).await
+                Box::pin(self.administer(account, &clauses, context, output)).await
             }
             Statement::Kill { connection, statement_alone } => {
                 self.handle().kill(*connection, *statement_alone, &self.session.identity).await?;

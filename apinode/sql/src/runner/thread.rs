@@ -87,6 +87,12 @@ impl Thread {
         Box::pin(sweep_hidden_tables(self))
     }
 
+    /// Runs events, expires rows and trains vector indexes, for as long as it is polled. One thread of each node does so.
+    #[doc(hidden)]
+    pub fn scheduler(self: Rc<Thread>) -> Pending<'static, ()> {
+        Box::pin(super::scheduler::run(self))
+    }
+
     /// The plan of this text, if it is known and still good.
     pub(super) fn plan(
         &self,

@@ -43,7 +43,12 @@ pub struct Details {
     pub(crate) collation: Option<Collation>,
     /// The attributes of a stored number.
     pub(crate) format: NumberFormat,
+    /// Whether it is a spatial column, whose values drivers decode.
+    pub(crate) is_geometry: bool,
 }
+
+/// The protocol's type for spatial columns.
+const GEOMETRY: u8 = 255;
 
 /// The column of a table that a result's column shows.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -251,7 +256,7 @@ fn put_definition(out: &mut Vec<u8>, column: &ResultColumn, encoding: Option<Enc
     out.push(0x0c);
     out.put_u16(id);
     out.put_u32(width);
-    out.push(sql_type.kind() as u8);
+    out.push(if column.details.is_geometry { GEOMETRY } else { sql_type.kind() as u8 });
     out.put_u16(flags(column, origin));
     out.push(if is_string && is_computed { NOT_FIXED } else { decimals });
     out.put_u16(0);

@@ -171,13 +171,13 @@ pub(in crate::worker) struct PendingWrite {
     /// The key's pending version before this one.
     pub previous: Option<u32>,
     /// See [`reservation`].
-    pub index_bytes: Option<u16>,
+    pub index_units: Option<u16>,
 }
 
 /// The `data_memory` that a pending version reserves: its image and its index entries, or nothing if the row does not grow.
 #[inline]
-pub(in crate::worker) fn reservation(image_bytes: u32, index_bytes: Option<u16>) -> u32 {
-    index_bytes.map_or(0, |index_bytes| image_bytes + u32::from(index_bytes))
+pub(in crate::worker) fn reservation(image_bytes: u32, index_units: Option<u16>) -> u32 {
+    index_units.map_or(0, |index_units| image_bytes + crate::worker::write::index_bytes(index_units) as u32)
 }
 
 /// The state that few transactions need.

@@ -46,7 +46,7 @@ impl ParticipantState {
             .get_or_insert(deadline);
     }
 
-    /// Appends a pending version of about `bytes` bytes, which [`crate::worker::Worker::pend`] has admitted. `index_bytes` is
+    /// Appends a pending version of about `bytes` bytes, which [`crate::worker::Worker::pend`] has admitted. `index_units` is
     /// `None` if the row needs no more memory than the one that it replaces.
     #[inline]
     pub fn add_pending(
@@ -56,7 +56,7 @@ impl ParticipantState {
         lock: LockId,
         (schema_version, row): (u16, Option<(ClusterTime, &[u8])>),
         notes: Notes<'_>,
-        (bytes, index_bytes): (usize, Option<u16>),
+        (bytes, index_units): (usize, Option<u16>),
     ) {
         let key = self.locks.key(lock);
         let local = self.locals.get_mut(slot).expect("it runs");
@@ -73,7 +73,7 @@ impl ParticipantState {
         let image = Image { table: key.table, schema_version, tag: key.tag, key: key.key, row };
         RowChange { image, notes }.encode(&mut here.images);
         let bytes = here.images.len() as u32 - from;
-        let reserved = reservation(bytes, index_bytes);
+        let reserved = reservation(bytes, index_units);
         (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
         (local.bytes, local.writes) = (local.bytes + bytes as usize, local.writes + 1);
         cx.memory.add_pending(bytes as usize, reserved as usize);
@@ -83,7 +83,7 @@ impl ParticipantState {
             lock,
             from,
             previous: self.locks.pending(lock),
-            index_bytes,
+            index_units,
         });
         self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
     }

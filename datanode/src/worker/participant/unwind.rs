@@ -219,7 +219,7 @@ impl ParticipantState {
         for index in local.extra.iter_mut().flat_map(|extra| extra.pending_indexes.values_mut()) {
             index.rewind(partition, here.writes.len());
         }
-        let reserved = reservation(bytes, write.index_bytes);
+        let reserved = reservation(bytes, write.index_units);
         (here.bytes, here.reserved) = (here.bytes - bytes, here.reserved - reserved);
         (local.bytes, local.writes) = (local.bytes - bytes as usize, local.writes - 1);
         cx.memory.remove_pending(bytes as usize, reserved as usize);

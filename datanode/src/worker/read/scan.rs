@@ -184,6 +184,13 @@ impl Worker {
             }
             Err(Some(refusal)) => Err(in_program(&refusal)),
             Err(None) => Err(match schema.index(range.index) {
+                Some(index) if schema.search_index(index.id).is_some() => {
+                    let text = format!(
+                        "index {} of table {} has no order; search it in SQL",
+                        index.name, schema.name
+                    );
+                    Error::new(ErrorCode::NotSupported, text)
+                }
                 Some(index) => {
                     let text = format!("index {} of table {} is being built", index.name, schema.name);
                     Error::new(ErrorCode::NotServing, text)

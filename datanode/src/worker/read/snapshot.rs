@@ -330,6 +330,9 @@ impl Snapshots {
         }
         #[cfg(feature = "mutations")]
         let index = index.filter(|_| !cx.mutated(crate::mutation::Mutation::ReadNewIndex));
+        // All retained versions are candidates of a search, so such an index serves snapshots that are older than it.
+        let index =
+            index.filter(|id| cx.tables.get(table).is_none_or(|schema| schema.search_index(*id).is_none()));
         let is_readable =
             |id: u32| self.readable_since.get(&id).is_some_and(|since| *since <= snapshot.catalog);
         // A temporary table can be newer than its session's snapshot. All its rows are then that transaction's own writes.

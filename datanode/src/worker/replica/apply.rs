@@ -114,7 +114,12 @@ impl Worker {
         let (mut group, mut work) = (SmallVec::<[Image<'_>; GROUP_ROWS]>::new(), 0);
         while !reader.is_empty() && group.len() < GROUP_ROWS && work < self.cx.pacing.pace().slice {
             let image = Image::parse(&mut reader).expect("it was checked");
-            let indexes = self.cx.tables.get(image.table).map_or(0, |schema| schema.indexes.len());
+            let schema = self.cx.tables.get(image.table);
+            let indexes = schema.map_or(0, |schema| schema.indexes.len());
+            for index in schema.map_or(&[][..], |schema| schema.search_indexes()) {
+                // The size of a deleted row is not known here.
+                work += index.work(image.row.map_or(1024, |(_, body)| body.len()));
+            }
             let copies = 1 + u64::from(self.cx.store.versions().pins() > 0);
             work += copies * (1 + indexes as u64) * ROW_WORK
                 + (image.row.map_or(0, |(_, body)| body.len()) / BYTES_PER_UNIT) as u64;

@@ -58,14 +58,14 @@ struct BatchedWrite {
     image_length: u32,
     result_length: u16,
     /// See [`reservation`].
-    index_bytes: Option<u16>,
+    index_units: Option<u16>,
     /// Whether it has left the batch.
     is_promoted: bool,
 }
 
 impl BatchedWrite {
     fn reserved(&self) -> u32 {
-        reservation(self.image_length, self.index_bytes)
+        reservation(self.image_length, self.index_units)
     }
 }
 
@@ -385,9 +385,9 @@ impl Worker {
         let notes = noted.as_ref().map_or(notes, |key_values| Notes { key_values, ..notes });
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
         let grows = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
-        let index_bytes = grows.then_some(plan.index_bytes);
+        let index_units = grows.then_some(plan.index_units);
         let bytes = Image::HEADER_BYTES + operation.key.len() + self.cx.scratch.len() + notes.bytes();
-        if !self.has_ample_memory(bytes, index_bytes)
+        if !self.has_ample_memory(bytes, index_units)
             || current.is_none() && self.cx.store.is_crowded(table, partition, tag)
         {
             return false;
@@ -412,7 +412,7 @@ impl Worker {
             start: start as u32,
             image_length: image_length as u32,
             result_length: result.len() as u16,
-            index_bytes,
+            index_units,
             is_promoted: false,
         };
         if let Some(link) = backup.and_then(|link| self.cx.links.get_mut(link)) {

@@ -35,10 +35,11 @@ impl Worker {
 
     /// Whether a single write of so many bytes is clear of both limits, without any of their exceptions.
     #[inline]
-    pub(super) fn has_ample_memory(&self, bytes: usize, index_bytes: Option<u16>) -> bool {
+    pub(super) fn has_ample_memory(&self, bytes: usize, index_units: Option<u16>) -> bool {
         self.transaction_bytes() + LOCKED_KEY_BYTES + bytes <= self.cx.memory.transaction_share()
-            && index_bytes
-                .is_none_or(|more| self.cx.store.has_room(self.cx.demand(bytes + usize::from(more)) as usize))
+            && index_units.is_none_or(|more| {
+                self.cx.store.has_room(self.cx.demand(bytes + super::index_bytes(more)) as usize)
+            })
     }
 
     /// Checks that a transaction may take so many more bytes.

@@ -16,5 +16,5 @@ pub(super) use self::{
     constraints::{KEY_CHANGE, cannot_expire},
     former_key::former_key,
     memory::may_grow,
-    plan::WritePlan,
+    plan::{WritePlan, index_bytes},
 };

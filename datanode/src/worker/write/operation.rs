@@ -640,7 +640,8 @@ impl Worker {
                 format!("the transaction writes more than {TRANSACTION_BYTES_MAX} bytes in one partition");
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
-        let index_bytes = grows.then(|| self.cx.tables.plan(key.table).map_or(0, |plan| plan.index_bytes));
+        let index_units =
+            grows.then(|| self.cx.tables.plan(key.table).map_or(0, |plan| plan.index_units_for(bytes)));
         if let Some(row) = row {
             let kept = |link| self.cx.links.get(link).map_or(0, |link| link.kept_bytes());
             let mut replicas = self.cx.partitions[key.partition].replicas(Part::Gets);
@@ -654,8 +655,8 @@ impl Worker {
                 self.cold.check_space(&self.cx, key.table, key.partition, grows)?;
             }
             self.check_transaction_memory(local, bytes)?;
-            if let Some(index_bytes) = index_bytes {
-                self.check_memory(&key, row, bytes + usize::from(index_bytes), local)?;
+            if let Some(index_units) = index_units {
+                self.check_memory(&key, row, bytes + super::index_bytes(index_units), local)?;
             }
         }
         self.participant.add_pending(
@@ -664,7 +665,7 @@ impl Worker {
             lock,
             (schema_version, row),
             notes,
-            (bytes, index_bytes),
+            (bytes, index_units),
         );
         if is_head {
             let LockKey { table, partition, tag, key } = self.participant.locks().key(lock);

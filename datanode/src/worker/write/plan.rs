@@ -54,12 +54,19 @@ pub(in crate::worker) struct WritePlan {
     /// The Redis database whose head rows it holds, going by its name.
     pub redis_database: Option<u8>,
     pub batching: Batching,
-    /// The memory to reserve for a new row's entries in ordered indexes.
-    pub index_bytes: u16,
+    /// The memory to reserve for a new row's entries in ordered indexes; see [`index_bytes`].
+    pub index_units: u16,
 }
 
 /// An entry takes 16 bytes, in a leaf that may be half empty.
-const INDEX_ENTRY_BYTES: u16 = 32;
+const INDEX_ENTRY_BYTES: usize = 32;
+/// A posting takes 8 bytes, and some of a row's terms are new to the index.
+const POSTING_BYTES: usize = 24;
+
+/// Reservations for indexes are counted in entries, so that they take little room in a pending write.
+pub(in crate::worker) fn index_bytes(units: u16) -> usize {
+    usize::from(units) * INDEX_ENTRY_BYTES
+}
 
 impl WritePlan {
     /// `had_cold_rows` is that of the plan which this one replaces: rows stay on disk whatever later schemas say.
@@ -74,7 +81,12 @@ impl WritePlan {
             || schema.resolved_constraints().is_some()
             || has_generated_columns);
         // A backup applies a batched write before its primary does.
-        let batching = if is_closed || role != Role::Ordinary || schema.attributes().reads_backups {
+        let batching = if is_closed
+            || role != Role::Ordinary
+            || schema.attributes().reads_backups
+            // A batch is paced by its number of rows, and finding a row's terms takes much longer than writing it.
+            || !schema.search_indexes().is_empty()
+        {
             Batching::None
         } else if is_plain && schema.parts().is_none() {
             Batching::All
@@ -103,9 +115,16 @@ impl WritePlan {
             is_cache: schema.is_cache() && role == Role::Ordinary && !schema.is_hidden(),
             redis_database: layout::database_of(&schema.name),
             batching,
-            index_bytes: schema.indexes.len() as u16 * INDEX_ENTRY_BYTES,
+            index_units: schema.indexes.len() as u16,
             schema,
         }
+    }
+
+    /// The memory to reserve in all indexes for a new row of this size.
+    pub fn index_units_for(&self, row_bytes: usize) -> u16 {
+        let terms = self.schema.search_indexes().iter().map(|index| index.terms_estimate(row_bytes));
+        let postings = terms.sum::<usize>() * POSTING_BYTES / INDEX_ENTRY_BYTES;
+        self.index_units.saturating_add(postings.try_into().unwrap_or(u16::MAX))
     }
 
     /// Whether background work can concern the table: the backfill of an entry table or of copies, eviction, the sweep of Redis

@@ -13,8 +13,10 @@ use crate::{
 };
 
 /// A call of a function. Programs come from clients, so a value can have any type, whatever the function's declaration says.
-pub(in crate::expression) struct Call<'c> {
+pub(crate) struct Call<'c> {
     pub function: Function,
+    /// The name of the function, if it is a [named one](crate::expression::named_function).
+    pub named: Option<&'static str>,
     pub values: &'c [Datum],
     pub context: &'c Context<'c>,
 }
@@ -22,7 +24,7 @@ pub(in crate::expression) struct Call<'c> {
 impl<'c> Call<'c> {
     /// The function's name in messages.
     pub fn name(&self) -> &'static str {
-        self.function.name().trim_start_matches("+ ")
+        self.named.unwrap_or_else(|| self.function.name()).trim_start_matches("+ ")
     }
 
     pub fn bytes(&self, index: usize) -> Cow<'c, [u8]> {

@@ -18,8 +18,8 @@ mod text;
 mod uuid;
 mod zone;
 
-pub(crate) use self::definition::Size;
-pub(super) use self::{call::Call, definition::Typed};
+pub(super) use self::definition::Typed;
+pub(crate) use self::{call::Call, definition::Size};
 pub use self::{
     definition::{Argument, Strings},
     random::{Generators, Host},
@@ -127,7 +127,7 @@ impl Function {
         if values.iter().enumerate().any(|(index, value)| value.is_null() && is_required(index)) {
             return Ok(Datum::Null);
         }
-        (definition.body)(&Call { function: self, values, context })
+        (definition.body)(&Call { function: self, named: None, values, context })
     }
 }
 

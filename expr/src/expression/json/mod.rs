@@ -4,6 +4,8 @@
 mod arguments;
 pub(super) mod create;
 mod document;
+#[doc(hidden)]
+pub mod elements;
 pub(super) mod inspect;
 pub(super) mod modify;
 mod normal;
@@ -20,6 +22,18 @@ pub use self::normal::{normal_column, normal_input};
 pub(crate) use self::path::is_simple_path;
 pub use self::table::{JsonColumn, JsonTable, ValueColumn};
 use crate::{types::SqlType, value::Datum};
+
+/// The document that this text stands for.
+pub(crate) fn normal_text(text: &str, context: &super::Context<'_>) -> Result<Datum, crate::error::SqlError> {
+    let values = [Datum::from(text)];
+    let call = super::function::Call {
+        function: super::Function::JsonOfText,
+        named: None,
+        values: &values,
+        context,
+    };
+    arguments::Arguments::of(&call).document(0)?.to_datum()
+}
 
 /// Kinds of JSON values, in MySQL's order. Zero ends an array, an object or a string.
 #[derive(Clone, Copy)]

@@ -130,6 +130,10 @@ impl Watch for AccountWatch {
         AccountWatch::update(self, identity)
     }
 
+    fn activate(&mut self, roles: twofold_apinode::sql::role::RoleChoice, identity: &mut Identity) {
+        AccountWatch::activate(self, roles, identity);
+    }
+
     fn user(&self) -> Option<User> {
         AccountWatch::user(self)
     }

@@ -65,9 +65,11 @@ pub struct Definition {
 impl Scanner<'_> {
     /// Passes `CREATE [DEFINER = account]` and the kind of program or event, and returns those two.
     fn definition_head(&mut self) -> Option<(Option<Who>, &'static str)> {
-        self.take("CREATE").then_some(())?;
+        let is_alter = self.take_one(&["CREATE", "ALTER"])? == "ALTER";
         let definer = if self.take("DEFINER =") { Some(self.who().ok()?) } else { None };
-        Some((definer, self.take_one(&["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"])?))
+        let kinds: &[&str] =
+            if is_alter { &["EVENT"] } else { &["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"] };
+        Some((definer, self.take_one(kinds)?))
     }
 
     /// The kind of program or event whose definition begins here.
@@ -78,8 +80,9 @@ impl Scanner<'_> {
 
 impl<'t> Parser<'t> {
     fn definition(&mut self) -> Result<Definition, SqlError> {
+        let is_alter = self.is("ALTER");
         let (definer, kind) = self.definition_head().ok_or_else(|| self.wanted("CREATE"))?;
-        let kind = super::kind_of(kind).ok_or_else(|| SqlError::not_supported("CREATE EVENT"))?;
+        let Some(kind) = super::kind_of(kind) else { return self.event(definer, is_alter) };
         let (if_not_exists, name) = (self.take("IF NOT EXISTS"), self.program_name()?);
         let (mut parameters, mut returns) = (String::new(), String::new());
         let (mut characteristics, mut trigger) = (Characteristics::default(), None);

@@ -101,9 +101,8 @@ pub(crate) fn parse_value(text: &str, mode: SqlMode, purpose: Purpose) -> Result
 
 impl Parser<'_> {
     /// Passes PROCEDURE, FUNCTION or TRIGGER.
-    pub(super) fn program_kind(&mut self) -> Parse<Option<ProgramKind>> {
-        self.refuse(&["EVENT"], "events")?;
-        Ok(self.take_one(&["PROCEDURE", "FUNCTION", "TRIGGER"]).and_then(kind_of))
+    pub(super) fn program_kind(&mut self) -> Option<ProgramKind> {
+        self.take_one(&["PROCEDURE", "FUNCTION", "TRIGGER"]).and_then(kind_of)
     }
 
     /// `[database.]name`
@@ -113,6 +112,11 @@ impl Parser<'_> {
             true => ProgramName { database: Some(first), name: self.name()? },
             false => ProgramName { database: None, name: first },
         })
+    }
+
+    /// The name of an event, as that of its procedure.
+    pub(super) fn event_name(&mut self) -> Parse<ProgramName> {
+        self.program_name().map(|name| ProgramName { name: crate::event::procedure_name(&name.name), ..name })
     }
 
     /// `name [characteristics]`

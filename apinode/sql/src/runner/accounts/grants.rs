@@ -31,6 +31,8 @@ pub(crate) struct GrantChange {
     is_grant: bool,
     /// `None` for REVOKE ALL PRIVILEGES, GRANT OPTION.
     target: Option<(Object, Privileges)>,
+    /// The privileges on columns of the target.
+    columns: Vec<(Object, Privileges)>,
     accounts: Vec<Account>,
 }
 
@@ -40,22 +42,36 @@ impl GrantChange {
             *grants = Grants::default();
             return Ok(());
         };
+        for (column, privileges) in &self.columns {
+            let before = grants.granted(column);
+            if !self.is_grant && !before.contains(*privileges) {
+                return Err(self.not_granted(account));
+            }
+            grants.set(column, if self.is_grant { before | *privileges } else { before - *privileges });
+        }
         let before = grants.granted(object);
         if self.is_grant {
             grants.set(object, before | *privileges);
             return Ok(());
         }
         let is_all = *privileges == object.level.all();
+        let on_columns =
+            grants.on_some_column(&object.database, &object.name).when(object.level == Level::Table);
+        let held = before | on_columns;
         match object.level {
+            _ if privileges.is_empty() && !self.columns.is_empty() => {}
             // As in MySQL, this extends to all levels.
             Level::Global if is_all => {
                 *grants = Grants { grant_option: grants.grant_option, ..Grants::default() }
             }
             Level::Global => grants.set(object, before - *privileges),
-            _ if before.is_empty() || !is_all && !before.contains(*privileges) => {
+            _ if held.is_empty() || !is_all && !held.contains(*privileges) => {
                 return Err(self.not_granted(account));
             }
             _ => grants.set(object, before - *privileges),
+        }
+        if !on_columns.is_empty() {
+            grants.revoke_columns(object, *privileges);
         }
         Ok(())
     }
@@ -89,6 +105,9 @@ fn check_storable(user: &User, version: ClusterVersion) -> Result<(), SqlError> 
         let feature = "a grant other than ALL on *.* or on a database";
         return Err(version.unsupported(feature, ClusterVersion::V9).into());
     }
+    if version < ClusterVersion::V21 && user.grants.list().any(|(object, _)| object.as_column().is_some()) {
+        return Err(version.unsupported("a privilege on a column", ClusterVersion::V21).into());
+    }
     let names: usize = databases.iter().map(|name| name.chars().count() + 1).sum();
     if names.max(partial.stored().chars().count()) > GRANTS_MAX as usize {
         let what = format!(
@@ -108,7 +127,7 @@ impl Runner {
         clauses: &[Clause],
         accounts: Vec<Account>,
     ) -> Result<GrantChange, SqlError> {
-        let mut target = Clause::merge(clauses);
+        let (mut target, mut columns) = (Clause::merge(clauses), Vec::new());
         match &mut target {
             None => {
                 self.session.require(Privilege::CreateUser)?;
@@ -123,9 +142,21 @@ impl Runner {
                 if is_grant {
                     self.check_object_exists(object, *privileges)?;
                 }
+                for clause in clauses {
+                    if let Clause::On(column, privileges) = clause
+                        && let Some((_, name)) = column.as_column()
+                    {
+                        let column = object.with_column(name);
+                        self.check_grantor(&column, *privileges)?;
+                        if is_grant {
+                            self.check_column_exists(object, name)?;
+                        }
+                        columns.push((column, *privileges));
+                    }
+                }
             }
         }
-        Ok(GrantChange { is_grant, target, accounts })
+        Ok(GrantChange { is_grant, target, columns, accounts })
     }
 
     /// A user can grant and revoke the privileges that it holds together with GRANT OPTION.
@@ -144,7 +175,9 @@ impl Runner {
             }
             Level::Global => Err(privilege_needed(first.name())),
             Level::Database => Err(self.session.denied(database)),
-            Level::Table => Err(self.session.table_denied(missing.to_string().replace(" OPTION", ""), name)),
+            Level::Table => Err(self
+                .session
+                .table_denied(missing.to_string().replace(" OPTION", ""), &object.without_column().name)),
             Level::Procedure | Level::Function => {
                 self.session.require_on_routine(first, *level == Level::Function, database, name)
             }
@@ -165,10 +198,25 @@ impl Runner {
         }
         let name = TableName { database: object.database.clone(), table: object.name.clone() };
         let (tables, stored) = (self.handle().tables(), name.catalog());
-        let is_system = is_own(&name.database) && System::from_name(&name.table).is_some();
+        let is_system = is_own(&name.database) && System::from_name(&name.table).is_some()
+            || information::added::Added::named(&name).is_some();
         match tables.table(&stored).is_ok() || tables.view(&stored).is_some() || is_system {
             true => Ok(()),
             false => Err(SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"))),
+        }
+    }
+
+    /// The columns of a view are known only when it is used.
+    fn check_column_exists(&self, table: &Object, column: &str) -> Result<(), SqlError> {
+        let name = TableName { database: table.database.clone(), table: table.name.clone() };
+        match self.handle().tables().table(&name.catalog()) {
+            Ok(schema) if schema.columns.iter().all(|known| known.name.to_lowercase() != column) => {
+                Err(SqlError::new(
+                    codes::UNKNOWN_COLUMN,
+                    format!("Unknown column '{column}' in '{}'", table.name),
+                ))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -214,8 +262,8 @@ impl Runner {
             let users = rows.iter().filter_map(|row| User::from_row(&row[0].text(), row));
             all.extend(users.map(|user| (user.account, user.grants)));
         }
-        let identity = &self.session.identity;
-        all.insert(identity.account.clone(), identity.grants.clone());
+        let own = self.own_user();
+        all.insert(own.account, own.grants);
         Ok(all)
     }
 }

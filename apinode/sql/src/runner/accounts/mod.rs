@@ -1,6 +1,7 @@
 //! Accounts and their privileges: CREATE USER, GRANT and their relatives.
 
 mod grants;
+mod roles;
 pub mod user;
 mod users;
 

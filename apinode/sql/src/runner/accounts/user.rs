@@ -3,8 +3,9 @@
 use crate::{
     account::{Account, Described, Grants, LOCALHOST, Limits, Options, ROOT},
     bind::PRIMARY,
-    parse::text::quoted,
+    error::SqlError,
     privilege::PartialGrants,
+    role::{AccountClauses, RoleChoice, Roles, quoted_account, quoted_accounts},
     value::Datum,
     wire::password::StoredPassword,
 };
@@ -43,6 +44,8 @@ pub fn table() -> Table {
                 Column::new("max_memory", ColumnType::U32).with_default(Value::UInt(0)),
                 Column::new("account_id", ColumnType::U64).with_default(Value::UInt(0)),
                 text("partial_grants", GRANTS_MAX).with_default(Value::from(String::new())),
+                text("account_locked", 1).with_default(Value::from("N".to_owned())),
+                text("roles", GRANTS_MAX).with_default(Value::from(String::new())),
             ],
             vec![0, 1],
         )
@@ -58,7 +61,11 @@ pub struct User {
     /// Without one it may come from this machine alone.
     pub password: Option<StoredPassword>,
     pub require_tls: bool,
+    /// A locked account cannot log in. Its open connections stay.
+    pub is_locked: bool,
+    /// Its own privileges, without those of its roles.
     pub grants: Arc<Grants>,
+    pub roles: Roles,
     pub limits: Limits,
 }
 
@@ -69,7 +76,9 @@ impl User {
             id: 0,
             password: None,
             require_tls: false,
+            is_locked: false,
             grants: Arc::default(),
+            roles: Roles::default(),
             limits: Limits::default(),
         }
     }
@@ -95,9 +104,16 @@ impl User {
             id: limits.get(3).and_then(Datum::to_i128).and_then(|id| id.try_into().ok()).unwrap_or(0),
             password: StoredPassword::parse(&password.text()),
             require_tls: flag(require_tls),
+            is_locked: limits.get(5).is_some_and(|locked| locked.text() == "Y"),
+            roles: limits.get(6).map(|stored| Roles::from_stored(&stored.text())).unwrap_or_default(),
             grants: Arc::new(Grants { all: flag(all), grant_option: flag(grant_option), databases, partial }),
             limits: Limits { connections: limit(0), operations: limit(1), memory: limit(2) },
         })
+    }
+
+    /// The privileges that it has after a login, or as a definer: its own and those of its default roles.
+    pub fn default_grants(&self) -> Arc<Grants> {
+        self.roles.activate(&self.grants, &RoleChoice::Default)
     }
 
     /// Whether somebody is this user who comes from there, with TLS or without, and says a password or none.
@@ -131,14 +147,21 @@ impl User {
             Datum::UInt(self.limits.memory.into()),
             Datum::UInt(self.id),
             partial.stored().into(),
+            if self.is_locked { "Y" } else { "N" }.into(),
+            Datum::Text(self.roles.stored()),
         ]
     }
 
     /// The statement that makes it, as SHOW CREATE USER tells it. What it may use is told by SHOW GRANTS.
     pub fn created(&self) -> String {
-        let mut text = format!("CREATE USER {}@{}", quoted(&self.account.user), quoted(&self.account.host));
+        let mut text = format!("CREATE USER {}", quoted_account(&self.account));
         if let Some(password) = &self.password {
             text += &format!(" IDENTIFIED BY PASSWORD '{password}'");
+        }
+        let defaults =
+            quoted_accounts(self.roles.iter().filter(|(_, how)| how.is_default).map(|(role, _)| role));
+        if !defaults.is_empty() {
+            text += &format!(" DEFAULT ROLE {defaults}");
         }
         if self.require_tls {
             text += " REQUIRE SSL";
@@ -154,10 +177,18 @@ impl User {
             text += &format!("{word} {name} {limit}");
             word = "";
         }
+        if self.is_locked {
+            text += " ACCOUNT LOCK";
+        }
         text
     }
 
-    pub fn describe(&mut self, described: &Described, options: &Options) {
+    pub(super) fn describe(
+        &mut self,
+        described: &Described,
+        options: &Options,
+        clauses: &AccountClauses,
+    ) -> Result<(), SqlError> {
         if let Some(password) = &described.password {
             self.password.clone_from(password);
         }
@@ -168,6 +199,8 @@ impl User {
             operations: options.max_operations.unwrap_or(operations),
             memory: options.max_memory.unwrap_or(memory),
         };
+        self.is_locked = clauses.is_locked.unwrap_or(self.is_locked);
+        clauses.roles.as_ref().map_or(Ok(()), |choice| self.roles.set_default(choice, &self.account))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Statements about users: CREATE USER and the like. They change the rows by which API nodes authenticate clients.
 
+use twofold_proto::format::ClusterVersion;
+
 use super::{
     grants::no_grant,
     user::{TABLE, User, table, users_of},
@@ -11,6 +13,7 @@ use crate::{
     expression::{Context, Level},
     parse::parse,
     privilege::{Privilege, privilege_needed},
+    role::{AccountClauses, RoleChoice, RoleStatement},
     runner::{
         Stop, Watch,
         ddl::define,
@@ -26,10 +29,10 @@ use crate::{
 const SELECT: &str = "SELECT * FROM mysql.user WHERE user = ? FOR UPDATE";
 const REPLACE: &str = "REPLACE INTO mysql.user (user, host, authentication_string, all_privileges, grant_option, require_tls, \
                        granted_databases, max_user_connections, max_operations_per_second, max_memory, account_id, \
-                       partial_grants) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+                       partial_grants, account_locked, roles) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
 const DELETE: &str = "DELETE FROM mysql.user WHERE user = ? AND host = ?";
 
-fn cannot(what: &str, accounts: &[Account]) -> SqlError {
+pub(super) fn cannot(what: &str, accounts: &[Account]) -> SqlError {
     let names: Vec<String> = accounts.iter().map(ToString::to_string).collect();
     SqlError::new(codes::CANNOT_CHANGE_USER, format!("Operation {what} failed for {}", names.join(",")))
 }
@@ -56,7 +59,7 @@ impl Runner {
     }
 
     /// All users of this name.
-    async fn users(&mut self, name: &str) -> Result<Vec<User>, Stop> {
+    pub(super) async fn users(&mut self, name: &str) -> Result<Vec<User>, Stop> {
         let is_made = self.handle().tables().table(TABLE).is_ok();
         let rows = if is_made { self.on_ours(SELECT, &[name.into()]).await? } else { Vec::new() };
         Ok(users_of(name, &rows))
@@ -68,7 +71,16 @@ impl Runner {
             let what = "changing root on an API node started with --sql-password-file";
             return Err(SqlError::not_supported(what).into());
         }
-        Ok(self.users(&account.user).await?.into_iter().find(|user| user.account == *account))
+        let mut found = self.users(&account.user).await?.into_iter().find(|user| user.account == *account);
+        if let Some(user) = &mut found {
+            let graph = self.role_graph(&user.roles).await?;
+            user.roles.inherit(&graph);
+        }
+        Ok(found)
+    }
+
+    pub(super) async fn delete_user(&mut self, account: &Account) -> Result<(), Stop> {
+        self.on_ours(DELETE, &[account.user.as_str().into(), account.host.as_str().into()]).await.map(drop)
     }
 
     pub(crate) async fn put_user(&mut self, user: &User) -> Result<(), Stop> {
@@ -79,16 +91,18 @@ impl Runner {
     pub(crate) async fn administer(
         &mut self,
         statement: &AccountStatement,
+        clauses: &AccountClauses,
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         // They may have been taken away since the client came.
         self.learn_grants().await?;
         let identity = self.session.identity.clone();
-        let who = |who: &Who| match who {
-            Who::Current => identity.account.clone(),
-            Who::Account(account) => account.clone(),
-        };
+        let who = |who: &Who| who.account(&identity);
+        if let Some(RoleStatement::Activate(choice)) = &clauses.statement {
+            self.activate_roles(choice)?;
+            return Ok(Outcome::Done(Default::default()));
+        }
         let is_own = |account: &Account| *account == identity.account;
         let mut ours = Runner::of_ours(self.thread.clone());
         if let AccountStatement::Show(of) = statement {
@@ -97,11 +111,22 @@ impl Runner {
                 self.session.require(Privilege::CreateUser)?;
             }
             // That of root by a file is no row.
-            let grants = match is_own(&account) {
-                true => identity.grants.clone(),
-                false => ours.user(&account).await?.ok_or_else(|| no_grant(&account))?.grants,
+            let user = match is_own(&account) {
+                true => self.own_user(),
+                false => ours.user(&account).await?.ok_or_else(|| no_grant(&account))?,
             };
-            let rows = grants.told(&account).into_iter().map(|text| vec![Datum::Text(text)]);
+            let grants = match &clauses.roles {
+                Some(choice) => {
+                    user.roles.activate(&user.grants, &RoleChoice::Only(user.roles.choose(choice, &account)?))
+                }
+                None if *of == Who::Current => identity.grants.clone(),
+                None => user.grants.clone(),
+            };
+            let rows = grants
+                .told(&account)
+                .into_iter()
+                .chain(user.roles.told(&account))
+                .map(|text| vec![Datum::Text(text)]);
             output.rows(&text_columns([&format!("Grants for {}", account.plain())]), rows).await?;
             return Ok(Outcome::Rows);
         }
@@ -120,9 +145,33 @@ impl Runner {
             return Ok(Outcome::Rows);
         }
         let mut change = None;
+        let version = self.handle().cluster_version();
+        if version < ClusterVersion::V21 && *clauses != AccountClauses::default() {
+            return Err(SqlError::from(
+                version.unsupported("a role, ACCOUNT LOCK or RENAME USER", ClusterVersion::V21),
+            )
+            .into());
+        }
+        let held = identity.grants.global();
         match statement {
+            _ if let Some(other) = &clauses.statement => match other {
+                RoleStatement::Grant { roles, .. } | RoleStatement::Revoke { roles, .. } => {
+                    self.check_role_admin(roles)?
+                }
+                RoleStatement::SetDefault(_, users) if users.iter().all(|user| is_own(&who(user))) => {}
+                _ => self.session.require(Privilege::CreateUser)?,
+            },
+            AccountStatement::Create { .. }
+                if clauses.names_roles && held.contains(Privilege::CreateRole) => {}
+            AccountStatement::Create { .. } if let Some(RoleChoice::Only(roles)) = &clauses.roles => {
+                self.session.require(Privilege::CreateUser)?;
+                self.check_role_admin(roles)?;
+            }
+            AccountStatement::Drop { .. } if clauses.names_roles && held.contains(Privilege::DropRole) => {}
             AccountStatement::Alter { users, options, .. }
-                if *options == Options::default() && users.iter().all(|user| is_own(&who(&user.who))) => {}
+                if *options == Options::default()
+                    && clauses.is_locked.is_none()
+                    && users.iter().all(|user| is_own(&who(&user.who))) => {}
             AccountStatement::Grant { privileges, users }
             | AccountStatement::Revoke { privileges, users } => {
                 let is_grant = matches!(statement, AccountStatement::Grant { .. });
@@ -142,16 +191,18 @@ impl Runner {
         define::ensure(self.handle(), table).await?;
         let _keep_open = self.watch.as_ref().map(|watch| watch.keep_open());
         let entered = ours.enter();
-        let result = match &change {
-            Some(change) => ours.change_grants(change, &identity).await,
-            None => ours.change_users(statement, &who, &identity, self.watch.as_deref(), context).await,
+        let result = match (&change, &clauses.statement) {
+            (Some(change), _) => ours.change_grants(change, &identity).await,
+            (_, Some(other)) => ours.change_roles(other, &identity).await,
+            _ => ours.change_users(statement, clauses, &identity, self.watch.as_deref(), context).await,
         };
         ours.leave(entered, result).await?;
         self.handle().refresh_accounts().await;
         if matches!(
             statement,
             AccountStatement::Alter { .. } | AccountStatement::Drop { .. } | AccountStatement::Revoke { .. }
-        ) {
+        ) || matches!(clauses.statement, Some(RoleStatement::Revoke { .. } | RoleStatement::Rename(_)))
+        {
             self.handle().sleep(self.thread.node.account_propagation).await;
         }
         Ok(Outcome::Done(Default::default()))
@@ -160,16 +211,18 @@ impl Runner {
     async fn change_users(
         &mut self,
         statement: &AccountStatement,
-        who: &dyn Fn(&Who) -> Account,
+        clauses: &AccountClauses,
         identity: &Identity,
         caller: Option<&dyn Watch>,
         context: &Context<'_>,
     ) -> Result<(), Stop> {
+        let who = |who: &Who| who.account(identity);
         let note = |error: SqlError| context.warnings.borrow_mut().push(Level::Note, error);
         let (mut failed, mut what, mut passed_by) = (Vec::new(), "", false);
         match statement {
             AccountStatement::Create { users, options, if_not_exists } => {
-                (what, passed_by) = ("CREATE USER", *if_not_exists);
+                (what, passed_by) =
+                    (if clauses.names_roles { "CREATE ROLE" } else { "CREATE USER" }, *if_not_exists);
                 for described in users {
                     let account = who(&described.who);
                     account.check()?;
@@ -178,7 +231,10 @@ impl Runner {
                         continue;
                     }
                     let mut user = User { id: self.handle().entropy(), ..User::new(account) };
-                    user.describe(described, options);
+                    if let Some(RoleChoice::Only(roles)) = &clauses.roles {
+                        self.add_roles(&mut user, roles, false, identity).await?;
+                    }
+                    user.describe(described, options, clauses)?;
                     self.put_user(&user).await?;
                 }
             }
@@ -192,13 +248,13 @@ impl Runner {
                     };
                     check_manageable(&user, identity)?;
                     let before = user.clone();
-                    user.describe(described, options);
+                    user.describe(described, options, clauses)?;
                     caller.map_or(Ok(()), |caller| caller.announce(&before, &user))?;
                     self.put_user(&user).await?;
                 }
             }
             AccountStatement::Drop { users, if_exists } => {
-                (what, passed_by) = ("DROP USER", *if_exists);
+                (what, passed_by) = (if clauses.names_roles { "DROP ROLE" } else { "DROP USER" }, *if_exists);
                 for account in users.iter().map(who) {
                     if account == Account::new(ROOT, LOCALHOST) {
                         return Err(SqlError::not_supported("dropping root@localhost").into());
@@ -208,8 +264,12 @@ impl Runner {
                         continue;
                     };
                     check_manageable(&user, identity)?;
-                    self.on_ours(DELETE, &[account.user.as_str().into(), account.host.as_str().into()])
-                        .await?;
+                    // DROP ROLE alone must not remove an account that can log in.
+                    if !user.is_locked && !identity.grants.has(Privilege::CreateUser) {
+                        return Err(privilege_needed(Privilege::CreateUser.name()).into());
+                    }
+                    self.delete_user(&account).await?;
+                    self.revoke_everywhere(&account).await?;
                 }
             }
             AccountStatement::Grant { .. }
@@ -232,5 +292,9 @@ impl Runner {
 
 /// Only an account with all privileges may change another such account. Otherwise CREATE USER could reset root's password.
 pub(crate) fn check_manageable(user: &User, by: &Identity) -> Result<(), SqlError> {
-    if user.grants.all && !by.grants.all { Err(privilege_needed("ALL PRIVILEGES")) } else { Ok(()) }
+    if (user.grants.all || user.roles.have_all()) && !by.grants.all {
+        Err(privilege_needed("ALL PRIVILEGES"))
+    } else {
+        Ok(())
+    }
 }

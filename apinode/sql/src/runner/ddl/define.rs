@@ -226,8 +226,18 @@ impl Runner {
             context.warnings.borrow_mut().push(*level, warning.clone());
         }
         let bound = statement.origin().map_or(self.version().number, |origin| origin.catalog);
+        let partition_work = statement.extras.partition_work.as_deref();
+        if let Some(work) = partition_work {
+            Box::pin(self.prepare_partitions(work)).await?;
+        }
         self.lock_for_change(define, bound).await?;
-        let defined = self.apply_define(define, context, output).await;
+        let mut defined = self.apply_define(define, context, output).await;
+        if let Some(work) =
+            partition_work.filter(|work| work.leaves_gap && work.deleted.is_some() && defined.is_ok())
+        {
+            self.unlock_change().await;
+            defined = Box::pin(self.empty_partitions(work)).await.and(defined);
+        }
         self.update_table_locks();
         defined
     }

@@ -5,6 +5,7 @@ pub(super) mod change_locks;
 mod constraints;
 pub(super) mod define;
 pub(super) mod hidden;
+mod partitions;
 pub(super) mod rebuild;
 pub(super) mod temporary;
 pub(super) mod views;

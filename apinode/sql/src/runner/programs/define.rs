@@ -36,7 +36,7 @@ pub(crate) fn check_body(definition: &ProgramDefinition) -> Result<(), SqlError>
 }
 
 impl Runner {
-    async fn change_programs(&self, change: ProgramChange) -> Result<(), Error> {
+    pub(in crate::runner) async fn change_programs(&self, change: ProgramChange) -> Result<(), Error> {
         changed(self.handle(), CatalogChange::Program(Box::new(change))).await
     }
 

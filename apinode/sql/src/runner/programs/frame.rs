@@ -82,7 +82,7 @@ impl Runner {
             && (account.host == LOCALHOST || account.host == "%" && self.thread.node.has_root_password);
         let grants = match is_root {
             true => Some(Grants::everything()),
-            false => self.handle().read_user(account).await?.map(|user| user.grants),
+            false => self.handle().read_user(account).await?.map(|user| user.default_grants()),
         };
         self.programs.definers.extend(grants.clone().map(|grants| (account.clone(), grants)));
         Ok(grants)

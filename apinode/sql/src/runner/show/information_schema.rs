@@ -4,7 +4,11 @@ use crate::{
     bind::{TableName, with_local_defaults},
     error::SqlError,
     expression::{Context, Expr},
-    information::{Catalog, View, added::GLOBAL_STATUS, privileges, sizes},
+    information::{
+        Catalog, View,
+        added::{GLOBAL_STATUS, TIME_ZONE_NAME},
+        privileges, sizes,
+    },
     runner::{counters, run::Runner},
     session::OWN_DATABASE,
     value::Datum,
@@ -24,12 +28,23 @@ impl Runner {
         match view {
             _ if view.is_empty() => return Ok(Vec::new()),
             _ if GLOBAL_STATUS.is_source(view, is_read.len()) => return Ok(self.status_rows(true, &None)),
+            _ if TIME_ZONE_NAME.is_source(view, is_read.len()) => {
+                let names = twofold_expr::time_zone::names().into_iter().zip(1..);
+                return Ok(names.map(|(name, id)| vec![Datum::Text(name), Datum::UInt(id)]).collect());
+            }
             View::Performance(table) => return self.performance_rows(table),
             View::Routines | View::Parameters | View::Triggers => {
                 return self.rows_about_programs(view).await;
             }
+            View::Events => return Box::pin(self.event_rows()).await,
             View::Processlist => return Ok(self.handle().processes(identity, true)),
-            View::UserPrivileges | View::SchemaPrivileges | View::TablePrivileges | View::TablesPriv => {
+            View::ApplicableRoles | View::EnabledRoles => return Box::pin(self.role_rows(view)).await,
+            View::UserPrivileges
+            | View::SchemaPrivileges
+            | View::TablePrivileges
+            | View::TablesPriv
+            | View::ColumnPrivileges
+            | View::ColumnsPriv => {
                 let accounts = Box::pin(self.visible_grants()).await?;
                 return Ok(accounts
                     .iter()

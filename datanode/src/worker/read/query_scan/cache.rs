@@ -26,6 +26,8 @@ pub(super) struct Compiled {
     pub joined: Vec<Option<(QueryTarget, Arc<Schema>)>>,
     /// Rows expire by this time if it is later than the worker's.
     pub client_time: ClusterTime,
+    /// Set if it scans a search index.
+    pub search: Option<twofold_proto::search::Search>,
 }
 
 impl Compiled {

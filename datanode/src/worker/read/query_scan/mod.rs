@@ -270,7 +270,10 @@ fn target_schema(cx: &mut Context, target: QueryTarget) -> Result<Arc<Schema>, R
 
 fn compile(cx: &mut Context, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result<Compiled, Refusal> {
     let malformed = |malformed: Malformed| Refusal(step.target, malformed.into());
-    let (program, client_time) = Program::decode_with_time(step.program).map_err(malformed)?;
+    let (program, client_time, search) = Program::decode_whole(step.program).map_err(malformed)?;
+    if search.is_some() && step.source.items() != 1 {
+        return Err(malformed(Malformed("QueryReq: a search has one item")));
+    }
     let mut joined = Vec::with_capacity(program.joins.len());
     for join in &program.joins {
         let Inner::Table { table, schema_version, index, .. } = join.inner else {
@@ -286,7 +289,7 @@ fn compile(cx: &mut Context, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result
     }
     let partner = |table, _| joined.iter().flatten().map(|(_, schema)| &**schema).find(|of| of.id == table);
     let prepared = Prepared::new(program, &schema, partner).map_err(malformed)?;
-    Ok(Compiled { prepared, schema, joined, client_time: client_time.unwrap_or_default() })
+    Ok(Compiled { prepared, schema, joined, client_time: client_time.unwrap_or_default(), search })
 }
 
 /// The open write sets that may be committed already and have rows that a step could read.

@@ -3,7 +3,13 @@
 //! A cursor is empty at the start of an item. Otherwise it is a block with the walk's position, followed by the runner's
 //! position among the partners of the row there, if the last step ended within that row.
 
-use twofold_expr::program::{Limits, Partners, Pushed, Runner, skip::Skipper};
+use std::cell::Cell;
+
+use twofold_expr::{
+    batch::Batch,
+    program::{Limits, Partners, Pushed, Reply, Runner, skip::Skipper},
+    value::Datum,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::CurrentRow,
@@ -13,6 +19,7 @@ use twofold_proto::{
     message::{QueryConf, QueryReq, StepSource},
     row::RowRef,
     schema::Schema,
+    search::Search,
     wire::{Malformed, Reader, Writer},
 };
 use twofold_storage::{
@@ -44,6 +51,8 @@ struct Step<'a> {
     skipper: Option<Skipper<'a>>,
     /// The entry to which the last row has let the scan skip.
     skips_to: Option<Vec<u8>>,
+    /// In a search for the highest scores, the least score that can still be among them.
+    least_score: Option<&'a Cell<f64>>,
 }
 
 impl<'a> Visitor<'a> for Step<'a> {
@@ -65,6 +74,13 @@ impl<'a> Visitor<'a> for Step<'a> {
         }
         let current = CurrentRow::stored(self.schema, row);
         !current.is_live(self.tables.now) || self.push(current.row, at_start)
+    }
+
+    fn is_outranked(&mut self, row: StoredRow<'a>, score: f32) -> bool {
+        let Some((least, last)) = self.least_score.zip(self.runner.last_score()) else { return false };
+        least.set(last);
+        !row.is_stub_or_idle()
+            && self.runner.is_outranked(&CurrentRow::stored(self.schema, row).row, score.into())
     }
 }
 
@@ -142,6 +158,25 @@ fn cursor(position: &[u8], paused: &[u8]) -> Vec<u8> {
 }
 
 impl QueryScans {
+    /// Runs a step of a search that [counts](Search::counts).
+    fn count_terms(
+        &mut self,
+        cx: &Context,
+        request: &QueryReq<'_>,
+        (schema, search): (&Schema, &Search),
+        from: &[u8],
+        work_max: u64,
+    ) -> Result<QueryConf, Refusal> {
+        let counted = cx.store.count_terms(request, search, from, work_max);
+        let (counts, stop, work) = counted.ok_or_else(|| unusable_index(schema, request.target))?;
+        self.work += work;
+        let (mut rows, mut reply) = (Batch::new(counts.len()), Vec::new());
+        rows.push(counts.into_iter().map(Datum::UInt));
+        Reply { rows, ..Reply::default() }.encode(&mut reply);
+        let (finished, cursor) = (stop.finished as u32, cursor(&stop.position, &[]));
+        Ok(QueryConf { request: request.request, finished, cursor, count: 0, reply })
+    }
+
     pub(super) fn run_query(
         &mut self,
         cx: &mut Context,
@@ -156,9 +191,14 @@ impl QueryScans {
             bytes: QUERY_REPLY_BYTES,
             rows: if request.rows == 0 { usize::MAX } else { request.rows as usize },
         };
+        if let Some(search) = compiled.search.as_ref().filter(|search| search.counts) {
+            return self.count_terms(cx, request, (&compiled.schema, search), from, limits.work);
+        }
+        let least_score = Cell::new(f64::MIN);
         let as_of = |table| as_of(&cx.store, table, moment);
         let time = moment.map_or(cx.time.max(compiled.client_time), |moment| moment.time);
         let index = request.target.index.filter(|_| matches!(request.source, StepSource::Ranges(_)));
+        let index = index.filter(|_| compiled.search.is_none());
         let index = index.and_then(|id| compiled.schema.indexes.iter().find(|index| index.id == id));
         let mut step = Step {
             runner: Runner::new(&compiled.prepared, limits),
@@ -173,8 +213,15 @@ impl QueryScans {
             pushed: Ok(Pushed::Done),
             skipper: index.and_then(|index| Skipper::new(&compiled.prepared, &compiled.schema, index)),
             skips_to: None,
+            least_score: compiled.search.as_ref().and_then(|search| search.base_score).map(|_| &least_score),
         };
-        let stop = step.walk(&cx.store, as_of(compiled.schema.id), request, from);
+        let (schema, as_of) = (&*compiled.schema, as_of(compiled.schema.id));
+        let stop = match &compiled.search {
+            Some(search) => {
+                cx.store.search(as_of, (schema, request), (search, &least_score), from, &mut step)
+            }
+            None => step.walk(&cx.store, as_of, request, from),
+        };
         let stop = stop.ok_or_else(|| unusable_index(step.schema, request.target))?;
 
         let Step { runner, examined, pushed, .. } = step;

@@ -1,0 +1,220 @@
+//! Events. See `docs/reference/sql-events.md`.
+//!
+//! The catalog has an event as a procedure without parameters, so that it is compiled, backed up and replicated like one. A space
+//! ends its name, which no routine's can, and its [`Schedule`] takes the place of the routine's data access.
+
+use twofold_expr::interval::{self, Unit};
+use twofold_proto::stored_program::{ProgramKind, StoredProgram};
+
+use crate::{
+    error::{SqlError, codes},
+    parse::text::quoted,
+    time_zone::TimeZone,
+    value::Datum,
+};
+
+pub(crate) const SECOND: i64 = 1_000_000;
+
+/// The name of an event's procedure.
+pub(crate) fn procedure_name(event: &str) -> String {
+    format!("{event} ")
+}
+
+/// The event of the procedure with this name, if it is one.
+pub fn name_of(procedure: &str) -> Option<&str> {
+    procedure.strip_suffix(' ')
+}
+
+pub(crate) fn unknown(event: &str) -> SqlError {
+    SqlError::new(codes::UNKNOWN_EVENT, format!("Unknown event '{event}'"))
+}
+
+/// The time between two runs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Period {
+    /// The value and the unit as they were declared.
+    pub declared: (String, String),
+    /// The same as a number of the smallest unit.
+    pub count: i64,
+    pub unit: String,
+}
+
+/// Times are microseconds in UTC.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Schedule {
+    pub time_zone: String,
+    pub is_enabled: bool,
+    /// ON COMPLETION PRESERVE.
+    pub is_preserved: bool,
+    /// The time of the first run.
+    pub starts: i64,
+    pub ends: Option<i64>,
+    /// `None` for an event that runs once.
+    pub period: Option<Period>,
+}
+
+impl Schedule {
+    /// That of a program which is an event.
+    pub fn of(program: &StoredProgram) -> Option<Schedule> {
+        name_of(&program.name).filter(|_| program.kind == ProgramKind::Procedure)?;
+        let fields: Vec<&str> = program.data_access.split('\t').collect();
+        let ([time_zone, enabled, preserved, starts, ends], rest) = fields.split_first_chunk()?;
+        let period = match rest {
+            [value, declared, count, unit] => {
+                let declared = ((*value).to_owned(), (*declared).to_owned());
+                Some(Period {
+                    declared,
+                    count: count.parse().ok().filter(|count| *count > 0)?,
+                    unit: (*unit).to_owned(),
+                })
+            }
+            _ => None,
+        };
+        Some(Schedule {
+            time_zone: (*time_zone).to_owned(),
+            is_enabled: enabled.parse().ok()?,
+            is_preserved: preserved.parse().ok()?,
+            starts: starts.parse().ok()?,
+            ends: ends.parse().ok(),
+            period,
+        })
+    }
+
+    /// The text for [`StoredProgram::data_access`].
+    pub fn stored(&self) -> String {
+        let Schedule { time_zone, is_enabled, is_preserved, starts, ends, period } = self;
+        let ends = ends.map(|ends| ends.to_string()).unwrap_or_default();
+        let period = period
+            .iter()
+            .map(|it| format!("\t{}\t{}\t{}\t{}", it.declared.0, it.declared.1, it.count, it.unit));
+        format!("{time_zone}\t{is_enabled}\t{is_preserved}\t{starts}\t{ends}{}", period.collect::<String>())
+    }
+
+    fn zone(&self) -> TimeZone {
+        TimeZone::parse(&self.time_zone).unwrap_or_default()
+    }
+
+    /// A time as the event's zone has it.
+    pub fn local(&self, at: i64) -> Datum {
+        Datum::DateTime(self.zone().local(at - at.rem_euclid(SECOND)))
+    }
+
+    /// The latest time of a run that is not after `now`. Days and longer units follow the local calendar.
+    pub fn latest_run(&self, now: i64) -> Option<i64> {
+        let now = self.ends.map_or(now, |ends| ends.min(now));
+        let Some(period) = self.period.as_ref().filter(|_| now >= self.starts) else {
+            return Some(self.starts).filter(|at| *at <= now);
+        };
+        let unit = Unit::from_name(&period.unit)?;
+        let zone = if unit.is_of_days() { self.zone() } else { TimeZone::default() };
+        let first = zone.local(self.starts);
+        let periods = interval::between(first, zone.local(now), unit) / period.count;
+        // The end of a shorter month counts as a whole period.
+        let run = |periods: i64| {
+            Some(zone.instant(interval::later(first, periods.checked_mul(period.count)?, unit)?))
+        };
+        [periods + 1, periods, periods - 1]
+            .into_iter()
+            .filter_map(run)
+            .find(|at| (self.starts..=now).contains(at))
+    }
+
+    /// Whether no run comes after `now`.
+    pub fn is_over(&self, now: i64) -> bool {
+        if self.period.is_some() { self.ends } else { Some(self.starts) }.is_some_and(|last| last <= now)
+    }
+}
+
+/// The statement that creates an event; `None` for any other program.
+pub(crate) fn create_statement(program: &StoredProgram) -> Option<String> {
+    let schedule = Schedule::of(program)?;
+    let time = |at| format!("'{}'", schedule.local(at).text());
+    let when = match &schedule.period {
+        None => format!("AT {}", time(schedule.starts)),
+        Some(Period { declared: (value, unit), .. }) => {
+            let value = if unit.contains('_') { format!("'{value}'") } else { value.clone() };
+            let ends = schedule.ends.map(|ends| format!(" ENDS {}", time(ends))).unwrap_or_default();
+            format!("EVERY {value} {unit} STARTS {}{ends}", time(schedule.starts))
+        }
+    };
+    let comment = Some(&program.comment).filter(|comment| !comment.is_empty());
+    Some(format!(
+        "CREATE DEFINER={}@{} EVENT {} ON SCHEDULE {when} ON COMPLETION {}PRESERVE {}{} DO {}",
+        quoted(&program.definer_user),
+        quoted(&program.definer_host),
+        quoted(name_of(&program.name)?),
+        if schedule.is_preserved { "" } else { "NOT " },
+        if schedule.is_enabled { "ENABLE" } else { "DISABLE" },
+        comment
+            .map(|text| format!(" COMMENT '{}'", text.replace('\\', "\\\\").replace('\'', "''")))
+            .unwrap_or_default(),
+        program.body,
+    ))
+}
+
+/// Its row in `information_schema.EVENTS`.
+pub(crate) fn information_row(
+    program: &StoredProgram,
+    schedule: &Schedule,
+    last_run: Option<i64>,
+) -> Vec<Datum> {
+    let (period, time) =
+        (schedule.period.as_ref(), |at: Option<i64>| at.map_or(Datum::Null, |at| schedule.local(at)));
+    let definer = format!("{}@{}", program.definer_user, program.definer_host);
+    let kind = if period.is_some() { "RECURRING" } else { "ONE TIME" };
+    let name = name_of(&program.name).unwrap_or_default();
+    let mut row = ["def", &program.database, name, &definer, &schedule.time_zone, "SQL", &program.body, kind]
+        .map(Datum::from)
+        .to_vec();
+    row.push(time(period.is_none().then_some(schedule.starts)));
+    row.extend(period.map_or([Datum::Null, Datum::Null], |it| {
+        let (count, unit) = &it.declared;
+        // MySQL quotes the value of a compound unit.
+        [
+            Datum::Text(if unit.contains('_') { format!("'{count}'") } else { count.clone() }),
+            unit.as_str().into(),
+        ]
+    }));
+    row.extend([
+        program.sql_mode.as_str().into(),
+        time(period.map(|_| schedule.starts)),
+        time(schedule.ends),
+    ]);
+    row.push(if schedule.is_enabled { "ENABLED" } else { "DISABLED" }.into());
+    row.push(if schedule.is_preserved { "PRESERVE" } else { "NOT PRESERVE" }.into());
+    row.extend([Some(program.created), Some(program.altered), last_run].map(time));
+    row.extend([program.comment.as_str().into(), Datum::UInt(1)]);
+    row.extend(
+        [&program.client_charset, &program.collation, &program.database_collation]
+            .map(|name| name.as_str().into()),
+    );
+    row
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(text: &str) -> i64 {
+        crate::temporal::parse(text).unwrap().0
+    }
+
+    #[test]
+    fn runs_follow_the_calendar_of_the_time_zone() {
+        let every = |count, unit: &str, starts| Schedule {
+            time_zone: "Europe/Berlin".into(),
+            starts: at(starts),
+            period: Some(Period { declared: Default::default(), count, unit: unit.into() }),
+            ..Schedule::default()
+        };
+        let cases = [
+            (every(1, "day", "2027-03-26 02:00:00"), "2027-03-29 12:00:00", Some("2027-03-29 01:00:00")),
+            (every(24, "hour", "2027-03-26 02:00:00"), "2027-03-29 12:00:00", Some("2027-03-29 02:00:00")),
+            (every(1, "month", "2027-01-31 12:00:00"), "2027-02-28 12:00:00", Some("2027-02-28 12:00:00")),
+            (every(1, "day", "2027-03-26 02:00:00"), "2027-03-26 01:59:59", None),
+        ];
+        for (schedule, now, expected) in cases {
+            assert_eq!(schedule.latest_run(at(now)), expected.map(at), "{schedule:?} at {now}");
+        }
+    }
+}

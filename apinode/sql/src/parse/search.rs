@@ -1,0 +1,109 @@
+//! MATCH … AGAINST, and the clauses of search indexes. The tree has them as calls and index methods with names that SQL cannot write.
+
+use sqlparser::ast::{self, Expr, Ident, IndexOption, IndexType, TableConstraint};
+use twofold_proto::search::{Method, vector::Metric, words};
+
+use super::{Parse, Parser, call::call};
+use crate::error::{SqlError, codes};
+
+/// Calls with the text, and then the columns.
+pub(crate) const MATCH_NATURAL: &str = "+ natural";
+pub(crate) const MATCH_BOOLEAN: &str = "+ boolean";
+/// A call with the cast of one element.
+pub(crate) const ARRAY_CAST: &str = "+ array";
+/// Index options. The first is followed by a [`Method`].
+pub(crate) const SEARCH_OPTION: &str = "+ method ";
+pub(crate) const INVISIBLE_OPTION: &str = "+ invisible";
+
+const FULLTEXT: Method = Method::Words(words::Parser::Default);
+const VECTOR: Method = Method::Vector { metric: Metric::Euclidean, generation: 0 };
+
+pub(super) fn option(name: impl Into<String>) -> IndexOption {
+    IndexOption::Using(IndexType::Custom(Ident::new(name)))
+}
+
+impl Parser<'_> {
+    /// `columns AGAINST (text [mode])` after MATCH and, if there is one, the opening parenthesis of the columns.
+    pub(super) fn match_against(&mut self) -> Parse<Expr> {
+        let column = |parser: &mut Self| {
+            let mut parts: Vec<Ident> =
+                parser.object_name()?.0.iter().filter_map(|part| part.as_ident().cloned()).collect();
+            Ok(if parts.len() == 1 {
+                Expr::Identifier(parts.remove(0))
+            } else {
+                Expr::CompoundIdentifier(parts)
+            })
+        };
+        let columns = if self.is("(") { self.parenthesized_list(column)? } else { self.list(column)? };
+        self.expect("AGAINST")?;
+        self.parenthesized(|parser| {
+            let text = parser.search_text()?;
+            let is_boolean = parser.take("IN BOOLEAN MODE");
+            if !is_boolean {
+                parser.take("IN NATURAL LANGUAGE MODE");
+                parser.refuse(&["WITH QUERY EXPANSION"], "WITH QUERY EXPANSION")?;
+            }
+            Ok(call(
+                if is_boolean { MATCH_BOOLEAN } else { MATCH_NATURAL },
+                [text].into_iter().chain(columns).collect(),
+            ))
+        })
+    }
+
+    /// `{FULLTEXT | SPATIAL | VECTOR} [INDEX | KEY] [name] (column, …) [options]`, if that comes next.
+    pub(super) fn search_index(&mut self) -> Parse<Option<TableConstraint>> {
+        // A column can be named `vector`.
+        if self.is("VECTOR") && !self.advanced().is_any(&["INDEX", "KEY", "("]) {
+            return Ok(None);
+        }
+        let Some(method) = self.search_kind() else { return Ok(None) };
+        self.take_any(&["INDEX", "KEY"]);
+        let (name, columns) = (self.index_name()?, self.key_parts()?);
+        let index_options = self.search_options(method)?;
+        Ok(Some(
+            ast::IndexConstraint { display_as_key: true, name, index_type: None, columns, index_options }
+                .into(),
+        ))
+    }
+
+    pub(super) fn search_kind(&mut self) -> Option<Method> {
+        self.choose(&[("FULLTEXT", FULLTEXT), ("SPATIAL", Method::Spatial), ("VECTOR", VECTOR)])
+    }
+
+    /// The options of any index, with `WITH PARSER ngram` or `DISTANCE = metric`.
+    pub(super) fn search_options(&mut self, mut method: Method) -> Parse<Vec<IndexOption>> {
+        let mut options = self.index_options()?;
+        loop {
+            match &mut method {
+                Method::Words(parser) if self.take("WITH PARSER") => {
+                    let name = self.name_or_string()?;
+                    if !name.eq_ignore_ascii_case("ngram") {
+                        return Err(SqlError::new(
+                            codes::UNKNOWN_PARSER,
+                            format!("Function '{name}' is not defined"),
+                        ));
+                    }
+                    *parser = words::Parser::Ngram;
+                }
+                // MariaDB's dumps quote the names.
+                Method::Vector { metric, .. }
+                    if self.is_name() && self.advanced().is("=") && !self.is_any(&["ALGORITHM", "LOCK"]) =>
+                {
+                    let (name, _, value) = (self.name_or_string()?, self.take("="), self.take_value());
+                    if !name.eq_ignore_ascii_case("DISTANCE") {
+                        return Err(SqlError::not_supported(format_args!(
+                            "the option {name} of a vector index, which is not a graph"
+                        )));
+                    }
+                    *metric = Metric::from_name(&value).filter(|metric| *metric != Metric::Dot).ok_or_else(
+                        || SqlError::not_supported(format_args!("DISTANCE={value}: use euclidean or cosine")),
+                    )?;
+                }
+                _ => break,
+            }
+            options.extend(self.index_options()?);
+        }
+        options.push(option(format!("{SEARCH_OPTION}{method}")));
+        Ok(options)
+    }
+}
