@@ -6,9 +6,11 @@ use twofold_proto::{
     collation::Collation,
     config::{Address, ClusterConfig, DataNodeConfig},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
+    key_part::KeyPart,
     message::Catalog,
     row::encode_row,
     schema::{Column, ColumnType, Index, IndexState, Schema, Table},
+    search::{Method, words::Parser},
     value::Value,
     view::{Member, MemberState, View},
 };
@@ -18,7 +20,7 @@ pub const PARTITIONS: u16 = 2;
 pub const EPOCH: Epoch = Epoch::new(1, 5);
 pub const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 
-/// A plain table, one with ordered indexes, one with a unique index and a fully replicated one.
+/// A plain table, one with ordered indexes, one with a unique and a full-text index, and a fully replicated one.
 pub static SCHEMAS: LazyLock<[Arc<Schema>; 4]> = LazyLock::new(|| {
     let columns = vec![
         Column::new("id", ColumnType::U32),
@@ -35,6 +37,10 @@ pub static SCHEMAS: LazyLock<[Arc<Schema>; 4]> = LazyLock::new(|| {
         state: IndexState::Public,
         ..Index::new(format!("i{id}"), columns)
     };
+    let unique = Index { entries: Some(TableId(8)), ..index(7, vec![2]) };
+    let mut searched = Table { indexes: vec![unique], ..table(3, vec![0]) };
+    let words = KeyPart { method: Method::Words(Parser::Default).to_string(), ..KeyPart::default() };
+    searched.add_index(index(10, vec![1]), &[words]);
     [
         table(1, vec![0]),
         Table {
@@ -42,10 +48,7 @@ pub static SCHEMAS: LazyLock<[Arc<Schema>; 4]> = LazyLock::new(|| {
             distribution_key: vec![0],
             ..table(2, vec![0, 1])
         },
-        Table {
-            indexes: vec![Index { entries: Some(TableId(8)), ..index(7, vec![2]) }],
-            ..table(3, vec![0])
-        },
+        searched,
         Table { copies: Some(TableId(9)), ..table(4, vec![0]) },
     ]
     .map(|table| Arc::new(Schema::new(table).unwrap()))
@@ -53,14 +56,21 @@ pub static SCHEMAS: LazyLock<[Arc<Schema>; 4]> = LazyLock::new(|| {
 
 pub static CATALOG: LazyLock<Arc<Catalog>> = LazyLock::new(|| {
     let tables = SCHEMAS.iter().map(|schema| schema.table().clone()).collect();
-    Arc::new(Catalog { version: 1, tables, next_table: 10, ..Catalog::default() })
+    Arc::new(Catalog { version: 1, tables, next_table: 11, ..Catalog::default() })
 });
 
 /// The key and body of a row for any table in [`SCHEMAS`].
 pub fn row(schema: &Schema, id: u8) -> (Vec<u8>, Vec<u8>) {
     let (key, amount) = (Value::UInt(id.into()), Value::Int(id.into()));
-    let values =
-        [key, "é".into(), amount, Value::Float(0.5), b"12".to_vec().into(), Value::Bool(true), Value::Null];
+    let values = [
+        key,
+        "é plum".into(),
+        amount,
+        Value::Float(0.5),
+        b"12".to_vec().into(),
+        Value::Bool(true),
+        Value::Null,
+    ];
     encode_row(schema, &values).unwrap()
 }
 

@@ -10,7 +10,15 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    collation::Collation, ids::PartitionId, key::distribution_hash, message::*, schema::Schema,
+    collation::Collation,
+    ids::PartitionId,
+    key::distribution_hash,
+    message::*,
+    schema::Schema,
+    search::{
+        Search, SearchTerm,
+        words::{Parser, Tokenizer},
+    },
 };
 
 use crate::{
@@ -58,6 +66,18 @@ fn programs(schema: &Schema) -> [Vec<u8>; 3] {
     })
 }
 
+/// A program with each kind of search.
+fn searches(program: &[u8]) -> [Vec<u8>; 3] {
+    let key = Tokenizer { parser: Parser::Default, collation: Collation::AiCi }.key("plu");
+    let term = |is_required| SearchTerm { key: key.clone(), is_prefix: true, is_required, weight: 0.5 };
+    [(false, None, false), (true, Some(1.0), false), (false, None, true)].map(
+        |(is_required, base_score, counts)| {
+            let search = Search { terms: vec![term(false), term(is_required)], base_score, counts };
+            encoded(|out| Program::decode(program).unwrap().encode_with_search(&search, out))
+        },
+    )
+}
+
 /// A step with each source.
 pub fn all(schema: &Schema) -> Vec<Request> {
     let key = fixture::row(schema, 1).0;
@@ -66,7 +86,12 @@ pub fn all(schema: &Schema) -> Vec<Request> {
     let mut sources = vec![(StepSource::Count, None), (StepSource::Fragments(ALL_TAGS), None), (keys, None)];
     sources.extend(schema.indexes.iter().map(|index| (ranges.clone(), Some(index.id))));
     let (programs, mut requests) = (programs(schema), Vec::new());
-    for ((source, index), program) in sources.into_iter().zip(programs.iter().cycle()) {
+    let searches = searches(&programs[1]);
+    let searched = schema
+        .search_indexes()
+        .iter()
+        .flat_map(|index| searches.iter().map(|program| ((ranges.clone(), Some(index.id)), program)));
+    for ((source, index), program) in sources.into_iter().zip(programs.iter().cycle()).chain(searched) {
         let step = QueryReq {
             request: 1,
             partitions: [PartitionId(0)].into_iter().collect(),

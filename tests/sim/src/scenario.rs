@@ -140,6 +140,14 @@ pub const FEATURE_SEEDS: std::ops::Range<u64> = 7_000_000..8_000_000;
 /// Those of these seeds that have change streams also enable the binary log's before-images.
 pub const BINARY_LOG_SEEDS: std::ops::Range<u64> = 8_000_000..9_000_000;
 
+/// Seeds that can search full-text, multi-valued and vector indexes.
+pub const SEARCH_SEEDS: std::ops::Range<u64> = 10_000_000..11_000_000;
+
+/// Whether the scenario of a seed does so instead of most other workloads. This is not combined with an upgrade.
+pub fn has_searches(seed: u64) -> bool {
+    SEARCH_SEEDS.contains(&seed) && seed % 8 != 5 && !has_redis(seed)
+}
+
 /// A feature of large clusters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {
@@ -382,6 +390,11 @@ impl Scenario {
                 (vec![(Mix::Registers(4), 1), (Mix::Bank(4), 1), (Mix::Expiry, 1)], Vec::new(), false);
             (self.rest, self.fault_every) = (Duration::from_secs(6), Duration::from_secs(2));
             self.faults = self.faults.min(FAULTS_MIN + 1);
+        } else if has_searches(self.seed) {
+            self.use_sql(sql::Style::Searches);
+            self.config.snapshot_repeatable_read = true;
+            // A rebuild can copy all documents in one batch.
+            self.config.transaction_memory = ClusterConfig::default().transaction_memory;
         } else if let Some(style) = sql_style(self.seed) {
             self.use_sql(style);
         } else if has_streams(self.seed) {

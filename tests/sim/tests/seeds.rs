@@ -24,9 +24,9 @@ use twofold_sim::{
     scenario::{
         BINARY_LOG_SEEDS, DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED,
         FIRST_RELAY_SEED, FIRST_SCHEDULE_SEED, FIRST_SCRIPT_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS,
-        STABLE_SEEDS, Scenario, feature_of, has_foreign_keys, has_isolation_checks, has_large_values,
-        has_moves, has_queries, has_rebuilds, has_redis, has_relays, has_scripts, has_streams, has_swaps,
-        sql_style,
+        SEARCH_SEEDS, STABLE_SEEDS, Scenario, feature_of, has_foreign_keys, has_isolation_checks,
+        has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_relays, has_scripts,
+        has_searches, has_streams, has_swaps, sql_style,
     },
     sql::{Flaw, Style},
 };
@@ -420,6 +420,39 @@ fn the_fixed_set_of_seeds_with_features_of_large_clusters() {
     let least = FEATURE_SEEDS.start + if env::var_os("SIM_ALL_SEEDS").is_some() { 300 } else { 30 };
     let seeds = FEATURE_SEEDS.take(600).filter(|&seed| feature_of(seed).is_some());
     run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_searches() {
+    let rare = [
+        "a full-text index found rows",
+        "a full-text index found the best rows",
+        "a full-text index that was built online found rows",
+        "a multi-valued index found rows",
+        "all lists of a vector index were probed",
+        "some lists of a vector index were probed",
+        "a search was serializable",
+        "a search read a snapshot",
+        "a search followed its transaction's write",
+        "a partition was taken over",
+        "a row was moved to another node group",
+        "SQL sessions went through a system restart",
+    ];
+    let seeds = SEARCH_SEEDS.filter(|&seed| has_searches(seed));
+    // One small cluster each for failovers, moves, and system restarts with disk tables. Other seeds follow if a path is missed.
+    let kinds =
+        [(Profile::Deaths, false, false), (Profile::Deaths, true, false), (Profile::Loss, false, true)];
+    let first = kinds.map(|kind| {
+        let is_suitable = |it: &Scenario| {
+            let is_small = it.config.replicas == 2 && it.workers.iter().sum::<u16>() <= 6;
+            is_small && (it.profile, it.moves, it.disk.is_some()) == kind
+        };
+        seeds.clone().map(Scenario::generate).find(is_suitable).expect("the range has every kind").seed
+    });
+    let runs_all = env::var_os("SIM_ALL_SEEDS").is_some();
+    let more = seeds.filter(|seed| !first.contains(seed)).take(if runs_all { 100 } else { 6 });
+    run_until(first.into_iter().chain(more), |_, covered| !runs_all && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
 }
 

@@ -10,7 +10,7 @@ use twofold_apinode::sql::{
     session::Session,
 };
 use twofold_proto::{
-    ids::TableId,
+    ids::{IndexId, TableId},
     schema::{Schema, Table},
 };
 
@@ -59,6 +59,12 @@ impl Database {
         table.id = TableId(self.tables.schemas.len() as u32);
         // The backend has no tables of unique entries, so every index is an ordinary one.
         table.indexes.iter_mut().for_each(|index| index.entries = None);
+        // Plans find a search index by its ID.
+        for at in 0..table.indexes.len() {
+            if table.search_method(&table.indexes[at]).is_some() {
+                table.indexes[at].id = IndexId(table.id.0 << 8 | (at as u32 + 1));
+            }
+        }
         let Ok(schema) = Schema::new(table).map(Arc::new) else { return };
         _ = (show_create(&schema.name, &schema), describe(&schema));
         self.tables.schemas.push(schema.clone());

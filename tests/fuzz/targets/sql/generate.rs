@@ -6,6 +6,7 @@ use std::{
     sync::LazyLock,
 };
 
+use twofold_expr::expression::named_function::NamedFunction;
 use twofold_proto::random::Random;
 
 /// Alternatives by symbol.
@@ -21,11 +22,15 @@ static GRAMMAR: LazyLock<BTreeMap<char, Vec<String>>> = LazyLock::new(|| {
 
 /// Calls of every function that has a name in SQL.
 fn calls() -> Vec<String> {
+    let call = |name: &str, count: usize| format!("{name}({})", vec!["$E"; count].join(", "));
     let mut calls = Vec::new();
     for function in twofold_expr::expression::Function::ALL {
         let (name, (least, most)) = (function.name(), function.arguments());
         let counts = (least..=most.min(least + 2)).filter(|_| name.starts_with(char::is_alphabetic));
-        calls.extend(counts.map(|count| format!("{name}({})", vec!["$E"; count].join(", "))));
+        calls.extend(counts.map(|count| call(name, count)));
+    }
+    for function in NamedFunction::all().filter(|function| function.name().starts_with(char::is_alphabetic)) {
+        calls.extend((1..=3).find(|count| function.takes(*count)).map(|count| call(function.name(), count)));
     }
     calls
 }

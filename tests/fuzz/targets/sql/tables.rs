@@ -123,7 +123,8 @@ impl Backend for Tables {
     }
 
     fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
-        let program = Program::decode(&query.program).expect("the executor sends only valid programs");
+        let (program, ..) =
+            Program::decode_whole(&query.program).expect("the executor sends only valid programs");
         let partner = |table: TableId, _| self.schemas.get(table.0 as usize).map(|schema| &**schema);
         let prepared = Prepared::new(program, &query.schema, partner).expect("a program fits its tables");
         let mut runner =

@@ -54,7 +54,8 @@ impl Run<'_> {
                 continue;
             }
             let mut found = self.read_table(client, &schema);
-            for index in &table.indexes {
+            // A search index has no ranges. `check_stores` has compared it with the rows.
+            for index in table.indexes.iter().filter(|index| schema.search_index(index.id).is_none()) {
                 let all = Cursor::entries(index.id, EntryRange::default());
                 let by_index = self.read_by(client, &schema, all);
                 // Rows may expire meanwhile.

@@ -31,6 +31,7 @@ use twofold_apinode::{
     },
 };
 use twofold_datanode::mutation::Mutation;
+use twofold_expr::program::Program;
 use twofold_proto::{
     error::Error,
     format::ClusterVersion,
@@ -92,6 +93,7 @@ pub struct Port {
     /// By token.
     in_flight: RefCell<BTreeMap<u64, InFlight>>,
     requests: Cell<u64>,
+    searches: Cell<u64>,
     /// The handles of the transactions that lock tables, under the mutation `SwapWithoutLock`.
     lock_holders: RefCell<BTreeSet<u64>>,
     /// By their end and a unique number.
@@ -112,7 +114,7 @@ impl Port {
         Rc::new_cyclic(|this| Port {
             this: this.clone(),
             node,
-            avoids_query_scans: random.one_in(6),
+            avoids_query_scans: random.one_in(6) && !shared.needs_query_scans,
             random: RefCell::new(random),
             now: Cell::default(),
             wall_clock: Cell::default(),
@@ -125,6 +127,7 @@ impl Port {
             commands: RefCell::default(),
             in_flight: RefCell::default(),
             requests: Cell::default(),
+            searches: Cell::default(),
             lock_holders: RefCell::default(),
             timers: RefCell::default(),
             spawned: RefCell::default(),
@@ -189,6 +192,11 @@ impl Port {
     /// The number of requests so far.
     pub fn requests(&self) -> u64 {
         self.requests.get()
+    }
+
+    /// The number of query scans so far that have read the candidates of a search index.
+    pub fn searches(&self) -> u64 {
+        self.searches.get()
     }
 
     /// Hands the new requests to the client at this place.
@@ -297,6 +305,11 @@ impl Cluster for Port {
     fn query(&self, query: Query, snapshot: Option<Rc<Name>>) -> Box<dyn Replies<Vec<u8>>> {
         assert!(self.has_query_scans(), "a plan ignores that there are no query scans");
         self.shared.mark("an SQL statement ran a query scan");
+        if !query.schema.search_indexes().is_empty() {
+            let (.., search) =
+                Program::decode_whole(&query.program).expect("the executor's programs are valid");
+            self.searches.update(|count| count + u64::from(search.is_some_and(|search| !search.counts)));
+        }
         let limits = match self.random.borrow_mut().one_in(3) {
             true => StepLimits { effort: 300, items: 10 },
             false => StepLimits::default(),

@@ -7,6 +7,7 @@
 //! | `schedules` | Run transactions, triggers and a procedure beside schema changes |
 //! | `online_copy` | Replace a table by a copy that triggers keep up to date |
 //! | `teams` | Look rows up in a global index, which is dropped and built again |
+//! | `searches` | Compare full-text, multi-valued and vector searches with table scans |
 
 mod host;
 mod node;
@@ -15,6 +16,7 @@ mod rebuilds;
 mod reports;
 mod scans;
 mod schedules;
+mod searches;
 mod session;
 mod teams;
 mod transfers;
@@ -65,6 +67,8 @@ pub enum Style {
     OnlineCopy,
     /// Lookups in a global index.
     Teams,
+    /// Searches through inverted indexes.
+    Searches,
 }
 
 /// A deliberate mistake in a workload's SQL, which one of its checks must find.
@@ -109,6 +113,8 @@ struct Shared {
     flaw: Option<Flaw>,
     is_calm: bool,
     has_innodb_profile: bool,
+    /// Search indexes have no plans without query scans.
+    needs_query_scans: bool,
     /// The longest pause between two scripts.
     rest: Duration,
     /// The first version of the catalog with all tables.
@@ -172,6 +178,7 @@ impl Sql {
             flaw: scenario.flaw,
             is_calm: scenario.profile == Profile::Calm,
             has_innodb_profile: scenario.has_innodb_profile(),
+            needs_query_scans: scenario.sql.iter().any(|(style, _)| *style == Style::Searches),
             rest: scenario.rest,
             lines: world.trace.is_read().then(RefCell::default),
             ..Shared::default()
@@ -183,6 +190,7 @@ impl Sql {
                 Style::Schedules => Rc::new(Schedules::default()),
                 Style::OnlineCopy => Rc::new(OnlineCopy::default()),
                 Style::Teams => Rc::new(teams::Teams),
+                Style::Searches => Rc::new(searches::Searches),
             }
         };
         let mut sql = Sql {
