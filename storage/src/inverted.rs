@@ -5,6 +5,7 @@
 
 mod list;
 mod search;
+mod sketches;
 mod term;
 
 use std::{cell::Cell, collections::BTreeMap, ops::Bound, sync::Arc};
@@ -13,10 +14,14 @@ use twofold_proto::{
     ids::{Epoch, PartitionId},
     row::RowRef,
     schema::{IndexState, Schema},
-    search::SearchIndex,
+    search::{SearchIndex, centroids, sketch::Sketch},
 };
 
-use self::{list::List, term::Term};
+use self::{
+    list::List,
+    sketches::{Listed, Sketches},
+    term::Term,
+};
 pub(crate) use self::{
     list::{Position, Posting},
     search::{Counted, Matches},
@@ -33,6 +38,7 @@ pub(crate) struct InvertedIndex {
     /// Its position among the schema's search indexes.
     number: usize,
     lists: BTreeMap<Term, List>,
+    sketches: Sketches,
     pub bytes: usize,
     /// The rows that it has yielded.
     pub reads: Cell<u64>,
@@ -49,6 +55,7 @@ impl InvertedIndex {
             schema: schema.clone(),
             number,
             lists: BTreeMap::new(),
+            sketches: Sketches::default(),
             bytes: 0,
             reads: Cell::default(),
             removal,
@@ -87,6 +94,16 @@ impl InvertedIndex {
         terms
     }
 
+    /// The terms of a row, and its sketch if it is in a list of a vector index.
+    fn entries(&self, row: &RowRef<'_>) -> Entries {
+        let (terms, definition) = (self.terms(row), self.definition());
+        let sketch = definition.sketched_by().and_then(|metric| {
+            let list = centroids::list(&terms.first()?.0.bytes().collect::<Vec<u8>>())?;
+            Some((list, Sketch::of_row(row.get(definition.columns[0]).ok()?.as_bytes()?, metric)))
+        });
+        Entries { terms, sketch }
+    }
+
     fn row<'a>(&'a self, version: u32, key: &'a [u8], body: &'a [u8]) -> RowRef<'a> {
         RowRef::new(&self.schema, version, key, body)
             .unwrap_or_else(|error| panic!("table {}: {error} in a stored row", self.schema.name))
@@ -112,27 +129,38 @@ impl InvertedIndex {
         if old.zip(new).is_some_and(|(old, new)| old.has_entry_of(&new, &self.definition().columns)) {
             return Difference::default();
         }
-        let [old, new] = [old, new].map(|row| row.map(|row| self.terms(&row)).unwrap_or_default());
-        if old.is_empty() || new.is_empty() {
-            return Difference { removed: old, added: new };
+        let [mut removed, mut added] =
+            [old, new].map(|row| row.map(|row| self.entries(&row)).unwrap_or_default());
+        if !removed.terms.is_empty() && !added.terms.is_empty() {
+            let without = |these: &[(Term, usize)], those: &[(Term, usize)]| -> Vec<_> {
+                these.iter().filter(|term| those.binary_search(term).is_err()).cloned().collect()
+            };
+            (removed.terms, added.terms) =
+                (without(&removed.terms, &added.terms), without(&added.terms, &removed.terms));
         }
-        let without = |these: &[(Term, usize)], those: &[(Term, usize)]| {
-            these.iter().filter(|term| those.binary_search(term).is_err()).cloned().collect()
-        };
-        Difference { removed: without(&old, &new), added: without(&new, &old) }
+        Difference { removed, added }
     }
 
     /// What a stored row adds to an index that lacks it.
     pub fn addition(&self, row: StoredRow<'_>) -> Difference {
-        Difference { removed: Vec::new(), added: self.terms(&self.stored(row, &mut Vec::new())) }
+        Difference { removed: Entries::default(), added: self.entries(&self.stored(row, &mut Vec::new())) }
     }
 
     pub fn change(&mut self, at: Position, difference: Difference, epoch: Epoch, arena: &mut Arena) {
         let before = self.bytes;
-        if !difference.removed.is_empty() || !self.covers(at) {
+        let Difference { removed, added } = difference;
+        if !removed.terms.is_empty() || removed.sketch.is_some() || !self.covers(at) {
             self.removal = self.removal.max(epoch);
         }
-        for (term, count) in difference.removed {
+        self.bytes -= self.sketches.bytes;
+        if let Some(sketch) = &removed.sketch {
+            assert!(self.sketches.remove(at, sketch), "a vector index of {} lacks a row", self.schema.name);
+        }
+        if let Some(sketch) = added.sketch {
+            self.sketches.insert(at, sketch);
+        }
+        self.bytes += self.sketches.bytes;
+        for (term, count) in removed.terms {
             let list = self.lists.get_mut(&term).expect("the index has the terms of its rows");
             self.bytes -= list.bytes();
             assert!(
@@ -147,7 +175,7 @@ impl InvertedIndex {
                 self.bytes += list.bytes();
             }
         }
-        for (term, count) in difference.added {
+        for (term, count) in added.terms {
             let term_bytes = TERM_BYTES + term.heap_bytes();
             let list = self.lists.entry(term).or_default();
             self.bytes -= list.bytes();
@@ -160,11 +188,16 @@ impl InvertedIndex {
 
     /// Frees some memory of a dropped index. Returns false if none is left.
     pub fn free_some(&mut self, arena: &mut Arena) -> bool {
-        let Some(mut last) = self.lists.last_entry() else { return false };
-        let before = last.get().bytes();
-        let freed = match last.get_mut().free_some() {
-            true => before - last.get().bytes(),
-            false => before + TERM_BYTES + last.remove_entry().0.heap_bytes(),
+        let before = self.sketches.bytes;
+        let freed = if self.sketches.free_some() {
+            before - self.sketches.bytes
+        } else {
+            let Some(mut last) = self.lists.last_entry() else { return false };
+            let before = last.get().bytes();
+            match last.get_mut().free_some() {
+                true => before - last.get().bytes(),
+                false => before + TERM_BYTES + last.remove_entry().0.heap_bytes(),
+            }
         };
         self.bytes -= freed;
         arena.index_shrank(freed);
@@ -184,11 +217,12 @@ impl InvertedIndex {
 
     /// Panics unless it has exactly the terms of these rows.
     pub fn check<'a>(&self, rows: impl Iterator<Item = (Position, StoredRow<'a>)>) {
-        let mut expected = Vec::new();
+        let (mut expected, mut sketches) = (Vec::new(), Vec::new());
         for (at, row) in rows {
             if self.covers(at) {
-                let terms = self.addition(row).added.into_iter();
-                expected.extend(terms.map(|(term, count)| (term, Posting::new(at, count))));
+                let Entries { terms, sketch } = self.addition(row).added;
+                sketches.extend(sketch.map(|sketch| (at, sketch)));
+                expected.extend(terms.into_iter().map(|(term, count)| (term, Posting::new(at, count))));
             }
         }
         expected.sort_unstable();
@@ -199,20 +233,28 @@ impl InvertedIndex {
         let found: Vec<(Term, Posting)> = self.lists.iter().flat_map(postings).collect();
         assert!(found == expected, "a search index of {}: {found:?}, not {expected:?}", self.schema.name);
         let bytes = self.lists.iter().map(|(term, list)| TERM_BYTES + term.heap_bytes() + list.bytes());
-        assert_eq!(bytes.sum::<usize>(), self.bytes, "bytes of the index");
+        self.sketches.check(&sketches);
+        assert_eq!(bytes.sum::<usize>() + self.sketches.bytes, self.bytes, "bytes of the index");
     }
 }
 
-/// The terms that a row loses and gains, each with the number of its occurrences.
+#[derive(Debug, Default)]
+struct Entries {
+    /// Each with the number of its occurrences.
+    terms: Vec<(Term, usize)>,
+    sketch: Option<Listed>,
+}
+
+/// What a row loses and gains.
 #[derive(Debug, Default)]
 pub(crate) struct Difference {
-    removed: Vec<(Term, usize)>,
-    added: Vec<(Term, usize)>,
+    removed: Entries,
+    added: Entries,
 }
 
 impl Difference {
     pub fn terms(&self) -> usize {
-        self.removed.len() + self.added.len()
+        self.removed.terms.len() + self.added.terms.len()
     }
 }
 

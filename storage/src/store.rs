@@ -44,7 +44,7 @@ use fragments::{Fragments, OfTable};
 pub use recency::Candidate;
 pub use reclaim::Compaction;
 pub use spill::Hand;
-pub use walk::{Stop, Visitor};
+pub use walk::{Score, Stop, Visitor};
 
 /// The rows of one worker.
 #[derive(Debug)]

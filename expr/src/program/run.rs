@@ -214,6 +214,12 @@ impl<'p> Runner<'p> {
         }
     }
 
+    /// Makes MATCH return a score that an index has computed for the next rows.
+    #[doc(hidden)]
+    pub fn assume_score(&mut self, score: Option<f32>) {
+        self.context.searches.assumed = score;
+    }
+
     fn wins_tie(&mut self) -> bool {
         if let Sink::Top(top) = &mut self.sink { top.wins_tie(&self.row, &self.context) } else { true }
     }

@@ -96,7 +96,7 @@ impl TextQuery {
     /// Asks an index for the numbers that [`TextQuery::weigh`] needs.
     pub fn frequencies(&self) -> Search {
         let terms = self.words.iter().filter(|word| word.uses > 0).map(|word| word.term.clone());
-        Search { terms: terms.collect(), base_score: None, counts: true }
+        Search { terms: terms.collect(), counts: true, ..Search::default() }
     }
 
     /// Sets each word's weight to the square of its inverse document frequency.
@@ -135,7 +135,25 @@ impl TextQuery {
         let mut is_raised = false;
         self.collect_terms(&self.items, true, &mut terms, &mut is_raised);
         let base_score = ranks.then_some(if is_raised { 1.0 } else { 0.0 });
-        Search { terms: terms.into_iter().flatten().collect(), base_score, counts: false }
+        // A word that is too short can have the key of an indexed one, but never counts.
+        let counts = |(term, word): (Option<SearchTerm>, &Word)| {
+            term.filter(|it| word.is_indexed || it.is_prefix || it.is_required)
+        };
+        Search {
+            terms: terms.into_iter().zip(&self.words).filter_map(counts).collect(),
+            base_score,
+            ..Search::default()
+        }
+    }
+
+    /// Whether the bounds of [`TextQuery::candidates`] are the scores: it has only whole words, which are optional or required.
+    pub fn is_sum_of_words(&self) -> bool {
+        self.items.iter().all(|item| match (item.operator, &item.node) {
+            (_, Node::Word(word)) if self.words[*word].term.is_prefix => false,
+            (Operator::Optional, Node::Word(word)) => self.words[*word].is_indexed || self.items.len() > 1,
+            (Operator::Require, Node::Word(word)) => self.words[*word].is_indexed,
+            _ => false,
+        })
     }
 
     fn collect_terms(
@@ -184,13 +202,15 @@ pub struct Searches {
     pub weighted: Option<Rc<[Weighted]>>,
     /// The lists that a vector search reads at first; 0 for the default.
     pub probes: usize,
+    /// The score of the current row, if it is known.
+    pub(crate) assumed: Option<f32>,
     decoded: RefCell<Vec<(Vec<u8>, Rc<TextQuery>)>>,
 }
 
 impl Searches {
     /// Those for a part of the statement.
     pub(crate) fn within(&self) -> Searches {
-        Searches { weighted: self.weighted.clone(), probes: self.probes, decoded: RefCell::default() }
+        Searches { weighted: self.weighted.clone(), probes: self.probes, ..Searches::default() }
     }
 
     /// The result of [`SEARCH`] for these arguments, if the executor has provided it.
@@ -219,6 +239,9 @@ pub(crate) fn search(call: &Call<'_>) -> Result<Datum, SqlError> {
 }
 
 pub(crate) fn score(call: &Call<'_>) -> Result<Datum, SqlError> {
+    if let Some(score) = call.context.searches.assumed {
+        return Ok(Datum::Double(score.into()));
+    }
     let query = call.values[0].as_bytes().and_then(|bytes| call.context.searches.decode(bytes));
     let texts = call.values[1..].iter().filter_map(|value| match value {
         Datum::Text(text) => Some(text.as_str()),

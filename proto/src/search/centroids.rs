@@ -22,6 +22,11 @@ pub fn term(list: usize) -> [u8; 2] {
     (list as u16).to_be_bytes()
 }
 
+/// The inverse of [`term`].
+pub fn list(term: &[u8]) -> Option<u16> {
+    term.try_into().ok().map(u16::from_be_bytes)
+}
+
 /// The most centroids of this many dimensions.
 pub fn lists_max(dimensions: usize) -> usize {
     LISTS_MAX.min(TEXT_BYTES_MAX / (SCALE_DIGITS + dimensions))

@@ -5,6 +5,7 @@
 
 pub mod centroids;
 mod request;
+pub mod sketch;
 pub mod vector;
 mod word_chars;
 pub mod words;
@@ -198,6 +199,14 @@ impl SearchIndex {
         }
     }
 
+    /// The metric of a vector index that has been trained. Only such an index keeps sketches.
+    pub fn sketched_by(&self) -> Option<Metric> {
+        match self.method {
+            Method::Vector { metric, .. } if self.centroids()?.lists() > 1 => Some(metric),
+            _ => None,
+        }
+    }
+
     /// Estimates the work of indexing a row with a body of this length, in units of about 10 ns.
     pub fn work(&self, body_bytes: usize) -> u64 {
         self.work_for(self.terms_estimate(body_bytes))
@@ -217,7 +226,8 @@ impl SearchIndex {
         match &self.terms {
             Terms::Words(Tokenizer { parser: Parser::Ngram, .. }) => 1 + bytes / 2,
             Terms::Words(_) | Terms::Elements => 1 + bytes / 6,
-            Terms::Nearest(_) => 1,
+            // Its sketch takes the memory of this many.
+            Terms::Nearest(_) => 3 + bytes / 32,
             Terms::None => 0,
         }
     }

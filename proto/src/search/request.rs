@@ -37,12 +37,19 @@ pub struct Search {
     pub base_score: Option<f32>,
     /// Asks for numbers instead of rows. The reply has one row, with the number of rows that have each term and then that of all rows.
     pub counts: bool,
+    /// Whether that sum is exactly the score of a row, which every call of MATCH in the program would compute.
+    pub is_exact: bool,
+    /// If the program keeps the rows that are nearest to a vector, that vector; otherwise empty.
+    pub nearest_to: Vec<u8>,
 }
 
 impl Search {
     /// Appends it.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u8(u8::from(self.counts) | u8::from(self.base_score.is_some()) << 1);
+        out.put_u8(
+            u8::from(self.counts) | u8::from(self.base_score.is_some()) << 1 | u8::from(self.is_exact) << 2,
+        );
+        out.put_block(&self.nearest_to);
         out.put_u32(self.base_score.unwrap_or(0.0).to_bits());
         out.put_u32(self.terms.len() as u32);
         for term in &self.terms {
@@ -54,10 +61,13 @@ impl Search {
 
     /// Reads it.
     pub fn parse(reader: &mut Reader<'_>) -> Result<Search, Malformed> {
-        let (flags, base_score, count) =
-            (reader.u8()?, f32::from_bits(reader.u32()?), reader.u32()? as usize);
+        let (flags, nearest_to, base_score, count) =
+            (reader.u8()?, reader.block()?.to_vec(), f32::from_bits(reader.u32()?), reader.u32()? as usize);
         if count > TERMS_MAX {
             return Err(Malformed("search: too many terms"));
+        }
+        if !nearest_to.is_empty() && super::vector::dimensions(&nearest_to).is_none() {
+            return Err(Malformed("search: invalid vector"));
         }
         let term = |_| {
             let (key, flags, weight) =
@@ -65,6 +75,12 @@ impl Search {
             Ok(SearchTerm { key, is_prefix: flags & 1 != 0, is_required: flags & 2 != 0, weight })
         };
         let terms = (0..count).map(term).collect::<Result<_, Malformed>>()?;
-        Ok(Search { terms, base_score: (flags & 2 != 0).then_some(base_score), counts: flags & 1 != 0 })
+        Ok(Search {
+            terms,
+            base_score: (flags & 2 != 0).then_some(base_score),
+            counts: flags & 1 != 0,
+            is_exact: flags & 4 != 0,
+            nearest_to,
+        })
     }
 }

@@ -2,19 +2,22 @@
 
 use twofold_proto::{
     partition_set::PartitionSet,
-    search::{Search, SearchTerm, UNINDEXED},
+    search::{Search, SearchTerm, UNINDEXED, centroids, sketch::Sketch, vector::Metric},
 };
 
-use super::{InvertedIndex, List, Position, Posting};
+use super::{InvertedIndex, List, Position, Posting, Sketches};
 
 /// The postings that a window should have.
 const WINDOW_POSTINGS: usize = 8192;
+/// The same for a vector search, whose windows are short until it knows which rows are too far.
+const FIRST_WINDOW_POSTINGS: usize = 512;
 /// With more lists, which only prefixes can have, a search does not use the index.
 const LISTS_MAX: usize = 16_384;
 
 // Work is counted in units of about 10 ns.
 const LIST_WORK: u64 = 10;
 const POSTINGS_PER_UNIT: u64 = 2;
+const LEVELS_PER_UNIT: usize = 80;
 
 /// The candidates of a search, from a position on.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub(crate) struct Matches<'a> {
     /// The lists of each term.
     lists: Vec<Vec<&'a List>>,
     unindexed: Option<&'a List>,
+    /// Set in a search for the nearest vectors. A row's score is then the negative of its distance.
+    nearest: Option<(&'a Sketches, Metric, Sketch<i16>)>,
     /// The start of the next window; `None` after the last.
     pub next: Option<Position>,
     /// The candidates of the current window in order, each with a bound on its score.
@@ -60,7 +65,20 @@ impl InvertedIndex {
         let lists = search.terms.iter().map(of_term).collect::<Option<_>>()?;
         let unindexed = self.lists_of(UNINDEXED, false, &[]).map(|(_, list)| list).next();
         let (found, of_term, merged) = Default::default();
-        Some(Matches { search, partitions, lists, unindexed, next: Some(from), found, of_term, merged })
+        let metric = self.definition().sketched_by().filter(|_| !search.nearest_to.is_empty());
+        let nearest =
+            metric.map(|metric| (&self.sketches, metric, Sketch::of_query(&search.nearest_to, metric)));
+        Some(Matches {
+            search,
+            partitions,
+            lists,
+            unindexed,
+            nearest,
+            next: Some(from),
+            found,
+            of_term,
+            merged,
+        })
     }
 
     /// Counts the rows of each term in these partitions, from where an earlier call has stopped. A row counts for each of its
@@ -93,15 +111,18 @@ impl InvertedIndex {
 }
 
 impl Matches<'_> {
-    /// Replaces [`Matches::found`] by the candidates of the next window, and returns the work done.
-    pub fn advance(&mut self) -> u64 {
+    /// Replaces [`Matches::found`] by the candidates of the next window, and returns the work done. It may leave out those
+    /// whose score is less than `least`.
+    pub fn advance(&mut self, least: f64) -> u64 {
         self.found.clear();
         let Some(from) = self.next else { return 0 };
         let all = self.lists.iter().flatten().copied().chain(self.unindexed);
         let (lists, total) = all.clone().fold((0, 0), |(lists, total), list| (lists + 1, total + list.len()));
         // Positions are hashes, so every list is about as dense in the window as the longest one.
         let longest = all.max_by_key(|list| list.len());
-        let share = |list: &List| (WINDOW_POSTINGS.max(4 * lists) * list.len() / total).max(1);
+        let postings =
+            if self.nearest.is_some() && least == f64::MIN { FIRST_WINDOW_POSTINGS } else { WINDOW_POSTINGS };
+        let share = |list: &List| (postings.max(4 * lists) * list.len() / total).max(1);
         self.next =
             longest.and_then(|list| list.position_after(from, share(list))).map(|end| end.max(from.next()));
 
@@ -114,7 +135,9 @@ impl Matches<'_> {
             work += self.read(Some(rarest), from);
             self.found.extend(self.of_term.iter().map(|posting| (posting.position(), base)));
         }
-        if rarest.is_none() && search.base_score.is_none() {
+        if self.nearest.is_some() {
+            work += self.compare_sketches(from, least);
+        } else if rarest.is_none() && search.base_score.is_none() {
             work += self.unite(from, base);
         } else {
             for (number, term) in search.terms.iter().enumerate() {
@@ -122,13 +145,42 @@ impl Matches<'_> {
                     break;
                 }
                 work += self.read(Some(number), from);
-                work += self.merge(|count| term.score(count), base, rarest.is_none(), !term.is_required);
+                let score = |count| if count == u32::MAX { f32::INFINITY } else { term.score(count) };
+                work += self.merge(score, base, rarest.is_none(), !term.is_required);
             }
         }
         if self.unindexed.is_some() {
             work += self.read(None, from) + self.merge(|_| f32::INFINITY, base, true, true);
         }
         work
+    }
+
+    /// Finds the rows of the lists that can be near enough.
+    fn compare_sketches(&mut self, from: Position, least: f64) -> u64 {
+        let Some((sketches, metric, query)) = &self.nearest else { return 0 };
+        let (end, mut compared) = (self.next, 0);
+        self.found.clear();
+        for list in self.search.terms.iter().filter_map(|term| centroids::list(&term.key)) {
+            for (at, outline, levels) in
+                sketches.rows(list, from).take_while(|(at, ..)| end.is_none_or(|end| *at < end))
+            {
+                compared += LEVELS_PER_UNIT;
+                if self.partitions.contains(at.partition()) {
+                    let score = -query.least_distance(*metric, outline, levels);
+                    self.found.extend((f64::from(score) >= least).then_some((at, score)));
+                    compared += levels.len();
+                }
+            }
+        }
+        // Rows with equal tags keep the best score.
+        self.found.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1)));
+        self.found.dedup_by_key(|(at, _)| *at);
+        (compared / LEVELS_PER_UNIT + 4 * self.found.len()) as u64
+    }
+
+    /// Whether the candidates have scores.
+    pub fn ranks(&self) -> bool {
+        self.nearest.is_some() || self.search.base_score.is_some()
     }
 
     /// Finds the rows with any term. Without scores, one sort costs less than a merge for each term.

@@ -97,9 +97,15 @@ impl Visitor<'_> for Page {
         self.rows_left == 0
     }
 
-    fn is_outranked(&mut self, row: StoredRow<'_>, score: f32) -> bool {
-        self.found.push((row.key().to_vec(), score));
-        false
+    fn visit_scored(
+        &mut self,
+        partition: PartitionId,
+        row: StoredRow<'_>,
+        at_start: bool,
+        score: crate::store::Score,
+    ) -> bool {
+        self.found.push((row.key().to_vec(), score.bound));
+        self.visit(partition, row, at_start)
     }
 
     fn visit(&mut self, _: PartitionId, _: StoredRow<'_>, _: bool) -> bool {
@@ -209,7 +215,7 @@ impl Model {
         Search {
             terms: terms[..count].to_vec(),
             base_score: self.random.one_in(2).then_some(1.0),
-            counts: false,
+            ..Search::default()
         }
     }
 

@@ -12,7 +12,7 @@ use twofold_proto::{
 
 use super::{
     Place, Stop, Store, Visitor,
-    walk::{Candidate, KEY_WORK, Source, compare_places},
+    walk::{Candidate, KEY_WORK, Score, Source, compare_places},
 };
 use crate::{
     inverted::{Counted, Matches, Position},
@@ -106,7 +106,7 @@ impl Store {
             row: entry.row.filter(|_| step.partitions.contains(entry.partition)),
             ..entry
         });
-        let least = search.base_score.map(|_| least);
+        let least = matches.ranks().then_some(least);
         let (table, reads) = (schema.id, &index.reads);
         let source = Candidates { store: self, table, matches, taken: 0, start: (start, key), least, reads };
         Some(self.drain(source, as_of.merger(old), from, visitor))
@@ -167,11 +167,11 @@ impl<'a> Source<'a> for Candidates<'a, '_> {
 
     fn fill(&mut self, batch: &mut Vec<Candidate<'a>>) -> u64 {
         let (store, table, mut work) = (self.store, self.table, 0);
-        if self.taken == self.matches.found.len() {
-            (work, self.taken) = (self.matches.advance(), 0);
-        }
         let (most, least) =
             self.least.map_or((BATCH_ROWS, f64::MIN), |least| (RANKED_BATCH_ROWS, least.get()));
+        if self.taken == self.matches.found.len() {
+            (work, self.taken) = (self.matches.advance(least), 0);
+        }
         let mut wanted = Vec::with_capacity(most);
         while let Some(&(at, score)) = self.matches.found.get(self.taken).filter(|_| wanted.len() < most) {
             wanted.extend((f64::from(score) >= least).then_some((at, score)));
@@ -187,6 +187,7 @@ impl<'a> Source<'a> for Candidates<'a, '_> {
             let group =
                 store.fragment(table, partition).and_then(|fragment| fragment.groups(tag.into()).next());
             let rows = group.iter().filter(|group| group.tag == tag).flat_map(|group| group.rows);
+            let is_alone = rows.clone().count() == 1;
             let rows = rows.map(|entry| entry.row());
             let rows = rows.filter(|&row| at != self.start.0 || store.arena.row(row).key() >= self.start.1);
             batch.extend(rows.map(|row| Candidate {
@@ -194,7 +195,7 @@ impl<'a> Source<'a> for Candidates<'a, '_> {
                 partition,
                 tag,
                 row,
-                score,
+                score: Score { bound: score, is_alone },
                 reads: self.reads,
             }));
             if batch.len() > first + 1 {

@@ -40,6 +40,16 @@ const FAR_SEEK_WORK: u64 = 60;
 const OLD_ROW_WORK: u64 = 20;
 const ENTRIES_PER_UNIT: u64 = 4;
 
+/// What a search index knows of a candidate's score.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Score {
+    /// At least its score.
+    pub bound: f32,
+    /// Whether no other row has its tag, so that the bound comes from its own postings.
+    pub is_alone: bool,
+}
+
 /// Receives the rows of a walk.
 pub trait Visitor<'a> {
     /// Adds the walk's own work to the step's, in units of about 10 ns.
@@ -52,10 +62,16 @@ pub trait Visitor<'a> {
     /// Returns false to end the walk at this row.
     fn visit(&mut self, partition: PartitionId, row: StoredRow<'a>, at_start: bool) -> bool;
 
-    /// Whether a candidate of a search need not be visited, given a bound on its score.
+    /// Like [`Visitor::visit`], for the current version of a candidate of a search.
     #[doc(hidden)]
-    fn is_outranked(&mut self, _row: StoredRow<'a>, _score: f32) -> bool {
-        false
+    fn visit_scored(
+        &mut self,
+        partition: PartitionId,
+        row: StoredRow<'a>,
+        at_start: bool,
+        _score: Score,
+    ) -> bool {
+        self.visit(partition, row, at_start)
     }
 }
 
@@ -77,8 +93,8 @@ pub(super) struct Candidate<'a> {
     /// Set by walks in hash order only.
     pub tag: u32,
     pub row: RowId,
-    /// A bound on its score, if the source [has scores](Source::HAS_SCORES).
-    pub score: f32,
+    /// Set if the source [has scores](Source::HAS_SCORES).
+    pub score: Score,
     /// The counter of the fragment or index that found the row.
     pub reads: &'a Cell<u64>,
 }
@@ -216,10 +232,10 @@ impl Store {
                     visitor.charge(ROW_WORK);
                     row.is_none_or(|row| {
                         // The score is that of the current version.
-                        S::HAS_SCORES
-                            && row.version() == self.arena.row(candidate.row).version()
-                            && visitor.is_outranked(row, candidate.score)
-                            || visitor.visit(candidate.partition, row, at_start)
+                        match S::HAS_SCORES && row.version() == self.arena.row(candidate.row).version() {
+                            true => visitor.visit_scored(candidate.partition, row, at_start, candidate.score),
+                            false => visitor.visit(candidate.partition, row, at_start),
+                        }
                     })
                 };
                 if !is_done {
@@ -316,7 +332,7 @@ impl<'a, 's> Fragments<'a, 's> {
                 partition,
                 tag,
                 row,
-                score: 0.0,
+                score: Score::default(),
                 reads: &of.reads,
             }));
             if group.rows.len() > 1 {
@@ -398,7 +414,7 @@ impl<'a> Source<'a> for Keys<'a, '_> {
                     partition,
                     tag,
                     row,
-                    score: 0.0,
+                    score: Score::default(),
                     reads: &of.reads,
                 }),
                 None => {
@@ -464,7 +480,7 @@ impl<'a> Source<'a> for Ranges<'a, '_> {
                 partition: entry.partition,
                 tag: 0,
                 row: entry.row,
-                score: 0.0,
+                score: Score::default(),
                 reads,
             }));
             self.last = run.last().filter(|_| self.reader.is_at_end_of_leaf()).map(|entry| entry.row);

@@ -19,7 +19,8 @@ PORT = int(os.environ["SQL_PORT"])
 DIRECTORY = Path(os.environ["TWOFOLD_CLUSTER_DIR"])
 SEED = int(os.environ.get("TWOFOLD_SEED", "1"))
 COUNT = int(os.environ.get("SEARCHES", "600"))
-STEMS = "app apple apples apply bar barn café CAFE cherry date fig 2024 foo_bar naïve plum the of with go x 数据库 管理".split()
+WORDS = "app apple apples apply bar barn café CAFE cherry date fig 2024 foo_bar naïve plum the of with go x 数据库 管理"
+STEMS = WORDS.split()
 DIMENSIONS = 12
 VECTORS = 6000
 

@@ -72,7 +72,13 @@ fn searches(program: &[u8]) -> [Vec<u8>; 3] {
     let term = |is_required| SearchTerm { key: key.clone(), is_prefix: true, is_required, weight: 0.5 };
     [(false, None, false), (true, Some(1.0), false), (false, None, true)].map(
         |(is_required, base_score, counts)| {
-            let search = Search { terms: vec![term(false), term(is_required)], base_score, counts };
+            let search = Search {
+                terms: vec![term(false), term(is_required)],
+                base_score,
+                counts,
+                is_exact: is_required,
+                nearest_to: Vec::new(),
+            };
             encoded(|out| Program::decode(program).unwrap().encode_with_search(&search, out))
         },
     )

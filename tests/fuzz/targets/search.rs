@@ -105,7 +105,13 @@ fn seeds() -> Vec<Vec<u8>> {
         texts.iter().flat_map(|text| (0..8).map(|flags| seed(flags, text.as_bytes(), row))).collect();
 
     let term = SearchTerm { key: b"plu".to_vec(), is_prefix: true, is_required: true, weight: 0.5 };
-    let search = Search { terms: vec![term, SearchTerm::default()], base_score: Some(1.0), counts: false };
+    let search = Search {
+        terms: vec![term, SearchTerm::default()],
+        base_score: Some(1.0),
+        counts: false,
+        is_exact: true,
+        nearest_to: 1f32.to_le_bytes().to_vec(),
+    };
     seeds.push([vec![0], encoded(|out| search.encode(out))].concat());
 
     let (mut centroids, vector) =

@@ -100,9 +100,18 @@ impl Lookup {
                     matches!(&arguments[0], Expr::Constant(own, _) if own == encoded)
                         && columns.eq(indexed.iter().copied().map(Some))
                 };
-                query.candidates(
-                    first_key(program, true).and_then(|key| key.arguments_of(MATCH)).is_some_and(is_own),
-                )
+                let ranks =
+                    first_key(program, true).and_then(|key| key.arguments_of(MATCH)).is_some_and(is_own);
+                let is_exact = match &program.output {
+                    Output::Top { values, .. }
+                        if ranks && program.joins.is_empty() && program.key_filters.is_empty() =>
+                    {
+                        query.is_sum_of_words()
+                            && program.filter.iter().chain(values).all(|it| has_only(it, &is_own))
+                    }
+                    _ => false,
+                };
+                Search { is_exact, ..query.candidates(ranks) }
             }
             Wanted::Elements(search) => search.clone(),
             Wanted::Nearest(lists) => of_lists(lists),
@@ -122,6 +131,13 @@ impl Lookup {
         };
         report.key = schema.index(self.index).map(|index| index.name.clone());
     }
+}
+
+/// Whether all calls of MATCH in an expression have such arguments.
+fn has_only(expr: &Expr, is_own: &dyn Fn(&[Expr]) -> bool) -> bool {
+    let mut holds = expr.arguments_of(MATCH).is_none_or(is_own);
+    expr.each_child(&mut |child| holds &= has_only(child, is_own));
+    holds
 }
 
 fn source(index: IndexId) -> QuerySource {
@@ -241,8 +257,10 @@ impl<'e> Pipeline<'e> {
             0 => PROBES_MIN.max(lists.len() / PROBED_DIVISOR),
             wanted => wanted,
         };
+        let distance = first_key(&self.program, false).and_then(Expr::as_distance);
+        let vector = distance.map(|(.., vector)| vector.to_vec()).unwrap_or_default();
         loop {
-            let search = of_lists(&lists[..probes.min(lists.len())]);
+            let search = Search { nearest_to: vector.clone(), ..of_lists(&lists[..probes.min(lists.len())]) };
             let query = query(&self.scan.table.schema, index, &self.program, &search);
             let mut replies = env.start(query, env.is_consistent()).await?;
             let (mut held, mut rows) = (Vec::<Batch>::new(), 0);

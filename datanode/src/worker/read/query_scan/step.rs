@@ -24,7 +24,7 @@ use twofold_proto::{
 };
 use twofold_storage::{
     arena::StoredRow,
-    store::{Stop, Store, Visitor},
+    store::{Score, Stop, Store, Visitor},
     versions::AsOf,
 };
 
@@ -51,8 +51,8 @@ struct Step<'a> {
     skipper: Option<Skipper<'a>>,
     /// The entry to which the last row has let the scan skip.
     skips_to: Option<Vec<u8>>,
-    /// In a search for the highest scores, the least score that can still be among them.
-    least_score: Option<&'a Cell<f64>>,
+    /// A search for the highest scores, and the least score that can still be among them.
+    ranking: Option<(&'a Search, &'a Cell<f64>)>,
 }
 
 impl<'a> Visitor<'a> for Step<'a> {
@@ -76,11 +76,30 @@ impl<'a> Visitor<'a> for Step<'a> {
         !current.is_live(self.tables.now) || self.push(current.row, at_start)
     }
 
-    fn is_outranked(&mut self, row: StoredRow<'a>, score: f32) -> bool {
-        let Some((least, last)) = self.least_score.zip(self.runner.last_score()) else { return false };
-        least.set(last);
-        !row.is_stub_or_idle()
-            && self.runner.is_outranked(&CurrentRow::stored(self.schema, row).row, score.into())
+    fn visit_scored(
+        &mut self,
+        partition: PartitionId,
+        row: StoredRow<'a>,
+        at_start: bool,
+        score: Score,
+    ) -> bool {
+        let Some((search, least)) = self.ranking else { return self.visit(partition, row, at_start) };
+        if let Some(last) = self.runner.last_score() {
+            // The nearest rows have the highest scores.
+            least.set(if search.nearest_to.is_empty() { last } else { -last });
+            let can_compare = search.nearest_to.is_empty() && !row.is_stub_or_idle();
+            if can_compare
+                && self.runner.is_outranked(&CurrentRow::stored(self.schema, row).row, score.bound.into())
+            {
+                return true;
+            }
+        }
+        self.runner.assume_score(
+            (search.is_exact && score.is_alone && score.bound.is_finite()).then_some(score.bound),
+        );
+        let is_done = self.visit(partition, row, at_start);
+        self.runner.assume_score(None);
+        is_done
     }
 }
 
@@ -213,7 +232,11 @@ impl QueryScans {
             pushed: Ok(Pushed::Done),
             skipper: index.and_then(|index| Skipper::new(&compiled.prepared, &compiled.schema, index)),
             skips_to: None,
-            least_score: compiled.search.as_ref().and_then(|search| search.base_score).map(|_| &least_score),
+            ranking: compiled
+                .search
+                .as_ref()
+                .filter(|it| it.base_score.is_some() || !it.nearest_to.is_empty())
+                .map(|it| (it, &least_score)),
         };
         let (schema, as_of) = (&*compiled.schema, as_of(compiled.schema.id));
         let stop = match &compiled.search {
