@@ -7,6 +7,7 @@ use super::{Console, Session, source::Source};
 use crate::Result;
 
 const NATIVE: &str = "mysql_native_password";
+const NO_SUCH_TABLE: u16 = 1146;
 const ALREADY_EXISTS: u16 = 1396;
 
 /// A line of SHOW GRANTS.
@@ -50,7 +51,7 @@ fn translated(privilege: &str) -> Option<&str> {
     }
 }
 
-/// Copies all accounts but `root`, the server's own and the locked ones. Returns their number.
+/// Copies all accounts but `root` and the server's own. From MariaDB, it omits roles and locked accounts. Returns their number.
 pub(super) async fn copy(
     console: &dyn Console,
     source: &mut Source,
@@ -59,14 +60,15 @@ pub(super) async fn copy(
     let query = match source.is_mariadb {
         true => {
             "SELECT user, host, JSON_VALUE(priv, '$.plugin'), JSON_VALUE(priv, '$.authentication_string'), \
-             JSON_VALUE(priv, '$.ssl_type') > 0 FROM mysql.global_priv \
+             JSON_VALUE(priv, '$.ssl_type') > 0, 0 FROM mysql.global_priv \
              WHERE JSON_VALUE(priv, '$.is_role') IS NULL AND NOT JSON_CONTAINS(priv, '{\"account_locked\": true}')"
         }
         false => {
-            "SELECT user, host, plugin, authentication_string, ssl_type <> '' FROM mysql.user WHERE account_locked = 'N'"
+            "SELECT user, host, plugin, authentication_string, ssl_type <> '', account_locked = 'Y' FROM mysql.user \
+             WHERE account_locked = 'N' OR user NOT LIKE 'mysql.%'"
         }
     };
-    let mut count = 0;
+    let mut copied = Vec::new();
     for row in source.rows(query).await?.iter().filter(|row| !["root", ""].contains(&&*row[0])) {
         let (account, hash) = (format!("{}@{}", literal(&row[0]), literal(&row[1])), &row[3]);
         let has_password = row[2] == NATIVE && hash.starts_with('*');
@@ -75,28 +77,60 @@ pub(super) async fn copy(
             false => literal(&super::way_back::random_password()?),
         };
         let tls = if row[4] == "1" { " REQUIRE SSL" } else { "" };
-        match session.execute(format!("CREATE USER {account} IDENTIFIED BY {password}{tls}")).await {
+        let lock = if row[5] == "1" { " ACCOUNT LOCK" } else { "" };
+        match session.execute(format!("CREATE USER {account} IDENTIFIED BY {password}{tls}{lock}")).await {
             Err(error) if error.is_temporary => return Err(error),
             Err(error) => {
                 let cause = if error.number == ALREADY_EXISTS { "it exists already" } else { &error.text };
                 console.warn(&format!("account {account} was not copied: {cause}"));
                 continue;
             }
-            Ok(_) => count += 1,
+            Ok(_) => copied.push((
+                account.clone(),
+                format!("user = {} AND host = {}", literal(&row[0]), literal(&row[1])),
+            )),
         }
-        if !has_password {
+        if !has_password && lock.is_empty() {
             console.warn(&format!(
                 "account {account} has no {NATIVE} hash to copy; set its password with ALTER USER {account} IDENTIFIED BY '…'"
             ));
         }
+    }
+    // All roles exist by now.
+    for (account, is_own_row) in &copied {
         for line in source.rows(&format!("SHOW GRANTS FOR {account}")).await?.concat() {
-            grant(console, session, &account, &line).await;
+            grant(console, session, account, &line, source.is_mariadb).await;
+        }
+        if source.is_mariadb {
+            continue;
+        }
+        // MySQL 5.7 has no roles.
+        let query = format!(
+            "SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {is_own_row}"
+        );
+        let roles = match source.rows(&query).await {
+            Err(error) if error.number == NO_SUCH_TABLE => continue,
+            roles => roles?,
+        };
+        let roles: Vec<String> =
+            roles.iter().map(|role| format!("{}@{}", literal(&role[0]), literal(&role[1]))).collect();
+        if !roles.is_empty()
+            && let Err(error) =
+                session.execute(format!("SET DEFAULT ROLE {} TO {account}", roles.join(", "))).await
+        {
+            console.warn(&format!("account {account} did not get its default roles: {error}"));
         }
     }
-    Ok(count)
+    Ok(copied.len())
 }
 
-async fn grant(console: &dyn Console, session: &mut (dyn Session + 'static), account: &str, line: &str) {
+async fn grant(
+    console: &dyn Console,
+    session: &mut (dyn Session + 'static),
+    account: &str,
+    line: &str,
+    is_mariadb: bool,
+) {
     let warn = |what: &str| console.warn(&format!("account {account} did not get {what}"));
     let Some(Grant { privileges, object, is_grantable }) = Grant::parse(line) else {
         if line.starts_with("REVOKE") {
@@ -104,7 +138,13 @@ async fn grant(console: &dyn Console, session: &mut (dyn Session + 'static), acc
             _ = session.execute(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {account}")).await;
             return warn("its global privileges, because Twofold has no partial revokes");
         }
-        return warn("the privileges of its roles, because Twofold has no roles");
+        if is_mariadb {
+            return warn("the privileges of its roles, because MariaDB's roles are not copied");
+        }
+        if let Err(error) = session.execute(line.to_owned()).await {
+            warn(&format!("its roles: {error}"));
+        }
+        return;
     };
     let (known, unknown): (Vec<&str>, Vec<&str>) =
         privileges.iter().partition(|name| translated(name).is_some());

@@ -173,7 +173,7 @@ def test_check_names_what_would_stop_a_move():
     for statement in [
         "GRANT SELECT ON bad.* TO weak@'127.0.0.1'",
         "SET sql_mode = 'ALLOW_INVALID_DATES'",
-        "CREATE TABLE shapes (g GEOMETRY)",
+        "CREATE TABLE shapes (name TEXT COLLATE utf8mb4_swedish_ci)",
         "CREATE TABLE dates (d DATE, e ENUM('a'))",
         "INSERT INTO dates VALUES ('2024-00-15', 'a'), ('2023-02-30', 'x'), ('0000-00-00', NULL), ('2024-02-29', 'a')",
         "SET GLOBAL binlog_row_image = MINIMAL",
@@ -204,7 +204,10 @@ def test_check_names_what_would_stop_a_move():
 def test_a_live_database_moves_in_from_mysql_and_back():
     mysql.sql("CREATE USER app IDENTIFIED WITH mysql_native_password BY 'app-password'")
     mysql.sql("GRANT SELECT, UPDATE ON shop.* TO app")
+    for statement in ["CREATE ROLE viewer", "GRANT SELECT (user) ON mysql.user TO viewer", "GRANT viewer TO app", "SET DEFAULT ROLE ALL TO app"]:
+        mysql.sql(statement)
     move_in_and_back(mysql, "--accounts")
+    assert session(SQL[0], None, "app", "app-password")("SELECT user FROM mysql.user WHERE user = 'viewer'") == [("viewer",)]
     assert "GRANT SELECT, UPDATE ON `shop`.*" in str(session(SQL[0], None, "app", "app-password")("SHOW GRANTS"))
 
 
@@ -242,9 +245,21 @@ def test_verify_names_the_rows_that_differ():
     assert all(PASSWORD not in log.read_text() for log in DIRECTORY.glob("*.log"))
 
 
+def test_spatial_and_searched_tables_move_in_and_back():
+    create = "CREATE TABLE t (id INT PRIMARY KEY, p POINT NOT NULL SRID 4326, body TEXT, n INT INVISIBLE, SPATIAL (p), FULLTEXT (body))"
+    insert = "INSERT INTO t (id, p, body, n) VALUES ({0}, ST_SRID(POINT({0}, 2), 4326), 'place', {0})"
+    found = "SELECT ST_AsText(p), n FROM t WHERE MATCH (body) AGAINST ('place') ORDER BY id"
+    with followed(mysql, "places", create, insert.format(1)) as (source, here):
+        source(insert.format(2))
+        until(lambda: here(found) == [("POINT(2 1)", 1), ("POINT(2 2)", 2)])
+        command("cutover", "--from", mysql.url(), "--way-back", f"127.0.0.1:{SQL[0]}", "--max-pause", "60")
+        here(insert.format(3))
+        until(lambda: source(found) == here(found))
+
+
 def test_a_link_stops_at_what_it_cannot_apply():
     with followed(mysql, "stops", "CREATE TABLE t (id INT PRIMARY KEY)") as (source, here):
-        source("CREATE TABLE posts (body TEXT, FULLTEXT (body))")
+        source("CREATE TABLE posts (body TEXT COLLATE utf8mb4_swedish_ci)")
         source("SET binlog_transaction_compression = ON")
         source("INSERT INTO t VALUES (1)")
         await_error("CREATE TABLE posts.*twofold mysql skip")
