@@ -152,7 +152,7 @@ def test_errors_leave_the_connection_usable():
         "INSERT INTO t VALUES ('x', 'a')": 1366, "INSERT INTO t VALUES (3000000000, 'a')": 1264, "CREATE TABLE t (id INT PRIMARY KEY)": 1050,
         "DROP TABLE nothing": 1051, "USE nothing": 1049, "SELECT 9223372036854775807 + 1": 1690, "XA RECOVER": 1235,
         "SELECT * FROM t FOR UPDATE OF u": 3568, "SELECT * FROM t JOIN u": 1146, "LOAD DATA INFILE 'x' INTO TABLE t": 1235, "SELECT @@nothing": 1193,
-        "SELECT (SELECT 1 UNION SELECT 2)": 1242, "": 1065, "CREATE TABLE v (id POINT)": 1235, "ROLLBACK TO SAVEPOINT x": 1305,
+        "SELECT (SELECT 1 UNION SELECT 2)": 1242, "": 1065, "CREATE TABLE v (id TEXT CHARSET ucs2)": 1235, "ROLLBACK TO SAVEPOINT x": 1305,
     }
     for text, expected in cases.items():
         assert number(lambda: run(c, text)) == expected, text

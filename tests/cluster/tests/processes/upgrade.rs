@@ -423,6 +423,17 @@ fn data_of_cluster_version_20_keeps_its_meaning() {
     check(&cluster, "version-20");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_search_indexes_and_roles_of_cluster_version_21_are_kept() {
+    let cluster = open("version-21");
+    assert_eq!(versions(&cluster), [21, NEWEST]);
+    let read = |path| fs::read_to_string(path).unwrap();
+    let rows = sql(&cluster, &read(fixture("sql", "check-search.sql")));
+    assert_eq!(rows, read(fixture("version-21", "expected-search.txt")));
+    check(&cluster, "version-21");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
