@@ -1,7 +1,7 @@
 """Real text for the search benchmarks, and its embeddings.
 
 The text is from two Debian dictionaries: GCIDE (`dict-gcide`, GPL) and Princeton University's WordNet (`dict-wn`).
-Needs numpy, onnxruntime, huggingface_hub and tokenizers.
+Needs numpy, onnxruntime, huggingface_hub and `tokenizers<1`.
 """
 
 import gzip

@@ -136,7 +136,7 @@ impl<'n> Names<'n> {
     }
 
     /// The column of a source that an expression is, through outer references.
-    fn referenced(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
+    pub(super) fn referenced(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
         if let Expr::Given(index, _) = expr {
             let frame = self.frame?;
             let given = frame.given.borrow();

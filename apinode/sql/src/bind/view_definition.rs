@@ -9,7 +9,7 @@ use sqlparser::ast;
 use twofold_proto::sql_view::SqlView;
 
 use super::{
-    Binder, Given, Made, Source, TableName,
+    Binder, Made, Source, TableName,
     names::{Names, same_name},
     view_statement::column_name,
     view_text::{Style, ViewText},
@@ -59,15 +59,6 @@ pub(super) struct Meanings {
 /// Identifies a node. Not all nodes have a location in the text.
 pub(super) fn address<T>(node: &T) -> usize {
     std::ptr::from_ref(node).addr()
-}
-
-/// The source of a column of this query or of an enclosing one.
-fn source_of<'n>(expr: &Expr, names: &Names<'n>) -> Option<(&'n Source, usize)> {
-    let Expr::Given(index, _) = expr else { return names.source_of(expr) };
-    let frame = names.frame?;
-    let given = frame.given.borrow();
-    let Given::Outer(outer) = given.get(*index)? else { return None };
-    source_of(outer, frame.parent?)
 }
 
 /// A query, and the result of binding it.
@@ -225,7 +216,7 @@ impl Meanings {
         let is_named = |(source, at): &(&Source, usize)| {
             !source.alias.is_empty() && same_name(source.name(*at), &written.value)
         };
-        let column = source_of(bound, names).filter(is_named).map(|(source, at)| ColumnName::new(source, at));
+        let column = names.referenced(bound).filter(is_named).map(|(source, at)| ColumnName::new(source, at));
         self.columns.insert(address(expr), column);
     }
 }

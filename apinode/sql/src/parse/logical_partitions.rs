@@ -185,6 +185,9 @@ impl Parser<'_> {
         self.parenthesized_list(|parser| {
             parser.expect("PARTITION")?;
             let name = parser.name()?;
+            if !parser.is("VALUES") {
+                return Err(SqlError::not_supported("a partition without VALUES"));
+            }
             let is_list = parser.expect_one(&["VALUES IN", "VALUES LESS THAN"])? == "VALUES IN";
             let value = |parser: &mut Self| {
                 if parser.take(MAXVALUE) { Ok(MAXVALUE.to_owned()) } else { parser.expression_source() }
@@ -220,6 +223,9 @@ impl Parser<'_> {
                 "REORGANIZE PARTITION",
             ]) {
                 None => return Ok(None),
+                Some(clause @ ("ADD PARTITION" | "REORGANIZE PARTITION")) if self.is_at_end() => {
+                    return Err(SqlError::not_supported(format_args!("{clause} without partitions")));
+                }
                 Some("ADD PARTITION") => {
                     self.refuse(&["PARTITIONS"], "ADD PARTITION PARTITIONS")?;
                     PartitionChange::Add(self.partition_list()?)
