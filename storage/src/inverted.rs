@@ -5,6 +5,7 @@
 
 mod list;
 mod search;
+mod sketch;
 mod sketches;
 mod term;
 
@@ -14,11 +15,12 @@ use twofold_proto::{
     ids::{Epoch, PartitionId},
     row::RowRef,
     schema::{IndexState, Schema},
-    search::{SearchIndex, centroids, sketch::Sketch},
+    search::{SearchIndex, centroids},
 };
 
 use self::{
     list::List,
+    sketch::Sketch,
     sketches::{Listed, Sketches},
     term::Term,
 };
@@ -160,6 +162,11 @@ impl InvertedIndex {
             self.sketches.insert(at, sketch);
         }
         self.bytes += self.sketches.bytes;
+        // A build only appends.
+        if self.building.is_none() {
+            let terms = removed.terms.iter().chain(&added.terms);
+            list::prefetch_position(terms.filter_map(|(term, _)| self.lists.get(term)), at);
+        }
         for (term, count) in removed.terms {
             let list = self.lists.get_mut(&term).expect("the index has the terms of its rows");
             self.bytes -= list.bytes();

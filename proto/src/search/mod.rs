@@ -5,7 +5,6 @@
 
 pub mod centroids;
 mod request;
-pub mod sketch;
 pub mod vector;
 mod word_chars;
 pub mod words;

@@ -1,15 +1,13 @@
 //! The sorted postings of one term.
 
-use std::collections::BTreeMap;
-
 use smallvec::SmallVec;
-use twofold_proto::ids::PartitionId;
+use twofold_proto::{ids::PartitionId, prefetch};
 
 /// Postings beyond which a chunk is split.
 const CHUNK_MAX: usize = 128;
 /// Postings by which a chunk grows at most.
 const GROWTH_MAX: usize = 16;
-/// The memory of a chunk in the tree, and the allocator's overhead.
+/// The memory of a chunk in its list, and the allocator's overhead.
 const CHUNK_BYTES: usize = 64;
 
 /// A partition and a tag, in the order of a table's fragments.
@@ -70,8 +68,9 @@ pub(super) enum List {
 
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
-    /// By their lower bounds, of which the first is [`Position::FIRST`]. Equal positions are in one chunk.
-    by_start: BTreeMap<Position, Chunk>,
+    /// The ascending lower bounds of the chunks, of which the first is [`Position::FIRST`]. Equal positions are in one chunk.
+    starts: Vec<Position>,
+    all: Vec<Chunk>,
     len: usize,
     bytes: usize,
 }
@@ -102,46 +101,84 @@ fn remove(chunk: &mut Chunk, posting: Posting) -> bool {
 }
 
 impl Chunks {
-    fn add(&mut self, start: Position, mut chunk: Chunk) {
-        chunk.shrink_to_fit();
-        self.bytes += CHUNK_BYTES + heap_bytes(&chunk);
-        self.by_start.insert(start, chunk);
+    /// The number of the chunk that a position belongs to.
+    fn find(&self, at: Position) -> usize {
+        self.starts.partition_point(|start| *start <= at) - 1
     }
 
-    fn take(&mut self, start: Position) -> Chunk {
-        let chunk = self.by_start.remove(&start).expect("the chunk exists");
-        self.bytes -= CHUNK_BYTES + heap_bytes(&chunk);
+    fn add(&mut self, number: usize, start: Position, mut chunk: Chunk) {
+        chunk.shrink_to_fit();
+        (self.bytes, self.len) = (self.bytes + CHUNK_BYTES + heap_bytes(&chunk), self.len + chunk.len());
+        self.starts.insert(number, start);
+        self.all.insert(number, chunk);
+    }
+
+    fn take(&mut self, number: usize) -> Chunk {
+        self.starts.remove(number);
+        let chunk = self.all.remove(number);
+        (self.bytes, self.len) = (self.bytes - CHUNK_BYTES - heap_bytes(&chunk), self.len - chunk.len());
+        if self.all.capacity() > 4 * self.all.len() {
+            self.starts.shrink_to_fit();
+            self.all.shrink_to_fit();
+        }
         chunk
     }
 
-    /// Changes the chunk of a posting. Returns its lower bound and its new length.
-    fn edit(&mut self, posting: Posting, change: impl FnOnce(&mut Chunk)) -> (Position, usize) {
-        let chunk = self.by_start.range_mut(..=posting.position()).next_back();
-        let (start, chunk) = chunk.expect("the first chunk starts at the first position");
+    fn edit<T>(&mut self, number: usize, change: impl FnOnce(&mut Chunk) -> T) -> T {
+        let chunk = &mut self.all[number];
         (self.bytes, self.len) = (self.bytes - heap_bytes(chunk), self.len - chunk.len());
-        change(chunk);
+        let result = change(chunk);
         (self.bytes, self.len) = (self.bytes + heap_bytes(chunk), self.len + chunk.len());
-        (*start, chunk.len())
+        result
     }
 
-    fn split(&mut self, start: Position) {
-        let mut lower = self.take(start);
-        let middle = lower[lower.len() / 2].position();
-        let at = lower.partition_point(|posting| posting.position() < middle);
+    fn split(&mut self, number: usize) {
+        let chunk = &self.all[number];
+        let middle = chunk[chunk.len() / 2].position();
+        let at = chunk.partition_point(|posting| posting.position() < middle);
         if at > 0 {
-            self.add(middle, lower.drain(at..).collect());
+            let upper = self.edit(number, |lower| {
+                let upper = lower.drain(at..).collect();
+                lower.shrink_to_fit();
+                upper
+            });
+            self.add(number + 1, middle, upper);
         }
-        self.add(start, lower);
     }
 
     /// Appends a small chunk to the one before it, if both fit in one.
-    fn join(&mut self, start: Position, len: usize) {
-        let before = self.by_start.range(..start).next_back();
-        if let Some((&before, _)) = before.filter(|(_, chunk)| len == 0 || chunk.len() + len <= CHUNK_MAX) {
-            let mut joined = self.take(before);
-            joined.extend(self.take(start));
-            self.add(before, joined);
+    fn join(&mut self, number: usize) {
+        let len = self.all[number].len();
+        if number > 0 && (len == 0 || self.all[number - 1].len() + len <= CHUNK_MAX) {
+            let small = self.take(number);
+            self.edit(number - 1, |joined| {
+                joined.extend(small);
+                joined.shrink_to_fit();
+            });
         }
+    }
+}
+
+/// Loads the parts of these lists that a change at a position needs.
+///
+/// A change follows a chain of pointers that are rarely cached. Taking each step for all lists together overlaps those misses.
+pub(super) fn prefetch_position<'a>(lists: impl Iterator<Item = &'a List>, at: Position) {
+    let lists: SmallVec<[&List; 64]> =
+        lists.inspect(|list| prefetch::element(std::slice::from_ref(*list), 0)).collect();
+    for list in &lists {
+        if let List::Long(chunks) = list {
+            prefetch::element(std::slice::from_ref(&**chunks), 0);
+        }
+    }
+    let chunk = |list: &'a List| match list {
+        List::Short(chunk) => chunk,
+        List::Long(chunks) => &chunks.all[chunks.find(at)],
+    };
+    let chunks: SmallVec<[&Chunk; 64]> = lists.into_iter().map(chunk).collect();
+    for chunk in chunks {
+        (0..chunk.len())
+            .step_by(prefetch::LINE / size_of::<Posting>())
+            .for_each(|at| prefetch::element(chunk, at));
     }
 }
 
@@ -165,14 +202,16 @@ impl List {
         match self {
             List::Short(chunk) if chunk.len() < CHUNK_MAX => insert(chunk, posting),
             List::Short(chunk) => {
-                let mut chunks = Chunks { len: chunk.len(), ..Chunks::default() };
-                chunks.add(Position::FIRST, std::mem::take(chunk));
+                let mut chunks = Chunks::default();
+                chunks.add(0, Position::FIRST, std::mem::take(chunk));
                 *self = List::Long(Box::new(chunks));
                 self.insert(posting);
             }
             List::Long(chunks) => {
-                if let (start, CHUNK_MAX..) = chunks.edit(posting, |chunk| insert(chunk, posting)) {
-                    chunks.split(start);
+                let number = chunks.find(posting.position());
+                chunks.edit(number, |chunk| insert(chunk, posting));
+                if chunks.all[number].len() >= CHUNK_MAX {
+                    chunks.split(number);
                 }
             }
         }
@@ -184,10 +223,10 @@ impl List {
             List::Short(chunk) => return remove(chunk, posting),
             List::Long(chunks) => chunks,
         };
-        let mut found = false;
-        let (start, len) = chunks.edit(posting, |chunk| found = remove(chunk, posting));
-        if len < CHUNK_MAX / 4 {
-            chunks.join(start, len);
+        let number = chunks.find(posting.position());
+        let found = chunks.edit(number, |chunk| remove(chunk, posting));
+        if chunks.all[number].len() < CHUNK_MAX / 4 {
+            chunks.join(number);
         }
         found
     }
@@ -195,22 +234,20 @@ impl List {
     /// Frees a chunk of a list that is no longer used. Returns false if the rest can be dropped at once.
     pub fn free_some(&mut self) -> bool {
         let List::Long(chunks) = self else { return false };
-        let last = chunks.by_start.last_key_value().map(|(start, _)| *start);
-        last.map(|start| chunks.take(start)).is_some()
+        chunks.all.len().checked_sub(1).map(|last| chunks.take(last)).is_some()
     }
 
     /// The postings from a position on, in ascending runs. Equal positions are in one run.
     pub fn runs(&self, from: Position) -> impl Iterator<Item = &[Posting]> {
         let (first, later) = match self {
-            List::Short(chunk) => (chunk, None),
+            List::Short(chunk) => (chunk, &[][..]),
             List::Long(chunks) => {
-                let first =
-                    chunks.by_start.range(..=from).next_back().expect("a chunk starts at the first position");
-                (first.1, Some(chunks.by_start.range(from.next()..).map(|(_, chunk)| &chunk[..])))
+                let number = chunks.find(from);
+                (&chunks.all[number], &chunks.all[number + 1..])
             }
         };
         let first = &first[first.partition_point(|posting| posting.position() < from)..];
-        std::iter::once(first).chain(later.into_iter().flatten())
+        std::iter::once(first).chain(later.iter().map(|chunk| &chunk[..]))
     }
 
     /// The position of the posting that follows `count` others from a position on.

@@ -2,10 +2,11 @@
 
 use twofold_proto::{
     partition_set::PartitionSet,
-    search::{Search, SearchTerm, UNINDEXED, centroids, sketch::Sketch, vector::Metric},
+    prefetch,
+    search::{Search, SearchTerm, UNINDEXED, centroids, vector::Metric},
 };
 
-use super::{InvertedIndex, List, Position, Posting, Sketches};
+use super::{InvertedIndex, List, Position, Posting, Sketch, Sketches};
 
 /// The postings that a window should have.
 const WINDOW_POSTINGS: usize = 8192;
@@ -18,6 +19,9 @@ const LISTS_MAX: usize = 16_384;
 const LIST_WORK: u64 = 10;
 const POSTINGS_PER_UNIT: u64 = 2;
 const LEVELS_PER_UNIT: usize = 80;
+
+/// How many sketches ahead of a comparison are loaded.
+const PREFETCHED_SKETCHES: usize = 4;
 
 /// The candidates of a search, from a position on.
 #[derive(Debug)]
@@ -158,19 +162,21 @@ impl Matches<'_> {
     /// Finds the rows of the lists that can be near enough.
     fn compare_sketches(&mut self, from: Position, least: f64) -> u64 {
         let Some((sketches, metric, query)) = &self.nearest else { return 0 };
-        let (end, mut compared) = (self.next, 0);
-        self.found.clear();
+        let (end, mut compared, mut rows) = (self.next, 0, Vec::new());
         for list in self.search.terms.iter().filter_map(|term| centroids::list(&term.key)) {
-            for (at, outline, levels) in
-                sketches.rows(list, from).take_while(|(at, ..)| end.is_none_or(|end| *at < end))
-            {
-                compared += LEVELS_PER_UNIT;
-                if self.partitions.contains(at.partition()) {
-                    let score = -query.least_distance(*metric, outline, levels);
-                    self.found.extend((f64::from(score) >= least).then_some((at, score)));
-                    compared += levels.len();
-                }
+            let window = sketches.rows(list, from).take_while(|(at, ..)| end.is_none_or(|end| *at < end));
+            let window = window.inspect(|_| compared += LEVELS_PER_UNIT);
+            rows.extend(window.filter(|(at, ..)| self.partitions.contains(at.partition())));
+        }
+        self.found.clear();
+        for (number, &(at, outline, levels)) in rows.iter().enumerate() {
+            // The processor cannot foresee the gaps that the rows of other replicas leave.
+            if let Some((.., ahead)) = rows.get(number + PREFETCHED_SKETCHES) {
+                (0..ahead.len()).step_by(prefetch::LINE).for_each(|at| prefetch::element(ahead, at));
             }
+            let score = -query.least_distance(*metric, outline, levels);
+            self.found.extend((f64::from(score) >= least).then_some((at, score)));
+            compared += levels.len();
         }
         // Rows with equal tags keep the best score.
         self.found.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1)));

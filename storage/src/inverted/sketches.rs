@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use twofold_proto::search::sketch::{Outline, Sketch};
-
-use super::Position;
+use super::{
+    Position,
+    sketch::{Outline, Sketch},
+};
 
 /// Rows beyond which a chunk is split.
 const CHUNK_MAX: usize = 64;
@@ -113,8 +114,9 @@ impl Sketches {
     pub fn rows(&self, list: u16, from: Position) -> impl Iterator<Item = (Position, Outline, &[i8])> {
         let chunks =
             self.chunks.range(self.key_of(list, from)..).take_while(move |((own, _), _)| *own == list);
-        chunks.flat_map(move |(_, chunk)| {
-            let (first, width) = (chunk.first_at(from), chunk.levels.len() / chunk.rows.len());
+        chunks.flat_map(move |((_, start), chunk)| {
+            let first = if *start < from { chunk.first_at(from) } else { 0 };
+            let width = chunk.levels.len() / chunk.rows.len();
             let levels = chunk.levels[first * width..].chunks_exact(width);
             chunk.rows[first..].iter().zip(levels).map(|((at, outline), levels)| (*at, *outline, levels))
         })

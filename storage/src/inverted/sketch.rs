@@ -2,7 +2,7 @@
 //!
 //! A search compares the sketches, which lie together in memory, and reads only the rows that can be among the nearest.
 
-use super::vector::{Metric, components};
+use twofold_proto::search::vector::{Metric, components};
 
 /// The largest magnitudes of the levels of a row and of a query. Their products add up to less than 2^31.
 const ROW_LEVEL_MAX: f64 = 127.0;
@@ -14,7 +14,7 @@ const SLACK: f64 = 2e-4;
 
 /// What a sketch has besides its levels.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Outline {
+pub(super) struct Outline {
     /// The value of one level.
     scale: f32,
     /// The sum of the squared levels.
@@ -25,8 +25,7 @@ pub struct Outline {
 
 /// For [`Metric::Cosine`], it describes the vector's direction.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Sketch<L> {
-    /// See [`Outline`].
+pub(super) struct Sketch<L> {
     pub outline: Outline,
     /// The components, in units of the scale.
     pub levels: Vec<L>,
@@ -59,6 +58,15 @@ fn sketch<L>(vector: &[u8], metric: Metric, most: f64, narrow: fn(i32) -> L) -> 
     Sketch { outline, levels }
 }
 
+fn dot_product(row: &[i8], query: &[i16]) -> i32 {
+    let sum = |row: &[i8], query: &[i16]| {
+        row.iter().zip(query).map(|(x, y)| i32::from(*x) * i32::from(*y)).fold(0, i32::wrapping_add)
+    };
+    // For blocks of a fixed length, the compiler fills whole SIMD registers. That is twice as fast.
+    let ((row, row_rest), (query, query_rest)) = (row.as_chunks::<32>(), query.as_chunks::<32>());
+    row.iter().zip(query).map(|(x, y)| sum(x, y)).fold(sum(row_rest, query_rest), i32::wrapping_add)
+}
+
 impl Sketch<i8> {
     /// That of a stored vector.
     pub fn of_row(vector: &[u8], metric: Metric) -> Sketch<i8> {
@@ -75,8 +83,7 @@ impl Sketch<i16> {
     /// At most the [distance](Metric::distance) from a row with this sketch, by the triangle inequality.
     #[inline]
     pub fn least_distance(&self, metric: Metric, row: Outline, levels: &[i8]) -> f32 {
-        let products = levels.iter().zip(&self.levels).map(|(x, y)| i32::from(i16::from(*x)) * i32::from(*y));
-        let dot = f64::from(products.fold(0, i32::wrapping_add));
+        let dot = f64::from(dot_product(levels, &self.levels));
         let [(a, own), (b, other)] =
             [self.outline, row].map(|it| (f64::from(it.scale), f64::from(it.square)));
         let between = (a * a * own + b * b * other - 2.0 * a * b * dot).max(0.0).sqrt();
