@@ -4,7 +4,7 @@ use crate::{
     bind::retention::PartitionWork,
     error::{SqlError, codes},
     parse::text::quoted,
-    runner::{Runner, Stop},
+    runner::{Runner, Stop, scheduler::expiry::BATCH_ROWS},
 };
 
 impl Runner {
@@ -32,7 +32,7 @@ impl Runner {
         let Some(condition) = &work.deleted else { return Ok(()) };
         let mut assistant = self.assistant();
         assistant.session.fires_triggers = false;
-        while assistant.delete_some("DELETE", &work.table, condition).await? {
+        while assistant.delete_some("DELETE", &work.table, condition, BATCH_ROWS).await? == BATCH_ROWS {
             self.breathe().await?;
         }
         Ok(())

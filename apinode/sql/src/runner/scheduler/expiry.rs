@@ -10,28 +10,36 @@ use crate::{
 };
 
 /// The rows of one transaction.
-const BATCH_ROWS: u64 = 2000;
+pub(in crate::runner) const BATCH_ROWS: u64 = 2000;
 
 impl Runner {
     pub(super) async fn delete_expired(&mut self, schema: &Schema, expiry: &str) -> Result<(), Stop> {
-        let condition = Expiry::parse(expiry)?.condition();
-        // A row that a foreign key protects must not hold up the others.
-        while self.delete_some("DELETE IGNORE", &TableName::from_catalog(&schema.name), &condition).await? {}
-        Ok(())
+        let (table, condition) = (TableName::from_catalog(&schema.name), Expiry::parse(expiry)?.condition());
+        let mut limit = BATCH_ROWS;
+        loop {
+            let deleted = self.delete_some("DELETE IGNORE", &table, &condition, limit).await?;
+            // A row that a foreign key protects gives a warning, and counts towards the limit of every statement that meets it.
+            let skipped = (self.session.warnings.count as u64).min(limit.saturating_sub(deleted));
+            if deleted + skipped < limit {
+                return Ok(());
+            }
+            limit = skipped + skipped.max(BATCH_ROWS);
+        }
     }
 
-    /// Deletes some rows for which a condition holds. Returns whether there may be more.
+    /// Deletes at most `limit` rows for which a condition holds, and returns their number.
     pub(in crate::runner) async fn delete_some(
         &mut self,
         verb: &str,
         table: &TableName,
         condition: &str,
-    ) -> Result<bool, Stop> {
-        let text = format!(
-            "{verb} FROM {}.{} WHERE {condition} LIMIT {BATCH_ROWS}",
-            quoted(&table.database),
-            quoted(&table.table)
-        );
-        Ok(matches!(self.collect(&text).await?.0, Outcome::Done(done) if done.affected >= BATCH_ROWS))
+        limit: u64,
+    ) -> Result<u64, Stop> {
+        let (database, table) = (quoted(&table.database), quoted(&table.table));
+        let text = format!("{verb} FROM {database}.{table} WHERE {condition} LIMIT {limit}");
+        Ok(match self.collect(&text).await?.0 {
+            Outcome::Done(done) => done.affected,
+            Outcome::Rows => 0,
+        })
     }
 }

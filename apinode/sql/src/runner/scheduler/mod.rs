@@ -4,7 +4,7 @@
 //! one node does each.
 
 mod events;
-mod expiry;
+pub(super) mod expiry;
 mod kmeans;
 mod vectors;
 
