@@ -332,7 +332,7 @@ codes! {
     EMPTY_PREFIX = 1391, "HY000";
     /// A display width or number of bits is too large.
     TOO_BIG_DISPLAY_WIDTH = 1439, "42000";
-    /// The column of PARTITION BY HASH is not an integer.
+    /// PARTITION BY does not support the type of a column.
     PARTITION_COLUMN_TYPE = 1659, "HY000";
     /// The comment of an index is too long.
     LONG_INDEX_COMMENT = 1688, "HY000";
@@ -730,6 +730,10 @@ codes! {
     PARTITION_VALUES_KIND = 1480, "HY000";
     /// MAXVALUE is not in the last partition.
     PARTITION_MAXVALUE = 1481, "HY000";
+    /// PARTITION BY … COLUMNS names an unknown column.
+    PARTITION_COLUMN_UNKNOWN = 1488, "HY000";
+    /// A value of a partition does not suit the type of its column.
+    PARTITION_VALUE_TYPE = 1654, "HY000";
     /// PARTITION BY RANGE or LIST defines no partitions.
     PARTITIONS_UNDEFINED = 1492, "HY000";
     /// The bounds of partitions do not ascend.

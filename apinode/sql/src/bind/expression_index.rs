@@ -140,6 +140,12 @@ impl Binder<'_> {
         let (table, varied) = (bind(columns.list.clone())?, bind(varied).ok());
         for (number, (index, text)) in wanted.into_iter().enumerate() {
             let (expr, collation) = self.key_part(&table, &index, &text)?;
+            let mut counts = false;
+            expr.each_column(&mut |column| counts |= table.columns[column].auto_increment);
+            if counts {
+                let text = format!("Functional index '{index}' cannot refer to an auto-increment column.");
+                return Err(SqlError::new(codes::INDEX_ON_AUTO_INCREMENT, text));
+            }
             let sql_type = indexed_type(&expr)?;
             let mut column = Column::new(format!("!index!{number}"), sql_type.column_type()).nullable();
             column.declared = sql_type.to_string();
@@ -172,12 +178,6 @@ impl Binder<'_> {
         let from = From::of_table(table.clone());
         let names = Names::of(&from, INDEX_CLAUSE);
         let bound = binder.expr(&expr, &names)?;
-        let mut counts = false;
-        bound.each_column(&mut |column| counts |= table.columns[column].auto_increment);
-        if counts {
-            let text = format!("Functional index '{index}' cannot refer to an auto-increment column.");
-            return Err(SqlError::new(codes::INDEX_ON_AUTO_INCREMENT, text));
-        }
         if binder.calls_user_locks.get() || binder.volatile.get() || bound.is_volatile() {
             return Err(disallowed_function(index));
         }

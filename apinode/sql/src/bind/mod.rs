@@ -54,6 +54,7 @@ mod metadata;
 mod modify;
 mod names;
 mod null_safe;
+pub(crate) mod partition_values;
 mod placeholder;
 mod program_call;
 mod program_statement;

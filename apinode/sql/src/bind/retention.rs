@@ -12,6 +12,7 @@ use super::{
     define::find_column,
     extras::{PartitionCheck, RowChecks},
     names::{Names, same_name},
+    partition_values::key_column,
 };
 use crate::{
     budget::Kept,
@@ -88,11 +89,13 @@ impl Binder<'_> {
         };
         if let Some(Expiry { column, .. }) = &expiry {
             let found = find_column(&new.columns, column).map(|at| SqlType::of_column(&new.columns[at]));
-            if !found.is_some_and(SqlType::is_temporal) {
-                return error(
-                    codes::WRONG_USAGE,
-                    format!("TTL needs '{column}' to be a DATE, DATETIME or TIMESTAMP column"),
-                );
+            let problem = match found {
+                None if clauses.expiry.is_none() => Some("cannot be dropped or renamed"),
+                None => Some("does not exist"),
+                Some(of) => (!of.is_temporal()).then_some("must be a DATE, DATETIME or TIMESTAMP column"),
+            };
+            if let Some(problem) = problem {
+                return error(codes::WRONG_USAGE, format!("The TTL column '{column}' {problem}"));
             }
             // The rows are deleted whoever is connected.
             if clauses.expiry.is_some() && old.is_some() {
@@ -117,17 +120,42 @@ impl Binder<'_> {
 
     fn check_keys(&self, table: &BoundTable, partitions: &LogicalPartitions) -> Result<(), SqlError> {
         for key in &partitions.keys {
-            let bound = self.key_part(table, "partition function", key).map_err(|failed| match failed.code {
-                codes::UNKNOWN_COLUMN if self.parsed.mysql.partitions.is_none() => SqlError::new(
+            let label = key.trim_matches('`');
+            let unknown = || match &self.parsed.mysql.partitions {
+                None => SqlError::new(
                     codes::PARTITION_COLUMN_NEEDED,
-                    format!("A column of {key} has a partitioning function dependency and cannot be dropped or renamed."),
+                    format!(
+                        "The partitioning depends on '{label}', whose columns cannot be dropped or renamed"
+                    ),
                 ),
-                _ => failed,
-            });
-            if !partitions.has_columns && !bound?.0.bound_type().is_integer() {
+                Some(_) if partitions.has_columns => SqlError::new(
+                    codes::PARTITION_COLUMN_UNKNOWN,
+                    format!("Field '{label}' in list of fields for partition function not found in table"),
+                ),
+                Some(_) => SqlError::new(
+                    codes::UNKNOWN_COLUMN,
+                    format!("Unknown column in partition function '{label}'"),
+                ),
+            };
+            let is_allowed = if partitions.has_columns {
+                let of = SqlType::of_column(key_column(table.schema.table(), key).ok_or_else(unknown)?);
+                let is_string = matches!(
+                    of,
+                    SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Binary(_) | SqlType::Varbinary(_)
+                );
+                of.is_integer()
+                    || is_string
+                    || matches!(of, SqlType::Date | SqlType::DateTime(_) | SqlType::Time(_))
+            } else {
+                let bound = self.key_part(table, "partition function", key);
+                let bound = bound
+                    .map_err(|failed| if failed.code == codes::UNKNOWN_COLUMN { unknown() } else { failed });
+                bound?.0.bound_type().is_integer()
+            };
+            if !is_allowed {
                 return error(
                     codes::PARTITION_COLUMN_TYPE,
-                    format!("Field '{key}' is of a not allowed type for this type of partitioning"),
+                    format!("Field '{label}' is of a not allowed type for this type of partitioning"),
                 );
             }
         }
@@ -228,6 +256,9 @@ impl Binder<'_> {
             _ => match self.value_of_text(text)? {
                 Datum::Null if all.is_list => Ok("NULL".to_owned()),
                 number @ (Datum::Int(_) | Datum::UInt(_)) => Ok(number.text()),
+                Datum::Binary(bytes) if all.has_columns && str::from_utf8(&bytes).is_err() => {
+                    Ok(format!("x'{}'", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()))
+                }
                 value if all.has_columns && !value.is_null() => Ok(check_text::string(&value.text())),
                 _ => Err(invalid(text)),
             },
@@ -247,42 +278,12 @@ impl Binder<'_> {
             return error(codes::LAST_PARTITION, "Cannot remove all partitions, use DROP TABLE instead");
         }
         super::refuse([(all.partitions.len() > PARTITIONS_MAX, "more than 8192 partitions")])?;
-        let (mut names, mut values) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
         for partition in &all.partitions {
             if !names.insert(partition.name.to_lowercase()) {
                 return error(
                     codes::DUPLICATE_PARTITION,
                     format!("Duplicate partition name {}", partition.name),
-                );
-            }
-            if all.is_list && !partition.tuples.iter().all(|tuple| values.insert(tuple)) {
-                return error(
-                    codes::PARTITION_VALUE_REPEATED,
-                    "Multiple definition of same constant in list partitioning",
-                );
-            }
-        }
-        for pair in all.partitions.windows(2).filter(|_| !all.is_list) {
-            let ascends = match pair[0].tuples[0]
-                .iter()
-                .zip(&pair[1].tuples[0])
-                .find(|(a, b)| a != b || *a == MAXVALUE)
-            {
-                Some((a, _)) if a == MAXVALUE && !all.has_columns => {
-                    return error(
-                        codes::PARTITION_MAXVALUE,
-                        "MAXVALUE can only be used in last partition definition",
-                    );
-                }
-                Some((a, b)) if a != MAXVALUE => {
-                    b == MAXVALUE || self.value_of_text(&format!("{a} < {b}"))?.truth() == Some(true)
-                }
-                _ => false,
-            };
-            if !ascends {
-                return error(
-                    codes::PARTITION_ORDER,
-                    "VALUES LESS THAN value must be strictly increasing for each partition",
                 );
             }
         }

@@ -20,6 +20,7 @@ use crate::{
     bind::{
         Alteration, ConstraintPlan, Method, TableName, added_indexes, check_members,
         index::{TableChange, cannot_drop, duplicate_name},
+        partition_values::check_partition_values,
         table_exists,
     },
     error::{SqlError, codes},
@@ -98,6 +99,7 @@ impl Runner {
                 .await?;
         }
         check_members(&alteration.new.columns)?;
+        check_partition_values(&alteration.new, &self.session)?;
         let ConstraintPlan { revision, adds, of_copy } =
             self.in_constraint_scope(|scope| alteration.plan_constraints(scope))?;
         let Alteration { name, new_name, old, new, .. } = &alteration;

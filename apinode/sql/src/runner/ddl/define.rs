@@ -28,8 +28,8 @@ use twofold_proto::{
 
 use crate::{
     bind::{
-        BoundTable, Define, TableName, check_members, inherit_collation, settle_default_collation,
-        table_exists,
+        BoundTable, Define, TableName, check_members, inherit_collation,
+        partition_values::check_partition_values, settle_default_collation, table_exists,
     },
     collation,
     error::{SqlError, codes},
@@ -348,6 +348,7 @@ impl Runner {
                 let mut new = table.clone();
                 let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
                 settle_default_collation(&mut new, of_database);
+                check_partition_values(&new, &self.session)?;
                 let known = || handle.tables().table(&table.name).ok().map(|schema| schema.id);
                 let before = known().filter(|_| *if_not_exists);
                 let creation = match self.creation(new, constraints) {

@@ -1,0 +1,92 @@
+//! Checks that no row can belong to two logical partitions. Values compare in the types and collations of their columns.
+
+use std::cmp::Ordering;
+
+use twofold_proto::schema::{Column, Table};
+
+use super::{Binder, names::same_name};
+use crate::{
+    budget::Kept,
+    error::{SqlError, codes},
+    expression::store::store,
+    parse::{
+        logical_partitions::{LogicalPartitions, MAXVALUE},
+        parse_expression,
+        text::quoted,
+    },
+    session::Session,
+    types::SqlType,
+    value::Datum,
+};
+
+/// The values of a partition in the form in which they compare. `None` is MAXVALUE.
+type Tuple = Vec<Option<Datum>>;
+
+/// The column that a key of `PARTITION BY … COLUMNS` names.
+pub(super) fn key_column<'t>(table: &'t Table, key: &str) -> Option<&'t Column> {
+    table.columns.iter().find(|column| same_name(&quoted(&column.name), key))
+}
+
+/// The collations of the table's columns must be final.
+pub(crate) fn check_partition_values(table: &Table, session: &Session) -> Result<(), SqlError> {
+    let Some(text) = table.options().partitioning else { return Ok(()) };
+    let all = LogicalPartitions::parse(&text)?;
+    let columns: Vec<_> =
+        all.keys.iter().map(|key| key_column(table, key).filter(|_| all.has_columns)).collect();
+    let evaluate = |literal: &str| {
+        Binder::new(&|_| None, session, 0, &parse_expression(literal)?.0).value_of_text(literal)
+    };
+    let value = |(literal, column): (&String, &Option<&Column>)| match literal.as_str() {
+        MAXVALUE => Ok(None),
+        _ => comparable(evaluate(literal)?, *column, session).map(Some),
+    };
+    let mut tuples: Vec<Tuple> = all
+        .partitions
+        .iter()
+        .flat_map(|partition| &partition.tuples)
+        .map(|tuple| tuple.iter().zip(&columns).map(value).collect())
+        .collect::<Result<_, _>>()?;
+    if all.is_list {
+        tuples.sort_by(compare);
+    }
+    let Some([first, _]) = tuples.array_windows().find(|[a, b]| compare(a, b).is_ge()) else { return Ok(()) };
+    Err(if all.is_list {
+        SqlError::new(
+            codes::PARTITION_VALUE_REPEATED,
+            "Multiple definition of same constant in list partitioning",
+        )
+    } else if !all.has_columns && first[0].is_none() {
+        SqlError::new(codes::PARTITION_MAXVALUE, "MAXVALUE can only be used in last partition definition")
+    } else {
+        SqlError::new(
+            codes::PARTITION_ORDER,
+            "VALUES LESS THAN value must be strictly increasing for each partition",
+        )
+    })
+}
+
+fn comparable(value: Datum, column: Option<&Column>, session: &Session) -> Result<Datum, SqlError> {
+    let Some(column) = column.filter(|_| !value.is_null()) else { return Ok(value) };
+    let (sql_type, context) = (SqlType::of_column(column), session.context(&[], Kept::default()));
+    match store(&value, column, sql_type, 1, &context) {
+        Ok(stored)
+            if context.warnings.borrow().count == 0
+                && sql_type.is_integer() == value.as_bytes().is_none() =>
+        {
+            Ok(Datum::from_column(stored.borrowed(), column.column_type, sql_type).folded(column.collation))
+        }
+        _ => Err(SqlError::new(
+            codes::PARTITION_VALUE_TYPE,
+            format!("Partition column values of incorrect type for column '{}'", column.name),
+        )),
+    }
+}
+
+/// Values after MAXVALUE do not count.
+fn compare(a: &Tuple, b: &Tuple) -> Ordering {
+    let decide = |pair: (&Option<Datum>, &Option<Datum>)| match pair {
+        (Some(a), Some(b)) => Some(a.sort_order(b)).filter(|order| order.is_ne()),
+        (a, b) => Some(a.is_none().cmp(&b.is_none())),
+    };
+    a.iter().zip(b).find_map(decide).unwrap_or(Ordering::Equal)
+}
