@@ -1,7 +1,7 @@
 //! Events. See `docs/reference/sql-events.md`.
 //!
 //! The catalog has an event as a procedure without parameters, so that it is compiled, backed up and replicated like one. A space
-//! ends its name, which no routine's can, and its [`Schedule`] takes the place of the routine's data access.
+//! ends its name, which no routine's can, and its schedule takes the place of the routine's data access.
 
 use twofold_expr::interval::{self, Unit};
 use twofold_proto::stored_program::{ProgramKind, StoredProgram};
