@@ -382,18 +382,7 @@ impl Assembly {
     /// # Errors
     /// If there is no such column, it is in the primary key or has been changed already, or the value does not fit.
     pub fn assign(&mut self, name: &str, change: Change<'_>) -> Result<(), Error> {
-        let schema = &self.shape.schema;
-        let index = column(schema, name)?;
-        if self.assigned.contains(&index) {
-            return twice(schema, index);
-        }
-        if schema.primary_key.contains(&index) {
-            let text = format!(
-                "column `{name}` of table `{}` is in the primary key and cannot be changed",
-                schema.name
-            );
-            return error(ErrorCode::BadColumn, text);
-        }
+        let (schema, index) = (&self.shape.schema, self.assignable(name)?);
         self.bytes += 16;
         if let Change::Set(value) | Change::Append(value) | Change::Prepend(value) = &change {
             self.bytes += value.as_bytes().map_or(0, <[u8]>::len);
@@ -406,6 +395,32 @@ impl Assembly {
         self.assigned.push(index);
         self.operation.assign(index, change);
         Ok(())
+    }
+
+    /// Like [`Assembly::assign`], for the result of an encoded expression.
+    pub(crate) fn compute(&mut self, name: &str, expression: &[u8]) -> Result<(), Error> {
+        let index = self.assignable(name)?;
+        self.bytes += 16 + expression.len();
+        self.assigned.push(index);
+        self.operation.set_computed(index, expression);
+        Ok(())
+    }
+
+    #[inline]
+    fn assignable(&self, name: &str) -> Result<u16, Error> {
+        let schema = &self.shape.schema;
+        let index = column(schema, name)?;
+        if self.assigned.contains(&index) {
+            return twice(schema, index);
+        }
+        if schema.primary_key.contains(&index) {
+            let text = format!(
+                "column `{name}` of table `{}` is in the primary key and cannot be changed",
+                schema.name
+            );
+            return error(ErrorCode::BadColumn, text);
+        }
+        Ok(index)
     }
 
     /// Whether it is a read that takes a lock, and so needs a transaction.

@@ -21,6 +21,7 @@ use twofold_cluster_client::{
 use twofold_proto::{
     disk_table::redis_pages_of,
     error::ErrorCode,
+    format::ClusterVersion,
     ids::TableSet,
     ids::{Endpoint, NodeId, WorkerId},
     message::{self, CatalogChange, Status},
@@ -562,7 +563,6 @@ impl Cluster {
         mut body: impl AsyncFnMut(&mut Transaction) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let begun = Instant::now();
-        let limit = self.deadline.unwrap_or(DEFAULT_DEADLINE);
         let mut age = 0;
         loop {
             let mut transaction = Transaction::new(self.clone(), isolation, age);
@@ -575,12 +575,17 @@ impl Cluster {
                 },
                 Err(error) => error,
             };
-            if !error.is_temporary() || error.code().is_out_of_space() || begun.elapsed() >= limit {
-                return Err(error);
-            }
+            let Some(delay) = self.retry_delay(&error, begun) else { return Err(error) };
             age = age.max(error.age());
-            sleep(RETRY_REST).await;
+            sleep(delay).await;
         }
+    }
+
+    /// The pause before the next attempt at a transaction that first began at `begun`; `None` if it should not be retried.
+    #[doc(hidden)]
+    pub fn retry_delay(&self, error: &Error, begun: Instant) -> Option<Duration> {
+        let has_time = begun.elapsed() < self.deadline.unwrap_or(DEFAULT_DEADLINE);
+        (error.is_temporary() && !error.code().is_out_of_space() && has_time).then_some(RETRY_REST)
     }
 
     /// The committed rows of a table.
@@ -618,12 +623,26 @@ impl Cluster {
     /// nobody will ask for outcomes any more.
     pub async fn close(self) {
         self.shared.stop();
+        self.ended().await;
+    }
+
+    /// Waits until the client has stopped, which it does on its own only after a panic. It can be cancelled.
+    #[doc(hidden)]
+    pub async fn ended(&self) {
         for thread in &self.shared.threads {
-            if let Some(ended) = thread.ended.lock().await.take() {
+            let mut ended = thread.ended.lock().await;
+            if let Some(ended) = ended.as_mut() {
                 // Its sender is dropped at the end.
                 let _ = ended.await;
             }
+            *ended = None;
         }
+    }
+
+    /// The cluster version that this client has learned.
+    #[doc(hidden)]
+    pub fn version(&self) -> ClusterVersion {
+        self.shared.threads[0].handle.cluster_version()
     }
 
     /// The way to one of the threads, each in turn.

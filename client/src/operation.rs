@@ -34,6 +34,12 @@ impl Table {
         self.0.table()
     }
 
+    /// The definition, with its SQL attributes.
+    #[doc(hidden)]
+    pub fn schema(&self) -> &Schema {
+        &self.0
+    }
+
     /// Reads a row. A row that is not there is no error. The key has the primary key's columns, in its order.
     pub fn read<'v>(&self, key: impl IntoIterator<Item = impl Into<ValueRef<'v>>>) -> Operation {
         self.of_key(OperationKind::Read, key)
@@ -272,6 +278,21 @@ impl Operation {
     /// The column takes this value.
     pub fn set<'v>(self, column: &str, value: impl Into<ValueRef<'v>>) -> Operation {
         self.assign(column, Change::Set(value.into()))
+    }
+
+    /// Sets the column with this index only if the earlier assignments have changed the row. Requires cluster version 14.
+    #[doc(hidden)]
+    pub fn set_if_changed(self, column: u16, value: &ValueRef<'_>) -> Operation {
+        self.part(&[Update, Write], "assignments", |assembly| {
+            assembly.operation.set_if_changed(column, value);
+            Ok(())
+        })
+    }
+
+    /// Assigns the result of an encoded expression. Requires cluster version 15.
+    #[doc(hidden)]
+    pub fn set_computed(self, column: &str, expression: &[u8]) -> Operation {
+        self.part(&[Update, Write], "assignments", |assembly| assembly.compute(column, expression))
     }
 
     /// This number, which may be negative, is added to the column.

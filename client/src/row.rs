@@ -59,6 +59,13 @@ impl Row {
         names.zip(&self.values)
     }
 
+    /// The values, in the order of [`Row::iter`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn values(&self) -> &[Value] {
+        &self.values
+    }
+
     /// The values alone.
     pub fn into_values(self) -> Vec<Value> {
         self.values

@@ -117,7 +117,7 @@ def cargo_build(targets: list[str]) -> set[TestBinary]:
 
 def build(layers: set[str]) -> list[TestBinary]:
     """Builds what the layers need, and returns their test binaries."""
-    programs = ["--bins", "--examples"] if layers & {"docs", "api", "processes", "clients", "sql"} else []
+    programs = ["--lib", "--bins", "--examples"] if layers & {"docs", "api", "processes", "clients", "sql"} else []
     named = [f"--test={target}" for (_, target), layer in TARGET_LAYERS.items() if layer in layers]
     binaries: set[TestBinary] = set()
     # --tests omits the process tests and overrides --test, so it needs its own invocation.
@@ -201,6 +201,8 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "lint" in layers:
         jobs.append(command_job("lint scripts", "scripts/lib/lint-scripts"))
         jobs.append(command_job("lint manual", "tests/manual/run lint"))
+    if "lint" in layers and not quick:
+        jobs.append(command_job("lint bindings", "scripts/lib/lint-bindings"))
     if "docs" in layers:
         jobs.append(command_job("docs references", "tests/manual/run reference", **PREBUILT))
     return jobs
@@ -254,6 +256,7 @@ def soak_jobs() -> list[Job]:
         command_job("soak schedules", "tests/sql/run generated-schedules --count 20000", **PREBUILT),
         command_job("soak captured statements", "tests/sql/run captured", **PREBUILT),
         *program_jobs("soak clients", "tests/clients/soak"),
+        command_job("soak wheel", "tests/clients/bindings --wheel", **PREBUILT),
         command_job("soak fuzz", "scripts/fuzz --minutes 3"),
         command_job("soak install", "tests/install/run"),
         command_job("soak helm", "tests/helm/run", **PREBUILT),

@@ -1,0 +1,65 @@
+package twofold;
+
+import java.nio.file.Path;
+import java.time.Duration;
+
+/** The options of {@link Cluster#connect(String, Options)}. */
+public final class Options {
+    private String tls = "";
+    private String secretFile = "";
+    private String zone = "";
+    private int connectTimeoutMs;
+    private int timeoutMs;
+    private boolean durable;
+
+    /** The defaults. */
+    public Options() {}
+
+    /** The directory of the client's certificate. */
+    public Options tls(Path directory) {
+        tls = directory.toAbsolutePath().toString();
+        return this;
+    }
+
+    /** The file with the cluster's secret. */
+    public Options secretFile(Path file) {
+        secretFile = file.toAbsolutePath().toString();
+        return this;
+    }
+
+    /** The client's availability zone. */
+    public Options zone(String name) {
+        zone = name;
+        return this;
+    }
+
+    /** How long to wait for the cluster; 10 s by default. */
+    public Options connectTimeout(Duration time) {
+        connectTimeoutMs = milliseconds(time);
+        return this;
+    }
+
+    /** How long a request is retried; 5 s by default. */
+    public Options timeout(Duration time) {
+        timeoutMs = milliseconds(time);
+        return this;
+    }
+
+    /** Whether commits wait for the disks. */
+    public Options durable(boolean waits) {
+        durable = waits;
+        return this;
+    }
+
+    private static int milliseconds(Duration time) {
+        if (time.toDays() >= 24 || time.toMillis() < 1) {
+            throw new IllegalArgumentException("a timeout must be from 1 ms to 24 days, not " + time);
+        }
+        return (int) time.toMillis();
+    }
+
+    Request request(String addresses) {
+        var request = new Request(Request.Command.CONNECT, 0, null).text(addresses);
+        return request.text(tls).text(secretFile).text(zone).count(connectTimeoutMs).count(timeoutMs).flag(durable);
+    }
+}
