@@ -11,8 +11,9 @@ use std::{
 
 use clap::{Args, Subcommand};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CustomExtension, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    RevokedCertParams,
 };
 use time::{Duration, OffsetDateTime};
 use twofold_grpc::show::aligned;
@@ -20,8 +21,14 @@ use twofold_mgmnode::{
     config,
     status::{self, NodeKind},
 };
-use twofold_proto::config::ClusterConfig;
-use twofold_runtime::tls::{AUTHORITY, CERTIFICATE, KEY, REVOKED};
+use twofold_proto::{
+    access::{Right, Scope},
+    config::ClusterConfig,
+};
+use twofold_runtime::{
+    restricted,
+    tls::{AUTHORITY, CERTIFICATE, KEY, REVOKED},
+};
 use x509_parser::{extensions::GeneralName, parse_x509_crl, pem::parse_x509_pem};
 
 use crate::client::Failure;
@@ -63,11 +70,20 @@ enum Command {
     },
     /// Creates an additional certificate for a program, a person, or a node with host names not in the
     /// config.
+    ///
+    /// The certificate grants full access, unless --read or --write restricts it. Without these options, an
+    /// existing restricted certificate is renewed with the same databases.
     Add {
         /// Name of the certificate's owner.
         name: String,
         /// For a server, the host names and addresses that clients connect to.
         hosts: Vec<String>,
+        /// Restricts the certificate to native clients, and lets it read this database. Can be repeated.
+        #[arg(long, value_name = "DATABASE", conflicts_with = "hosts")]
+        read: Vec<String>,
+        /// Like --read, and also lets it write and lock the database's rows.
+        #[arg(long, value_name = "DATABASE", conflicts_with = "hosts")]
+        write: Vec<String>,
     },
     /// Revokes a certificate, by adding it to the crl.pem of every subdirectory.
     ///
@@ -77,7 +93,7 @@ enum Command {
         /// Name of the certificate's owner, or the path of a certificate file.
         name: String,
     },
-    /// Lists certificates with their hosts and expiry dates.
+    /// Lists certificates with their expiry dates, hosts and access.
     Show,
 }
 
@@ -97,13 +113,31 @@ pub fn run(Certs { dir, days, command }: &Certs) -> Result<(), Failure> {
                 false => println!("{} has new certificates: {}", dir.display(), made.join(", ")),
             }
         }
-        Command::Add { name, hosts } => {
+        Command::Add { name, hosts, read, write } => {
             let is_name = |name: &str| !name.is_empty() && !name.contains(['/', '\0']) && name != "..";
             if !is_name(name) || name == AUTHORITY_DIR {
                 return Err(Failure(format!("invalid certificate name '{name}'")));
             }
-            Authority::open(dir)?.certify(dir, name, hosts, *days)?;
-            println!("created {}", dir.join(name).display());
+            let reads = read.iter().map(|database| (Right::Read, &**database));
+            let rights: Vec<_> =
+                reads.chain(write.iter().map(|database| (Right::Write, &**database))).collect();
+            let scope = (!rights.is_empty()).then(|| Scope::new(rights)).transpose().map_err(Failure)?;
+            let own = dir.join(name);
+            let previous = self::read(&own.join(CERTIFICATE)).ok();
+            let scope = Authority::open(dir)?.certify(dir, name, hosts, scope, *days)?;
+            println!(
+                "created {}{}",
+                own.display(),
+                scope.as_ref().map(|scope| format!(" ({scope})")).unwrap_or_default()
+            );
+            if let Some(previous) = previous.filter(|previous| previous.scope != scope)
+                && !revoked(dir)?.contains_key(&previous.serial)
+            {
+                eprintln!(
+                    "warning: the previous certificate ({}) stays valid; pass a copy of it to `twofold certs revoke`",
+                    access(previous.scope.as_ref())
+                );
+            }
         }
         Command::Revoke { name } => {
             let own = dir.join(name).join(CERTIFICATE);
@@ -146,7 +180,7 @@ pub fn init(dir: &Path, config: &ClusterConfig, days: i64) -> Result<Vec<String>
                 && hosts.iter().all(|host| known.hosts.contains(host))
         };
         if !read(&dir.join(&name).join(CERTIFICATE)).is_ok_and(|known| is_good(&known)) {
-            authority.certify(dir, &name, &hosts, days)?;
+            authority.certify(dir, &name, &hosts, None, days)?;
             made.push(name);
         }
     }
@@ -158,6 +192,12 @@ struct Known {
     hosts: BTreeSet<String>,
     until: OffsetDateTime,
     serial: Vec<u8>,
+    /// Set if it is restricted.
+    scope: Option<Scope>,
+}
+
+fn access(scope: Option<&Scope>) -> String {
+    scope.map_or("full".into(), Scope::to_string)
 }
 
 fn read(path: &Path) -> Result<Known, Failure> {
@@ -176,7 +216,8 @@ fn read(path: &Path) -> Result<Known, Failure> {
     };
     let hosts = names.map(|names| names.value.general_names.iter().filter_map(host).collect());
     let (until, serial) = (certificate.validity().not_after.to_datetime(), certificate.raw_serial().to_vec());
-    Ok(Known { hosts: hosts.unwrap_or_default(), until, serial })
+    let scope = restricted::grant(&pem.contents).map_err(|error| wrong(&error))?.map(|grant| grant.scope);
+    Ok(Known { hosts: hosts.unwrap_or_default(), until, serial, scope })
 }
 
 /// The serial numbers that the authority has revoked, and when.
@@ -208,19 +249,19 @@ fn table(dir: &Path) -> Result<String, Failure> {
     }
     names.sort();
     let revoked = revoked(dir)?;
-    let mut rows = vec![["NAME", "VALID UNTIL", "HOSTS"].map(String::from)];
+    let mut rows = vec![["NAME", "VALID UNTIL", "HOSTS", "ACCESS"].map(String::from)];
     for name in names {
         let file = if name == AUTHORITY_DIR { AUTHORITY } else { CERTIFICATE };
         let path = dir.join(&name).join(file);
         if path.exists() {
-            let Known { hosts, until, serial } = read(&path)?;
+            let Known { hosts, until, serial, scope } = read(&path)?;
             let note = match until < OffsetDateTime::now_utc() {
                 _ if revoked.contains_key(&serial) => " (revoked)",
                 true => " (expired)",
                 false => "",
             };
             let hosts: Vec<String> = hosts.into_iter().collect();
-            rows.push([name, format!("{}{note}", until.date()), hosts.join(", ")]);
+            rows.push([name, format!("{}{note}", until.date()), hosts.join(", "), access(scope.as_ref())]);
         }
     }
     Ok(aligned(&rows))
@@ -271,22 +312,51 @@ impl Authority {
     }
 
     /// Gives a certificate for these hosts, and the machine that it is used on.
-    fn certify(&self, dir: &Path, name: &str, hosts: &[String], days: i64) -> Result<(), Failure> {
+    ///
+    /// Without a `scope`, it keeps that of the certificate that it replaces. Returns the scope that it has.
+    fn certify(
+        &self,
+        dir: &Path,
+        name: &str,
+        hosts: &[String],
+        mut scope: Option<Scope>,
+        days: i64,
+    ) -> Result<Option<Scope>, Failure> {
+        let path = dir.join(name).join(CERTIFICATE);
+        let unclear = |Failure(text)| {
+            Failure(format!("{text}; remove that file to issue a certificate with full access"))
+        };
+        // A node always has full access, so its damaged certificate can be replaced.
+        if scope.is_none() && path.exists() {
+            scope = match read(&path) {
+                Err(_) if !hosts.is_empty() => None,
+                known => known.map_err(unclear)?.scope,
+            };
+        }
+        if scope.is_some() && !hosts.is_empty() {
+            return Err(unclear(Failure(format!("{} is restricted, and cannot have hosts", path.display()))));
+        }
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(wrong)?;
         let names: BTreeSet<String> = hosts.iter().cloned().chain(LOCAL.map(String::from)).collect();
         let named = CertificateParams::new(names.into_iter().collect::<Vec<_>>()).map_err(wrong)?;
         let mut parameters = parameters(name, days);
-        parameters.subject_alt_names = named.subject_alt_names;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        parameters.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        if let Some(scope) = &scope {
+            parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::Other(restricted::OID.into())];
+            parameters.custom_extensions =
+                vec![CustomExtension::from_oid_content(&restricted::OID, restricted::extension(scope))];
+        } else {
+            parameters.subject_alt_names = named.subject_alt_names;
+            parameters.extended_key_usages =
+                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        }
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(wrong)?.pem();
         let files =
             [(AUTHORITY, &self.certificate), (KEY, &key.serialize_pem()), (CERTIFICATE, &certificate)];
         write(&dir.join(name), &files)?;
         match fs::read_to_string(dir.join(AUTHORITY_DIR).join(REVOKED)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            list => write(&dir.join(name), &[(REVOKED, &list?)]),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(scope),
+            list => write(&dir.join(name), &[(REVOKED, &list?)]).map(|()| scope),
         }
     }
 
@@ -362,6 +432,36 @@ mod tests {
     use twofold_runtime::Credentials;
 
     use super::*;
+
+    #[test]
+    fn renewal_never_widens_a_certificate() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, config) = (
+            dir.path(),
+            config::read("", "[[data]]\nid = 11\nhost = \"a\"\n[[data]]\nid = 12\nhost = \"b\"\n").unwrap(),
+        );
+        let add = |hosts: &[&str], read: &[&str], write: &[&str]| {
+            let [hosts, read, write] =
+                [hosts, read, write].map(|list| list.iter().map(|it| it.to_string()).collect());
+            let command = Command::Add { name: CLIENT.into(), hosts, read, write };
+            run(&Certs { dir: dir.into(), days: 10, command }).map_err(|Failure(text)| text)
+        };
+        let scope = || Credentials::load(Some(&dir.join(CLIENT))).unwrap().grant().unwrap().scope.to_string();
+        assert!(init(dir, &config, 100).is_ok());
+        add(&[], &["b", "a"], &["b"]).unwrap();
+        add(&[], &[], &[]).unwrap();
+        assert!(add(&["db1"], &[], &[]).unwrap_err().contains("is restricted"));
+        for invalid in ["", "*", "a.t", "a, write c", "MySQL", "redis"] {
+            assert!(add(&[], &[invalid], &[]).is_err(), "{invalid}");
+        }
+        assert!(init(dir, &config, 100).is_ok_and(|made| made == [CLIENT]));
+        assert_eq!(scope(), "read a, write b");
+        fs::write(dir.join(CLIENT).join(CERTIFICATE), "damaged").unwrap();
+        assert!(add(&[], &[], &[]).is_err() && init(dir, &config, 100).is_err());
+        let long = "é".repeat(64);
+        add(&[], &[&long], &[]).unwrap();
+        assert_eq!(scope(), format!("read {long}"));
+    }
 
     #[test]
     fn what_is_missing_or_ends_soon_is_made() {

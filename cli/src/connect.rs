@@ -154,6 +154,7 @@ fn own_fault(peer: Peer, own: Option<&Path>) -> Option<String> {
             "the client certificate in {} has expired; `twofold certs init` renews certificates",
             dir.display()
         )),
+Some(dir) if credentials().grant().is_some() => Some(format!("the certificate in {} is restricted, and works only for native clients", dir.display())),
         Some(_) => None,
     }
 }

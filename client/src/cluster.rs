@@ -19,6 +19,7 @@ use twofold_cluster_client::{
     request::{Answer, Durability, Isolation, Options, Request, Results},
 };
 use twofold_proto::{
+    access::{Grant, Right},
     disk_table::redis_pages_of,
     error::ErrorCode,
     format::ClusterVersion,
@@ -194,7 +195,13 @@ impl Builder {
         tables: SharedTables,
     ) -> Result<Cluster, Error> {
         let permits = Semaphore::new(self.in_flight);
-        let shared = Arc::new(Shared { threads, tables, next: AtomicUsize::new(0), permits });
+        let shared = Arc::new(Shared {
+            threads,
+            tables,
+            next: AtomicUsize::new(0),
+            permits,
+            grant: found.directory.credentials().grant(),
+        });
         let durability = Durability::Memory;
         let cluster = Cluster {
             snapshot: None,
@@ -278,6 +285,8 @@ struct Shared {
     /// The thread that is asked next, before the remainder is taken.
     next: AtomicUsize,
     permits: Semaphore,
+    /// Set if the certificate is restricted. It only improves errors; the nodes enforce it.
+    grant: Option<Arc<Grant>>,
 }
 
 impl Shared {
@@ -328,7 +337,7 @@ impl Cluster {
         let tables = handle.tables().clone();
         let threads = vec![Thread { handle, mailbox: Mailbox::new(), ended: Mutex::new(None) }];
         let permits = Semaphore::new(in_flight);
-        let shared = Arc::new(Shared { threads, tables, next: AtomicUsize::new(0), permits });
+        let shared = Arc::new(Shared { threads, tables, next: AtomicUsize::new(0), permits, grant: None });
         Cluster { shared, deadline: None, durability: Durability::Memory, snapshot: None, in_flight }
     }
 
@@ -367,7 +376,12 @@ impl Cluster {
     /// # Errors
     /// [`ErrorCode::NoSuchTable`].
     pub fn table(&self, name: &str) -> Result<Table, Error> {
-        Ok(Table(self.shared.tables.newest().table(name)?.clone()))
+        match (self.shared.tables.newest().table(name), &self.shared.grant) {
+            (Err(_), Some(grant)) if !grant.permits(Right::Read, name) => {
+                Err(grant.denial(format_args!("access table `{name}`")).into())
+            }
+            (table, _) => Ok(Table(table?.clone())),
+        }
     }
 
     /// Creates a table. When this returns, every serving node knows it.

@@ -203,7 +203,8 @@ pub fn connect_accounted(
     holder: Option<Arc<dyn Holder>>,
 ) -> (Driver<Client, ClientOwner>, Handle) {
     let Connect { own, config, directory, tables, mailbox } = connect;
-    let mut client = Client::new(Setup { bounds, ..setup(own, &config) });
+    let mut client =
+        Client::with_grant(Setup { bounds, ..setup(own, &config) }, directory.credentials().grant());
     client.hand_off_catalogs();
     let (waiting, mut handed_out) = (Waiting::default(), HandedOut::default());
     if holder.is_some() {

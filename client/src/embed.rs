@@ -243,7 +243,7 @@ pub fn start<W: Workload + 'static>(
     let (directory, metrics, own) = (found.directory.clone(), Metrics::new().driver(&name), mailbox.clone());
     let run = move || {
         let owner = DirectoryOwner { directory: directory.clone() };
-        let machine = Load::new(Client::new(setup), make());
+        let machine = Load::new(Client::with_grant(setup, directory.credentials().grant()), make());
         Driver::<_, DirectoryOwner>::new(machine, owner, own, directory, metrics).run()
     };
     let ended = twofold_runtime::thread::spawn(&name, run)?;

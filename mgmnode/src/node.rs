@@ -5,6 +5,7 @@
 //! they have to mend, `signs` who of them hangs, `telling` the cluster's log, `settings` what people change of the config, `guard` what keeps a leader from deciding that has lost its register, `rebuild` how it gets one
 //! from the data nodes, `enquiry` how a voter comes back that has lost its own.
 
+mod access;
 mod cutover;
 mod enquiry;
 mod guard;
@@ -25,16 +26,20 @@ mod topology;
 mod trouble;
 mod upgrade;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use twofold_proto::{
+    access::Grant,
     catalog::Definitions,
     config::ClusterConfig,
     error::{Error, ErrorCode},
     figure::Figure,
     format,
     ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, ViewNumber},
-    link::{FrameHeader, Message, Messages, Received},
+    link::{FrameHeader, Hello, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
     message::{Kind, Life},
@@ -123,6 +128,8 @@ pub struct ManagementNode {
     peers: BTreeMap<LinkId, Peer>,
     /// The last catalog that was sent on each link, from which its next delta starts.
     sent_catalogs: BTreeMap<LinkId, Definitions>,
+    /// The links of restricted clients.
+    grants: BTreeMap<LinkId, Arc<Grant>>,
     replica: Replica,
     /// While its directory is empty.
     enquiry: Option<Enquiry>,
@@ -248,6 +255,7 @@ impl ManagementNode {
             reshape: reshape::Reshape::default(),
             peers: BTreeMap::new(),
             sent_catalogs: BTreeMap::new(),
+            grants: BTreeMap::new(),
             replica,
             enquiry: None,
             strangers: BTreeSet::new(),
@@ -350,7 +358,7 @@ impl ManagementNode {
 
     fn link(&mut self, now: Time, input: LinkInput<'_>, effects: &mut Vec<Effect>) {
         match input {
-            LinkInput::Hello { connection, hello } => self.hello(connection, &hello, effects),
+            LinkInput::Hello { connection, hello } => self.hello(connection, &hello, None, effects),
             LinkInput::Connected { link, incarnation, received } => {
                 self.connected(link, incarnation, received, effects);
             }
@@ -402,6 +410,7 @@ impl ManagementNode {
         // A kind without a name here is of a later version.
         let Ok(kind) = Kind::from_number(message.kind) else { return Ok(()) };
         match kind {
+            _ if self.grants.contains_key(&link) => self.restricted_message(now, link, kind, message.body),
             Kind::RaftOrd => {
                 let (log, raft) = decode_message(message.body)?;
                 if !self.is_management(peer.node)
@@ -776,6 +785,18 @@ impl Linked for ManagementNode {
 
     fn links(&mut self) -> &mut Links {
         &mut self.links
+    }
+
+    fn restricted_hello(
+        &mut self,
+        now: Time,
+        connection: u64,
+        hello: &Hello,
+        grant: Arc<Grant>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Error> {
+        self.note_pause(now);
+        self.admit_restricted(connection, hello, grant, effects)
     }
 
     fn end_turn(&mut self, now: Time, effects: &mut Vec<Effect>) {

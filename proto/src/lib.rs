@@ -1,6 +1,8 @@
 //! What all nodes of a cluster share: ids, time, errors, limits, column types and rows, placement, links, messages,
 //! and the step contract. Pure: no IO, no clock, no global state.
 
+#[doc(hidden)]
+pub mod access;
 pub mod aggregate;
 pub mod annotation;
 #[doc(hidden)]

@@ -1,8 +1,10 @@
 //! All links of one machine, and how its driver serves them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
+    access::Grant,
+    error::Error,
     format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, NodeId, WorkerId},
     link::{FrameHeader, Hello, HelloReply, LEADING_VERSION_MAX, Link, Received},
@@ -124,6 +126,23 @@ pub trait Linked: Machine {
     fn links(&mut self) -> &mut Links;
     /// The inputs of this turn have been handled.
     fn end_turn(&mut self, now: Time, effects: &mut Vec<Self::Effect>);
+
+    /// Takes the place of a step with [`LinkInput::Hello`] if the peer has a restricted certificate. Only a machine that enforces
+    /// the grant may accept it.
+    ///
+    /// # Errors
+    /// The reason with which the driver must refuse the connection.
+    #[doc(hidden)]
+    fn restricted_hello(
+        &mut self,
+        _now: Time,
+        _connection: u64,
+        hello: &Hello,
+        grant: Arc<Grant>,
+        _effects: &mut Vec<Self::Effect>,
+    ) -> Result<(), Error> {
+        Err(grant.denial(format_args!("connect to {}", hello.to)))
+    }
 }
 
 #[derive(Debug)]

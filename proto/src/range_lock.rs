@@ -49,6 +49,14 @@ impl LockedRange {
         LockedRange::with_gate(operation).map(|(range, _)| range)
     }
 
+    /// Whether a `LockRange` only locks a range. The same kind also carries gates, releases, searches, range writes and routines.
+    #[doc(hidden)]
+    pub fn is_plain(operation: &OperationRef<'_>) -> bool {
+        operation.key.is_empty()
+            && operation.parse_body().is_ok_and(|body| matches!(body.row, Some([0 | 1, 0 | 1, ..])))
+            && LockedRange::of(operation).is_ok()
+    }
+
     /// Like [`LockedRange::of`], and also returns the timestamp of a [gate](Operation::lock_gate).
     pub fn with_gate(operation: &OperationRef<'_>) -> Result<(LockedRange, Option<u64>), Malformed> {
         let body = operation.parse_body()?;

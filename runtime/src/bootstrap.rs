@@ -86,7 +86,7 @@ fn ask(address: &str, credentials: &Credentials) -> Result<ClusterConfig, String
         version: PROTOCOL_VERSION,
         cluster: String::new(),
         from: STRANGER,
-        incarnation: incarnation(),
+        incarnation: credentials.grant().map_or_else(incarnation, |grant| grant.session(incarnation())),
         to: Endpoint::node(NodeId(0)),
         to_incarnation: Incarnation(0),
         received: 0,

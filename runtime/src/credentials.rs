@@ -3,7 +3,7 @@
 use std::{fmt, io, net, path::Path, str::FromStr, sync::Arc};
 
 use tokio::net::TcpStream;
-use twofold_proto::{config::Address, figure::Figure};
+use twofold_proto::{access::Grant, config::Address, figure::Figure};
 
 use crate::{
     http::HTTP,
@@ -114,6 +114,12 @@ impl Credentials {
     #[doc(hidden)]
     pub fn secret_file(&self) -> Option<&Path> {
         self.secret.as_ref().map(|secret| &*secret.path)
+    }
+
+    /// What the process's own certificate permits, if it is restricted.
+    #[doc(hidden)]
+    pub fn grant(&self) -> Option<Arc<Grant>> {
+        self.identity.as_ref()?.grant()
     }
 
     /// Whether the process can use TLS.
@@ -256,9 +262,19 @@ impl Credentials {
     /// # Errors
     /// If the handshake fails.
     pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> io::Result<Stream> {
+        self.accept_with(stream, protocol, false).await
+    }
+
+    /// The same. A caller that `enforces_grants` also gets clients with restricted certificates.
+    pub(crate) async fn accept_with(
+        &self,
+        stream: TcpStream,
+        protocol: &[u8],
+        enforces_grants: bool,
+    ) -> io::Result<Stream> {
         match &self.identity {
             Some(identity) if self.require_tls() || begins_with(&stream, HANDSHAKE).await? => {
-                identity.accept(stream, protocol).await
+                identity.accept(stream, protocol, enforces_grants).await
             }
             _ => Ok(Stream::Plain(stream)),
         }

@@ -7,6 +7,7 @@ use std::{
     io, mem,
     pin::Pin,
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
@@ -16,9 +17,10 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 use twofold_proto::{
+    access::Grant,
     ids::{Endpoint, WorkerId},
-    link::FrameHeader,
-    links::{LinkId, LinkInput, Linked},
+    link::{FrameHeader, Hello, HelloReply},
+    links::{LinkEffect, LinkId, LinkInput, Linked},
     route::WATCH_EVERY,
     time::Time,
 };
@@ -372,6 +374,9 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
                     O::deliver(message, machine, now, effects)
                 });
             }
+            Delivery::Connection(socket, hello) if let Some(grant) = socket.grant() => {
+                self.greet_restricted(now, socket, &hello, grant)
+            }
             Delivery::Connection(socket, hello) if hello.to.worker == WorkerId::TRUNK => {
                 self.network.accept_trunk(socket, &hello);
             }
@@ -387,6 +392,22 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
                 self.stopping.get_or_insert(now + STOP_TIME);
                 self.open = true;
             }
+        }
+    }
+
+    fn greet_restricted(&mut self, now: Time, socket: Arrival, hello: &Hello, grant: Arc<Grant>) {
+        let connection = self.network.greeted(socket);
+        // The channels of a trunk would arrive without the grant.
+        let mut admitted = Err(grant.denial("open a trunk"));
+        if hello.to.worker != WorkerId::TRUNK {
+            self.step_with(now, Input::Hello { peer: hello.from }, |machine, effects| {
+                admitted = machine.restricted_hello(now, connection, hello, grant, effects);
+            });
+        }
+        if let Err(error) = admitted {
+            let reply = HelloReply::Refused { temporary: false, reason: error.text };
+            self.network
+                .carry_out(self.machine.links(), LinkEffect::Answer { connection, link: None, reply });
         }
     }
 

@@ -36,6 +36,8 @@ pub mod recorder;
 mod relay;
 pub mod resolver;
 #[doc(hidden)]
+pub mod restricted;
+#[doc(hidden)]
 pub mod revocation;
 pub mod scrape;
 mod secret;

@@ -214,10 +214,14 @@ impl Listener {
         let protocol = self.others.as_ref().map_or(&b""[..], |(protocol, _)| protocol);
         let mut stream = match is_plain_link {
             true => Socket::Plain(stream),
-            false => self.credentials.accept(stream, protocol).await?,
+            false => self.credentials.accept_with(stream, protocol, true).await?,
         };
         let is_admitted = may_be_plain || stream.is_encrypted();
+        let grant = stream.grant()?;
         if !is_plain_link && !stream.is_link() {
+            if let Some(grant) = grant {
+                return Err(io::Error::other(grant.denial("call management commands").text));
+            }
             // Browsers and Prometheus cannot prove the secret. What they can read is public without TLS.
             if !is_admitted && protocol != HTTP {
                 return Err(io::Error::other(self.credentials.demand()));
@@ -234,6 +238,12 @@ impl Listener {
         let hello = read_hello(&mut stream).await?;
         if !is_admitted {
             let reason = self.credentials.demand().into();
+            refuse(&mut stream.into_arrival()?, &HelloReply::Refused { temporary: false, reason });
+        } else if let Some(grant) =
+            grant.filter(|_| hello.to.worker == WorkerId::RELAY && !self.credentials.require_tls())
+        {
+            // The target would not ask for the certificate again.
+            let reason = grant.denial("use a relay while TLS is optional").text;
             refuse(&mut stream.into_arrival()?, &HelloReply::Refused { temporary: false, reason });
         } else if let Some(relay) = self.relay.as_ref().filter(|_| hello.to.worker == WorkerId::RELAY) {
             // An error only ends the connection, which both of its ends notice.

@@ -327,7 +327,8 @@ impl Network {
             self.next_serial += 1;
             let (to, is_client) = (hello.to, self.directory.doors(hello.from.node).is_none());
             dialing.begin(link, serial, hello, &self.directory, &self.attempts, |route| {
-                trunk::is_shared(links, is_client, to).then(|| self.trunks.get(to.node, route))
+                (trunk::is_shared(links, is_client, to) && self.directory.credentials().grant().is_none())
+                    .then(|| self.trunks.get(to.node, route))
             });
         }
     }
@@ -355,6 +356,7 @@ impl Network {
                 if has_socket
                     && self.directory.doors(links.own().node).is_none()
                     && fan_out::is_offered(links, peer)
+                    && self.directory.credentials().grant().is_none()
                     && let Some(beside) = self.peers[&link].connection.zip(links.hello(link))
                 {
                     let trunk = (route, self.trunks.get(peer.node, route));

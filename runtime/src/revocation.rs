@@ -23,7 +23,7 @@ use rustls::{
 };
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
-use crate::tls::Stream;
+use crate::{restricted, tls::Stream};
 
 const REVOKED: rustls::Error = rustls::Error::InvalidCertificate(CertificateError::Revoked);
 /// How long [`was_refused`] remembers a client. A node that is refused tries again much sooner.
@@ -179,7 +179,11 @@ pub fn was_refused(name: &str) -> bool {
 
 /// A verifier that records its refusals for [`was_refused`].
 #[derive(Debug)]
-pub(crate) struct Recording(pub Arc<dyn ClientCertVerifier>);
+pub(crate) struct Recording {
+    pub ordinary: Arc<dyn ClientCertVerifier>,
+    /// Set only for a port that enforces grants.
+    pub restricted: Option<restricted::Verifier>,
+}
 
 impl ClientCertVerifier for Recording {
     fn verify_client_cert(
@@ -188,7 +192,12 @@ impl ClientCertVerifier for Recording {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.0.verify_client_cert(certificate, intermediates, now).inspect_err(|error| {
+        let verified = match (&self.restricted, restricted::grant(certificate)) {
+            (_, Ok(None)) => self.ordinary.verify_client_cert(certificate, intermediates, now),
+            (Some(verifier), Ok(Some(_))) => verifier.verify(certificate, intermediates, now),
+            _ => Err(CertificateError::InvalidPurpose.into()),
+        };
+        verified.inspect_err(|error| {
             if *error == REVOKED
                 && let Some(name) = common_name(certificate)
             {
@@ -198,11 +207,11 @@ impl ClientCertVerifier for Recording {
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.0.client_auth_mandatory()
+        self.ordinary.client_auth_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
+        self.ordinary.root_hint_subjects()
     }
 
     fn verify_tls12_signature(
@@ -211,7 +220,7 @@ impl ClientCertVerifier for Recording {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
+        self.ordinary.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -220,10 +229,10 @@ impl ClientCertVerifier for Recording {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
+        self.ordinary.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.ordinary.supported_verify_schemes()
     }
 }

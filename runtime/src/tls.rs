@@ -29,11 +29,12 @@ use tokio::{
     time,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-use twofold_proto::figure::Figure;
+use twofold_proto::{access::Grant, figure::Figure};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 pub use crate::credentials::Credentials;
 use crate::{
+    restricted,
     revocation::{self, Chain, Recording, Watch},
     socket::Socket,
     transport::Arrival,
@@ -70,6 +71,10 @@ struct Configs {
     client: Arc<ClientConfig>,
     /// None of who has no certificate.
     server: Option<Arc<ServerConfig>>,
+    /// Also accepts restricted certificates. It has its own session cache, because a resumed session is not verified again.
+    link_server: Option<Arc<ServerConfig>>,
+    /// Set if the process's own certificate is restricted.
+    grant: Option<Arc<Grant>>,
     /// See [`expiry`].
     expiry: Option<u64>,
     own: Chain,
@@ -185,16 +190,23 @@ fn configure(dir: &Path) -> Result<Configs, String> {
     let client = configure_client(&authority)?;
     let (chain, key) = (read_certificates(&certificate)?, read_key(&key)?);
     let wrong = |error: &dyn fmt::Display| format!("{}: {error}", dir.display());
-    let verifier = client_verifier(&authority)?.build();
-    let server = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])
-        .map_err(|error| wrong(&error))?
-        .with_client_cert_verifier(Arc::new(Recording(verifier.map_err(|error| wrong(&error))?)))
-        .with_single_cert(chain.clone(), key.clone_key())
-        .map_err(|error| wrong(&error))?;
+    let ordinary = client_verifier(&authority)?.build().map_err(|error| wrong(&error))?;
+    let restricted =
+        restricted::Verifier::new(read_roots(&authority)?, &revocations).map_err(|error| wrong(&error))?;
+    let serve = |restricted| {
+        ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .expect("ring has TLS 1.3")
+            .with_client_cert_verifier(Arc::new(Recording { ordinary: ordinary.clone(), restricted }))
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map(Arc::new)
+            .map_err(|error| wrong(&error))
+    };
+    let (server, link_server) = (Some(serve(None)?), Some(serve(Some(restricted))?));
+    let grant = restricted::grant(&chain[0]).map_err(|error| wrong(&error))?.map(Arc::new);
     let (expiry, own) = (expiry(&chain), Chain::new(&chain));
     let client = client.with_client_auth_cert(chain, key).map_err(|error| wrong(&error))?;
-    Ok(Configs { client: Arc::new(client), server: Some(Arc::new(server)), expiry, own, revocations })
+    Ok(Configs { client: Arc::new(client), server, link_server, grant, expiry, own, revocations })
 }
 
 impl Identity {
@@ -211,6 +223,8 @@ impl Identity {
         let configs = RwLock::new(Arc::new(Configs {
             client,
             server: None,
+            link_server: None,
+            grant: None,
             expiry: None,
             own: Chain::default(),
             revocations: Vec::new(),
@@ -262,13 +276,21 @@ impl Identity {
         Ok(Box::new(stream))
     }
 
-    pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> io::Result<Stream> {
-        let server = self
-            .configs()
-            .server
-            .clone()
-            .ok_or_else(|| io::Error::other("no server certificate is configured"))?;
-        accept(stream, &server, &[LINKS, protocol]).await
+    pub fn grant(&self) -> Option<Arc<Grant>> {
+        self.configs().grant.clone()
+    }
+
+    pub async fn accept(
+        &self,
+        stream: TcpStream,
+        protocol: &[u8],
+        enforces_grants: bool,
+    ) -> io::Result<Stream> {
+        let configs = self.configs();
+        let server = if enforces_grants { &configs.link_server } else { &configs.server };
+        let server =
+            server.as_ref().ok_or_else(|| io::Error::other("no server certificate is configured"))?;
+        accept(stream, server, &[LINKS, protocol]).await
     }
 }
 
@@ -383,6 +405,11 @@ pub fn said(error: &io::Error) -> String {
             | AlertDescription::BadCertificate
             | AlertDescription::CertificateRequired,
         ) => "the peer rejected our certificate: its cluster uses a different certificate authority".into(),
+        rustls::Error::AlertReceived(AlertDescription::UnsupportedCertificate) => {
+            "the peer rejected our kind of certificate; a restricted one works only for native clients, \
+             and not with nodes of earlier releases"
+                .into()
+        }
         rustls::Error::InvalidMessage(_) => "the peer does not use TLS: start it with --tls as well".into(),
         other => other.to_string(),
     }
@@ -427,6 +454,12 @@ impl Stream {
         revocation::common_name(self.peer_certificates()?.first()?)
     }
 
+    /// The grant of the other end, if its certificate is restricted. A resumed session has the original certificate.
+    pub(crate) fn grant(&self) -> io::Result<Option<Grant>> {
+        let Some([certificate, ..]) = self.peer_certificates() else { return Ok(None) };
+        restricted::grant(certificate).map_err(io::Error::other)
+    }
+
     /// Whether the other end has said that it speaks links.
     pub(crate) fn is_link(&self) -> bool {
         matches!(self, Stream::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(LINKS))
@@ -445,7 +478,7 @@ impl Stream {
 
     /// Its parts, for a driver.
     pub(crate) fn into_arrival(self) -> io::Result<Arrival> {
-        let watch = Watch::new(&self);
+        let (watch, grant) = (Watch::new(&self), self.grant()?.map(Arc::new));
         let (stream, mut tls) = match self {
             Stream::Plain(stream) => return Ok(Arrival::Plain(stream.into_std()?.into())),
             Stream::Tls(stream) => match *stream {
@@ -461,7 +494,7 @@ impl Stream {
         };
         tls.set_buffer_limit(Some(SESSION_BYTES));
         let arrived = vec![0; SESSION_BYTES].into();
-        let session = Box::new(Session { tls, watch, arrived, taken: 0, end: 0, may_have_more: true });
+        let session = Box::new(Session { tls, watch, grant, arrived, taken: 0, end: 0, may_have_more: true });
         Ok(Arrival::Tls(stream.into_std()?.into(), session))
     }
 }
@@ -528,6 +561,8 @@ pub(crate) struct Session {
     tls: rustls::Connection,
     /// Once it has fired, reads and writes fail.
     pub watch: Watch,
+    /// Set if the peer's certificate is restricted.
+    pub grant: Option<Arc<Grant>>,
     /// What was read of the socket; TLS has not been given the part from `taken` to `end`.
     arrived: Box<[u8]>,
     taken: usize,

@@ -3,8 +3,11 @@
 use std::{
     io::{self, IoSlice, IoSliceMut},
     os::fd::OwnedFd,
+    sync::Arc,
     task::{Context, Waker},
 };
+
+use twofold_proto::access::Grant;
 
 use crate::{
     pipe::{CAPACITY, Pipe},
@@ -24,6 +27,11 @@ pub(crate) enum Arrival {
 }
 
 impl Arrival {
+    /// The peer's grant, if its certificate is restricted.
+    pub fn grant(&self) -> Option<Arc<Grant>> {
+        if let Arrival::Tls(_, session) = self { session.grant.clone() } else { None }
+    }
+
     /// Sends a short message. The connection is new and its buffer empty, so it takes the message at once.
     pub fn say(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {

@@ -11,6 +11,7 @@ impl Worker {
     pub(super) fn has_backlog(&self) -> bool {
         self.cx.pacing.has_work()
             || self.ticker.has_work()
+            || self.access.has_work(&self.cx)
             || self.reclaim.reclaims_eagerly(&self.cx, &self.moves)
             || self.eviction.has_work()
             || self.redo.can_resume(&self.cx)
@@ -33,6 +34,7 @@ impl Worker {
             self.run_tasks();
         }
         self.resume_delayed();
+        self.release_held();
         self.apply_slice();
         self.participant.release_slice(&mut self.cx);
         self.maintain();

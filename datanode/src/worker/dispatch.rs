@@ -31,7 +31,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 impl Worker {
     pub(super) fn step_link(&mut self, input: LinkInput<'_>) {
         match input {
-            LinkInput::Hello { connection, hello } => self.on_hello(connection, &hello),
+            LinkInput::Hello { connection, hello } => _ = self.on_hello(connection, &hello),
             LinkInput::Connected { link, incarnation, received } => {
                 if self.cx.links.connected(link, incarnation, received).is_err() {
                     self.cx.link_effect(LinkEffect::Disconnect { link });
@@ -52,7 +52,8 @@ impl Worker {
         }
     }
 
-    fn on_hello(&mut self, connection: u64, hello: &Hello) {
+    /// Returns the link, if it accepts the connection.
+    pub(super) fn on_hello(&mut self, connection: u64, hello: &Hello) -> Option<LinkId> {
         let refused =
             |temporary, reason: &str| (None, HelloReply::Refused { temporary, reason: reason.into() });
         let is_data = self.cx.config.data_node(hello.from.node).is_some();
@@ -85,6 +86,7 @@ impl Worker {
             (Some(link), reply)
         };
         self.cx.link_effect(LinkEffect::Answer { connection, link, reply });
+        link
     }
 
     /// Disconnects API nodes that were removed from the cluster.
@@ -102,6 +104,7 @@ impl Worker {
     pub(super) fn drop_client(&mut self, link: LinkId) {
         let Some(client) = self.cx.peers.remove_client(link) else { return };
         self.cx.links.remove(link);
+        self.access.forget(link, self.cx.now);
         self.cx.link_effect(LinkEffect::Close { link });
         self.cx.outcomes.session_gone(client.session, self.cx.now);
         self.coordinator.abort_session(&mut self.cx, client.session);
@@ -118,28 +121,15 @@ impl Worker {
         if is_client && header.epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD {
             return self.on_malformed(id, Malformed("epoch from a client"));
         }
-        self.cx.epoch = self.cx.epoch.max(header.epoch);
-        if received == Received::New {
-            let (mut messages, mut prefetched) = (Messages::new(payload), 0);
-            while let Some(next) = messages.clone().next() {
-                let handled = next.and_then(|next| {
-                    self.on_messages(
-                        id,
-                        is_client,
-                        Kind::from_number(next.kind)?,
-                        &mut messages,
-                        &mut prefetched,
-                    )
-                });
-                if let Err(malformed) = handled {
-                    return self.on_malformed(id, malformed);
-                }
-                self.run_tasks();
-                if self.cx.links.get(id).is_none() {
-                    // The message brought a view without the sender.
-                    return;
-                }
-            }
+        let payload = if received == Received::New { payload } else { &[] };
+        let handled = if self.access.restricts(id) {
+            self.on_restricted_frame(id, header.epoch, payload)
+        } else {
+            self.cx.epoch = self.cx.epoch.max(header.epoch);
+            self.dispatch_messages(id, is_client, payload)
+        };
+        if let Err(malformed) = handled {
+            return self.on_malformed(id, malformed);
         }
         let Some(link) = self.cx.links.writing(id) else { return };
         let before = link.acknowledged();
@@ -153,6 +143,26 @@ impl Worker {
             self.run_tasks();
             self.continue_copies(id, 0);
         }
+    }
+
+    /// Handles messages that are trusted, or have been checked.
+    #[inline]
+    pub(super) fn dispatch_messages(
+        &mut self,
+        id: LinkId,
+        is_client: bool,
+        payload: &[u8],
+    ) -> Result<(), Malformed> {
+        let (mut messages, mut prefetched) = (Messages::new(payload), 0);
+        while let Some(next) = messages.clone().next() {
+            self.on_messages(id, is_client, Kind::from_number(next?.kind)?, &mut messages, &mut prefetched)?;
+            self.run_tasks();
+            if self.cx.links.get(id).is_none() {
+                // The message brought a view without the sender.
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Handles the next message, which is of this kind, or a run of them. `prefetched` counts the decisions ahead whose write sets

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `context` | clocks, store, links, peers, pacing and memory accounts |
 //! | `dispatch`, `key_requests`, `ahead` | frames, their messages, runs of key requests, and prefetching for them |
+//! | `access` | checking the messages of clients with restricted certificates |
 //! | `admission` | refusing requests under load |
 //! | `tasks`, `backlog` | work that is left to the end of a step, or to a later event-loop iteration |
 //! | `coordinator` | the TC: statements, Prepare and the decision |
@@ -22,6 +23,7 @@
 //! | `upkeep` | the catalog, ticks, expiry, eviction, partition moves and reports |
 //! | `metrics`, `observe` | counters and gauges, and what the simulator's checks need to see |
 
+mod access;
 mod admission;
 mod ahead;
 mod backlog;
@@ -47,11 +49,14 @@ mod write;
 use std::{cell::RefCell, sync::Arc};
 
 use twofold_proto::{
+    access::Grant,
     catalog::Definitions,
     config::ClusterConfig,
+    error::Error,
     figure::Figure,
     format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, PartitionId},
+    link::Hello,
     links::{LinkEffect, LinkInput, Linked, Links},
     machine::Machine,
     time::Time,
@@ -64,6 +69,7 @@ pub use self::observe::{Observed, WaitEdge};
 #[cfg(feature = "mutations")]
 use self::replica::Part;
 use self::{
+    access::Access,
     cold::Cold,
     context::Context,
     coordinator::CoordinatorState,
@@ -110,6 +116,7 @@ pub enum Effect {
 #[derive(Debug)]
 pub struct Worker {
     cx: Context,
+    access: Access,
     coordinator: CoordinatorState,
     participant: ParticipantState,
     batches: Batches,
@@ -146,6 +153,7 @@ impl Worker {
     ) -> Worker {
         Worker {
             cx: Context::new(config, own, incarnation, data_memory),
+            access: Access::default(),
             coordinator: CoordinatorState::default(),
             participant: ParticipantState::default(),
             batches: Batches::default(),
@@ -201,6 +209,7 @@ impl Worker {
     /// Whether nothing is under way: no loading, transaction, lock, write set, question, copy or snapshot. For the simulator.
     pub fn is_idle(&self) -> bool {
         self.redo.is_loaded()
+            && self.access.is_idle()
             && self.participant.is_idle()
             && self.write_sets.is_empty()
             && self.batches.is_empty()
@@ -437,6 +446,20 @@ impl Linked for Worker {
 
     fn links(&mut self) -> &mut Links {
         &mut self.cx.links
+    }
+
+    fn restricted_hello(
+        &mut self,
+        now: Time,
+        connection: u64,
+        hello: &Hello,
+        grant: Arc<Grant>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Error> {
+        self.begin_step(now, effects);
+        let admitted = self.admit_restricted(connection, hello, grant);
+        self.end_step(effects);
+        admitted
     }
 
     fn end_turn(&mut self, now: Time, effects: &mut Vec<Effect>) {

@@ -29,6 +29,7 @@ use twofold_proto::{
 use super::*;
 use crate::disk::FromDisk;
 
+mod access;
 mod batches;
 mod blind;
 mod bounds;

@@ -1,7 +1,10 @@
 //! Who has a link, and what is told to all of them.
 
+use std::sync::Arc;
+
 use raft::eraftpb;
 use twofold_proto::{
+    access::Grant,
     config::NodeKind,
     format::ClusterVersion,
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
@@ -68,7 +71,13 @@ impl ManagementNode {
         effects.push(Effect::Link(LinkEffect::Connect { link, to }));
     }
 
-    pub(super) fn hello(&mut self, connection: u64, hello: &Hello, effects: &mut Vec<Effect>) {
+    pub(super) fn hello(
+        &mut self,
+        connection: u64,
+        hello: &Hello,
+        grant: Option<Arc<Grant>>,
+        effects: &mut Vec<Effect>,
+    ) {
         let objection = self.links.objection(hello).or_else(|| self.objection(hello));
         let (link, reply) = match objection {
             Some(reply) => (None, reply),
@@ -83,6 +92,7 @@ impl ManagementNode {
                 supported: Some(ClusterVersion(hello.version)),
             };
             self.peers.insert(link, peer);
+            self.grants.extend(grant.map(|grant| (link, grant)));
         }
         effects.push(Effect::Link(LinkEffect::Answer { connection, link, reply }));
         if let Some(link) = link {
@@ -183,6 +193,7 @@ impl ManagementNode {
 
     fn drop_link(&mut self, link: LinkId, effects: &mut Vec<Effect>) {
         self.peers.remove(&link);
+        self.grants.remove(&link);
         self.sent_catalogs.remove(&link);
         if let Some(gone) = self.links.remove(link) {
             effects.push(Effect::Link(LinkEffect::Close { link }));
@@ -346,7 +357,8 @@ impl ManagementNode {
             }
             Kind::ViewOrd => link.send(kind as u8, 0, |out| self.register.view().put(out)),
             Kind::CatalogOrd => {
-                let catalog = self.register.definitions();
+                let visible = self.grants.get(&id).map(|grant| grant.visible(self.register.definitions()));
+                let catalog = visible.as_ref().unwrap_or(self.register.definitions());
                 let previous = self.sent_catalogs.insert(id, catalog.clone());
                 link.send_catalog(self.register.version(), previous.as_ref(), catalog);
             }

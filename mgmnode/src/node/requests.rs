@@ -218,7 +218,9 @@ impl ManagementNode {
 
     pub(super) fn catalog_request(&mut self, now: Time, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let CatalogReq { request, change } = format::decode(body)?;
-        let refusal = if self.leading.is_none() {
+        let refusal = if let Some(denial) = self.denial_of(link, &change) {
+            Some(denial)
+        } else if self.leading.is_none() {
             Some(self.no_leader())
         } else if self.changes.len() >= CHANGES_MAX {
             Some(Error::new(

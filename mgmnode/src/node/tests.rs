@@ -1,5 +1,6 @@
 //! Management nodes on a network in memory.
 
+mod access;
 mod columns;
 mod driver;
 mod empty_directory;
@@ -345,7 +346,7 @@ fn however_many_clients_there_are_nodes_are_let_in() {
             received: 0,
         };
         let mut effects = Vec::new();
-        node.hello(incarnation, &hello, &mut effects);
+        node.hello(incarnation, &hello, None, &mut effects);
         effects.iter().any(|effect| {
             matches!(effect, Effect::Link(LinkEffect::Answer { reply: HelloReply::Refused { .. }, .. }))
         })

@@ -212,6 +212,18 @@ impl Definitions {
         other.tables.diff(&self.tables).map(id).copied().collect()
     }
 
+    /// The same version with only the chosen tables, and without views, stored programs and the state of replication.
+    pub(crate) fn with_only(&self, is_chosen: impl Fn(&TableDef) -> bool) -> Definitions {
+        let mut part = Definitions::default();
+        for table in self.tables.values().filter(|table| is_chosen(table)) {
+            part.index(table);
+            part.tables.insert(table.id, table.clone());
+            part.closed.extend(self.closed.get_key_value(&table.id));
+        }
+        (part.version, part.next_table, part.identity) = (self.version, self.next_table, self.identity);
+        part
+    }
+
     /// Adds a table, or replaces the one with the same ID.
     pub fn insert(&mut self, entry: TableEntry) {
         let bytes = stored::entry_bytes(&entry);

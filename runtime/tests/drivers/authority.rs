@@ -2,15 +2,21 @@
 
 use std::{fs, path::Path};
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    date_time_ymd,
+};
 use tempfile::TempDir;
-use twofold_runtime::{Credentials, tls};
+use twofold_proto::access::Scope;
+use twofold_runtime::{Credentials, restricted, tls};
 
 /// An authority, and the directories of those to whom it has given certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
     directories: Vec<TempDir>,
+    /// Restricts the certificates that it issues from now on.
+    pub scope: Option<Scope>,
 }
 
 impl Authority {
@@ -19,7 +25,7 @@ impl Authority {
         let mut parameters = CertificateParams::default();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = parameters.self_signed(&key).unwrap().pem();
-        Authority { issuer: Issuer::new(parameters, key), certificate, directories: Vec::new() }
+        Authority { issuer: Issuer::new(parameters, key), certificate, directories: Vec::new(), scope: None }
     }
 
     /// Those of a node at this host, good until that year.
@@ -41,6 +47,11 @@ impl Authority {
         let mut parameters = CertificateParams::new([host.to_owned()]).unwrap();
         parameters.not_before = date_time_ymd(2010, 1, 1);
         parameters.not_after = date_time_ymd(until, 1, 1);
+        if let Some(scope) = &self.scope {
+            parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::Other(restricted::OID.into())];
+            parameters.custom_extensions =
+                vec![CustomExtension::from_oid_content(&restricted::OID, restricted::extension(scope))];
+        }
         let certificate = parameters.signed_by(&key, &self.issuer).unwrap().pem();
         let files = [
             (tls::AUTHORITY, self.certificate.clone()),

@@ -10,6 +10,7 @@ use std::{
 
 use twofold_ports::ReservedPort;
 use twofold_proto::{
+    access::Scope,
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     link::{Hello, HelloReply, MAGIC, PROTOCOL_VERSION},
     random::Random,
@@ -421,6 +422,44 @@ fn who_shows_no_certificate_of_the_cluster_is_told_so() {
         let said = objection(to, from).expect("it was let in");
         assert!(said.contains(expected), "{said}");
     }
+}
+
+#[test]
+fn a_restricted_certificate_is_refused_where_no_machine_enforces_it() {
+    let (mut ours, mut others) = (Authority::new(), Authority::new());
+    let (node, scope) = (ours.credentials("127.0.0.1", 2040), Scope::parse("read shop").ok());
+    (ours.scope, others.scope) = (scope.clone(), scope);
+    let [app, expired] = [2040, 2020].map(|year| ours.credentials("127.0.0.1", year));
+    let stranger = others.credentials("127.0.0.1", 2040);
+    std::fs::copy(node.dir().unwrap().join("ca.pem"), stranger.dir().unwrap().join("ca.pem")).unwrap();
+    let stranger = Credentials::load(stranger.dir()).unwrap();
+    for (to, from, expected) in [
+        (&node, &app, "cannot connect to node 2"),
+        // This resumes the TLS session.
+        (&node, &app, "cannot connect to node 2"),
+        (&node, &expired, "has expired"),
+        (&node, &stranger, "different certificate authority"),
+        (&app, &node, "invalid peer certificate"),
+    ] {
+        let said = objection(to, from).expect("it was let in");
+        assert!(said.contains(expected), "{said}");
+    }
+    let server = Node::start_with(2, node.clone(), |_| ());
+    let trunk = Hello { to: Endpoint::new(NodeId(2), WorkerId::TRUNK), ..hello() };
+    let refusal = send_once(&server.address.to_string(), &app, &trunk, 1, &[], PATIENCE).unwrap_err();
+    assert!(refusal.to_string().contains("cannot open a trunk"), "{refusal}");
+    server.stop();
+
+    // The client offers the sessions of its links to another port of the same process.
+    let other_port = thread::spawn("http", move || async move {
+        let port = listener::bind("127.0.0.1:0").await.unwrap();
+        let near = tokio::net::TcpStream::connect(port.local_addr().unwrap()).await.unwrap();
+        let far = port.accept().await.unwrap().0;
+        let (_, accepted) =
+            tokio::join!(app.connect(near, "127.0.0.1", b"http/1.1"), node.accept(far, b"http/1.1"));
+        assert!(accepted.unwrap_err().to_string().contains("invalid peer certificate"));
+    });
+    other_port.unwrap().join().unwrap().unwrap();
 }
 
 #[test]

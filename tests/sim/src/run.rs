@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use twofold_apinode::request::{Answer, Request};
 use twofold_proto::{
+    access::{Grant, Scope},
     error::ErrorCode,
     ids::{PartitionId, TransactionId},
     machine::Machine,
@@ -28,7 +29,9 @@ use crate::{
     inquiry::{self, Inquiry},
     redis::{self, Redis},
     resize::Resizer,
-    scenario::{CLOCKS_AHEAD, FAULTS_MIN, FEATURE_SEEDS, Profile, Scenario, has_relays},
+    scenario::{
+        CLOCKS_AHEAD, FAULTS_MIN, FEATURE_SEEDS, Profile, Scenario, has_relays, has_restricted_clients,
+    },
     sql::{self, Sql},
     streams::{self, Streams},
     workload::{Context, Step, WINDOW, Workload, expiry, rows},
@@ -147,6 +150,9 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     world.disk_tables = scenario.disk;
     world.speed = scenario.speed;
     world.has_relays = has_relays(scenario.seed);
+    world.grant = has_restricted_clients(scenario.seed).then(|| {
+        Grant { name: "app".into(), scope: Scope::parse("write twofold").expect("it is valid") }.into()
+    });
     world.has_signals = FEATURE_SEEDS.contains(&scenario.seed);
     if scenario.starts_with_old_release() {
         world.install_old_release(scenario.upgraded_version());

@@ -148,6 +148,14 @@ pub fn has_searches(seed: u64) -> bool {
     SEARCH_SEEDS.contains(&seed) && seed % 8 != 5 && !has_redis(seed)
 }
 
+/// Seeds in which clients can have a restricted certificate.
+pub const RESTRICTED_SEEDS: std::ops::Range<u64> = 11_000_000..12_000_000;
+
+/// Whether all clients but the first have one in the scenario of a seed. This is not combined with an upgrade.
+pub fn has_restricted_clients(seed: u64) -> bool {
+    RESTRICTED_SEEDS.contains(&seed) && seed % 8 != 5 && !has_redis(seed)
+}
+
 /// A feature of large clusters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {
@@ -390,6 +398,8 @@ impl Scenario {
                 (vec![(Mix::Registers(4), 1), (Mix::Bank(4), 1), (Mix::Expiry, 1)], Vec::new(), false);
             (self.rest, self.fault_every) = (Duration::from_secs(6), Duration::from_secs(2));
             self.faults = self.faults.min(FAULTS_MIN + 1);
+        } else if has_restricted_clients(self.seed) {
+            self.use_restricted_clients();
         } else if has_searches(self.seed) {
             self.use_sql(sql::Style::Searches);
             self.config.snapshot_repeatable_read = true;
@@ -414,6 +424,23 @@ impl Scenario {
             self.mix.extend((!self.is_upgrade()).then_some((Mix::RangeUpdates, 3)));
         }
         self
+    }
+
+    /// Keeps the workloads that need none of SQL's operations.
+    fn use_restricted_clients(&mut self) {
+        self.sql.clear();
+        self.mix.retain(|(mix, _)| !matches!(mix, Mix::Queries | Mix::Swaps | Mix::Families));
+        self.config.api_nodes = config(1, 1, 1, 3, 8).api_nodes;
+        // With short pauses, faults meet commits in flight.
+        if self.profile == Profile::Deaths && self.seed.is_multiple_of(3) {
+            (self.mix, self.impatient) = (vec![(Mix::Replies, 16)], false);
+            (self.rest, self.fault_every) = (Duration::from_millis(2), Duration::from_millis(150));
+        }
+        // The trusted client's seals take some workers' epochs ahead of the others'.
+        self.mix.push((Mix::Seals, 3));
+        if has_large_values(self.seed) {
+            self.add_large_values(self.copied);
+        }
     }
 
     fn use_redis(&mut self, styles: &[Style]) {

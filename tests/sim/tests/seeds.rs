@@ -24,9 +24,9 @@ use twofold_sim::{
     scenario::{
         BINARY_LOG_SEEDS, DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED,
         FIRST_RELAY_SEED, FIRST_SCHEDULE_SEED, FIRST_SCRIPT_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS,
-        SEARCH_SEEDS, STABLE_SEEDS, Scenario, feature_of, has_foreign_keys, has_isolation_checks,
-        has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_relays, has_scripts,
-        has_searches, has_streams, has_swaps, sql_style,
+        RESTRICTED_SEEDS, SEARCH_SEEDS, STABLE_SEEDS, Scenario, feature_of, has_foreign_keys,
+        has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_relays,
+        has_restricted_clients, has_scripts, has_searches, has_streams, has_swaps, sql_style,
     },
     sql::{Flaw, Style},
 };
@@ -454,6 +454,28 @@ fn the_fixed_set_of_seeds_with_searches() {
     let more = seeds.filter(|seed| !first.contains(seed)).take(if runs_all { 100 } else { 6 });
     run_until(first.into_iter().chain(more), |_, covered| !runs_all && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_restricted_clients() {
+    let rare = ["a restricted client connected", "a refusal was planted"];
+    let runs_all = env::var_os("SIM_ALL_SEEDS").is_some();
+    let is_small_failover = |it: Scenario| {
+        it.profile == Profile::Deaths
+            && it.seed.is_multiple_of(3)
+            && it.config.replicas == 2
+            && it.workers.iter().sum::<u16>() <= 4
+            && !it.moves
+    };
+    // The first seeds have the other workloads, a system restart and a broken network.
+    let least = RESTRICTED_SEEDS.start + if runs_all { 100 } else { 3 };
+    let seeds = RESTRICTED_SEEDS.filter(|&seed| {
+        has_restricted_clients(seed) && (seed <= least || is_small_failover(Scenario::generate(seed)))
+    });
+    run_until(seeds.take(if runs_all { 120 } else { 30 }), |seed, covered| {
+        seed > least && covered.missed(&rare).is_empty()
+    })
+    .assert_passed_through(&rare);
 }
 
 #[test]

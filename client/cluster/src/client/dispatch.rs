@@ -1,6 +1,7 @@
 //! Calls on their way: sent, tried again, cancelled, swept at their deadlines.
 
 use twofold_proto::{
+    access::transaction_number,
     error::{Error, ErrorClass, ErrorCode},
     ids::{Epoch, PartitionId},
     message::{
@@ -177,7 +178,9 @@ impl Client {
             && !matches!(call.work, Work::Read | Work::Scan { .. } | Work::Range { .. } | Work::Query(_))
         {
             call.token.transaction.session = self.setup.incarnation;
-            call.token.transaction.number = self.session.next_transaction();
+            let count = self.session.next_transaction();
+            call.token.transaction.number =
+                if self.grant.is_some() { transaction_number(count, link.peer()) } else { count };
             call.disowned = false;
             call.token.coordinator = Coordinator { endpoint: link.peer(), incarnation: link.incarnation() };
         }

@@ -61,6 +61,7 @@ use std::{
 };
 
 use twofold_proto::{
+    access::Grant,
     catalog::{CatalogReceiver, Definitions},
     config::ClusterConfig,
     counters,
@@ -296,6 +297,8 @@ pub struct Client {
     epoch: Epoch,
     /// The newest epoch of its own commits.
     commit_epoch: Epoch,
+    /// Set if its certificate is restricted.
+    grant: Option<Arc<Grant>>,
     now: Time,
     clock: ClusterClock,
     random: Random,
@@ -365,6 +368,7 @@ impl Client {
             serves: false,
             epoch: Epoch::default(),
             commit_epoch: Epoch::default(),
+            grant: None,
             now: Time::default(),
             clock: ClusterClock::default(),
             random: Random::new(setup.seed),
@@ -408,6 +412,13 @@ impl Client {
     /// The tables; version 0 before a management node has sent them.
     pub fn catalog(&self) -> &Arc<Catalog> {
         self.catalog.catalog()
+    }
+
+    /// A client whose certificate has this grant, if it is restricted.
+    #[doc(hidden)]
+    pub fn with_grant(setup: Setup, grant: Option<Arc<Grant>>) -> Client {
+        let incarnation = grant.as_ref().map_or(setup.incarnation, |grant| grant.session(setup.incarnation));
+        Client { grant, ..Client::new(Setup { incarnation, ..setup }) }
     }
 
     /// Replaces [`Effect::Catalog`], which copies the whole catalog, by [`Client::take_catalog`].

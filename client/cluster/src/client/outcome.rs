@@ -28,6 +28,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 impl Client {
     /// A frontend's question.
     pub(super) fn submit_question(&mut self, token: u64, question: TransactionToken) {
+        if let Some(grant) = self.grant.as_ref().filter(|grant| !grant.owns(question.transaction.session)) {
+            return self.answer_error(token, grant.denial("query the transaction of another certificate"));
+        }
         let learned = self.learned.get(&question.transaction).map(|&outcome| Status::Decided(outcome));
         if let Some(status) = learned.filter(|_| !question.durable) {
             return self.answer(token, Answer::Status(status));

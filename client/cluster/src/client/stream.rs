@@ -118,6 +118,10 @@ impl Client {
     pub(super) fn submit_schema(&mut self, token: u64) {
         let feature = "backup, replication or a change stream";
         match self.partitions() {
+            // A backup must not mistake the visible tables for all.
+            _ if let Some(grant) = &self.grant => {
+                self.answer_error(token, grant.denial(format_args!("use {feature}")))
+            }
             Err(error) => self.answer_error(token, error),
             Ok(_) if self.cluster_version < ClusterVersion::V10 => {
                 self.answer_error(token, self.cluster_version.unsupported(feature, ClusterVersion::V10));

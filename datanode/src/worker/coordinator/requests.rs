@@ -26,6 +26,8 @@ use super::{
 };
 use crate::worker::{Worker, context::Context, tasks::Task};
 
+const BUSY: Malformed = Malformed("TransactionReq: the transaction is busy with another request");
+
 /// Whether a request asks only for metadata locks and table locks or, if `allows_reads`, for shared locks.
 fn is_passive(request: &TransactionReq, operations: &[u8], allows_reads: bool) -> bool {
     let mut reader = Reader::new(operations, "operations");
@@ -90,7 +92,7 @@ impl Worker {
             return Ok(());
         };
         if coordinated.stage != Stage::Executing || coordinated.statement.is_some() {
-            return Err(Malformed("TransactionReq: the transaction is busy with another request"));
+            return Err(BUSY);
         }
         coordinated.last_used = now;
         if coordinated.is_unchecked && request.operations > 0 && !is_passive(&request, operations, true) {
@@ -164,6 +166,33 @@ impl Worker {
 }
 
 impl CoordinatorState {
+    /// Whether a transaction is open here, and locks all that it reads.
+    pub fn is_serializable(&self, id: TransactionId) -> bool {
+        self.coordinated.get(&id).is_some_and(|coordinated| coordinated.serializable)
+    }
+
+    /// Refuses a request that its client may not make, and rolls back its transaction.
+    pub fn deny(
+        &mut self,
+        cx: &mut Context,
+        client: LinkId,
+        request: &TransactionReq,
+        operation: Option<u16>,
+        error: Error,
+    ) -> Result<(), Malformed> {
+        let id = TransactionId { session: cx.session(client), number: request.number };
+        if self
+            .coordinated
+            .get(&id)
+            .is_some_and(|open| open.stage != Stage::Executing || open.statement.is_some())
+        {
+            return Err(BUSY);
+        }
+        self.abandon(cx, id);
+        refuse_transaction(cx, client, request.request, TransactionState::Aborted, operation, error);
+        Ok(())
+    }
+
     fn coordinate(
         &mut self,
         cx: &mut Context,

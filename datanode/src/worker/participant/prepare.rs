@@ -215,7 +215,10 @@ impl Worker {
                 self.cx.partitions.park(partition, Parked::Decide(coordinator, request));
                 continue;
             }
-            if let Some(slot) = self.write_sets.find_write_set(&self.cx, partition, id) {
+            // A client that names a wrong coordinator can have a refusal planted beside the locks. That decides itself.
+            if let Some(slot) = self.write_sets.find_write_set(&self.cx, partition, id)
+                && self.write_sets.get(slot).is_some_and(|set| !set.header.refusal)
+            {
                 self.decide(slot, request.outcome);
             } else {
                 self.participant.abandon_unprepared(&mut self.cx, &mut self.write_sets, id, partition);

@@ -176,6 +176,8 @@ pub struct Driver {
     peers: BTreeMap<End, End>,
     /// Links that want a connection.
     dialing: BTreeMap<End, Endpoint>,
+    /// The processes with restricted certificates.
+    pub grants: BTreeMap<usize, std::sync::Arc<twofold_proto::access::Grant>>,
     /// Pairs of nodes without a network between them.
     pub cut: Vec<(NodeId, NodeId)>,
     /// Management nodes that the system does not run for now.
@@ -554,7 +556,15 @@ impl Driver {
             }
             let connection = self.dialing.keys().position(|other| *other == end).unwrap() as u64;
             let hello = self.processes.get_mut(&end.0).unwrap().links().hello(end.1).unwrap();
-            self.step(target, LinkInput::Hello { connection, hello });
+            if let Some(grant) = self.grants.get(&end.0)
+                && let Some(Process::Management(node)) = self.processes.get_mut(&target)
+            {
+                let mut effects = Vec::new();
+                node.restricted_hello(self.now, connection, &hello, grant.clone(), &mut effects).unwrap();
+                self.carry_out(target, effects);
+            } else {
+                self.step(target, LinkInput::Hello { connection, hello });
+            }
         }
     }
 

@@ -30,6 +30,7 @@ mod redis;
 mod register;
 mod replication;
 mod replies;
+mod restricted;
 mod sql;
 mod sql_locked_rows;
 mod sql_locks;

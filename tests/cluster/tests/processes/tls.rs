@@ -12,7 +12,7 @@ use twofold_cluster_tests::{Cluster, PATIENCE, binary, eventually, run};
 use crate::bad_input::{refused, text};
 
 /// Runs `twofold` on a cluster, with this certificate.
-fn twofold(cluster: &Cluster, certificate: &Path, arguments: &[&str]) -> Output {
+pub fn twofold(cluster: &Cluster, certificate: &Path, arguments: &[&str]) -> Output {
     run(Command::new(binary("twofold"))
         .env("TWOFOLD_MGM", cluster.management())
         .env("TWOFOLD_API", format!("127.0.0.1:{}", cluster.port("api1", "grpc_port")))
@@ -21,7 +21,7 @@ fn twofold(cluster: &Cluster, certificate: &Path, arguments: &[&str]) -> Output 
 }
 
 #[track_caller]
-fn done(output: &Output) -> String {
+pub fn done(output: &Output) -> String {
     assert!(output.status.success(), "{}", text(output));
     text(output)
 }

@@ -571,8 +571,14 @@ impl World {
                     driver.next_name += 1;
                     driver.hellos.insert(name, end);
                     driver.sockets.get_mut(&end).expect("just seen").role = Role::Greeted(name);
-                    let input = LinkInput::Hello { connection: name, hello };
-                    self.step(id, driver, Input::Link(input));
+                    let input = match (self.grant.clone(), &driver.actor) {
+                        (Some(grant), Actor::Worker(_)) if hello.from.node.0 == 0 => {
+                            self.mark("a restricted client connected");
+                            Input::Message(Message::RestrictedHello(name, hello, grant))
+                        }
+                        _ => Input::Link(LinkInput::Hello { connection: name, hello }),
+                    };
+                    self.step(id, driver, input);
                 }
                 Item::Reply(reply) => self.answered(id, driver, end, reply),
                 Item::Bytes(bytes) => self.take_in(id, driver, end, bytes),

@@ -1,5 +1,7 @@
 //! The machines of all processes behind one face.
 
+use std::sync::Arc;
+
 use twofold_apinode::{
     client::{self, Client},
     request::{Answer, Durability, Request, Results},
@@ -15,7 +17,9 @@ use twofold_mgmnode::{
     node::{self as management, AdminCommand, AdminReply, ManagementNode},
 };
 use twofold_proto::{
+    access::Grant,
     ids::WorkerId,
+    link::Hello,
     links::{LinkEffect, LinkInput, Linked, Links},
     machine::Machine,
     operation::OperationRef,
@@ -47,6 +51,8 @@ pub enum Actor {
 pub enum Message {
     /// To a worker from its node.
     ToWorker(ToWorker),
+    /// To a worker: the hello on a connection with a restricted certificate.
+    RestrictedHello(u64, Hello, Arc<Grant>),
     /// To a worker or a disk from its node.
     Handoff(Handoff),
     /// To a node from its worker.
@@ -156,6 +162,12 @@ impl Actor {
                     Input::Link(input) => worker::Input::Link(input),
                     Input::Timer => worker::Input::Timer,
                     Input::Message(Message::ToWorker(word)) => worker::Input::Node(word),
+                    Input::Message(Message::RestrictedHello(connection, hello, grant)) => {
+                        machine
+                            .restricted_hello(now, connection, &hello, grant, &mut wanted)
+                            .expect("the client is honest");
+                        return effects.extend(wanted.into_iter().map(of_worker));
+                    }
                     Input::Message(Message::Handoff(Handoff::Worker(_, catalog))) => {
                         machine.adopt_definitions(now, &catalog, &mut wanted);
                         return effects.extend(wanted.into_iter().map(of_worker));

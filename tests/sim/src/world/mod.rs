@@ -31,6 +31,7 @@ use twofold_datanode::{
     worker::{Counters, Pace, Worker},
 };
 use twofold_proto::{
+    access::Grant,
     config::ClusterConfig,
     ids::{Incarnation, NodeId, PartitionId, ViewNumber},
     links::LinkInput,
@@ -224,6 +225,8 @@ pub struct World {
     pub has_relays: bool,
     /// Whether workers report their load, and when they are idle.
     pub has_signals: bool,
+    /// The grant of all clients but the first. Only workers enforce it, so that workloads can change their tables.
+    pub grant: Option<Arc<Grant>>,
     /// Whether management nodes that start from now on lengthen the failure timeout under overload.
     pub adapts_failure_timeout: bool,
     /// Redo is written slowly.
@@ -273,6 +276,7 @@ impl World {
             mutation,
             has_relays: false,
             has_signals: false,
+            grant: None,
             adapts_failure_timeout: false,
             redo_is_slow: false,
             has_large_values: false,

@@ -189,7 +189,11 @@ impl World {
         if self.processes[place].state != State::Down || self.is_removed(&self.processes[place]) {
             return;
         }
-        let incarnation = Incarnation(self.random.next_u64() | 1);
+        let mut incarnation = Incarnation(self.random.next_u64() | 1);
+        // This includes the trusted client, so that all can query each other's outcomes.
+        if let Some(grant) = self.grant.as_ref().filter(|_| self.processes[place].kind == Kind::Client) {
+            incarnation = grant.session(incarnation);
+        }
         // Now and then with another number of workers.
         let odds = if self.disk_tables.is_some() { 3 } else { 8 };
         let workers = self.random.one_in(odds).then(|| self.random.between(1, 3) as u16);
@@ -277,8 +281,9 @@ impl World {
             }
             Kind::Client => {
                 let management = config.management_nodes.iter().map(|node| Endpoint::node(node.id)).collect();
+                let grant = self.grant.clone().filter(|_| place != self.places(Kind::Client)[0]);
                 let setup = Setup {
-                    own: Endpoint::new(node, WorkerId(0)),
+                    own: Endpoint::new(if grant.is_some() { NodeId(0) } else { node }, WorkerId(0)),
                     incarnation,
                     cluster: config.name.clone(),
                     management,
@@ -286,7 +291,7 @@ impl World {
                     seed: incarnation.0,
                     bounds: Bounds::default(),
                 };
-                vec![Actor::Client(Box::new(Client::new(setup)))]
+                vec![Actor::Client(Box::new(Client::with_grant(setup, grant)))]
             }
             Kind::Angel(_) => Vec::new(),
         }

@@ -92,6 +92,23 @@ impl Tables {
         self.catalog.next_table
     }
 
+    /// The error for a table, or a version of it, that is not installed.
+    pub fn mismatch(&self, table: TableId, version: u32) -> Error {
+        match self.get(table) {
+            Some(schema) => {
+                let text = format!("table {} has version {}, not {version}", schema.name, schema.version);
+                Error::new(ErrorCode::StaleSchema, text)
+            }
+            None if table.0 < self.next_table() => {
+                Error::new(ErrorCode::NoSuchTable, format!("table number {table} was dropped"))
+            }
+            None => Error::new(
+                ErrorCode::StaleSchema,
+                format!("table number {table} is not yet known on this node"),
+            ),
+        }
+    }
+
     pub fn has_foreign_keys(&self) -> bool {
         !self.with_foreign_keys.is_empty()
     }
@@ -209,17 +226,7 @@ impl Context {
                 self.raise_version(table);
                 Ok(self.tables.plans[&table].clone())
             }
-            Some(schema) => {
-                let text = format!("table {} has version {}, not {version}", schema.name, schema.version);
-                Err(Error::new(ErrorCode::StaleSchema, text))
-            }
-            None if table.0 < self.tables.next_table() => {
-                Err(Error::new(ErrorCode::NoSuchTable, format!("table number {table} was dropped")))
-            }
-            None => Err(Error::new(
-                ErrorCode::StaleSchema,
-                format!("table number {table} is not yet known on this node"),
-            )),
+            _ => Err(self.tables.mismatch(table, version)),
         }
     }
 
