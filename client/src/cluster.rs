@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use twofold_cluster_client::{
-    client::{Client, DEFAULT_DEADLINE},
+    client::{Bounds, Client, DEFAULT_DEADLINE, Evaluator},
     request::{Answer, Durability, Isolation, Options, Request, Results},
 };
 use twofold_proto::{
@@ -34,7 +34,7 @@ use twofold_runtime::{Credentials, Directory, Driver, Mailbox, Metrics, thread};
 use crate::{
     admission::PLACES,
     assemble::{self, Assembled, Shape},
-    connect::{ClientOwner, Connect, Message, connect},
+    connect::{ClientOwner, Connect, Message, connect, connect_evaluating},
     error::{Error, Token},
     find::Found,
     handle::{Handle, SharedTables},
@@ -155,11 +155,18 @@ impl Builder {
     /// # Errors
     /// As [`Builder::connect`].
     pub async fn connect_here(self) -> Result<Cluster, Error> {
+        self.connect_here_with(None).await
+    }
+
+    /// Like [`Builder::connect_here`], for a program that uses [`Operation::set_computed`].
+    #[doc(hidden)]
+    pub async fn connect_here_with(self, evaluator: Option<Evaluator>) -> Result<Cluster, Error> {
         let found = self.find().await?;
         let tables = SharedTables::new();
         let own = own(&found, 0, &tables);
         let mailbox = own.mailbox.clone();
-        let (driver, handle) = connect(own, Metrics::new().driver("twofold"));
+        let (driver, handle) =
+            connect_evaluating(own, Bounds::default(), Metrics::new().driver("twofold"), None, evaluator);
         let (alive, ended) = oneshot::channel();
         let directory = found.directory.clone();
         spawn_local(async move {

@@ -15,7 +15,7 @@ use tokio::{
     task::spawn_local,
 };
 use twofold_cluster_client::{
-    client::{Bounds, Client, Effect, Input, Origin, Setup},
+    client::{Bounds, Client, Effect, Evaluator, Input, Origin, Setup},
     request::{self, Request, ResultDemand},
 };
 use twofold_proto::{
@@ -202,10 +202,22 @@ pub fn connect_accounted(
     metrics: DriverMetrics,
     holder: Option<Arc<dyn Holder>>,
 ) -> (Driver<Client, ClientOwner>, Handle) {
+    connect_evaluating(connect, bounds, metrics, holder, None)
+}
+
+/// Like [`connect_accounted`]; see [`Client::set_evaluator`].
+pub(crate) fn connect_evaluating(
+    connect: Connect,
+    bounds: Bounds,
+    metrics: DriverMetrics,
+    holder: Option<Arc<dyn Holder>>,
+    evaluator: Option<Evaluator>,
+) -> (Driver<Client, ClientOwner>, Handle) {
     let Connect { own, config, directory, tables, mailbox } = connect;
     let mut client =
         Client::with_grant(Setup { bounds, ..setup(own, &config) }, directory.credentials().grant());
     client.hand_off_catalogs();
+    client.set_evaluator(evaluator);
     let (waiting, mut handed_out) = (Waiting::default(), HandedOut::default());
     if holder.is_some() {
         ACCOUNTED.set(waiting.clone());

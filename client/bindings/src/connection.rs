@@ -12,6 +12,7 @@ use std::{
 
 use tokio::{runtime, sync::oneshot};
 use twofold_client::{Builder, Cluster, Durability, ErrorCode, Token, TransactionOutcome};
+use twofold_expr::program::RowExpressions;
 
 use crate::{Call, Error, Handle, Object, Result, handle::lock};
 
@@ -139,11 +140,12 @@ impl Connection {
 
 async fn serve(options: Options, connected: oneshot::Sender<Result<Connection>>) {
     block_signals();
-    let cluster = match options.builder().connect_here().await {
-        Ok(cluster) if options.durable => cluster.with_durability(Durability::Disk),
-        Ok(cluster) => cluster,
-        Err(error) => return drop(connected.send(Err(error.into()))),
-    };
+    let cluster =
+        match options.builder().connect_here_with(Some(|| Box::new(RowExpressions::default()))).await {
+            Ok(cluster) if options.durable => cluster.with_durability(Durability::Disk),
+            Ok(cluster) => cluster,
+            Err(error) => return drop(connected.send(Err(error.into()))),
+        };
     let ((_in_use, unused), (_running, ended)) = (oneshot::channel(), oneshot::channel());
     let (has_failed, runtime) = (Arc::new(AtomicBool::new(false)), runtime::Handle::current());
     let live = Live { cluster: cluster.clone(), runtime, has_failed: has_failed.clone(), _in_use };

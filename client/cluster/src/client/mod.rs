@@ -94,7 +94,7 @@ use session::Session;
 use snapshots::Snapshots;
 use transactions::Interactive;
 
-pub use large::LARGE_REQUEST_BYTES_MAX;
+pub use large::{Evaluator, LARGE_REQUEST_BYTES_MAX};
 pub use replies::Replies;
 
 /// How long a request is tried if it does not say.

@@ -342,7 +342,7 @@ def test_restricted_certificates():
     for do in DRIVERS:
         do.fails(5001, "ca.pem", "connect", ADDRESS, CERTIFICATE.with_name("missing"), 1000)
         do.connect(CERTIFICATE.with_name("read"))
-        do.fails(1002, "secrets", "table", "other.secrets", [])
+        do.fails(1020, "secrets", "table", "other.secrets", [])
         do.use("numbers")
         do.fails(1020, "", "batch", [op("delete", "i:1")])
         same(do("batch", [op("get", "i:1")]), numbers("WHERE id = 1"))

@@ -57,6 +57,7 @@ struct Transaction {
 
 pub(super) struct Job {
     pub port: Port,
+    pub evaluator: Option<super::Evaluator>,
     pub within: Within,
     /// Set if the caller has one. Otherwise each of the job's requests has the default.
     pub deadline: Option<Time>,
@@ -115,11 +116,12 @@ fn encode_borrowed(operations: &[OperationRef<'_>]) -> Operations {
 }
 
 impl Job {
-    pub fn new(port: Port, terms: Terms, durability: Durability) -> Job {
+    pub fn new(port: Port, terms: Terms, durability: Durability, evaluator: Option<super::Evaluator>) -> Job {
         let (within, deadline) = (terms.within, (!terms.is_extensible).then_some(terms.deadline));
         let (transaction, schemas, unsent) = Default::default();
         Job {
             port,
+            evaluator,
             within,
             deadline,
             durability,

@@ -68,7 +68,12 @@ pub(super) struct Jobs {
     started: u64,
     /// The number of the last reference that this session has made.
     references: u64,
+    evaluator: Option<Evaluator>,
 }
+
+/// Creates the evaluator for the expressions of one write.
+#[doc(hidden)]
+pub type Evaluator = fn() -> Box<dyn twofold_proto::evaluate::Expressions>;
 
 impl Jobs {
     pub fn is_empty(&self) -> bool {
@@ -137,6 +142,12 @@ pub(super) fn needs_job(operations: &Operations) -> bool {
 }
 
 impl Client {
+    /// The client evaluates a write of large values itself. Without an evaluator, it declines one that carries expressions.
+    #[doc(hidden)]
+    pub fn set_evaluator(&mut self, evaluator: Option<Evaluator>) {
+        self.jobs.evaluator = evaluator;
+    }
+
     /// Like [`check_operations`], but allows requests with large values.
     #[inline]
     pub(super) fn check_request(&self, operations: &Operations) -> Result<(), Error> {
@@ -175,7 +186,7 @@ impl Client {
         self.jobs.started += 1;
         let id = INTERNAL + self.jobs.started;
         let port = Port::new(id);
-        let future = Box::pin(run(Job::new(port.clone(), terms, durability)));
+        let future = Box::pin(run(Job::new(port.clone(), terms, durability, self.jobs.evaluator)));
         self.jobs.ready.push_back(id);
         let waiting = VecDeque::new();
         let running = Running { token, future, port, handle, waiting, is_abandoned: false, reserved: 0 };

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    evaluate::{Action, CurrentRow, evaluate},
+    evaluate::{Action, CurrentRow, evaluate, evaluate_with},
     ids::{TableId, TableSet, Version},
     large::{PART_BYTES, REFERENCE_BYTES, Reference, STORED_ROW, parts_table},
     limits::{LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
@@ -275,8 +275,11 @@ impl Job {
             result.clear();
             let current = stored.as_ref().map(|stored| stored.current(&schema, key)).transpose()?;
             // The data node has found the row unexpired, and any row is so at time 0.
-            let action =
-                evaluate(&schema, operation, current.as_ref(), ClusterTime(0), &mut body, &mut result);
+            let (row, now) = (current.as_ref(), ClusterTime(0));
+            let action = match self.evaluator {
+                Some(new) => evaluate_with(&*new(), &schema, operation, row, now, &mut body, &mut result),
+                None => evaluate(&schema, operation, row, now, &mut body, &mut result),
+            };
             let (Err(Refusal { code: ResultCode::RowTooBig, column: needed }), Some(current)) =
                 (action, current)
             else {
