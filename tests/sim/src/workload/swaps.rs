@@ -182,7 +182,12 @@ impl Work for Swaps {
             0 | 1 => {
                 // An abandoned lock would let the swap overtake later writers.
                 let handle = if self.is_orderly && World::abandons(number) { user.fresh() } else { number };
-                return self.lock(handle, 1, lock_steps(&TABLES.map(|name| user.schema(name)), hash), user);
+                return self.lock(
+                    handle,
+                    1,
+                    lock_steps(&TABLES.map(|name| (*user.schema(name)).clone()), hash),
+                    user,
+                );
             }
             _ => _ = user.begin(Isolation::ReadCommitted),
         }

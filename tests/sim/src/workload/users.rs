@@ -2,8 +2,10 @@
 //! is a [`Work`].
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, VecDeque},
     fmt,
+    sync::Arc,
 };
 
 use twofold_apinode::{
@@ -181,20 +183,36 @@ pub struct Users<W: Work> {
     patience: Option<Patience>,
     /// Whether the rows of the opening are there.
     opened: bool,
+    schemas: Schemas,
 }
+
+/// The latest layout of each table, which is too slow to compute for every request.
+type Schemas = RefCell<BTreeMap<String, Arc<Schema>>>;
 
 impl<W: Work> Users<W> {
     /// So many users, which always have patience, or not.
     pub fn new(count: usize, patience: Option<Patience>, work: W) -> Users<W> {
         let seats = std::iter::repeat_with(Seat::default).take(count).collect();
-        Users { work, record: Record::default(), seats, patience, opened: false }
+        Users { work, record: Record::default(), seats, patience, opened: false, schemas: Schemas::default() }
     }
 
     fn user<'a>(&'a mut self, number: usize, context: Context<'a>) -> (&'a mut W, User<'a, W::Waits>) {
         let Context { now, ending, random, session, catalog, version, client, number: last } = context;
         let (record, seat, patience) = (&mut self.record, &mut self.seats[number], self.patience);
-        let user =
-            User { now, ending, random, session, catalog, version, client, last, record, patience, seat };
+        let user = User {
+            now,
+            ending,
+            random,
+            session,
+            catalog,
+            version,
+            client,
+            last,
+            record,
+            patience,
+            seat,
+            schemas: &self.schemas,
+        };
         (&mut self.work, user)
     }
 }
@@ -355,6 +373,7 @@ pub struct User<'a, W> {
     pub random: &'a mut Random,
     session: Incarnation,
     catalog: &'a Catalog,
+    schemas: &'a Schemas,
     /// The cluster version that its client knows.
     pub version: ClusterVersion,
     client: Option<&'a Client>,
@@ -383,14 +402,21 @@ impl<W> User<'_, W> {
     }
 
     /// The table of this name, which was created at the beginning.
-    pub fn schema(&self, name: &str) -> Schema {
+    pub fn schema(&self, name: &str) -> Arc<Schema> {
         self.table(name).unwrap_or_else(|| panic!("no table {name} in {:?}", self.catalog))
     }
 
     /// The table of this name, if there is one.
-    pub fn table(&self, name: &str) -> Option<Schema> {
+    pub fn table(&self, name: &str) -> Option<Arc<Schema>> {
         let table = self.catalog.table(name)?;
-        Some(Schema::new(table.clone()).expect("the register checks tables"))
+        let mut schemas = self.schemas.borrow_mut();
+        if schemas.get(name).is_none_or(|schema| schema.table() != table) {
+            schemas.insert(
+                name.into(),
+                Arc::new(Schema::new(table.clone()).expect("the register checks tables")),
+            );
+        }
+        schemas.get(name).cloned()
     }
 
     /// Begins a transaction.

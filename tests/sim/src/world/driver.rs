@@ -669,9 +669,11 @@ impl World {
             let Some(socket) = driver.sockets.get_mut(&end) else { return };
             socket.proven = true;
         }
-        let rest = rest.to_vec();
-        if let Some(socket) = driver.sockets.get_mut(&end) {
-            socket.partial = rest;
+        buffer.drain(..buffer.len() - rest.len());
+        if !buffer.is_empty()
+            && let Some(socket) = driver.sockets.get_mut(&end)
+        {
+            socket.partial = buffer;
         }
     }
 

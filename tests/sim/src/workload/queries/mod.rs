@@ -59,7 +59,8 @@ struct Tables {
 
 impl Tables {
     fn new(user: &User<'_, Waits>) -> Tables {
-        let [parents, counters, children] = [PARENTS, COUNTERS, CHILDREN].map(|name| user.schema(name));
+        let [parents, counters, children] =
+            [PARENTS, COUNTERS, CHILDREN].map(|name| (*user.schema(name)).clone());
         Tables { parents, counters, children }
     }
 

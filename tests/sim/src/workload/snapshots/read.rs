@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::{Bound, RangeInclusive},
-    sync::Arc,
 };
 
 use twofold_apinode::{
@@ -133,9 +132,8 @@ impl Read {
                     1 => (all(), QuerySource::Keys((0..ROWS).map(key).collect())),
                     _ => (in_range, QuerySource::Ranges { index, ranges: vec![(range, None)] }),
                 };
-                let other = Some(&other).filter(|_| !random.one_in(3));
-                let query =
-                    Query { schema: Arc::new(schema), source, program: program(other, random), limit: 0 };
+                let other = Some(&*other).filter(|_| !random.one_in(3));
+                let query = Query { schema, source, program: program(other, random), limit: 0 };
                 let limits = StepLimits {
                     effort: *random.pick(&[1, 100, 1000]),
                     items: random.between(1, 12) as usize,
