@@ -78,6 +78,20 @@ def test_expiry_and_flushes_invalidate():
     assert writer.pipeline("HKEYS fields", "FLUSHDB") == [["b"], "OK"] and cache.read() == ("invalidate", None)
 
 
+def test_a_reply_never_overtakes_an_invalidation_from_its_own_node():
+    for mode, write, message, rounds in [
+        ("on", "INCR ordered", invalidation("ordered"), 100),
+        ("on BCAST PREFIX ordered", "INCR ordered", invalidation("ordered"), 100),
+        ("on", "FLUSHDB", ("invalidate", None), 3),
+    ]:
+        cache = resp3(0, f"CLIENT TRACKING {mode}")
+        for _ in range(rounds):
+            cache("GET ordered")
+            first(write)
+            assert [cache("PING"), cache.read()] == [message, "PONG"], mode
+        cache("CLIENT TRACKING off")
+
+
 def test_tracking_modes():
     optin = resp3(0, "CLIENT TRACKING on OPTIN NOLOOP")
     optin.pipeline("GET ignored", "CLIENT CACHING yes", "GET chosen", "GET ignored", "SET chosen 1")

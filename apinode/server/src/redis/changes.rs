@@ -26,7 +26,7 @@ use twofold_redis::{
     event::Note,
     layout::{INTERNAL, database_of},
 };
-use twofold_stream::{Event, Feed, Start, feed};
+use twofold_stream::{Event, Feed, Position, Start, feed};
 
 use super::{
     Server, Thread,
@@ -40,8 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) struct Changes {
-    /// The epoch through which changes have been reported; `None` while the stream is closed.
-    progress: watch::Sender<Option<Epoch>>,
+    /// The position through which changes have been reported; `None` while the stream is closed.
+    progress: watch::Sender<Option<Position>>,
     /// The number of [`Demand`]s.
     demands: Arc<AtomicUsize>,
     wake: Notify,
@@ -93,18 +93,21 @@ impl Changes {
         self.demands.fetch_add(1, Ordering::SeqCst);
         let demand = Demand(self.demands.clone());
         self.reconsider();
-        self.wait_for(Epoch::default()).await.map(|()| demand)
+        self.wait_for(Epoch::default(), 0).await.map(|()| demand)
     }
 
     /// Returns once the changes that have been acknowledged so far are reported.
     pub async fn catch_up(&self, thread: &Thread) -> Result<(), Stop> {
         let _demand = self.demand(thread).await?;
-        self.wait_for(feed::head(&thread.handle).await?.epoch).await
+        let head = feed::head(&thread.handle).await?;
+        // A schema change can appear in a later epoch than its reply.
+        self.wait_for(head.epoch, head.catalog).await
     }
 
-    async fn wait_for(&self, epoch: Epoch) -> Result<(), Stop> {
+    async fn wait_for(&self, epoch: Epoch, catalog: u64) -> Result<(), Stop> {
+        let is_reached = |at: Position| at.epoch >= epoch && at.catalog >= catalog;
         let mut progress = self.progress.subscribe();
-        match timeout(PATIENCE, progress.wait_for(|progress| *progress >= Some(epoch))).await {
+        match timeout(PATIENCE, progress.wait_for(|progress| progress.is_some_and(is_reached))).await {
             Ok(Ok(_)) => Ok(()),
             _ => {
                 Err(Error::new(ErrorCode::Overloaded, "this API node cannot follow the change stream").into())
@@ -144,7 +147,7 @@ impl Changes {
         feed.has_before_images = true;
         let (server, mut databases, mut latest) =
             (&thread.server, BTreeMap::<TableId, u8>::new(), feed.position().epoch);
-        self.progress.send_replace(Some(latest));
+        self.progress.send_replace(Some(feed.position()));
         loop {
             match feed.next().await? {
                 Event::Schema { delta, .. } => {
@@ -177,7 +180,7 @@ impl Changes {
                     }
                     // A new demand either is counted here, or finds the stream closed.
                     self.progress
-                        .send_modify(|progress| *progress = self.is_needed(server).then_some(latest));
+                        .send_modify(|progress| *progress = self.is_needed(server).then_some(position));
                     if self.progress.borrow().is_none() {
                         return Ok(());
                     }

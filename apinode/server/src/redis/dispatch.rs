@@ -157,10 +157,7 @@ impl Session {
         keyspace::flush(&self.thread.engine, self.db, command, &mut self.output).await?;
         if self.thread.server.tracking.is_active() {
             // This node's tracking clients are told before the reply. If the stream fails, they are disconnected.
-            // A schema change can appear in the epoch after its reply.
-            for _epoch in 0..2 {
-                let _ = self.thread.server.changes.catch_up(&self.thread).await;
-            }
+            let _ = self.thread.server.changes.catch_up(&self.thread).await;
         }
         Ok(())
     }

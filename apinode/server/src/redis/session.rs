@@ -167,8 +167,16 @@ impl Session {
             if let Err(broken) = self.receive(&mut input).await {
                 self.disconnect(broken);
             }
+            // A reply must not overtake an earlier invalidation or message.
+            if self.client.has(Signal::Mail) {
+                self.receive_messages();
+                self.flush().await;
+            }
             let length = self.answer(input.bytes(), &mut parser).await;
             input.consume(length);
+            if self.thread.server.tracking.is_active() {
+                self.thread.server.tracking.broadcast(&self.thread.stats);
+            }
             self.receive_messages();
             self.flush().await;
         }

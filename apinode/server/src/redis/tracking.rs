@@ -253,7 +253,8 @@ impl Tracking {
         }
     }
 
-    fn broadcast(&self, stats: &Stats) {
+    /// Sends the keys that have been collected for clients in broadcast mode.
+    pub fn broadcast(&self, stats: &Stats) {
         let mut table = lock(&self.table);
         for ((id, _, db), keys) in std::mem::take(&mut table.unsent) {
             let keys: Vec<_> = keys.iter().map(Vec::as_slice).collect();

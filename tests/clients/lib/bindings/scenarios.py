@@ -181,7 +181,9 @@ def test_values_agree_with_sql(do):
     same(*(row[1:] for row in sql("SELECT * FROM types WHERE id < 3")))
 
 
-@in_each_language("names", "name VARCHAR(20), price DECIMAL(6,2), day DATE, tag CHAR(9), PRIMARY KEY (name, price, day)")
+@in_each_language(
+    "names", "name VARCHAR(20), price DECIMAL(6,2), day DATE, tag CHAR(9), PRIMARY KEY (name, price, day)"
+)
 def test_keys_compare_as_in_sql(do):
     sql("INSERT INTO names VALUES ('Café', 1.5, '2024-02-29', 'Ünï')")
     do.use("names", "name", "price")
@@ -190,7 +192,9 @@ def test_keys_compare_as_in_sql(do):
     do.fails(1011, "", "batch", [op("insert", name="s:cafè", price="d:1.5", day="s:2024-02-29")])
     do.fails(1008, "exactly", "batch", [op("get", "s:cafe", "d:1.501", "s:2024-02-29")])
     do("batch", [op("insert", name="s:Straße", price="d:2.005", day="s:2024-03-01", tag="s:a  ")])
-    same(sql("SELECT name, tag FROM names WHERE (name, price, day) = ('STRASSE', 2.01, '2024-03-01')"), [("Straße", "a")])
+    same(
+        sql("SELECT name, tag FROM names WHERE (name, price, day) = ('STRASSE', 2.01, '2024-03-01')"), [("Straße", "a")]
+    )
 
 
 @in_each_language(
