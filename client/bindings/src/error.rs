@@ -43,10 +43,19 @@ impl Error {
 
 impl From<twofold_client::Error> for Error {
     fn from(error: twofold_client::Error) -> Error {
+        // The usual advice is for the clients of API nodes.
+        let advice = match error.code() {
+            ErrorCode::AccessDenied => "use a certificate that permits it; see `twofold certs add --help`",
+            ErrorCode::NoSuchTable => "check the table's name, and open it again after a schema change",
+            ErrorCode::StaleSchema => "open the table again",
+            ErrorCode::Timeout => "the timeout has passed, possibly in a lock wait; try again",
+            code => code.advice(),
+        };
+        let message = error.to_string();
         Error {
             class: error.class(),
             code: error.code() as u16,
-            message: error.to_string(),
+            message: format!("{}{advice}", message.trim_end_matches(error.code().advice())),
             operation: error.operation(),
             token: error.token().map(|token| token.to_bytes()).unwrap_or_default(),
         }

@@ -20,11 +20,20 @@ export class FailedError extends TwofoldError {}
 export class UnknownOutcomeError extends TwofoldError {}
 
 /**
+ * Refuses a Map, a promise and the like, which would pass for an empty object.
+ * @internal
+ */
+export function checkObject(value: unknown): void {
+  const type = Object.prototype.toString.call(value);
+  if (type !== "[object Object]") throw new TypeError(`expected a plain object, not ${type}`);
+}
+
+/**
  * Refuses misspelled options. Ignoring one could drop the condition of a write.
  * @internal
  */
 export function checkOptions(options: object, known: readonly string[]): void {
-  if (typeof options !== "object") throw new TypeError(`the options must be an object, not a ${typeof options}`);
+  checkObject(options);
   for (const name in options) {
     if (!known.includes(name)) throw new TypeError(`unknown option '${name}'; expected ${known.join(", ")}`);
   }

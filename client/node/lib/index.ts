@@ -1,7 +1,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { checkOptions, RetryableError, TwofoldError } from "./errors";
-import { Command, finalizer, Mode, Outcome, release, Request } from "./packed";
+import { Command, Mode, Outcome, own, release, Request } from "./packed";
 import { type Condition, conditions, type Key, type Operation, type ReadOptions, type Row, Table, type Value } from "./table";
 
 export { FailedError, RetryableError, TwofoldError, UnknownOutcomeError } from "./errors";
@@ -82,7 +82,7 @@ class Executor {
   constructor(handle: number, mode: Mode) {
     this.handle = handle;
     this.#mode = mode;
-    finalizer.register(this, handle, this);
+    own(this, handle);
   }
 
   /** Runs one operation, and returns its row if it has one. */
@@ -120,7 +120,6 @@ class Transaction extends Executor {
   /** Rolls back in the background, unless the transaction has ended. */
   [Symbol.dispose](): void {
     this.hasEnded = true;
-    finalizer.unregister(this);
     release(this.handle);
   }
 }
@@ -150,7 +149,7 @@ class Cluster extends Executor {
     request.optional(start, request.value).optional(end, request.value).byte(descending ? 1 : 0);
     request.list(conditions(where), request.term).optional(wholeNumber("limit", limit, 0), request.integer);
     const scan = { handle: request.call().handle() };
-    finalizer.register(scan, scan.handle, scan);
+    own(scan, scan.handle);
     try {
       for (;;) {
         const reply = await new Request(Command.ReadScan, scan.handle).start();
@@ -162,7 +161,6 @@ class Cluster extends Executor {
         }
       }
     } finally {
-      finalizer.unregister(scan);
       release(scan.handle);
     }
   }

@@ -2,7 +2,11 @@
 
 import { FailedError, RetryableError, type TwofoldError, UnknownOutcomeError } from "./errors";
 
-const addon: { call(request: Buffer): Buffer; start(request: Buffer): Promise<Buffer> } = require("./twofold.node");
+const addon: {
+  call(request: Buffer): Buffer;
+  start(request: Buffer): Promise<Buffer>;
+  own(handle: number): unknown;
+} = require("./twofold.node");
 
 export const enum Command { Connect, Close, Release, OpenTable, Execute, Begin, Rollback, Retry, OpenScan, ReadScan, Status }
 export const enum Mode { Independent, Atomic, Statement, Commit }
@@ -195,5 +199,9 @@ export function release(handle: number): void {
   new Request(Command.Release, handle).call();
 }
 
-/** Releases the handles of objects that the application has dropped. */
-export const finalizer = new FinalizationRegistry(release);
+const OWNERS = new WeakMap<object, unknown>();
+
+/** Releases a handle when its object is garbage-collected. Unlike a FinalizationRegistry, this also works when a worker ends. */
+export function own(object: object, handle: number): void {
+  OWNERS.set(object, addon.own(handle));
+}

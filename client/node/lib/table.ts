@@ -1,5 +1,5 @@
-import { checkOptions } from "./errors";
-import { Command, finalizer, Kind, type Reply, Request, Role, type Term } from "./packed";
+import { checkObject, checkOptions } from "./errors";
+import { Command, Kind, own, type Reply, Request, Role, type Term } from "./packed";
 
 /** Reads return BIGINT as `bigint`, and decimals, dates, times and JSON as SQL's text. TIMESTAMP also accepts a `Date`. */
 export type Value = number | bigint | boolean | string | Uint8Array | Date | null;
@@ -38,6 +38,7 @@ export interface Operation<R = Row> {
 const COMPARISONS: readonly Comparison[] = ["=", "!=", "<", "<=", ">", ">="];
 
 function assignments(role: Role, values: object = {}): Term[] {
+  checkObject(values);
   return Object.entries(values).filter(([, value]) => value !== undefined).map(([name, value]) => [name, role, value]);
 }
 
@@ -76,7 +77,7 @@ export class Table<R = Row> {
     this.names = types.map(([column]) => column);
     this.blank = Object.fromEntries(this.names.map((column) => [column, null]));
     this.handle = reply.handle();
-    finalizer.register(this, this.handle);
+    own(this, this.handle);
   }
 
   /** Reads a row, or null. */

@@ -2,10 +2,28 @@
 
 use napi::{
     Env, Result,
-    bindgen_prelude::{Buffer, BufferSlice, Object},
+    bindgen_prelude::{Buffer, BufferSlice, External, Object},
 };
 use napi_derive::napi;
-use twofold_bindings::packed::{Dialect, reply, request};
+use twofold_bindings::{
+    Handle,
+    packed::{Dialect, reply, request},
+};
+
+/// Releases a handle when it is garbage-collected, or when its worker thread ends.
+pub struct Owner(Handle);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.release();
+    }
+}
+
+/// Ties a handle to the result.
+#[napi(catch_unwind)]
+pub fn own(handle: i64) -> External<Owner> {
+    External::new(Owner(Handle(handle as u64)))
+}
 
 /// Runs a request that needs no network.
 #[napi(catch_unwind)]

@@ -1,13 +1,13 @@
 """The blocking client."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Self, TypeVar, Unpack
 
 from . import _requests
 from ._errors import Error, RetryableError
 from ._native import Object
 from ._requests import ATOMIC, COMMIT, INDEPENDENT, STATEMENT, STATUSES, Options, Range, Status
-from ._table import Key, Lock, Operation, Row, Table, read_kind
+from ._table import Key, Lock, Operation, Row, Table, key_tuple, read_kind
 
 _T = TypeVar("_T")
 
@@ -31,7 +31,7 @@ class _Executor:
 
     def get_many(self, table: Table, keys: Iterable[Key], *, lock: Lock = None) -> list[Row | None]:
         """The fastest form of a batch of reads."""
-        return self._native.get_many(self._mode, table._native, read_kind(lock), tuple(keys)).wait()
+        return self._native.get_many(self._mode, table._native, read_kind(lock), key_tuple(keys)).wait()
 
 
 class Transaction(_Executor):
@@ -92,6 +92,8 @@ class Cluster(_Executor):
             transaction = Transaction(native)
             try:
                 result = body(transaction)
+                if isinstance(result, Awaitable):
+                    raise TypeError("an asynchronous body needs the client in twofold.aio")
                 if not transaction._has_ended:
                     transaction.commit()
                 return result

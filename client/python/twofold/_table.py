@@ -37,6 +37,12 @@ def read_kind(lock: Lock) -> int:
     return READS[lock]
 
 
+def key_tuple(keys: Iterable[Key]) -> tuple[Key, ...]:
+    if isinstance(keys, str | bytes):
+        raise TypeError("expected a collection of keys, not a single string")
+    return tuple(keys)
+
+
 def assignments(role: int, values: Mapping[str, Value] | None) -> list[Term]:
     return [] if values is None else [(column, role, value) for column, value in values.items()]
 

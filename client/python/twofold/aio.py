@@ -8,7 +8,7 @@ from ._errors import Error, RetryableError
 from ._loop import start
 from ._native import Object
 from ._requests import ATOMIC, COMMIT, INDEPENDENT, STATEMENT, STATUSES, Options, Range, Status
-from ._table import Key, Lock, Operation, Row, Table, read_kind
+from ._table import Key, Lock, Operation, Row, Table, key_tuple, read_kind
 
 __all__ = ["Cluster", "Transaction", "connect"]
 
@@ -34,7 +34,7 @@ class _Executor:
 
     async def get_many(self, table: Table, keys: Iterable[Key], *, lock: Lock = None) -> list[Row | None]:
         """The fastest form of a batch of reads."""
-        return await start(self._native.get_many(self._mode, table._native, read_kind(lock), tuple(keys)))
+        return await start(self._native.get_many(self._mode, table._native, read_kind(lock), key_tuple(keys)))
 
 
 class Transaction(_Executor):

@@ -147,7 +147,7 @@ final class Driver {
         for (; cluster.run(ledger.get(-1)).isEmpty(); counts[0]++) {
             transact(open -> {
                 counts[1]++;
-                int[] ids = new Random().ints(0, 8).distinct().limit(2).toArray();
+                int[] ids = new Random().ints(0, 40).distinct().limit(2).toArray();
                 for (int id : ids) {
                     Account account = open.run(accounts.get(id).forUpdate()).orElseThrow();
                     open.run(accounts.put(new Account(id, account.balance() + (id == ids[0] ? -1 : 1))));

@@ -125,7 +125,7 @@ string transfers(int first) {
     for (; !cluster->run(ledger.get({-1})); id++) {
         cluster->transact([&](const Transaction &open) {
             attempts++;
-            const auto source = random() % 8, target = (source + 1 + random() % 7) % 8;
+            const auto source = random() % 40, target = (source + 1 + random() % 39) % 40;
             for (auto account : {source, target}) {
                 const int64_t balance = open.run(table->get_for_update({account})).integer(1);
                 open.run(table->update({account}, {{"balance", balance + (account == source ? -1 : 1)}}));

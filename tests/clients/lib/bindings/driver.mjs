@@ -59,8 +59,8 @@ async function transfers(first) {
   for (; !(await cluster.run(ledger.get(-1))); id++) {
     await cluster.transact(async (open) => {
       attempts++;
-      const source = randomInt(8);
-      const target = (source + randomInt(1, 8)) % 8;
+      const source = randomInt(40);
+      const target = (source + randomInt(1, 40)) % 40;
       for (const [account, amount] of [[source, -1n], [target, 1n]]) {
         const { balance } = await open.run(table.get(account, { lock: "update" }));
         await open.run(table.update(account, { set: { balance: balance + amount } }));

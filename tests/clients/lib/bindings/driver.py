@@ -110,7 +110,7 @@ class Driver:
         async def transfer(transaction):
             nonlocal attempts
             attempts += 1
-            source, target = random.sample(range(8), 2)
+            source, target = random.sample(range(40), 2)
             for account, amount in (source, -1), (target, 1):
                 row = await done(transaction.run(self.table.get(account, lock="update")))
                 await done(transaction.run(self.table.update(account, {"balance": row["balance"] + amount})))

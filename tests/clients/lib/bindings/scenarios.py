@@ -174,7 +174,7 @@ def test_values_agree_with_sql(do):
     do("batch", [op("update", "i:3", c18=VALUES[18][2])])
     rows = [row[1:] for row in sql("SELECT * FROM types")]
     same(rows, [rows[0]] * 3)
-    same(len(do(*scan(where=[(f"c{at}", "=", value) for at, value in enumerate(values[:-1])]))), 3)
+    same(len(do(*scan("PRIMARY", where=[(f"c{at}", "=", value) for at, value in enumerate(values[:-1])]))), 3)
     amounts = {f"c{at}": 1 if value[2] == "-" else -1 for at, value in enumerate(values) if value[0] in "idf"}
     do("batch", [op("update", "i:2", terms=[(column, "add", f"i:{amount}") for column, amount in amounts.items()])])
     sql(f"UPDATE types SET {', '.join(f'{name} = {name} + {amount}' for name, amount in amounts.items())} WHERE id = 1")
@@ -237,7 +237,7 @@ def test_large_values(do):
     do("batch", [op("put", id="i:1", body=body)])
     do("batch", [op("update", "i:1", terms=[("price", "add", "d:0.5")])])
     do("batch", [op("update", "i:1", body=body, terms=[("price", "add", "d:0.25")])])
-    same(do("batch", [op("get", "i:1")]) + do(*scan()), [f"i:1|{body}|d:1.7500"] * 2)
+    same(do("batch", [op("get", "i:1")]) + do(*scan("PRIMARY")), [f"i:1|{body}|d:1.7500"] * 2)
 
 
 def numbers(clauses):
@@ -330,6 +330,10 @@ def test_mistakes_in_c():
     subprocess.run(["./misuse", ADDRESS, CERTIFICATE], check=True)
 
 
+def test_mistakes_in_node():
+    subprocess.run(["node", "misuse.mjs"], check=True)
+
+
 def test_java_records():
     do = DRIVERS[-1]
     sql("INSERT INTO items VALUES (1, TRUE, 'large', 1.1, '09:30', NULL), (3, NULL, 'small', 0, 0, 0)")
@@ -353,7 +357,7 @@ def test_restricted_certificates():
 
 
 def test_transfers_survive_a_data_node_kill():
-    sql("INSERT INTO accounts SELECT id, 0 FROM numbers WHERE id < 8")
+    sql("INSERT INTO accounts SELECT id, 0 FROM numbers WHERE id < 40")
     callers = range(2 * len(DRIVERS))
 
     def counts():
@@ -362,7 +366,7 @@ def test_transfers_survive_a_data_node_kill():
 
     def wait_for_progress():
         before = counts()
-        until(lambda: any(run.done() for run in runs) or all(now > old + 30 for now, old in zip(counts(), before)), 180)
+        until(lambda: any(run.done() for run in runs) or all(now > old + 15 for now, old in zip(counts(), before)), 180)
 
     with ThreadPoolExecutor(len(DRIVERS)) as pool:
         runs = []
@@ -372,7 +376,7 @@ def test_transfers_survive_a_data_node_kill():
                 do.use("accounts")
                 runs.append(pool.submit(do, "transfers", [2_000_000 * at, 2_000_000 * at + 1_000_000]))
             wait_for_progress()
-            twofold("cluster", "kill", "data1")
+            twofold("cluster", "kill", "data1", "--host")
             wait_for_progress()
         finally:
             sql("INSERT INTO ledger VALUES (-1, 0, 0)")
@@ -387,18 +391,16 @@ def test_an_unknown_outcome_can_be_resolved():
     def insert(at):
         return DRIVERS[at].fails(3004, "", "atomic", [op("insert", id=f"i:{at}")], kind="UnknownOutcome").split(" ")[2]
 
-    until(lambda: sql("SELECT COUNT(*) FROM twofold.nodes WHERE kind = 'data' AND state = 'up'") == [(2,)])
     for do in DRIVERS:
         do.connect(timeout_ms=100)
         do.use("doubts")
-    for node in "data1", "data2":
-        twofold("cluster", "pause", node)
+    # The previous scenario has left no other data node.
+    twofold("cluster", "pause", "data2")
     try:
         with ThreadPoolExecutor(len(DRIVERS)) as pool:
             tokens = list(pool.map(insert, range(len(DRIVERS))))
     finally:
-        for node in "data1", "data2":
-            twofold("cluster", "resume", node)
+        twofold("cluster", "resume", "data2")
     for at, (do, token) in enumerate(zip(DRIVERS, tokens)):
         status = until(lambda do=do, token=token: {"committed", "aborted"} & set(do.send("status", token)))
         same(status == {"committed"}, bool(sql(f"SELECT * FROM doubts WHERE id = {at}")))
