@@ -108,10 +108,10 @@ impl<T: Send + 'static> Call<T> {
     pub fn start(mut self, done: impl FnOnce(Result<T>) + Send + 'static) {
         let mut callback = Callback(Some(Box::new(done)));
         if let Some(live) = self.live.clone() {
-            live.runtime.spawn(async move {
+            _ = live.tasks.send(Box::pin(async move {
                 let result = poll_fn(|context| self.poll(context)).await;
                 callback.call(|| result);
-            });
+            }));
         } else if let Poll::Ready(result) = self.poll(&mut Context::from_waker(Waker::noop())) {
             callback.call(|| result);
         } else {

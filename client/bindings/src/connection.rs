@@ -2,6 +2,7 @@
 
 use std::{
     mem::MaybeUninit,
+    pin::Pin,
     ptr,
     sync::{
         Arc, Mutex,
@@ -10,7 +11,11 @@ use std::{
     time::Duration,
 };
 
-use tokio::{runtime, sync::oneshot};
+use tokio::{
+    runtime,
+    sync::{mpsc, oneshot},
+    task::spawn_local,
+};
 use twofold_client::{Builder, Cluster, Durability, ErrorCode, Token, TransactionOutcome};
 use twofold_expr::program::RowExpressions;
 
@@ -59,7 +64,9 @@ pub(crate) struct Live {
     pub cluster: Cluster,
     pub runtime: runtime::Handle,
     has_failed: Arc<AtomicBool>,
-    _in_use: oneshot::Sender<()>,
+    /// Tasks for the thread, which ends when this is dropped. Tokio would run tasks that another thread has spawned one at a time,
+    /// each with its own write to the socket.
+    pub tasks: mpsc::UnboundedSender<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl Live {
@@ -94,8 +101,8 @@ impl Connection {
 
     /// A connection without a thread, for [`Cluster::by_hand`].
     pub fn by_hand(cluster: Cluster, runtime: runtime::Handle) -> Connection {
-        let (_in_use, ended) = oneshot::channel();
-        let live = Live { cluster, runtime, has_failed: Arc::default(), _in_use };
+        let (tasks, ended) = (mpsc::unbounded_channel().0, oneshot::channel().1);
+        let live = Live { cluster, runtime, has_failed: Arc::default(), tasks };
         Connection { open: Mutex::new(Some((Arc::new(live), ended))) }
     }
 
@@ -146,12 +153,17 @@ async fn serve(options: Options, connected: oneshot::Sender<Result<Connection>>)
             Ok(cluster) => cluster,
             Err(error) => return drop(connected.send(Err(error.into()))),
         };
-    let ((_in_use, unused), (_running, ended)) = (oneshot::channel(), oneshot::channel());
+    let ((tasks, mut started), (_running, ended)) = (mpsc::unbounded_channel(), oneshot::channel());
     let (has_failed, runtime) = (Arc::new(AtomicBool::new(false)), runtime::Handle::current());
-    let live = Live { cluster: cluster.clone(), runtime, has_failed: has_failed.clone(), _in_use };
+    let live = Live { cluster: cluster.clone(), runtime, has_failed: has_failed.clone(), tasks };
     drop(connected.send(Ok(Connection { open: Mutex::new(Some((Arc::new(live), ended))) })));
+    let run_tasks = async {
+        while let Some(task) = started.recv().await {
+            spawn_local(task);
+        }
+    };
     tokio::select! {
-        _ = unused => cluster.close().await,
+        () = run_tasks => cluster.close().await,
         () = cluster.ended() => has_failed.store(true, Ordering::Release),
     }
 }

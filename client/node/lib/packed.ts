@@ -4,7 +4,9 @@ import { FailedError, RetryableError, type TwofoldError, UnknownOutcomeError } f
 
 const addon: {
   call(request: Buffer): Buffer;
-  start(request: Buffer): Promise<Buffer>;
+  unsent(): unknown;
+  enqueue(unsent: unknown, request: Buffer): Promise<Buffer>;
+  send(unsent: unknown): void;
   own(handle: number): unknown;
 } = require("./twofold.node");
 
@@ -18,6 +20,16 @@ const enum Tag { Null, Int, UInt, Float, Text, Bytes, Decimal, Date, DateTime, T
 export type Term = readonly [column: string, role: number, value: unknown];
 
 const WORD = 2 ** 32;
+
+const unsent = addon.unsent();
+let isSendDue = false;
+// Captured now, so that a test's fake timers do not hold requests back.
+const afterIteration = setImmediate;
+
+function send(): void {
+  isSendDue = false;
+  addon.send(unsent);
+}
 
 function badValue(reason: string): FailedError {
   return new FailedError(`TF-1008: ${reason}`, 1008);
@@ -132,7 +144,9 @@ export class Request {
   }
 
   async start(): Promise<Reply> {
-    return new Reply(await addon.start(this.buffer.subarray(0, this.length)));
+    if (!isSendDue) afterIteration(send);
+    isSendDue = true;
+    return new Reply(await addon.enqueue(unsent, this.buffer.subarray(0, this.length)));
   }
 }
 

@@ -20,7 +20,14 @@ class Dispatcher:
         self.queue = Queue()
         self.numbers = itertools.count()
         self.futures: dict[int, asyncio.Future[Any]] = {}
+        self.unsent: list[tuple[Request[Any], int]] = []
         loop.add_reader(self.queue.fileno(), self.deliver)
+
+    def send(self) -> None:
+        """Starts the requests of one iteration of the loop together, so that they share packets."""
+        unsent, self.unsent = self.unsent, []
+        for request, number in unsent:
+            request.start(self.queue, number)
 
     def deliver(self) -> None:
         for number, result in self.queue.take():
@@ -44,5 +51,7 @@ def start(request: Request[_T]) -> asyncio.Future[_T]:
         dispatcher = DISPATCHERS[id(loop)] = Dispatcher(loop)
     number = next(dispatcher.numbers)
     future = dispatcher.futures[number] = loop.create_future()
-    request.start(dispatcher.queue, number)
+    if not dispatcher.unsent:
+        loop.call_soon(dispatcher.send)
+    dispatcher.unsent.append((request, number))
     return future

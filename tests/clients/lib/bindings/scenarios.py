@@ -260,6 +260,24 @@ def test_concurrent_callers_get_their_own_rows(do):
     same(do("concurrent", 1200), numbers("ORDER BY id"))
 
 
+def test_concurrent_calls_share_packets():
+    """All languages share this path. It counts under asyncio, where waking the caller adds the fewest writes."""
+    do = next(driver for driver in DRIVERS if driver.name == "asyncio")
+
+    def writes():
+        threads = Path(f"/proc/{do.process.pid}/task").iterdir()
+        own = [thread for thread in threads if (thread / "comm").read_text() == "twofold\n"]
+        return sum(int((thread / "io").read_text().split("syscw:")[1].split()[0]) for thread in own)
+
+    def is_batched():
+        before = writes()
+        do("concurrent", 1200)
+        return 0 < writes() - before < 300
+
+    do.use("numbers")
+    assert any(is_batched() for _ in range(10))
+
+
 def is_locked(table, mode):
     return not sql(f"SELECT * FROM {table} WHERE id = 1 FOR {mode} SKIP LOCKED")
 
