@@ -165,9 +165,11 @@ def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "api" in layers:
         jobs.append(command_job("api", "tests/api/run", **PREBUILT, **shared))
     if "docs" in layers:
+        # --check reports the same warnings, without rendering pages or merging their search index.
+        rustdoc = {"RUSTDOC": os.path.abspath("tests/api/rustdoc"), "RUSTDOCFLAGS": "-D warnings -Zunstable-options --check"}
         # A server binary has the name of its node's library, so their pages would collide in one invocation.
         jobs += [
-            command_job(f"docs {kind}", f"cargo doc {workspace} --no-deps --{kind}", RUSTDOCFLAGS="-D warnings", **shared)
+            command_job(f"docs {kind}", f"cargo doc {workspace} --no-deps --{kind}", **rustdoc, **shared)
             for kind in ("bins", "lib")
         ]
         jobs.append(command_job("docs tests", f"cargo test {workspace} --doc --no-fail-fast -- --include-ignored"))

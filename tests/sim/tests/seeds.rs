@@ -63,6 +63,9 @@ const MUTATION_SEEDS: u64 = 100;
 const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::ServeBeforeReconciling, 5),
     (Mutation::SkipFence, 5),
+    (Mutation::SkipOperationCount, 10),
+    (Mutation::CommitUnheardOf, 4),
+    (Mutation::SwapWithoutLock, 3),
     (Mutation::CommitOnFirstConfirmation, 6),
     (Mutation::CommitAtFirstReplica, 27),
     (Mutation::NotFoundMeansAborted, 2),
