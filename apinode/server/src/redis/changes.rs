@@ -79,6 +79,10 @@ impl Changes {
         self.demands.load(Ordering::SeqCst) > 0 || server.settings.notifications().is_enabled()
     }
 
+    pub fn is_open(&self) -> bool {
+        self.progress.borrow().is_some()
+    }
+
     /// Opens the stream if it has become necessary.
     pub fn reconsider(&self) {
         self.wake.notify_one();

@@ -155,8 +155,9 @@ impl Session {
 
     async fn flush_databases(&mut self, command: &Command<'_>) -> Result<(), Stop> {
         keyspace::flush(&self.thread.engine, self.db, command, &mut self.output).await?;
-        if self.thread.server.tracking.is_active() {
-            // This node's tracking clients are told before the reply. If the stream fails, they are disconnected.
+        if self.thread.server.changes.is_open() {
+            // This node's tracking clients are told before the reply, so those that start later are not told at all. If the stream
+            // fails, they are disconnected.
             let _ = self.thread.server.changes.catch_up(&self.thread).await;
         }
         Ok(())

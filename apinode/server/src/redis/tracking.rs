@@ -4,6 +4,7 @@
 //! [change stream](super::changes). As in Redis, keys are tracked by name, whatever their database.
 
 use std::{
+    cell::RefCell,
     collections::BTreeMap,
     ops::Bound,
     sync::{
@@ -73,8 +74,14 @@ struct Table {
     /// The trackers in `keys`, and the size of both.
     items: usize,
     bytes: usize,
-    /// The keys for each tracker in broadcast mode, prefix and database, until the writer's task has reported all of its own.
-    unsent: BTreeMap<(u64, usize, u8), Vec<Vec<u8>>>,
+}
+
+/// The keys for each tracker in broadcast mode, prefix and database.
+type Unsent = BTreeMap<(u64, usize, u8), Vec<Vec<u8>>>;
+
+thread_local! {
+    /// Holds keys until the writer's task has reported all of its own. Another thread would split its message.
+    static UNSENT: RefCell<Unsent> = RefCell::default();
 }
 
 pub(super) struct Tracking {
@@ -236,7 +243,7 @@ impl Tracking {
                 tracker.send(Some((Requires::Nothing, &[key])), stats)
             }
         }
-        let Table { trackers, broadcasting, unsent, .. } = &mut *table;
+        let Table { trackers, broadcasting, .. } = &*table;
         for (id, tracker) in
             broadcasting.iter().map(|id| (*id, &trackers[id])).filter(|(_, tracker)| !is_skipped(tracker))
         {
@@ -245,20 +252,19 @@ impl Tracking {
             else {
                 continue;
             };
-            if unsent.is_empty() {
+            if UNSENT.with_borrow(Unsent::is_empty) {
                 let (tracking, stats) = (self.clone(), stats.clone());
                 tokio::task::spawn_local(async move { tracking.broadcast(&stats) });
             }
-            unsent.entry((id, prefix, db)).or_default().push(key.to_vec());
+            UNSENT.with_borrow_mut(|unsent| unsent.entry((id, prefix, db)).or_default().push(key.to_vec()));
         }
     }
 
     /// Sends the keys that have been collected for clients in broadcast mode.
     pub fn broadcast(&self, stats: &Stats) {
-        let mut table = lock(&self.table);
-        for ((id, _, db), keys) in std::mem::take(&mut table.unsent) {
+        for ((id, _, db), keys) in UNSENT.take() {
             let keys: Vec<_> = keys.iter().map(Vec::as_slice).collect();
-            table
+            lock(&self.table)
                 .trackers
                 .get(&id)
                 .inspect(|tracker| tracker.send(Some((Requires::Database(db), &keys)), stats));
