@@ -361,6 +361,15 @@ impl Target<'_> {
             Datum::Double(value) => double_text_within(*value, length).into_bytes(),
             other => other.clone().into_bytes(),
         };
+        // With the right length, its characters would pass for floats.
+        if self.column.vector_dimensions().is_some()
+            && matches!(datum, Datum::Text(text) if super::vector::parse(text).is_ok())
+        {
+            return Err(self.error(
+                codes::INVALID_VECTOR,
+                "Incorrect vector value: text must be converted with STRING_TO_VECTOR",
+            ));
+        }
         if let Some(wanted) = self.column.vector_dimensions()
             && let found = twofold_proto::search::vector::dimensions(&bytes)
             && found != Some(wanted)

@@ -95,7 +95,11 @@ fn distance(call: &Call<'_>, metric: Metric) -> Result<Datum, SqlError> {
 }
 
 fn from_text(call: &Call<'_>) -> Result<Datum, SqlError> {
-    let text = call.text(0);
+    parse(&call.text(0))
+}
+
+/// The vector of a text such as `[1, 0.5]`.
+pub(super) fn parse(text: &str) -> Result<Datum, SqlError> {
     let invalid = || {
         SqlError::new(
             codes::INVALID_VECTOR,

@@ -310,7 +310,13 @@ fn pair(call: &Call<'_>) -> Result<Option<(Shape, Shape)>, SqlError> {
 type Test = fn(&Shape, &Shape, Relation, &str) -> Result<bool, SqlError>;
 
 fn test(call: &Call<'_>, holds: Test, relation: Relation, is_reversed: bool) -> Outcome {
-    let Some((a, b)) = pair(call)? else { return Ok(Datum::Null) };
+    let (a, b) = match pair(call)? {
+        Some(pair) => pair,
+        None if matches!(relation, Equals) => {
+            return Ok((shape(call, 0)?.is_empty() && shape(call, 1)?.is_empty()).into());
+        }
+        None => return Ok(Datum::Null),
+    };
     let (a, b) = if is_reversed { (b, a) } else { (a, b) };
     let (first, second) = (a.geometry.dimensions(), b.geometry.dimensions());
     // These relations are defined only for some dimensions.

@@ -67,6 +67,7 @@ u: UPDATE g.open JOIN g.t USING (id) SET open.secret = t.secret
 u: DELETE FROM g.open WHERE secret IN (SELECT secret FROM g.t)
 u: INSERT INTO g.t (id, a) VALUES (2, 2)
 u: INSERT INTO g.t (id, b) VALUES (3, 2)
+u: INSERT INTO g.t VALUES (3, 2, 2, '', DEFAULT)
 u: INSERT INTO g.t SET id = 3, secret = ''
 u: INSERT INTO g.t (id) VALUES (1) ON DUPLICATE KEY UPDATE b = a
 u: INSERT INTO g.t (id) VALUES (1) ON DUPLICATE KEY UPDATE a = 0

@@ -225,6 +225,8 @@ def test_vector_functions_and_refusals():
     run("CREATE TABLE pairs (id INT PRIMARY KEY, vector VECTOR(2))")
     for value in ["TO_VECTOR('[1]')", "TO_VECTOR('[1,2,3]')", "TO_VECTOR('[1,nan]')", "TO_VECTOR('[1,1e99]')", packed([1, math.nan]), "'[1,2]'"]:
         assert outcome(run, f"INSERT IGNORE INTO pairs VALUES (1, {value})") == 6138, value
+    # This text has as many bytes as two floats.
+    assert outcome(run, "INSERT INTO pairs VALUES (1, '[1, 2.5]')") == 6138
     assert outcome(run, "SELECT VEC_DISTANCE_EUCLIDEAN(TO_VECTOR('[1]'), TO_VECTOR('[1,2]'))") == 1210
     assert outcome(run, "CREATE VECTOR INDEX v ON pairs (vector)") == 1252
     assert "`vector` vector(2) DEFAULT NULL" in run("SHOW CREATE TABLE pairs")[0][1]

@@ -186,6 +186,11 @@ impl Binder<'_> {
                 columns.iter().map(|name| column(&names, name)).collect();
             let all = || self.written_view_columns().unwrap_or_else(|| table.visible_columns().collect());
             let named = if columns.is_empty() { all() } else { named? };
+            if columns.is_empty() {
+                // As in MySQL, the error does not reveal a column that the statement has not named.
+                self.require_assigning(Privilege::Insert, &name, &table, named.iter().copied())
+                    .map_err(|_| self.session.table_denied(Privilege::Insert.name(), &name.table))?;
+            }
             let source = source.as_ref().ok_or_else(|| SqlError::not_supported("INSERT without VALUES"))?;
             (named, self.source(source, &names)?)
         } else {
