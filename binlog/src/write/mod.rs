@@ -157,10 +157,11 @@ impl Events {
         events.bytes
     }
 
-    fn gtid(&mut self, number: u64) {
+    /// A replica stops if it filters out a statement that `has_statement` has not announced.
+    fn gtid(&mut self, number: u64, has_statement: bool) {
         let (uuid, micros) = (self.log.uuid, self.time_ms * 1000);
         self.event(event::GTID, 0, |out| {
-            out.push(0);
+            out.push(has_statement.into());
             out.extend(uuid.to_be_bytes());
             out.little(number, 8);
             // The logical clock makes each transaction wait for the previous one.
@@ -202,13 +203,13 @@ impl Events {
 
     /// Writes a statement as the transaction with this number.
     pub fn define(&mut self, number: u64, statement: &Statement) {
-        self.gtid(number);
+        self.gtid(number, true);
         self.query(statement);
     }
 
     /// Writes, as the transaction with this number, an event that stops replicas because changes are missing.
     pub fn incident(&mut self, number: u64, text: &str) {
-        self.gtid(number);
+        self.gtid(number, false);
         self.event(event::INCIDENT, 0, |out| {
             out.little(LOST_EVENTS, 2);
             out.prefixed(&text.as_bytes()[..text.floor_char_boundary(255)], 1);
@@ -217,7 +218,7 @@ impl Events {
 
     /// Begins the transaction with this number.
     pub fn begin(&mut self, number: u64) {
-        self.gtid(number);
+        self.gtid(number, false);
         self.query(&Statement::new("", "BEGIN".into()));
     }
 

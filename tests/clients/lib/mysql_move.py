@@ -306,7 +306,11 @@ def test_a_dump_seeds_a_replica():
             mysql.sql(
                 f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {SQL[1]}, SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1"
             )
+            mysql.sql("CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ('filtered.%')")
             mysql.sql("START REPLICA")
+            # The replica must get past schema changes that its filter excludes.
+            for statement in "CREATE DATABASE filtered", "DROP DATABASE filtered":
+                session(SQL[0], "seeded")(statement)
             await_more(counts, 8)
             # Any API node has the same log.
             for statement in "STOP REPLICA", f"CHANGE REPLICATION SOURCE TO SOURCE_PORT = {SQL[0]}", "START REPLICA":
