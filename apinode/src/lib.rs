@@ -1,5 +1,6 @@
 //! The parts of an API node that perform no I/O: the memcached and Redis protocols, and re-exports of the cluster client and SQL.
 
+#[allow(deprecated, reason = "it is frozen")]
 mod compat;
 pub mod memcached;
 pub mod redis;

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use twofold_proto::collation::{Collation, LATIN1_HIGH};
+use twofold_proto::collation::{Collation, Collator, LATIN1_HIGH};
 
 use super::{
-    collation,
+    collation, collator,
     error::{SqlError, codes},
     value::Datum,
 };
@@ -163,15 +163,32 @@ impl From<Charset> for Encoding {
 
 impl From<Collation> for Encoding {
     fn from(collation: Collation) -> Encoding {
-        Encoding::find(|name, _| name == collation::name(collation)).unwrap_or_default()
+        Encoding::of(collation.into())
     }
 }
 
 impl Encoding {
+    /// How literals compare with each other.
+    #[doc(hidden)]
+    pub fn collator(&self) -> Collator {
+        Collator::new(self.collation, collator::strength_of(self.id))
+    }
+
+    /// That of a collation.
+    #[doc(hidden)]
+    pub fn of(collator: Collator) -> Encoding {
+        Encoding::find(|name, _| name == collator::name(collator)).unwrap_or_default()
+    }
+
     fn find(wanted: impl Fn(&str, u16) -> bool) -> Option<Encoding> {
         let collation::Named { name, id, .. } =
-            collation::ALL.into_iter().find(|known| wanted(known.name, known.id))?;
-        Some(Encoding { charset: Charset::from_id(id)?, name, id, collation: collation::by_name(name).ok()? })
+            *collator::all().find(|known| wanted(known.name, known.id))?;
+        Some(Encoding {
+            charset: Charset::from_id(id)?,
+            name,
+            id,
+            collation: collator::by_name(name).ok()?.base(),
+        })
     }
 
     /// The collation of this name.

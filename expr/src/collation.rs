@@ -1,11 +1,16 @@
 //! Collations by MySQL's names, and which of them decides where texts meet.
+//!
+//! The released types here cannot express an accent-sensitive collation. The module `collator` extends them.
 
 use twofold_proto::{
     collation::{Collation, Repertoire},
     schema::Column,
 };
 
-use super::error::{SqlError, codes};
+use super::{
+    collator::{self, Derivation},
+    error::{SqlError, codes},
+};
 
 /// A collation that there is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -194,16 +199,10 @@ pub enum Coercibility {
     Explicit(Collation),
 }
 
-use Coercibility::*;
-
 impl Coercibility {
     /// By what a value compares with others like it, where literals compare so.
     pub fn collation(self, literals: Collation) -> Collation {
-        match self {
-            Ignorable => Collation::Binary,
-            Coercible => literals,
-            Implicit(collation) | Explicit(collation) | Mixed(collation, _) => collation,
-        }
+        Derivation::from(self).collator(literals.into()).base()
     }
 
     /// That of what is made of both.
@@ -211,40 +210,18 @@ impl Coercibility {
     /// # Errors
     /// 1267 where COLLATE says different things.
     pub fn and(self, other: Coercibility) -> Result<Coercibility, SqlError> {
-        Ok(match (self, other) {
-            (a, b) if a == b => a,
-            // The larger character set wins.
-            (Explicit(a), Explicit(b)) | (Implicit(a), Implicit(b)) if a.repertoire() != b.repertoire() => {
-                if a.repertoire() < b.repertoire() {
-                    other
-                } else {
-                    self
-                }
-            }
-            (Explicit(a), Explicit(b)) => return Err(illegal(a, b, "EXPLICIT")),
-            (one @ Explicit(_), _) | (_, one @ Explicit(_)) => one,
-            (one @ Mixed(..), _) | (_, one @ Mixed(..)) => one,
-            // By code points wins, as in MySQL. MySQL refuses to mix utf8mb4_0900_bin with utf8mb4_bin, but columns that
-            // release 0.1.0 created as utf8mb4_bin have the former, and must remain comparable with newer ones.
-            (Implicit(a), Implicit(b)) if a.is_binary() || b.is_binary() => Implicit(Collation::Binary),
-            (Implicit(a), Implicit(_)) | (Implicit(_), Implicit(a)) if a.is_by_code_point() => Implicit(a),
-            (Implicit(a), Implicit(b)) => Mixed(a, b),
-            (one @ Implicit(_), _) | (_, one @ Implicit(_)) => one,
-            (Coercible, _) | (_, Coercible) => Coercible,
-            (Ignorable, Ignorable) => Ignorable,
-        })
+        Derivation::from(self).and(other.into()).map(Coercibility::from)
     }
 }
 
 /// Texts that do not compare.
 pub fn illegal(a: Collation, b: Collation, why: &str) -> SqlError {
-    let text = format!("Illegal mix of collations ({},{why}) and ({},{why})", name(a), name(b));
-    SqlError::new(codes::ILLEGAL_MIX_OF_COLLATIONS, text)
+    collator::illegal(a.into(), b.into(), why)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Coercibility::*, *};
 
     #[test]
     fn the_strongest_reason_decides() {

@@ -17,7 +17,7 @@ use crate::{
     budget::STATEMENT_MAX,
     error::{SqlError, codes},
     expression::{Context, Expr},
-    key::{self, Folding, KeyTable},
+    key::{self, Fold, Folding, KeyTable},
     value::Datum,
 };
 
@@ -70,8 +70,9 @@ impl<'g> Groups<'g> {
     pub fn new(grouping: &'g Grouping) -> Groups<'g> {
         let width = grouping.keys.len();
         let folds = grouping.keys.iter().any(|(_, folding)| *folding != Folding::None);
-        let column =
-            |(key, _): &(Expr, Folding)| if let Expr::Column(index, _) = key { Some(*index) } else { None };
+        let column = |(key, _): &(Expr, Folding)| {
+            if let Expr::Column(index, _) = key.unmarked() { Some(*index) } else { None }
+        };
         let states: Vec<States> = grouping.aggregates.iter().map(States::new).collect();
         Groups {
             grouping,
@@ -221,9 +222,8 @@ impl<'g> Groups<'g> {
 
     fn group_of_keys(&mut self, keys: &[Datum]) -> usize {
         let (group, is_new) = if self.shown.is_some() {
-            for ((value, (_, folding)), folded) in keys.iter().zip(&self.grouping.keys).zip(&mut self.folded)
-            {
-                folding.apply_into(value, folded);
+            for ((value, key), folded) in keys.iter().zip(&self.grouping.keys).zip(&mut self.folded) {
+                Fold::split(key).1.apply_into(value, folded);
             }
             self.table.insert(&self.folded)
         } else {

@@ -6,7 +6,7 @@
 //! Hashes travel between nodes in Bloom filters. Changing [`hash`] therefore needs a new cluster version.
 
 use hashbrown::{HashTable, hash_table::Entry};
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Collator};
 
 use crate::{
     batch::Batch,
@@ -252,11 +252,51 @@ pub enum Folding {
 
 impl Folding {
     /// The folding for values of this type and collation.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
     pub fn of(sql_type: SqlType, collation: Collation) -> Folding {
+        Fold::of(sql_type, collation.into()).base()
+    }
+
+    /// A value that is [`equal`] to another folded value exactly if the originals belong to one group.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
+    pub fn apply(self, value: &Datum) -> Datum {
+        Fold::from(self).apply(value)
+    }
+
+    /// As [`Folding::apply`], reusing the buffer of `folded`.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
+    pub fn apply_into(self, value: &Datum, folded: &mut Datum) {
+        Fold::from(self).apply_into(value, folded);
+    }
+}
+
+/// The successor of [`Folding`], for any collation.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fold {
+    None,
+    Text(Collator),
+    Json,
+}
+
+impl From<Folding> for Fold {
+    #[inline]
+    fn from(folding: Folding) -> Fold {
+        match folding {
+            Folding::None => Fold::None,
+            Folding::Collation(base) => Fold::Text(base.into()),
+            Folding::Json => Fold::Json,
+        }
+    }
+}
+
+impl Fold {
+    /// The folding for values of this type and collation.
+    pub fn of(sql_type: SqlType, collation: Collator) -> Fold {
         match sql_type {
-            SqlType::Json => Folding::Json,
-            _ if collation.is_binary() || sql_type.is_number() || sql_type.is_date_or_time() => Folding::None,
-            _ => Folding::Collation(collation),
+            SqlType::Json => Fold::Json,
+            _ if collation.is_binary() || sql_type.is_number() || sql_type.is_date_or_time() => Fold::None,
+            _ => Fold::Text(collation),
         }
     }
 
@@ -267,11 +307,11 @@ impl Folding {
         folded
     }
 
-    /// As [`Folding::apply`], reusing the buffer of `folded`.
+    /// As [`Fold::apply`], reusing the buffer of `folded`.
     #[inline]
     pub fn apply_into(self, value: &Datum, folded: &mut Datum) {
         match (self, value) {
-            (Folding::Collation(collation), Datum::Text(text)) if !collation.is_binary() => {
+            (Fold::Text(collation), Datum::Text(text)) if !collation.is_binary() => {
                 if let Datum::Binary(key) = folded {
                     key.clear();
                     collation.put_sort_key(text, key);
@@ -279,9 +319,31 @@ impl Folding {
                     *folded = Datum::Binary(collation.sort_key(text));
                 }
             }
-            (Folding::Json, Datum::Text(_)) => *folded = Datum::Binary(json::sort_key(value, SqlType::Json)),
+            (Fold::Json, Datum::Text(_)) => *folded = Datum::Binary(json::sort_key(value, SqlType::Json)),
             _ => folded.assign(value),
         }
+    }
+
+    /// The nearest released value.
+    pub fn base(self) -> Folding {
+        match self {
+            Fold::None => Folding::None,
+            Fold::Text(collator) => Folding::Collation(collator.base()),
+            Fold::Json => Folding::Json,
+        }
+    }
+
+    /// A key of a grouping or of DISTINCT.
+    pub fn key(self, expr: Expr) -> (Expr, Folding) {
+        (if let Fold::Text(collator) = self { expr.marked(collator) } else { expr }, self.base())
+    }
+
+    /// Reverses [`Fold::key`].
+    #[inline]
+    pub fn split((expr, folding): &(Expr, Folding)) -> (&Expr, Fold) {
+        let Folding::Collation(base) = folding else { return (expr, (*folding).into()) };
+        let (expr, collator) = expr.split_marks(*base);
+        (expr, Fold::Text(collator))
     }
 }
 

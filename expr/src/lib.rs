@@ -8,6 +8,8 @@ pub mod budget;
 pub mod charset;
 pub mod codec;
 pub mod collation;
+#[doc(hidden)]
+pub mod collator;
 pub mod date_format;
 pub mod decimal;
 pub mod declared;

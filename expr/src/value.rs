@@ -2,7 +2,11 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::{collation::Collation, schema::ColumnType, value::ValueRef};
+use twofold_proto::{
+    collation::{Collation, Collator},
+    schema::ColumnType,
+    value::ValueRef,
+};
 
 use super::{
     decimal::Decimal,
@@ -312,7 +316,14 @@ impl Datum {
     }
 
     /// What compares by its bytes as the value does by a collation: of text its sort key, else the value.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
     pub fn folded(&self, collation: Collation) -> Datum {
+        self.folded_by(collation.into())
+    }
+
+    /// The sort key of a text, or a copy of any other value.
+    #[doc(hidden)]
+    pub fn folded_by(&self, collation: Collator) -> Datum {
         match self {
             Datum::Text(text) if !collation.is_binary() => Datum::Binary(collation.sort_key(text)),
             other => other.clone(),

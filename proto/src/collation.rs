@@ -7,6 +7,8 @@
 //! Sort keys are on disk, so they never change: the tables are those of Unicode 9.0.0, whatever Unicode becomes
 //! (docs/internals/decisions/collation.md). `collation/weights.py` makes them, and tells how they are laid out.
 
+mod collator;
+mod levels;
 mod padded;
 mod repertoire;
 
@@ -15,10 +17,13 @@ use std::{cmp::Ordering, str::Chars, sync::LazyLock};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use self::collator::{Collator, Strength};
 pub use self::repertoire::{LATIN1_HIGH, Repertoire};
 use crate::format::ClusterVersion;
 
-/// By what text compares. The catalog stores a variant by its position, so new ones go at the end.
+/// By what text compares. `utf8mb4_0900_as_ci` and `utf8mb4_0900_as_cs` appear as [`Collation::AiCi`]; the internal
+/// `Collator` tells them apart.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize, Encode, Decode,
 )]
@@ -494,13 +499,7 @@ fn find_contraction(points: &[u32; 3]) -> Option<u16> {
 fn put_implicit(char: char, out: &mut Vec<u8>) {
     let point = char as u32;
     if let 0xac00..=0xd7a3 = point {
-        let syllable = point - 0xac00;
-        let letters = [0x1100 + syllable / 588, 0x1161 + syllable % 588 / 28, 0x11a7 + syllable % 28];
-        let is_letter = |letter: &u32| *letter != 0x11a7;
-        for letter in letters.into_iter().filter(is_letter).filter_map(char::from_u32) {
-            put_value(value_of(letter), out);
-        }
-        return;
+        return put_syllable(point, out);
     }
     let (lead, digits) = match point {
         0x17000..=0x18aff => (0xdb, 3),
@@ -521,6 +520,16 @@ fn put_implicit(char: char, out: &mut Vec<u8>) {
     // Digits to the base 255, so that none is zero.
     let digits = [point / 65_025, point / 255 % 255, point % 255].into_iter().skip(3 - digits);
     out.extend(digits.map(|digit| digit as u8 + 1));
+}
+
+/// Appends the codes of the letters of a Hangul syllable.
+fn put_syllable(point: u32, out: &mut Vec<u8>) {
+    let syllable = point - 0xac00;
+    let letters = [0x1100 + syllable / 588, 0x1161 + syllable % 588 / 28, 0x11a7 + syllable % 28];
+    let is_letter = |letter: &u32| *letter != 0x11a7;
+    for letter in letters.into_iter().filter(is_letter).filter_map(char::from_u32) {
+        put_value(value_of(letter), out);
+    }
 }
 
 fn general_weight(char: char) -> char {

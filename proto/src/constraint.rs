@@ -272,7 +272,7 @@ pub fn child_index<'t>(table: &'t Table, columns: &[u16]) -> Option<&'t Index> {
 /// Whether equal values of the two columns are stored alike.
 pub fn are_comparable(child: &Column, parent: &Column) -> bool {
     std::mem::discriminant(&child.column_type) == std::mem::discriminant(&parent.column_type)
-        && child.collation == parent.collation
+        && child.collator() == parent.collator()
 }
 
 /// A foreign key whose names are resolved.

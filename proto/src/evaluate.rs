@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 use crate::{
-    collation::Collation,
+    collation::Collator,
     filter::{Condition, FILTER_DEPTH_MAX, Filter},
     ids::Version,
     large::STORED_ROW,
@@ -483,7 +483,7 @@ fn condition_holds(
                 (ValueRef::Text(text), ValueRef::Text(other)) => {
                     let definition =
                         current.and_then(|row| row.row.schema().columns.get(usize::from(*column)));
-                    let collation = definition.map_or(Collation::Binary, |column| column.collation);
+                    let collation = definition.map_or(Collator::BINARY, |column| column.collator());
                     Some(collation.compare(text, other))
                 }
                 (found, value) => found.compare(value).map_err(Refusal::of_column(*column))?,

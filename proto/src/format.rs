@@ -19,7 +19,7 @@ use minicbor::{Decode, Decoder, Encode};
 
 use crate::{
     catalog_delta::CatalogDelta,
-    collation::Collation,
+    collation::{Collation, Strength},
     error::{Error, ErrorCode},
     limits::KEY_BYTES_MAX,
     link::{Link, PROTOCOL_VERSION},
@@ -74,6 +74,8 @@ impl ClusterVersion {
     /// Adds search indexes, vector and spatial columns, invisible columns and indexes, logical partitions, row expiry in SQL, events,
     /// roles and column privileges.
     pub const V21: ClusterVersion = ClusterVersion(21);
+    /// Adds the collations `utf8mb4_0900_as_ci` and `utf8mb4_0900_as_cs`.
+    pub const V22: ClusterVersion = ClusterVersion(22);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -138,6 +140,10 @@ impl ClusterVersion {
 
     /// Names an option of `table` that this version lacks, with the version that introduced it.
     fn missing_option(self, table: &Table) -> Option<(&'static str, ClusterVersion)> {
+        let has_strength = |column: &Column| column.collator().strength() > Strength::Primary;
+        if self < ClusterVersion::V22 && table.columns.iter().any(has_strength) {
+            return Some(("an accent-sensitive collation", ClusterVersion::V22));
+        }
         if self < ClusterVersion::V17 && table.has_global_index() {
             return Some(("a global index", ClusterVersion::V17));
         }
@@ -160,7 +166,7 @@ impl ClusterVersion {
                 tables.iter().find_map(|change| self.missing_option(&change.new))
             }
             // Every replica applies a patch, and an older one would ignore these options.
-            CatalogChange::Patch(delta) if self < ClusterVersion::V17 => {
+            CatalogChange::Patch(delta) if self < ClusterVersion::V22 => {
                 let mut entries = CatalogDelta::parse(delta).into_iter().flat_map(|delta| delta.tables);
                 entries.find_map(|entry| self.missing_option(&entry.table))
             }
@@ -216,7 +222,7 @@ impl ClusterVersion {
             if self < ClusterVersion::V8 && column.annotations().next().is_some() {
                 return Some((format!("the definition of column `{}`", column.name), ClusterVersion::V8));
             }
-            let since = column.collation.since();
+            let since = column.collator().since();
             let feature = || format!("the collation of column `{}`", column.name);
             (since > self).then(|| (feature(), since))
         })

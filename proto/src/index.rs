@@ -44,11 +44,11 @@ fn truncated<'v>(column: &Column, value: ValueRef<'v>, truncation: Option<usize>
     let Some(length) = truncation else { return value };
     let mut key = match &value {
         ValueRef::Text(text) => {
-            // The end of a text affects only the end of its sort key, so a long text need not be read in full.
-            let mut read = 4 * length;
+            // The end of a text affects only the end of its primary weights, so a long text need not be read in full.
+            let (mut read, collator) = (4 * length, column.collator());
             loop {
-                let key = column.collation.sort_key(&text[..text.floor_char_boundary(read)]);
-                if read >= text.len() || key.len() >= length + TRUNCATED_BYTES_MAX {
+                let key = collator.sort_key(&text[..text.floor_char_boundary(read)]);
+                if read >= text.len() || collator.primary_part(&key).len() >= length + TRUNCATED_BYTES_MAX {
                     break key;
                 }
                 read *= 4;
@@ -325,7 +325,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        collation::Collation,
+        collation::{Collation, Collator},
         ids::TableId,
         key_part::KeyPart,
         row::encode_row,
@@ -488,10 +488,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_truncated_index_finds_every_row_within_the_bounds(
-            collation in proptest::sample::select(vec![Collation::Binary, Collation::AiCi, Collation::PaddedBinary, Collation::UnicodeCi]),
+            collation in proptest::sample::select(vec![Collator::BINARY, Collator::AI_CI, Collator::AS_CS, Collation::PaddedBinary.into(), Collation::UnicodeCi.into()]),
             start in proptest::sample::select(vec![0, 250, 2000]), run in "[aß \u{301}]", ends in ["[asß \t]{0,9}", "[asß \t]{0,9}"],
         ) {
-            let text = Column::new("v", ColumnType::Text { max_chars: 9000 }).with_collation(collation);
+            let text = Column::new("v", ColumnType::Text { max_chars: 9000 }).with_collator(collation);
             let mut table = Table::new("t", vec![text, Column::new("k", ColumnType::U8)], vec![1]);
             table.add_index(Index::new("i", vec![0]), &[KeyPart { prefix: Some(5), ..KeyPart::default() }]);
             let schema = Schema::new(table).unwrap();

@@ -157,7 +157,7 @@ pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out
         let folded;
         let bytes = match value {
             ValueRef::Text(text) if !column.collation.is_binary() => {
-                folded = column.collation.sort_key(text);
+                folded = column.collator().sort_key(text);
                 &folded
             }
             _ => value
@@ -267,7 +267,7 @@ pub(crate) fn split_value<'a>(
 fn shown<'a>(column: &Column, value: ValueRef<'a>) -> ValueRef<'a> {
     match value {
         ValueRef::Binary(key) if column.column_type.family() == Family::Text => {
-            ValueRef::from(column.collation.text_of_key(&key))
+            ValueRef::from(column.collator().text_of_key(&key))
         }
         value => value,
     }

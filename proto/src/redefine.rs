@@ -97,7 +97,7 @@ pub fn keeps_values(old: &Column, new: &Column) -> bool {
         (old, new) => old == new,
     };
     is_wider
-        && (old.collation, old.nullable, old.since) == (new.collation, new.nullable, new.since)
+        && (old.collator(), old.nullable, old.since) == (new.collator(), new.nullable, new.since)
         && old.vector_dimensions() == new.vector_dimensions()
         && old.attributes().is_spread == new.attributes().is_spread
         && (old.since == 1 || old.initial_value() == new.initial_value())

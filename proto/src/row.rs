@@ -268,7 +268,7 @@ pub fn check_row<'a>(
     let folds = |&column: &u16| !schema.columns[usize::from(column)].collation.is_binary();
     if schema.primary_key.iter().any(folds) {
         for (position, &column) in schema.primary_key.iter().enumerate().filter(|(_, column)| folds(column)) {
-            let collation = schema.columns[usize::from(column)].collation;
+            let collation = schema.columns[usize::from(column)].collator();
             let (in_key, text) = (key_column(schema, key, position)?, row.get(column)?);
             if !matches!(text, ValueRef::Text(text) if in_key.as_bytes() == Some(&collation.sort_key(&text)))
             {

@@ -311,7 +311,8 @@ pub struct Column {
     /// Its type.
     #[n(1)]
     pub column_type: ColumnType,
-    /// By what its values compare, if they are text: in conditions, keys and indexes.
+    /// By what its values compare, if they are text: in conditions, keys and indexes. It lacks the strength of an
+    /// accent-sensitive collation, so code that compares values uses `Column::collator`.
     #[n(2)]
     pub collation: Collation,
     /// Whether it may be NULL.
@@ -358,7 +359,7 @@ impl Column {
 
     /// The same column of text, that compares so.
     pub fn with_collation(self, collation: Collation) -> Column {
-        Column { collation, ..self }
+        self.with_collator(collation.into())
     }
 
     /// The same column, with a default.

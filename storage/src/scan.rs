@@ -261,7 +261,7 @@ impl Total {
         if let Total::Best(best) = self {
             let order = match (&value, &*best) {
                 (ValueRef::Text(text), ValueRef::Text(best)) => {
-                    row.schema().columns[usize::from(column)].collation.compare(text, best)
+                    row.schema().columns[usize::from(column)].collator().compare(text, best)
                 }
                 (value, best) => value.compare(best).map_err(refuse)?.expect("neither is NULL"),
             };

@@ -193,6 +193,8 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
         jobs.append(command_job("sql generated", f"tests/sql/run generated --seed 1 --count {count}", **PREBUILT))
         # About one fresh statement in 3,000 differs whatever the change; see docs/reference/known-problems.md.
         jobs.append(command_job("sql fresh statements", "tests/sql/run generated --count 2500 --tolerate 5", **PREBUILT))
+        accents = "--collation utf8mb4_0900_as_cs --family joins subqueries groups windows sets updates"
+        jobs.append(command_job("sql accents", f"tests/sql/run generated --seed 1 --count 600 {accents}", **PREBUILT))
         jobs.append(command_job("sql examined", "tests/sql/run examined", **PREBUILT))
         schedules = "tests/sql/run generated-schedules --count 200"
         jobs.append(command_job("sql generated schedules", f"{schedules} --seed 1", **PREBUILT))

@@ -11,7 +11,7 @@ from cliffs.measure import measure
 from cliffs.report import Exceptions, print_measurement, report
 from cliffs.statement import written
 from cliffs.tables import setup
-from differential.server import SetupError, scratch_database
+from differential.server import DEFAULT_COLLATION, SetupError, scratch_database
 
 SEED, COUNT = 1, 300
 
@@ -21,6 +21,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--twofold", type=int, required=True, metavar="PORT")
     add("--mysql", type=int, required=True, metavar="PORT")
+    add("--collation", default=DEFAULT_COLLATION, help="of the database and the connection")
     add("--seed", type=int, default=SEED, help=f"of the generated statements (default: {SEED})")
     add("--count", type=int, default=COUNT, help=f"generated statements (default: {COUNT})")
     add("--match", default="", metavar="REGEX", help="only statements whose name or text matches")
@@ -42,7 +43,7 @@ def main() -> int:
         raise SystemExit(f"no statement matches {options.match.pattern}")
     print(f"seed {options.seed}", flush=True)
     measurements = []
-    with scratch_database(options.twofold, options.mysql) as (twofold, mysql):
+    with scratch_database(options.twofold, options.mysql, collation=options.collation) as (twofold, mysql):
         definitions = list(setup())
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda server: server.require(*definitions), [twofold, mysql]))

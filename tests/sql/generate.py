@@ -9,7 +9,7 @@ import sys
 from differential.families import FAMILIES
 from differential.report import Report
 from differential.runner import Runner
-from differential.server import SetupError, scratch_database
+from differential.server import DEFAULT_COLLATION, SetupError, scratch_database
 
 
 def parse_arguments():
@@ -17,6 +17,7 @@ def parse_arguments():
     add = parser.add_argument
     add("--twofold", type=int, required=True, metavar="PORT")
     add("--mysql", type=int, required=True, metavar="PORT")
+    add("--collation", default=DEFAULT_COLLATION, help="of the database and the connection")
     add("--seed", type=int, default=random.randrange(1 << 32), help="default: a fresh seed")
     add("--count", type=int, default=5000, help="statements in total (default: 5000)")
     add("--family", nargs="+", choices=FAMILIES, default=list(FAMILIES))
@@ -42,7 +43,7 @@ def run_family(name, count, options, report):
         )
 
     rng = random.Random(f"{name} {options.seed}")
-    with scratch_database(options.twofold, options.mysql) as (twofold, mysql):
+    with scratch_database(options.twofold, options.mysql, collation=options.collation) as (twofold, mysql):
         runner = Runner(twofold, mysql, report, name, options.seed)
         runner.run(FAMILIES[name].generate(rng), count, selected, prepared=lambda: rng.random() < 0.2)
 

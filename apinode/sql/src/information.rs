@@ -15,7 +15,7 @@ pub mod views;
 use std::{collections::BTreeMap, iter, sync::Arc};
 
 use twofold_proto::{
-    collation::Collation,
+    collation::{Collation, Collator},
     ids::TableId,
     schema::{Column, Schema, Table},
 };
@@ -37,6 +37,7 @@ use super::{
     types::{Declared, SqlType},
     value::Datum,
 };
+use crate::collator;
 
 /// The database's name.
 pub const DATABASE: &str = "information_schema";
@@ -218,7 +219,9 @@ impl View {
             catalog.tables.iter().flat_map(|(name, schema)| rows(name, schema)).collect()
         };
         match self {
-            View::Schemata => catalog.databases.iter().map(schemata_row).collect(),
+            View::Schemata => {
+                catalog.databases.iter().map(|(name, own)| schemata_row(name, (*own).into())).collect()
+            }
             View::Tables => {
                 let own = View::listed_names().into_iter().map(|name| own_table_row(DATABASE, name));
                 let is_told = catalog.databases.iter().any(|(name, _)| name == OWN_DATABASE);
@@ -271,14 +274,18 @@ impl View {
                         Datum::UInt(known.id.into()),
                         if known.is_default { "Yes" } else { "" }.into(),
                         "Yes".into(),
-                        Datum::UInt(1),
+                        Datum::UInt(match known.name {
+                            name if name.contains("_0900_a") => 0,
+                            name if name.contains("_unicode_") => 8,
+                            _ => 1,
+                        }),
                         if known.pads { "PAD SPACE" } else { "NO PAD" }.into(),
                     ]
                 };
-                collation::ALL.iter().map(row).collect()
+                collator::all().map(row).collect()
             }
             View::CollationCharacterSets => {
-                collation::ALL.iter().map(|known| vec![known.name.into(), known.charset.into()]).collect()
+                collator::all().map(|known| vec![known.name.into(), known.charset.into()]).collect()
             }
             View::Keywords => keywords::rows(),
             View::Partitions => {
@@ -294,8 +301,8 @@ fn number(value: Option<u64>) -> Datum {
     value.map_or(Datum::Null, Datum::UInt)
 }
 
-fn schemata_row((name, collation): &(String, Collation)) -> Vec<Datum> {
-    ["def", name, collation::charset(*collation).name, collation::name(*collation)]
+pub(crate) fn schemata_row(name: &str, collation: Collator) -> Vec<Datum> {
+    ["def", name, collator::charset(collation).name, collator::name(collation)]
         .map(Datum::from)
         .into_iter()
         .chain([Datum::Null, "NO".into()])
@@ -339,7 +346,7 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
         let generation = declared.is_generated().then(|| listed_expression(column));
         let data_type = words.split(['(', ' ']).next().unwrap_or_default();
         let text = sql_type.is_text() && sql_type != SqlType::Json;
-        let charset = collation::charset(column.collation);
+        let charset = collator::charset(column.collator());
         let chars = (text || sql_type.is_binary() && twofold_expr::spatial::column_kind(column).is_none())
             .then(|| match sql_type {
                 SqlType::Text(bytes) | SqlType::Blob(bytes) => u64::from(bytes),
@@ -383,7 +390,7 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
             number(scale.filter(|_| precision.is_some())),
             number(time.then(|| sql_type.decimals().into())),
             if text { charset.name.into() } else { Datum::Null },
-            if text { collation::name(column.collation).into() } else { Datum::Null },
+            if text { collator::name(column.collator()).into() } else { Datum::Null },
             column_type.clone(),
             key.clone(),
             extra.clone(),

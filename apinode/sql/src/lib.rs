@@ -33,6 +33,8 @@ pub mod session;
 pub mod system;
 pub mod wire;
 
+#[doc(hidden)]
+pub use twofold_expr::collator;
 pub use twofold_expr::{
     batch, budget, charset, codec, collation, decimal, error, expression, interval, sql_mode, temporal,
     temporal_input, time_zone, types, value, wide,

@@ -7,7 +7,7 @@ pub(crate) mod variables;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use twofold_proto::{
-    collation::Collation,
+    collation::{Collation, Collator, Strength},
     format::ClusterVersion,
     limits::VALUE_BYTES_MAX,
     sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
@@ -19,7 +19,7 @@ use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
     budget::{Kept, STATEMENT_MAX},
     charset::{Charset, Encoding},
-    collation,
+    collator,
     error::{SqlError, codes},
     expression::{Context, Warnings, variable},
     information,
@@ -107,6 +107,10 @@ pub type Scope = (Option<String>, Collation, Arc<Grants>);
 /// What a plan holds for, beside the catalog.
 pub type PlanScope = (Scope, TimeZone, SqlMode, TemporaryNames);
 
+/// A [`PlanScope`] with the strength of its collation. Sessions in which it is equal can share bound statements.
+#[doc(hidden)]
+pub type BindScope = (PlanScope, Strength);
+
 /// The hidden names of a session's temporary tables, by the catalog names that they shadow; `None` if it has none.
 pub type TemporaryNames = Option<Arc<BTreeMap<String, String>>>;
 
@@ -176,6 +180,8 @@ pub struct Session {
     pub database: Option<String>,
     /// The default collation of that database.
     pub database_collation: Collation,
+    /// The strength of that collation.
+    database_strength: Strength,
     /// Whether each statement is a transaction of its own unless one was begun.
     pub autocommit: bool,
     /// Of transactions to come.
@@ -258,7 +264,8 @@ impl Session {
             connection,
             identity,
             database: None,
-            database_collation: collation::DEFAULT,
+            database_collation: collator::DEFAULT.base(),
+            database_strength: Strength::Primary,
             autocommit: true,
             isolation: Isolation::ReadCommitted,
             next_isolation: None,
@@ -364,16 +371,33 @@ impl Session {
 
     /// By what literals compare with each other.
     pub fn collation(&self) -> Collation {
-        match self.charsets.connection.collation {
+        self.collator().base()
+    }
+
+    /// The default collation of the current database.
+    #[doc(hidden)]
+    pub fn database_collator(&self) -> Collator {
+        Collator::new(self.database_collation, self.database_strength)
+    }
+
+    /// Changes it.
+    #[doc(hidden)]
+    pub fn set_database_collator(&mut self, collator: Collator) {
+        (self.database_collation, self.database_strength) = (collator.base(), collator.strength());
+    }
+
+    /// [`Session::collation`] with its strength.
+    pub(crate) fn collator(&self) -> Collator {
+        match self.charsets.connection.collator() {
             // Older nodes lack the collation. The substitutes agree with it on ASCII letters and digits.
-            newer if !self.has_collation(newer) && newer.is_by_code_point() => Collation::PaddedBinary,
-            newer if !self.has_collation(newer) => Collation::GeneralCi,
+            newer if !self.has_collation(newer) && newer.is_by_code_point() => Collation::PaddedBinary.into(),
+            newer if !self.has_collation(newer) => Collation::GeneralCi.into(),
             collation => collation,
         }
     }
 
     /// Whether all nodes can evaluate the collation. Nodes of version 3 are never sent expressions.
-    fn has_collation(&self, collation: Collation) -> bool {
+    fn has_collation(&self, collation: Collator) -> bool {
         collation.since() <= self.cluster_version.max(ClusterVersion::V4)
     }
 
@@ -382,10 +406,14 @@ impl Session {
     /// # Errors
     /// 1235 if the cluster version is too old for it.
     pub fn check_collation(&self, collation: Collation) -> Result<Collation, SqlError> {
+        self.check_collator(collation.into()).map(Collator::base)
+    }
+
+    pub(crate) fn check_collator(&self, collation: Collator) -> Result<Collator, SqlError> {
         if self.has_collation(collation) {
             return Ok(collation);
         }
-        let feature = format!("collation {}", collation::name(collation));
+        let feature = format!("collation {}", collator::name(collation));
         Err(self.cluster_version.unsupported(&feature, collation.since()).into())
     }
 
@@ -498,6 +526,12 @@ impl Session {
         (self.scope(), self.time_zone.clone(), self.sql_mode, names)
     }
 
+    /// See [`BindScope`].
+    #[doc(hidden)]
+    pub fn bind_scope(&self) -> BindScope {
+        (self.plan_scope(), self.collator().strength())
+    }
+
     /// The time that `SET timestamp` has given all statements, in microseconds since 1970.
     #[doc(hidden)]
     pub fn fixed_time(&self) -> Option<i64> {
@@ -577,7 +611,7 @@ impl Session {
         }
         // Connections could be single-byte before columns could.
         if encoding.charset.char_bytes() > 1 {
-            self.check_collation(encoding.collation)?;
+            self.check_collator(encoding.collator())?;
         }
         Ok(encoding)
     }

@@ -1,6 +1,6 @@
 //! Reads a statement event, with the settings of its session.
 
-use twofold_expr::{charset::Charset, collation};
+use twofold_expr::{charset::Charset, collator};
 use twofold_proto::wire::{Malformed, Reader};
 
 use crate::{Header, bytes::Read, format::status, modes, table::literal};
@@ -28,7 +28,7 @@ pub(super) struct Query {
 
 /// The name of a collation that Twofold has.
 pub(super) fn collation_name(id: u16) -> Option<&'static str> {
-    collation::ALL.iter().find(|known| known.id == id).map(|known| known.name)
+    collator::all().find(|known| known.id == id).map(|known| known.name)
 }
 
 impl Query {

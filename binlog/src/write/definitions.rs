@@ -136,7 +136,7 @@ fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: Option<&BTreeMap<u16, 
     for (at, column, line) in &new.columns {
         match source(*at) {
             Some((_, before, old_line))
-                if old_line != line || before.collation != column.collation || !kept.is_sorted() =>
+                if old_line != line || before.collator() != column.collator() || !kept.is_sorted() =>
             {
                 clauses.push(format!("CHANGE COLUMN {} {line} {place}", quoted(&before.name)));
             }

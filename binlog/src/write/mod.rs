@@ -182,9 +182,10 @@ impl Events {
         settings.little(modes::bits(&statement.sql_mode), 8);
         settings.extend(b"\x06\x03std");
         settings.push(status::CHARSETS);
-        // It applies only to literals. MariaDB stops at the collations that MySQL 8.0 added.
-        let collation =
-            collation_id(&statement.collation).filter(|_| !statement.collation.contains("_0900_"));
+        // It applies only to literals. MariaDB stops at the collations that MySQL 8.0 added, but nothing can stand in for the
+        // accent-sensitive ones.
+        let is_replaced = matches!(&*statement.collation, "utf8mb4_0900_ai_ci" | "utf8mb4_0900_bin");
+        let collation = collation_id(&statement.collation).filter(|_| !is_replaced);
         for id in [UNICODE, collation.unwrap_or(UNICODE), UNICODE] {
             settings.little(id.into(), 2);
         }

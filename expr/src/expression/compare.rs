@@ -19,7 +19,7 @@ pub fn compare(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<Ord
     Ok(Some(match (a, b) {
         (Datum::Int(a), Datum::Int(b)) => a.cmp(b),
         (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
-        (Datum::Text(a), Datum::Text(b)) => context.collation.get().compare(a, b),
+        (Datum::Text(a), Datum::Text(b)) => context.collator().compare(a, b),
         _ => return compare_others(a, b, context),
     }))
 }

@@ -7,7 +7,7 @@ use super::{
     compare::compare, predicate::truth, time,
 };
 pub use super::{convert::as_type, pattern::like};
-use crate::{error::SqlError, key::Folding, types::SqlType, value::Datum};
+use crate::{error::SqlError, key::Fold, types::SqlType, value::Datum};
 
 /// A string up to this length does not count toward the statement's memory while it waits for a column or a constant.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
@@ -54,14 +54,13 @@ impl Expr {
                     None => Ok(Datum::Null),
                 }
             }
-            Expr::Collated(inner, collation) => {
-                let around = context.collation.replace(*collation);
-                let value = inner.evaluate(row, context);
-                context.collation.set(around);
-                value
+            Expr::Collated(..) => {
+                let (inner, collator) = self.split_collated();
+                context.with_collator(collator, || inner.evaluate(row, context))
             }
-            Expr::SortKey(inner, collation) => {
-                Ok(inner.borrow(row, context, &mut Datum::Null)?.folded(*collation))
+            Expr::SortKey(..) => {
+                let (inner, collator) = self.split_sort_key();
+                Ok(inner.borrow(row, context, &mut Datum::Null)?.folded_by(collator))
             }
             Expr::Convert(inner, conversion) => conversion.apply(inner.evaluate(row, context)?, context),
             Expr::Cast(inner, sql_type) => cast(inner.evaluate(row, context)?, *sql_type, context),
@@ -139,8 +138,11 @@ impl Expr {
     ) -> Result<(), SqlError> {
         match (self.stored(row, context), self) {
             (Some(stored), _) => value.assign(stored),
-            (_, Expr::SortKey(inner, collation)) if let Some(stored) = inner.stored(row, context) => {
-                Folding::Collation(*collation).apply_into(stored, value);
+            (_, Expr::SortKey(..))
+                if let (inner, collator) = self.split_sort_key()
+                    && let Some(stored) = inner.stored(row, context) =>
+            {
+                Fold::Text(collator).apply_into(stored, value);
             }
             _ => *value = self.evaluate(row, context)?,
         }

@@ -3,6 +3,7 @@
 pub mod arithmetic;
 mod binding;
 mod cast;
+mod collate;
 pub mod compare;
 pub mod convert;
 pub mod evaluate;
@@ -44,7 +45,7 @@ pub use convert::Conversion;
 pub use function::Function;
 use pattern::Pattern;
 pub use set::Set;
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Strength};
 pub use typing::{common_type, datum_type};
 
 /// Operators of two operands.
@@ -309,6 +310,8 @@ pub struct Context<'a> {
     /// A running statement's full-text searches.
     #[doc(hidden)]
     pub searches: crate::search::Searches,
+    /// The strength of `collation`.
+    strength: Cell<Strength>,
     /// The work of functions that take much longer than the size of their arguments suggests, in units of about 10 ns.
     work: Cell<u64>,
     /// The values that are given, of all that the statement keeps.
@@ -346,6 +349,7 @@ impl<'a> Context<'a> {
             generators: None,
             time_zone: TimeZone::default(),
             searches: Default::default(),
+            strength: Cell::default(),
             work: Cell::default(),
             kept,
             pattern: RefCell::default(),
@@ -478,16 +482,14 @@ impl Expr {
     }
 
     /// The same by a collation, if there is one.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
     pub fn collated(self, collation: Option<Collation>) -> Expr {
-        match collation {
-            Some(collation) => Expr::Collated(Box::new(self), collation),
-            None => self,
-        }
+        self.collated_by(collation.map(Into::into))
     }
 
     /// Whether it compares texts, and is one of them or of others.
     pub fn compares(&self) -> bool {
-        match self {
+        match self.unmarked() {
             Expr::Call(function, _) => function.compares(),
             Expr::Case(operand, ..) => operand.is_some(),
             _ => false,
@@ -495,16 +497,16 @@ impl Expr {
     }
 
     /// What compares by its bytes as this does by a collation.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
     pub fn sort_key(self, collation: Collation) -> Expr {
-        if collation.is_binary() { self } else { Expr::SortKey(Box::new(self), collation) }
+        self.sort_key_by(collation.into())
     }
 
     /// Of what it is the sort key, and by which collation: else itself, by code points.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
     pub fn sorted(&self) -> (&Expr, Collation) {
-        match self {
-            Expr::SortKey(inner, collation) => (inner, *collation),
-            other => (other, Collation::Binary),
-        }
+        let (inner, collator) = self.split_sort_key();
+        (inner, collator.base())
     }
 
     /// Calls with all expressions right within this one.

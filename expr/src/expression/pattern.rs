@@ -3,7 +3,7 @@
 use std::fmt;
 
 use regex::{Regex, RegexBuilder};
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Collator};
 
 use super::Context;
 use crate::{
@@ -50,7 +50,8 @@ impl Context<'_> {
     /// # Errors
     /// 1139 for one that makes no sense, or is too large.
     pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
-        let flags = Flags { exact: self.collation.get().is_exact(), tests_only: true, ..Flags::default() };
+        let flags =
+            Flags { exact: self.collator().is_case_sensitive(), tests_only: true, ..Flags::default() };
         self.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text))
     }
 
@@ -169,10 +170,10 @@ pub(super) fn is_like(
 ) -> Result<bool, SqlError> {
     let matched = match (of, pattern) {
         (Datum::Binary(_), _) | (_, Datum::Binary(_)) => {
-            like(&bytewise(of), &bytewise(pattern), escape, Collation::Binary)
+            like_by(&bytewise(of), &bytewise(pattern), escape, Collator::BINARY)
         }
-        (Datum::Text(of), Datum::Text(pattern)) => like(of, pattern, escape, context.collation.get()),
-        _ => like(&of.text(), &pattern.text(), escape, context.collation.get()),
+        (Datum::Text(of), Datum::Text(pattern)) => like_by(of, pattern, escape, context.collator()),
+        _ => like_by(&of.text(), &pattern.text(), escape, context.collator()),
     };
     matched.ok_or_else(|| {
         SqlError::new(codes::BAD_PATTERN, "Got error 'text too long for this pattern' from LIKE")
@@ -185,15 +186,19 @@ const LIKE_MAX: usize = 1 << 25;
 /// Whether a text is like a pattern: `%` is any text, `_` any character. Characters compare one by one. `None` if that takes too
 /// long, which it does only for long texts and long patterns.
 pub fn like(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
+    like_by(text, pattern, escape, collation.into())
+}
+
+fn like_by(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
     like_ascii(text, pattern, escape, collation).or_else(|| like_chars(text, pattern, escape, collation))
 }
 
 /// LIKE for an ASCII text and a plain pattern; `None` for others.
-fn like_ascii(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
+fn like_ascii(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
     let is_short = text.len().saturating_mul(pattern.len()) <= LIKE_MAX / 2;
     let literals = pattern.as_bytes().split(|byte| *byte == b'%');
     (is_short && is_plain_pattern(pattern, escape) && text.is_ascii())
-        .then(|| has_literals(text.as_bytes(), literals, collation.is_exact()))
+        .then(|| has_literals(text.as_bytes(), literals, collation.is_case_sensitive()))
 }
 
 /// Whether a pattern is printable ASCII and its only wildcard is `%`. Under every collation, such a character equals no other
@@ -237,7 +242,7 @@ pub(crate) fn has_literals<'l>(
     true
 }
 
-fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
+fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
     let mut buffer = Vec::new();
     let mut text: Vec<Letter> = text.chars().map(Letter::new).collect();
     let mut parts = Vec::new();
@@ -298,7 +303,7 @@ impl Letter {
         Letter { char, digest: 0 }
     }
 
-    fn digest(&mut self, collation: Collation, buffer: &mut Vec<u8>) -> u32 {
+    fn digest(&mut self, collation: Collator, buffer: &mut Vec<u8>) -> u32 {
         if self.digest == 0 {
             buffer.clear();
             collation.put_sort_key(self.char.encode_utf8(&mut [0; 4]), buffer);
@@ -308,7 +313,7 @@ impl Letter {
         self.digest
     }
 
-    fn equals(&mut self, other: &mut Letter, collation: Collation, buffer: &mut Vec<u8>) -> bool {
+    fn equals(&mut self, other: &mut Letter, collation: Collator, buffer: &mut Vec<u8>) -> bool {
         if self.char == other.char || collation.is_exact() {
             return self.char == other.char;
         }
@@ -326,17 +331,16 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::collation::{ALL, by_name};
 
     #[test]
     fn characters_compare_as_their_collation_does() {
         let characters = || ('\0'..='\x7f').chain("äÄßẞ\u{301}ﬃﬄ㍿ﷺ한국😀😁".chars()).map(String::from);
-        for collation in ALL.map(|named| by_name(named.name).unwrap()) {
+        for collation in Collator::ALL {
             for pattern in characters().filter(|pattern| pattern != "%" && pattern != "_") {
                 for text in characters() {
                     let expected =
                         Some(collation.compare(&format!("{text}|"), &format!("{pattern}|")).is_eq());
-                    assert_eq!(like(&text, &pattern, None, collation), expected, "{text:?} {pattern:?}");
+                    assert_eq!(like_by(&text, &pattern, None, collation), expected, "{text:?} {pattern:?}");
                 }
             }
         }
@@ -346,7 +350,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(5000))]
         #[test]
         fn the_ascii_path_agrees_with_the_general_one(text in "[aAb ]{0,8}", pattern in "[aaAb%%]{0,6}", exact: bool) {
-            let collation = if exact { Collation::PaddedBinary } else { Collation::AiCi };
+            let collation = if exact { Collation::PaddedBinary.into() } else { Collator::AI_CI };
             prop_assert_eq!(like_ascii(&text, &pattern, Some('!'), collation), like_chars(&text, &pattern, Some('!'), collation));
         }
     }

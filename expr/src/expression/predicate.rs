@@ -26,11 +26,9 @@ impl Expr {
                     _ => with_both(left, right, row, context, |a, b| comparison(*operator, a, b, context)),
                 }
             }
-            Expr::Collated(inner, collation) => {
-                let around = context.collation.replace(*collation);
-                let truth = inner.truth(row, context);
-                context.collation.set(around);
-                truth
+            Expr::Collated(..) => {
+                let (inner, collator) = self.split_collated();
+                context.with_collator(collator, || inner.truth(row, context))
             }
             Expr::All(list) => logic(list, row, context, false),
             Expr::Any(list) => logic(list, row, context, true),

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Collator};
 
 use super::{Binary, Context, Quantified, evaluate::binary};
 use crate::{
@@ -76,7 +76,7 @@ enum Domain {
 
 impl Domain {
     /// `None` for NULL.
-    fn of(value: &Datum, collation: Collation) -> Option<Domain> {
+    fn of(value: &Datum, collation: Collator) -> Option<Domain> {
         Some(match value {
             Datum::Null => return None,
             Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_) => Domain::Exact,
@@ -114,7 +114,7 @@ pub struct Set {
     is_reduced: bool,
     has_null: bool,
     /// By what texts compare.
-    collation: Collation,
+    collation: Collator,
     kept: Kept,
 }
 
@@ -132,6 +132,12 @@ impl Set {
 
     /// A set without values, whose memory is charged to `kept`.
     pub fn empty(kept: Kept, collation: Collation) -> Set {
+        Set::with_collator(kept, collation.into())
+    }
+
+    /// Like [`Set::empty`], for any collation.
+    #[doc(hidden)]
+    pub fn with_collator(kept: Kept, collation: Collator) -> Set {
         Set {
             values: Vec::new(),
             value_bytes: 0,
@@ -154,7 +160,7 @@ impl Set {
         };
         self.is_mixed |= *self.domain.get_or_insert(domain) != domain;
         if !self.is_mixed {
-            let key = value.folded(self.collation);
+            let key = value.folded_by(self.collation);
             let extremes =
                 self.extremes.get_or_insert_with(|| [(); 2].map(|()| (key.clone(), value.clone())));
             for (extreme, beyond) in extremes.iter_mut().zip([Ordering::Less, Ordering::Greater]) {
@@ -218,18 +224,18 @@ impl Set {
         let Some(other) = Domain::of(value, self.collation) else { return Ok(Datum::Null) };
         let is_decided = match (quantified.tests_membership(), self.is_mixed) {
             (true, false) if own == other && !self.is_reduced => {
-                self.keys.find(&[value.folded(self.collation)]).is_some()
+                self.keys.find(&[value.folded_by(self.collation)]).is_some()
             }
             (false, false) if own.is_ordered_for(other) => {
                 let extremes = self.extremes.iter().flatten().map(|(_, extreme)| extreme);
-                decides(value, quantified, extremes, self.collation, context)?
+                decides(value, quantified, extremes, self.collation.base(), context)?
             }
             _ if self.is_reduced => {
                 let text = "Out of sort memory: the values of a subquery must fit in query_memory if they are \
                             compared with another type";
                 return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
             }
-            _ => decides(value, quantified, &self.values, self.collation, context)?,
+            _ => decides(value, quantified, &self.values, self.collation.base(), context)?,
         };
         Ok(if is_decided { (!all).into() } else { undecided })
     }
@@ -253,10 +259,10 @@ pub fn decides<'v>(
     collation: Collation,
     context: &Context<'_>,
 ) -> Result<bool, SqlError> {
-    let around = context.collation.replace(collation);
+    let collator = Collator::new(collation, quantified.collator().strength());
     let results = others.into_iter().map(|other| binary(quantified.operator, value, other, context));
     let mut decisions = results.map(|holds| Ok((holds? == Datum::from(true)) != quantified.all));
-    let decision = decisions.find(|decision| !matches!(decision, Ok(false)));
-    context.collation.set(around);
+    let decision =
+        context.with_collator(collator, || decisions.find(|decision| !matches!(decision, Ok(false))));
     decision.unwrap_or(Ok(false))
 }

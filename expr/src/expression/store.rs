@@ -400,7 +400,7 @@ impl Target<'_> {
         let member = if super::datum_type(datum).is_number() {
             numbered(datum.to_f64() as usize)
         } else {
-            let named = members.iter().find(|member| self.column.collation.compare(member, text).is_eq());
+            let named = members.iter().find(|member| self.column.collator().compare(member, text).is_eq());
             named.or_else(|| numbered(position(text)?))
         };
         // LOAD DATA has already reported the value that it has replaced by the empty string.
@@ -423,7 +423,7 @@ impl Target<'_> {
             .into();
         } else if !text.trim_end_matches(' ').is_empty() {
             for item in text.trim_end_matches(' ').split(',') {
-                match members.iter().position(|member| self.column.collation.compare(member, item).is_eq()) {
+                match members.iter().position(|member| self.column.collator().compare(member, item).is_eq()) {
                     Some(position) => chosen |= 1 << position.min(127),
                     None => is_valid = false,
                 }

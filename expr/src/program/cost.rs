@@ -204,6 +204,7 @@ impl Meter {
                 }
                 _ => rendered(operands[0]),
             },
+            Expr::SortKey(..) if expr.as_mark().is_some() => operands[0],
             Expr::SortKey(..) => operands[0] * KEY_GROWTH,
             Expr::Convert(_, conversion) => converted(*conversion, operands[0])?,
             Expr::Call(Function::Stored, _) => {

@@ -148,7 +148,7 @@ type Ranking = (Option<Vec<Source>>, Option<(u16, Probe<Vec<u8>>)>);
 fn ranking(program: &Program, sources: &[Source]) -> Ranking {
     let Output::Top { values, order, .. } = &program.output else { return (None, None) };
     let Some((first, further)) = order.split_first() else { return (None, None) };
-    let of_key = |key: &crate::sort::SortKey| match values[key.column].sorted().0 {
+    let of_key = |key: &crate::sort::SortKey| match values[key.column].split_sort_key().0 {
         Expr::Column(column, _) => sources.get(*column).cloned(),
         _ => None,
     };

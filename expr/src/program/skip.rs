@@ -7,7 +7,7 @@
 use std::ops::Bound;
 
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     index::{EntryRange, truncation},
     row::RowRef,
     schema::{Index, Schema},
@@ -20,7 +20,7 @@ use super::{
     source::{Form, Source},
     stored_test::stored_bounds,
 };
-use crate::{expression::Expr, group::Grouping, key::Folding};
+use crate::{expression::Expr, group::Grouping, key::Fold};
 
 /// The rejected rows after which the first place to seek to is computed. A seek follows once two of them agree.
 const GAP_MIN: u32 = 2;
@@ -35,7 +35,7 @@ const EARLY_SEEKS: u32 = 15;
 
 /// The column that a condition confines to one range, and the inclusive bounds. The extreme values mean an open end.
 fn range_of(condition: &Expr) -> Option<(usize, Domain, i64, i64)> {
-    let (column, Test::Range { domain, low, high, inside }) = direct(condition, Collation::default())? else {
+    let (column, Test::Range { domain, low, high, inside }) = direct(condition, Collator::BINARY)? else {
         return None;
     };
     match (inside, low, high) {
@@ -58,12 +58,11 @@ fn distinct_depth(prepared: &Prepared, schema: &Schema, index: &Index) -> Option
     if !aggregates.is_empty() || !program.joins.is_empty() || schema.has_prefix(index) {
         return None;
     }
-    let depth = |(key, folding): &(Expr, Folding)| {
-        let Expr::Column(at, _) = key else { return None };
+    let depth = |key| {
+        let (Expr::Column(at, _), fold) = Fold::split(key) else { return None };
         let &(column, sql_type) = program.columns.get(*at)?;
         let position = schema.key_columns(index).iter().position(|own| *own == column)?;
-        (*folding == Folding::of(sql_type, schema.columns[usize::from(column)].collation))
-            .then_some(position + 1)
+        (fold == Fold::of(sql_type, schema.columns[usize::from(column)].collator())).then_some(position + 1)
     };
     keys.iter().try_fold(0, |deepest, key| Some(depth(key)?.max(deepest))).filter(|depth| *depth > 0)
 }

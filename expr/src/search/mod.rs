@@ -10,7 +10,7 @@ mod score;
 use std::{cell::RefCell, rc::Rc};
 
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     search::{
         Search, SearchTerm,
         words::{Parser, Tokenizer},
@@ -45,7 +45,7 @@ impl Syntax {
     /// The argument of [`SEARCH`].
     pub fn to_bytes(self) -> [u8; 3] {
         [
-            self.tokenizer.collation as u8,
+            self.tokenizer.collation.number(),
             (self.tokenizer.parser == Parser::Ngram).into(),
             self.is_boolean.into(),
         ]
@@ -54,7 +54,7 @@ impl Syntax {
     fn from_bytes(bytes: &[u8]) -> Option<Syntax> {
         let &[collation, parser, mode] = bytes else { return None };
         let parser = if parser == 0 { Parser::Default } else { Parser::Ngram };
-        let tokenizer = Tokenizer { parser, collation: *Collation::ALL.get(usize::from(collation))? };
+        let tokenizer = Tokenizer { parser, collation: *Collator::ALL.get(usize::from(collation))? };
         Some(Syntax { tokenizer, is_boolean: mode != 0 })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 #[cfg(doc)]
 use crate::schema::{Column, Table};
-use crate::{disk_table::Storage, key_part::KeyPart};
+use crate::{collation::Strength, disk_table::Storage, key_part::KeyPart};
 
 /// The declared types of spatial columns, by their numbers in well-known binary.
 pub const GEOMETRY_TYPES: [&str; 8] = [
@@ -83,6 +83,8 @@ pub struct ColumnAttributes {
     pub is_hidden: bool,
     /// INVISIBLE: `*` and an INSERT without a column list omit it.
     pub is_invisible: bool,
+    /// The strength of its [collator](Column::collator).
+    pub strength: Strength,
     /// The SRID of a spatial column that declares one.
     pub srid: Option<u32>,
     /// Whether it places the rows of a table with PARTITION BY HASH; see [`crate::placement::KeyHash::spread`].

@@ -13,6 +13,7 @@
 use super::{ColumnAttributes, Generated, Purpose, TableAttributes, TableOptions};
 use crate::{
     annotation::{SPREAD, STORED, VIRTUAL},
+    collation::{Collation, Collator, Strength},
     disk_table::Storage,
     eviction::EVICT_LRU,
     hidden::hidden_owner,
@@ -40,6 +41,8 @@ const UPDATE_NOW: &str = " on update now";
 const HIDDEN: &str = "hidden";
 const INVISIBLE: &str = "invisible";
 const SRID: &str = "srid";
+const STRENGTH: &str = "strength";
+const STRENGTHS: [(Strength, &str); 2] = [(Strength::Secondary, "2"), (Strength::Tertiary, "3")];
 const DEFAULT: &str = "default";
 /// The name of an index follows.
 const KEY: &str = "key ";
@@ -212,6 +215,7 @@ pub fn split_declaration(declared: &str) -> (&str, ColumnAttributes) {
             HIDDEN => attributes.is_hidden = true,
             INVISIBLE => attributes.is_invisible = true,
             SRID => attributes.srid = value.parse().ok(),
+            STRENGTH => attributes.strength = parse_strength(value),
             SPREAD => attributes.is_spread = true,
             DEFAULT => attributes.default_expression = Some(unescaped(value)),
             VIRTUAL | STORED => {
@@ -248,6 +252,35 @@ impl Column {
         self.declared.replace_range(..self.sql_type_text().len(), text);
     }
 
+    /// How its values compare.
+    #[doc(hidden)]
+    #[inline]
+    pub fn collator(&self) -> Collator {
+        let may_have_strength = self.collation == Collation::AiCi && self.declared.ends_with('\0');
+        if may_have_strength { Collator::new(self.collation, self.strength()) } else { self.collation.into() }
+    }
+
+    fn strength(&self) -> Strength {
+        let found = raw_annotations(&self.declared).find(|(name, _)| *name == STRENGTH);
+        found.map_or(Strength::Primary, |(_, value)| parse_strength(value))
+    }
+
+    /// Changes how its values compare. Assigning to [`Column::declared`] afterwards would reset the strength.
+    #[doc(hidden)]
+    pub fn set_collator(&mut self, collator: Collator) {
+        self.collation = collator.base();
+        if self.strength() != collator.strength() {
+            self.edit_attributes(|attributes| attributes.strength = collator.strength());
+        }
+    }
+
+    /// The same column after [`Column::set_collator`].
+    #[doc(hidden)]
+    pub fn with_collator(mut self, collator: Collator) -> Column {
+        self.set_collator(collator);
+        self
+    }
+
     /// Its attributes.
     #[doc(hidden)]
     pub fn attributes(&self) -> ColumnAttributes {
@@ -265,6 +298,7 @@ impl Column {
             update_now,
             is_hidden,
             is_invisible,
+            strength,
             srid,
             is_spread,
             default_expression,
@@ -272,12 +306,14 @@ impl Column {
             key_parts,
         } = attributes;
         let is_known = |name: &str| {
-            [HIDDEN, INVISIBLE, SRID, SPREAD, DEFAULT, VIRTUAL, STORED].contains(&name)
+            [HIDDEN, INVISIBLE, STRENGTH, SRID, SPREAD, DEFAULT, VIRTUAL, STORED].contains(&name)
                 || name.starts_with(KEY)
         };
         let mut all: Vec<_> = annotations(&self.declared).filter(|(name, _)| !is_known(name)).collect();
         all.extend(is_hidden.then(|| (HIDDEN.into(), String::new())));
         all.extend(is_invisible.then(|| (INVISIBLE.into(), String::new())));
+        let level = STRENGTHS.iter().find(|(own, _)| *own == strength);
+        all.extend(level.map(|&(_, text)| (STRENGTH.into(), text.into())));
         all.extend(srid.map(|srid| (SRID.into(), srid.to_string())));
         all.extend(is_spread.then(|| (SPREAD.into(), String::new())));
         all.extend(default_expression.map(|text| (DEFAULT.into(), text)));
@@ -287,6 +323,10 @@ impl Column {
         let flags = ColumnAttributes::flags_text(auto_increment, default_now, update_now);
         self.declared = annotated([sql_type, &flags].concat(), all);
     }
+}
+
+fn parse_strength(text: &str) -> Strength {
+    STRENGTHS.iter().find(|(_, own)| *own == text).map_or(Strength::Primary, |(strength, _)| *strength)
 }
 
 fn parse_key_part(text: &str) -> Option<KeyPart> {

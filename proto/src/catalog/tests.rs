@@ -120,6 +120,7 @@ proptest! {
         let [auto_increment, default_now, update_now, is_hidden, is_spread, is_stored] = flags;
         let part = KeyPart { prefix: Some(3), descending: is_stored, method: "HASH".into(), comment: text.clone() };
         let attributes = ColumnAttributes {
+            strength: crate::collation::Strength::Tertiary,
             auto_increment,
             default_now,
             update_now,

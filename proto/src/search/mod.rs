@@ -132,12 +132,12 @@ impl SearchIndex {
             Method::Words(parser) => {
                 let is_alike = |at: &u16| {
                     matches!(column(at).column_type, ColumnType::Text { .. })
-                        && column(at).collation == first.collation
+                        && column(at).collator() == first.collator()
                 };
                 if !columns.iter().all(is_alike) {
                     return Err("a full-text index needs text columns with one collation");
                 }
-                Terms::Words(Tokenizer { parser, collation: first.collation })
+                Terms::Words(Tokenizer { parser, collation: first.collator() })
             }
             Method::Array => {
                 columns.retain(|at| column(at).sql_type_text() == ELEMENTS_TYPE);

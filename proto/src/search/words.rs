@@ -5,7 +5,7 @@
 use std::{ops::RangeInclusive, sync::LazyLock};
 
 use super::word_chars::is_word_char;
-use crate::collation::Collation;
+use crate::collation::Collator;
 
 /// The lengths of indexed words, in characters.
 pub const WORD_CHARS: RangeInclusive<usize> = 3..=84;
@@ -17,18 +17,14 @@ const STOPWORDS: &str = "a about an are as at be by com de en for from how i in 
 
 /// For each collation, the sorted keys of the stopwords.
 static STOP_KEYS: LazyLock<Vec<Vec<Vec<u8>>>> = LazyLock::new(|| {
-    let keys = |&collation: &Collation| {
+    let keys = |&collation: &Collator| {
         let tokenizer = Tokenizer { parser: Parser::Default, collation };
         let mut keys: Vec<Vec<u8>> = STOPWORDS.split(' ').map(|word| tokenizer.key(word)).collect();
         keys.sort_unstable();
         keys
     };
-    Collation::ALL.iter().map(keys).collect()
+    Collator::ALL.iter().map(keys).collect()
 });
-
-/// For each collation, the length of the padding that ends every sort key.
-static PADDING: LazyLock<[usize; Collation::ALL.len()]> =
-    LazyLock::new(|| Collation::ALL.map(|collation| collation.sort_key("").len()));
 
 /// A way to split text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,7 +50,7 @@ pub struct Tokenizer {
     /// How it splits text.
     pub parser: Parser,
     /// The collation of its columns.
-    pub collation: Collation,
+    pub collation: Collator,
 }
 
 impl Tokenizer {
@@ -98,17 +94,18 @@ impl Tokenizer {
     fn write_key(self, text: &str, key: &mut Vec<u8>) {
         key.clear();
         // Only binary collations make a search case-sensitive.
-        match self.collation {
-            Collation::Latin1GeneralCs => self.collation.put_sort_key(&text.to_lowercase(), key),
-            _ => self.collation.put_sort_key(text, key),
+        if self.collation.is_case_sensitive() && !self.collation.is_by_code_point() {
+            self.collation.put_term(&text.to_lowercase(), key);
+        } else {
+            self.collation.put_term(text, key);
         }
-        key.truncate(key.len().saturating_sub(PADDING[self.collation as usize]));
     }
 
     /// Whether an index has a token. It omits stopwords, n-grams that contain one, and words that are too short or too long.
     pub fn is_indexed(self, token: &Token<'_>) -> bool {
-        let is_stopword =
-            |key: &[u8]| STOP_KEYS[self.collation as usize].binary_search_by(|own| own[..].cmp(key)).is_ok();
+        let is_stopword = |key: &[u8]| {
+            STOP_KEYS[usize::from(self.collation.number())].binary_search_by(|own| own[..].cmp(key)).is_ok()
+        };
         let is_suitable = match self.parser {
             Parser::Default => WORD_CHARS.contains(&token.text.chars().count()),
             Parser::Ngram => !token

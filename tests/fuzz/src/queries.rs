@@ -68,7 +68,7 @@ fn programs(schema: &Schema) -> [Vec<u8>; 3] {
 
 /// A program with each kind of search.
 fn searches(program: &[u8]) -> [Vec<u8>; 3] {
-    let key = Tokenizer { parser: Parser::Default, collation: Collation::AiCi }.key("plu");
+    let key = Tokenizer { parser: Parser::Default, collation: Collation::AiCi.into() }.key("plu");
     let term = |is_required| SearchTerm { key: key.clone(), is_prefix: true, is_required, weight: 0.5 };
     [(false, None, false), (true, Some(1.0), false), (false, None, true)].map(
         |(is_required, base_score, counts)| {

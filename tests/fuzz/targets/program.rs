@@ -23,7 +23,7 @@ use twofold_fuzz::{
     fixture::{SCHEMAS, row},
 };
 use twofold_proto::{
-    collation::Collation,
+    collation::{Collation, Collator},
     evaluate::Expressions,
     format::ClusterVersion,
     row::RowRef,
@@ -132,12 +132,12 @@ fn seeds() -> Vec<Vec<u8>> {
     let values = vec![
         Expr::binary(Binary::Divide, column(2), number("1.50")),
         Expr::Call(Function::Part, vec![text("year"), column(6)]),
-        Expr::Call(Function::Substring, vec![column(1), column(0)]).sort_key(Collation::AiCi),
+        Expr::Call(Function::Substring, vec![column(1), column(0)]).sort_key_by(Collator::AS_CS),
         Expr::Convert(Box::new(column(3)), Conversion::Exact),
         Expr::Case(None, vec![(column(5), Expr::Cast(Box::new(column(4)), SqlType::Date))], None),
     ];
     let filter = vec![Expr::Any(vec![
-        Expr::Like(Box::new(column(1)), Box::new(text("%a_")), Some('!')).collated(Some(Collation::AiCi)),
+        Expr::Like(Box::new(column(1)), Box::new(text("%a_")), Some('!')).collated_by(Some(Collator::AI_CI)),
         Expr::In(Box::new(column(2)), vec![number("1"), number("2.5")]),
         Expr::Between(Box::new(column(0)), Box::new((number("0"), number("9")))),
     ])];

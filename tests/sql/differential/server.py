@@ -15,6 +15,7 @@ from .protocol import Protocol
 PARAMETER = re.compile(r"\?\{(\w+) ?([^}]*)\}")
 UNPRINTABLE = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 NOT_SUPPORTED = 1235
+DEFAULT_COLLATION = "utf8mb4_0900_ai_ci"
 CONNECTION_LOST = 2013
 
 
@@ -49,8 +50,8 @@ def printable(value):
 
 
 class Server:
-    def __init__(self, port):
-        self.port = port
+    def __init__(self, port, collation=DEFAULT_COLLATION):
+        self.port, self.collation = port, collation
         self.connect(None)
 
     def connect(self, database):
@@ -63,7 +64,7 @@ class Server:
             ssl_disabled=True,
             autocommit=True,
             charset="utf8mb4",
-            collation="utf8mb4_0900_ai_ci",
+            collation=self.collation,
             read_timeout=120,
         )
         # COM_STMT_CLOSE has no reply, so the next command would wait for a delayed acknowledgement.
@@ -118,12 +119,12 @@ class Server:
 
 
 @contextmanager
-def scratch_database(*ports):
+def scratch_database(*ports, collation=DEFAULT_COLLATION):
     """Yields a connection to each port, all in a new database of the same name."""
-    name, servers = f"gen_{uuid.uuid4().hex[:12]}", [Server(port) for port in ports]
+    name, servers = f"gen_{uuid.uuid4().hex[:12]}", [Server(port, collation) for port in ports]
     try:
         for server in servers:
-            server.require(f"CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE utf8mb4_0900_ai_ci", f"USE {name}")
+            server.require(f"CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE {collation}", f"USE {name}")
             server.database = name
         yield servers
     finally:

@@ -3,12 +3,12 @@
 use prost::bytes::Bytes;
 use twofold_apinode::{
     request::{Failure, Results},
-    sql::collation,
+    sql::collator,
 };
 use twofold_client::assemble::{self, Shape};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     error::{Error, ErrorCode},
     operation::{OperationKind, Refusal, ResultCode, ResultRef, ReturnedRow},
     schema::{Column, ColumnType, Index, Table},
@@ -101,13 +101,14 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
         let column_type = convert::column_type(given).map_err(|error| bad(error.text))?;
         let mut column = Column { nullable: given.nullable, ..Column::new(&given.name, column_type) };
         if !given.collation.is_empty() {
-            column.collation = collation::by_name(&given.collation).map_err(|_| {
-                let mut known = Collation::ALL;
-                known.sort_by_key(|known| *known != collation::DEFAULT);
-                let known = known.map(collation::name).join(", ");
+            let collator = collator::by_name(&given.collation).map_err(|_| {
+                let mut known = Collator::ALL;
+                known.sort_by_key(|known| *known != collator::DEFAULT);
+                let known = known.map(collator::name).join(", ");
                 let (name, said) = (&given.name, &given.collation);
                 bad(format!("column `{name}`: unknown collation {said}; supported collations: {known}"))
             })?;
+            column.set_collator(collator);
         }
         if let Some(default) = &given.default_value {
             let value = convert::value(default)?.into_owned();
@@ -171,9 +172,9 @@ fn column(column: &Column) -> pb::ColumnDefinition {
         max_length,
         nullable: column.nullable,
         default_value: column.default.as_ref().map(value),
-        collation: match column.collation {
-            Collation::Binary => String::new(),
-            other => collation::name(other).into(),
+        collation: match column.collator() {
+            Collator::BINARY => String::new(),
+            other => collator::name(other).into(),
         },
     }
 }

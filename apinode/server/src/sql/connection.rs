@@ -476,10 +476,10 @@ impl Connection {
             }
             Command::ResetConnection => {
                 let database = self.runner.session.database.take();
-                let collation = self.runner.session.database_collation;
+                let collation = self.runner.session.database_collator();
                 self.begin_anew().await;
                 self.runner.session.database = database;
-                self.runner.session.database_collation = collation;
+                self.runner.session.set_database_collator(collation);
                 self.runner.session.charsets = self.encoding.into();
                 self.put_ok();
             }
@@ -576,7 +576,7 @@ impl Connection {
             _ => Vec::new(),
         };
         if let Some(types) = keep {
-            let (scope, version) = (self.runner.session.plan_scope(), self.runner.version());
+            let (scope, version) = (self.runner.session.bind_scope(), self.runner.version());
             self.prepared.get(number, "prepare")?.bound = Some((scope, version, types, statement));
         }
         let answers = self.answers();

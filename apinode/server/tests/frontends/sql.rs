@@ -880,7 +880,7 @@ fn the_server_tells_what_it_has() {
     let charset = "utf8mb4,UTF-8 Unicode,utf8mb4_0900_ai_ci,4";
     assert_eq!(rows(&mut client, "SHOW CHARACTER SET LIKE 'utf8%4'"), charset);
     assert_eq!(rows(&mut client, "SHOW CHARSET WHERE Maxlen > 3"), charset);
-    let collation = "utf8mb4_0900_ai_ci,utf8mb4,255,Yes,Yes,1,NO PAD";
+    let collation = "utf8mb4_0900_ai_ci,utf8mb4,255,Yes,Yes,0,NO PAD";
     assert_eq!(
         rows(&mut client, "SHOW COLLATION WHERE `Default` = 'Yes' AND Charset = 'utf8mb4'"),
         collation

@@ -103,13 +103,19 @@ impl Binder<'_> {
             (Count, 2..) if distinct => (self.combined_key(operands, names)?, None),
             _ => return Err(wrong()),
         };
-        let collation = self.collation(names.coercibility(&argument)?);
-        Ok(Aggregate { kind, argument: Some(argument), distinct, collation, concat })
+        let collation = self.collation(names.derivation(&argument)?);
+        Ok(Aggregate {
+            kind,
+            argument: Some(argument.marked(collation)),
+            distinct,
+            collation: collation.base(),
+            concat,
+        })
     }
 
     /// An expression whose values are identical where those of `operand` are equal.
     pub(super) fn key(&self, operand: Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
-        let collation = self.collation(names.coercibility(&operand)?);
+        let collation = self.collation(names.derivation(&operand)?);
         Ok(names.sort_key(rounded(operand, &[]), collation))
     }
 
@@ -152,7 +158,7 @@ impl Binder<'_> {
                 FunctionArgumentClause::OrderBy(list) => {
                     // A position refers to an operand.
                     let item = |expr: &Expr| {
-                        let coercibility = names.coercibility(expr)?;
+                        let coercibility = names.derivation(expr)?.into();
                         Ok(Output { name: String::new(), expr: expr.clone(), column: None, coercibility })
                     };
                     let selected = operands.iter().map(item).collect::<Result<Vec<Output>, SqlError>>()?;

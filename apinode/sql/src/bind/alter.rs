@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use sqlparser::ast;
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     constraint::Constraints,
     disk_table::Storage,
     format::ClusterVersion,
@@ -19,7 +19,7 @@ use super::{
     alter_columns::DraftColumns,
     alter_constraints::DraftConstraints,
     alter_keys::DraftKeys,
-    charset::{CharsetClauses, default_collation, is_binary_table, record_binary, settle_default_collation},
+    charset::{CharsetClauses, default_collation, is_binary_table, record_binary, settle_default},
     column_def::Columns,
     constraint::{Declaration, check_temporary},
     define::{TableOptions, check_first_id, is_fully_replicated},
@@ -28,7 +28,7 @@ use super::{
     rename::table_exists,
 };
 use crate::{
-    collation,
+    collator,
     error::{SqlError, codes},
     expression::Level,
     parse::{
@@ -79,11 +79,11 @@ pub struct Alteration {
 #[derive(Default)]
 struct Options<'c> {
     /// The new default collation.
-    collation: Option<Collation>,
+    collation: Option<Collator>,
     /// Whether that is `binary`.
     is_binary: bool,
     /// The collation of CONVERT TO.
-    converted: Option<Collation>,
+    converted: Option<Collator>,
     next_id: Option<u64>,
     comment: Option<String>,
     storage: Option<Storage>,
@@ -139,7 +139,10 @@ impl Binder<'_> {
                     return Err(SqlError::not_supported(format_args!("ALTER DATABASE … {other}")));
                 }
                 let collation = self.table_options(&name, options)?.charset.resolve(self.session)?;
-                Ok(Define::AlterDatabase { collation, name })
+                Ok(Define::AlterDatabase {
+                    collation: collation.map(|own| self.note_database_collator(own)),
+                    name,
+                })
             }
             Alter::Optimize(names) => {
                 let table = |name| {
@@ -251,7 +254,7 @@ impl Binder<'_> {
         if is_binary {
             record_binary(&mut new);
         }
-        collation.into_iter().for_each(|collation| settle_default_collation(&mut new, collation));
+        collation.into_iter().for_each(|collation| settle_default(&mut new, collation));
         self.set_retention(
             &name,
             &mut new,
@@ -306,7 +309,7 @@ impl Binder<'_> {
             self.table_options(&table.table, list)?;
         let default = charset.resolve_or_binary(self.session)?;
         options.is_binary = converted.is_none() && charset.is_binary();
-        if let (Some(one), Some(other)) = (converted.map(collation::charset), default.map(collation::charset))
+        if let (Some(one), Some(other)) = (converted.map(collator::charset), default.map(collator::charset))
             && one != other
         {
             let text = format!(

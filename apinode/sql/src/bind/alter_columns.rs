@@ -4,7 +4,7 @@
 
 use sqlparser::ast::{self, ColumnOption};
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     schema::{Column, ColumnType, Table},
     value::Value,
 };
@@ -14,7 +14,7 @@ use super::{
     key_expression, names::same_name, select::check_width, shown_columns,
 };
 use crate::{
-    collation,
+    collator,
     error::{SqlError, codes},
     parse::alter::{Clause, Position},
     plan::rows,
@@ -50,21 +50,21 @@ pub(super) fn as_new(column: &Column) -> Column {
 }
 
 /// CONVERT TO CHARACTER SET. As in MySQL, a TEXT column grows if it could not otherwise hold as many characters.
-fn convert(column: &mut Column, collation: Collation) {
+fn convert(column: &mut Column, collation: Collator) {
     let sql_type = SqlType::of_column(column);
     if !sql_type.is_text() || sql_type == SqlType::Json {
         return;
     }
     if let SqlType::Text(bytes) = sql_type {
-        let width = |collation| u64::from(collation::charset(collation).char_bytes);
-        let needed = u64::from(bytes) / width(column.collation) * width(collation);
+        let width = |collation| u64::from(collator::charset(collation).char_bytes);
+        let needed = u64::from(bytes) / width(column.collator()) * width(collation);
         let size =
             [0xff, 0xffff, 0xff_ffff].into_iter().find(|size| u64::from(*size) >= needed.max(bytes.into()));
         let grown = SqlType::Text(size.unwrap_or(u32::MAX));
         column.set_sql_type_text(&grown.to_string());
         column.column_type = grown.column_type();
     }
-    column.collation = collation;
+    column.set_collator(collation);
 }
 
 impl<'c> DraftColumns<'c> {
@@ -191,7 +191,7 @@ impl<'c> DraftColumns<'c> {
     pub fn bind(
         &self,
         binder: &Binder<'_>,
-        converted: Option<Collation>,
+        converted: Option<Collator>,
         columns: &mut Columns,
     ) -> Result<(), SqlError> {
         // Keys and partitioning are declared again.

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     charset::Charset,
-    collation::{self, Coercibility},
+    collator::{self, Derivation},
     error::{SqlError, codes},
     expression::{
         Binary, Conversion, Expr, Function, Unary,
@@ -201,13 +201,21 @@ impl Binder<'_> {
         };
         let collation = match function {
             _ if !function.compares() => None,
+            // The other operands are converted to the collation of one.
+            Function::Locate | Function::Instr | Function::Position
+                if let deciding =
+                    names.derivation(&converted[usize::from(function == Function::Locate)])?
+                    && deciding != Derivation::Ignorable =>
+            {
+                Some(self.collation(deciding))
+            }
             Function::NullIf | Function::Position => {
                 Some(self.collation_of(&converted, names)?.unwrap_or_default())
             }
-            Function::JsonSearch => Some(self.collation(names.coercibility(json::source(&converted[0]))?)),
+            Function::JsonSearch => Some(self.collation(names.derivation(json::source(&converted[0]))?)),
             _ => Some(self.collation_of(strings_of(function, &converted), names)?.unwrap_or_default()),
         };
-        let call = Expr::Call(function, converted).collated(collation);
+        let call = Expr::Call(function, converted).collated_by(collation);
         Ok(match function {
             // These compute a decimal, and only their type says whether the result is an integer.
             Function::Ceiling | Function::Floor | Function::UnixTime => {
@@ -255,8 +263,12 @@ impl Binder<'_> {
         let position = Expr::Call(Function::FindInSet, vec![wanted.clone().into_string(), all]);
         let is_found = Expr::binary(Binary::Greater, found, constant(&Datum::Int(0)));
         let sql_type = position.bound_type();
-        Ok(Expr::binary(Binary::Multiply, is_found, position.collated(Some(collation.unwrap_or_default())))
-            .converted(Conversion::Declare(sql_type)))
+        Ok(Expr::binary(
+            Binary::Multiply,
+            is_found,
+            position.collated_by(Some(collation.unwrap_or_default())),
+        )
+        .converted(Conversion::Declare(sql_type)))
     }
 
     /// FIELD compares its arguments as strings if all are strings, and otherwise as numbers.
@@ -298,21 +310,21 @@ impl Binder<'_> {
 
     /// CHARSET, COLLATION and COERCIBILITY, which depend only on the form of their argument.
     fn string_property(&self, name: &str, operand: &Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
-        let (coercibility, of) = (names.coercibility(operand)?, operand.bound_type());
+        let (coercibility, of) = (names.derivation(operand)?, operand.bound_type());
         let connection = self.session.charsets.connection;
         self.volatile.set(true);
         Ok(constant(&match (name, coercibility) {
-            ("coercibility", Coercibility::Explicit(_)) => Datum::Int(0),
-            ("coercibility", Coercibility::Mixed(..)) => Datum::Int(1),
+            ("coercibility", Derivation::Explicit(_)) => Datum::Int(0),
+            ("coercibility", Derivation::Mixed(..)) => Datum::Int(1),
             ("coercibility", _) if of == SqlType::Null => Datum::Int(6),
             ("coercibility", _) if !of.is_string() => Datum::Int(5),
-            ("coercibility", Coercibility::Implicit(_)) => Datum::Int(2),
+            ("coercibility", Derivation::Implicit(_)) => Datum::Int(2),
             ("coercibility", _) => Datum::Int(if of.is_binary() && !operand.is_constant() { 2 } else { 4 }),
-            (_, Coercibility::Ignorable) => "binary".into(),
-            ("charset", Coercibility::Coercible) => connection.charset.name().into(),
-            ("charset", _) => collation::charset(self.collation(coercibility)).name.into(),
-            (_, Coercibility::Coercible) => connection.name.into(),
-            _ => collation::name(self.collation(coercibility)).into(),
+            (_, Derivation::Ignorable) => "binary".into(),
+            ("charset", Derivation::Coercible(_)) => connection.charset.name().into(),
+            ("charset", _) => collator::charset(self.collation(coercibility)).name.into(),
+            (_, Derivation::LITERAL) => connection.name.into(),
+            _ => collator::name(self.collation(coercibility)).into(),
         }))
     }
 
@@ -461,7 +473,7 @@ impl Binder<'_> {
         }
         if function.name() == "extractvalue" {
             let collation = self.collation_of(&values, names)?;
-            values.push(constant(&collation.is_none_or(|collation| collation.is_exact()).into()));
+            values.push(constant(&collation.is_none_or(|collation| collation.is_case_sensitive()).into()));
         }
         super::search::specialized(function, values)
     }

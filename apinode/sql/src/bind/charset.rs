@@ -1,12 +1,12 @@
 //! CHARACTER SET and COLLATE clauses of definitions, and the default collation of a table.
 
 use twofold_proto::{
-    collation::Collation,
+    collation::{Collation, Collator},
     schema::{Column, ColumnType, Table},
 };
 
 use crate::{
-    collation,
+    collation, collator,
     error::{SqlError, codes},
     session::Session,
 };
@@ -29,27 +29,27 @@ impl CharsetClauses {
     }
 
     /// The text collation that the clauses select; `None` if there are no clauses.
-    pub fn resolve(&self, session: &Session) -> Result<Option<Collation>, SqlError> {
-        self.named()?.map(|collation| session.check_collation(collation)).transpose()
+    pub fn resolve(&self, session: &Session) -> Result<Option<Collator>, SqlError> {
+        self.named()?.map(|collation| session.check_collator(collation)).transpose()
     }
 
     /// Like [`CharsetClauses::resolve`], for a table or a column. Under `binary`, an ENUM compares by code point.
-    pub fn resolve_or_binary(&self, session: &Session) -> Result<Option<Collation>, SqlError> {
-        if self.is_binary() { Ok(Some(Collation::Binary)) } else { self.resolve(session) }
+    pub fn resolve_or_binary(&self, session: &Session) -> Result<Option<Collator>, SqlError> {
+        if self.is_binary() { Ok(Some(Collator::BINARY)) } else { self.resolve(session) }
     }
 
-    fn named(&self) -> Result<Option<Collation>, SqlError> {
+    fn named(&self) -> Result<Option<Collator>, SqlError> {
         let charset =
             self.charset.as_deref().map(|name| collation::charset_by_name(&unquoted(name))).transpose()?;
         let Some(name) = self.collation.as_deref().map(unquoted) else {
-            return Ok(charset.map(|charset| charset.default));
+            return Ok(charset.map(|charset| charset.default.into()));
         };
         if name == BINARY {
             return Err(SqlError::not_supported("collation binary for a database or CONVERT TO"));
         }
-        let found = collation::by_name(&name)?;
+        let found = collator::by_name(&name)?;
         match charset {
-            Some(charset) if charset != collation::charset(found) => {
+            Some(charset) if charset != collator::charset(found) => {
                 let text = format!("COLLATION '{name}' is not valid for CHARACTER SET '{}'", charset.name);
                 Err(SqlError::new(codes::COLLATION_CHARSET_MISMATCH, text))
             }
@@ -63,19 +63,19 @@ fn unquoted(name: &str) -> String {
 }
 
 /// The default collation that a table's options name.
-pub(super) fn recorded_default(table: &Table) -> Option<Collation> {
-    collation::by_name(&table.options().default_collation?).ok()
+pub(super) fn recorded_default(table: &Table) -> Option<Collator> {
+    collator::by_name(&table.options().default_collation?).ok()
 }
 
 /// The collation of columns added without a clause; `None` if the table leaves it to its database.
-pub(super) fn default_collation(table: &Table) -> Option<Collation> {
+pub(super) fn default_collation(table: &Table) -> Option<Collator> {
     let is_text = |column: &&Column| matches!(column.column_type, ColumnType::Text { .. });
-    recorded_default(table).or_else(|| table.columns.iter().find(is_text).map(|column| column.collation))
+    recorded_default(table).or_else(|| table.columns.iter().find(is_text).map(|column| column.collator()))
 }
 
 /// Records the default collation of a new table.
-pub(super) fn record_default(table: &mut Table, default: Collation) {
-    table.edit_options(|options| options.default_collation = Some(collation::name(default).into()));
+pub(super) fn record_default(table: &mut Table, default: Collator) {
+    table.edit_options(|options| options.default_collation = Some(collator::name(default).into()));
 }
 
 /// Whether string columns without a clause hold bytes, because the table's default character set is `binary`.
@@ -90,16 +90,28 @@ pub(super) fn record_binary(table: &mut Table) {
 
 /// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
 /// `_bin` collation so far, gets that of the database's character set.
+#[deprecated(note = "lacks the accent-sensitive collations")]
 pub fn inherit_collation(columns: &mut [Column], inherits: &[u16], of_database: Collation) {
+    inherit_collator(columns, inherits, of_database.into());
+}
+
+/// [`inherit_collation`] for any collation.
+pub(crate) fn inherit_collator(columns: &mut [Column], inherits: &[u16], of_database: Collator) {
     for &position in inherits {
-        let collation = &mut columns[usize::from(position)].collation;
-        *collation =
-            if collation.is_by_code_point() { collation::binary_of(of_database) } else { of_database };
+        let column = &mut columns[usize::from(position)];
+        let is_binary = column.collation.is_by_code_point();
+        column.set_collator(if is_binary { collator::binary_of(of_database) } else { of_database });
     }
 }
 
 /// Settles the default collation of a new table whose columns are final: the declared one, else that of its database.
+#[deprecated(note = "lacks the accent-sensitive collations")]
 pub fn settle_default_collation(table: &mut Table, of_database: Collation) {
+    settle_default(table, of_database.into());
+}
+
+/// [`settle_default_collation`] for any collation.
+pub fn settle_default(table: &mut Table, of_database: Collator) {
     if is_binary_table(table) {
         return;
     }

@@ -4,7 +4,7 @@
 //! DATETIME(3) prints three digits, and `0x41` is either 65 or `A`. The binder makes these conversions explicit, so that
 //! evaluation needs only values. `comparison.rs` has the rules for pairs of operands.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use super::{
     Binder, BoundTable,
@@ -14,7 +14,7 @@ use super::{
     names::Names,
 };
 use crate::{
-    collation::Coercibility,
+    collator::Derivation,
     error::SqlError,
     expression::{Binary, Conversion, Expr, Function, function::Strings, typing},
     sql_mode::SqlMode,
@@ -110,6 +110,7 @@ impl Names<'_> {
     fn numeric_branches(&self, mut expr: Expr) -> Expr {
         let branches: Vec<&mut Expr> = match &mut expr {
             Expr::Collated(inner, _) if inner.compares() => vec![inner],
+            Expr::SortKey(inner, _) => vec![inner],
             Expr::Case(_, cases, otherwise) => {
                 cases.iter_mut().map(|(_, result)| result).chain(otherwise.as_deref_mut()).collect()
             }
@@ -133,10 +134,10 @@ impl Names<'_> {
     }
 
     /// The operand as a key of ORDER BY.
-    pub(super) fn sort_key(&self, expr: Expr, collation: Collation) -> Expr {
+    pub(super) fn sort_key(&self, expr: Expr, collation: Collator) -> Expr {
         match expr.bound_type() {
             SqlType::Json => expr.converted(Conversion::JsonKey(SqlType::Json)),
-            _ => enum_position(&expr, self.origin(&expr)).unwrap_or_else(|| expr.sort_key(collation)),
+            _ => enum_position(&expr, self.origin(&expr)).unwrap_or_else(|| expr.sort_key_by(collation)),
         }
     }
 
@@ -162,8 +163,8 @@ impl Names<'_> {
             return Ok(operands);
         }
         let decodes = match self.of_all(&operands)? {
-            Coercibility::Ignorable | Coercibility::Coercible => false,
-            Coercibility::Explicit(_) => true,
+            Derivation::Ignorable | Derivation::Coercible(_) => false,
+            Derivation::Explicit(_) => true,
             _ => operands.iter().all(|expr| !is_binary(expr) || is_coercible(expr)),
         };
         Ok(if decodes { operands.into_iter().map(Expr::decoded).collect() } else { operands })

@@ -1,15 +1,16 @@
 //! By which collation texts of a statement compare.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Collator};
 
 use super::{
-    Binder, WINDOWS, WindowFunction,
+    Binder, Made, Output, Rows, Source, Subquery, WINDOWS, What, WindowFunction,
     names::{AGGREGATES, Names},
     subquery::Given,
 };
 use crate::{
     charset::{Charset, Encoding},
-    collation::{Coercibility, illegal},
+    collation::Coercibility,
+    collator::{Derivation, binary_of, illegal},
     error::SqlError,
     expression::{
         Conversion, Expr, Function,
@@ -18,81 +19,104 @@ use crate::{
     types::SqlType,
 };
 
+impl Output {
+    /// The source of its collation.
+    pub(crate) fn derivation(&self) -> Derivation {
+        self.coercibility.into()
+    }
+
+    /// The collator for a released field that holds `base` for this column.
+    pub(crate) fn collator(&self, base: Collation) -> Collator {
+        Collator::new(base, self.derivation().collator(Collator::BINARY).strength())
+    }
+}
+
+impl Subquery {
+    /// How its values compare with the operand of IN, ANY or ALL.
+    pub(crate) fn collator(&self) -> Collator {
+        self.select.output.first().map_or(self.collation.into(), |output| output.collator(self.collation))
+    }
+}
+
 impl Names<'_> {
     /// Why an expression compares as it does.
     ///
     /// # Errors
     /// 1267 where COLLATE says different things of it.
-    pub fn coercibility(&self, expr: &Expr) -> Result<Coercibility, SqlError> {
-        use Coercibility::*;
+    pub fn derivation(&self, expr: &Expr) -> Result<Derivation, SqlError> {
+        use Derivation::*;
         match expr.sql_type(&[]) {
             SqlType::Json if !matches!(expr, Expr::Collated(..)) => {
-                return Ok(Implicit(Collation::PaddedBinary));
+                return Ok(Implicit(Collation::PaddedBinary.into()));
             }
             sql_type if !sql_type.is_text() => return Ok(Ignorable),
             _ => {}
         }
         let made = match expr {
-            Expr::Collated(inner, _) if inner.compares() => self.coercibility(inner)?,
-            Expr::Collated(_, collation) => Explicit(*collation),
-            Expr::Column(index, _) => self.coercibility_of_column(*index)?,
+            Expr::Collated(inner, _) if inner.compares() => self.derivation(inner)?,
+            Expr::Collated(..) => Explicit(expr.split_collated().1),
+            _ if let Some(inner) = expr.as_mark() => self.derivation(inner)?,
+            Expr::Column(index, _) => self.derivation_of_column(*index)?,
             Expr::Given(index, _) => match self.frame.map(|frame| frame.given.borrow()) {
                 Some(given) => match (given.get(*index), self.frame.and_then(|frame| frame.parent)) {
-                    (Some(Given::Outer(expr)), Some(parent)) => parent.coercibility(expr)?,
-                    (Some(Given::Subquery(subquery)), _) => subquery.select.output[0].coercibility,
-                    _ => Coercible,
+                    (Some(Given::Outer(expr)), Some(parent)) => parent.derivation(expr)?,
+                    (Some(Given::Subquery(subquery)), _) => subquery.select.output[0].derivation(),
+                    _ => Derivation::LITERAL,
                 },
-                None => Coercible,
+                None => Derivation::LITERAL,
             },
             Expr::Case(_, cases, otherwise) => {
                 self.of_all(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()))?
             }
             // A variable or the result of a stored program.
-            Expr::Convert(inner, Conversion::Declare(_)) if let Expr::Collated(_, collation) = **inner => {
-                Implicit(collation)
+            Expr::Convert(inner, Conversion::Declare(_)) if matches!(**inner, Expr::Collated(..)) => {
+                Implicit(inner.split_collated().1)
             }
-            Expr::Convert(inner, _) => self.coercibility(inner)?,
+            Expr::Convert(inner, _) => self.derivation(inner)?,
             Expr::Call(Function::Recode, arguments) => {
                 let charset = arguments.get(1).and_then(Expr::literal_value).unwrap_or_default().text();
-                Implicit(Encoding::from(Charset::from_name(&charset).unwrap_or_default()).collation)
+                Implicit(Encoding::from(Charset::from_name(&charset).unwrap_or_default()).collator())
             }
             Expr::Call(function, arguments) => match function.strings() {
-                Strings::Connection | Strings::Binary => Coercible,
-                Strings::Json => Implicit(Collation::PaddedBinary),
+                Strings::Connection | Strings::Binary => Derivation::LITERAL,
+                Strings::Json => Implicit(Collation::PaddedBinary.into()),
                 Strings::First => self.of_all(arguments.first())?,
                 Strings::All => self.of_all(strings_of(*function, arguments))?,
             },
-            _ => Coercible,
+            _ => Derivation::LITERAL,
         };
-        // Text that is made of numbers is as good as a literal.
-        Ok(if made == Ignorable { Coercible } else { made })
+        Ok(match made {
+            // Text that is made of numbers is as good as a literal.
+            Ignorable => Derivation::LITERAL,
+            // Text that is computed from conflicting collations sorts and groups by code point.
+            Mixed(first, second) if matches!(expr, Expr::Call(..) | Expr::Case(..)) => {
+                Mixed(binary_of(first), second)
+            }
+            other => other,
+        })
     }
 
-    pub(super) fn of_all<'e>(
-        &self,
-        all: impl IntoIterator<Item = &'e Expr>,
-    ) -> Result<Coercibility, SqlError> {
-        self.each_of(all)?.into_iter().try_fold(Coercibility::Ignorable, Coercibility::and)
+    pub(super) fn of_all<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> Result<Derivation, SqlError> {
+        self.each_of(all)?.into_iter().try_fold(Derivation::Ignorable, Derivation::and)
     }
 
     /// The coercibility of each operand. Text from a JSON document yields to the collation of a column beside it.
-    fn each_of<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> Result<Vec<Coercibility>, SqlError> {
+    fn each_of<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> Result<Vec<Derivation>, SqlError> {
         let is_weak =
             |expr: &Expr| matches!(expr, Expr::Call(function, _) if function.strings() == Strings::Json);
-        let all = all.into_iter().map(|expr| Ok((self.coercibility(expr)?, is_weak(expr))));
-        let all = all.collect::<Result<Vec<(Coercibility, bool)>, SqlError>>()?;
-        let has_column = all.iter().any(|one| matches!(one, (Coercibility::Implicit(_), false)));
-        let yields =
-            |one: Coercibility, is_weak: bool| is_weak && has_column && one != Coercibility::Ignorable;
+        let all = all.into_iter().map(|expr| Ok((self.derivation(expr)?, is_weak(expr))));
+        let all = all.collect::<Result<Vec<(Derivation, bool)>, SqlError>>()?;
+        let has_column = all.iter().any(|one| matches!(one, (Derivation::Implicit(_), false)));
+        let yields = |one: Derivation, is_weak: bool| is_weak && has_column && one != Derivation::Ignorable;
         Ok(all
             .into_iter()
-            .map(|(one, is_weak)| if yields(one, is_weak) { Coercibility::Coercible } else { one })
+            .map(|(one, is_weak)| if yields(one, is_weak) { Derivation::LITERAL } else { one })
             .collect())
     }
 
-    fn coercibility_of_column(&self, index: usize) -> Result<Coercibility, SqlError> {
+    fn derivation_of_column(&self, index: usize) -> Result<Derivation, SqlError> {
         if let Some(source) = self.sources.iter().find(|source| source.range().contains(&index)) {
-            return Ok(source.coercibility(index - source.offset));
+            return Ok(source.derivation(index - source.offset));
         }
         if let (Some(place), Some(frame)) = (index.checked_sub(WINDOWS), self.frame) {
             return match frame.windows.borrow().get(place).map(|window| &window.function) {
@@ -103,23 +127,45 @@ impl Names<'_> {
         if let Some(place) = index.checked_sub(AGGREGATES) {
             let aggregates = self.aggregates.map(|aggregates| aggregates.borrow());
             let argument = aggregates.as_ref().and_then(|all| all.get(place)?.argument.as_ref());
-            return argument.map_or(Ok(Coercibility::Coercible), |argument| self.coercibility(argument));
+            return argument.map_or(Ok(Derivation::LITERAL), |argument| self.derivation(argument));
         }
         // Behind the columns are answers of subqueries, or the row that was to be inserted.
         let width = self.sources.last().map_or(0, |source| source.range().end);
         if self.new_row {
-            return self.coercibility_of_column(index - width);
+            return self.derivation_of_column(index - width);
         }
         let applied = self.frame.map(|frame| (frame.applied.borrow(), frame.first_answer()));
         let answer = applied.as_ref().and_then(|(applied, width)| applied.get(index.checked_sub(*width)?));
-        Ok(answer.map_or(Coercibility::Coercible, |apply| apply.subquery.select.output[0].coercibility))
+        Ok(answer.map_or(Derivation::LITERAL, |apply| apply.subquery.select.output[0].derivation()))
     }
 }
 
 impl Binder<'_> {
     /// By what a value compares with others like it.
-    pub(super) fn collation(&self, coercibility: Coercibility) -> Collation {
-        coercibility.collation(self.session.collation())
+    pub(super) fn collation(&self, derivation: Derivation) -> Collator {
+        derivation.collator(self.session.collator())
+    }
+
+    /// Keeps the columns of a system view case-insensitive where the connection's literals are not.
+    pub(super) fn with_system_collation(&self, mut source: Source) -> Source {
+        if self.session.collator().is_case_sensitive()
+            && matches!(source.rows, Rows::Made(Made { what: What::View(_), .. }))
+        {
+            let of_column = |at| match source.derivation(at) {
+                Derivation::LITERAL => Coercibility::Implicit(Collation::Mb3GeneralCi),
+                other => other.into(),
+            };
+            source.coercibilities = (0..source.width()).map(of_column).collect();
+        }
+        source
+    }
+
+    /// A derivation as a select list records it.
+    pub(super) fn recorded(&self, derivation: Derivation) -> Coercibility {
+        match derivation {
+            Derivation::LITERAL => Derivation::Coercible(self.session.collator().strength()).into(),
+            other => other.into(),
+        }
     }
 
     /// By what values compare with each other; `None` if there are not two texts among them.
@@ -128,15 +174,15 @@ impl Binder<'_> {
     /// 1267 if they do not.
     pub(super) fn together(
         &self,
-        all: impl IntoIterator<Item = Coercibility>,
-    ) -> Result<Option<Collation>, SqlError> {
-        let texts = all.into_iter().filter(|one| *one != Coercibility::Ignorable);
-        let (count, together) = texts.fold((0, Ok(Coercibility::Ignorable)), |(count, before), one| {
-            (count + 1, before.and_then(|before: Coercibility| before.and(one)))
+        all: impl IntoIterator<Item = Derivation>,
+    ) -> Result<Option<Collator>, SqlError> {
+        let texts = all.into_iter().filter(|one| *one != Derivation::Ignorable);
+        let (count, together) = texts.fold((0, Ok(Derivation::Ignorable)), |(count, before), one| {
+            (count + 1, before.and_then(|before: Derivation| before.and(one)))
         });
         match together? {
             _ if count < 2 => Ok(None),
-            Coercibility::Mixed(a, b) => Err(illegal(a, b, "IMPLICIT")),
+            Derivation::Mixed(a, b) => Err(illegal(a, b, "IMPLICIT")),
             together => Ok(Some(self.collation(together))),
         }
     }
@@ -149,7 +195,7 @@ impl Binder<'_> {
         &self,
         operands: impl IntoIterator<Item = &'e Expr>,
         names: &Names<'_>,
-    ) -> Result<Option<Collation>, SqlError> {
+    ) -> Result<Option<Collator>, SqlError> {
         self.together(names.each_of(operands)?)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sqlparser::ast::{self, ColumnOption};
 use twofold_expr::spatial;
 use twofold_proto::{
-    catalog::Generated, collation::Collation, format::ClusterVersion, schema::Column, value::Value,
+    catalog::Generated, collation::Collator, format::ClusterVersion, schema::Column, value::Value,
 };
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     budget::Kept,
-    collation, decimal,
+    collation, collator, decimal,
     error::{SqlError, codes},
     expression::{Expr, store::store},
     parse::{
@@ -43,11 +43,11 @@ pub(super) struct Columns {
     /// Whether the table is in the database of tables that other frontends create.
     pub is_native: bool,
     /// The table's default collation, if it specifies one.
-    pub collation: Option<Collation>,
+    pub collation: Option<Collator>,
     /// Whether that default is `binary`.
     pub is_binary: bool,
     /// Stands in for the collation of the database until that is read. It has the same character set, if that is known.
-    pub presumed: Option<Collation>,
+    pub presumed: Option<Collator>,
     /// The columns that take the collation of the database.
     pub inherits: Vec<u16>,
 }
@@ -78,7 +78,7 @@ impl Binder<'_> {
     /// An empty definition of a table in this database.
     pub(super) fn columns_in(&self, database: &str) -> Columns {
         let is_current = self.session.database.as_deref() == Some(database);
-        let presumed = is_current.then(|| collation::charset(self.session.database_collation).default);
+        let presumed = is_current.then(|| collator::charset(self.session.database_collator()).default.into());
         Columns { is_native: database == crate::session::OWN_DATABASE, presumed, ..Columns::default() }
     }
 
@@ -94,7 +94,7 @@ impl Binder<'_> {
         let clauses = charset_clauses(definition, TypeName::new(&definition.data_type).is_national());
         let own = clauses.resolve_or_binary(self.session)?;
         let is_binary = clauses.is_binary() || columns.is_binary && own.is_none();
-        let fallback = columns.collation.or(columns.presumed).unwrap_or(collation::DEFAULT);
+        let fallback = columns.collation.or(columns.presumed).unwrap_or(collator::DEFAULT);
         let char_bytes = if is_binary { 1 } else { own.unwrap_or(fallback).repertoire().char_bytes() };
         let type_name = self.lenient_type(definition, columns.is_native, char_bytes);
         let declared = type_name.declared(name, columns.is_native, char_bytes)?;
@@ -143,20 +143,20 @@ impl Binder<'_> {
             }
         }
         columns.indexes.extend(is_unique.then(|| Key::of_column(name)));
+        column.declared = match sql_type {
+            SqlType::Enum(_) => list_of(&type_name.members, declared.is_set),
+            _ => type_name.stored_name().unwrap_or_else(|| declared.to_string()),
+        };
         // JSON takes all of Unicode and is case-sensitive, whatever the table's default.
         if sql_type.is_text() && sql_type != SqlType::Json {
             if own.or(columns.collation).is_none() {
                 columns.inherits.push(columns.list.len() as u16);
             }
-            column.collation = own.unwrap_or(fallback);
+            column.set_collator(own.unwrap_or(fallback));
             if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
-                column.collation = collation::binary_of(column.collation);
+                column.set_collator(collator::binary_of(column.collator()));
             }
         }
-        column.declared = match sql_type {
-            SqlType::Enum(_) => list_of(&type_name.members, declared.is_set),
-            _ => type_name.stored_name().unwrap_or_else(|| declared.to_string()),
-        };
         for attribute in definition.options.iter().filter_map(|option| Attribute::of(&option.option)) {
             match attribute {
                 Attribute::Invisible => column.edit_attributes(|attributes| attributes.is_invisible = true),
@@ -347,7 +347,7 @@ pub fn check_members(columns: &[Column]) -> Result<(), SqlError> {
         let mut known = BTreeMap::new();
         for member in members(&column.declared) {
             collation::check_repertoire(&member, column, 1)?;
-            if let Some(first) = known.insert(column.collation.sort_key(&member), member) {
+            if let Some(first) = known.insert(column.collator().sort_key(&member), member) {
                 let kind = if Declared::of_column(column).is_set { "SET" } else { "ENUM" };
                 let text = format!("Column '{}' has duplicated value '{first}' in {kind}", column.name);
                 return Err(SqlError::new(codes::DUPLICATE_MEMBER, text));

@@ -81,7 +81,7 @@ fn has_zone_offset(expr: &Expr) -> bool {
 /// Whether an expression is a truth value, which JSON represents as `true` or `false`.
 pub(super) fn is_condition(expr: &Expr) -> bool {
     match expr {
-        Expr::Collated(inner, _) => is_condition(inner),
+        Expr::Collated(inner, _) => is_condition(inner.unmarked()),
         Expr::Binary(operator, ..) => !operator.is_arithmetic() && !operator.is_bitwise(),
         Expr::Unary(operator, _) => !matches!(operator, Unary::Negate | Unary::BitNot),
         Expr::Constant(_, sql_type) => *sql_type == SqlType::Bool,
@@ -229,7 +229,7 @@ impl Binder<'_> {
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let collation = self.collation_of([&left, &right], names)?;
-        Ok(Expr::binary(operator, left, right).collated(collation))
+        Ok(Expr::binary(operator, left, right).collated_by(collation))
     }
 
     /// Prepares one operand for comparison with each item of a list. Returns the operand and the items, or one condition per
@@ -289,7 +289,7 @@ impl Binder<'_> {
         Ok(match self.against_list(of, items, construct, names)? {
             (Some(of), items) => {
                 let collation = self.collation_of(items.iter().chain([&of]), names)?;
-                Expr::In(Box::new(of), items).collated(collation)
+                Expr::In(Box::new(of), items).collated_by(collation)
             }
             (None, conditions) => Expr::Any(conditions),
         })
@@ -329,6 +329,6 @@ impl Binder<'_> {
         let operands = self.same_kind_of_string([of, low, high].map(convert).into(), names)?;
         let collation = self.collation_of(&operands, names)?;
         let [of, low, high] = operands.try_into().expect("three operands");
-        Ok(Expr::Between(Box::new(of), Box::new((low, high))).collated(collation))
+        Ok(Expr::Between(Box::new(of), Box::new((low, high))).collated_by(collation))
     }
 }

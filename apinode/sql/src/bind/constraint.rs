@@ -518,8 +518,8 @@ fn verify_parent(key: &ForeignKey, child: &Table, parent: &Table, is_strict: boo
             .column_index(name)
             .ok_or_else(|| missing(codes::NO_PARENT_COLUMN, &format!("column '{name}'")))?;
         let (own, referenced) = (&child.columns[usize::from(own)], &parent.columns[usize::from(position)]);
-        let collation = if is_strict { own.collation } else { referenced.collation };
-        if !are_compatible(&own.clone().with_collation(collation), referenced) {
+        let collation = if is_strict { own.collator() } else { referenced.collator() };
+        if !are_compatible(&own.clone().with_collator(collation), referenced) {
             let text = format!(
                 "Referencing column '{}' and referenced column '{name}' in foreign key constraint '{}' are incompatible.",
                 own.name, key.name

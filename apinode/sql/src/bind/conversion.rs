@@ -49,7 +49,7 @@ impl Binder<'_> {
         for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
             let (before, after) = (&old.schema.columns[source], &new.schema.columns[to]);
             let is_unchanged = old.sql_type(source) == new.sql_type(to)
-                && (before.column_type, before.collation) == (after.column_type, after.collation)
+                && (before.column_type, before.collator()) == (after.column_type, after.collator())
                 && (old.columns[source].format, old.columns[source].is_set)
                     == (new.columns[to].format, new.columns[to].is_set)
                 && members(&before.declared) == members(&after.declared)

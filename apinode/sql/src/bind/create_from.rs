@@ -260,7 +260,10 @@ impl Binder<'_> {
                     SqlType::Enum(_) => declared_type(origin),
                     _ => Declared { auto_increment: false, ..declared }.to_string(),
                 };
-                (Column { declared: text, ..as_new(origin) }, declared.auto_increment)
+                (
+                    Column { declared: text, ..as_new(origin) }.with_collator(origin.collator()),
+                    declared.auto_increment,
+                )
             }
             None => {
                 let sql_type = stored_type(&output.expr, result.sql_type);
@@ -272,7 +275,7 @@ impl Binder<'_> {
                 let mut column =
                     Column { declared: declared.type_text(), ..Column::new("", sql_type.column_type()) };
                 if sql_type.is_text() && sql_type != SqlType::Json {
-                    column.collation = self.collation(output.coercibility);
+                    column.set_collator(self.collation(output.derivation()));
                 }
                 (column, !result.nullable && !sql_type.is_long() && !sql_type.is_temporal())
             }

@@ -2,7 +2,7 @@
 
 use sqlparser::ast;
 use twofold_proto::{
-    collation::Collation,
+    collation::{Collation, Collator},
     disk_table::Storage,
     eviction::EVICT_LRU,
     format::ClusterVersion,
@@ -23,7 +23,7 @@ use super::{
     storage::table_storage,
 };
 use crate::{
-    collation,
+    collator,
     error::{SqlError, codes},
     parse::partition::Partitioning,
     privilege::{Privilege, Privileges},
@@ -225,11 +225,17 @@ impl Binder<'_> {
         }
     }
 
+    /// Records the strength of a database's new collation, and returns the base.
+    pub(super) fn note_database_collator(&self, collator: Collator) -> Collation {
+        self.extras.borrow_mut().database_strength = collator.strength();
+        collator.base()
+    }
+
     fn create_database(
         &self,
         name: String,
         if_not_exists: bool,
-        collation: Option<Collation>,
+        collation: Option<Collator>,
     ) -> Result<Define, SqlError> {
         // A dump of all databases begins with this statement, which changes nothing.
         if !(if_not_exists && name == "mysql") {
@@ -240,7 +246,7 @@ impl Binder<'_> {
         if name.contains('.') {
             return Err(SqlError::not_supported(format_args!("a dot in database name {name}")));
         }
-        let collation = collation.unwrap_or(collation::DEFAULT);
+        let collation = self.note_database_collator(collation.unwrap_or(collator::DEFAULT));
         Ok(Define::CreateDatabase { name, if_not_exists, collation })
     }
 

@@ -58,7 +58,7 @@ impl<'s> Determined<'s> {
         restricts: &dyn Fn(usize) -> bool,
     ) {
         for condition in conditions {
-            let operands = match uncollated(condition) {
+            let operands = match condition.split_collated().0 {
                 Expr::Binary(operator, left, right)
                     if operator.is_comparison() && *operator != Binary::NullSafeEqual =>
                 {
@@ -141,7 +141,7 @@ impl<'s> Determined<'s> {
 
     fn add_equal(&mut self, conditions: &[Expr]) {
         for condition in conditions {
-            let (left, right) = match uncollated(condition) {
+            let (left, right) = match condition.split_collated().0 {
                 Expr::Binary(Binary::Equal, left, right) => (&**left, &**right),
                 Expr::In(of, list) if list.len() == 1 => (&**of, &list[0]),
                 _ => continue,
@@ -169,10 +169,6 @@ impl<'s> Determined<'s> {
             }
         }
     }
-}
-
-fn uncollated(condition: &Expr) -> &Expr {
-    if let Expr::Collated(inner, _) = condition { inner } else { condition }
 }
 
 pub(super) fn column(expr: &Expr) -> Option<usize> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    collation::Collation,
+    collation::{Collation, Collator},
     constraint::Constraints,
     schema::{Column, ColumnType, Index, Schema, Table},
     search::{Method, vector::Metric, words::Parser},
@@ -17,7 +17,7 @@ use super::{
     key_expression,
 };
 use crate::{
-    collation,
+    collation, collator,
     information::ENGINE,
     parse::text::quoted,
     time_zone::TimeZone,
@@ -35,12 +35,16 @@ pub fn table_comment(table: &Table) -> &str {
 
 /// A table's default collation.
 pub fn table_collation(table: &Table) -> Collation {
-    default_collation(table).unwrap_or(collation::DEFAULT)
+    table_collator(table).base()
+}
+
+fn table_collator(table: &Table) -> Collator {
+    default_collation(table).unwrap_or(collator::DEFAULT)
 }
 
 /// The name of that collation, or `binary`.
 pub fn table_collation_name(table: &Table) -> &'static str {
-    if is_binary_table(table) { BINARY } else { collation::name(table_collation(table)) }
+    if is_binary_table(table) { BINARY } else { collator::name(table_collator(table)) }
 }
 
 /// CURRENT_TIMESTAMP at a column's precision.
@@ -154,21 +158,21 @@ pub fn show_create_with_constraints(
     counter: Option<u64>,
     constraints: &Constraints,
 ) -> String {
-    let default = table_collation(table);
+    let default = table_collator(table);
     let mut lines: Vec<String> = Vec::new();
     for (_, column) in shown_columns(table) {
         let declared = Declared::of_column(column);
         let mut line = format!("  {} {}", quoted(&column.name), escaped(&declared_type(column)));
         if declared.sql_type.is_text() && declared.sql_type != SqlType::Json {
-            let charset = collation::charset(column.collation);
+            let charset = collator::charset(column.collator());
             // Without a clause, it would become a binary string.
-            let differs = column.collation != default
+            let differs = column.collator() != default
                 || is_binary_table(table) && !matches!(declared.sql_type, SqlType::Enum(_));
             if differs {
                 line += &format!(" CHARACTER SET {}", charset.name);
             }
-            if differs || column.collation != charset.default && !is_binary_table(table) {
-                line += &format!(" COLLATE {}", collation::name(column.collation));
+            if differs || column.collator() != charset.default.into() && !is_binary_table(table) {
+                line += &format!(" COLLATE {}", collator::name(column.collator()));
             }
         }
         let now = current_timestamp(declared.sql_type);
@@ -244,9 +248,9 @@ pub fn show_create_with_constraints(
     }
     let is_binary = is_binary_table(table);
     options +=
-        &format!(" DEFAULT CHARSET={}", if is_binary { BINARY } else { collation::charset(default).name });
-    if default != collation::UTF8MB3.default && !is_binary {
-        options += &format!(" COLLATE={}", collation::name(default));
+        &format!(" DEFAULT CHARSET={}", if is_binary { BINARY } else { collator::charset(default).name });
+    if default != collation::UTF8MB3.default.into() && !is_binary {
+        options += &format!(" COLLATE={}", collator::name(default));
     }
     let comment = table_comment(table);
     if !comment.is_empty() {

@@ -6,7 +6,7 @@ use super::{
     Binder, comparison::Construct, constant, data_type::cast_type, json, names::Names, subquery::Answer,
 };
 use crate::{
-    collation,
+    collator,
     error::{SqlError, codes},
     expression::{Binary, Conversion, Expr, Function, Unary, typing},
     sql_mode::SqlMode,
@@ -150,8 +150,8 @@ impl Binder<'_> {
             }
             Ast::Prefixed { prefix, value } => self.prefixed(&prefix.value, value, names),
             Ast::Collate { expr, collation } => {
-                let collation = self.session.check_collation(collation::by_name(&collation.to_string())?)?;
-                Ok(bind(expr)?.into_string().collated(Some(collation)))
+                let collation = self.session.check_collator(collator::by_name(&collation.to_string())?)?;
+                Ok(bind(expr)?.into_string().collated_by(Some(collation)))
             }
             Ast::TypedString(typed) => self.temporal_literal(typed),
             Ast::Function(function) => self.function(function, names),
@@ -203,7 +203,7 @@ impl Binder<'_> {
         let operands = self.same_charset(operands.map(|operand| names.string(operand)).into(), names)?;
         let collation = self.collation_of(&operands, names)?;
         let [of, pattern] = operands.try_into().expect("two operands");
-        Ok(Expr::Like(Box::new(of), Box::new(pattern), escape).collated(collation))
+        Ok(Expr::Like(Box::new(of), Box::new(pattern), escape).collated_by(collation))
     }
 
     fn case(
@@ -230,7 +230,7 @@ impl Binder<'_> {
         let mut results = self.alternatives(results.collect::<Result<_, _>>()?, names)?;
         let otherwise = otherwise.and_then(|_| results.pop()).map(Box::new);
         let cases = conditions.into_iter().zip(results).collect();
-        Ok(Expr::Case(operand.map(Box::new), cases, otherwise).collated(collation))
+        Ok(Expr::Case(operand.map(Box::new), cases, otherwise).collated_by(collation))
     }
 
     /// AND and OR, whose chains are as deep as they are long.

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use sqlparser::ast;
 use twofold_proto::{
     catalog::Generated,
-    collation::Collation,
+    collation::{Collation, Collator},
     format::ClusterVersion,
     schema::{Column, Schema},
 };
 
 use super::{
     Binder, BoundTable, From, Item, Source, TableName,
-    charset::inherit_collation,
+    charset::inherit_collator,
     check_text,
     column_def::Columns,
     create_from::stored_type,
@@ -136,7 +136,7 @@ impl Binder<'_> {
         };
         // The database's collation is applied later. An expression inherits it if its own changes with it.
         let mut varied = columns.list.clone();
-        inherit_collation(&mut varied, &columns.inherits, Collation::GeneralCi);
+        inherit_collator(&mut varied, &columns.inherits, Collation::GeneralCi.into());
         let (table, varied) = (bind(columns.list.clone())?, bind(varied).ok());
         for (number, (index, text)) in wanted.into_iter().enumerate() {
             let (expr, collation) = self.key_part(&table, &index, &text)?;
@@ -154,7 +154,7 @@ impl Binder<'_> {
                 attributes.generated = Some(Generated { expression: text.clone(), is_stored: false });
             });
             if sql_type.is_text() {
-                column.collation = collation;
+                column.set_collator(collation);
                 let other = varied.as_ref().and_then(|varied| self.key_part(varied, &index, &text).ok());
                 if other.is_some_and(|(_, other)| other != collation) {
                     columns.inherits.push(columns.list.len() as u16);
@@ -171,7 +171,7 @@ impl Binder<'_> {
         table: &BoundTable,
         index: &str,
         text: &str,
-    ) -> Result<(Expr, Collation), SqlError> {
+    ) -> Result<(Expr, Collator), SqlError> {
         let session = self.session.with_defaults();
         let (parsed, expr) = parse_expression(text)?;
         let binder = Binder::new(self.tables, &session, self.now, &parsed);
@@ -181,7 +181,7 @@ impl Binder<'_> {
         if binder.calls_user_locks.get() || binder.volatile.get() || bound.is_volatile() {
             return Err(disallowed_function(index));
         }
-        let collation = binder.collation(names.coercibility(&bound)?);
+        let collation = binder.collation(names.derivation(&bound)?);
         Ok((bound, collation))
     }
 
@@ -290,7 +290,7 @@ fn replaced(expr: Expr, old: &Expr, new: &Expr) -> Expr {
 /// COLLATE does not change a value, and the comparison around it has recorded the collation.
 fn without_collate(expr: &Expr) -> &Expr {
     match expr {
-        Expr::Collated(inner, _) if !inner.compares() => inner,
+        Expr::Collated(inner, _) if !inner.compares() => inner.unmarked(),
         other => other,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use twofold_proto::ids::TableId;
+use twofold_proto::{collation::Strength, ids::TableId};
 
 use super::{Binder, TableName, variable_copies::VariableCopies};
 use crate::{
@@ -25,6 +25,8 @@ pub struct Extras {
     pub(crate) shares_sources: bool,
     /// Whether SHOW STATUS has GLOBAL.
     pub(crate) shows_global: bool,
+    /// The strength of the collation of CREATE DATABASE or ALTER DATABASE.
+    pub(crate) database_strength: Strength,
     pub(crate) account: Option<Rc<crate::role::AccountClauses>>,
     pub(crate) row_checks: Option<Rc<RowChecks>>,
     pub(crate) partition_work: Option<Rc<super::retention::PartitionWork>>,

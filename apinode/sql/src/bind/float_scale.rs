@@ -76,6 +76,7 @@ impl Search {
             Expr::Binary(_, left, right) => self.largest([&**left, &**right], scope),
             Expr::Unary(Unary::Negate, inner)
             | Expr::Collated(inner, _)
+            | Expr::SortKey(inner, _)
             | Expr::Convert(inner, Conversion::Widen(_) | Conversion::Declare(_)) => self.expr(inner, scope),
             Expr::Case(_, cases, otherwise) => {
                 self.largest(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()), scope)

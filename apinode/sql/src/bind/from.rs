@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     collation::Coercibility,
+    collator::Derivation,
     error::{SqlError, codes},
     expression::{Binary, Expr, json::JsonTable},
     information::{
@@ -93,17 +94,21 @@ pub struct Made {
 impl Made {
     /// Why a column compares as it does.
     pub fn coercibility(&self, column: usize) -> Coercibility {
+        self.derivation(column).into()
+    }
+
+    pub(crate) fn derivation(&self, column: usize) -> Derivation {
         let is_name = |suffix: &&str| self.columns[column].0.ends_with(suffix);
         let parts = match &self.what {
             What::Parts(parts) => parts,
             What::Recursive(recursive) => &recursive.anchor,
             // Names of databases and tables are case-sensitive.
             What::View(_) if ["_SCHEMA", "SCHEMA_NAME", "TABLE_NAME"].iter().any(is_name) => {
-                return Coercibility::Implicit(Collation::Mb3Binary);
+                return Derivation::Implicit(Collation::Mb3Binary.into());
             }
-            _ => return Coercibility::Coercible,
+            _ => return Derivation::LITERAL,
         };
-        coercibility_of(parts, column)
+        derivation_of(parts, column)
     }
 
     /// Applies the column list of a derived table or common table expression, and checks that the names differ.
@@ -127,15 +132,17 @@ impl Made {
 
     /// By what its columns compare, for a connection whose literals compare so.
     pub fn collations(&self, literals: Collation) -> Vec<Collation> {
-        (0..self.columns.len()).map(|column| self.coercibility(column).collation(literals)).collect()
+        (0..self.columns.len())
+            .map(|column| self.derivation(column).collator(literals.into()).base())
+            .collect()
     }
 }
 
 /// Why a column of a set operation compares as it does.
-pub(super) fn coercibility_of(parts: &[Part], column: usize) -> Coercibility {
-    let all = parts.iter().map(|part| part.select.output[column].coercibility);
+pub(super) fn derivation_of(parts: &[Part], column: usize) -> Derivation {
+    let all = parts.iter().map(|part| part.select.output[column].derivation());
     // COLLATE in one part holds for the others; where two disagree the first one decides.
-    all.reduce(|a, b| a.and(b).unwrap_or(a)).unwrap_or(Coercibility::Ignorable)
+    all.reduce(|a, b| a.and(b).unwrap_or(a)).unwrap_or(Derivation::Ignorable)
 }
 
 /// Where rows come from that are made here.
@@ -255,11 +262,15 @@ impl Source {
 
     /// Why a column compares as it does.
     pub fn coercibility(&self, column: usize) -> Coercibility {
+        self.derivation(column).into()
+    }
+
+    pub(crate) fn derivation(&self, column: usize) -> Derivation {
         match &self.rows {
-            _ if !self.sql_type(column).is_text() => Coercibility::Ignorable,
-            Rows::Table(table) => Coercibility::Implicit(table.schema.columns[column].collation),
+            _ if !self.sql_type(column).is_text() => Derivation::Ignorable,
+            Rows::Table(table) => Derivation::Implicit(table.schema.columns[column].collator()),
             Rows::Made(made) => {
-                self.coercibilities.get(column).copied().unwrap_or_else(|| made.coercibility(column))
+                self.coercibilities.get(column).map_or_else(|| made.derivation(column), |own| (*own).into())
             }
         }
     }
@@ -502,11 +513,16 @@ impl Binder<'_> {
                     }
                     let shown = alias.clone().unwrap_or_else(|| name.table.clone());
                     let view = self.stored_view(&name).map(|_| name.clone());
+                    let is_grant_table = name.database == "mysql";
                     let rows = match self.view(&name)? {
                         Some(made) => Rows::Made(made),
                         None => Rows::Table(self.table_of(name, alias)?),
                     };
-                    let source = Source::new(shown, offset, rows);
+                    let mut source = Source::new(shown, offset, rows);
+                    // The names of accounts are case-sensitive in MySQL too.
+                    if !is_grant_table {
+                        source = self.with_system_collation(source);
+                    }
                     Source { hints: index_hints(other, &source)?, view, ..source }
                 }
                 None => {

@@ -9,7 +9,7 @@ use super::{Binder, constant, names::Names};
 use crate::{
     budget::Kept,
     charset::Charset,
-    collation::Coercibility,
+    collator::Derivation,
     error::SqlError,
     expression::{Context, Expr, Function},
     value::Datum,
@@ -30,8 +30,8 @@ impl Binder<'_> {
 
     /// Like [`Binder::client_bytes`], and also converts the text of a latin1 column, which is stored in UTF-8.
     pub(super) fn own_bytes(&self, expr: Expr, names: &Names<'_>) -> Expr {
-        match names.coercibility(&expr) {
-            Ok(Coercibility::Implicit(collation)) if collation.repertoire() == Repertoire::Latin1 => {
+        match names.derivation(&expr) {
+            Ok(Derivation::Implicit(collation)) if collation.repertoire() == Repertoire::Latin1 => {
                 Expr::Call(Function::Latin1Bytes, vec![expr])
             }
             _ => self.client_bytes(expr),

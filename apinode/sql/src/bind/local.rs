@@ -8,21 +8,19 @@ use crate::{
     error::SqlError,
     expression::{Conversion, Expr},
     parse::{Syntax, VariableName, parse_in, text},
-    program::{CLOCK_SLOT, Environment, Locals, Variable},
+    program::{CLOCK_SLOT, Locals, Program, Variable},
     session::{Identity, Session},
     types::SqlType,
 };
 
 /// The column that a variable with this name and declared type behaves like.
-pub(crate) fn variable_column(
-    name: &str,
-    data_type: &[u8],
-    environment: &Environment,
-) -> Result<Column, SqlError> {
-    let data_type = text::split_in(data_type, environment.sql_mode)?.concat();
-    let parsed =
-        parse_in(&format!("CREATE TABLE t ({} {data_type})", text::quoted(name)), environment.sql_mode)?;
-    let mut columns = Columns { collation: Some(environment.database_collation), ..Columns::default() };
+pub(crate) fn variable_column(name: &str, data_type: &[u8], program: &Program) -> Result<Column, SqlError> {
+    let data_type = text::split_in(data_type, program.environment.sql_mode)?.concat();
+    let parsed = parse_in(
+        &format!("CREATE TABLE t ({} {data_type})", text::quoted(name)),
+        program.environment.sql_mode,
+    )?;
+    let mut columns = Columns { collation: Some(program.database_collator), ..Columns::default() };
     if let Syntax::Tree(tree) = &parsed.statement
         && let ast::Statement::CreateTable(create) = &**tree
         && let [definition] = &create.columns[..]
@@ -44,7 +42,7 @@ impl Variable {
 
     /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
     pub(super) fn typed(&self, value: Expr) -> Expr {
-        let collated = Expr::Collated(Box::new(value), self.column.collation);
+        let collated = value.collated_by(Some(self.column.collator()));
         Expr::Convert(Box::new(collated), Conversion::Declare(self.value_type()))
     }
 }

@@ -5,7 +5,7 @@ use super::{
     float_scale::{computed_format, is_float},
 };
 use crate::{
-    collation::Coercibility,
+    collator::Derivation,
     expression::{Binary, Conversion, Expr, Function, Unary},
     types::SqlType,
     value::Datum,
@@ -29,7 +29,7 @@ impl Select {
             Some(index) => self.is_nullable(&Expr::Column(index, sql_type), false),
             None => self.is_nullable(&output.expr, true),
         };
-        if let Coercibility::Implicit(collation) | Coercibility::Explicit(collation) = output.coercibility {
+        if let Derivation::Implicit(collation) | Derivation::Explicit(collation) = output.derivation() {
             column.details.collation = Some(collation);
         }
         if is_float(sql_type) {
@@ -119,7 +119,8 @@ impl Select {
                 _,
                 Conversion::HexLiteral { .. } | Conversion::Widen(_) | Conversion::Render(_),
             )
-            | Expr::Collated(..) => {
+            | Expr::Collated(..)
+            | Expr::SortKey(..) => {
                 let mut any = false;
                 expr.each_child(&mut |child| any = any || nullable(child));
                 any

@@ -105,6 +105,11 @@ pub use twofold_expr::{
 };
 use twofold_proto::{hidden::is_hidden, schema::Schema};
 
+pub(crate) use self::charset::inherit_collator;
+#[doc(hidden)]
+pub use self::charset::settle_default;
+#[allow(deprecated, reason = "released paths")]
+pub use self::charset::{inherit_collation, settle_default_collation};
 #[doc(hidden)]
 pub use self::extras::Extras;
 #[doc(hidden)]
@@ -117,7 +122,6 @@ pub use self::{
     alter::Alteration,
     alter_constraints::ConstraintPlan,
     alter_method::{Method, added_indexes},
-    charset::{inherit_collation, settle_default_collation},
     column_def::check_members,
     command::{Setting, Transaction},
     conversion::{ColumnSource, Conversion},

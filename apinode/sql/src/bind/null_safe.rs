@@ -11,7 +11,7 @@ use crate::{
 /// when the other side is NULL, which rejects the row just the same.
 pub(super) fn with_plain_equalities(filter: Expr, items: &[Item], sources: &[Source]) -> Expr {
     match filter {
-        Expr::All(_) | Expr::Collated(..) => {
+        Expr::All(_) | Expr::Collated(..) | Expr::SortKey(..) => {
             map_operands(filter, |part| with_plain_equalities(part, items, sources))
         }
         Expr::Binary(Binary::NullSafeEqual, left, right)

@@ -318,7 +318,7 @@ impl<'a> Binder<'a> {
             return Ok(expr);
         }
         // As a subquery it runs once, and an index can use its value.
-        let coercibility = names.coercibility(&expr).unwrap_or(Coercibility::Coercible);
+        let coercibility = names.derivation(&expr).map_or(Coercibility::Coercible, Into::into);
         let output = vec![Output { name: String::new(), expr, column: None, coercibility }];
         self.answer(Select { output, ..Select::of(From::default()) }, names, Answer::Value, None)
     }

@@ -87,7 +87,7 @@ impl Binder<'_> {
         let (index, parser, columns) = schema.search_indexes().iter().find_map(serves).ok_or_else(|| {
             SqlError::new(codes::NO_FULLTEXT_INDEX, "Can't find FULLTEXT index matching the column list")
         })?;
-        let tokenizer = Tokenizer { parser, collation: schema.columns[usize::from(found[0].1)].collation };
+        let tokenizer = Tokenizer { parser, collation: schema.columns[usize::from(found[0].1)].collator() };
         let syntax = Datum::Binary(Syntax { tokenizer, is_boolean }.to_bytes().to_vec());
         let head = [Datum::UInt(schema.id.0.into()), Datum::UInt(index.0.into()), syntax];
         let search = NamedFunction::call_of(SEARCH, head.iter().map(constant).chain([text]).collect());
@@ -201,7 +201,7 @@ pub(super) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<super::Orde
         return Vec::new();
     };
     let key = table.schema.primary_key.iter().map(|&at| usize::from(at)).map(|at| super::Order {
-        expr: Expr::Column(offset + at, table.sql_type(at)).sort_key(table.schema.columns[at].collation),
+        expr: Expr::Column(offset + at, table.sql_type(at)).sort_key_by(table.schema.columns[at].collator()),
         descending: false,
     });
     [super::Order { expr: score.clone(), descending: true }].into_iter().chain(key).collect()

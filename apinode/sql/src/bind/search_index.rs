@@ -67,7 +67,9 @@ fn check_text(column: &Column, first: &Column) -> Result<(), SqlError> {
             codes::GENERATED_UNSUPPORTED,
             "'Fulltext index on virtual generated column' is not supported for generated columns.".to_owned(),
         ),
-        SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Text(_) if column.collation == first.collation => {
+        SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Text(_)
+            if column.collator() == first.collator() =>
+        {
             return Ok(());
         }
         _ => (

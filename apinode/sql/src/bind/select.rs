@@ -273,13 +273,13 @@ impl Binder<'_> {
             return Err(aggregate_in_order(&order, codes::AGGREGATE_ONLY_IN_ORDER, target));
         }
         self.check_windows(&select.named_window, &fields)?;
-        let collation = |key: &Expr| Ok(self.collation(of(GROUP_BY).coercibility(key)?));
-        let collations = keys.iter().map(collation).collect::<Result<Vec<Collation>, SqlError>>()?;
+        let collation = |key: &Expr| Ok(self.collation(of(GROUP_BY).derivation(key)?));
+        let collations = keys.iter().map(collation).collect::<Result<Vec<_>, SqlError>>()?;
         // Groups are distinct already if all their keys are selected.
         let is_selected = |key: &Expr| output.iter().any(|output| output.expr == *key);
         let merges_rows = distinct && !(is_grouped && !rollup && keys.iter().all(is_selected));
-        let distinct =
-            distinct.then(|| output.iter().map(|output| self.collation(output.coercibility)).collect());
+        let distinct = distinct
+            .then(|| output.iter().map(|output| self.collation(output.derivation()).base()).collect());
         let (given, applied, windows) = (frame.given.take(), frame.applied.take(), frame.windows.take());
         let mut bound = Select { given, applied, windows, output, distinct, order, ..Select::of(from) };
         conditions.into_iter().chain(filter).for_each(|condition| bound.require(condition));
@@ -288,13 +288,16 @@ impl Binder<'_> {
         if is_grouped {
             let group = Group {
                 keys,
-                collations,
+                collations: collations.iter().map(|collator| collator.base()).collect(),
                 aggregates: aggregates.take(),
                 having,
                 rollup,
                 applied: Vec::new(),
             };
             apply_grouping(&mut bound, group, &frame, filter_answers, self.session.is_grouping_lenient())?;
+            for (key, collator) in bound.group.iter_mut().flat_map(|group| &mut group.keys).zip(collations) {
+                *key = std::mem::replace(key, Expr::NULL).marked(collator);
+            }
         } else if let Some(having) = having {
             bound.require(having);
         }
@@ -342,10 +345,11 @@ impl Binder<'_> {
             };
             let declared = || from.source_of(column?).and_then(|(source, at)| source.fixed_label(at));
             let name = alias.or_else(declared).unwrap_or_else(|| self.parsed.label(select, index, expr));
-            let coercibility = names.coercibility(&bound)?;
+            let coercibility = names.derivation(&bound)?.into();
             output.push(Output { name, expr: bound, column, coercibility });
         }
         check_width(output.len())?;
+        output.iter_mut().for_each(|output| output.coercibility = self.recorded(output.derivation()));
         Ok(output)
     }
 
@@ -401,7 +405,7 @@ impl Binder<'_> {
                 Some(_) => return Err(SqlError::not_supported("ORDER BY USING")),
             };
             let expr = self.sort_or_group_key(&order.expr, names)?;
-            let collation = self.collation(names.coercibility(&expr)?);
+            let collation = self.collation(names.derivation(&expr)?);
             let expr = names.sort_key(expr, collation);
             Ok(Order { expr, descending })
         };

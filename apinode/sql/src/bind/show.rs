@@ -232,7 +232,8 @@ impl Binder<'_> {
         let columns = show.columns().into_iter().map(|column| (column.name, column.sql_type)).collect();
         // Only the columns matter: the condition is evaluated on the listed rows.
         let made = Made { columns, what: What::View(View::Tables) };
-        let from = From::of_source(Source::new(String::new(), 0, Rows::Made(made)));
+        let from =
+            From::of_source(self.with_system_collation(Source::new(String::new(), 0, Rows::Made(made))));
         Ok(Show::Where(Box::new(show), self.condition(condition, &Names::of(&from, "where clause"))?))
     }
 

@@ -16,6 +16,7 @@ use super::{
     select::Select,
 };
 use crate::{
+    collator::Derivation,
     error::SqlError,
     expression::{Binary, Expr, Quantified},
     types::SqlType,
@@ -228,10 +229,16 @@ impl Binder<'_> {
         let mut collation = Collation::Binary;
         if let Some(quantified) = &mut quantified {
             self.match_subquery(&mut quantified.of, &mut select, names);
-            let values = select.output[0].coercibility;
-            let together = self.together([names.coercibility(&quantified.of)?, values])?;
-            collation = together.unwrap_or_default();
+            let values = select.output[0].derivation();
+            let together = self.together([names.derivation(&quantified.of)?, values])?;
+            let collator = together.unwrap_or_default();
+            collation = collator.base();
             quantified.collation = collation;
+            quantified.of = std::mem::replace(&mut quantified.of, Expr::NULL).marked(collator);
+            // `Subquery::collator` finds the strength here.
+            if collation == Collation::AiCi {
+                select.output[0].coercibility = Derivation::Explicit(collator).into();
+            }
         }
         let subquery = Subquery { select, answer, collation, varies };
         if fixed {

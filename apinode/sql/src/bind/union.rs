@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::BTreeSet};
 
 use sqlparser::ast;
-use twofold_proto::message::WhenLocked;
+use twofold_proto::{collation::Strength, message::WhenLocked};
 
 use super::{
     Binder, BoundTable, Given, Output,
@@ -15,7 +15,7 @@ use super::{
     syntax_error,
 };
 use crate::{
-    collation::Coercibility,
+    collator::Derivation,
     error::{SqlError, codes},
     expression::{Expr, common_type},
     types::SqlType,
@@ -179,8 +179,9 @@ impl Binder<'_> {
         check_widths(&parts)?;
         let compares_rows = parts.iter().any(|part| !part.all || part.operation != SetOperation::Union);
         let made = self.with_common_types(made_of(parts));
-        let is_mixed = |column| matches!(made.coercibility(column), Coercibility::Mixed(..));
-        if compares_rows && (0..made.columns.len()).any(is_mixed) {
+        // MySQL also refuses UNION ALL, but release 0.1.1 accepts that for its collations.
+        let is_mixed = |column| matches!(made.derivation(column), Derivation::Mixed(a, b) if compares_rows || a.strength().max(b.strength()) > Strength::Primary);
+        if (0..made.columns.len()).any(is_mixed) {
             return Err(SqlError::new(
                 codes::UNION_COLLATIONS,
                 "Illegal mix of collations for operation 'UNION'",

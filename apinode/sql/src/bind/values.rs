@@ -51,7 +51,7 @@ impl Binder<'_> {
                 .ok_or_else(|| SqlError::new(codes::MISPLACED_DEFAULT, text))?;
             Ok(Output {
                 name: format!("column_{at}"),
-                coercibility: names.coercibility(&expr)?,
+                coercibility: self.recorded(names.derivation(&expr)?),
                 expr,
                 column: None,
             })

@@ -331,14 +331,20 @@ impl<'a> Binder<'a> {
             let source = output.column.and_then(|column| select.from.source_of(column));
             let mut column = match source.and_then(|(source, at)| source.origin(at)) {
                 Some((table, at)) => table.schema.columns[at].clone(),
-                None => Column::new("", sql_type.column_type())
-                    .with_collation(self.collation(output.coercibility)),
+                None => {
+                    Column::new("", sql_type.column_type()).with_collator(self.collation(output.derivation()))
+                }
             };
             // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
             let is_stored = !column.declared.is_empty() && SqlType::of_column(&column) == *sql_type;
+            let collator = column.collator();
             column.declared =
                 if is_stored { declared_type(&column) } else { within_decimal_limits(*sql_type).to_string() };
-            Column { name: name.clone(), nullable: select.describe(output, *sql_type).nullable, ..column }
+            Column {
+                name: name.clone(),
+                nullable: select.describe(output, *sql_type).nullable,
+                ..column.with_collator(collator)
+            }
         };
         made.columns.iter().enumerate().map(column).collect()
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     account::Grants,
-    collation,
+    collator,
     expression::Expr,
     parse::{
         Parsed,
@@ -74,7 +74,7 @@ impl Resolved {
     }
 
     fn print(&self, view: &SqlView, labels: &[String], style: Style<'_>) -> Option<String> {
-        let has_default_collation = view.collation == collation::name(collation::DEFAULT);
+        let has_default_collation = view.collation == collator::name(collator::DEFAULT);
         ViewText { parsed: &self.parsed, meanings: &self.meanings, style, has_default_collation }
             .print(labels)
     }
@@ -173,9 +173,7 @@ impl Binder<'_> {
                 .columns
                 .iter()
                 .enumerate()
-                .map(|(at, (_, sql_type))| {
-                    (*sql_type, of.made.coercibility(at).collation(session.collation()))
-                })
+                .map(|(at, (_, sql_type))| (*sql_type, of.made.derivation(at).collator(session.collator())))
                 .collect()
         };
         let qualified = |of: &Resolved| of.print(view, &labels, Style::Statement(None));

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     account::{Account, Who},
-    collation,
+    collator,
     error::{SqlError, codes},
     information::views::create_statement,
     parse::{
@@ -53,8 +53,8 @@ impl Binder<'_> {
             lists_columns: !definition.columns.is_empty(),
             collation: self
                 .session
-                .check_collation(connection.collation)
-                .map_or(collation::name(self.session.collation()), |_| connection.name)
+                .check_collator(connection.collator())
+                .map_or(collator::name(self.session.collator()), |_| connection.name)
                 .to_owned(),
             algorithm: algorithm.unwrap_or("UNDEFINED").to_owned(),
             definer_user: definer.user,

@@ -14,7 +14,7 @@ use super::{
     union::{Operand, check_widths, made_of},
 };
 use crate::{
-    collation::Coercibility,
+    collator::Derivation,
     error::{Code, SqlError, codes},
     expression::{Conversion, Expr},
     types::SqlType,
@@ -99,11 +99,11 @@ impl Recursion<'_> {
                 other => other,
             };
         }
-        let coercibility = |column| match super::from::coercibility_of(anchor, column) {
-            Coercibility::Explicit(collation) => Coercibility::Implicit(collation),
+        let coercibility = |column| match super::from::derivation_of(anchor, column) {
+            Derivation::Explicit(collation) => Derivation::Implicit(collation),
             other => other,
         };
-        let coercibilities = (0..made.columns.len()).map(coercibility).collect();
+        let coercibilities = (0..made.columns.len()).map(coercibility).map(Into::into).collect();
         made.name_columns(&self.table.alias)?;
         *self.previous.borrow_mut() =
             Some(Source { coercibilities, ..Source::new(String::new(), 0, Rows::Made(made)) });

@@ -3,7 +3,7 @@
 use twofold_expr::{
     batch::Batch,
     group::{Grouping, Groups},
-    key::{self, Folding},
+    key::{self, Fold, Folding},
     program,
 };
 
@@ -148,7 +148,7 @@ fn distinct_key(grouping: &Grouping, aggregate: &Aggregate, context: &Context<'_
     let mut own: Vec<_> = parts.collect();
     if own.is_empty() {
         let folded = |argument: &Expr| {
-            (argument.clone(), Folding::of(argument.sql_type(context.parameters), aggregate.collation))
+            Fold::of(argument.sql_type(context.parameters), aggregate.collator()).key(argument.clone())
         };
         own.extend(aggregate.argument.as_ref().map(folded));
     }
@@ -263,7 +263,7 @@ impl<'g> Aggregator<'g> {
             for index in 0..partials.len() {
                 key.clear();
                 key.extend(
-                    partials.row(index).iter().zip(keys).map(|(value, (_, folding))| folding.apply(value)),
+                    partials.row(index).iter().zip(keys).map(|(value, key)| Fold::split(key).1.apply(value)),
                 );
                 spilled.add(key::hash(&key), partials.row_mut(index));
             }

@@ -35,7 +35,8 @@ pub(super) async fn answer<'e>(
     if subquery.answer != Answer::Set {
         return Ok(Some(GivenValue::Value(value(&subquery.plan, subquery.answer, env).await?)));
     }
-    let (mut set, mut gave_up) = (Set::empty(env.context.keep(), subquery.collation), false);
+    let collator = env.collators.sets.get(&subquery.slot).copied().unwrap_or(subquery.collation.into());
+    let (mut set, mut gave_up) = (Set::with_collator(env.context.keep(), collator), false);
     let flow = super::open(&subquery.plan, env, Demand::default())
         .await?
         .each(env, async |_, mut batch| {

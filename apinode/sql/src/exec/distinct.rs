@@ -2,7 +2,7 @@
 
 use twofold_expr::{
     batch::Batch,
-    key::{self, Folding, KeyTable},
+    key::{self, Fold, Folding, KeyTable},
 };
 
 use super::{
@@ -90,10 +90,10 @@ fn folded_key(
 ) -> Result<(), SqlError> {
     key.resize(keys.len(), Datum::Null);
     let mut computed = Vec::new();
-    let exprs = keys.iter().map(|(expr, _)| expr).filter(|expr| !matches!(expr, Expr::Column(..)));
+    let exprs = keys.iter().map(|key| Fold::split(key).0).filter(|expr| !matches!(expr, Expr::Column(..)));
     evaluate_into(exprs, row, &env.context, &mut computed)?;
     let mut computed = computed.iter();
-    for ((expr, folding), folded) in keys.iter().zip(key) {
+    for ((expr, folding), folded) in keys.iter().map(Fold::split).zip(key) {
         let value = if let Expr::Column(column, _) = expr { row.get(*column) } else { computed.next() };
         folding.apply_into(value.unwrap_or(&Datum::Null), folded);
     }

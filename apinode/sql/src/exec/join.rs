@@ -106,7 +106,7 @@ enum Right<'r> {
 impl<'e> Joiner<'e> {
     fn new(join: &'e Join, demands: [Demand; 2]) -> Joiner<'e> {
         let keys = [LEFT, RIGHT].map(|side| {
-            join.keys.iter().map(|key| key.sides[side].clone().sort_key(key.collation)).collect()
+            join.keys.iter().map(|key| key.sides[side].clone().sort_key_by(key.collator())).collect()
         });
         let [left_width, right_width] = join.inputs.each_ref().map(|input| input.columns.len());
         let mut on_columns = Vec::new();

@@ -58,10 +58,10 @@ pub(super) async fn push_down<'e>(
     let left_key = |key: &JoinKey| pipeline.inline(&key.sides[0], context);
     for (_, key) in join.keys.iter().enumerate().filter(|(position, _)| !keys.contains(position)) {
         let equality = Expr::binary(Binary::Equal, left_key(key), inline(&key.sides[1], &values, context));
-        on.push(equality.collated(Some(key.collation)));
+        on.push(equality.collated_by(Some(key.collator())));
     }
     let key =
-        |key: &JoinKey| if is_broadcast { left_key(key).sort_key(key.collation) } else { left_key(key) };
+        |key: &JoinKey| if is_broadcast { left_key(key).sort_key_by(key.collator()) } else { left_key(key) };
     let keys = keys.iter().map(|position| key(&join.keys[*position])).collect();
     let all = [&pipeline.values[..], &values].concat();
     on.extend(join.on.iter().map(|condition| for_workers(&inline(condition, &all, context), context)));
@@ -123,7 +123,9 @@ async fn broadcast<'e>(
     let keys: Vec<Expr> = join
         .keys
         .iter()
-        .map(|key| crate::plan::conditions::fold(key.sides[1].clone().sort_key(key.collation), &env.context))
+        .map(|key| {
+            crate::plan::conditions::fold(key.sides[1].clone().sort_key_by(key.collator()), &env.context)
+        })
         .collect();
     let (mut table, mut bytes, mut fits) = (HashTable::new(env, width, keys.len()), 0, true);
     if !env.is_dry() {

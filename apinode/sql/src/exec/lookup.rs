@@ -2,15 +2,21 @@
 
 use std::rc::Rc;
 
-use twofold_expr::{batch::Batch, bloom::BloomFilter, key, key::Folding, program::KeyFilter};
-use twofold_proto::collation::Collation;
+use twofold_expr::{
+    batch::Batch,
+    bloom::BloomFilter,
+    key,
+    key::{Fold, Folding},
+    program::KeyFilter,
+};
+use twofold_proto::collation::Collator;
 
 use super::{Env, read::Path};
 use crate::{
     error::SqlError,
     expression::Expr,
     plan::{
-        access::is_by_own,
+        access::has_collator,
         conditions::column,
         estimate,
         lookup::{Lookup, Places},
@@ -32,7 +38,7 @@ pub(super) struct KeySet {
 #[derive(Clone, Copy)]
 pub(super) struct KeyPart {
     pub id: ColumnId,
-    pub collation: Collation,
+    pub collation: Collator,
     /// The column of [`KeySet::values`].
     pub position: usize,
 }
@@ -44,10 +50,10 @@ pub(super) fn through_groups(
     columns: &[ColumnId],
 ) -> Vec<KeySet> {
     let is_key = |part: &KeyPart| {
-        let agrees =
-            |folding: Folding| folding == Folding::None || folding == Folding::Collation(part.collation);
+        let agrees = |folding: Fold| folding == Fold::None || folding == Fold::Text(part.collation);
         keys.iter()
-            .any(|(key, folding)| column(key).is_some_and(|at| columns[at] == part.id) && agrees(*folding))
+            .map(Fold::split)
+            .any(|(key, folding)| column(key).is_some_and(|at| columns[at] == part.id) && agrees(folding))
     };
     sets.iter_mut().for_each(|set| set.parts.retain(is_key));
     sets
@@ -79,12 +85,12 @@ impl KeySet {
         let mut values = Vec::with_capacity(parts.len());
         for (column, part) in &parts {
             let position = scan.read.binary_search(&(*column as u16)).ok()?;
-            values.push(Expr::Column(position, scan.table.sql_type(*column)).sort_key(part.collation));
+            values.push(Expr::Column(position, scan.table.sql_type(*column)).sort_key_by(part.collation));
         }
         let (mut filter, mut key) = (BloomFilter::new(self.values.len()), Vec::<Datum>::new());
         for row in self.values.rows() {
             key.clear();
-            key.extend(parts.iter().map(|(_, part)| row[part.position].folded(part.collation)));
+            key.extend(parts.iter().map(|(_, part)| row[part.position].folded_by(part.collation)));
             filter.insert(key::hash(&key));
         }
         Some(KeyFilter { values, filter })
@@ -102,7 +108,7 @@ pub(super) fn choose(
     let mut best: Option<(f64, usize, Lookup)> = None;
     for (position, set) in sets.iter().enumerate() {
         let indexable =
-            set.parts_of(scan).filter(|(column, part)| is_by_own(&scan.table, *column, part.collation));
+            set.parts_of(scan).filter(|(column, part)| has_collator(&scan.table, *column, part.collation));
         let columns: Vec<usize> = indexable.map(|(column, _)| column).collect();
         let Some(lookup) = Lookup::new(scan, &columns, &env.context)? else { continue };
         let cost = estimate::lookups(scan, &lookup, set.count, batched);
@@ -117,7 +123,7 @@ pub(super) fn choose(
     let set = &sets[position];
     let mut positions = vec![0; scan.table.columns.len()];
     for (column, part) in
-        set.parts_of(scan).filter(|(column, part)| is_by_own(&scan.table, *column, part.collation))
+        set.parts_of(scan).filter(|(column, part)| has_collator(&scan.table, *column, part.collation))
     {
         positions[column] = part.position;
     }

@@ -176,6 +176,7 @@ struct Env<'e> {
     /// Set while an UPDATE or DELETE lets its scan write the rows that it finds.
     range_write: Option<Box<range_write::RangeWrite<'e>>>,
     extras: crate::bind::Extras,
+    collators: &'e crate::plan::query::Collators,
 }
 
 impl Env<'_> {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use twofold_expr::{
     batch::Batch,
-    key::{self, Folding, KeyTable},
+    key::{self, Fold, KeyTable},
 };
 
 use super::{
@@ -37,7 +37,11 @@ pub(super) fn open(recursive: &Recursive) -> Opened<'_> {
 }
 
 async fn iterate<'e>(recursive: &'e Recursive, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
-    let mut seen = recursive.distinct.as_deref().map(|foldings| Seen::new(env, foldings));
+    let mut seen = recursive
+        .distinct
+        .as_ref()
+        .and(env.collators.recursions.get(&recursive.id))
+        .map(|foldings| Seen::new(env, foldings));
     let mut plan: &Plan = &recursive.anchor.0;
     for depth in 0.. {
         if depth > recursive.depth_max {
@@ -71,7 +75,7 @@ async fn iterate<'e>(recursive: &'e Recursive, env: &mut Env<'e>, sink: &mut dyn
 /// The earliest keys are in a hash table, and the others in hash partitions on disk. Rows that are not in the table wait until
 /// their iteration ends. They are then compared with their partitions, in chunks that fit in memory.
 struct Seen<'e> {
-    foldings: &'e [Folding],
+    foldings: &'e [Fold],
     keys: KeyTable,
     memory: Kept,
     /// The blocks of each partition; empty until the table is full.
@@ -80,7 +84,7 @@ struct Seen<'e> {
 }
 
 impl<'e> Seen<'e> {
-    fn new(env: &Env<'_>, foldings: &'e [Folding]) -> Seen<'e> {
+    fn new(env: &Env<'_>, foldings: &'e [Fold]) -> Seen<'e> {
         let (keys, memory) = (KeyTable::new(foldings.len()), env.context.keep());
         Seen { foldings, keys, memory, partitions: Vec::new(), file: SpillFile::default() }
     }

@@ -2,7 +2,7 @@
 
 use twofold_expr::{
     batch::Batch,
-    key::{self, Folding},
+    key::{self, Fold},
 };
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 /// The position in the current run.
 pub(super) struct Runs {
     /// The positions of the ordered columns in a row, and how they compare.
-    columns: Vec<(usize, Folding)>,
+    columns: Vec<(usize, Fold)>,
     /// Their folded values in the last row.
     last: Option<Vec<Datum>>,
 }
@@ -39,8 +39,7 @@ impl Runs {
     pub fn of(plan: &Plan) -> Option<Runs> {
         let scan = leading_scan(plan).filter(|scan| !scan.wish.order.is_empty() && !scan.wish.first)?;
         let place = |&(column, _): &(usize, bool)| {
-            let folding =
-                Folding::of(scan.table.sql_type(column), scan.table.schema.columns[column].collation);
+            let folding = Fold::of(scan.table.sql_type(column), scan.table.schema.columns[column].collator());
             Some((plan.columns.iter().position(|id| *id == scan.first + column)?, folding))
         };
         Some(Runs { columns: scan.wish.order.iter().map(place).collect::<Option<_>>()?, last: None })

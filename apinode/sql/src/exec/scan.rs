@@ -265,7 +265,7 @@ fn limited_order(scan: &Scan, demand: &Demand) -> Option<(Vec<Order>, u64)> {
     let as_read = |&(column, descending): &(usize, bool)| {
         let value =
             Expr::Column(scan.read.binary_search(&(column as u16)).ok()?, scan.table.sql_type(column));
-        Some(Order { expr: value.sort_key(scan.table.schema.columns[column].collation), descending })
+        Some(Order { expr: value.sort_key_by(scan.table.schema.columns[column].collator()), descending })
     };
     Some((
         scan.wish.order.iter().map(as_read).collect::<Option<_>>()?,
@@ -430,8 +430,8 @@ pub(super) fn for_workers(condition: &Expr, context: &Context<'_>) -> Expr {
                 .values()
                 .iter()
                 .map(|value| Expr::Constant(value.clone(), crate::expression::datum_type(value)));
-            let list = Expr::In(Box::new(fold(comparison.of.clone(), context)), values.collect());
-            list.collated(Some(comparison.collation))
+            let list = Expr::In(Box::new(fold(comparison.of.unmarked().clone(), context)), values.collect());
+            list.collated_by(Some(comparison.collator()))
         }
         _ => fold(condition.clone(), context),
     }
@@ -452,12 +452,12 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         };
         for column in order {
             let (own, collation) =
-                ((column as u16, table.sql_type(column)), table.schema.columns[column].collation);
+                ((column as u16, table.sql_type(column)), table.schema.columns[column].collator());
             let position = columns.iter().position(|known| *known == own).unwrap_or_else(|| {
                 columns.push(own);
                 columns.len() - 1
             });
-            index_order.push(Expr::Column(position, own.1).sort_key(collation));
+            index_order.push(Expr::Column(position, own.1).sort_key_by(collation));
         }
     }
     let strict = context.strict.get() && !context.ignore.get();

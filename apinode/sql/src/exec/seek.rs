@@ -8,7 +8,7 @@ use twofold_cluster_client::scan::{Ranges, program};
 use twofold_expr::{
     batch::Batch,
     group::Grouping,
-    key::{self, Folding},
+    key::{self, Fold, Folding},
     program::Output,
     sort::{SortKey, compare_rows},
 };
@@ -37,7 +37,7 @@ use crate::{
     expression::Expr,
     plan::{
         Access, Pushed, Wish,
-        access::{Choice, choose, is_by_own},
+        access::{Choice, choose, has_collator},
         conditions::{all_columns, column},
         estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, matching_rows},
         index_choice::{skipped_index, workers_skip},
@@ -141,17 +141,17 @@ pub(super) async fn deciding_rows<'e>(
     let Node::Scan(scan) = &input.node else { return Ok(None) };
     let own = |expr: &Expr, collation| {
         let own = scan.column(input.columns[column(expr)?])?;
-        is_by_own(&scan.table, own, collation).then_some(own)
+        has_collator(&scan.table, own, collation).then_some(own)
     };
-    let key = |(key, folding): &(Expr, Folding)| match folding {
-        Folding::None => own(key, Default::default()),
-        Folding::Collation(collation) => own(key, *collation),
-        Folding::Json => None,
+    let key = |key| match Fold::split(key) {
+        (key, Fold::None) => own(key, Default::default()),
+        (key, Fold::Text(collation)) => own(key, collation),
+        (_, Fold::Json) => None,
     };
     let extreme = |aggregate: &Aggregate| {
         let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
-        let argument = aggregate.argument.as_ref().filter(|_| is_extreme)?;
-        Some((own(argument, aggregate.collation)?, aggregate.kind == AggregateKind::Max))
+        let argument = aggregate.operand().filter(|_| is_extreme)?;
+        Some((own(argument, aggregate.collator())?, aggregate.kind == AggregateKind::Max))
     };
     let extremes = aggregates.iter().map(extreme).collect::<Option<Vec<_>>>();
     let (Some(keys), Some(extremes)) = (keys.iter().map(key).collect::<Option<Vec<_>>>(), extremes) else {
@@ -310,10 +310,11 @@ impl<'e> Seek<'e> {
         let Source::Remote(mut pipeline) = opened.source else { return Ok(None) };
         let columns: Vec<u16> = scan.output.iter().map(|at| scan.read[*at]).collect();
         let folding = |column: &u16| {
-            Folding::of(scan.table.sql_type((*column).into()), schema.columns[usize::from(*column)].collation)
+            Fold::of(scan.table.sql_type((*column).into()), schema.columns[usize::from(*column)].collator())
         };
-        let foldings: Vec<Folding> = columns.iter().map(folding).collect();
-        let keys = pipeline.values.iter().cloned().zip(foldings.iter().copied()).collect();
+        let foldings: Vec<Fold> = columns.iter().map(folding).collect();
+        let keys =
+            pipeline.values.iter().zip(&foldings).map(|(value, fold)| fold.key(value.clone())).collect();
         if !pipeline.close(Output::Groups(Grouping { keys, aggregates: Vec::new() })) {
             return Ok(None);
         }

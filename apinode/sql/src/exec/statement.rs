@@ -208,6 +208,7 @@ pub async fn execute(
             attempt: attempt.as_ref(),
             range_write: None,
             extras: compiled.extras.clone(),
+            collators: &query.collators,
         };
         let mut memory = env.context.keep();
         let count = if is_dry.is_some() { query.subqueries.len() } else { query.upsert_subqueries };

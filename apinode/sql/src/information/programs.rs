@@ -11,7 +11,7 @@ use super::table_column_rows;
 use crate::{
     account::Account,
     bind::TableName,
-    collation,
+    collator,
     parse::text::quoted,
     privilege::{Privilege, Privileges},
     program::{Mode, Program},
@@ -54,10 +54,10 @@ pub fn is_visible(identity: &Identity, stored: &StoredProgram) -> bool {
 pub fn result_type(column: &Column) -> String {
     let (mut text, sql_type) = (declared_type(column), SqlType::of_column(column));
     if sql_type.is_text() && sql_type != SqlType::Json {
-        let charset = collation::charset(column.collation);
+        let charset = collator::charset(column.collator());
         text += &format!(" CHARSET {}", charset.name);
-        if column.collation != charset.default {
-            text += &format!(" COLLATE {}", collation::name(column.collation));
+        if column.collator() != charset.default.into() {
+            text += &format!(" COLLATE {}", collator::name(column.collator()));
         }
     }
     text

@@ -1,7 +1,11 @@
 //! How rows are found.
 
 use twofold_proto::{
-    collation::Collation, index::truncation, key::encode_key, schema::ColumnType, unique::encode_entry_key,
+    collation::{Collation, Collator},
+    index::truncation,
+    key::encode_key,
+    schema::ColumnType,
+    unique::encode_entry_key,
     value::ValueRef,
 };
 
@@ -125,11 +129,12 @@ pub fn choose(
 
 /// A comparison as the cluster's own are, if it is by the collations of the columns that it reads; else as it is.
 pub fn as_own<'e>(table: &BoundTable, expr: &'e Expr) -> &'e Expr {
-    let Expr::Collated(inner, collation) = expr else { return expr };
+    let Expr::Collated(..) = expr else { return expr };
+    let (inner, collation) = expr.split_collated();
     let mut is_own = true;
     // Behind the table's columns are answers of subqueries.
     let columns = table.columns.len();
-    inner.each_column(&mut |column| is_own &= column >= columns || is_by_own(table, column, *collation));
+    inner.each_column(&mut |column| is_own &= column >= columns || has_collator(table, column, collation));
     if is_own { inner } else { expr }
 }
 
@@ -234,9 +239,15 @@ fn values_of_each(
 }
 
 /// Whether a column compares so; what is no text does so in any case.
+#[deprecated(note = "lacks the accent-sensitive collations")]
 pub fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> bool {
+    has_collator(table, column, collation.into())
+}
+
+/// Whether a column has this collation, or is not text.
+pub(crate) fn has_collator(table: &BoundTable, column: usize, collation: Collator) -> bool {
     let column = &table.schema.columns[column];
-    column.collation == collation || !matches!(column.column_type, ColumnType::Text { .. })
+    column.collator() == collation || !matches!(column.column_type, ColumnType::Text { .. })
 }
 
 /// The values that a column has to have; `None` if it may have any.
@@ -287,9 +298,10 @@ pub(super) fn values_of(
                 }
                 values
             }
-            Expr::Among(quantified, _) if is_column(&quantified.of) => match context.set_of(part) {
+            Expr::Among(quantified, _) if is_column(quantified.of.unmarked()) => match context.set_of(part) {
                 Some(set)
-                    if set.values().len() <= KEYS_MAX && is_by_own(table, column, quantified.collation) =>
+                    if set.values().len() <= KEYS_MAX
+                        && has_collator(table, column, quantified.collator()) =>
                 {
                     set.values().to_vec()
                 }

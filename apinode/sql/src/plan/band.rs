@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::conditions::{all_columns, uncollated};
+use super::conditions::all_columns;
 use crate::{
     expression::{Binary, Expr, set::Class},
     value::Datum,
@@ -42,7 +42,7 @@ impl<'c> Band<'c> {
             }
         };
         for condition in conditions {
-            match uncollated(condition).0 {
+            match condition.split_collated().0 {
                 Expr::Binary(Binary::Less | Binary::LessOrEqual, low, high)
                 | Expr::Binary(Binary::Greater | Binary::GreaterOrEqual, high, low) => at_most(low, high),
                 // With operands of several classes, BETWEEN compares all three in one common type.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Collator};
 
 use super::tree::ColumnId;
 use crate::{
@@ -98,16 +98,36 @@ pub fn implied(condition: &Expr, columns: &BTreeSet<ColumnId>) -> Option<Expr> {
 }
 
 /// A condition without the collation that it compares by, and that collation.
+#[deprecated(note = "lacks the accent-sensitive collations")]
 pub fn uncollated(condition: &Expr) -> (&Expr, Collation) {
-    match condition {
-        Expr::Collated(inner, collation) => (inner, *collation),
-        other => (other, Collation::Binary),
-    }
+    let (inner, collator) = condition.split_collated();
+    (inner, collator.base())
 }
 
 /// The sides of an equality that a hash table can test, and its collation.
+#[deprecated(note = "lacks the accent-sensitive collations")]
 pub fn equality<'c>(condition: &'c Expr, parameters: &[Datum]) -> Option<([&'c Expr; 2], Collation)> {
-    let (Expr::Binary(Binary::Equal, left, right), collation) = uncollated(condition) else { return None };
+    hash_equality(condition, parameters).map(|(sides, collator)| (sides, collator.base()))
+}
+
+/// Likewise, for an equality between these columns and others.
+#[deprecated(note = "lacks the accent-sensitive collations")]
+pub fn correlation<'c>(
+    condition: &'c Expr,
+    columns: &BTreeSet<ColumnId>,
+    parameters: &[Datum],
+) -> Option<([&'c Expr; 2], Collation)> {
+    correlating_equality(condition, columns, parameters).map(|(sides, collator)| (sides, collator.base()))
+}
+
+/// The sides of an equality that a hash table can test, and its collation.
+pub(crate) fn hash_equality<'c>(
+    condition: &'c Expr,
+    parameters: &[Datum],
+) -> Option<([&'c Expr; 2], Collator)> {
+    let (Expr::Binary(Binary::Equal, left, right), collation) = condition.split_collated() else {
+        return None;
+    };
     let types = [left, right].map(|side| side.sql_type(parameters));
     let is_hashable = match types {
         [SqlType::Float | SqlType::Double, SqlType::Float | SqlType::Double] => true,
@@ -120,12 +140,12 @@ pub fn equality<'c>(condition: &'c Expr, parameters: &[Datum]) -> Option<([&'c E
 }
 
 /// Likewise, for an equality between these columns and others. The side that reads these columns comes second.
-pub fn correlation<'c>(
+pub(crate) fn correlating_equality<'c>(
     condition: &'c Expr,
     columns: &BTreeSet<ColumnId>,
     parameters: &[Datum],
-) -> Option<([&'c Expr; 2], Collation)> {
-    let ([a, b], collation) = equality(condition, parameters)?;
+) -> Option<([&'c Expr; 2], Collator)> {
+    let ([a, b], collation) = hash_equality(condition, parameters)?;
     let fits = |outer: &Expr, inner: &Expr| {
         !outer.is_constant()
             && !inner.is_constant()
@@ -147,6 +167,7 @@ fn is_null_with(expr: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
         | Expr::In(operand, _)
         | Expr::Between(operand, _)
         | Expr::Collated(operand, _)
+        | Expr::SortKey(operand, _)
         | Expr::Convert(operand, Conversion::Declare(_) | Conversion::Widen(_) | Conversion::Double) => {
             is_null(operand)
         }
@@ -173,7 +194,11 @@ pub fn fold(expr: Expr, context: &Context<'_>) -> Expr {
 
 fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
     let has_effect = |part: &Expr| matches!(part, Expr::Call(Function::SetInsertId, _));
-    if !matches!(expr, Expr::Constant(..)) && expr.is_constant() && !contains(&expr, &has_effect) {
+    if !matches!(expr, Expr::Constant(..))
+        && expr.as_mark().is_none()
+        && expr.is_constant()
+        && !contains(&expr, &has_effect)
+    {
         let earlier = context.warnings.take();
         let value = expr.evaluate(&[], context);
         let has_warned = context.warnings.replace(earlier).count > 0;
@@ -181,12 +206,11 @@ fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
             return Expr::Constant(value, expr.sql_type(context.parameters));
         }
     }
-    let around = context.collation.get();
-    if let Expr::Collated(_, collation) = expr {
-        context.collation.set(collation);
-    }
+    let collator = matches!(expr, Expr::Collated(..)).then(|| expr.split_collated().1);
     let bytes_max = if expr.as_named().is_some() { FOLDED_ARGUMENT_BYTES_MAX } else { FOLDED_BYTES_MAX };
-    let folded = map_operands(expr, |operand| fold_within(operand, context, bytes_max));
-    context.collation.set(around);
-    folded
+    let fold = || map_operands(expr, |operand| fold_within(operand, context, bytes_max));
+    match collator {
+        Some(collator) => context.with_collator(collator, fold),
+        None => fold(),
+    }
 }

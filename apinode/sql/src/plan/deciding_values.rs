@@ -3,7 +3,7 @@
 use twofold_proto::operation::LockMode;
 
 use super::{
-    conditions::{equality, integer},
+    conditions::{hash_equality, integer},
     lower::{Lowering, sorted},
     subquery::is,
     tree::{Bounds, ColumnId, Node, Plan, Subquery},
@@ -25,13 +25,13 @@ impl Lowering<'_> {
         let value = Expr::Column(id, sql_type);
         let equals = self.equals(comparison, value.clone());
         // Values of different classes do not compare in the order in which they sort.
-        equality(&equals, self.parameters)?;
+        hash_equality(&equals, self.parameters)?;
         // The plan runs more than once, and so must cost little and return the same rows.
         if !self.columns[id].stored || !is_plain_read(plan) {
             return None;
         }
         if comparison.tests_membership() {
-            let is_constant = matches!(comparison.of, Expr::Constant(..) | Expr::Parameter(_));
+            let is_constant = matches!(comparison.of.unmarked(), Expr::Constant(..) | Expr::Parameter(_));
             let matches = is_constant.then(|| self.exists(plan.satisfying(equals)))?;
             return Some(self.membership(matches, plan, &value, comparison));
         }

@@ -1,6 +1,9 @@
 //! Translates derived tables, set operations and recursive queries.
 
-use twofold_expr::{group::Grouping, key::Folding};
+use twofold_expr::{
+    group::Grouping,
+    key::{Fold, Folding},
+};
 use twofold_proto::collation::Collation;
 
 use super::{
@@ -22,7 +25,7 @@ type Operand = (Plan, Vec<ColumnId>);
 /// The columns that all operands of a set operation share.
 struct Signature {
     types: Vec<SqlType>,
-    foldings: Vec<Folding>,
+    foldings: Vec<Fold>,
 }
 
 impl Signature {
@@ -31,7 +34,7 @@ impl Signature {
     }
 
     fn keys(&self, ids: &[ColumnId]) -> Vec<(Expr, Folding)> {
-        self.columns(ids).into_iter().zip(self.foldings.iter().copied()).collect()
+        self.columns(ids).into_iter().zip(&self.foldings).map(|(column, fold)| fold.key(column)).collect()
     }
 }
 
@@ -60,8 +63,8 @@ impl Lowering<'_> {
         purpose: Purpose,
     ) -> Result<Lowered, SqlError> {
         let types: Vec<SqlType> = made.columns.iter().map(|(_, sql_type)| *sql_type).collect();
-        let collations = types.iter().zip(made.collations(self.literals));
-        let foldings = collations.map(|(sql_type, collation)| Folding::of(*sql_type, collation)).collect();
+        let collations = types.iter().zip((0..).map(|at| made.derivation(at).collator(self.literals.into())));
+        let foldings = collations.map(|(sql_type, collation)| Fold::of(*sql_type, collation)).collect();
         let signature = Signature { types, foldings };
         let mut leaf = |node: Node| {
             let columns = self.new_columns(made.columns.len())?;
@@ -218,11 +221,12 @@ impl Lowering<'_> {
         let steps =
             bound.steps.iter().map(|step| self.operand(step, signature, Purpose::Unordered, scope, block));
         let steps = steps.collect::<Result<_, _>>()?;
+        self.collators.recursions.insert(bound.id, signature.foldings.clone());
         let recursive = Recursive {
             id: bound.id,
             anchor,
             step: self.union(steps)?,
-            distinct: bound.distinct.then(|| signature.foldings.clone()),
+            distinct: bound.distinct.then(|| signature.foldings.iter().map(|fold| fold.base()).collect()),
             depth_max: bound.depth_max,
         };
         let columns = self.new_columns(signature.types.len())?;

@@ -3,8 +3,11 @@
 //! It can then finish each run of rows with equal values before it reads the next, and so stop early. Such rows all travel to
 //! the API node, whereas an unordered scan can be reduced on the data nodes. So this pays only if the runs are short.
 
-use twofold_expr::{group::Grouping, key::Folding};
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_expr::{
+    group::Grouping,
+    key::{Fold, Folding},
+};
+use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
     conditions::column,
@@ -19,7 +22,7 @@ use crate::{bind::AggregateKind, expression::Expr};
 const SHARE_MAX: f64 = 1.0 / 8.0;
 
 /// A column of an order, with its collation and whether it is descending.
-pub(super) type OrderKey = (ColumnId, Collation, bool);
+pub(super) type OrderKey = (ColumnId, Collator, bool);
 
 /// The scan that supplies a column.
 fn scan_of(plan: &Plan, id: ColumnId) -> Option<&Scan> {
@@ -52,7 +55,7 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
         let is_grouped = |scan: &Scan| {
             let schema = &scan.table.schema;
             let is_key = |at: &u16| {
-                is_key(keys, scan.first + usize::from(*at), schema.columns[usize::from(*at)].collation)
+                is_key(keys, scan.first + usize::from(*at), schema.columns[usize::from(*at)].collator())
             };
             schema.primary_key.iter().all(is_key)
         };
@@ -72,9 +75,10 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
 }
 
 /// Whether the rows of a group have equal values in a column under this collation, because it is a key.
-fn is_key(keys: &[(Expr, Folding)], id: ColumnId, collation: Collation) -> bool {
-    let agrees = |folding| folding == Folding::None || folding == Folding::Collation(collation);
-    keys.iter().any(|(key, folding)| column(key) == Some(id) && agrees(*folding))
+fn is_key(keys: &[(Expr, Folding)], id: ColumnId, collation: Collator) -> bool {
+    keys.iter()
+        .map(Fold::split)
+        .any(|(key, fold)| column(key) == Some(id) && (fold == Fold::None || fold == Fold::Text(collation)))
 }
 
 impl Optimizer<'_> {

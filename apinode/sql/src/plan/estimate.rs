@@ -4,7 +4,7 @@ use twofold_expr::program::is_pushable;
 use twofold_proto::operation::LockMode;
 
 use super::{
-    conditions::{column, contains, map_operands, uncollated},
+    conditions::{column, contains, map_operands},
     lookup::Lookup,
     statistics::TableStatistics,
     tree::{Preference, Scan},
@@ -37,7 +37,7 @@ const MANY_VALUES: f64 = 200.0;
 
 /// The selectivity of a condition about which nothing is known.
 pub fn guess(condition: &Expr) -> f64 {
-    match uncollated(condition).0 {
+    match condition.split_collated().0 {
         Expr::Binary(Binary::Equal | Binary::NullSafeEqual, ..) | Expr::Among(..) | Expr::In(..) => 0.1,
         Expr::Binary(Binary::NotEqual, ..) => 0.9,
         Expr::Unary(Unary::Not, inner) => 1.0 - guess(inner),
@@ -59,7 +59,7 @@ pub fn will_be_pushable(expr: &Expr, parameters: &[Datum]) -> bool {
 
 /// The column that a condition restricts to some constants, and their number.
 fn fixed_column(condition: &Expr) -> Option<(usize, usize)> {
-    match uncollated(condition).0 {
+    match condition.split_collated().0 {
         Expr::Binary(Binary::Equal, left, right) if right.is_constant() => Some((column(left)?, 1)),
         Expr::Binary(Binary::Equal, left, right) if left.is_constant() => Some((column(right)?, 1)),
         Expr::In(of, list) if list.iter().all(Expr::is_constant) => Some((column(of)?, list.len())),
@@ -87,7 +87,7 @@ pub fn average_share(statistics: &TableStatistics, condition: &Expr) -> Option<f
 fn is_range(condition: &Expr) -> bool {
     use Binary::{Greater, GreaterOrEqual, Less, LessOrEqual};
     matches!(
-        uncollated(condition).0,
+        condition.split_collated().0,
         Expr::Between(..) | Expr::Binary(Greater | GreaterOrEqual | Less | LessOrEqual, ..)
     )
 }

@@ -5,7 +5,7 @@ use twofold_proto::{
     value::ValueRef,
 };
 
-use super::access::{Held, as_own, held, is_by_own};
+use super::access::{Held, as_own, has_collator, held};
 use crate::{
     bind::BoundTable,
     error::SqlError,
@@ -155,9 +155,9 @@ fn condition(
             }
             _ => Ok(Pushed::Nothing),
         },
-        Expr::Among(quantified, _) => match (&quantified.of, context.set_of(expr)) {
+        Expr::Among(quantified, _) => match (quantified.of.unmarked(), context.set_of(expr)) {
             (Expr::Column(column, _), Some(set))
-                if set.values().len() <= SET_MAX && is_by_own(table, *column, quantified.collation) =>
+                if set.values().len() <= SET_MAX && has_collator(table, *column, quantified.collator()) =>
             {
                 let mut list = FilterBuilder::new();
                 for value in set.values() {

@@ -3,7 +3,7 @@
 use twofold_proto::operation::LockMode;
 
 use super::{
-    conditions::{column, correlation, integer, reads_any, reads_only},
+    conditions::{column, correlating_equality, integer, reads_any, reads_only},
     lower::sorted,
     per_row::lone_scan,
     tree::{Block, Bounds, Item, JoinKind, Node},
@@ -102,7 +102,8 @@ fn only_filters(block: &Block, position: usize, wanted: &[&Expr], parameters: &[
     }
     let joining =
         block.conditions.iter().filter(|part| reads_any(part, &columns) && !reads_only(part, &columns));
-    let keys = joining.map(|condition| correlation(condition, &columns, parameters).map(|(sides, _)| sides));
+    let keys = joining
+        .map(|condition| correlating_equality(condition, &columns, parameters).map(|(sides, _)| sides));
     let Some(keys) = keys.collect::<Option<Vec<_>>>().filter(|keys| !keys.is_empty()) else { return false };
     let is_joined =
         |own: &u16| keys.iter().any(|[_, inner]| column(inner) == Some(scan.first + usize::from(*own)));

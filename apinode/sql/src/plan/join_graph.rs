@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_expr::key::Folding;
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_expr::key::Fold;
+use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
-    conditions::{column, correlation, equality, implied, reads_any, reads_only, rejects_nulls, split},
+    conditions::{
+        column, correlating_equality, hash_equality, implied, reads_any, reads_only, rejects_nulls, split,
+    },
     estimate::REQUEST,
     join_order::{Method, Order, Step},
     optimize::{Optimizer, Planned, Want, wish},
@@ -66,7 +68,7 @@ pub(super) struct Condition {
 pub(super) struct Equality {
     pub sides: [Expr; 2],
     pub reads: [Inputs; 2],
-    pub collation: Collation,
+    pub collation: Collator,
     /// Set if both sides belong to a class of equal columns. An input needs only one equality of each class.
     pub class: Option<usize>,
 }
@@ -116,7 +118,7 @@ fn extract_anti_join(block: &mut Block, parameters: &[Datum]) -> Option<Vec<(Col
         let scan = per_row::lone_scan(&item.plan).filter(|scan| is_plain && scan.lock == LockMode::None)?;
         let columns = item.plan.defined();
         // An anti-join without a key would run its input for each row.
-        item.on.iter().find_map(|condition| correlation(condition, &columns, parameters))?;
+        item.on.iter().find_map(|condition| correlating_equality(condition, &columns, parameters))?;
         let mut readers = (0..conditions.len()).filter(|at| reads_any(&conditions[*at], &columns));
         let (Some(test), None) = (readers.next(), readers.next()) else { return None };
         let Expr::Unary(Unary::IsNull, operand) = &conditions[test] else { return None };
@@ -188,8 +190,9 @@ impl Optimizer<'_> {
         for (position, (mut item, columns)) in block.items.into_iter().zip(&columns).enumerate() {
             let mut pushed: Vec<Expr> =
                 item.on.extract_if(.., |condition| reads_only(condition, columns)).collect();
-            let is_key =
-                |condition: &Expr| correlation(condition, columns, self.context.parameters).is_some();
+            let is_key = |condition: &Expr| {
+                correlating_equality(condition, columns, self.context.parameters).is_some()
+            };
             let is_dependent = !item.plan.free_columns().is_empty()
                 || !matches!(item.kind, JoinKind::Inner | JoinKind::Left) && !item.on.iter().any(is_key);
             let is_convertible = item.kind == JoinKind::Semi && !is_dependent && item.on.iter().all(is_key);
@@ -251,7 +254,7 @@ impl Optimizer<'_> {
             });
         }
         for (expr, owner) in block.conditions.into_iter().map(|condition| (condition, None)).chain(owned) {
-            let equality = equality(&expr, self.context.parameters).map(|(sides, collation)| Equality {
+            let equality = hash_equality(&expr, self.context.parameters).map(|(sides, collation)| Equality {
                 reads: sides.map(reads),
                 sides: sides.map(Expr::clone),
                 collation,
@@ -310,7 +313,11 @@ impl Optimizer<'_> {
                     let key = |at: &usize| {
                         let equality = conditions[*at].equality.as_ref().expect("a key is an equality");
                         let sides = equality.toward(step.input).map(Expr::clone);
-                        JoinKey { ids: sides.each_ref().map(column), sides, collation: equality.collation }
+                        JoinKey {
+                            ids: sides.each_ref().map(column),
+                            sides: sides.map(|side| side.marked(equality.collation)),
+                            collation: equality.collation.base(),
+                        }
                     };
                     let keys: Vec<JoinKey> = step.keys.iter().map(key).collect();
                     let kind = if step.is_converted { JoinKind::Inner } else { input.kind.clone() };
@@ -365,8 +372,8 @@ impl Optimizer<'_> {
         }
         let key = |condition: &Condition| {
             let ([_, inner], collation) =
-                correlation(&condition.expr, &input.columns, self.context.parameters)?;
-            Some((inner.clone(), Folding::of(inner.sql_type(self.context.parameters), collation)))
+                correlating_equality(&condition.expr, &input.columns, self.context.parameters)?;
+            Some(Fold::of(inner.sql_type(self.context.parameters), collation).key(inner.clone()))
         };
         let keys = conditions
             .iter()
@@ -402,7 +409,7 @@ impl Graph {
     fn add_transitive_equalities(&mut self) {
         // Each class has its collation, and its columns with their inputs.
         type Members = BTreeMap<ColumnId, (Inputs, Expr)>;
-        let mut classes: Vec<(Collation, Members, Vec<usize>)> = Vec::new();
+        let mut classes: Vec<(Collator, Members, Vec<usize>)> = Vec::new();
         for (position, condition) in
             self.conditions.iter().enumerate().filter(|(_, condition)| condition.owner.is_none())
         {
@@ -443,7 +450,7 @@ impl Graph {
                         collation,
                         class: Some(class),
                     };
-                    let expr = expr.collated((!collation.is_binary()).then_some(collation));
+                    let expr = expr.collated_by((!collation.is_binary()).then_some(collation));
                     self.conditions.push(Condition {
                         expr,
                         reads: a | b,

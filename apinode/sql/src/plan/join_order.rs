@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
-    access::{Choice, is_by_own},
+    access::{Choice, has_collator},
     band::Band,
     conditions::column,
     estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, SHIP_ROW, guess},
@@ -90,7 +90,7 @@ pub(super) fn scan_of(graph: &Graph, input: usize) -> Option<&Scan> {
     if let Node::Scan(scan) = &graph.inputs[input].planned.plan.node { Some(scan) } else { None }
 }
 
-fn equality(graph: &Graph, condition: usize) -> &Equality {
+fn hash_equality(graph: &Graph, condition: usize) -> &Equality {
     graph.conditions[condition].equality.as_ref().expect("a key is an equality")
 }
 
@@ -239,11 +239,11 @@ impl Optimizer<'_> {
             (supplied, order.driver.is_some_and(|driver| other(key) == 1 << driver), key)
         };
         step.keys.retain(|key| {
-            let class = equality(graph, *key).class;
+            let class = hash_equality(graph, *key).class;
             class.is_none()
                 || all
                     .iter()
-                    .all(|rival| equality(graph, *rival).class != class || rank(*rival) <= rank(*key))
+                    .all(|rival| hash_equality(graph, *rival).class != class || rank(*rival) <= rank(*key))
         });
         step
     }
@@ -252,7 +252,7 @@ impl Optimizer<'_> {
     fn key_selectivity(&self, graph: &Graph, order: &Order, step: &Step) -> f64 {
         let mut by_input: BTreeMap<Inputs, Vec<[Option<ColumnId>; 2]>> = BTreeMap::new();
         for key in &step.keys {
-            let sides = equality(graph, *key).toward(step.input).map(column);
+            let sides = hash_equality(graph, *key).toward(step.input).map(column);
             by_input.entry(graph.conditions[*key].reads & order.joined).or_default().push(sides);
         }
         let of_pair = |(other, keys): (Inputs, Vec<[Option<ColumnId>; 2]>)| {
@@ -360,7 +360,7 @@ impl Optimizer<'_> {
         let columns: Vec<ColumnId> = step
             .keys
             .iter()
-            .filter_map(|key| column(equality(search.graph, *key).toward(step.input)[1]))
+            .filter_map(|key| column(hash_equality(search.graph, *key).toward(step.input)[1]))
             .collect();
         let restricted = self.restricted(right, &columns, order.rows);
         let hash_left = restricted.cost + (1.5 * order.rows + restricted.rows) * HANDLE_ROW;
@@ -408,7 +408,7 @@ impl Optimizer<'_> {
         {
             return None;
         }
-        let keys: Vec<&Equality> = step.keys.iter().map(|key| equality(graph, *key)).collect();
+        let keys: Vec<&Equality> = step.keys.iter().map(|key| hash_equality(graph, *key)).collect();
         let columns: Vec<usize> =
             keys.iter().filter_map(|key| scan.column(column(key.toward(step.input)[1])?)).collect();
         if let Some(pushdown) = colocated(driver, scan, &keys, step.input)
@@ -438,9 +438,9 @@ fn colocated(driver: &Scan, scan: &Scan, keys: &[&Equality], input: usize) -> Op
             let other = driver.column(left?).filter(|_| right == Some(scan.first + own))?;
             let stored = |scan: &Scan, at: usize| {
                 let definition = &scan.table.schema.columns[at];
-                (definition.column_type, definition.collation, scan.table.sql_type(at))
+                (definition.column_type, definition.collator(), scan.table.sql_type(at))
             };
-            (stored(driver, other) == stored(scan, own) && is_by_own(&scan.table, own, key.collation))
+            (stored(driver, other) == stored(scan, own) && has_collator(&scan.table, own, key.collation))
                 .then_some((position, other))
         })
     };

@@ -3,7 +3,7 @@
 //! LIKE compares character by character, whereas an index compares whole sort keys. The two agree unless the collation
 //! contracts several characters into one weight, so the prefix ends before any character that could take part in that.
 
-use twofold_proto::{collation::Collation, schema::ColumnType, value::Value};
+use twofold_proto::{collation::Collator, schema::ColumnType, value::Value};
 
 use crate::{bind::BoundTable, value::Datum};
 
@@ -31,7 +31,7 @@ pub(super) fn of(table: &BoundTable, column: usize, pattern: &Datum, escape: Opt
 pub(super) fn of_text(table: &BoundTable, column: usize, start: impl Iterator<Item = char>) -> Option<Value> {
     let definition = &table.schema.columns[column];
     let ColumnType::Text { max_chars } = definition.column_type else { return None };
-    let prefix = searchable(start.take(room(max_chars)), definition.collation);
+    let prefix = searchable(start.take(room(max_chars)), definition.collator());
     (!prefix.is_empty() && table.sql_type(column).is_text()).then(|| prefix.into())
 }
 
@@ -49,9 +49,9 @@ fn literal(mut pattern: impl Iterator<Item = char>, escape: Option<char>) -> imp
     })
 }
 
-fn searchable(literal: impl Iterator<Item = char>, collation: Collation) -> String {
+fn searchable(literal: impl Iterator<Item = char>, collation: Collator) -> String {
     // Only this collation has contractions.
-    if collation != Collation::AiCi {
+    if collation != Collator::AI_CI {
         return literal.collect();
     }
     // A character without weight matches a combining mark.
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn the_prefix_ends_at_a_wildcard_or_a_possible_contraction() {
-        let prefix = |pattern: &str| searchable(literal(pattern.chars(), Some('\\')), Collation::AiCi);
+        let prefix = |pattern: &str| searchable(literal(pattern.chars(), Some('\\')), Collator::AI_CI);
         let cases = [
             ("abc%d", "abc"),
             ("a_c", "a"),
@@ -116,14 +116,14 @@ mod tests {
         fn every_match_has_the_sort_key_of_the_prefix(
             pairs in prop::collection::vec((0..TRICKY.len(), 0..TRICKY.len()), 1..4),
             rest in prop::collection::vec(prop::sample::select(&TRICKY[..]), 0..3),
-            collation in prop::sample::select(&Collation::ALL[..]),
+            collation in prop::sample::select(&Collator::ALL[..]),
         ) {
             let start: String = pairs.iter().map(|(at, _)| TRICKY[*at]).collect();
             // Each character is replaced by some other one that LIKE takes for it.
             let equal = |&(at, skipped): &(usize, usize)| {
                 let text = |char: char| Box::new(Expr::Constant(Datum::Text(char.into()), SqlType::Varchar(1)));
                 let is_equal = |other: &&char| {
-                    let like = Expr::Like(text(**other), text(TRICKY[at]), None).collated(Some(collation));
+                    let like = Expr::Like(text(**other), text(TRICKY[at]), None).collated_by(Some(collation));
                     like.holds(&[], &Context::default()).unwrap()
                 };
                 *TRICKY.iter().filter(is_equal).cycle().nth(skipped).expect("it equals itself")

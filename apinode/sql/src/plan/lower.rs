@@ -2,8 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use twofold_expr::{group::Grouping, key::Folding};
-use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
+use twofold_expr::{
+    group::Grouping,
+    key::{Fold, Folding},
+};
+use twofold_proto::{
+    collation::{Collation, Collator},
+    message::WhenLocked,
+    operation::LockMode,
+};
 
 use super::{
     Wish,
@@ -14,6 +21,7 @@ use super::{
     json_text::normalized,
     local_time::{indexed_times, localized, stored, use_instants},
     nesting::Nesting,
+    query::Collators,
     sequence::{
         SequenceKeys, ascending, assigns_variables, first_row_aggregates, follows_input, in_order,
         index_order, primary_key_order, sequenced_sources, sorted_with_ties, uses_variables,
@@ -47,6 +55,7 @@ pub(super) struct Lowering<'p> {
     pub parameters: &'p [Datum],
     /// The collation of the connection's literals.
     pub literals: Collation,
+    pub collators: Collators,
     /// The session's time zone.
     pub time_zone: &'p TimeZone,
     /// Whether every IN subquery becomes a join, because the values of one have not fit in memory.
@@ -233,9 +242,8 @@ impl Lowering<'_> {
         }
     }
 
-    pub fn key(&self, expr: Expr, collation: Collation) -> (Expr, Folding) {
-        let folding = Folding::of(self.type_of(&expr), collation);
-        (self.rounded(expr), folding)
+    pub fn key(&self, expr: Expr, collation: Collator) -> (Expr, Folding) {
+        Fold::of(self.type_of(&expr), collation).key(self.rounded(expr))
     }
 
     pub fn select(
@@ -322,8 +330,8 @@ impl Lowering<'_> {
             plan = self.computed_once(plan, &mut output, &mut order)?;
         }
         if let Some(collations) = &select.distinct {
-            let keys =
-                output.iter().zip(collations).map(|(expr, collation)| self.key(expr.clone(), *collation));
+            let collators = select.output.iter().zip(collations).map(|(output, base)| output.collator(*base));
+            let keys = output.iter().zip(collators).map(|(expr, collator)| self.key(expr.clone(), collator));
             let mut keys: Vec<_> = keys.collect();
             if select.group.is_none() {
                 let indexed = indexed_times(&select.from, &scope.columns);
@@ -537,8 +545,10 @@ impl Lowering<'_> {
         sequence: &[Order],
         scope: &mut Scope<'s>,
     ) -> Result<(Block, Vec<Order>), SqlError> {
+        let collators: Vec<_> =
+            group.keys.iter().zip(&group.collations).map(|(key, base)| key.split_marks(*base).1).collect();
         let mut keys = Vec::with_capacity(group.keys.len());
-        for (key, collation) in group.keys.iter().zip(&group.collations) {
+        for (key, collation) in group.keys.iter().zip(&collators) {
             let key = self.expr(key, scope, &mut block)?;
             keys.push(self.key(key, *collation));
         }
@@ -590,7 +600,7 @@ impl Lowering<'_> {
         if group.rollup {
             // MySQL computes a total from the rows of its groups in turn.
             if aggregates.iter().any(|aggregate| aggregate.concat.is_some() && follows_input(aggregate)) {
-                let by_key = keys.iter().zip(&group.collations).map(|((key, _), by)| self.sort_key(key, *by));
+                let by_key = keys.iter().zip(&collators).map(|((key, _), by)| self.sort_key(key, *by));
                 input = in_order(input, &by_key.collect::<Vec<_>>());
             }
             let ordinal = self.new_column()?;
@@ -598,7 +608,8 @@ impl Lowering<'_> {
             input = Node::Repeat { input: Box::new(input), count: integer(keys.len() + 1), ordinal }.into();
             for (position, (key, _)) in keys.iter_mut().enumerate() {
                 let is_kept = Expr::binary(Binary::Greater, level.clone(), integer(position));
-                *key = Expr::Case(None, vec![(is_kept, key.clone())], None);
+                *key = Expr::Case(None, vec![(is_kept, key.unmarked().clone())], None)
+                    .marked(collators[position]);
             }
             keys.push((level, Folding::None));
         }
@@ -614,9 +625,9 @@ impl Lowering<'_> {
         let mut order: Vec<Order> = firsts
             .iter()
             .zip(&first_rows)
-            .map(|(value, first)| self.sort_key(value, first.collation))
+            .map(|(value, first)| self.sort_key(value, first.collator()))
             .collect();
-        for (position, (key, collation)) in columns.iter().zip(&group.collations).enumerate() {
+        for (position, (key, collation)) in columns.iter().zip(&collators).enumerate() {
             // A subtotal follows the groups that it sums.
             let is_total =
                 level.clone().map(|level| Expr::binary(Binary::LessOrEqual, level, integer(position)));
@@ -629,9 +640,9 @@ impl Lowering<'_> {
         Ok((block, order))
     }
 
-    fn sort_key(&self, value: &Expr, collation: Collation) -> Order {
+    fn sort_key(&self, value: &Expr, collation: Collator) -> Order {
         ascending(if self.type_of(value).is_text() {
-            value.clone().sort_key(collation)
+            value.clone().sort_key_by(collation)
         } else {
             value.clone()
         })
@@ -642,7 +653,11 @@ impl Lowering<'_> {
         let defined = input.defined();
         let (mut ids, mut types) = (Vec::new(), Vec::new());
         for (key, _) in &grouping.keys {
-            ids.push(column(key).filter(|id| defined.contains(id)).map_or_else(|| self.new_column(), Ok)?);
+            ids.push(
+                column(key.unmarked())
+                    .filter(|id| defined.contains(id))
+                    .map_or_else(|| self.new_column(), Ok)?,
+            );
             types.push(self.type_of(key));
         }
         ids.extend(self.new_columns(grouping.aggregates.len())?);

@@ -4,7 +4,7 @@
 use twofold_proto::constraint::ReferentialAction;
 
 use super::{
-    conditions::{all_columns, column, uncollated},
+    conditions::{all_columns, column},
     statistics::is_unique,
 };
 use crate::{
@@ -24,7 +24,7 @@ impl Nesting {
         let from = &select.from;
         let conditions = select.filter.iter().flat_map(Expr::conjuncts);
         let equalities: Vec<[&Expr; 2]> = conditions
-            .filter_map(|condition| match uncollated(condition).0 {
+            .filter_map(|condition| match condition.split_collated().0 {
                 Expr::Binary(Binary::Equal, left, right) => Some([[&**left, &**right], [&**right, &**left]]),
                 _ => None,
             })

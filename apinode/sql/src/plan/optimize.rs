@@ -5,13 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use twofold_expr::key::Folding;
+use twofold_expr::key::{Fold, Folding};
 use twofold_proto::{ids::TableId, operation::LockMode};
 
 use super::{
     Access, Wish,
-    access::{Choice, choose, is_by_own},
-    conditions::{all_columns, column, conjunction, reads_only, split, uncollated},
+    access::{Choice, choose, has_collator},
+    conditions::{all_columns, column, conjunction, reads_only, split},
     early_stop::OrderKey,
     estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess, without_effects},
     index_choice, index_merge,
@@ -191,8 +191,8 @@ impl<'o> Optimizer<'o> {
             }
             Node::Window { input, windows, .. } => {
                 let keys = windows[0].partition.iter().map(|key| {
-                    let (key, collation) = key.sorted();
-                    (key.clone(), Folding::of(key.sql_type(self.context.parameters), collation))
+                    let (key, collation) = key.split_sort_key();
+                    Fold::of(key.sql_type(self.context.parameters), collation).key(key.clone())
                 });
                 let keys: Vec<_> = keys.collect();
                 let below = conditions.extract_if(.., |condition| respects(condition, &keys)).collect();
@@ -353,7 +353,7 @@ impl<'o> Optimizer<'o> {
             sort.input = take(&mut below.input);
         }
         let key = |order: &Order| {
-            let (expr, collation) = order.expr.sorted();
+            let (expr, collation) = order.expr.split_sort_key();
             Some((column(expr)?, collation, order.descending))
         };
         let keys: Vec<&Order> =
@@ -376,8 +376,10 @@ impl<'o> Optimizer<'o> {
             sort.order.clear();
             return input.unordered();
         }
-        let first =
-            sort.order.first().and_then(|key| column(key.expr.sorted().0).filter(|_| !key.descending));
+        let first = sort
+            .order
+            .first()
+            .and_then(|key| column(key.expr.split_sort_key().0).filter(|_| !key.descending));
         if first
             .is_some_and(|id| self.sequence_keys.ordinals.contains(&id) && is_numbered_by(&sort.input, id))
         {
@@ -399,7 +401,7 @@ impl<'o> Optimizer<'o> {
         if let (Node::Scan(scan), Some(_)) = (&sort.input.node, rows) {
             for &at in &scan.table.schema.primary_key {
                 let expr = Expr::Column(scan.first + usize::from(at), scan.table.sql_type(at.into()));
-                if !sort.order.iter().any(|order| *order.expr.sorted().0 == expr) {
+                if !sort.order.iter().any(|order| *order.expr.split_sort_key().0 == expr) {
                     sort.order.push(Order { expr, descending: false });
                 }
             }
@@ -430,7 +432,7 @@ impl<'o> Optimizer<'o> {
         let key = |&at: &usize| {
             let value = Expr::Column(scan.first + at, table.sql_type(at));
             let is_text = table.sql_type(at).is_text();
-            ascending(if is_text { value.sort_key(table.schema.columns[at].collation) } else { value })
+            ascending(if is_text { value.sort_key_by(table.schema.columns[at].collator()) } else { value })
         };
         sort.order = columns.iter().map(key).collect();
         scan.wish = Wish { order: columns.into_iter().map(|at| (at, false)).collect(), first: false };
@@ -448,10 +450,10 @@ impl<'o> Optimizer<'o> {
             conditions.extract_if(.., |condition| !keys.is_empty() && respects(condition, keys)).collect();
         let mut want = self.for_groups(input, (keys, &ids[keys.len()..]), want, share(conditions));
         if let ([], [aggregate]) = (&keys[..], &grouping.aggregates[..])
-            && let Some(id) = aggregate.argument.as_ref().and_then(column)
+            && let Some(id) = aggregate.operand().and_then(column)
             && matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max)
         {
-            want.order = vec![(id, aggregate.collation, aggregate.kind == AggregateKind::Max)];
+            want.order = vec![(id, aggregate.collator(), aggregate.kind == AggregateKind::Max)];
             (want.first, want.rows, want.is_optional) = (true, Some(1.0), false);
         }
         // If all aggregates are DISTINCT of one value, the data nodes can remove the duplicates.
@@ -460,11 +462,11 @@ impl<'o> Optimizer<'o> {
             && grouping
                 .aggregates
                 .iter()
-                .all(|other| (&other.argument, other.collation) == (&first.argument, first.collation))
-            && let Some(argument) = first.argument
+                .all(|other| (&other.argument, other.collator()) == (&first.argument, first.collator()))
+            && let Some(argument) = first.operand()
         {
-            let folding = Folding::of(argument.sql_type(self.context.parameters), first.collation);
-            let keys = keys.iter().cloned().chain([(argument, folding)]).collect();
+            let folding = Fold::of(argument.sql_type(self.context.parameters), first.collator());
+            let keys = keys.iter().cloned().chain([folding.key(argument.clone())]).collect();
             *input = Node::Distinct { input: Box::new(take(input)), keys }.into();
             grouping.aggregates.iter_mut().for_each(|aggregate| aggregate.distinct = false);
         }
@@ -558,7 +560,7 @@ fn is_numbered_by(plan: &Plan, id: ColumnId) -> bool {
 /// The order to ask a scan for: the wanted one, if it consists of the table's columns under their own collations.
 pub(super) fn wish(scan: &Scan, want: &Want) -> Wish {
     let own = |&(id, collation, descending): &OrderKey| {
-        Some((scan.column(id).filter(|column| is_by_own(&scan.table, *column, collation))?, descending))
+        Some((scan.column(id).filter(|column| has_collator(&scan.table, *column, collation))?, descending))
     };
     let order: Vec<_> = want.order.iter().map(own).collect::<Option<_>>().unwrap_or_default();
     Wish { first: want.first && !order.is_empty(), order }
@@ -571,21 +573,27 @@ fn keyed_scan(plan: &Plan, id: ColumnId) -> Option<&Scan> {
         Node::Limit { .. } | Node::Window { .. } | Node::Recursive(_) | Node::Union { .. } => None,
         Node::Join(join) if join.kind != JoinKind::Inner => keyed_scan(&join.inputs[0], id),
         Node::Apply(apply) => keyed_scan(&apply.input, id),
-        Node::Distinct { keys, .. } if !keys.iter().any(|(key, _)| column(key) == Some(id)) => None,
+        Node::Distinct { keys, .. } if !keys.iter().any(|(key, _)| column(key.unmarked()) == Some(id)) => {
+            None
+        }
         _ => plan.inputs().into_iter().find_map(|input| keyed_scan(input, id)),
     }
 }
 
 /// Whether a condition has the same truth value for all rows with equal keys, so that it can be tested before grouping.
 fn respects(condition: &Expr, keys: &[(Expr, Folding)]) -> bool {
-    let with = |wanted: Folding| -> BTreeSet<ColumnId> {
-        keys.iter().filter(|(_, folding)| *folding == wanted).filter_map(|(key, _)| column(key)).collect()
+    let with = |wanted: Fold| -> BTreeSet<ColumnId> {
+        keys.iter()
+            .map(Fold::split)
+            .filter(|(_, folding)| *folding == wanted)
+            .filter_map(|(key, _)| column(key))
+            .collect()
     };
-    if reads_only(condition, &with(Folding::None)) {
+    if reads_only(condition, &with(Fold::None)) {
         return true;
     }
-    let (comparison, collation) = uncollated(condition);
-    let (columns, mut plain) = (with(Folding::Collation(collation)), true);
+    let (comparison, collation) = condition.split_collated();
+    let (columns, mut plain) = (with(Fold::Text(collation)), true);
     comparison.each_child(&mut |operand| {
         plain &= operand.is_constant() || column(operand).is_some_and(|id| columns.contains(&id))
     });

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    conditions::{all_columns, correlation, reads_only},
+    conditions::{all_columns, correlating_equality, reads_only},
     range::columns_of,
     tree::{ColumnId, Item, JoinKind, Node, Plan, Scan},
 };
@@ -41,7 +41,7 @@ pub(super) fn conditions(
     };
     let is_searchable =
         |condition: &&Expr| !reads_only(condition, columns) && !all_columns(condition, |id| !is_indexed(id));
-    let is_key = |condition: &&Expr| correlation(condition, columns, parameters).is_some();
+    let is_key = |condition: &&Expr| correlating_equality(condition, columns, parameters).is_some();
     match item.kind {
         JoinKind::Inner => {
             let own: Vec<Expr> = conditions.iter().filter(is_searchable).cloned().collect();

@@ -64,7 +64,7 @@ pub(crate) fn equated(condition: &Expr, column: usize, is_value: fn(&Expr) -> bo
 fn is_value(expr: &Expr) -> bool {
     match expr {
         Expr::Constant(..) | Expr::Parameter(_) => true,
-        Expr::Collated(inner, _) | Expr::Convert(inner, Conversion::Declare(_)) => is_value(inner),
+        Expr::Collated(inner, _) | Expr::Convert(inner, Conversion::Declare(_)) => is_value(inner.unmarked()),
         _ => false,
     }
 }

@@ -2,8 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use twofold_expr::key::Folding;
-use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, operation::LockMode};
+use twofold_expr::key::{Fold, Folding};
+use twofold_proto::{
+    collation::{Collation, Collator},
+    ids::TableSet,
+    message::WhenLocked,
+    operation::LockMode,
+};
 
 use super::{
     assigning::Spooled,
@@ -67,6 +72,16 @@ pub struct Query {
     pub(crate) upsert_inputs: Vec<(usize, usize)>,
     /// The arguments of its full-text searches. Set by [`Query::optimized`].
     pub(crate) searches: Vec<Vec<Expr>>,
+    pub(crate) collators: Collators,
+}
+
+/// The collations of the released plan nodes that have no operand for [`Expr::marked`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Collators {
+    /// Those of the subqueries that yield a set, by slot.
+    pub sets: BTreeMap<usize, Collator>,
+    /// Those of the columns of recursive common table expressions, by ID.
+    pub recursions: BTreeMap<usize, Vec<Fold>>,
 }
 
 /// The properties of a plan that decide on its snapshot and its locks.
@@ -139,6 +154,7 @@ impl Query {
             ignores_merged_order: matches!(statement, Statement::Insert(_)),
             sequence_keys: SequenceKeys::default(),
             spooled: Vec::new(),
+            collators: Collators::default(),
         };
         let (mut targets, mut immediate_targets) = (Vec::new(), 0);
         let mut upsert_inputs = Vec::new();
@@ -166,7 +182,8 @@ impl Query {
                     lowering.statement_scope(&delete.given, delete.table.columns.len(), &delete.applied);
                 // If MySQL has to sort, it keeps only the first rows, whatever becomes of them.
                 let follows_index = delete.order.iter().all(|key| {
-                    column(key.expr.sorted().0).is_some_and(|at| is_indexed(&delete.table.schema, at as u16))
+                    column(key.expr.split_sort_key().0)
+                        .is_some_and(|at| is_indexed(&delete.table.schema, at as u16))
                 });
                 let limit = if follows_index && limit_after_cascades(delete).is_some() {
                     &None
@@ -191,7 +208,7 @@ impl Query {
         }
         let mut scans = 0;
         root.each_node(&mut |plan| scans += usize::from(matches!(plan.node, Node::Scan(_))));
-        let Lowering { subqueries, slots, sequence_keys, spooled, .. } = lowering;
+        let Lowering { subqueries, slots, sequence_keys, spooled, collators, .. } = lowering;
         let may_move =
             |target: &Target| target.assignments.as_ref().is_some_and(|list| target.table.may_move(list));
         // A scan could meet a row again under its new key.
@@ -211,6 +228,7 @@ impl Query {
             upsert_subqueries,
             upsert_inputs,
             searches: Vec::new(),
+            collators,
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
             let text = format!(

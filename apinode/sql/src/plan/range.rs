@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     index::{EntryRange, truncation},
     key::hash_distribution_key,
     placement::KeyHash,
@@ -11,7 +11,7 @@ use twofold_proto::{
 };
 
 use super::{
-    access::{Choice, KEYS_MAX, is_by_own},
+    access::{Choice, KEYS_MAX, has_collator},
     conditions::column,
     estimate::without_effects,
     intervals::Derivation,
@@ -40,17 +40,17 @@ impl Wish {
     /// What would spare the API node sorting the rows of a SELECT, or looking at all of them.
     pub fn of(select: &Select) -> Wish {
         // An index has the order of its columns' collations.
-        let column = |expr: &Expr, collation: Collation| match expr {
+        let column = |expr: &Expr, collation: Collator| match expr {
             Expr::Column(column, _) => {
                 let (source, at) = select.from.source_of(*column)?;
-                let is_own = source.table().is_some_and(|table| is_by_own(table, at, collation));
+                let is_own = source.table().is_some_and(|table| has_collator(table, at, collation));
                 is_own.then_some(*column)
             }
             _ => None,
         };
         let Some(group) = &select.group else {
             let columns = select.order.iter().map(|order| {
-                let (expr, collation) = order.expr.sorted();
+                let (expr, collation) = order.expr.split_sort_key();
                 Some((column(expr, collation)?, order.descending))
             });
             return Wish { order: columns.collect::<Option<_>>().unwrap_or_default(), first: false };
@@ -61,8 +61,8 @@ impl Wish {
             AggregateKind::Max => true,
             _ => return Wish::default(),
         };
-        let argument = aggregate.argument.as_ref().filter(|_| group.keys.is_empty());
-        match argument.and_then(|argument| column(argument, aggregate.collation)) {
+        let argument = aggregate.operand().filter(|_| group.keys.is_empty());
+        match argument.and_then(|argument| column(argument, aggregate.collator())) {
             Some(column) => Wish { order: vec![(column, descending)], first: true },
             None => Wish::default(),
         }

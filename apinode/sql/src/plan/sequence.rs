@@ -47,7 +47,7 @@ fn column_order(table: &BoundTable, key: &[u16], columns: &[Expr]) -> Vec<Order>
     let order = |&at: &u16| {
         let (at, column) = (usize::from(at), stored(&columns[usize::from(at)]).clone());
         let is_text = table.sql_type(at).is_text();
-        ascending(if is_text { column.sort_key(table.schema.columns[at].collation) } else { column })
+        ascending(if is_text { column.sort_key_by(table.schema.columns[at].collator()) } else { column })
     };
     key.iter().map(order).collect()
 }
@@ -58,7 +58,8 @@ pub(super) fn index_order<'e>(
     exprs: impl Iterator<Item = &'e Expr>,
     columns: &[Expr],
 ) -> Option<Vec<Order>> {
-    let (table, own) = (select.from.only_table()?, exprs.map(column).collect::<Option<Vec<_>>>()?);
+    let (table, own) =
+        (select.from.only_table()?, exprs.map(Expr::unmarked).map(column).collect::<Option<Vec<_>>>()?);
     Some(column_order(table, index_led_by(table, &own)?, columns))
 }
 
@@ -163,8 +164,14 @@ pub(super) fn in_order(plan: Plan, sequence: &[Order]) -> Plan {
 
 /// An aggregate of the values of a sort key.
 pub(super) fn aggregate_of(key: &Order, kind: AggregateKind) -> Aggregate {
-    let (expr, collation) = key.expr.sorted();
-    Aggregate { kind, argument: Some(expr.clone()), distinct: false, collation, concat: None }
+    let (expr, collation) = key.expr.split_sort_key();
+    Aggregate {
+        kind,
+        argument: Some(expr.clone().marked(collation)),
+        distinct: false,
+        collation: collation.base(),
+        concat: None,
+    }
 }
 
 /// The aggregates whose values order groups by their first rows. Empty where MySQL returns groups in the order of their keys.
@@ -220,7 +227,7 @@ impl Lowering<'_> {
     pub(super) fn follow_access_path(&mut self, sequence: &[Order]) {
         self.sequence_keys
             .by_access_path
-            .extend(sequence.first().and_then(|key| column(key.expr.sorted().0)));
+            .extend(sequence.first().and_then(|key| column(key.expr.split_sort_key().0)));
     }
 
     /// Tests the conditions that use variables last, and in order.

@@ -20,8 +20,12 @@ fn normalized(condition: Expr, is_negated: bool) -> Expr {
         Expr::Unary(Unary::Not, inner) => normalized(*inner, !is_negated),
         Expr::All(parts) => list(parts, !is_negated, is_negated),
         Expr::Any(parts) => list(parts, is_negated, is_negated),
-        Expr::Collated(inner, collation) if is_negated && is_invertible(&inner) => {
-            Expr::Collated(Box::new(normalized(*inner, true)), collation)
+        Expr::Collated(..)
+            if is_negated
+                && let (inner, collator) = condition.split_collated()
+                && is_invertible(inner) =>
+        {
+            normalized(inner.clone(), true).collated_by(Some(collator))
         }
         Expr::Binary(operator, left, right) if is_negated && let Some(opposite) = opposite(operator) => {
             Expr::Binary(opposite, left, right)

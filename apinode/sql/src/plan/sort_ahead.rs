@@ -71,7 +71,7 @@ fn order_after(graph: &Graph, steps: &[Step], want: &Want) -> Option<Vec<Order>>
     let mut order = Vec::new();
     for &(id, collation, descending) in &want.order {
         let value = available(id).or_else(|| equal_integers(graph, id).find_map(available))?;
-        order.push(Order { expr: value.sort_key(collation), descending });
+        order.push(Order { expr: value.sort_key_by(collation), descending });
     }
     for scan in &scans {
         let key = scan.table.schema.primary_key.iter().map(|&at| usize::from(at));

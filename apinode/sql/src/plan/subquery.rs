@@ -12,10 +12,10 @@
 //! | correlated by an equality | a join that yields a mark or a value |
 //! | any other | a plan that runs for each row |
 
-use twofold_expr::key::Folding;
+use twofold_expr::key::{Fold, Folding};
 
 use super::{
-    conditions::{conjunction, correlation, integer, reads_only, uncollated},
+    conditions::{conjunction, correlating_equality, integer, reads_only},
     lower::{Lowered, Lowering, Purpose, Scope},
     tree::{Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Subquery},
 };
@@ -190,15 +190,15 @@ impl Lowering<'_> {
         let is_anti = comparison.is_some_and(|comparison| comparison.all) != negated;
         let mut null_aware = None;
         if let Some(Quantified { of, operator, all, collation }) = comparison {
-            let value = &lowered.output[0];
+            let ((of, collation), value) = (of.split_marks(*collation), &lowered.output[0]);
             // `x <> ALL` is `NOT (x = ANY)`.
             let (operator, all) = if *all && *operator == Binary::NotEqual {
                 (Binary::Equal, false)
             } else {
                 (*operator, *all)
             };
-            let collation = self.type_of(of).is_string().then_some(*collation);
-            let compared = Expr::binary(operator, of.clone(), value.clone()).collated(collation);
+            let collation = self.type_of(of).is_string().then_some(collation);
+            let compared = Expr::binary(operator, of.clone(), value.clone()).collated_by(collation);
             let is_two_valued = self.is_not_null(of) && self.is_not_null(value);
             on.push(match (all, is_anti) {
                 (false, false) => compared,
@@ -212,7 +212,7 @@ impl Lowering<'_> {
                 (true, true) => is(Unary::IsTrue, compared).negated(true),
             });
         }
-        if !on.iter().any(|condition| correlation(condition, &defined, self.parameters).is_some()) {
+        if !on.iter().any(|condition| correlating_equality(condition, &defined, self.parameters).is_some()) {
             return Ok(None);
         }
         let rest = null_aware.map_or(Vec::new(), |(of, value)| self.no_nulls(&plan, of, value));
@@ -253,8 +253,9 @@ impl Lowering<'_> {
 
     /// Whether a value of a subquery matches the operand of IN or NOT IN.
     pub(super) fn equals(&self, Quantified { of, collation, .. }: &Quantified, value: Expr) -> Expr {
+        let (of, collation) = of.split_marks(*collation);
         Expr::binary(Binary::Equal, of.clone(), value)
-            .collated(self.type_of(of).is_string().then_some(*collation))
+            .collated_by(self.type_of(of).is_string().then_some(collation))
     }
 
     /// The value of IN or NOT IN with an uncorrelated plan, given whether a row matches.
@@ -265,7 +266,8 @@ impl Lowering<'_> {
         value: &Expr,
         comparison: &Quantified,
     ) -> Expr {
-        let no_nulls = conjunction(self.no_nulls(plan, &comparison.of, value)).unwrap_or_else(|| integer(1));
+        let no_nulls =
+            conjunction(self.no_nulls(plan, comparison.of.unmarked(), value)).unwrap_or_else(|| integer(1));
         let cases =
             vec![(matches, integer((!comparison.all).into())), (no_nulls, integer(comparison.all.into()))];
         Expr::Case(None, cases, None)
@@ -371,6 +373,9 @@ impl Lowering<'_> {
             }
             let slot = reference.given.filter(|_| scope.keeps_slots).unwrap_or_else(|| self.new_slot());
             self.subqueries.push(Subquery { slot, plan, value, answer, collation, tests_membership });
+            if answer == Answer::Set {
+                self.collators.sets.insert(slot, reference.subquery.collator());
+            }
             scope.known.extend(reference.given.map(|position| (position, Expr::Given(slot, sql_type))));
             return Ok(comparison
                 .map_or(Expr::Given(slot, sql_type), |comparison| Expr::Among(Box::new(comparison), slot)));
@@ -402,7 +407,9 @@ impl Lowering<'_> {
         let defined = plan.defined();
         match decorrelate(&mut independent) {
             Some(on)
-                if on.iter().any(|condition| correlation(condition, &defined, self.parameters).is_some()) =>
+                if on.iter().any(|condition| {
+                    correlating_equality(condition, &defined, self.parameters).is_some()
+                }) =>
             {
                 Item { on, ..Item::inner(independent) }
             }
@@ -414,8 +421,8 @@ impl Lowering<'_> {
     fn correlation_keys(&self, plan: &mut Plan) -> Option<Vec<CorrelationKey>> {
         let (defined, pulled) = (plan.defined(), decorrelate(plan)?);
         let key = |condition: Expr| {
-            let ([outer, inner], collation) = correlation(&condition, &defined, self.parameters)?;
-            let (outer, key) = (outer.clone(), (inner.clone(), Folding::of(self.type_of(inner), collation)));
+            let ([outer, inner], collation) = correlating_equality(&condition, &defined, self.parameters)?;
+            let (outer, key) = (outer.clone(), Fold::of(self.type_of(inner), collation).key(inner.clone()));
             Some((condition, outer, key))
         };
         pulled.into_iter().map(key).collect::<Option<Vec<_>>>().filter(|keys| !keys.is_empty())
@@ -462,11 +469,11 @@ impl Lowering<'_> {
         let Some(keys) = self.correlation_keys(&mut grouped.input) else { return Ok(None) };
         let mut on = Vec::with_capacity(keys.len());
         for (position, (condition, outer, key)) in keys.into_iter().enumerate() {
-            let id = super::conditions::column(&key.0).map_or_else(|| self.new_column(), Ok)?;
-            let collation = matches!(condition, Expr::Collated(..)).then(|| uncollated(&condition).1);
+            let id = super::conditions::column(key.0.unmarked()).map_or_else(|| self.new_column(), Ok)?;
+            let collation = matches!(condition, Expr::Collated(..)).then(|| condition.split_collated().1);
             on.push(
                 Expr::binary(Binary::Equal, outer, Expr::Column(id, self.type_of(&key.0)))
-                    .collated(collation),
+                    .collated_by(collation),
             );
             grouped.ids.insert(position, id);
             grouped.grouping.keys.push(key);

@@ -6,7 +6,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_expr::{group::Grouping, key::Folding};
-use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
+use twofold_proto::{
+    collation::{Collation, Collator},
+    message::WhenLocked,
+    operation::LockMode,
+};
 
 use super::{Wish, statistics::TableStatistics};
 use crate::{
@@ -324,6 +328,13 @@ pub struct JoinKey {
     pub ids: [Option<ColumnId>; 2],
     /// How text compares.
     pub collation: Collation,
+}
+
+impl JoinKey {
+    /// [`JoinKey::collation`] with its strength.
+    pub(crate) fn collator(&self) -> Collator {
+        self.sides[0].split_marks(self.collation).1
+    }
 }
 
 /// See [`Join::method`]. The keys of the hash table restrict the scans of the other input.

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     bind::variable_column,
     charset::Encoding,
-    collation,
+    collator,
     error::{Code, SqlError},
     parse::{
         Parser,
@@ -115,16 +115,18 @@ impl Program {
 impl Compiler {
     /// A compiler at the start of a program's body.
     fn new(stored: Arc<StoredProgram>, table: Option<Arc<Schema>>) -> Result<Compiler, SqlError> {
+        let database_collator = collator::by_name(&stored.database_collation)?;
         let environment = Environment {
             sql_mode: SqlMode::parse(&stored.sql_mode, drop)?,
             literals: Encoding::from_name(&stored.collation)?,
-            database_collation: collation::by_name(&stored.database_collation)?,
+            database_collation: database_collator.base(),
         };
         let clock = Variable::new(CLOCK_SLOT, Column::new("", SqlType::DateTime(0).column_type()), None);
         let program = Program {
             stored: stored.clone(),
             table,
             environment,
+            database_collator,
             parameters: Vec::new(),
             result: None,
             statements: Vec::new(),
@@ -180,7 +182,7 @@ impl Compiler {
             self.program.parameters.push((mode, variable));
         }
         if stored.kind == ProgramKind::Function {
-            let column = variable_column(&stored.name, stored.returns.as_bytes(), &environment)?;
+            let column = variable_column(&stored.name, stored.returns.as_bytes(), &self.program)?;
             let column = Column { name: format!("{}()", stored.name), ..column };
             let result = Arc::new(Variable::new(self.program.variables.len(), column, None));
             self.program.variables.push(result.clone());
@@ -202,7 +204,7 @@ impl Compiler {
                 "more than {VARIABLES_MAX} variables in a stored program"
             )));
         }
-        let column = variable_column(name, data_type, &self.program.environment)?;
+        let column = variable_column(name, data_type, &self.program)?;
         let outer = self.locals.innermost.take();
         Ok(self.add_variable(Variable::new(self.program.variables.len(), column, outer)))
     }

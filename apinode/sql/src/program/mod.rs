@@ -15,6 +15,7 @@ mod variable;
 use std::{ops::Range, sync::Arc};
 
 use twofold_proto::{
+    collation::Collator,
     schema::Schema,
     stored_program::{ProgramKind, StoredProgram},
 };
@@ -47,6 +48,8 @@ pub struct Program {
     pub table: Option<Arc<Schema>>,
     /// The settings under which it runs.
     pub environment: Environment,
+    /// [`Environment::database_collation`] with its strength.
+    pub(crate) database_collator: Collator,
     /// The parameters of a routine.
     pub parameters: Vec<(Mode, Arc<Variable>)>,
     /// The variable that receives a function's result.

@@ -113,10 +113,10 @@ impl Translator<'_> {
         };
         let instructions = self.program.instructions.iter().enumerate();
         let variable = |variable: &Variable| match variable.value_type() {
-            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.column.collation),
-            sql_type if is_variable_type(sql_type) => (sql_type, variable.column.collation),
+            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.column.collator()),
+            sql_type if is_variable_type(sql_type) => (sql_type, variable.column.collator()),
             // No expression reads or assigns it.
-            _ => (SqlType::Blob(u32::MAX), variable.column.collation),
+            _ => (SqlType::Blob(u32::MAX), variable.column.collator()),
         };
         Procedure {
             instructions: instructions
@@ -149,7 +149,7 @@ impl Translator<'_> {
             // A column has a type by itself, and is faster without the wrappers of `Variable::typed`.
             Expr::Convert(ref inner, Conversion::Declare(declared))
                 if let Expr::Collated(inner, _) = &**inner
-                    && let Expr::Parameter(slot) = **inner
+                    && let Expr::Parameter(slot) = *inner.unmarked()
                     && variables.get(slot).is_some_and(|own| own.value_type() == declared) =>
             {
                 variable(slot)

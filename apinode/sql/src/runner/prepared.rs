@@ -10,7 +10,7 @@ use crate::{
     error::{SqlError, codes},
     exec::Compiled,
     parse::{Parsed, Syntax, parse_in, text},
-    session::{PACKET_MAX, PlanScope},
+    session::{BindScope, PACKET_MAX},
     wire::command::Parameters,
 };
 
@@ -24,7 +24,7 @@ pub struct Prepared {
     pub parsed: Rc<Parsed>,
     pub parameters: Parameters,
     /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
-    pub bound: Option<(PlanScope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
+    pub bound: Option<(BindScope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
     pub text: String,
     pub digest: Rc<Digest>,
     /// The default database when it was prepared. A later USE does not redirect it.

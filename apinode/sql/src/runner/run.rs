@@ -453,7 +453,7 @@ impl Runner {
         self.learn_grants().await?;
         self.session.permit(name)?;
         define::check_database(self.handle(), name).await?;
-        self.session.database_collation = define::database_collation(self.handle(), name).await?;
+        self.session.set_database_collator(define::database_collation(self.handle(), name).await?);
         self.session.database = Some(name.to_owned());
         Ok(())
     }

@@ -248,7 +248,7 @@ impl Runner {
         version: CatalogVersion,
         digest: &mut Option<Rc<Digest>>,
     ) -> Option<Rc<Compiled>> {
-        let known = self.thread.plan((self.session.plan_scope(), true, text), version);
+        let known = self.thread.plan((self.session.bind_scope(), true, text), version);
         let plan = match known.filter(|plan| plan.types.hold_for(values) && self.may_share(text, values)) {
             Some(plan) => plan,
             None => {
@@ -266,7 +266,7 @@ impl Runner {
                     // A statement for one execution can hold the values of user variables, and their memory charge.
                     let kept =
                         Plan { statement: plan.statement.clone().filter(|_| is_reusable), ..plan.clone() };
-                    self.thread.keep_plan((self.session.plan_scope(), true, text), kept);
+                    self.thread.keep_plan((self.session.bind_scope(), true, text), kept);
                 }
                 plan
             }
@@ -283,7 +283,7 @@ impl Runner {
         version: CatalogVersion,
         digest: &mut Option<Rc<Digest>>,
     ) -> Result<Rc<Compiled>, SqlError> {
-        let scope = self.session.plan_scope();
+        let scope = self.session.bind_scope();
         match source {
             Source::Text(text) => {
                 if let Some(plan) = self.thread.plan((scope, false, text), version)
@@ -309,7 +309,7 @@ impl Runner {
                         statement: Some(statement.clone()),
                         digest,
                     };
-                    self.thread.keep_plan((self.session.plan_scope(), false, text), plan);
+                    self.thread.keep_plan((self.session.bind_scope(), false, text), plan);
                 }
                 Ok(statement)
             }
@@ -327,7 +327,7 @@ impl Runner {
                 self.session.database = current;
                 let (statement, keep) = bound?;
                 if let Some(types) = keep {
-                    prepared.bound = Some((self.session.plan_scope(), version, types, statement.clone()));
+                    prepared.bound = Some((self.session.bind_scope(), version, types, statement.clone()));
                 }
                 Ok(statement)
             }

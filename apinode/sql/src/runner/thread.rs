@@ -17,7 +17,7 @@ use crate::{
     exec::{Compiled, Pending},
     parse::template,
     plan::query::Query,
-    session::{ClusterSettings, PlanScope, ReplicationRole},
+    session::{BindScope, ClusterSettings, ReplicationRole},
     value::Datum,
 };
 
@@ -25,7 +25,7 @@ use crate::{
 const PLANS_MAX: usize = 1024;
 
 /// What a plan holds for, whether its text is a template, and that text.
-pub(super) type PlanKey<'k> = (PlanScope, bool, &'k str);
+pub(super) type PlanKey<'k> = (BindScope, bool, &'k str);
 
 /// The constants of an API node.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ pub struct Thread {
     pub(super) handle: Handle,
     pub(super) node: NodeSettings,
     /// By their [`PlanKey`].
-    plans: RefCell<BTreeMap<(PlanScope, bool, String), Plan>>,
+    plans: RefCell<BTreeMap<(BindScope, bool, String), Plan>>,
     /// Plans that were made with statistics, in the order in which they expire.
     pub(super) retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
     /// The cluster settings, and when they were read.

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     budget::STATEMENT_MIN,
     charset::{Charset, Encoding},
-    collation,
+    collator,
     error::{Code, SqlError, codes},
     expression::{Context, Level},
     privilege::Privilege,
@@ -56,8 +56,8 @@ impl Session {
                 self.charsets.results.map_or(Datum::Null, |results| results.charset.name().into())
             }
             "collation_connection" => self.charsets.connection.name.into(),
-            "character_set_database" => collation::charset(self.database_collation).name.into(),
-            "collation_database" => collation::name(self.database_collation).into(),
+            "character_set_database" => collator::charset(self.database_collator()).name.into(),
+            "collation_database" => collator::name(self.database_collator()).into(),
             "autocommit" => self.autocommit.into(),
             QUERY_MEMORY => Datum::UInt(self.query_memory() as u64),
             REPEATABLE_READ if self.is_repeatable_read_snapshot() => "SNAPSHOT".into(),

@@ -2,7 +2,7 @@
 
 pub use twofold_expr::kind::Kind;
 
-use twofold_proto::collation::{Collation, Repertoire};
+use twofold_proto::collation::{Collator, Repertoire};
 
 use super::{
     capability, flag,
@@ -40,7 +40,7 @@ pub struct Details {
     /// The flags of a stored column's declaration and indexes; `None` for an expression.
     pub(crate) flags: Option<u16>,
     /// The collation of text; `None` if it is made of literals.
-    pub(crate) collation: Option<Collation>,
+    pub(crate) collation: Option<Collator>,
     /// The attributes of a stored number.
     pub(crate) format: NumberFormat,
     /// Whether it is a spatial column, whose values drivers decode.
@@ -242,7 +242,7 @@ fn put_definition(out: &mut Vec<u8>, column: &ResultColumn, encoding: Option<Enc
         // Unconverted text is UTF-8, also that of a latin1 column.
         let stored =
             column.details.collation.filter(|collation| collation.repertoire() != Repertoire::Latin1);
-        let sent = encoding.unwrap_or_else(|| stored.map(Encoding::from).unwrap_or_default());
+        let sent = encoding.unwrap_or_else(|| stored.map(Encoding::of).unwrap_or_default());
         let width = match sql_type {
             SqlType::Text(bytes) => bytes.saturating_mul(charset.char_bytes()),
             _ => sql_type.display_width() / 4 * sent.charset.char_bytes(),
@@ -268,7 +268,7 @@ fn flags(column: &ResultColumn, origin: &Origin) -> u16 {
         SqlType::Json => true,
         // Connector/J returns a TINYINT(1) with this flag as bytes.
         SqlType::Bool | SqlType::Bit(_) => false,
-        _ if sql_type.is_text() => column.details.collation.is_some_and(Collation::is_by_code_point),
+        _ if sql_type.is_text() => column.details.collation.is_some_and(Collator::is_by_code_point),
         _ => !(sql_type.is_number() && is_stored),
     };
     let (stored, format) = (column.details.flags.unwrap_or(0), column.details.format);

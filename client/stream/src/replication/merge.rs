@@ -114,7 +114,8 @@ fn accepts(local: &Column, source: &Column) -> bool {
     };
     accepts_sql_type(local.sql_type_text(), source.sql_type_text())
         && is_wide_enough
-        && (&local.name, local.collation, local.nullable) == (&source.name, source.collation, source.nullable)
+        && (&local.name, local.collator(), local.nullable)
+            == (&source.name, source.collator(), source.nullable)
 }
 
 /// Compares what two declarations add to the stored type, such as a DECIMAL's scale.

@@ -50,7 +50,7 @@ impl<'c> Search<'c> {
         search: impl FnOnce(&Regex) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         let call = self.call;
-        let mut flags = Flags { exact: call.context.collation.get().is_exact(), ..Flags::default() };
+        let mut flags = Flags { exact: call.context.collator().is_case_sensitive(), ..Flags::default() };
         flags.tests_only = call.function == Function::Regexp;
         for letter in call.values.get(options).map(Datum::text).unwrap_or_default().chars() {
             match letter {

@@ -27,17 +27,18 @@ fn check_work(call: &Call<'_>, bytes: usize) -> Result<(), SqlError> {
 
 fn is_equal(call: &Call<'_>, a: &[u8], b: &[u8]) -> bool {
     match (str::from_utf8(a), str::from_utf8(b)) {
-        (Ok(a), Ok(b)) => call.context.collation.get().compare(a, b).is_eq(),
+        (Ok(a), Ok(b)) => call.context.collator().compare(a, b).is_eq(),
         _ => a == b,
     }
 }
 
 /// The offset of the first match. As in MySQL, a match has as many bytes as the needle.
 fn find(call: &Call<'_>, subject: &[u8], needle: &[u8], binary: bool) -> Result<Option<usize>, SqlError> {
-    if binary || needle.is_empty() || call.context.collation.get().is_exact() {
+    let (collator, is_ascii) = (call.context.collator(), || subject.is_ascii() && needle.is_ascii());
+    if binary || needle.is_empty() || collator.is_exact() || collator.is_case_sensitive() && is_ascii() {
         return Ok(memmem::find(subject, needle));
     }
-    if subject.is_ascii() && needle.is_ascii() {
+    if is_ascii() {
         return Ok(memmem::find(&subject.to_ascii_lowercase(), &needle.to_ascii_lowercase()));
     }
     for (attempts, start) in starts(subject, false).enumerate() {
@@ -64,7 +65,7 @@ pub(super) fn locate(call: &Call<'_>) -> Result<Datum, SqlError> {
 
 pub(super) fn find_in_set(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (wanted, list) = (call.bytes(0), call.bytes(1));
-    let is_exact = call.has_binary() || call.context.collation.get().is_exact();
+    let is_exact = call.has_binary() || call.context.collator().is_exact();
     // Trailing spaces count, whatever the collation.
     let spaces = |text: &[u8]| text.iter().rev().take_while(|byte| **byte == b' ').count();
     let wanted_spaces = spaces(&wanted);

@@ -2,6 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 use twofold_proto::{
+    collation::Collator,
     ids::TableId,
     message::Optimistic,
     operation::{LockMode, OperationKind},
@@ -17,8 +18,8 @@ use crate::{
     program::{
         check::require,
         expr_codec::{
-            COLLATIONS, put_choice, put_expr, put_exprs, put_list, put_option, put_type, read_choice,
-            read_expr, read_exprs, read_flag, read_list, read_option, read_type,
+            put_choice, put_expr, put_exprs, put_list, put_option, put_type, read_choice, read_expr,
+            read_exprs, read_flag, read_list, read_option, read_type,
         },
     },
 };
@@ -57,7 +58,7 @@ impl Routine {
         put_list(&self.procedures, &mut bytes, |procedure, out| {
             put_list(&procedure.variables, out, |&(sql_type, collation), out| {
                 put_type(sql_type, out);
-                put_choice(&COLLATIONS, collation, out);
+                put_choice(&Collator::ALL, collation, out);
             });
             put_list(&procedure.instructions, out, Instruction::encode);
         });
@@ -74,7 +75,7 @@ impl Routine {
         let mut reader = Reader::new(bytes, "routine");
         let procedures = read_list(&mut reader, |reader| {
             let variables =
-                read_list(reader, |reader| Ok((read_type(reader)?, read_choice(&COLLATIONS, reader)?)))?;
+                read_list(reader, |reader| Ok((read_type(reader)?, read_choice(&Collator::ALL, reader)?)))?;
             Ok(Procedure { variables, instructions: read_list(reader, Instruction::decode)? })
         })?;
         reader.finish().map(|()| Routine { procedures })

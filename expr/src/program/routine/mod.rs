@@ -11,7 +11,7 @@ mod run;
 mod tests;
 
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     ids::TableId,
     message::Optimistic,
     operation::{LockMode, OperationKind},
@@ -42,7 +42,7 @@ pub struct Routine {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Procedure {
     /// The first holds the local time, in whole seconds.
-    pub variables: Vec<(SqlType, Collation)>,
+    pub variables: Vec<(SqlType, Collator)>,
     /// The procedure returns after the last.
     pub instructions: Vec<Instruction>,
 }

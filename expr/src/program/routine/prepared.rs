@@ -84,7 +84,7 @@ impl PreparedRoutine {
             .collect::<Result<_, _>>()?;
         let Checker { tables, may_write, .. } = checker;
         let variable = |(sql_type, collation): (SqlType, _)| {
-            (Column { collation, nullable: true, ..Column::new("", sql_type.column_type()) }, sql_type)
+            (Column::new("", sql_type.column_type()).nullable().with_collator(collation), sql_type)
         };
         let prepared = |(procedure, costs): (Procedure, Vec<Linear>)| PreparedProcedure {
             variables: procedure.variables.into_iter().map(variable).collect(),

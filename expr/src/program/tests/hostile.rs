@@ -96,7 +96,7 @@ fn any_expr() -> impl Strategy<Value = Expr> {
                 0 => Expr::Between(Box::new(a), Box::new((b, c))),
                 1 => Expr::Case(Some(Box::new(a)), vec![(b, c)], None),
                 2 => Expr::Like(Box::new(a), Box::new(b), Some('a')),
-                _ => a.sort_key(Collation::AiCi),
+                _ => a.sort_key_by(Collation::AiCi.into()),
             }),
         ]
     })

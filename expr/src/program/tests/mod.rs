@@ -4,7 +4,7 @@ mod writes;
 
 use proptest::prelude::*;
 use twofold_proto::{
-    collation::Collation,
+    collation::{Collation, Collator},
     ids::{IndexId, TableId},
     row::{RowRef, encode_row},
     schema::{Column, Index, Schema, Table},
@@ -15,7 +15,7 @@ use twofold_proto::{
 use super::{
     condition::Condition,
     cost::{Linear, Usage},
-    expr_codec::{BINARY, COLLATIONS},
+    expr_codec::BINARY,
     source::stored_form,
     *,
 };
@@ -193,7 +193,7 @@ fn any_condition() -> impl Strategy<Value = Expr> {
     let choices = (
         0..7,
         prop::sample::select(&BINARY[11..18]),
-        prop::option::of(prop::sample::select(&COLLATIONS[..])),
+        prop::option::of(prop::sample::select(&Collator::ALL[..])),
     );
     let leaf = (operands, choices).prop_map(|((of, items), (form, operator, collation))| {
         let (a, b) = (items[0].clone(), items[1].clone());
@@ -206,7 +206,7 @@ fn any_condition() -> impl Strategy<Value = Expr> {
             5 => Expr::binary(operator, of, column(items.len() - 2)),
             _ => Expr::In(Box::new(of), items),
         };
-        condition.collated(collation)
+        condition.collated_by(collation)
     });
     let nested = leaf.clone().prop_recursive(2, 6, 3, |inner| {
         let parts = prop::collection::vec(inner.clone(), 0..3);
@@ -341,7 +341,7 @@ proptest! {
             row[1] == Datum::Int(wanted) && filter.iter().all(|condition| condition.holds(row, &Context::default()).unwrap())
         };
         let expected: Vec<Vec<Datum>> = rows.iter().filter(is_selected).cloned().collect();
-        let key_filters = vec![KeyFilter { values: vec![if direct { column(1) } else { column(1).collated(Some(Collation::AiCi)) }], filter: bloom }];
+        let key_filters = vec![KeyFilter { values: vec![if direct { column(1) } else { column(1).collated_by(Some(Collation::AiCi.into())) }], filter: bloom }];
         let program = Program { filter, key_filters, ..program(Output::Rows((0..6).map(column).collect())) };
         prop_assert_eq!(Stored::new(&rows).run(&program, Limits { rows: 2, ..UNLIMITED }), expected);
     }

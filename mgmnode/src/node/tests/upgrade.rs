@@ -1,7 +1,10 @@
 //! Mixed releases, and finalizing an upgrade.
 
 use raft::eraftpb::Entry;
-use twofold_proto::{collation::Collation, format::ClusterVersion};
+use twofold_proto::{
+    collation::{Collation, Collator},
+    format::ClusterVersion,
+};
 
 use super::*;
 use crate::{log::encode, register::Proposal};
@@ -106,8 +109,9 @@ fn old_programs_are_refused_afterwards_except_angels() {
 
 #[test]
 fn new_collations_wait_for_the_cluster_version() {
-    collation_waits(ClusterVersion::V3, Collation::PaddedBinary);
-    collation_waits(ClusterVersion::V6, Collation::UnicodeCi);
+    collation_waits(ClusterVersion::V3, Collation::PaddedBinary.into());
+    collation_waits(ClusterVersion::V6, Collation::UnicodeCi.into());
+    collation_waits(ClusterVersion::V21, Collator::AS_CS);
 }
 
 #[test]
@@ -121,10 +125,9 @@ fn a_table_with_a_reserved_name_prevents_finalizing() {
     assert_eq!(finalize(&mut driver), Ok(NEW));
 }
 
-fn collation_waits(version: ClusterVersion, collation: Collation) {
+fn collation_waits(version: ClusterVersion, collator: Collator) {
     let (mut driver, _, api) = upgraded_from(version);
-    let column =
-        Column { collation, nullable: true, ..Column::new("padded", ColumnType::Text { max_chars: 9 }) };
+    let column = Column::new("padded", ColumnType::Text { max_chars: 9 }).nullable().with_collator(collator);
     let mut with_column = table("u");
     with_column.columns.push(column.clone());
     let mut request = 0;

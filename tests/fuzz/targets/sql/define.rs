@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_apinode::sql::{
-    bind::{Define, ProgramDefinition, constraint::Scope, describe, settle_default_collation, show_create},
+    bind::{Define, ProgramDefinition, constraint::Scope, describe, settle_default, show_create},
     collation,
     parse::text::quoted,
     program::Program,
@@ -21,7 +21,7 @@ impl Database {
         let tables: Vec<_> = self.schemas.values().cloned().collect();
         match define {
             Define::CreateTable { mut table, constraints, .. } => {
-                settle_default_collation(&mut table, session.database_collation);
+                settle_default(&mut table, session.database_collator());
                 Scope { session, tables: &tables }.declare(&mut table, &constraints)?;
                 self.put(table);
             }
@@ -35,7 +35,7 @@ impl Database {
                 }
             }
             Define::Alter(mut alteration) => {
-                settle_default_collation(&mut alteration.new, session.database_collation);
+                settle_default(&mut alteration.new, session.database_collator());
                 alteration.plan_constraints(Scope { session, tables: &tables })?;
                 alteration.method()?;
                 alteration.steps()?;

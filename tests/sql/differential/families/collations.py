@@ -5,6 +5,7 @@ from .expressions import COMPARISONS
 
 COLLATIONS = ["utf8mb4_0900_bin", "utf8mb4_bin", "utf8mb4_general_ci", "utf8mb3_general_ci", "utf8mb4_0900_ai_ci"]
 COLLATIONS += ["utf8mb4_unicode_ci", "utf8mb4_unicode_520_ci", "latin1_swedish_ci", "latin1_bin"]
+COLLATIONS += ["utf8mb4_0900_as_ci", "utf8mb4_0900_as_cs"]
 WORDS = ["pear", "PEAR", "Pear", "pêar", "pear ", "peas", "p", "", " ", "Zoo", "zoo", "ö", "O", "straße", "STRASSE"]
 WORDS += ["ß", "12", "æ", "p-r"]
 PATTERNS = ["p%", "P_ar", "%A%", "%o", "_", "pear", "%-%"]

@@ -7,7 +7,7 @@ use twofold_proto::{collation::Repertoire, schema::Column, value::Value};
 use crate::{
     bind::BoundTable,
     charset::Charset,
-    collation,
+    collator,
     error::{SqlError, codes},
     expression::{
         Context,
@@ -37,14 +37,14 @@ impl<'s> Side<'s> {
     fn has_member(self, text: &str) -> bool {
         members(&self.column.declared)
             .iter()
-            .any(|member| self.column.collation.compare(member, text).is_eq())
+            .any(|member| self.column.collator().compare(member, text).is_eq())
     }
 
     /// Whether MySQL needs two bytes for the length of this VARCHAR or VARBINARY; `None` for other types.
     fn has_long_length(self) -> Option<bool> {
         match self.declared.sql_type {
             SqlType::Varchar(chars) => Some(
-                u64::from(chars) * u64::from(collation::charset(self.column.collation).char_bytes) > 0xff,
+                u64::from(chars) * u64::from(collator::charset(self.column.collator()).char_bytes) > 0xff,
             ),
             SqlType::Varbinary(bytes) => Some(bytes > 0xff),
             _ => None,
@@ -126,8 +126,8 @@ impl Change<'_> {
         let (from, to) = (self.from, self.to);
         from.has_long_length().is_some()
             && from.has_long_length() == to.has_long_length()
-            && (from.declared.sql_type.is_binary(), from.column.collation)
-                == (to.declared.sql_type.is_binary(), to.column.collation)
+            && (from.declared.sql_type.is_binary(), from.column.collator())
+                == (to.declared.sql_type.is_binary(), to.column.collator())
     }
 
     /// Rounds a number or a time. MySQL passes it through a BIGINT.
@@ -181,7 +181,7 @@ impl Change<'_> {
             }
         }
         let is_latin1 = from.is_text() && self.from.column.collation.repertoire() == Repertoire::Latin1;
-        let is_same_set = self.from.column.collation == self.to.column.collation;
+        let is_same_set = self.from.column.collator() == self.to.column.collator();
         // MySQL shortens a string within its type as "truncated", where all other conversions say "too long".
         let (datum, is_cut) = match (datum, from, to) {
             (datum, _, SqlType::Json) if self.normalizes_json && from != to => {

@@ -13,7 +13,7 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     key::encode_key,
@@ -28,10 +28,10 @@ use twofold_proto::{
 
 use crate::{
     bind::{
-        BoundTable, Define, TableName, check_members, inherit_collation,
-        partition_values::check_partition_values, settle_default_collation, table_exists,
+        BoundTable, Define, TableName, check_members, inherit_collator,
+        partition_values::check_partition_values, settle_default, table_exists,
     },
-    collation,
+    collator,
     error::{SqlError, codes},
     exec::{Compiled, IndexScan},
     expression::{Context, Level},
@@ -117,10 +117,10 @@ async fn on_database(
     handle: &Handle,
     name: &str,
     kind: OperationKind,
-    collation: Collation,
-) -> Result<(ResultCode, Collation), SqlError> {
+    collation: Collator,
+) -> Result<(ResultCode, Collator), SqlError> {
     let schema = ensure(handle, databases_table).await?;
-    let values = [ValueRef::from(name), ValueRef::from(collation::name(collation))];
+    let values = [ValueRef::from(name), ValueRef::from(collator::name(collation))];
     let refused = |refusal: twofold_proto::operation::Refusal| refusal.error(&schema, None);
     let mut key = Vec::new();
     encode_key(&schema, &values[..1], &mut key).map_err(refused)?;
@@ -138,19 +138,19 @@ async fn on_database(
     let result = results.get(0)?;
     let result = ResultRef::parse(&mut Reader::new(result, "database")).map_err(Error::from)?;
     let collation = match result.before.and_then(|row| row.values().next()) {
-        Some(Ok(ValueRef::Text(name))) => collation::by_name(&name)?,
+        Some(Ok(ValueRef::Text(name))) => collator::by_name(&name)?,
         _ => collation,
     };
     Ok((result.head.code, collation))
 }
 
 /// By what text of a database's tables compares where nothing is said.
-pub(crate) async fn database_collation(handle: &Handle, name: &str) -> Result<Collation, SqlError> {
+pub(crate) async fn database_collation(handle: &Handle, name: &str) -> Result<Collator, SqlError> {
     // Without the table of databases none was created.
     if handle.tables().table(DATABASES).is_err() {
-        return Ok(collation::DEFAULT);
+        return Ok(collator::DEFAULT);
     }
-    Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.1)
+    Ok(on_database(handle, name, OperationKind::Read, collator::DEFAULT).await?.1)
 }
 
 /// The databases that tables, views or stored programs are in.
@@ -179,7 +179,7 @@ pub(crate) async fn database_exists(handle: &Handle, name: &str) -> Result<bool,
     if handle.tables().table(DATABASES).is_err() || name.chars().count() > 64 {
         return Ok(false);
     }
-    Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.0 == ResultCode::Ok)
+    Ok(on_database(handle, name, OperationKind::Read, collator::DEFAULT).await?.0 == ResultCode::Ok)
 }
 
 /// Fails with 1049 unless the database exists.
@@ -231,7 +231,7 @@ impl Runner {
             Box::pin(self.prepare_partitions(work)).await?;
         }
         self.lock_for_change(define, bound).await?;
-        let mut defined = self.apply_define(define, context, output).await;
+        let mut defined = self.apply_define(statement, define, context, output).await;
         if let Some(work) =
             partition_work.filter(|work| work.leaves_gap && work.deleted.is_some() && defined.is_ok())
         {
@@ -244,11 +244,19 @@ impl Runner {
 
     async fn apply_define(
         &mut self,
+        statement: &Compiled,
         define: &Define,
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
+        let collator = |base| Collator::new(base, statement.extras.database_strength);
         match define {
+            Define::CreateDatabase { name, if_not_exists, collation } => {
+                self.create_database(name, *if_not_exists, collator(*collation), context).await
+            }
+            Define::AlterDatabase { name, collation } => {
+                self.alter_database(name, collation.map(collator)).await
+            }
             Define::Optimize(tables) => self.optimize(tables, context, output).await.map(|()| Outcome::Rows),
             Define::CreateHidden(creation) => {
                 self.create_via_hidden(creation, context, output).await.map(Outcome::Done)
@@ -265,11 +273,11 @@ impl Runner {
     }
 
     /// The names of all databases that may be used, ascending, and by what text of their tables compares where nothing is said.
-    pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collation)>, SqlError> {
+    pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collator)>, SqlError> {
         let mut names = databases_of_tables(self.handle());
         names.extend([crate::session::OWN_DATABASE.into(), INFORMATION.into()]);
-        let by_default = |name| (name, collation::DEFAULT);
-        let mut databases: BTreeMap<String, Collation> = names.into_iter().map(by_default).collect();
+        let by_default = |name| (name, collator::DEFAULT);
+        let mut databases: BTreeMap<String, Collator> = names.into_iter().map(by_default).collect();
         if self.handle().tables().table(DATABASES).is_ok() {
             // The executor scans with one request per worker. A plain scan of this table takes one per partition.
             let mut ours = Runner::of_ours(self.thread.clone());
@@ -278,7 +286,7 @@ impl Runner {
                 Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
             })?;
             for row in rows {
-                databases.insert(row[0].text(), collation::by_name(&row[1].text())?);
+                databases.insert(row[0].text(), collator::by_name(&row[1].text())?);
             }
         }
         let sees_all = self.session.identity.grants.has(Privilege::ShowDatabases);
@@ -292,24 +300,45 @@ impl Runner {
         tables
     }
 
+    async fn create_database(
+        &self,
+        name: &str,
+        if_not_exists: bool,
+        collation: Collator,
+        context: &Context<'_>,
+    ) -> Result<Outcome, Stop> {
+        let text = format!("Can't create database '{name}'; database exists");
+        let error = SqlError::new(codes::DATABASE_EXISTS, text);
+        let there = database_exists(self.handle(), name).await?
+            || on_database(self.handle(), name, OperationKind::Insert, collation).await?.0
+                == ResultCode::AlreadyExists;
+        match there {
+            false => {}
+            true if if_not_exists => context.warnings.borrow_mut().push(Level::Note, error),
+            true => return Err(error.into()),
+        }
+        Ok(Outcome::Done(Done { affected: 1, ..Done::default() }))
+    }
+
+    async fn alter_database(&mut self, name: &str, collation: Option<Collator>) -> Result<Outcome, Stop> {
+        if !database_exists(self.handle(), name).await? {
+            let text = format!("Database '{name}' doesn't exist");
+            return Err(SqlError::new(codes::NO_DATABASE_TO_ALTER, text).into());
+        }
+        if let Some(collation) = collation {
+            on_database(self.handle(), name, OperationKind::Write, collation).await?;
+            if self.session.database.as_deref() == Some(name) {
+                self.session.set_database_collator(collation);
+            }
+        }
+        Ok(Outcome::Done(Done { affected: 1, ..Done::default() }))
+    }
+
     /// Changes the catalog; how many rows or tables that concerns.
     pub(crate) async fn define(&mut self, define: &Define, context: &Context<'_>) -> Result<u64, Stop> {
         let note = |error: SqlError| context.warnings.borrow_mut().push(Level::Note, error);
         let handle = self.handle().clone();
         match define {
-            Define::CreateDatabase { name, if_not_exists, collation } => {
-                let text = format!("Can't create database '{name}'; database exists");
-                let error = SqlError::new(codes::DATABASE_EXISTS, text);
-                let there = database_exists(&handle, name).await?
-                    || on_database(&handle, name, OperationKind::Insert, *collation).await?.0
-                        == ResultCode::AlreadyExists;
-                match there {
-                    false => {}
-                    true if *if_not_exists => note(error),
-                    true => return Err(error.into()),
-                }
-                Ok(1)
-            }
             Define::DropDatabase { name, if_exists } => {
                 let error = SqlError::new(
                     codes::NO_DATABASE_TO_DROP,
@@ -335,10 +364,10 @@ impl Runner {
                 for removal in removals {
                     changed(&handle, removal).await?;
                 }
-                on_database(&handle, name, OperationKind::Delete, collation::DEFAULT).await?;
+                on_database(&handle, name, OperationKind::Delete, collator::DEFAULT).await?;
                 if self.session.database.as_ref() == Some(name) {
                     self.session.database = None;
-                    self.session.database_collation = collation::DEFAULT;
+                    self.session.set_database_collator(collator::DEFAULT);
                 }
                 Ok(count)
             }
@@ -347,7 +376,7 @@ impl Runner {
                 check_database(&handle, &name.database).await?;
                 let mut new = table.clone();
                 let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
-                settle_default_collation(&mut new, of_database);
+                settle_default(&mut new, of_database);
                 check_partition_values(&new, &self.session)?;
                 let known = || handle.tables().table(&table.name).ok().map(|schema| schema.id);
                 let before = known().filter(|_| *if_not_exists);
@@ -410,26 +439,16 @@ impl Runner {
                 names.iter().for_each(|name| self.drop_temporary(name));
                 Ok(0)
             }
-            Define::AlterDatabase { name, collation } => {
-                if !database_exists(&handle, name).await? {
-                    let text = format!("Database '{name}' doesn't exist");
-                    return Err(SqlError::new(codes::NO_DATABASE_TO_ALTER, text).into());
-                }
-                if let Some(collation) = *collation {
-                    on_database(&handle, name, OperationKind::Write, collation).await?;
-                    if self.session.database.as_ref() == Some(name) {
-                        self.session.database_collation = collation;
-                    }
-                }
-                Ok(1)
-            }
             Define::Program(definition) => Ok(self.define_program(definition, context).await.map(|()| 0)?),
             Define::Alter(alteration) => self.alter(alteration, context).await,
             Define::AlterTable { name, changes } => {
                 Ok(self.alter_in_steps(&self.stored_name(name), changes, context).await.map(|()| 0)?)
             }
             Define::Rename { tables, views } => Ok(self.rename(tables, views).await.map(|()| 0)?),
-            Define::CreateHidden(_) | Define::Optimize(_) => unreachable!("`run_define` handles it"),
+            Define::CreateDatabase { .. }
+            | Define::AlterDatabase { .. }
+            | Define::CreateHidden(_)
+            | Define::Optimize(_) => unreachable!("`run_define` handles it"),
             Define::Truncate(name) => self.truncate(&self.stored_name(name)).await,
             Define::CreateView { view, replace } => Ok(self.create_view(view, *replace).await.map(|()| 0)?),
             Define::DropViews { names, if_exists } => {
@@ -444,9 +463,9 @@ impl Runner {
         database: &str,
         columns: &mut [Column],
         inherits: &[u16],
-    ) -> Result<Collation, SqlError> {
+    ) -> Result<Collator, SqlError> {
         let collation = database_collation(self.handle(), database).await?;
-        inherit_collation(columns, inherits, collation);
+        inherit_collator(columns, inherits, collation);
         check_members(columns)?;
         Ok(collation)
     }

@@ -15,7 +15,7 @@ use twofold_proto::{
 
 use super::translation::Translated;
 use crate::{
-    bind::Programs, error::SqlError, exec::Compiled, program::Program, runner::Tables, session::PlanScope,
+    bind::Programs, error::SqlError, exec::Compiled, program::Program, runner::Tables, session::BindScope,
 };
 
 /// Bytes of the definitions whose compiled forms a thread keeps.
@@ -24,7 +24,7 @@ const CACHED_BYTES_MAX: usize = 4 << 20;
 /// A statement of a program as it was last bound.
 #[derive(Clone)]
 pub(super) struct Binding {
-    pub scope: Rc<PlanScope>,
+    pub scope: Rc<BindScope>,
     pub version: CatalogVersion,
     pub statement: Rc<Compiled>,
     /// Whether it is one expression that needs nothing but the program's variables.
@@ -46,7 +46,7 @@ pub(super) struct Loaded {
 
 impl Loaded {
     /// A statement, if it is bound for this catalog and scope.
-    pub fn binding(&self, number: usize, version: CatalogVersion, scope: &Rc<PlanScope>) -> Option<Binding> {
+    pub fn binding(&self, number: usize, version: CatalogVersion, scope: &Rc<BindScope>) -> Option<Binding> {
         let is_valid = |known: &&Binding| {
             known.version == version && (Rc::ptr_eq(&known.scope, scope) || known.scope == *scope)
         };

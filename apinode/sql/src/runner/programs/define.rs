@@ -12,7 +12,7 @@ use twofold_proto::{
 use super::frame::no_such_definer;
 use crate::{
     bind::{ProgramDefinition, TableName, wrong_trigger_database},
-    collation,
+    collator,
     error::SqlError,
     exec::Backend,
     expression::{Context, Level},
@@ -28,7 +28,7 @@ use crate::{
 /// Reports the errors that MySQL finds while it parses a new program, and so without committing the open transaction.
 pub(crate) fn check_body(definition: &ProgramDefinition) -> Result<(), SqlError> {
     let ProgramDefinition::Create { program, table, .. } = definition else { return Ok(()) };
-    let database_collation = collation::name(collation::DEFAULT).to_owned();
+    let database_collation = collator::name(collator::DEFAULT).to_owned();
     match Program::compile(Arc::new(StoredProgram { database_collation, ..program.clone() }), table.clone()) {
         Err(error) if error.code != crate::error::codes::UNKNOWN_COLUMN => Err(error),
         _ => Ok(()),
@@ -87,7 +87,7 @@ impl Runner {
     ) -> Result<StoredProgram, SqlError> {
         check_database(self.handle(), &stored.database).await?;
         stored.database_collation =
-            collation::name(database_collation(self.handle(), &stored.database).await?).to_owned();
+            collator::name(database_collation(self.handle(), &stored.database).await?).to_owned();
         let program = Program::compile(Arc::new(stored.clone()), table)?;
         program
             .refusals()

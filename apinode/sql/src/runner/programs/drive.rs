@@ -22,7 +22,7 @@ use crate::{
         Outcome, Output, Runner, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,
         run::error_warnings, statement::Attempt,
     },
-    session::PlanScope,
+    session::BindScope,
     sql_mode::SqlMode,
     value::Datum,
 };
@@ -38,7 +38,7 @@ pub(super) struct Invocation<'i> {
     /// Whether the client can read result sets of a procedure.
     accepts_results: bool,
     /// What bound statements must have been bound for. Only statements change the scope.
-    pub scope: Rc<PlanScope>,
+    pub scope: Rc<BindScope>,
     pub version: CatalogVersion,
     /// How often it has translated its procedure into a routine.
     pub translations: u8,
@@ -81,7 +81,7 @@ impl Runner {
         writer: &mut dyn Writer,
     ) -> Result<(), Stop> {
         let cursors = std::iter::repeat_with(|| None).take(loaded.program.cursors).collect();
-        let (scope, version) = (Rc::new(self.session.plan_scope()), self.version());
+        let (scope, version) = (Rc::new(self.session.bind_scope()), self.version());
         let mut invocation = Invocation {
             loaded,
             cursors,
@@ -280,7 +280,7 @@ impl Runner {
 
     /// Notes the changes of the catalog and of the session that a statement may have made.
     fn refresh(&self, invocation: &mut Invocation<'_>) {
-        let scope = self.session.plan_scope();
+        let scope = self.session.bind_scope();
         if scope != *invocation.scope {
             invocation.scope = Rc::new(scope);
         }
@@ -305,7 +305,7 @@ impl Runner {
         }
         let parsed = &invocation.loaded.program.statements[number];
         let (statement, keep) = Box::pin(self.bind_to_run(parsed, machine.values())).await?;
-        let (scope, version) = (Rc::new(self.session.plan_scope()), invocation.version);
+        let (scope, version) = (Rc::new(self.session.bind_scope()), invocation.version);
         let binding = Binding { scope, version, is_plain: is_plain(&statement), statement };
         if cell.replace(keep.map(|_| binding.clone())).is_some() || cell.borrow().is_some() {
             invocation.loaded.generation.update(|generation| generation + 1);

@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use twofold_proto::{collation::Collation, stored_program::ProgramKind};
+use twofold_proto::{collation::Collator, stored_program::ProgramKind};
 
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
@@ -33,7 +33,7 @@ pub(crate) fn stack_position() -> usize {
 pub(super) struct Frame {
     pub program: Rc<Program>,
     database: Option<String>,
-    database_collation: Collation,
+    database_collation: Collator,
     sql_mode: SqlMode,
     literals: Encoding,
     /// The identity that the definer's has replaced; `Some(None)` if that was the user's own.
@@ -157,10 +157,7 @@ impl Runner {
         programs.frames.push(Frame {
             program: program.clone(),
             database: session.database.replace(stored.database.clone()),
-            database_collation: std::mem::replace(
-                &mut session.database_collation,
-                environment.database_collation,
-            ),
+            database_collation: session.database_collator(),
             sql_mode: session.sql_mode,
             literals: std::mem::replace(&mut session.charsets.connection, environment.literals),
             identity,
@@ -169,6 +166,7 @@ impl Runner {
             caller,
         });
         session.use_sql_mode(environment.sql_mode);
+        session.set_database_collator(program.database_collator);
         Ok(programs
             .memory
             .get_or_insert_with(|| Kept::with_limit(self.share.clone(), session.query_memory()))
@@ -181,7 +179,8 @@ impl Runner {
         while programs.frames.len() > depth
             && let Some(frame) = programs.frames.pop()
         {
-            (session.database, session.database_collation) = (frame.database, frame.database_collation);
+            session.database = frame.database;
+            session.set_database_collator(frame.database_collation);
             session.charsets.connection = frame.literals;
             session.use_sql_mode(frame.sql_mode);
             if let Some(identity) = frame.identity.and_then(|outer| outer.or_else(|| programs.user.take())) {

@@ -16,7 +16,7 @@ use crate::{
         routine::{Translator, entries},
     },
     runner::Runner,
-    session::PlanScope,
+    session::BindScope,
 };
 
 /// The procedures of a routine.
@@ -44,7 +44,7 @@ pub(super) struct Sendable {
 /// The translation of a procedure.
 pub(super) struct Translated {
     version: CatalogVersion,
-    scope: Rc<PlanScope>,
+    scope: Rc<BindScope>,
     pub members: Vec<Member>,
     /// `None` if the routine would save no round trip, or exceeds a limit.
     pub sendable: Option<Sendable>,
@@ -52,7 +52,7 @@ pub(super) struct Translated {
 
 impl Translated {
     /// Whether it is valid for this catalog and scope.
-    pub fn applies(&self, version: CatalogVersion, scope: &Rc<PlanScope>) -> bool {
+    pub fn applies(&self, version: CatalogVersion, scope: &Rc<BindScope>) -> bool {
         self.version == version && (Rc::ptr_eq(&self.scope, scope) || self.scope == *scope)
     }
 
@@ -72,7 +72,7 @@ fn shares_frame(callee: &Program, first: &Program) -> bool {
         (&own.definer_user, &own.definer_host) == (&other.definer_user, &other.definer_host);
     let settings = |program: &Program| {
         let environment = program.environment;
-        (environment.sql_mode, environment.literals, environment.database_collation)
+        (environment.sql_mode, environment.literals, program.database_collator)
     };
     own.database == other.database
         && (own.invoker || !other.invoker && has_same_definer)
@@ -82,7 +82,7 @@ fn shares_frame(callee: &Program, first: &Program) -> bool {
 struct Builder<'b> {
     runner: &'b Runner,
     version: CatalogVersion,
-    scope: &'b Rc<PlanScope>,
+    scope: &'b Rc<BindScope>,
     first: &'b Program,
     routine: Routine,
     members: Vec<Member>,
@@ -140,7 +140,7 @@ impl Runner {
         &self,
         loaded: &Rc<Loaded>,
         version: CatalogVersion,
-        scope: &Rc<PlanScope>,
+        scope: &Rc<BindScope>,
     ) -> Translated {
         let (routine, members, unfinished) = Default::default();
         let mut builder =

@@ -7,7 +7,7 @@ use crate::{
     information::{
         Catalog, View,
         added::{GLOBAL_STATUS, TIME_ZONE_NAME},
-        privileges, sizes,
+        privileges, schemata_row, sizes,
     },
     runner::{counters, run::Runner},
     session::OWN_DATABASE,
@@ -51,6 +51,14 @@ impl Runner {
                     .flat_map(|(account, grants)| privileges::rows(view, account, grants))
                     .collect());
             }
+            View::Schemata => {
+                return Ok(self
+                    .databases()
+                    .await?
+                    .iter()
+                    .map(|(name, collator)| schemata_row(name, *collator))
+                    .collect());
+            }
             _ => {}
         }
         let is_wanted = view.name_filter(filter, context);
@@ -66,8 +74,9 @@ impl Runner {
             }
             return Ok(rows);
         }
-        if matches!(view, View::Schemata | View::Tables) {
-            catalog.databases = self.databases().await?;
+        if view == View::Tables {
+            catalog.databases =
+                self.databases().await?.into_iter().map(|(name, own)| (name, own.base())).collect();
         }
         let tables = catalog.tables.iter().map(|(_, schema)| &**schema).filter(|_| view == View::Tables);
         let counters = counters::next_ids(self.handle(), tables).await?;

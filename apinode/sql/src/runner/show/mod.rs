@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     bind::{Extras, Show, TableName, show_create_with_constraints, with_local_defaults},
-    collation,
+    collator,
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
     information::{self, View, performance::Performance, privileges::restrict_columns},
@@ -40,7 +40,7 @@ pub(crate) fn text_columns<const N: usize>(names: [&str; N]) -> Vec<ResultColumn
 }
 
 pub fn is_like(name: &str, pattern: &Option<String>) -> bool {
-    pattern.as_ref().is_none_or(|pattern| like(name, pattern, Some('\\'), collation::DEFAULT) == Some(true))
+    pattern.as_ref().is_none_or(|pattern| like(name, pattern, Some('\\'), Collation::AiCi) == Some(true))
 }
 
 /// Matches the name of a database or a table, in which case counts.
@@ -181,7 +181,7 @@ impl Runner {
             Show::CreateDatabase(name) | Show::CreateDatabaseIfMissing(name) => {
                 check_database(self.handle(), name).await?;
                 let collation = database_collation(self.handle(), name).await?;
-                let (charset, collation) = (collation::charset(collation).name, collation::name(collation));
+                let (charset, collation) = (collator::charset(collation).name, collator::name(collation));
                 let condition =
                     if matches!(show, Show::CreateDatabase(_)) { "" } else { "/*!32312 IF NOT EXISTS*/ " };
                 let text = format!(

@@ -1,0 +1,174 @@
+//! The successor of [`Collation`], which is released and so cannot gain variants.
+
+use std::cmp::Ordering;
+
+use super::{Collation, Method, Repertoire, first_difference, levels};
+use crate::format::ClusterVersion;
+
+/// The last level of the Unicode Collation Algorithm that a comparison considers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+pub enum Strength {
+    /// Letters. Every [`Collation`] has this one level.
+    #[default]
+    Primary,
+    /// Accents.
+    Secondary,
+    /// Case, width and other variants.
+    Tertiary,
+}
+
+/// Any supported collation: a [`Collation`], or [`Collation::AiCi`] at a greater strength.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+pub struct Collator {
+    base: Collation,
+    strength: Strength,
+}
+
+impl From<Collation> for Collator {
+    #[inline]
+    fn from(base: Collation) -> Collator {
+        Collator { base, strength: Strength::Primary }
+    }
+}
+
+impl Collator {
+    /// `utf8mb4_0900_bin`.
+    pub const BINARY: Collator = Collator::new(Collation::Binary, Strength::Primary);
+    /// `utf8mb4_0900_ai_ci`.
+    pub const AI_CI: Collator = Collator::new(Collation::AiCi, Strength::Primary);
+    /// `utf8mb4_0900_as_ci`.
+    pub const AS_CI: Collator = Collator::new(Collation::AiCi, Strength::Secondary);
+    /// `utf8mb4_0900_as_cs`.
+    pub const AS_CS: Collator = Collator::new(Collation::AiCi, Strength::Tertiary);
+
+    /// All of them, by [number](Collator::number).
+    pub const ALL: [Collator; 18] = {
+        let (mut all, mut at) = ([Collator::AS_CS; 18], 0);
+        while at < Collation::ALL.len() {
+            all[at] = Collator::new(Collation::ALL[at], Strength::Primary);
+            at += 1;
+        }
+        all[at] = Collator::AS_CI;
+        all
+    };
+
+    /// The strength applies only to [`Collation::AiCi`].
+    #[inline]
+    pub const fn new(base: Collation, strength: Strength) -> Collator {
+        Collator {
+            base,
+            strength: if matches!(base, Collation::AiCi) { strength } else { Strength::Primary },
+        }
+    }
+
+    /// The nearest released collation, which has the same character set.
+    #[inline]
+    pub fn base(self) -> Collation {
+        self.base
+    }
+
+    /// Its strength.
+    #[inline]
+    pub fn strength(self) -> Strength {
+        self.strength
+    }
+
+    /// Its number in messages.
+    pub fn number(self) -> u8 {
+        match self.strength {
+            Strength::Primary => self.base as u8,
+            greater => Collation::ALL.len() as u8 - 1 + greater as u8,
+        }
+    }
+
+    /// The cluster version that introduced it.
+    pub fn since(self) -> ClusterVersion {
+        if self.strength == Strength::Primary { self.base.since() } else { ClusterVersion::V22 }
+    }
+
+    /// See [`Collation::repertoire`].
+    pub fn repertoire(self) -> Repertoire {
+        self.base.repertoire()
+    }
+
+    /// See [`Collation::is_binary`].
+    #[inline]
+    pub fn is_binary(self) -> bool {
+        self.base.is_binary()
+    }
+
+    /// See [`Collation::is_by_code_point`].
+    pub fn is_by_code_point(self) -> bool {
+        self.base.is_by_code_point()
+    }
+
+    /// See [`Collation::is_exact`].
+    pub fn is_exact(self) -> bool {
+        self.base.is_exact()
+    }
+
+    /// Whether no two printable ASCII characters are equal.
+    pub fn is_case_sensitive(self) -> bool {
+        self.is_exact() || self.strength == Strength::Tertiary
+    }
+
+    /// Appends the sort key of a text.
+    #[inline]
+    pub fn put_sort_key(self, text: &str, out: &mut Vec<u8>) {
+        match self.strength {
+            Strength::Primary => self.base.put_sort_key(text, out),
+            strength => levels::put_sort_key(text, strength, out),
+        }
+    }
+
+    /// The sort key of a text.
+    pub fn sort_key(self, text: &str) -> Vec<u8> {
+        let mut key = Vec::with_capacity(text.len() + 1 + 4 * self.strength as usize);
+        self.put_sort_key(text, &mut key);
+        key
+    }
+
+    /// The part of a sort key that holds the primary weights.
+    pub(crate) fn primary_part(self, key: &[u8]) -> &[u8] {
+        match self.strength {
+            Strength::Primary => key,
+            _ => key.split(|byte| *byte == levels::SEPARATOR).next().unwrap_or(key),
+        }
+    }
+
+    /// Appends bytes that equal words share, and that begin with those of any prefix of the word. They have no useful order.
+    #[inline]
+    pub(crate) fn put_term(self, word: &str, out: &mut Vec<u8>) {
+        if self.strength > Strength::Primary {
+            return levels::put_term(word, self.strength, out);
+        }
+        self.base.put_sort_key(word, out);
+        if matches!(self.base.method(), Method::PaddedBytes | Method::PaddedGeneral | Method::Table(_)) {
+            out.pop();
+        }
+    }
+
+    /// See [`Collation::text_of_key`].
+    pub fn text_of_key(self, key: &[u8]) -> String {
+        let primary = self.primary_part(key);
+        let letters = self.base.text_of_key(primary);
+        match key.get(primary.len() + 1..) {
+            Some(further) => levels::respell(&letters, further),
+            None => letters,
+        }
+    }
+
+    /// Compares two texts as their sort keys do.
+    #[inline]
+    pub fn compare(self, a: &str, b: &str) -> Ordering {
+        if self.strength == Strength::Primary { self.base.compare(a, b) } else { self.compare_levels(a, b) }
+    }
+
+    fn compare_levels(self, a: &str, b: &str) -> Ordering {
+        match first_difference(a.as_bytes(), b.as_bytes()) {
+            Some(order) if order.is_ne() => order,
+            _ if a == b => Ordering::Equal,
+            _ => self.sort_key(a).cmp(&self.sort_key(b)),
+        }
+    }
+}
