@@ -434,6 +434,17 @@ fn the_search_indexes_and_roles_of_cluster_version_21_are_kept() {
     check(&cluster, "version-21");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_accent_sensitive_keys_of_cluster_version_22_are_found() {
+    let cluster = open("version-22");
+    assert_eq!(versions(&cluster), [22, NEWEST]);
+    let read = |path| fs::read_to_string(path).unwrap();
+    let rows = sql(&cluster, &read(fixture("sql", "check-accents.sql")));
+    assert_eq!(rows, read(fixture("version-22", "expected-accents.txt")));
+    check(&cluster, "version-22");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
