@@ -23,7 +23,8 @@ proptest! {
 
     #[test]
     fn ascii_shortcuts_agree_with_sort_keys(texts in prop::collection::vec("[\\x01\\t _lLm\u{b7}]{0,3}", 20)) {
-        for collation in Collator::ALL { for (a, b) in texts.iter().flat_map(|a| texts.iter().map(move |b| (a, b))) {
+        for collation in Collator::ALL {
+            for (a, b) in texts.iter().flat_map(|a| texts.iter().map(move |b| (a, b))) {
                 prop_assert_eq!(collation.compare(a, b), collation.sort_key(a).cmp(&collation.sort_key(b)));
             }
         }
@@ -31,7 +32,8 @@ proptest! {
 
     #[test]
     fn sort_keys_compare_as_their_texts(a in near_text(), b in near_text(), any: String) {
-        for collation in Collator::ALL { let keys = [&a, &b, &any].map(|text| collation.sort_key(text));
+        for collation in Collator::ALL {
+            let keys = [&a, &b, &any].map(|text| collation.sort_key(text));
             prop_assert_eq!(collation.compare(&a, &b), keys[0].cmp(&keys[1]));
             prop_assert_eq!(collation.compare(&a, &any), keys[0].cmp(&keys[2]));
             prop_assert!(collation != Collator::AI_CI || keys.iter().all(|key| !key.contains(&0)));

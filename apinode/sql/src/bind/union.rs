@@ -180,7 +180,10 @@ impl Binder<'_> {
         let compares_rows = parts.iter().any(|part| !part.all || part.operation != SetOperation::Union);
         let made = self.with_common_types(made_of(parts));
         // MySQL also refuses UNION ALL, but release 0.1.1 accepts that for its collations.
-        let is_mixed = |column| matches!(made.derivation(column), Derivation::Mixed(a, b) if compares_rows || a.strength().max(b.strength()) > Strength::Primary);
+        let is_mixed = |column| match made.derivation(column) {
+            Derivation::Mixed(a, b) => compares_rows || a.strength().max(b.strength()) > Strength::Primary,
+            _ => false,
+        };
         if (0..made.columns.len()).any(is_mixed) {
             return Err(SqlError::new(
                 codes::UNION_COLLATIONS,

@@ -90,7 +90,7 @@ pub(super) fn scan_of(graph: &Graph, input: usize) -> Option<&Scan> {
     if let Node::Scan(scan) = &graph.inputs[input].planned.plan.node { Some(scan) } else { None }
 }
 
-fn hash_equality(graph: &Graph, condition: usize) -> &Equality {
+fn equality(graph: &Graph, condition: usize) -> &Equality {
     graph.conditions[condition].equality.as_ref().expect("a key is an equality")
 }
 
@@ -239,11 +239,11 @@ impl Optimizer<'_> {
             (supplied, order.driver.is_some_and(|driver| other(key) == 1 << driver), key)
         };
         step.keys.retain(|key| {
-            let class = hash_equality(graph, *key).class;
+            let class = equality(graph, *key).class;
             class.is_none()
                 || all
                     .iter()
-                    .all(|rival| hash_equality(graph, *rival).class != class || rank(*rival) <= rank(*key))
+                    .all(|rival| equality(graph, *rival).class != class || rank(*rival) <= rank(*key))
         });
         step
     }
@@ -252,7 +252,7 @@ impl Optimizer<'_> {
     fn key_selectivity(&self, graph: &Graph, order: &Order, step: &Step) -> f64 {
         let mut by_input: BTreeMap<Inputs, Vec<[Option<ColumnId>; 2]>> = BTreeMap::new();
         for key in &step.keys {
-            let sides = hash_equality(graph, *key).toward(step.input).map(column);
+            let sides = equality(graph, *key).toward(step.input).map(column);
             by_input.entry(graph.conditions[*key].reads & order.joined).or_default().push(sides);
         }
         let of_pair = |(other, keys): (Inputs, Vec<[Option<ColumnId>; 2]>)| {
@@ -360,7 +360,7 @@ impl Optimizer<'_> {
         let columns: Vec<ColumnId> = step
             .keys
             .iter()
-            .filter_map(|key| column(hash_equality(search.graph, *key).toward(step.input)[1]))
+            .filter_map(|key| column(equality(search.graph, *key).toward(step.input)[1]))
             .collect();
         let restricted = self.restricted(right, &columns, order.rows);
         let hash_left = restricted.cost + (1.5 * order.rows + restricted.rows) * HANDLE_ROW;
@@ -408,7 +408,7 @@ impl Optimizer<'_> {
         {
             return None;
         }
-        let keys: Vec<&Equality> = step.keys.iter().map(|key| hash_equality(graph, *key)).collect();
+        let keys: Vec<&Equality> = step.keys.iter().map(|key| equality(graph, *key)).collect();
         let columns: Vec<usize> =
             keys.iter().filter_map(|key| scan.column(column(key.toward(step.input)[1])?)).collect();
         if let Some(pushdown) = colocated(driver, scan, &keys, step.input)
