@@ -25,6 +25,8 @@ impl RealMemcached {
         let mut command = Command::new(&program);
         command.args(["-l", "127.0.0.1", "-p", &port.number().to_string(), "-U", "0"]);
         command.args(["-W", "-X", "-o", "no_lru_crawler,no_slab_reassign"]);
+        // These make its counters deterministic; see tests/clients/memcached_binary.
+        command.args(["--slab-min-size", "16384", "-o", "no_lru_maintainer"]);
         if fs::metadata("/proc/self").unwrap().uid() == 0 {
             command.args(["-u", "nobody"]);
         }
