@@ -324,6 +324,11 @@ impl Fold {
         }
     }
 
+    /// Whether the values of one group are equal under this collation.
+    pub fn implies_equality(self, collation: Collator) -> bool {
+        self == Fold::None || self == Fold::Text(collation)
+    }
+
     /// The nearest released value.
     pub fn base(self) -> Folding {
         match self {

@@ -400,7 +400,8 @@ impl Target<'_> {
         let member = if super::datum_type(datum).is_number() {
             numbered(datum.to_f64() as usize)
         } else {
-            let named = members.iter().find(|member| self.column.collator().compare(member, text).is_eq());
+            let collator = self.column.collator();
+            let named = members.iter().find(|member| collator.compare(member, text).is_eq());
             named.or_else(|| numbered(position(text)?))
         };
         // LOAD DATA has already reported the value that it has replaced by the empty string.
@@ -422,8 +423,9 @@ impl Target<'_> {
             }
             .into();
         } else if !text.trim_end_matches(' ').is_empty() {
+            let collator = self.column.collator();
             for item in text.trim_end_matches(' ').split(',') {
-                match members.iter().position(|member| self.column.collator().compare(member, item).is_eq()) {
+                match members.iter().position(|member| collator.compare(member, item).is_eq()) {
                     Some(position) => chosen |= 1 << position.min(127),
                     None => is_valid = false,
                 }

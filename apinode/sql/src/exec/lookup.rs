@@ -50,10 +50,9 @@ pub(super) fn through_groups(
     columns: &[ColumnId],
 ) -> Vec<KeySet> {
     let is_key = |part: &KeyPart| {
-        let agrees = |folding: Fold| folding == Fold::None || folding == Fold::Text(part.collation);
-        keys.iter()
-            .map(Fold::split)
-            .any(|(key, folding)| column(key).is_some_and(|at| columns[at] == part.id) && agrees(folding))
+        keys.iter().map(Fold::split).any(|(key, folding)| {
+            column(key).is_some_and(|at| columns[at] == part.id) && folding.implies_equality(part.collation)
+        })
     };
     sets.iter_mut().for_each(|set| set.parts.retain(is_key));
     sets

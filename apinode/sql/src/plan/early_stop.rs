@@ -78,7 +78,7 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
 fn is_key(keys: &[(Expr, Folding)], id: ColumnId, collation: Collator) -> bool {
     keys.iter()
         .map(Fold::split)
-        .any(|(key, fold)| column(key) == Some(id) && (fold == Fold::None || fold == Fold::Text(collation)))
+        .any(|(key, fold)| column(key) == Some(id) && fold.implies_equality(collation))
 }
 
 impl Optimizer<'_> {
