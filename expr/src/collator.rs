@@ -73,9 +73,9 @@ pub fn illegal(a: Collator, b: Collator, derivation: &str) -> SqlError {
 pub enum Derivation {
     /// The value is not text.
     Ignorable,
-    /// It consists of literals, which have the connection's collation. A select list records that collation's strength, because
-    /// the planner is given only its base.
-    Coercible(Strength),
+    /// It consists of literals. `None` stands for the connection's collation. A select list records the collation if the statement
+    /// cannot infer it: the planner is not given the connection's strength, and a view has its own connection settings.
+    Coercible(Option<Collator>),
     /// A column.
     Implicit(Collator),
     /// Columns with conflicting collations. The value sorts by the first.
@@ -88,14 +88,13 @@ use Derivation::*;
 
 impl Derivation {
     /// That of a literal.
-    pub const LITERAL: Derivation = Coercible(Strength::Primary);
+    pub const LITERAL: Derivation = Coercible(None);
 
     /// The value's collation, given that of literals.
     pub fn collator(self, literals: Collator) -> Collator {
         match self {
             Ignorable => Collator::BINARY,
-            Coercible(Strength::Primary) => literals,
-            Coercible(strength) => Collator::new(Collation::AiCi, strength),
+            Coercible(own) => own.unwrap_or(literals),
             Implicit(collator) | Explicit(collator) | Mixed(collator, _) => collator,
         }
     }
@@ -124,7 +123,12 @@ impl Derivation {
             (Implicit(a), Implicit(_)) | (Implicit(_), Implicit(a)) if a.is_by_code_point() => Implicit(a),
             (Implicit(a), Implicit(b)) => Mixed(a, b),
             (one @ Implicit(_), _) | (_, one @ Implicit(_)) => one,
-            (Coercible(a), Coercible(b)) => Coercible(a.max(b)),
+            // A binary collation wins. MySQL refuses other mixes, which earlier releases compare by the connection's collation.
+            (Coercible(a), Coercible(b)) => Coercible(std::cmp::max_by_key(b, a, |own| {
+                own.map_or((false, Strength::Primary, true), |own| {
+                    (own.is_by_code_point(), own.strength(), false)
+                })
+            })),
             (one @ Coercible(_), _) | (_, one @ Coercible(_)) => one,
             (Ignorable, Ignorable) => Ignorable,
         })
@@ -133,9 +137,12 @@ impl Derivation {
 
 /// The bound tree has fields of the released type, which holds each of these as `Mixed(AiCi, tag)`. No real conflict has that form,
 /// because the tags have smaller character sets and would lose. Older callers derive `AiCi` from it.
-const TAGS: [(Derivation, Collation); 6] = [
-    (Coercible(Strength::Secondary), Collation::AsciiGeneralCi),
-    (Coercible(Strength::Tertiary), Collation::AsciiBinary),
+///
+/// It holds literals of any other collation as a conflict of that collation with itself.
+const TAGS: [(Derivation, Collation); 7] = [
+    (Coercible(Some(Collator::AI_CI)), Collation::Latin1SwedishCi),
+    (Coercible(Some(Collator::AS_CI)), Collation::AsciiGeneralCi),
+    (Coercible(Some(Collator::AS_CS)), Collation::AsciiBinary),
     (Implicit(Collator::AS_CI), Collation::Latin1GeneralCi),
     (Implicit(Collator::AS_CS), Collation::Latin1Binary),
     (Explicit(Collator::AS_CI), Collation::Mb3GeneralCi),
@@ -150,7 +157,8 @@ impl From<Derivation> for Coercibility {
             _ if let Some((_, tag)) = TAGS.iter().find(|(own, _)| *own == derivation) => {
                 Coercibility::Mixed(Collation::AiCi, *tag)
             }
-            Coercible(_) => Coercibility::Coercible,
+            Coercible(None) => Coercibility::Coercible,
+            Coercible(Some(own)) => Coercibility::Mixed(own.base(), own.base()),
             Implicit(collator) => Coercibility::Implicit(collator.base()),
             Mixed(a, b) => Coercibility::Mixed(a.base(), b.base()),
             Explicit(collator) => Coercibility::Explicit(collator.base()),
@@ -169,6 +177,7 @@ impl From<Coercibility> for Derivation {
             {
                 *derivation
             }
+            Coercibility::Mixed(a, b) if a == b && a != Collation::AiCi => Coercible(Some(a.into())),
             Coercibility::Mixed(a, b) => Mixed(a.into(), b.into()),
             Coercibility::Explicit(collation) => Explicit(collation.into()),
         }
@@ -192,13 +201,16 @@ mod tests {
     fn the_released_type_holds_every_derivation() {
         let stored = |derivation| Derivation::from(Coercibility::from(derivation));
         for a in Collator::ALL {
-            for derivation in [Ignorable, Coercible(a.strength()), Implicit(a), Explicit(a)] {
+            for derivation in [Ignorable, Coercible(None), Coercible(Some(a)), Implicit(a), Explicit(a)] {
                 assert_eq!(stored(derivation), derivation);
             }
             assert_eq!(Coercibility::from(Implicit(a)).collation(Collation::Binary), a.base());
             for b in Collator::ALL {
                 let both = Implicit(a).and(Implicit(b)).unwrap();
                 assert_eq!(matches!(stored(both), Mixed(..)), matches!(both, Mixed(..)), "{both:?}");
+                if let Mixed(first, second) = both {
+                    assert!(matches!(stored(Mixed(binary_of(first), second)), Mixed(..)), "{both:?}");
+                }
             }
         }
     }

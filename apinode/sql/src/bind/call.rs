@@ -321,7 +321,7 @@ impl Binder<'_> {
             ("coercibility", Derivation::Implicit(_)) => Datum::Int(2),
             ("coercibility", _) => Datum::Int(if of.is_binary() && !operand.is_constant() { 2 } else { 4 }),
             (_, Derivation::Ignorable) => "binary".into(),
-            ("charset", Derivation::Coercible(_)) => connection.charset.name().into(),
+            ("charset", Derivation::LITERAL) => connection.charset.name().into(),
             ("charset", _) => collator::charset(self.collation(coercibility)).name.into(),
             (_, Derivation::LITERAL) => connection.name.into(),
             _ => collator::name(self.collation(coercibility)).into(),

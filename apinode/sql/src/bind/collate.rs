@@ -1,6 +1,6 @@
 //! By which collation texts of a statement compare.
 
-use twofold_proto::collation::{Collation, Collator};
+use twofold_proto::collation::{Collation, Collator, Repertoire, Strength};
 
 use super::{
     Binder, Made, Output, Rows, Source, Subquery, WINDOWS, What, WindowFunction,
@@ -163,8 +163,21 @@ impl Binder<'_> {
     /// A derivation as a select list records it.
     pub(super) fn recorded(&self, derivation: Derivation) -> Coercibility {
         match derivation {
-            Derivation::LITERAL => Derivation::Coercible(self.session.collator().strength()).into(),
+            Derivation::LITERAL => Derivation::Coercible(self.recorded_for_literals()).into(),
             other => other.into(),
+        }
+    }
+
+    fn recorded_for_literals(&self) -> Option<Collator> {
+        let own = self.session.collator();
+        if own.strength() == Strength::Primary && !self.within.is_some_and(|within| within.changes_collation)
+        {
+            None
+        } else if own.repertoire() == Repertoire::Unicode {
+            Some(own)
+        } else {
+            // Text is not narrowed to the view's character set, whose collations equate all characters outside it.
+            own.is_case_sensitive().then(|| Collation::PaddedBinary.into())
         }
     }
 

@@ -94,6 +94,8 @@ pub(super) struct Within<'a> {
     outer: Option<&'a Within<'a>>,
     /// Whether the view has SQL SECURITY DEFINER.
     runs_as_definer: bool,
+    /// Whether this view, or one around it, has another `collation_connection` than the statement.
+    pub changes_collation: bool,
     /// Collects the changes that make the query's text fit for storing.
     edits: Option<&'a RefCell<Edits>>,
     /// Whether unqualified table names get `database` as their qualifier.
@@ -147,8 +149,10 @@ impl<'a> Binder<'a> {
             return Err(SqlError::new(codes::VIEW_NO_EXPLAIN, text));
         }
         views.count(&view)?;
-        let within = Within { runs_as_definer: !view.invoker, ..self.enter(name, Some(&name.database)) };
-        let bound = self.view_query(&view.query, &self.session_for(&view)?, &within);
+        let session = self.session_for(&view)?;
+        let mut within = Within { runs_as_definer: !view.invoker, ..self.enter(name, Some(&name.database)) };
+        within.changes_collation |= session.collator() != self.session.collator();
+        let bound = self.view_query(&view.query, &session, &within);
         let mut made = bound.map_err(|error| match error.code {
             codes::VIEW_RECURSIVE | codes::STACK_OVERRUN | codes::TOO_MANY_TABLES => error,
             _ => invalid(name),
@@ -166,6 +170,7 @@ impl<'a> Binder<'a> {
             database,
             outer: self.within,
             runs_as_definer: false,
+            changes_collation: self.within.is_some_and(|outer| outer.changes_collation),
             edits: None,
             qualifies: false,
             meanings: None,
