@@ -24,9 +24,8 @@ SURFACES = {
 }
 
 
-def rust_api(source, target, *options, with_hidden=False):
-    """Hidden items are no promise, but a released item may be re-exported from a hidden module."""
-    flags = "-Zunstable-options --output-format=json" + " --document-hidden-items" * with_hidden
+def rust_api(source, target, *options, rustdoc_flags=""):
+    flags = f"-Zunstable-options --output-format=json {rustdoc_flags}"
     environment = {"RUSTDOC": str(HERE / "rustdoc"), "RUSTDOCFLAGS": flags, "CARGO_TARGET_DIR": str(target)}
     # Cargo knows only rustdoc's HTML output. Without the index pages, it runs rustdoc again for every crate.
     for stale in [*target.glob("doc/twofold*.json"), *target.glob("doc/twofold*/index.html")]:
@@ -92,8 +91,11 @@ def main():
     if options.record:
         record(options.record, source, programs)
         return 0
+    # Hidden items are no promise, but a released item may be re-exported from a hidden module. Denying warnings spares the `docs`
+    # layer its own pass over the libraries.
+    flags = "--document-hidden-items -D warnings"
     # The same packages as in the other layers, so that their dependencies are not checked again.
-    api = rust_api(source, TARGET_DIR, "--locked", "--workspace", "--exclude=twofold", with_hidden=True)
+    api = rust_api(source, TARGET_DIR, "--locked", "--workspace", "--exclude=twofold", rustdoc_flags=flags)
     results = [check_examples(), check("rust", lambda released: api.facts(names_in(released)))]
     for name, describe in SURFACES.items():
         current = set(describe(source, programs))

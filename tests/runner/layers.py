@@ -168,9 +168,11 @@ def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
         # --check reports the same warnings, without rendering pages or merging their search index.
         rustdoc = {"RUSTDOC": os.path.abspath("tests/api/rustdoc"), "RUSTDOCFLAGS": "-D warnings -Zunstable-options --check"}
         # A server binary has the name of its node's library, so their pages would collide in one invocation.
+        # The `api` job documents the libraries too, and fails on their warnings.
+        kinds = ["bins"] if "api" in layers else ["bins", "lib"]
         jobs += [
             command_job(f"docs {kind}", f"cargo doc {workspace} --no-deps --{kind}", **rustdoc, **shared)
-            for kind in ("bins", "lib")
+            for kind in kinds
         ]
         jobs.append(command_job("docs tests", f"cargo test {workspace} --doc --no-fail-fast -- --include-ignored"))
     return jobs

@@ -36,7 +36,7 @@ pub const TEXT_BYTES_MAX: usize = 256 << 10;
 pub enum Method {
     /// FULLTEXT.
     Words(Parser),
-    /// A multi-valued index. One of its columns is hidden, and holds the [elements](elements) of an array.
+    /// A multi-valued index. One of its columns is hidden, and holds the [elements] of an array.
     Array,
     /// VECTOR INDEX.
     Vector {

@@ -309,7 +309,7 @@ impl Twofold {
     }
 }
 
-/// The methods that [`Router`] calls.
+/// The methods that `Router` calls.
 impl Twofold {
     async fn execute_encoded(&self, request: Request<Encoded>) -> Reply<Encoded> {
         let (call, Encoded(encoded)) = {
