@@ -3,6 +3,7 @@
 import itertools
 import json
 import random
+import re
 import socket
 import struct
 import subprocess
@@ -15,6 +16,7 @@ import pymysql
 import suite
 
 OLD, NEW, DIRECTORY = map(Path, sys.argv[1:])
+NEWEST = int(re.search(r"const PROTOCOL_VERSION: u16 = (\d+);", Path("proto/src/link.rs").read_text())[1])
 ACCOUNTS, BALANCE, ROWS = 50, 1000, 20000
 WRITERS_PER_NODE = 4
 # Each writer must commit this often after every step.
@@ -138,6 +140,11 @@ def versions():
     return status["cluster_version"], status["target_version"]
 
 
+def can_finalize():
+    """Two releases can have the same cluster version."""
+    return versions()[0] < NEWEST
+
+
 def hello(version):
     """Sends mgm1 the handshake of a client that supports this version, and returns whether it is accepted."""
     anonymous = struct.pack("<HH", 0, 0xFFFF)
@@ -167,7 +174,7 @@ def test_load_starts_on_the_previous_release():
 def test_every_node_can_be_upgraded_and_rolled_back():
     before = versions()[0]
     restart(NEW, ORDER)
-    assert versions()[0] == before < versions()[1]
+    assert versions() == (before, NEWEST)
     restart(OLD, reversed(ORDER))
     assert versions() == (before, before)
 
@@ -175,15 +182,20 @@ def test_every_node_can_be_upgraded_and_rolled_back():
 def test_nodes_can_be_upgraded_in_any_order():
     restart(NEW, ["api1", "data2", "mgm2"])
     refusal = twofold(NEW, "upgrade", "finalize", MGM, check=False)
-    assert refusal.returncode and "runs an older release" in refusal.stderr, refusal
+    if can_finalize():
+        assert refusal.returncode and "runs an older release" in refusal.stderr, refusal
+    else:
+        assert "nothing to finalize" in refusal.stdout, refusal
     restart(NEW, ["data1", "mgm3", "api2", "mgm1"])
 
 
 def test_a_native_client_of_the_previous_release_works_and_delays_finalizing():
     journal = [MGM, "--threads=1", "--file", DIRECTORY / "journal"]
     with subprocess.Popen([OLD / "twofold-bench", "journal", "--seconds=15", *journal]) as client:
-        until(lambda: "Rust client" in twofold(NEW, "upgrade", "status", MGM).stdout, "the old client connects")
-        assert "Rust client" in twofold(NEW, "upgrade", "finalize", MGM, check=False).stderr
+        until(lambda: journal[-1].exists() and "acknowledged " in journal[-1].read_text(), "the old client writes")
+        if can_finalize():
+            until(lambda: "Rust client" in twofold(NEW, "upgrade", "status", MGM).stdout, "the old client is listed")
+            assert "Rust client" in twofold(NEW, "upgrade", "finalize", MGM, check=False).stderr
         restart(NEW, ["data1"])
     assert client.returncode == 0
     subprocess.run([NEW / "twofold-bench", "verify", *journal], check=True)

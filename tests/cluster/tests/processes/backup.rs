@@ -8,7 +8,10 @@ use std::{
 
 use twofold_cluster_tests::{Cluster, eventually};
 
-use crate::backup_commands::{Backups, ONE_NODE, rows, sql};
+use crate::{
+    backup_commands::{Backups, ONE_NODE, rows, sql},
+    upgrade,
+};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)
@@ -78,6 +81,15 @@ fn a_backup_and_log_of_release_0_1_1_keep_their_meaning() {
     let cluster = Cluster::start(ONE_NODE);
     Backups::new(&cluster, &fixture("0.1.1/backup")).run("restore --until latest");
     check_fixture_data(&cluster);
+}
+
+#[test]
+fn a_backup_and_log_of_release_0_1_2_keep_their_meaning() {
+    let cluster = Cluster::start(ONE_NODE);
+    Backups::new(&cluster, &fixture("0.1.2/backup")).run("restore --until latest");
+    check_fixture_data(&cluster);
+    upgrade::check_parts(&cluster, "0.1.2", &["search", "accents"]);
+    upgrade::check_redis_streams(&cluster);
 }
 
 #[test]

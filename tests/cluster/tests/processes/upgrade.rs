@@ -119,21 +119,40 @@ fn data_of_release_0_1_0_survives_finalizing_and_a_kill() {
     assert_eq!(sql(&cluster, "SELECT MAX(id) AS id FROM d.counted"), "id\n513\n");
 }
 
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn data_of_release_0_1_1_survives_finalizing_and_a_restart() {
-    let cluster = open("0.1.1");
-    assert_eq!(versions(&cluster), [13, NEWEST]);
+/// Runs `check-PART.sql` for each part, and compares the result with what the release returned.
+pub fn check_parts(cluster: &Cluster, release: &str, parts: &[&str]) {
+    let read = |path| fs::read_to_string(path).unwrap();
+    for part in parts {
+        let rows = sql(cluster, &read(fixture("sql", &format!("check-{part}.sql"))));
+        assert_eq!(rows, read(fixture(release, &format!("expected-{part}.txt"))), "{part}");
+    }
+}
+
+/// Opens the fixture of a release from 0.1.1 on, finalizes, restarts, and checks what all those fixtures contain.
+fn upgrade_release(release: &str, cluster_version: u64) -> Cluster {
+    let cluster = open(release);
+    assert_eq!(versions(&cluster), [cluster_version, NEWEST]);
     assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
     cluster.done(&["stop"]);
     cluster.done(&["start"]);
     assert_eq!(versions(&cluster), [NEWEST, NEWEST]);
-    check(&cluster, "0.1.1");
-    let read = |path| fs::read_to_string(path).unwrap();
-    for part in ["views", "transactions", "large", "constraints", "programs", "disk"] {
-        let rows = sql(&cluster, &read(fixture("sql", &format!("check-{part}.sql"))));
-        assert_eq!(rows, read(fixture("0.1.1", &format!("expected-{part}.txt"))), "{part}");
-    }
+    check(&cluster, release);
+    check_parts(&cluster, release, &["views", "transactions", "large", "constraints", "programs", "disk"]);
+    cluster
+}
+
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn data_of_release_0_1_1_survives_finalizing_and_a_restart() {
+    upgrade_release("0.1.1", 13);
+}
+
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn data_of_release_0_1_2_survives_finalizing_and_a_restart() {
+    let cluster = upgrade_release("0.1.2", 22);
+    check_parts(&cluster, "0.1.2", &["search", "accents"]);
+    check_redis_streams(&cluster);
 }
 
 #[test]
@@ -173,9 +192,7 @@ fn data_and_views_of_cluster_version_5_keep_their_meaning() {
     let cluster = open("version-5");
     assert_eq!(versions(&cluster), [5, NEWEST]);
     check(&cluster, "version-5");
-    let read = |path| fs::read_to_string(path).unwrap();
-    let views = sql(&cluster, &read(fixture("sql", "check-views.sql")));
-    assert_eq!(views, read(fixture("version-5", "expected-views.txt")));
+    check_parts(&cluster, "version-5", &["views"]);
 }
 
 #[test]
@@ -183,9 +200,7 @@ fn truncated_tables_and_settings_of_cluster_version_6_are_kept() {
     let cluster = open("version-6");
     assert_eq!(versions(&cluster), [6, NEWEST]);
     check(&cluster, "version-6");
-    let read = |path| fs::read_to_string(path).unwrap();
-    let rows = sql(&cluster, &read(fixture("sql", "check-transactions.sql")));
-    assert_eq!(rows, read(fixture("version-6", "expected-transactions.txt")));
+    check_parts(&cluster, "version-6", &["transactions"]);
 }
 
 #[test]
@@ -193,9 +208,7 @@ fn large_values_and_collations_of_cluster_version_7_are_kept() {
     let cluster = open("version-7");
     assert_eq!(versions(&cluster), [7, NEWEST]);
     check(&cluster, "version-7");
-    let read = |path| fs::read_to_string(path).unwrap();
-    let rows = sql(&cluster, &read(fixture("sql", "check-large.sql")));
-    assert_eq!(rows, read(fixture("version-7", "expected-large.txt")));
+    check_parts(&cluster, "version-7", &["large"]);
 }
 
 #[test]
@@ -215,9 +228,7 @@ fn programs_and_grants_of_cluster_version_9_are_kept() {
     let cluster = open("version-9");
     assert_eq!(versions(&cluster), [9, NEWEST]);
     check(&cluster, "version-9");
-    let read = |path| fs::read_to_string(path).unwrap();
-    let rows = sql(&cluster, &read(fixture("sql", "check-programs.sql")));
-    assert_eq!(rows, read(fixture("version-9", "expected-programs.txt")));
+    check_parts(&cluster, "version-9", &["programs"]);
 }
 
 #[test]
@@ -305,9 +316,7 @@ fn redis_values_of_cluster_version_12_are_kept() {
 fn cold_rows_of_cluster_version_13_are_kept() {
     let cluster = open("version-13");
     assert_eq!(versions(&cluster), [13, NEWEST]);
-    let read = |path| fs::read_to_string(path).unwrap();
-    let rows = sql(&cluster, &read(fixture("sql", "check-disk.sql")));
-    assert_eq!(rows, read(fixture("version-13", "expected-disk.txt")));
+    check_parts(&cluster, "version-13", &["disk"]);
     let from_old_files = "SELECT SUM(read_bytes) > SUM(written_bytes) AS old FROM twofold.disk_tables";
     assert_eq!(sql(&cluster, from_old_files), "old\n1\n");
     check(&cluster, "version-13");
@@ -388,13 +397,20 @@ fn the_binary_log_of_cluster_version_18_continues() {
     check(&cluster, "version-18");
 }
 
-/// The fixture has fixed ports, so only this test may open it. `fixtures/redis.lua` wrote the values.
+/// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn streams_and_expiring_fields_of_cluster_version_19_are_kept() {
     let cluster = open("version-19");
     assert_eq!(versions(&cluster), [19, NEWEST]);
+    check_redis_streams(&cluster);
+    assert!(redis(&cluster, "CONFIG GET notify-keyspace-events\r\n").ends_with("\nAKE\r\n"));
+    check(&cluster, "version-19");
+}
+
+/// Checks the streams, expiring fields and HyperLogLogs that `fixtures/redis.lua` wrote.
+pub fn check_redis_streams(cluster: &Cluster) {
     let words = |request: String| {
-        let reply = redis(&cluster, &(request + "\r\n"));
+        let reply = redis(cluster, &(request + "\r\n"));
         reply.lines().filter(|line| !line.starts_with(['*', '$'])).collect::<Vec<_>>().join(" ")
     };
     for (size, estimate) in [(3_u64, 3), (3000, 3005)] {
@@ -411,8 +427,6 @@ fn streams_and_expiring_fields_of_cluster_version_19_are_kept() {
         assert_eq!(times, format!(":40000000001 :{}", 40_000_000_000 + size));
         assert_eq!(words(format!("PFCOUNT sketch{size}")), format!(":{estimate}"));
     }
-    assert!(words("CONFIG GET notify-keyspace-events".into()).ends_with(" AKE"));
-    check(&cluster, "version-19");
 }
 
 /// The fixture has fixed ports, so only this test may open it.
@@ -428,9 +442,7 @@ fn data_of_cluster_version_20_keeps_its_meaning() {
 fn the_search_indexes_and_roles_of_cluster_version_21_are_kept() {
     let cluster = open("version-21");
     assert_eq!(versions(&cluster), [21, NEWEST]);
-    let read = |path| fs::read_to_string(path).unwrap();
-    let rows = sql(&cluster, &read(fixture("sql", "check-search.sql")));
-    assert_eq!(rows, read(fixture("version-21", "expected-search.txt")));
+    check_parts(&cluster, "version-21", &["search"]);
     check(&cluster, "version-21");
 }
 
@@ -439,9 +451,7 @@ fn the_search_indexes_and_roles_of_cluster_version_21_are_kept() {
 fn the_accent_sensitive_keys_of_cluster_version_22_are_found() {
     let cluster = open("version-22");
     assert_eq!(versions(&cluster), [22, NEWEST]);
-    let read = |path| fs::read_to_string(path).unwrap();
-    let rows = sql(&cluster, &read(fixture("sql", "check-accents.sql")));
-    assert_eq!(rows, read(fixture("version-22", "expected-accents.txt")));
+    check_parts(&cluster, "version-22", &["accents"]);
     check(&cluster, "version-22");
 }
 
