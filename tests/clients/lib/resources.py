@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import random
+import re
 import signal
 import socket
 import struct
@@ -229,6 +230,7 @@ def test_memory_limits_are_honoured_or_refused():
         # Other tests share the cores, and a lapsed lease would abort the transactions below.
         for setting in "failure_ms", "lease_ms":
             cluster.run("config", "set", setting, 1500)
+        eventually(lambda: re.search("lease duration is now (1500|3000|6000|12000) ms", cluster.run("log")))
 
         with pymysql.connect(host="127.0.0.1", port=cluster.ports["api1"]["sql_port"], user="root") as connection:
             sql = connection.cursor().execute

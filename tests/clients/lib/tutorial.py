@@ -78,7 +78,7 @@ def run_block(terminal, block, offset):
         assert matches(shown, output), f"$ {command}\nThe page shows:\n{shown}The output was:\n{output}"
         if command == START:
             assert "was in use" not in (terminal.directory / "run/twofold.toml").read_text(), output
-            terminal.run(f". '{Path.cwd()}/tests/clients/lib/cluster'; tolerate_stalls {1186 + offset}")
+            terminal.run(f". '{Path.cwd()}/tests/clients/lib/cluster'; cluster_dir=run tolerate_stalls {1186 + offset}")
 
 
 def main():
