@@ -1,4 +1,4 @@
-//! Disk tables whose rows really are cold. The tests in the submodules run only under `--soak`.
+//! Disk tables whose rows really are cold.
 
 mod damage;
 mod fixture;

@@ -63,6 +63,7 @@ fn a_cluster_grows_and_shrinks() {
 fn a_cluster_of_release_0_1_0_grows_and_shrinks() {
     let cluster = upgrade::open("0.1.0");
     expect(&cluster, "upgrade finalize", 0, "finalized");
+    let total: u64 = partitions(&cluster).iter().map(|[_, count]| count).sum();
     let added = ["data1", "data4", "data2", "data6"].map(|victim| ("add-group", victim));
     let removed = [
         ("remove-group 0", "data1"),
@@ -71,6 +72,14 @@ fn a_cluster_of_release_0_1_0_grows_and_shrinks() {
         ("remove-group 3", "data6"),
     ];
     resize(&cluster, "disk", &[added, removed].concat());
-    assert!(matches!(partitions(&cluster)[..], [[4, first], [5, second]] if first == second));
+    let loaded = partitions(&cluster);
+    println!("groups and their partitions under load: {loaded:?}");
+    assert!(matches!(loaded[..], [[4, first], [5, second]] if first + second == total));
+    // DBT2's four warehouses are hot partitions, so those changes can have balanced requests instead of partitions. A restart
+    // discards the sampled rates.
+    cluster.done(&["stop"]);
+    cluster.done(&["start"]);
+    assert!(cluster.twofold(&["rebalance"]).status.success());
+    assert_eq!(partitions(&cluster), [[4, total / 2], [5, total / 2]]);
     upgrade::check(&cluster, "0.1.0");
 }
