@@ -94,8 +94,9 @@ def main():
     # Hidden items are no promise, but a released item may be re-exported from a hidden module. Denying warnings spares the `docs`
     # layer its own pass over the libraries.
     flags = "--document-hidden-items -D warnings"
-    # The same packages as in the other layers, so that their dependencies are not checked again.
-    api = rust_api(source, TARGET_DIR, "--locked", "--workspace", "--exclude=twofold", rustdoc_flags=flags)
+    # The same packages as in the job `lint clippy`, so that their dependencies are not checked again.
+    packages = ["--workspace", "--exclude=twofold", "--exclude=twofold-sim", "--exclude=twofold-model"]
+    api = rust_api(source, TARGET_DIR, "--locked", *packages, "--features=twofold-fuzz/targets", rustdoc_flags=flags)
     results = [check_examples(), check("rust", lambda released: api.facts(names_in(released)))]
     for name, describe in SURFACES.items():
         current = set(describe(source, programs))

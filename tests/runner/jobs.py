@@ -4,24 +4,63 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
+from enum import Enum
 from pathlib import Path
 
+import accounting
 from tally import Tally, count, skip_lines
 
 PROGRESS_SECONDS = 120
+SAMPLE_SECONDS = 2
+
+
+class Lane(Enum):
+    """What a job may run beside."""
+
+    # Needs no compiled code, and runs beside the build.
+    EARLY = "early"
+    # Has real timers, and shares the machine with other such jobs.
+    CLUSTER = "cluster"
+    # Has real timers, and must not compete with a cluster.
+    SERIAL = "serial"
+    # Holds Cargo's lock on the target directory.
+    CARGO = "cargo"
+    # Only computes.
+    COMPUTE = "compute"
+    # Needs an otherwise idle machine.
+    ALONE = "alone"
 
 
 @dataclass
 class Job:
     name: str
     command: list[str]
+    lane: Lane = Lane.CLUSTER
     directory: Path = Path()
     environment: dict[str, str] = field(default_factory=dict)
+    # Path prefixes. A recent change below one of them runs the job ahead of its rotation.
+    sources: tuple[str, ...] = ()
+
+    @property
+    def layer(self) -> str:
+        return self.name.split()[0]
+
+
+@dataclass(frozen=True)
+class Outcome:
+    tally: Tally
+    cpu: float
+    wall: float
+
+    @property
+    def verdict(self) -> str:
+        return "FAILED" if self.tally.failed else "SKIPPED" if self.tally.skipped else "ok"
 
 
 @dataclass
@@ -34,79 +73,104 @@ class Stage:
 
 
 class Runner:
-    def __init__(self, logs: Path) -> None:
+    def __init__(self, logs: Path, on_outcome: Callable[[str, Outcome], None] = lambda *_: None) -> None:
         logs.mkdir(parents=True, exist_ok=True)
         self.total = Tally()
         self.problems: list[str] = []
+        # Once this is set, no job starts, and those that end have no outcome.
+        self.interrupted = False
         self._logs = logs
+        self._on_outcome = on_outcome
         self._running: set[str] = set()
-        self._interrupted = False
         self._lock = threading.Lock()
 
-    def run(self, *lanes: Sequence[Stage]) -> None:
-        """Runs the lanes concurrently, and the stages of each lane in order."""
-        with ThreadPoolExecutor(len(lanes)) as pool:
-            futures = [pool.submit(self._run_lane, lane) for lane in lanes]
-            try:
-                while wait(futures, PROGRESS_SECONDS).not_done:
-                    with self._lock:
-                        print("running:", ", ".join(sorted(self._running)), flush=True)
-            except KeyboardInterrupt:
-                # The terminal has signalled the running jobs too.
-                self._interrupted = True
-                raise
-            for future in futures:
-                future.result()
+    def run(self, jobs: Sequence[Job], clusters: int = 1) -> None:
+        """Starts the jobs of each lane in order.
+
+        Tests with real timers mostly wait, but a starved node misses its heartbeats. CPU-bound work therefore runs beside
+        them at idle priority.
+        """
+        lanes = {lane: [job for job in jobs if job.lane is lane] for lane in Lane}
+        self._run_concurrently(
+            [Stage(lanes[Lane.EARLY]), Stage(lanes[Lane.SERIAL]), Stage(lanes[Lane.CLUSTER], width=clusters)],
+            [Stage(lanes[Lane.CARGO], idle=True)],
+            [Stage(lanes[Lane.COMPUTE], width=clusters, idle=True)],
+        )
+        self._run_concurrently([Stage(lanes[Lane.ALONE])])
 
     def fail(self, reason: str) -> None:
         """Records a failure outside any job."""
-        self.total += Tally(failed=1)
-        self.problems.append(f"FAILED: {reason}")
+        with self._lock:
+            self.total += Tally(failed=1)
+            self.problems.append(f"FAILED: {reason}")
 
-    def _run_lane(self, stages: Sequence[Stage]) -> None:
+    def report(self, name: str, outcome: Outcome, details: str = "") -> None:
+        counts = f" ({outcome.tally})" if outcome.tally.passed > 1 else ""
+        times = f"{outcome.wall:4.0f} s, CPU {outcome.cpu:4.0f} s"
+        with self._lock:
+            self.total += outcome.tally
+            print(f"{details}{outcome.verdict:7} {times}  {name}{counts}", flush=True)
+            self._on_outcome(name, outcome)
+
+    def _run_concurrently(self, *sequences: Sequence[Stage]) -> None:
+        with ThreadPoolExecutor(len(sequences)) as pool:
+            futures = [pool.submit(self._run_stages, stages) for stages in sequences]
+            while wait(futures, PROGRESS_SECONDS).not_done:
+                with self._lock:
+                    print("running:", ", ".join(sorted(self._running)), flush=True)
+            for future in futures:
+                future.result()
+
+    def _run_stages(self, stages: Sequence[Stage]) -> None:
         for stage in stages:
             with ThreadPoolExecutor(stage.width) as pool:
                 for future in [pool.submit(self._run_job, job, stage.idle) for job in stage.jobs]:
                     future.result()
 
     def _run_job(self, job: Job, idle: bool) -> None:
-        if self._interrupted:
+        if self.interrupted:
             return
         with self._lock:
             self._running.add(job.name)
         log = self._logs / (re.sub(r"[^\w-]+", ".", job.name) + ".log")
         start = time.monotonic()
         status, cpu_seconds = execute(job, idle, log)
-        times = f"{time.monotonic() - start:4.0f} s, CPU {cpu_seconds:3.0f} s"
         output = log.read_text(errors="replace")
-        tally = count(output, status)
-        verdict = "FAILED" if tally.failed else "SKIPPED" if tally.skipped else "ok"
+        outcome = Outcome(count(output, status), cpu_seconds, time.monotonic() - start)
+        details = ""
         with self._lock:
             self._running.discard(job.name)
-            self.total += tally
+            if self.interrupted:
+                return
             self.problems += [f"SKIPPED: {job.name}: {line}" for line in skip_lines(output)]
-            if tally.failed:
+            if outcome.tally.failed:
                 self.problems.append(f"FAILED: {job.name}: see {log}")
-                print(f"\n==== {shlex.join(job.command)}\n{output}")
-            counts = f" ({tally})" if tally.passed > 1 else ""
-            print(f"{verdict:7} {times}  {job.name}{counts}", flush=True)
+                details = f"\n==== {shlex.join(job.command)}\n{output}\n"
+        self.report(job.name, outcome, details)
 
 
 def execute(job: Job, idle: bool, log: Path) -> tuple[int, float]:
-    """Returns the exit status and the CPU seconds, which exclude daemons such as cluster nodes."""
+    """Returns the exit status and the CPU seconds, which include daemons such as cluster nodes."""
+    priority = ["chrt", "--idle", "0"] if idle else []
     with log.open("w") as output:
-        try:
-            process = subprocess.Popen(
-                ["chrt", "--idle", "0", *job.command] if idle else job.command,
-                cwd=job.directory,
-                env=os.environ | job.environment,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-            )
-        except OSError as error:
-            print(error, file=output)
-            return 127, 0
+        process = subprocess.Popen(
+            [sys.executable, "-IS", os.path.abspath(accounting.__file__), *priority, *job.command],
+            cwd=job.directory,
+            env=os.environ | job.environment,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+        )
+    sampled = 0.0
+    with ThreadPoolExecutor(1) as pool:
+        reaped = pool.submit(reap, process)
+        while wait([reaped], SAMPLE_SECONDS).not_done:
+            sampled = max(sampled, accounting.tree_cpu_seconds(process.pid))
+    return process.returncode, max(sampled, reaped.result())
+
+
+def reap(process: "subprocess.Popen[bytes]") -> float:
+    """Waits for the process, and returns its CPU seconds with those of the children that it has waited for."""
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
-    return process.returncode, usage.ru_utime + usage.ru_stime
+    return usage.ru_utime + usage.ru_stime

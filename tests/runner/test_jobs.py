@@ -7,14 +7,14 @@ import tempfile
 from pathlib import Path
 
 import suite
-from jobs import Job, Runner, Stage
+from jobs import Job, Runner, execute
 from tally import Tally
 
 
 def total(*jobs):
     with tempfile.TemporaryDirectory() as logs, contextlib.redirect_stdout(io.StringIO()):
         runner = Runner(Path(logs))
-        runner.run([Stage(list(jobs))])
+        runner.run(jobs)
         return runner.total
 
 
@@ -43,6 +43,14 @@ def test_a_missing_program_fails_and_later_jobs_still_run():
 def test_rust_results_are_counted_once():
     summary = "test result: FAILED. 3 passed; 2 failed; 1 ignored; 0 measured"
     assert total(shell(f"echo 'test a ... ok'; echo '{summary}'; exit 101")) == Tally(3, 2, 1)
+
+
+def test_the_cpu_time_of_a_daemon_is_charged_to_its_job():
+    daemon = "import time\nwhile time.process_time() < 0.5: pass"
+    with tempfile.NamedTemporaryFile() as log:
+        # The pipe stays open until the daemon exits, but the shell does not wait for it.
+        status, cpu = execute(shell(f"setsid --fork {sys.executable} -c '{daemon}' | cat"), False, Path(log.name))
+    assert status == 0 and cpu >= 0.5, (status, cpu)
 
 
 if __name__ == "__main__":

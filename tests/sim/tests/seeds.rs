@@ -33,6 +33,8 @@ use twofold_sim::{
 
 /// The fixed set.
 const SEEDS: u64 = STABLE_SEEDS;
+/// Seeds that reach the paths in `RARE` together. The rest of the fixed set follows only if they no longer do.
+const RARE_PATH_SEEDS: &[u64] = &[11, 76, 94, 125, 188];
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// A third has those with snapshots, lock checks and large transactions up to this one, and more until every rare path is reached.
@@ -228,21 +230,19 @@ fn kept() -> Vec<u64> {
 /// What a set of seeds has gone through.
 #[derive(Default, Debug)]
 struct Covered {
-    marks: BTreeMap<String, u64>,
-    replicas: BTreeSet<u8>,
-    groups: BTreeSet<usize>,
-    workers: BTreeSet<u16>,
+    /// The seeds that took each path, in the order in which they finished.
+    seeds_by_mark: BTreeMap<String, Vec<u64>>,
     failed: Vec<String>,
 }
 
 impl Covered {
     fn missed<'r>(&self, rare: &[&'r str]) -> Vec<&'r str> {
-        rare.iter().copied().filter(|&name| self.marks.get(name).copied().unwrap_or(0) == 0).collect()
+        rare.iter().copied().filter(|&name| !self.seeds_by_mark.contains_key(name)).collect()
     }
 
     fn assert_passed_through(&self, rare: &[&str]) {
         assert!(self.failed.is_empty(), "{}", self.failed.join("\n"));
-        self.marks.iter().for_each(|(name, count)| println!("{count:9} {name}"));
+        self.seeds_by_mark.iter().for_each(|(name, seeds)| println!("{name}: seeds {seeds:?}"));
         let missed = self.missed(rare);
         assert!(missed.is_empty(), "never happened: {missed:?}");
     }
@@ -255,9 +255,6 @@ fn run_until(
 ) -> Covered {
     let mut covered = Covered::default();
     run_many(threads(), seeds.map(Scenario::generate), |scenario, result| {
-        covered.replicas.insert(scenario.config.replicas);
-        covered.groups.insert(scenario.config.groups());
-        covered.workers.extend(&scenario.workers);
         match result {
             Err(problem) => covered.failed.push(problem),
             Ok(report) => {
@@ -265,8 +262,8 @@ fn run_until(
                 assert!(report.transactions >= scenario.transactions_min(), "seed {seed}: {report:?}");
                 let faultless = scenario.profile == Profile::Calm;
                 assert!(faultless || report.faults >= FAULTS_MIN, "seed {seed}: {report:?}");
-                for (name, count) in report.marks {
-                    *covered.marks.entry(name).or_default() += count;
+                for (name, _) in report.marks.into_iter().filter(|&(_, count)| count > 0) {
+                    covered.seeds_by_mark.entry(name).or_default().push(seed);
                 }
             }
         }
@@ -293,15 +290,47 @@ fn check_feature(has_feature: fn(u64) -> bool, last: u64, rare: &[&str]) {
         .assert_passed_through(rare);
 }
 
+/// With `SIM_PART=K/N`, every Nth item from the Kth on, and otherwise all items.
+fn selected_part<T>(items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    let text = env::var("SIM_PART").unwrap_or_else(|_| "1/1".into());
+    let (part, parts): (usize, usize) = text
+        .split_once('/')
+        .and_then(|(part, parts)| part.parse().ok().zip(parts.parse().ok()))
+        .filter(|(part, parts)| (1..=*parts).contains(part))
+        .expect("SIM_PART is K/N, with K from 1 to N");
+    items.skip(part - 1).step_by(parts)
+}
+
+#[test]
+fn kept_seeds() {
+    run_all(kept().into_iter()).assert_passed_through(&[]);
+}
+
 #[test]
 fn the_fixed_set_of_seeds() {
-    let early = kept();
-    let seeds = early.iter().copied().chain((1..=SEEDS).filter(|seed| !early.contains(seed)));
-    let covered = run_all(seeds);
+    let kept = kept();
+    run_all(selected_part(1..=SEEDS).filter(|seed| !kept.contains(seed))).assert_passed_through(&[]);
+}
+
+#[test]
+fn the_fixed_set_reaches_every_rare_path() {
+    let others = kept().into_iter().chain(1..=SEEDS).filter(|seed| !RARE_PATH_SEEDS.contains(seed));
+    let seeds = RARE_PATH_SEEDS.iter().copied().chain(others);
+    let covered = run_until(seeds, |_, covered| covered.missed(RARE).is_empty());
     covered.assert_passed_through(RARE);
-    assert_eq!(covered.replicas, (1..=4).collect());
-    assert_eq!(covered.groups, (1..=3).collect());
-    assert_eq!(covered.workers, (1..=4).collect());
+    let needed: BTreeSet<u64> = RARE.iter().map(|&name| covered.seeds_by_mark[name][0]).collect();
+    println!("RARE_PATH_SEEDS can be {needed:?}");
+}
+
+#[test]
+fn the_fixed_set_has_every_topology() {
+    let scenarios: Vec<_> = (1..=SEEDS).map(Scenario::generate).collect();
+    let replicas: BTreeSet<_> = scenarios.iter().map(|it| it.config.replicas).collect();
+    let groups: BTreeSet<_> = scenarios.iter().map(|it| it.config.groups()).collect();
+    let workers: BTreeSet<_> = scenarios.iter().flat_map(|it| it.workers.clone()).collect();
+    assert_eq!(replicas, (1..=4).collect());
+    assert_eq!(groups, (1..=3).collect());
+    assert_eq!(workers, (1..=4).collect());
 }
 
 #[test]
@@ -718,7 +747,7 @@ fn every_deliberate_fault_is_found() {
         let known = RECORDED_SEEDS.iter().filter(|(of, _)| *of == mutation).map(|&(_, seed)| seed);
         find(mutation, known.chain(1..=MUTATION_SEEDS))
     };
-    spread(threads(), Mutation::ALL.iter().copied(), look, |mutation, found| {
+    spread(threads(), selected_part(Mutation::ALL.iter().copied()), look, |mutation, found| {
         match found {
             Ok((seed, problem)) => println!("{mutation:?} is found with seed {seed}: {problem}"),
             Err(problem) => missed.push(format!("{mutation:?}: {problem}")),
