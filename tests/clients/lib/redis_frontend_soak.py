@@ -6,7 +6,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import suite
-from redis_connection import Connection, until
+from redis_connection import Connection, encode, until
 
 first = Connection()
 
@@ -35,6 +35,20 @@ def test_a_new_subscriber_sees_the_write_or_the_message():
                 assert subscriber.read() == ["message", key, "1"]
             else:
                 assert value == "1"
+
+
+def test_commands_wait_for_a_subscription_that_is_queued_behind_other_changes():
+    """Celery ends one subscription and begins the next without reading either confirmation."""
+    subscriber, earlier = Connection(0), [f"earlier{n}" for n in range(25)]
+    for channel in (f"queued{n}" for n in range(10)):
+        subscriber.pipeline(*(f"SUBSCRIBE {name}" for name in earlier))
+        requests = [encode("UNSUBSCRIBE", name) for name in earlier] + [encode("SUBSCRIBE", channel)]
+        subscriber.socket.sendall(b"".join(requests))
+        # The node has read the requests once the first has taken effect.
+        while first("PUBSUB NUMSUB", earlier[0])[1]:
+            pass
+        assert first("PUBLISH", channel, "result") == 1
+        assert [subscriber.read() for _ in range(len(requests) + 1)][-1] == ["message", channel, "result"]
 
 
 def test_a_script_that_exceeds_its_time_publishes_nothing():

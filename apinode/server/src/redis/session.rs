@@ -174,6 +174,7 @@ impl Session {
             }
             let length = self.answer(input.bytes(), &mut parser).await;
             input.consume(length);
+            self.subscriptions.holds.advance();
             if self.thread.server.tracking.is_active() {
                 self.thread.server.tracking.broadcast(&self.thread.stats);
             }
@@ -188,7 +189,11 @@ impl Session {
         poll_fn(|context| {
             // A connection that counts as stalled could not take memory from others.
             awaited = None;
-            match self.socket.poll_receive(context, input) {
+            let received = self.socket.poll_receive(context, input);
+            if received.is_pending() {
+                self.subscriptions.holds.release();
+            }
+            match received {
                 Poll::Pending if self.is_closing() || self.client.has(Signal::Mail) => Poll::Ready(Ok(())),
                 Poll::Pending if input.holds_memory() || self.transaction_holds_memory() => {
                     awaited = Some(self.socket.await_client(context)?);
@@ -323,9 +328,11 @@ impl Session {
     }
 
     /// Waits for the unfinished subscriptions of the client's host.
-    pub async fn await_subscriptions(&self) {
+    pub async fn await_subscriptions(&mut self) {
         let barrier = &self.thread.server.barrier;
         if barrier.is_raised() {
+            // Otherwise the connection would wait for itself.
+            self.subscriptions.holds.release();
             Box::pin(barrier.wait(self.client.way.peer.ip())).await;
         }
     }

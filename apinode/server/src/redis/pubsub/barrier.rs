@@ -2,9 +2,12 @@
 //!
 //! Celery, for one, subscribes on one connection and at once triggers the message on another, without reading the
 //! confirmation. That works with Redis, where a subscription takes effect on arrival. Here it takes a few requests.
+//!
+//! A `SUBSCRIBE` can also wait unread behind an `UNSUBSCRIBE`. Every change therefore holds the barrier until its connection has
+//! executed the input that arrived in the meantime.
 
 use std::{
-    collections::BTreeMap,
+    collections::VecDeque,
     net::IpAddr,
     sync::{
         Mutex,
@@ -13,39 +16,76 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 
 use crate::auth::lock;
 
 /// A stalled subscription must not stop the host's other work. The first one also creates tables.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
+#[derive(Clone)]
+struct Hold {
+    host: IpAddr,
+    deadline: Instant,
+    /// The connection releases the hold by dropping the sender.
+    released: watch::Receiver<()>,
+}
+
+impl Hold {
+    fn is_active(&self, now: Instant) -> bool {
+        now < self.deadline && self.released.has_changed().is_ok()
+    }
+}
+
+/// One connection's holds on the barrier, for its latest two reads of input.
+#[derive(Default)]
+pub(in crate::redis) struct Holds {
+    current: Option<watch::Sender<()>>,
+    previous: Option<watch::Sender<()>>,
+}
+
+impl Holds {
+    /// Notes that the input of one read has been executed.
+    #[inline]
+    pub fn advance(&mut self) {
+        self.previous = self.current.take();
+    }
+
+    #[inline]
+    pub fn release(&mut self) {
+        *self = Holds::default();
+    }
+}
+
 #[derive(Default)]
 pub(in crate::redis) struct Barrier {
-    /// The latest unfinished subscription of each host. Subscriptions finish in order, and drop the sender.
-    latest: Mutex<BTreeMap<IpAddr, watch::Receiver<()>>>,
-    /// Whether `latest` has entries, which spares ordinary commands its lock.
+    /// Oldest first. Inactive holds are removed when they reach the front.
+    holds: Mutex<VecDeque<Hold>>,
+    /// Whether `holds` has entries, which spares ordinary commands its lock.
     is_raised: AtomicBool,
 }
 
 impl Barrier {
-    /// Holds back the commands of `host` until `subscription` finishes.
-    pub(super) async fn during<T>(&self, host: IpAddr, subscription: impl Future<Output = T>) -> T {
-        let (_sender, receiver) = watch::channel(());
-        self.update(|latest| drop(latest.insert(host, receiver.clone())));
-        let result = subscription.await;
-        self.update(|latest| {
-            if latest.get(&host).is_some_and(|latest| latest.same_channel(&receiver)) {
-                latest.remove(&host);
-            }
+    /// Holds back the commands of `host` on behalf of the connection that has `own`.
+    pub(super) fn raise(&self, host: IpAddr, own: &mut Holds) {
+        own.current.get_or_insert_with(|| {
+            let (sender, released) = watch::channel(());
+            self.update(|holds, now| holds.push_back(Hold { host, deadline: now + WAIT_MAX, released }));
+            sender
         });
-        result
     }
 
-    fn update(&self, change: impl FnOnce(&mut BTreeMap<IpAddr, watch::Receiver<()>>)) {
-        let mut latest = lock(&self.latest);
-        change(&mut latest);
-        self.is_raised.store(!latest.is_empty(), Ordering::Release);
+    fn update<T>(&self, change: impl FnOnce(&mut VecDeque<Hold>, Instant) -> T) -> T {
+        let (mut holds, now) = (lock(&self.holds), Instant::now());
+        while holds.front().is_some_and(|hold| !hold.is_active(now)) {
+            holds.pop_front();
+        }
+        let result = change(&mut holds, now);
+        self.is_raised.store(!holds.is_empty(), Ordering::Release);
+        result
     }
 
     #[inline]
@@ -53,9 +93,14 @@ impl Barrier {
         self.is_raised.load(Ordering::Acquire)
     }
 
+    /// Waits for the holds that `host` has now, and not for later ones.
     pub async fn wait(&self, host: IpAddr) {
-        let Some(mut receiver) = lock(&self.latest).get(&host).cloned() else { return };
-        // The commands run in either case.
-        let _ = timeout(WAIT_MAX, receiver.changed()).await;
+        let awaited: Vec<Hold> = self.update(|holds, now| {
+            holds.iter().filter(|hold| hold.host == host && hold.is_active(now)).cloned().collect()
+        });
+        for mut hold in awaited {
+            // The commands run in either case.
+            let _ = timeout_at(hold.deadline, hold.released.changed()).await;
+        }
     }
 }

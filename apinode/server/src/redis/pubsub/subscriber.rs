@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use twofold_apinode::redis::Stop;
 use twofold_redis::{fault::Fault, spec::Command};
 
-use super::{Kind, Store, broker::Change, changes_subscriptions, check_names, may_be_keyspace, run};
+use super::{
+    Kind, Store, barrier::Holds, broker::Change, changes_subscriptions, check_names, may_be_keyspace, run,
+};
 use crate::redis::{clients::Signal, memory::BufferMemory, session::Session, user::User};
 
 #[derive(Default)]
@@ -13,6 +15,7 @@ pub(in crate::redis) struct Subscriptions {
     /// Indexed by [`Kind`].
     names: [BTreeSet<Vec<u8>>; 3],
     memory: BufferMemory,
+    pub holds: Holds,
 }
 
 impl Subscriptions {
@@ -39,6 +42,7 @@ impl Session {
         }
         let (verb, names) = (command.spec.name, &command.args[1..]);
         check_names(names)?;
+        self.raise_barrier();
         let names = names.iter().map(|name| name.to_vec()).collect();
         Ok(if verb.ends_with("unsubscribe") {
             self.unsubscribe(verb, names).await
@@ -61,7 +65,7 @@ impl Session {
             }
             self.change(kind, names.clone(), true).await
         };
-        let result = server.barrier.during(self.client.way.peer.ip(), change).await;
+        let result = change.await;
         result.inspect_err(|_| self.subscriptions.memory.shrink(bytes))?;
         for name in names {
             if !self.subscriptions.names[kind as usize].insert(name.clone()) {
@@ -102,6 +106,7 @@ impl Session {
     /// Replies after the messages that were published before the `PING`.
     pub async fn subscriber_ping(&mut self, args: &[&[u8]]) -> Result<(), Stop> {
         if !self.is_muted() {
+            self.raise_barrier();
             self.change(Kind::Channel, Vec::new(), false).await?;
             self.receive_backlog().await;
             self.output.bulks(&[b"pong", args.first().copied().unwrap_or_default()]);
@@ -119,6 +124,10 @@ impl Session {
             let _ = self.change(kind, names.into_iter().collect(), false).await;
         }
         self.client.mailbox.clear();
+    }
+
+    fn raise_barrier(&mut self) {
+        self.thread.server.barrier.raise(self.client.way.peer.ip(), &mut self.subscriptions.holds);
     }
 
     async fn change(&self, kind: Kind, names: Vec<Vec<u8>>, subscribes: bool) -> Result<(), Fault> {
