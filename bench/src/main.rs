@@ -16,15 +16,9 @@
 //! | `journal` | notes every acknowledged write while nodes fail, and looks for all of them afterwards |
 //! | `keys`, `measure`, `cpu`, `report`, `page` | which keys; the window that counts; CPU time; what is printed; pages with plots |
 
-#![cfg_attr(
-    not(feature = "full"),
-    allow(dead_code, unused_imports, reason = "the omitted commands use them")
-)]
-
 mod batches;
 mod callers;
 mod changes;
-#[cfg(feature = "full")]
 mod compare;
 mod cpu;
 mod dbt2;
@@ -35,14 +29,11 @@ mod lookup;
 mod measure;
 mod memcached;
 mod native;
-#[cfg(not(feature = "full"))]
 mod on_demand;
 mod overload;
 mod page;
-#[cfg(feature = "full")]
 mod queries;
 mod report;
-#[cfg(feature = "full")]
 mod scale;
 
 use std::{fmt, process::ExitCode};
@@ -79,7 +70,6 @@ enum Command {
     /// Benchmarks get and set on any memcached server or on Redis
     Memcached(memcached::Arguments),
     // A doc comment here would replace the longer help text of the arguments.
-    #[cfg(feature = "full")]
     Compare(compare::Arguments),
     Batches(batches::Arguments),
     Execute(execute::Arguments),
@@ -88,12 +78,10 @@ enum Command {
     /// Runs the DBT2 variant of TPC-C: load, run, check
     Dbt2(dbt2::Arguments),
     /// Runs TPC-H-derived and reporting queries on one SQL server or two side by side: load, run, show
-    #[cfg(feature = "full")]
     Queries(queries::Arguments),
     /// Measures the lag of the change stream at half of the peak write rate, in the table `bench_changes`
     Changes(changes::Arguments),
     /// Simulates clusters of many machines: throughput and latency by data nodes, workers, warehouses and clients
-    #[cfg(feature = "full")]
     Scale(scale::Arguments),
     /// Writes and reads during node failures, records every acknowledged write in a file, and reports how
     /// long keys were unavailable
@@ -101,11 +89,7 @@ enum Command {
     /// Verifies that no acknowledged write recorded in a journal was lost
     Verify(journal::VerifyArguments),
     #[command(hide = true)]
-    #[cfg(feature = "full")]
     DelayRelay(compare::delay::RelayArguments),
-    #[cfg(not(feature = "full"))]
-    #[command(flatten)]
-    OnDemand(on_demand::Command),
 }
 
 /// Exit code when a check has failed.
@@ -155,25 +139,21 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let result = match &arguments.command {
+        Command::Dbt2(arguments) => dbt2::run(arguments),
+        // The compiler generates no code for the arms that this one makes unreachable.
+        _ if cfg!(not(feature = "full")) => on_demand::run(),
         Command::Lookup(arguments) => lookup::run(arguments),
         Command::Memcached(arguments) => memcached::run(arguments),
         Command::Batches(arguments) => batches::run(arguments),
         Command::Execute(arguments) => execute::run(arguments),
         Command::Overload(arguments) => overload::run(arguments),
-        #[cfg(feature = "full")]
         Command::Compare(arguments) => compare::run(arguments),
-        Command::Dbt2(arguments) => dbt2::run(arguments),
-        #[cfg(feature = "full")]
         Command::Queries(arguments) => queries::run(arguments),
         Command::Changes(arguments) => changes::run(arguments),
-        #[cfg(feature = "full")]
         Command::Scale(arguments) => scale::run(arguments),
         Command::Journal(arguments) => journal::run(arguments),
         Command::Verify(arguments) => journal::verify(arguments),
-        #[cfg(feature = "full")]
         Command::DelayRelay(arguments) => compare::delay::run_relay(arguments),
-        #[cfg(not(feature = "full"))]
-        Command::OnDemand(_) => on_demand::run(),
     };
     match result {
         Ok(Verdict::Fine) => ExitCode::SUCCESS,
