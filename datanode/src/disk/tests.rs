@@ -119,6 +119,24 @@ impl Tested {
         }
     }
 
+    /// A copy of the files and their history, which needs a `start`.
+    fn stopped_copy(&self) -> Tested {
+        Tested {
+            settings: self.settings.clone(),
+            disk: Disk::new(self.settings.clone()),
+            files: self.files.clone(),
+            lanes: BTreeMap::new(),
+            words: Vec::new(),
+            to_workers: VecDeque::new(),
+            workers: Vec::new(),
+            random: self.random.clone(),
+            rows: self.rows.clone(),
+            history: self.history.clone(),
+            cuts: self.cuts.clone(),
+            ..*self
+        }
+    }
+
     fn step(&mut self, input: Input) {
         let mut effects = Vec::new();
         self.now = self.now + Duration::from_millis(1);
@@ -552,8 +570,9 @@ fn what_lives_log_that_never_are_whole_goes_with_the_next() {
 #[test]
 fn damage_is_named_and_nothing_of_it_is_used() {
     let (mut seen, mut unnoticed) = (0, 0);
+    let originals: Vec<Tested> = (0..50).map(written).collect();
     for seed in 0..1000 {
-        let mut tested = written(seed / 20);
+        let mut tested = originals[seed as usize / 20].stopped_copy();
         let names: Vec<String> = tested.files.names().into_iter().collect();
         let mut random = Random::new(seed);
         let name = random.pick(&names).clone();

@@ -330,7 +330,7 @@ impl Cluster {
     fn carry(&mut self, from: usize, to: usize) -> Vec<Kind> {
         let Some(link) = self.link(from, endpoint(to)) else { return Vec::new() };
         let out = self.nodes[from].worker.cx.links.writing(link).unwrap();
-        let bytes: Vec<u8> = out.unwritten().flatten().copied().collect();
+        let bytes = out.unwritten().collect::<Vec<_>>().concat();
         out.wrote(bytes.len());
         let Some(link) = self.link(to, endpoint(from)) else { return Vec::new() };
         self.deliver(to, link, &bytes)
@@ -392,7 +392,7 @@ impl Cluster {
         let link = &mut self.client[node];
         link.send(kind as u8, 0, |out| out.put(body));
         link.seal(Epoch::new(1, 1), true);
-        let bytes: Vec<u8> = link.unwritten().flatten().copied().collect();
+        let bytes = link.unwritten().collect::<Vec<_>>().concat();
         link.wrote(bytes.len());
         let at = self.link(node, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
         self.deliver(node, at, &bytes);
@@ -405,7 +405,7 @@ impl Cluster {
     fn hear(&mut self, node: usize) -> Vec<Heard> {
         let at = self.link(node, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
         let out = self.nodes[node].worker.cx.links.writing(at).unwrap();
-        let bytes: Vec<u8> = out.unwritten().flatten().copied().collect();
+        let bytes = out.unwritten().collect::<Vec<_>>().concat();
         out.wrote(bytes.len());
         let mut heard = Vec::new();
         let mut rest = &bytes[..];

@@ -461,12 +461,12 @@ fn a_locking_scan_follows_earlier_writers_and_needs_every_rule() {
 
 #[test]
 fn an_optimistic_snapshot_shows_one_moment_and_needs_every_rule() {
-    use stateright::{Checker, Model};
+    use stateright::{Checker, HasDiscoveries, Model};
     use twofold_model::optimistic::{OptimisticSnapshot, Rule::*};
 
-    let check = |without, is_exact| OptimisticSnapshot { without, is_exact }.checker().spawn_bfs().join();
-    check(None, false).assert_properties();
-    check(None, true).assert_properties();
+    let checker = |without, is_exact| OptimisticSnapshot { without, is_exact }.checker();
+    checker(None, false).spawn_bfs().join().assert_properties();
+    checker(None, true).spawn_bfs().join().assert_properties();
     let whole = "a transaction is seen whole or not at all";
     for (rule, is_exact, property) in [
         (Seal, false, whole),
@@ -477,7 +477,8 @@ fn an_optimistic_snapshot_shows_one_moment_and_needs_every_rule() {
         (CheckView, false, whole),
         (PrecedeAllWorkers, true, "an exact snapshot lacks later transactions"),
     ] {
-        let found = check(Some(rule), is_exact).discovery(property);
+        let search = checker(Some(rule), is_exact).finish_when(HasDiscoveries::AnyOf([property].into()));
+        let found = search.spawn_bfs().join().discovery(property);
         assert!(found.is_some(), "{rule:?} is not needed for: {property}");
     }
 }

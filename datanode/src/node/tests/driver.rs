@@ -335,7 +335,7 @@ impl Net {
         links.take_dirty(&mut dirty);
         for link in dirty {
             let Some(end) = self.links(id).and_then(|links| links.writing(link)) else { continue };
-            let bytes: Vec<u8> = end.unwritten().flatten().copied().collect();
+            let bytes = end.unwritten().collect::<Vec<_>>().concat();
             end.wrote(bytes.len());
             if let Some(&there) = self.wires.get(&(id, link)) {
                 self.transit.entry(there).or_default().extend(bytes);

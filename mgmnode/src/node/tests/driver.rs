@@ -33,6 +33,7 @@ pub struct Probe {
     catalog_receivers: BTreeMap<LinkId, twofold_proto::catalog::CatalogReceiver>,
     /// The size of the catalogs and deltas as they arrived.
     pub catalog_bytes: usize,
+    newest_catalog: u64,
     pub refused: Vec<String>,
     /// What it reports of itself every 50 ms, if it is a data node that runs.
     pub report: Option<ReportOrd>,
@@ -70,8 +71,7 @@ impl Probe {
     }
 
     pub fn catalog(&self) -> u64 {
-        let catalogs = self.received.iter().filter(|(_, kind, _)| *kind == Kind::CatalogOrd);
-        catalogs.map(|(_, _, body)| format::decode::<Catalog>(body).unwrap().version).max().unwrap_or(0)
+        self.newest_catalog
     }
 
     /// The highest cluster version that it was sent.
@@ -236,6 +236,7 @@ impl Driver {
             received: Vec::new(),
             catalog_receivers: BTreeMap::new(),
             catalog_bytes: 0,
+            newest_catalog: 0,
             refused: Vec::new(),
             report: None,
             is_good: false,
@@ -466,6 +467,7 @@ impl Driver {
                                 let receiver = probe.catalog_receivers.entry(link).or_default();
                                 let catalog = receiver.receive(&body, &Default::default()).unwrap().unwrap();
                                 probe.catalog_bytes += body.len();
+                                probe.newest_catalog = probe.newest_catalog.max(catalog.version);
                                 body = format::encode(format::version_of(&body), &catalog);
                             }
                             probe.received.push((node, kind, body));
@@ -584,7 +586,7 @@ impl Driver {
                 continue;
             }
             let Some(link) = self.processes.get_mut(&end.0).unwrap().links().writing(end.1) else { continue };
-            let bytes: Vec<u8> = link.unwritten().flatten().copied().collect();
+            let bytes = link.unwritten().collect::<Vec<_>>().concat();
             link.wrote(bytes.len());
             let mut rest = &bytes[..];
             while let Some(header) = FrameHeader::parse(rest).unwrap() {

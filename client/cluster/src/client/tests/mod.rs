@@ -247,7 +247,7 @@ impl Net {
         for id in dirty {
             let Some(far) = self.far.get_mut(&id) else { continue };
             let link = self.client.links().writing(id).unwrap();
-            let bytes: Vec<u8> = link.unwritten().flatten().copied().collect();
+            let bytes = link.unwritten().collect::<Vec<_>>().concat();
             link.wrote(bytes.len());
             far.take(&bytes);
         }
@@ -270,7 +270,7 @@ impl Net {
     /// Carries what the other end of a link has written, if there is a connection.
     fn pump(&mut self, id: LinkId) {
         let Some(far) = self.far.get_mut(&id) else { return };
-        let bytes: Vec<u8> = far.link.unwritten().flatten().copied().collect();
+        let bytes = far.link.unwritten().collect::<Vec<_>>().concat();
         far.link.wrote(bytes.len());
         self.carry(id, &bytes);
     }
