@@ -80,6 +80,41 @@ def as_cast(match):
     return f"CAST('{value}' AS {kind}{digits})"
 
 
+def closing(sql, start):
+    """The position after the parenthesis that closes the one at `start`."""
+    depth = 0
+    for token in re.finditer(r"'[^']*'|[()]", sql[start:]):
+        depth += {"(": 1, ")": -1}.get(token[0], 0)
+        if not depth:
+            return start + token.end()
+    raise ValueError(f"unbalanced parentheses: {sql}")
+
+
+def nullable_intersections(sql):
+    """Adds an empty, nullable operand to each derived table or common table expression that contains an INTERSECT."""
+    for start in reversed([match.start() for match in re.finditer(r"\((?=\(*SELECT )", sql)]):
+        end = closing(sql, start)
+        body = sql[start:end]
+        if " INTERSECT " in body and (sql[:start].endswith(" AS ") or re.match(r" t\d+\b", sql[end:])):
+            empty = f"SELECT y.* FROM (SELECT 1) x LEFT JOIN {body} y ON FALSE LIMIT 0"
+            sql = f"{sql[:start]}({body} UNION ALL ({empty})){sql[end:]}"
+    return sql
+
+
+def ctes_as_tables(sql):
+    """Replaces each reference to a nonrecursive common table expression by a derived table."""
+    for name in dict.fromkeys(re.findall(r"\bq\d+\b", sql)):
+        if definition := re.search(rf"\b{name} (\([^()]*\) |)AS (?=\()", sql):
+            body = sql[definition.end() : closing(sql, definition.end())]
+            if not re.search(rf"\b{name}\b", body):
+                sql = re.sub(rf"\b{name} (t\d+)\b", body.replace("\\", r"\\") + rf" \1 {definition[1]}", sql)
+    return sql
+
+
+def as_datetime_string(match):
+    return f"{match[1]}'{match[2]}{match[3] or ' 00:00:00'}'"
+
+
 def spellings(family, case):
     """Returns the other spellings of a case, each with the name of the last rewrite that made it."""
     found = {case.sql: None}
@@ -102,14 +137,24 @@ def spellings(family, case):
         rewrite("exact-constant", exact_constants)
     if family == "functions":
         rewrite("mysql-defect", lambda sql: [re.sub(r"\b(DATE|TIME|TIMESTAMP) '([^']*)'", as_cast, sql)])
+    if case.feature == "EXTRACT":
+        # A date literal loses its day, unlike a string or a column.
+        literal = r"(DAY_\w+ FROM )(?:DATE|TIMESTAMP) '([\d-]+)([^']*)'"
+        rewrite("mysql-function-defect", lambda sql: [re.sub(literal, as_datetime_string, sql)])
+    if " INTERSECT " in case.sql and not case.contents:
+        # In a derived table, a NULL on the right matches the last value of a NOT NULL column on the left.
+        rewrite("mysql-defect", lambda sql: [nullable_intersections(sql)])
+    if family == "ctes":
+        # Several references to one materialized table can disturb each other.
+        rewrite("mysql-defect", lambda sql: [ctes_as_tables(sql)])
     if family == "names":
         same_label = r"(\(SELECT [^,]*\) AS (\w), .*\(SELECT [^,]*\) AS )\2\b"
         rewrite("mysql-defect", lambda sql: [re.sub(same_label, r"\1renamed", sql)])
-    if family in ("joins", "nested"):
+    if family in ("joins", "nested", "subqueries", "groups", "windows", "sets", "ctes"):
         # An index lookup by a string of another collation can miss rows that the comparison accepts.
         table = r"\b[abcd] t\d+\b(?! (USE|FORCE|IGNORE) )"
         rewrite("mysql-plan", lambda sql: [re.sub(table, r"\g<0> USE INDEX ()", sql)])
-    if family == "groups":
+    if "GROUP_CONCAT" in case.sql and not case.contents:
         # MySQL's GROUP_CONCAT sorts NULL as 0.
         first_key = r"(GROUP_CONCAT\([^()]* ORDER BY )(t\d+\.\w+)( DESC|)(?=,)"
         rewrite("mysql-defect", lambda sql: [re.sub(first_key, r"\1\2 IS NOT NULL\3, \2\3", sql)])
