@@ -48,6 +48,12 @@ PURE_CRATES = {
 SIM_PARTS = {"the_fixed_set_of_seeds": 20, "every_deliberate_fault_is_found": 10}
 # Simulator tests that SIM_ALL_SEEDS extends.
 SIM_EXTENDED = re.compile(r"the_fixed_set_of_seeds_with_(?!isolation)|availability::.*cut_of")
+# Client suites that rotate at a smaller size. The soak also runs them at their default size.
+SHORTENED = {
+    "soak/many_tables": {"TABLES": "4000"},
+    "soak/mixed_faults": {"MINUTES": "1"},
+    "soak/redis_queues": {"JOBS": "10000"},
+}
 # What a target's #[ignore] tests need, as an argument of tests/runner/prerequisite.
 PREREQUISITES = {"frontends": "reference-servers", "processes": "mounts"}
 PREBUILT = {"TWOFOLD_PROFILE": "dev", "TWOFOLD_PREBUILT": "dev"}
@@ -129,7 +135,10 @@ def client_jobs() -> Iterator[Job]:
     for path in sorted([*root.glob("*"), *root.glob("soak/*")]):
         if path.is_file() and os.access(path, os.X_OK) and path.name != "bindings":
             scenarios = re.findall(r"tests/clients/lib/[\w/]+\.\w+", path.read_text())
-            yield replace(job(f"clients {path.relative_to(root)}", str(path)), sources=(str(path), *scenarios))
+            suite = str(path.relative_to(root))
+            shortened = job(f"clients {suite}", str(path), **SHORTENED.get(suite, {}))
+            yield replace(shortened, sources=(str(path), *scenarios))
+    yield from (job(f"clients extended {suite}", f"{root}/{suite}") for suite in SHORTENED)
     # Only these jobs need the shared libraries. --examples keeps the features of the build.
     variables = [f"{name}={value}" for name, value in cargo_environment().items()]
     sources = ("client/", "proto/", "tests/clients/bindings", "tests/clients/lib/bindings/")
@@ -145,7 +154,8 @@ def client_jobs() -> Iterator[Job]:
 
 def fuzz_jobs() -> list[Job]:
     targets = subprocess.check_output(["scripts/fuzz", "--list"], text=True).split()
-    return [job(f"fuzz {target}", f"scripts/fuzz --minutes 3 {target}", Lane.COMPUTE) for target in targets]
+    # libFuzzer's limits are in elapsed time, so it must not run at idle priority.
+    return [job(f"fuzz {target}", f"scripts/fuzz --minutes 3 {target}") for target in targets]
 
 
 def script_jobs() -> list[Job]:

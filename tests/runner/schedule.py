@@ -10,10 +10,8 @@ from jobs import Lane
 from policy import SOAK_ONLY, matches, rotates
 
 ROTATIONS = range(1, 11)
-# On the reference host. The slowest hosts need about 1.4 times as long.
-BUDGET_SECONDS = 35 * 60
-# Jobs that run ahead of their rotation leave this much of the budget unused, because times vary.
-MARGIN_SECONDS = 3 * 60
+# On the reference host. The slowest hosts need about 1.4 times as long, or 45 minutes.
+BUDGET_SECONDS = 32 * 60
 # The reference host's cores, and the share of them that a run keeps busy.
 CORES, UTILIZATION = 2, 0.96
 # What a job is assumed to cost until it is recorded.
@@ -100,7 +98,7 @@ class Schedule:
         due = self.due(rotation)
         chosen: set[str] = set()
         for name in sorted(set(candidates) - due, key=lambda name: (self.entries[name].cpu, name)):
-            if self.seconds({*due, *chosen, name}) <= BUDGET_SECONDS - MARGIN_SECONDS:
+            if self.seconds({*due, *chosen, name}) <= BUDGET_SECONDS:
                 chosen.add(name)
         return chosen
 

@@ -185,15 +185,20 @@ def test_the_history_is_correct():
     threads = [threading.Thread(target=repeat, name=job[0].__name__, args=job, daemon=True) for job in work]
     [thread.start() for thread in threads]
     faults, end = random.Random(SEED), time.monotonic() + 60 * MINUTES
+
+    def has_done_everything():
+        return all(counts[done] for done in ("read", "alter", "churn", "restored backups", "finished moves"))
+
     try:
-        while time.monotonic() < end and not problems:
+        # Faults can interrupt every backup or move of a short run, which then continues for up to five minutes.
+        while time.monotonic() < end + (0 if has_done_everything() else 300) and not problems:
             inflict(faults)
     finally:
         is_over.set()
         print(f"seed {SEED}: {dict(sorted(counts.items()))}", *problems, sep="\n", file=sys.stderr)
     [thread.join() for thread in threads]
     assert not problems, problems
-    assert all(counts[done] for done in ("read", "alter", "churn", "restored backups", "finished moves")), counts
+    assert has_done_everything(), counts
     for api in APIS:
         read(cluster.connect(api))
     panics = [log.name for log in cluster.dir.glob("*.log") if "panicked" in log.read_text()]

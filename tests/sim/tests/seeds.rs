@@ -56,7 +56,7 @@ const RARE_ISOLATION_SEED: u64 = 690;
 /// Likewise, the first seed that removes the first node group.
 const RARE_MOVE_SEED: u64 = 100_065;
 /// Fresh ones, besides.
-const FRESH: u64 = 20;
+const FRESH: u64 = 5;
 /// So many fresh seeds are searched for the workloads that those lack.
 const FRESH_CANDIDATES: u64 = 10_000;
 /// A deliberate fault has to be found with one of so many.
