@@ -199,17 +199,22 @@ pub fn second_digits(sql_type: SqlType) -> u8 {
 /// Fractional digits when `expr`, of type `of`, is read as a DATETIME. A string literal has as many as were written.
 pub fn written_second_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
-    literal.as_ref().and_then(read_date).map_or(second_digits(of), |read| read.value.precision)
+    literal.as_ref().and_then(read_date).map_or(unwritten_digits(expr, of), |read| read.value.precision)
 }
 
 /// Likewise when it is read as a TIME.
 pub fn written_time_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
     let Some(text) = literal.filter(|text| read_span(text).is_some()).map(|text| text.text()) else {
-        return second_digits(of);
+        return unwritten_digits(expr, of);
     };
     text.split_once('.')
         .map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count().min(6) as u8)
+}
+
+/// The fractional digits of anything but a valid literal. A hexadecimal literal has the scale of an integer.
+fn unwritten_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
+    if expr.is_some_and(Expr::is_hex_literal) { 0 } else { second_digits(of) }
 }
 
 fn arithmetic(operator: Binary, left: Inferred, right: Inferred) -> Inferred {

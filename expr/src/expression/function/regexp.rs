@@ -50,7 +50,8 @@ impl<'c> Search<'c> {
         search: impl FnOnce(&Regex) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         let call = self.call;
-        let mut flags = Flags { exact: call.context.collator().is_case_sensitive(), ..Flags::default() };
+        let exact = self.binary || call.context.collator().is_case_sensitive();
+        let mut flags = Flags { exact, ..Flags::default() };
         flags.tests_only = call.function == Function::Regexp;
         for letter in call.values.get(options).map(Datum::text).unwrap_or_default().chars() {
             match letter {
