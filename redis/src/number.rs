@@ -47,6 +47,15 @@ pub fn float(text: &[u8]) -> Result<f64> {
     nearest(text).filter(is_in_range).ok_or_else(|| Fault::reply(NOT_A_FLOAT))
 }
 
+/// Like [`float`], for the range of a `long double`. A magnitude beyond that of an `f64` saturates, but never to zero.
+#[doc(hidden)]
+pub fn long_float(text: &[u8]) -> Option<f64> {
+    float(text).ok().or_else(|| {
+        (text.len() <= LongDouble::MAX_TEXT).then(|| LongDouble::parse(text))??;
+        nearest(text).map(|number| number.abs().max(f64::MIN_POSITIVE).copysign(number))
+    })
+}
+
 /// Parses like C's `strtod`: skips leading spaces, stops at a NUL, saturates, and reads empty text as zero.
 pub fn lenient_float(text: &[u8]) -> Option<f64> {
     match &text[..memchr::memchr(0, text).unwrap_or(text.len())] {

@@ -67,6 +67,11 @@ impl Output {
         self.header(b':', count);
     }
 
+    /// Writes a counter that a client can set to the largest RESP integer. Beyond that it wraps around, as in Redis.
+    pub(crate) fn counter(&mut self, counter: u64) {
+        self.integer(counter.cast_signed());
+    }
+
     /// Writes a binary-safe string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {

@@ -41,11 +41,38 @@ fn only_fields<'c, 'a>(args: &'c [&'a [u8]]) -> Result<&'c [&'a [u8]]> {
     Ok(&args[4..])
 }
 
-/// Finds `FIELDS count ...`, with `width` words for each field, anywhere among the options. `option` consumes the arguments of
-/// any other word, and returns whether it knows that word.
+/// A command's syntax of `FIELDS count ...`, with the errors that Redis gives for it.
+struct FieldList {
+    words_per_field: usize,
+    bad_count: &'static str,
+    /// Fewer words than this after `FIELDS` give `too_short`.
+    min_words: usize,
+    too_short: &'static str,
+}
+
+const HEXPIRE_FIELDS: FieldList = FieldList {
+    words_per_field: 1,
+    bad_count: "ERR Parameter `numFields` should be greater than 0",
+    min_words: 2,
+    too_short: "ERR FIELDS requires at least numfields and one field argument",
+};
+const HGETEX_FIELDS: FieldList = FieldList {
+    words_per_field: 1,
+    bad_count: "ERR invalid number of fields",
+    min_words: 1,
+    too_short: "ERR wrong number of arguments for 'hgetex' command",
+};
+const HSETEX_FIELDS: FieldList = FieldList {
+    words_per_field: 2,
+    too_short: "ERR wrong number of arguments for 'hsetex' command",
+    ..HGETEX_FIELDS
+};
+
+/// Finds `FIELDS count ...` anywhere among the options. `option` consumes the arguments of any other word, and returns whether it
+/// knows that word.
 fn fields_among<'c, 'a>(
     mut words: &'c [&'a [u8]],
-    (width, bad_count): (usize, &'static str),
+    list: &FieldList,
     mut option: impl FnMut(&[u8], &mut &'c [&'a [u8]]) -> Result<bool>,
 ) -> Result<&'c [&'a [u8]]> {
     let mut fields = None;
@@ -58,13 +85,13 @@ fn fields_among<'c, 'a>(
         }
         let count = match words {
             _ if fields.is_some() => return Err(Fault::reply("ERR FIELDS keyword specified multiple times")),
-            [count, _, ..] => positive(count, bad_count)?,
-            _ => return Err(Fault::reply("ERR FIELDS requires at least numfields and one field argument")),
+            [count, ..] if words.len() >= list.min_words => positive(count, list.bad_count)?,
+            _ => return Err(Fault::reply(list.too_short)),
         };
         if count > i32::MAX as usize {
-            return Err(Fault::reply(bad_count));
+            return Err(Fault::reply(list.bad_count));
         }
-        let split = words[1..].split_at_checked(count.saturating_mul(width));
+        let split = words[1..].split_at_checked(count.saturating_mul(list.words_per_field));
         let (given, rest) = split.ok_or_else(|| Fault::reply("ERR wrong number of arguments"))?;
         (fields, words) = (Some(given), rest);
     }
@@ -100,14 +127,13 @@ fn expire(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, format: TimeF
     let (now, mut hash) = (value.now(), value.hash()?);
     let (time, mut condition, mut event) = (parse_time(format, args[2], now, args[0])?, None, None);
     let mut conflicts = false;
-    let fields =
-        fields_among(&args[3..], (1, "ERR Parameter `numFields` should be greater than 0"), |word, _| {
-            let Some(name) = ["nx", "xx", "gt", "lt"].into_iter().find(|name| is(word, name)) else {
-                return Ok(false);
-            };
-            conflicts |= condition.replace(name).is_some_and(|earlier| earlier != name);
-            Ok(true)
-        })?;
+    let fields = fields_among(&args[3..], &HEXPIRE_FIELDS, |word, _| {
+        let Some(name) = ["nx", "xx", "gt", "lt"].into_iter().find(|name| is(word, name)) else {
+            return Ok(false);
+        };
+        conflicts |= condition.replace(name).is_some_and(|earlier| earlier != name);
+        Ok(true)
+    })?;
     if conflicts {
         return Err(Fault::reply("ERR Multiple condition flags specified"));
     }
@@ -215,13 +241,11 @@ impl Expiry<'_> {
     }
 }
 
-const BAD_COUNT: &str = "ERR invalid number of fields";
-
 pub(crate) fn hgetex(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
     let mut expiry =
         Expiry { command: args[0], now: value.now(), keyword: "PERSIST", has_keyword: false, time: None };
     let (mut hash, mut event) = (value.hash()?, None);
-    let fields = fields_among(&args[2..], (1, BAD_COUNT), |word, rest| expiry.accept(word, rest))?;
+    let fields = fields_among(&args[2..], &HGETEX_FIELDS, |word, rest| expiry.accept(word, rest))?;
     out.array(fields.len() as u64);
     for field in fields {
         let content = hash.get(field)?;
@@ -243,7 +267,7 @@ pub(crate) fn hsetex(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) ->
         Expiry { command: args[0], now: value.now(), keyword: "KEEPTTL", has_keyword: false, time: None };
     let mut must_exist = None;
     let words =
-        fields_among(&args[2..], (2, BAD_COUNT), |word, rest| match is(word, "fxx") || is(word, "fnx") {
+        fields_among(&args[2..], &HSETEX_FIELDS, |word, rest| match is(word, "fxx") || is(word, "fnx") {
             true if must_exist.replace(is(word, "fxx")).is_some() => {
                 Err(Fault::reply("ERR Only one of FXX or FNX arguments can be specified"))
             }

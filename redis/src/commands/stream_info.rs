@@ -46,7 +46,7 @@ pub(crate) fn xpending(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) 
         pending.id.write(out);
         out.bulk(&pending.consumer);
         out.count(idle(&pending));
-        out.count(pending.deliveries);
+        out.counter(pending.deliveries);
     }
     Ok(())
 }
@@ -147,7 +147,7 @@ fn write_state(stream: &Stream<'_, '_>, more: u64, out: &mut Output) -> Result<(
     field(out, "radix-tree-nodes").count(nodes + 1);
     state.last_id.write(field(out, "last-generated-id"));
     state.max_deleted.write(field(out, "max-deleted-entry-id"));
-    field(out, "entries-added").count(state.entries_added);
+    field(out, "entries-added").counter(state.entries_added);
     stream.id_at(0)?.write(field(out, "recorded-first-entry-id"));
     Ok(())
 }
@@ -204,7 +204,7 @@ fn write_pending(
             out.bulk(&pending.consumer);
         }
         out.count(pending.time);
-        out.count(pending.deliveries);
+        out.counter(pending.deliveries);
     }
     Ok(())
 }

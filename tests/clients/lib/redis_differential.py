@@ -107,6 +107,11 @@ def compare(command, expected, actual):
     name = command[0]
     if expected == actual:
         return
+    if name.startswith("SORT") and "ALPHA" in command:
+        # Redis compares elements only up to a zero byte, and leaves the order of ties open.
+        shortened = [map_leaves(reply, lambda text: text.partition("\0")[0]) for reply in (expected, actual)]
+        if shortened[0] == shortened[1] and sorted(expected[1]) == sorted(actual[1]):
+            return
     if name in TIME_TOLERANCE and expected[0] == actual[0] == "*":
         for pair in zip(expected[1], actual[1], strict=True):
             compare(command, *pair)
@@ -116,6 +121,14 @@ def compare(command, expected, actual):
     else:
         agrees = normalize(name, expected) == normalize(name, actual)
     assert agrees, f"{command!r:.500}\n  Redis:   {expected!r:.500}\n  Twofold: {actual!r:.500}"
+
+
+def with_errno_cleared(command):
+    """Redis's SORT fails on the stale `errno` of any number that was out of range. Parsing a valid score clears it."""
+    if not command[0].startswith("SORT") or len(command) < 2:
+        return [command]
+    # The first SORT of a small sorted set parses its stored scores.
+    return [["SORT", command[1], "ALPHA", "LIMIT", "0", "0"], ["ZADD", "absent", "XX", "0.5", "member"], command]
 
 
 class Comparison:
@@ -159,10 +172,12 @@ class Comparison:
         choice = grammar.random.choice
         in_transaction = choice([False, False, True])
         commands = [grammar.command(in_transaction) for _ in range(choice([1, 2, 5, 12]))]
+        count = len(commands)
+        commands = [each for command in commands for each in with_errno_cleared(command)]
         if in_transaction and choice([False, True]):
             self.run([["WATCH", "watched"], choice([["GET", "watched"]] * 4 + [["INCR", "watched"]])])
         self.run([["MULTI"], *commands, [choice(["EXEC"] * 19 + ["DISCARD"])]] if in_transaction else commands)
-        return len(commands)
+        return count
 
     def scan(self, *command, count):
         items, cursor = [], "0"
@@ -177,7 +192,8 @@ class Comparison:
             commands = []
             for key, kind in zip(keys, self.run([["TYPE", key] for key in keys])):
                 # The bytes of a HyperLogLog depend on the order of its changes.
-                name, *arguments = ["PFCOUNT"] if key.startswith("sketch") else READ_ALL[kind]
+                is_sketch = kind == "string" and self.redis.call("GETRANGE", key, "0", "3") == "HYLL"
+                name, *arguments = ["PFCOUNT"] if is_sketch else READ_ALL[kind]
                 commands += [["XINFO", "STREAM", key, "FULL", "COUNT", "0"]] if kind == "stream" else []
                 commands += [[name, key, *arguments], ["PEXPIRETIME", key]]
             self.run([*commands, ["KEYS", "*"]])
@@ -234,6 +250,31 @@ def test_geo_commands_and_hyperloglog():
 
 def test_expiring_hash_fields():
     run_at_both_sizes(FIELD_EXPIRY)
+
+
+def compare_script(script, reference="REFERENCE_SOCKET"):
+    with closing(Comparison(2, reference)) as both:
+        both.run([command.split() for command in script.split(";")])
+        both.compare_data()
+
+
+def test_a_timeout_has_the_range_of_a_long_double():
+    timeouts = "1e-400", "-1e-400", "1e400", "1e-5000", "1e5000"
+    compare_script(";".join(f"RPUSH list a; BLPOP list {timeout}" for timeout in timeouts))
+
+
+def test_stream_counters_remain_signed_integers():
+    largest = 2**63 - 1
+    compare_script(
+        f"XADD s 1 a b; XSETID s 1 ENTRIESADDED {largest}; XADD s 2 a b; XGROUP CREATE s g 0;"
+        f"XCLAIM s g c 0 1 FORCE RETRYCOUNT {largest}; XCLAIM s g c 0 1; XPENDING s g - + 9"
+    )
+
+
+def test_a_list_of_fields_ends_early():
+    commands = "HGETEX h PX 5", "HSETEX h FNX PX 5", "HEXPIRE h 5 NX"
+    script = ";".join(f"{command} FIELDS {count}" for command in commands for count in ("", "0", "1", "x"))
+    compare_script(script, "REDIS_8_SOCKET")
 
 
 def test_expired_fields_vanish_from_every_command():

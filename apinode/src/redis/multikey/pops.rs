@@ -113,8 +113,8 @@ fn count_option<'a>(options: &[&'a [u8]]) -> Result<&'a [u8], Fault> {
 }
 
 fn timeout(seconds: &[u8]) -> Result<Option<Duration>, Fault> {
-    let seconds =
-        number::float(seconds).map_err(|_| Fault::reply("ERR timeout is not a float or out of range"))?;
+    let seconds = number::long_float(seconds)
+        .ok_or_else(|| Fault::reply("ERR timeout is not a float or out of range"))?;
     let milliseconds = (seconds * 1000.0).ceil();
     // Redis also reports a number that overflows as negative.
     if !(0.0..i64::MAX as f64).contains(&milliseconds) {
