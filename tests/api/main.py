@@ -75,7 +75,12 @@ def check_examples():
 
 def record(version, source, programs):
     facts = {name: describe(source, programs) for name, describe in SURFACES.items()}
-    facts["rust"] = rust_api(source, source / "target", "--locked").facts()
+    public = rust_api(source, source / "target", "--locked").facts()
+    # The check sees hidden items too, and so spells a fact that mentions one differently.
+    with_hidden = rust_api(source, source / "target", "--locked", rustdoc_flags="--document-hidden-items")
+    facts["rust"] = public & with_hidden.facts(names_in(public))
+    for fact in sorted(public - facts["rust"]):
+        print(f"omitted, because it mentions a hidden item: {fact}")
     (RELEASED / version).mkdir(parents=True, exist_ok=True)
     for name, lines in facts.items():
         (RELEASED / version / f"{name}.txt").write_text("".join(f"{line}\n" for line in sorted(set(lines))))
