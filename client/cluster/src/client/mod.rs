@@ -519,11 +519,21 @@ impl Client {
         }
     }
 
+    /// Whether the cluster has this version. Fails temporarily while that is unknown.
+    fn has_version(&self, version: ClusterVersion) -> Result<bool, Error> {
+        self.partitions()?;
+        // A metadata store that is new, or about to be rebuilt, gets its version with its first view.
+        if self.cluster_version < version && !self.is_ready() {
+            let text = "the cluster version has not been received from a management node yet";
+            return Err(Error::new(ErrorCode::NotServing, text));
+        }
+        Ok(self.cluster_version >= version)
+    }
+
     /// Checks that the cluster is known, and has the version that `feature`, a plural noun, needs.
     fn require(&self, version: ClusterVersion, feature: &str) -> Result<(), Error> {
-        let known = self.partitions().map(drop);
-        if known.is_err() || self.cluster_version >= version {
-            return known;
+        if self.has_version(version)? {
+            return Ok(());
         }
         let text = format!(
             "{feature} require cluster version {version}, not {}; run `twofold upgrade finalize`",

@@ -117,16 +117,16 @@ impl Client {
 
     pub(super) fn submit_schema(&mut self, token: u64) {
         let feature = "backup, replication or a change stream";
-        match self.partitions() {
+        match self.has_version(ClusterVersion::V10) {
             // A backup must not mistake the visible tables for all.
             _ if let Some(grant) = &self.grant => {
                 self.answer_error(token, grant.denial(format_args!("use {feature}")))
             }
             Err(error) => self.answer_error(token, error),
-            Ok(_) if self.cluster_version < ClusterVersion::V10 => {
+            Ok(false) => {
                 self.answer_error(token, self.cluster_version.unsupported(feature, ClusterVersion::V10));
             }
-            Ok(_) => self.answer(token, Answer::Schema(self.catalog().clone())),
+            Ok(true) => self.answer(token, Answer::Schema(self.catalog().clone())),
         }
     }
 }

@@ -44,6 +44,23 @@ fn it_asks_the_management_nodes_and_then_meets_every_worker() {
 }
 
 #[test]
+fn a_cluster_without_a_view_is_not_mistaken_for_one_of_an_old_version() {
+    let mut net = Net::new(setup());
+    let refusals = |net: &mut Net| {
+        net.effects.clear();
+        net.submit(1, Request::Schema);
+        [net.failure().error.code, net.client.require(ClusterVersion::V6, "snapshots").unwrap_err().code]
+    };
+    net.step(Input::Timer);
+    net.tell(FIRST, Kind::ConfigOrd, |out| put_control(out, &config(1, &[11, 12])));
+    assert_eq!(refusals(&mut net), [ErrorCode::NotServing; 2]);
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
+    assert_eq!(refusals(&mut net), [ErrorCode::NotServing; 2]);
+    net.see_view(vec![member(11, life(11, 1), 1)]);
+    assert_eq!(refusals(&mut net), [ErrorCode::NotSupported; 2]);
+}
+
+#[test]
 fn the_cluster_can_be_served_while_every_partition_has_a_primary_with_a_connection() {
     let mut net = Net::new(setup());
     net.lives.remove(&NodeId(12));
