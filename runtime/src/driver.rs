@@ -165,6 +165,7 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
             waker: None,
             timer: Timer::default(),
             delivered_at: Time(0),
+            stop_time: STOP_TIME,
             stopping: None,
             sizes_told: Time(0),
             sizes_due: None,
@@ -175,6 +176,14 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
             attempts: Vec::new(),
             ready: Vec::new(),
         })))
+    }
+
+    /// Sets how long the driver keeps writing after [`Mailbox::stop`], for tests that must not depend on the host's speed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_stop_time(self, time: Duration) -> Driver<M, O> {
+        self.0.borrow_mut().stop_time = time;
+        self
     }
 
     /// A hand on the machine for the thread's own tasks.
@@ -219,6 +228,7 @@ struct Core<M: Linked, O: Owner<M>> {
     timer: Timer,
     /// When the mailbox was last emptied.
     delivered_at: Time,
+    stop_time: Duration,
     /// Until when to try to write, once asked to stop.
     stopping: Option<Time>,
     /// When sizes were looked at for the metrics, and when they are to be again, if there was a turn since.
@@ -389,7 +399,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
                 self.step(now, record, M::link_input(LinkInput::Hello { connection, hello }));
             }
             Delivery::Stop => {
-                self.stopping.get_or_insert(now + STOP_TIME);
+                self.stopping.get_or_insert(now + self.stop_time);
                 self.open = true;
             }
         }

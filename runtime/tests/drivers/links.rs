@@ -79,7 +79,7 @@ impl Node {
             configure(&mut toy);
             // A test that has seen enough does not listen any more.
             let owner = Tell(move |effect| drop(tell.send(effect)));
-            Driver::new(toy, owner, mailbox, directory, metrics).run().await;
+            Driver::new(toy, owner, mailbox, directory, metrics).with_stop_time(PATIENCE).run().await;
             port.abort();
         });
         let address = address.recv_timeout(PATIENCE).unwrap();

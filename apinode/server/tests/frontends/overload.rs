@@ -9,7 +9,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use crate::common::{Fake, access, serve};
@@ -17,7 +17,7 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
     task::{JoinSet, spawn_local},
-    time::interval,
+    time::{self, Instant, interval},
 };
 use tonic::{
     Code,
@@ -68,7 +68,6 @@ fn slow_cluster() -> (Handle, Arc<AtomicUsize>) {
                     Some(Submission::Abandon(_)) => {}
                     None => return,
                 },
-                // What is late is made up for, so that it does as much as it can whatever else the machine does.
                 _ = ticks.tick() => able = (able + CAPACITY).min(UNDER_WAY_MAX),
             }
             while let Some((count, request, reply)) = waiting.pop_front_if(|(count, ..)| *count <= able) {
@@ -133,8 +132,12 @@ fn judge(mut counts: Counts, most_under_way: &AtomicUsize) {
     assert!(most <= UNDER_WAY_MAX, "{most} operations were under way");
 }
 
+/// The clock advances only while no task can run, so the results do not depend on the speed of the host.
 fn run(test: impl Future<Output = ()>) {
-    twofold_runtime::thread::runtime().unwrap().block_on(test);
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        time::pause();
+        test.await;
+    });
 }
 
 async fn listen() -> (TcpListener, SocketAddr) {
