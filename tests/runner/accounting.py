@@ -32,6 +32,14 @@ def tree_cpu_seconds(root: int) -> float:
     return total / os.sysconf("SC_CLK_TCK")
 
 
+def host_seconds() -> dict[str, float]:
+    """How all cores together have spent their time since boot. Stolen time went to other virtual machines."""
+    with open("/proc/stat") as stat:
+        user, nice, system, idle, iowait, irq, softirq, steal = map(int, stat.readline().split()[1:9])
+    ticks = {"user": user + nice, "system": system + irq + softirq, "idle": idle, "I/O wait": iowait, "stolen": steal}
+    return {state: count / os.sysconf("SC_CLK_TCK") for state, count in ticks.items()}
+
+
 def main(command: list[str]) -> int:
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     # Ctrl-C reaches the command too, which may need time to stop its cluster.

@@ -7,10 +7,12 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import checkout
+from accounting import host_seconds
 from build import TARGET_DIR, build
 from jobs import Job, Lane, Outcome, Runner
 from layers import LAYERS, binary_jobs, script_jobs
@@ -42,6 +44,14 @@ class Run:
     def note(self, text: str) -> None:
         self.notes.append(text)
         print(text, flush=True)
+
+    @contextmanager
+    def timed(self, phase: str) -> Iterator[None]:
+        """Adds a phase's times to the summary, to distinguish a slow host from a stalled download."""
+        start, before = time.monotonic(), host_seconds()
+        yield
+        states = ", ".join(f"{seconds - before[state]:.0f} s {state}" for state, seconds in host_seconds().items())
+        self.notes.append(f"{phase} took {time.monotonic() - start:.0f} s; on all cores: {states}")
 
     def store(self, name: str, outcome: Outcome) -> None:
         # The costs of a warm build and of the soak's longer repetitions must not replace the ordinary ones.
@@ -133,7 +143,8 @@ class Run:
         options, selection = self.options, self.selection
         if not (options.resume or self.is_dry):
             self.results.invalidate(filter(selection.includes, self.results.latest))
-        jobs = self.build()
+        with self.timed("the build"):
+            jobs = self.build()
         lanes = {"build": Lane.EARLY} | {job.name: job.lane for job in jobs}
         if options.record:
             self.schedule.entries = checkout.record(lanes, self.results.passed()).entries
@@ -151,7 +162,8 @@ class Run:
         if self.is_dry:
             return
         remaining = self.pending(job for job in jobs if job.lane is not Lane.EARLY)
-        self.runner.run(sorted(remaining, key=self.start_order), options.clusters)
+        with self.timed("the tests"):
+            self.runner.run(sorted(remaining, key=self.start_order), options.clusters)
         if options.soak:
             self.repeat(jobs)
 
