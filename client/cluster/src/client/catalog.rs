@@ -104,13 +104,15 @@ impl Client {
         let is_connected = |id: &LinkId| self.links.get(*id).is_some_and(|link| link.is_connected());
         let ids = || self.peers.keys().filter(|id| is_management(id) && is_connected(id)).copied();
         let next = ids().find(|id| last.is_some_and(|last| *id > last)).or_else(|| ids().next());
+        let knows_version = self.is_ready();
         let change = self.changes.get_mut(&number).expect("it is under way");
-        let Some(id) = next else {
+        // The leader checks too, but it cannot see a field that the active version's encoding omits.
+        let objection = self.cluster_version.objection(&change.change);
+        let Some(id) = next.filter(|_| knows_version || objection.is_none()) else {
             change.stage = Stage::Waiting(self.now + RETRY_EVERY);
             return;
         };
-        // The leader checks too, but it cannot see a field that the active version's encoding omits.
-        if let Some(error) = self.cluster_version.objection(&change.change).filter(|_| self.has_catalog) {
+        if let Some(error) = objection {
             return self.end_change(number, Err(error));
         }
         let sent = if !change.needs_barrier() {

@@ -245,6 +245,21 @@ fn a_change_of_the_catalog_goes_to_whoever_leads_and_is_answered_when_it_is_know
 }
 
 #[test]
+fn a_change_waits_until_the_cluster_version_is_known() {
+    let mut net = Net::new(setup());
+    net.step(Input::Timer);
+    net.tell(FIRST, Kind::ConfigOrd, |out| put_control(out, &config(1, &[11, 12])));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
+    net.effects.clear();
+    net.submit(7, Request::Change(rename(&[("t", "u")])));
+    assert_eq!(net.answers(), []);
+    net.see_view(vec![member(11, life(11, 1), 1)]);
+    net.effects.clear();
+    net.pass(100);
+    assert_eq!(net.failure().error.code, ErrorCode::NotSupported);
+}
+
+#[test]
 fn a_change_that_was_lost_and_had_been_done_is_done() {
     for already in [true, false] {
         let mut net = Net::ready(1);
