@@ -51,7 +51,7 @@ pub fn float(text: &[u8]) -> Result<f64> {
 #[doc(hidden)]
 pub fn long_float(text: &[u8]) -> Option<f64> {
     float(text).ok().or_else(|| {
-        (text.len() <= LongDouble::MAX_TEXT).then(|| LongDouble::parse(text))??;
+        LongDouble::parse(text)?;
         nearest(text).map(|number| number.abs().max(f64::MIN_POSITIVE).copysign(number))
     })
 }
