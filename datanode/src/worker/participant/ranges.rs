@@ -395,6 +395,7 @@ impl ParticipantState {
             self.lock_waits
                 .barred
                 .insert(slot, Barred { since, place, key, row, observers: BTreeSet::new() });
+            self.undo_upgrade(cx, slot, lock);
             self.release_if_new(cx, slot, lock, partition);
         }
         Some(Progress::Waits(self.await_end(cx, write_sets, slot, blockers)))

@@ -72,6 +72,20 @@ impl ParticipantState {
         });
     }
 
+    /// Downgrades a lock that the running statement has upgraded for a write that must now wait for a range. The range's owner
+    /// would otherwise deadlock by reading the row again.
+    pub(super) fn undo_upgrade(&mut self, cx: &mut Context, slot: u32, lock: LockId) {
+        let local = self.locals.get(slot).expect("it runs");
+        let start = local.position(local.statement.as_ref().expect("it runs").number);
+        if self.locks.pending(lock).is_none()
+            && self.locks.held_since(lock, slot).is_some_and(|since| since < start)
+            && self.locks.exclusive_since(lock, slot).is_some_and(|since| since >= start)
+        {
+            self.locks.downgrade(lock, &mut self.woken);
+            self.wake(cx);
+        }
+    }
+
     /// Releases a lock if the position at which it was taken is needless, or else downgrades it if that of its upgrade is.
     fn take_back(
         &mut self,
