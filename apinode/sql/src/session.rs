@@ -240,6 +240,8 @@ pub struct Session {
     pub(crate) binary_log: Option<BinaryLog>,
     /// The last transactions of `gtid_executed` and `gtid_purged`, as they were last read.
     pub(crate) gtids: (u64, u64),
+    /// Whether it runs the body of an event, which has no connection but belongs to a user.
+    pub(crate) runs_event: bool,
     /// Whether `isolation` has been taken from the profile, as the first statement does.
     has_followed_profile: bool,
     /// `time_zone`, whose text is in `variables`.
@@ -295,6 +297,7 @@ impl Session {
             has_link_targets: false,
             binary_log: None,
             gtids: (0, 0),
+            runs_event: false,
             has_followed_profile: false,
             time_zone: TimeZone::default(),
             fixed_time: None,
@@ -335,6 +338,11 @@ impl Session {
         if !std::mem::replace(&mut self.has_followed_profile, true) {
             self.isolation = self.default_isolation();
         }
+    }
+
+    /// Whether it runs the server's own statements.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.connection == 0 && !self.runs_event
     }
 
     /// Whether `read_only` is set, or the cluster is a standby.

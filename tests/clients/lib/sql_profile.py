@@ -153,6 +153,11 @@ def test_a_lock_wait_outlasts_the_default_timeout_and_request_deadline():
     assert holder("SELECT v FROM t ORDER BY id") == [(3,), (2,), (3,), (3,), (3,)]
 
 
+def test_events_follow_the_profile():
+    with scratch_database(SQL_PORT) as (server,):
+        assert recorded.check_file(recorded.CASES / "innodb/event_session.slt", server)
+
+
 def test_json_columns_have_the_text_that_mysql_gives():
     with scratch_database(SQL_PORT) as (server,):
         assert recorded.check_file(JSON_CASES, server)

@@ -447,11 +447,7 @@ impl Binder<'_> {
         let is_of_link = self.session.is_replica
             && name.database == "mysql"
             && matches!(&*name.table, "replication_links" | "replication_mysql");
-        if self.session.connection == 0 || is_of_link {
-            Ok(())
-        } else {
-            self.check_changeable(&name.database)
-        }
+        if self.session.is_internal() || is_of_link { Ok(()) } else { self.check_changeable(&name.database) }
     }
 
     /// Which rows are meant.

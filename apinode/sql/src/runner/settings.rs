@@ -22,10 +22,8 @@ impl Runner {
         if !is_fresh || self.session.cluster.is_none() {
             Box::pin(self.read_settings(now)).await;
         }
-        // The server's own sessions have no connection, and keep Twofold's defaults.
-        let is_ours = self.session.connection == 0;
         let tables = self.handle().tables();
-        let sql = if is_ours { SqlSettings::default() } else { tables.sql_settings() };
+        let sql = if self.session.is_internal() { SqlSettings::default() } else { tables.sql_settings() };
         (self.session.binary_log, self.session.has_link_targets) =
             (tables.binary_log(), tables.has_link_targets());
         self.session.follow_profile(sql);

@@ -146,14 +146,9 @@ impl Runner {
         let mut result = Ok(());
         if let Some(due) = due {
             if self.claim(program, due).await? {
-                self.session.identity.said = Account::new("event_scheduler", LOCALHOST);
-                self.discarding(
-                    "SET time_zone = ?, durability = DEFAULT",
-                    &[schedule.time_zone.as_str().into()],
-                )
-                .await?;
-                let call = format!("CALL {}.{}", quoted(&program.database), quoted(&program.name));
-                result = self.discarding(&call, &[]).await.map(drop);
+                let mut body = Runner::of_ours(self.thread.clone());
+                result = body.call_event(program, &schedule).await;
+                body.reset().await;
             } else if is_last {
                 // The node that has claimed the last run ends the event afterwards, unless it fails.
                 self.handle().sleep(ENDING_DELAY).await;
@@ -175,6 +170,16 @@ impl Runner {
             }
         }
         result
+    }
+
+    /// Runs an event's body in this new session.
+    async fn call_event(&mut self, program: &StoredProgram, schedule: &Schedule) -> Result<(), Stop> {
+        self.session.runs_event = true;
+        self.session.identity.said = Account::new("event_scheduler", LOCALHOST);
+        self.discarding("SET time_zone = ?, durability = DEFAULT", &[schedule.time_zone.as_str().into()])
+            .await?;
+        let call = format!("CALL {}.{}", quoted(&program.database), quoted(&program.name));
+        self.discarding(&call, &[]).await.map(drop)
     }
 
     /// Whether this node is the first to claim a run.
