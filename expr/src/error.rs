@@ -42,6 +42,8 @@ codes! {
     CHECK_OPTION_NOT_UPDATABLE = 1368, "HY000";
     /// A row does not satisfy the condition of a view with WITH CHECK OPTION.
     CHECK_OPTION_FAILED = 1369, "HY000";
+    /// REPLACE through a view would delete a row that the view does not show.
+    REPLACE_HIDDEN_ROW = 3059, "HY000";
     /// SHOW ENGINE names an engine that does not exist.
     UNKNOWN_ENGINE = 1286, "42000";
     /// A row of VALUES in a query is empty.
@@ -748,6 +750,10 @@ codes! {
     LAST_PARTITION = 1508, "HY000";
     /// Two partitions have the same name.
     DUPLICATE_PARTITION = 1517, "HY000";
+    /// REORGANIZE PARTITION names ranges that are not adjacent.
+    PARTITIONS_NOT_ADJACENT = 1519, "HY000";
+    /// REORGANIZE PARTITION changes the total range, other than by extending the last partition.
+    PARTITION_RANGE_CHANGED = 1520, "HY000";
     /// A row belongs to no partition.
     NO_PARTITION_FOR_VALUE = 1526, "HY000";
     /// A statement names an unknown partition.

@@ -1,6 +1,6 @@
 //! Checks that no row can belong to two logical partitions. Values compare in the types and collations of their columns.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use twofold_proto::schema::{Column, Table};
 
@@ -10,7 +10,7 @@ use crate::{
     error::{SqlError, codes},
     expression::store::store,
     parse::{
-        logical_partitions::{LogicalPartitions, MAXVALUE},
+        logical_partitions::{LogicalPartitions, MAXVALUE, Partition},
         parse_expression,
         text::quoted,
     },
@@ -31,21 +31,7 @@ pub(super) fn key_column<'t>(table: &'t Table, key: &str) -> Option<&'t Column> 
 pub(crate) fn check_partition_values(table: &Table, session: &Session) -> Result<(), SqlError> {
     let Some(text) = table.options().partitioning else { return Ok(()) };
     let all = LogicalPartitions::parse(&text)?;
-    let columns: Vec<_> =
-        all.keys.iter().map(|key| key_column(table, key).filter(|_| all.has_columns)).collect();
-    let evaluate = |literal: &str| {
-        Binder::new(&|_| None, session, 0, &parse_expression(literal)?.0).value_of_text(literal)
-    };
-    let value = |(literal, column): (&String, &Option<&Column>)| match literal.as_str() {
-        MAXVALUE => Ok(None),
-        _ => comparable(evaluate(literal)?, *column, session).map(Some),
-    };
-    let mut tuples: Vec<Tuple> = all
-        .partitions
-        .iter()
-        .flat_map(|partition| &partition.tuples)
-        .map(|tuple| tuple.iter().zip(&columns).map(value).collect())
-        .collect::<Result<_, _>>()?;
+    let mut tuples = tuples_of(&all.partitions, &all, table, session)?;
     if all.is_list {
         tuples.sort_by(compare);
     }
@@ -63,6 +49,66 @@ pub(crate) fn check_partition_values(table: &Table, session: &Session) -> Result
             "VALUES LESS THAN value must be strictly increasing for each partition",
         )
     })
+}
+
+/// Checks that replacing the ranges at these positions moves no row into or out of another partition.
+pub(super) fn check_reorganized(
+    all: &LogicalPartitions,
+    removed: &BTreeSet<usize>,
+    added: &[Partition],
+    table: &Table,
+    session: &Session,
+) -> Result<(), SqlError> {
+    let (Some(&first), Some(&last), Some(new)) = (removed.first(), removed.last(), added.last()) else {
+        return Ok(());
+    };
+    if last - first >= removed.len() {
+        let text = "When reorganizing a set of partitions they must be in consecutive order";
+        return Err(SqlError::new(codes::PARTITIONS_NOT_ADJACENT, text));
+    }
+    let bounds = tuples_of([new, &all.partitions[last]], all, table, session)?;
+    match compare(&bounds[0], &bounds[1]) {
+        Ordering::Equal => Ok(()),
+        Ordering::Greater if last + 1 == all.partitions.len() => Ok(()),
+        _ => Err(SqlError::new(
+            codes::PARTITION_RANGE_CHANGED,
+            "Reorganize of range partitions cannot change total ranges except for last partition where it can extend the range",
+        )),
+    }
+}
+
+/// The partitions from which to build conditions on rows. Beside a bare YEAR column, the bound 1 would mean 2001.
+pub(super) fn for_conditions(mut all: LogicalPartitions, table: &Table) -> LogicalPartitions {
+    let mut values = all.partitions.iter().flat_map(|partition| &partition.tuples).flatten();
+    if !all.has_columns
+        && key_column(table, &all.keys[0]).is_some_and(|column| SqlType::of_column(column) == SqlType::Year)
+        && values.any(|value| matches!(value.parse(), Ok(1..=99_u8)))
+    {
+        all.keys[0] = format!("({} + 0)", all.keys[0]);
+    }
+    all
+}
+
+fn tuples_of<'p>(
+    partitions: impl IntoIterator<Item = &'p Partition>,
+    all: &LogicalPartitions,
+    table: &Table,
+    session: &Session,
+) -> Result<Vec<Tuple>, SqlError> {
+    let columns: Vec<_> =
+        all.keys.iter().map(|key| key_column(table, key).filter(|_| all.has_columns)).collect();
+    let evaluate = |literal: &str| {
+        Binder::new(&|_| None, session, 0, &parse_expression(literal)?.0).value_of_text(literal)
+    };
+    let value = |(literal, column): (&String, &Option<&Column>)| match literal.as_str() {
+        MAXVALUE => Ok(None),
+        _ => comparable(evaluate(literal)?, *column, session).map(Some),
+    };
+    partitions
+        .into_iter()
+        .flat_map(|partition| &partition.tuples)
+        .map(|tuple| tuple.iter().zip(&columns).map(value).collect())
+        .collect()
 }
 
 fn comparable(value: Datum, column: Option<&Column>, session: &Session) -> Result<Datum, SqlError> {

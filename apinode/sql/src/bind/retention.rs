@@ -12,7 +12,7 @@ use super::{
     define::find_column,
     extras::{PartitionCheck, RowChecks},
     names::{Names, same_name},
-    partition_values::key_column,
+    partition_values::{check_reorganized, for_conditions, key_column},
 };
 use crate::{
     budget::Kept,
@@ -80,7 +80,7 @@ impl Binder<'_> {
             .filter(|_| !removes_partitioning && self.parsed.partition_by.is_none());
         let kept = kept.map(LogicalPartitions::parse).transpose()?;
         let partitions = match &clauses.partitions {
-            Some(change) => Some(self.change_partitions(name, kept, change, old.is_some())?),
+            Some(change) => Some(self.change_partitions(name, new, kept, change, old.is_some())?),
             None => kept,
         };
         let expiry = match &clauses.expiry {
@@ -165,6 +165,7 @@ impl Binder<'_> {
     fn change_partitions(
         &self,
         table: &TableName,
+        definition: &Table,
         old: Option<LogicalPartitions>,
         change: &PartitionChange,
         has_rows: bool,
@@ -215,21 +216,25 @@ impl Binder<'_> {
         if !emptied.is_empty() {
             self.session.require_on_table(Privilege::Drop, table)?;
         }
+        let before = for_conditions(all.clone(), definition);
         let deleted = emptied
             .iter()
-            .map(|position| all.condition(*position))
+            .map(|position| before.condition(*position))
             .reduce(|all, next| format!("{all} OR {next}"));
         let leaves_gap =
             !removed.is_empty() && (all.is_list || removed.contains(&(all.partitions.len() - 1)));
         let added =
             added.iter().map(|partition| self.evaluated(&all, partition)).collect::<Result<Vec<_>, _>>()?;
+        if !all.is_list {
+            check_reorganized(&all, &removed, &added, definition, self.session)?;
+        }
         let at = removed.first().copied().unwrap_or(all.partitions.len());
         removed.iter().rev().for_each(|position| _ = all.partitions.remove(*position));
         all.partitions.splice(at..at, added);
         self.check_partitions(&all)?;
         let may_uncover = matches!(change, PartitionChange::Define(_) | PartitionChange::Reorganize(..));
         if has_rows {
-            let coverage = all.coverage().filter(|_| may_uncover);
+            let coverage = for_conditions(all.clone(), definition).coverage().filter(|_| may_uncover);
             self.extras.borrow_mut().partition_work =
                 Some(Rc::new(PartitionWork { table: table.clone(), deleted, leaves_gap, coverage }));
         }
@@ -293,10 +298,10 @@ impl Binder<'_> {
     /// Makes the statement refuse rows of this table that belong to no partition.
     pub(super) fn check_coverage(&self, table: &BoundTable) -> Result<(), SqlError> {
         let Some(text) = &table.schema.attributes().options.partitioning else { return Ok(()) };
-        let partitions = LogicalPartitions::parse(text)?;
-        let Some(coverage) = partitions.coverage() else { return Ok(()) };
         // A table that is written through a view has the view's column names.
         let stored = (self.tables)(&table.schema.name).unwrap_or_else(|| table.schema.clone());
+        let partitions = for_conditions(LogicalPartitions::parse(text)?, stored.table());
+        let Some(coverage) = partitions.coverage() else { return Ok(()) };
         let stored = BoundTable::new(table.name.clone(), None, stored);
         let bind = |text: &str| -> Result<Expr, SqlError> {
             Ok(self.key_part(&stored, "partition function", text)?.0)
