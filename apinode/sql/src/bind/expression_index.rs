@@ -26,7 +26,10 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Binary, Expr, Function},
+    expression::{
+        Binary, Expr, Function,
+        typing::{characters, integer_digits},
+    },
     parse::parse_expression,
     plan::conditions::{contains, map_operands},
     types::SqlType,
@@ -221,9 +224,12 @@ impl Binder<'_> {
                 let expr = without_collate(&expr)
                     .with_columns(&|column, of| Expr::Column(source.offset + column, of));
                 let column = Expr::Column(source.offset + at, table.sql_type(at));
+                let may_differ = key_expression(&table.schema.columns[at]).is_none()
+                    && may_truncate(expr.bound_type(), table.sql_type(at));
+                let replace = if may_differ { replaced_as_key } else { replaced };
                 for spelling in [as_usually_written(expr.clone()), expr] {
                     for expr in exprs.iter_mut() {
-                        **expr = replaced(std::mem::replace(expr, Expr::NULL), &spelling, &column);
+                        **expr = replace(std::mem::replace(expr, Expr::NULL), &spelling, &column);
                     }
                 }
             }
@@ -285,6 +291,30 @@ fn replaced(expr: Expr, old: &Expr, new: &Expr) -> Expr {
     } else {
         map_operands(expr, |operand| replaced(operand, old, new))
     }
+}
+
+/// Whether a generated column of type `to` can hold a truncated value, as it does after INSERT IGNORE.
+fn may_truncate(from: SqlType, to: SqlType) -> bool {
+    match to {
+        SqlType::Varchar(length) => characters(from) > length,
+        _ => integer_digits(from) > integer_digits(to),
+    }
+}
+
+/// Like [`replaced`], but only in a whole sort key and in comparisons with constants, as in MySQL.
+fn replaced_as_key(expr: Expr, old: &Expr, new: &Expr) -> Expr {
+    if without_collate(&expr) == old {
+        return new.clone();
+    }
+    let mut variables = 0;
+    expr.each_child(&mut |operand| variables += usize::from(!operand.is_constant()));
+    let has_keys = match &expr {
+        Expr::All(_) | Expr::Any(_) | Expr::Collated(..) | Expr::SortKey(..) => true,
+        Expr::Binary(operator, ..) => operator.is_comparison() && variables == 1,
+        Expr::In(..) | Expr::Between(..) => variables == 1,
+        _ => false,
+    };
+    if has_keys { map_operands(expr, |operand| replaced_as_key(operand, old, new)) } else { expr }
 }
 
 /// COLLATE does not change a value, and the comparison around it has recorded the collation.
