@@ -29,6 +29,8 @@ pub struct Extras {
     pub(crate) database_strength: Strength,
     pub(crate) account: Option<Rc<crate::role::AccountClauses>>,
     pub(crate) row_checks: Option<Rc<RowChecks>>,
+    /// The condition of the view that it inserts through. REPLACE must not delete other rows.
+    pub(crate) replaceable: Option<Rc<Expr>>,
     pub(crate) partition_work: Option<Rc<super::retention::PartitionWork>>,
     /// Set if its copies of user variables are large enough to be charged.
     pub(crate) variable_copies: Option<Rc<VariableCopies>>,

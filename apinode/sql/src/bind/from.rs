@@ -654,6 +654,10 @@ impl Binder<'_> {
                     names.frame.inspect(|frame| frame.merged.borrow_mut().push(right));
                     star.retain(|column| *column != left && *column != right);
                 }
+                if let Some(mut common) = names.frame.map(|frame| frame.common.borrow_mut()) {
+                    common.retain(|column| !star.contains(column));
+                    common.extend(&kept);
+                }
                 star.splice(..0, kept);
             }
         }
@@ -730,14 +734,14 @@ fn common_columns(
             names.iter().map(one).collect::<Result<_, SqlError>>()?
         }
         _ => {
-            let name = |column: &usize| {
+            let visible_name = |column: &usize| {
                 let source = sources.iter().find(|source| source.range().contains(column))?;
                 let at = column - source.offset;
                 (!source.is_hidden(at)).then(|| source.name(at).to_owned())
             };
             let mut names = Vec::new();
-            for name in left.star.iter().filter_map(name) {
-                if of(right, &name)?.is_some() {
+            for name in left.star.iter().filter_map(visible_name) {
+                if of(right, &name)?.is_some_and(|(column, _)| visible_name(&column).is_some()) {
                     names.push(name);
                 }
             }

@@ -138,6 +138,12 @@ impl Select {
         self.filter = if all.len() > 1 { Some(Expr::All(all)) } else { all.pop() };
     }
 
+    /// Whether it has an order other than the ranking of its full-text search.
+    pub(super) fn has_explicit_order(&self) -> bool {
+        let is_ranked = |filter| super::search::by_relevance(filter, &self.from.sources) == self.order;
+        !self.order.is_empty() && !self.filter.as_ref().is_some_and(is_ranked)
+    }
+
     /// The columns of its result.
     pub fn columns(&self, parameters: &[Datum]) -> Vec<ResultColumn> {
         self.output.iter().map(|output| self.column(output, parameters)).collect()
@@ -302,9 +308,7 @@ impl Binder<'_> {
             bound.require(having);
         }
         let is_plain = !is_grouped && bound.distinct.is_none() && bound.windows.is_empty();
-        if let Some(filter) =
-            bound.filter.as_ref().filter(|_| is_plain && order_by.is_none() && parent.is_none())
-        {
+        if let Some(filter) = bound.filter.as_ref().filter(|_| is_plain && order_by.is_none()) {
             bound.order = super::search::by_relevance(filter, &bound.from.sources);
         }
         if !is_grouped && bound.distinct.is_none() && !bound.order.is_empty() {
@@ -322,7 +326,7 @@ impl Binder<'_> {
                 ast::SelectItem::UnnamedExpr(expr) => (expr, None),
                 ast::SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias.value.clone())),
                 ast::SelectItem::Wildcard(_) => {
-                    output.extend(self.note_wildcard(item, from, self.all_columns(from, None)?));
+                    output.extend(self.note_wildcard(item, from, self.all_columns(from, None, names)?));
                     continue;
                 }
                 ast::SelectItem::QualifiedWildcard(
@@ -332,7 +336,7 @@ impl Binder<'_> {
                     output.extend(self.note_wildcard(
                         item,
                         from,
-                        self.all_columns(from, Some(&super::identifiers(name)?))?,
+                        self.all_columns(from, Some(&super::identifiers(name)?), names)?,
                     ));
                     continue;
                 }
@@ -432,7 +436,12 @@ pub(super) fn check_width(columns: usize) -> Result<(), SqlError> {
 }
 
 impl Binder<'_> {
-    fn all_columns(&self, from: &From, of: Option<&[&str]>) -> Result<Vec<Output>, SqlError> {
+    fn all_columns(
+        &self,
+        from: &From,
+        of: Option<&[&str]>,
+        names: &Names<'_>,
+    ) -> Result<Vec<Output>, SqlError> {
         let meant = |source: &&Source| of.is_some_and(|of| source.is_meant(of));
         let columns: Vec<usize> = match of {
             None => from.star.clone(),
@@ -441,7 +450,10 @@ impl Binder<'_> {
             }
         };
         let output = |column: usize| {
-            let (source, at) = from.source_of(column).filter(|(source, at)| !source.is_hidden(*at))?;
+            let is_common =
+                || of.is_none() && names.frame.is_some_and(|frame| frame.common.borrow().contains(&column));
+            let (source, at) =
+                from.source_of(column).filter(|(source, at)| !source.is_hidden(*at) || is_common())?;
             let expr = Expr::Column(column, source.sql_type(at));
             let (name, coercibility) = (source.name(at).to_owned(), source.coercibility(at));
             Some(Output { name, expr, column: Some(column), coercibility })

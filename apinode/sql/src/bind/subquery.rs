@@ -125,6 +125,8 @@ pub(super) struct Frame<'n> {
     pub any_values: RefCell<Vec<Expr>>,
     /// The columns that USING and NATURAL have hidden so far.
     pub merged: RefCell<Vec<usize>>,
+    /// The columns that they have kept instead. `*` includes these even if they are INVISIBLE.
+    pub common: RefCell<Vec<usize>>,
     /// Whether FROM has a STRAIGHT_JOIN.
     pub straight: Cell<bool>,
 }

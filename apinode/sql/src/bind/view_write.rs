@@ -8,7 +8,7 @@ use std::{rc::Rc, sync::Arc};
 use twofold_proto::{format::ClusterVersion, schema::Schema};
 
 use super::{
-    Binder, BoundTable, Made, Rows, Select, Statement, TableName, What, extras::RowChecks,
+    Binder, BoundTable, Made, Order, Rows, Select, Statement, TableName, What, extras::RowChecks,
     modify::not_updatable, view::invalid,
 };
 use crate::{
@@ -28,22 +28,27 @@ pub(super) struct WrittenView {
     conditions: Vec<Expr>,
     /// Those of them that a check option applies to.
     checked: Vec<Expr>,
+    /// The ORDER BY of the outermost view that has one.
+    order: Vec<Order>,
 }
 
 impl WrittenView {
     /// Makes a statement that was bound against the renamed copy change the real table.
     pub fn retarget(self, statement: &mut Statement) -> Result<(), SqlError> {
-        let (table, filter) = match statement {
+        let (table, clauses) = match statement {
             Statement::Explain(statement) | Statement::ExplainTree { statement, .. } => {
                 return self.retarget(statement);
             }
             Statement::Insert(insert) => (&mut insert.table, None),
-            Statement::Update(update) => (&mut update.table, Some(&mut update.filter)),
-            Statement::Delete(delete) => (&mut delete.table, Some(&mut delete.filter)),
+            Statement::Update(update) => (&mut update.table, Some((&mut update.filter, &mut update.order))),
+            Statement::Delete(delete) => (&mut delete.table, Some((&mut delete.filter, &mut delete.order))),
             _ => return Err(SqlError::not_supported("this form of change through a view")),
         };
         *table = self.table;
-        if let Some(filter) = filter {
+        if let Some((filter, order)) = clauses {
+            if order.is_empty() {
+                *order = self.order;
+            }
             let mut all = self.conditions;
             all.extend(filter.iter().flat_map(Expr::conjuncts).cloned());
             *filter = if all.len() > 1 { Some(Expr::All(all)) } else { all.pop() };
@@ -71,11 +76,17 @@ impl Binder<'_> {
         };
         self.check_not_system(&view.table.name.database)?;
         self.check_writing_below(&name, &made, needed)?;
-        if !view.checked.is_empty() && verb != "DELETE" {
-            let condition = localized(
-                normalized(Expr::All(view.checked.clone()), &view.table.schema),
+        let on_stored_row = |conditions: &[Expr]| {
+            localized(
+                normalized(Expr::All(conditions.to_vec()), &view.table.schema),
                 self.session.time_zone(),
-            );
+            )
+        };
+        if !view.conditions.is_empty() && verb == "INSERT" {
+            self.extras.borrow_mut().replaceable = Some(Rc::new(on_stored_row(&view.conditions)));
+        }
+        if !view.checked.is_empty() && verb != "DELETE" {
+            let condition = on_stored_row(&view.checked);
             self.extras.borrow_mut().row_checks =
                 Some(Rc::new(RowChecks { view: Some((name.clone(), condition)), partitions: Vec::new() }));
         }
@@ -170,11 +181,13 @@ impl Binder<'_> {
                 columns: (0..table.columns.len()).collect(),
                 conditions: Vec::new(),
                 checked: Vec::new(),
+                order: Vec::new(),
             }),
             (Rows::Made(made), Some(name)) => self.written_through(name, made)?,
             (Rows::Made(_), None) => None,
         };
-        let Some(WrittenView { table, columns: below, mut conditions, mut checked }) = below else {
+        let Some(WrittenView { table, columns: below, mut conditions, mut checked, mut order }) = below
+        else {
             return Ok(None);
         };
         if !select.given.is_empty() || !select.applied.is_empty() {
@@ -197,6 +210,9 @@ impl Binder<'_> {
             Some(CheckOption::Local) => checked.extend_from_slice(&conditions[own..]),
             None => {}
         }
-        Ok(Some(WrittenView { table, columns, conditions, checked }))
+        if select.has_explicit_order() {
+            order = select.order.iter().map(|key| Order { expr: on_table(&key.expr), ..*key }).collect();
+        }
+        Ok(Some(WrittenView { table, columns, conditions, checked, order }))
     }
 }

@@ -134,7 +134,7 @@ impl Recursion<'_> {
             return Err(self.misplaced(codes::RECURSION_JOIN_ORDER, rule));
         }
         refuse([(
-            !step.order.is_empty() || step.limit.is_some() || step.distinct.is_some(),
+            step.has_explicit_order() || step.limit.is_some() || step.distinct.is_some(),
             "ORDER BY / LIMIT / SELECT DISTINCT in recursive query block of Common Table Expression",
         )])
     }

@@ -493,7 +493,9 @@ impl<'i, 'c> Inserter<'i, 'c> {
         if (table.schema.has_unique() || !table.triggers.is_empty()) && insert.conflict != Conflict::Fail {
             return Ok(None);
         }
-        if insert.conflict == Conflict::Replace && table.schema.constraints().is_referenced() {
+        if insert.conflict == Conflict::Replace
+            && (table.schema.constraints().is_referenced() || self.env.extras.replaceable.is_some())
+        {
             return Ok(None);
         }
         let conflict = if row.key_is_generated { &Conflict::Fail } else { &insert.conflict };

@@ -312,6 +312,24 @@ impl Env<'_> {
         self.read_keys(&table.schema, keys, &[], &ReadMode::EXCLUSIVE).await.map(|_| true)
     }
 
+    /// Fails unless the view that REPLACE writes through, which has this condition, shows the row.
+    async fn check_replaceable(
+        &mut self,
+        table: &BoundTable,
+        key: &[u8],
+        condition: &Expr,
+    ) -> Result<(), SqlError> {
+        match self.locked_row(table, key).await? {
+            Some(row) if !self.with_calls(|context| condition.holds(&row, context)).await? => {
+                Err(SqlError::new(
+                    codes::REPLACE_HIDDEN_ROW,
+                    "REPLACE cannot be executed as it requires deleting rows that are not in the view",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// A row of an INSERT that may meet others, by its primary key and by unique indexes: these are locked first, missing ones too.
     pub(super) async fn insert_among<'i>(
         &mut self,
@@ -394,6 +412,14 @@ impl Env<'_> {
                 return Box::pin(self.place(insert, values, key_is_generated, attempts - 1)).await;
             }
         }
+        if insert.conflict == Conflict::Replace
+            && let Some(condition) = self.extras.replaceable.clone()
+        {
+            let own = there.as_ref().filter(|_| !key_is_generated).map(|_| &key);
+            for old in own.into_iter().chain(others.iter().map(|(other, ..)| other)) {
+                Box::pin(self.check_replaceable(table, old, &condition)).await?;
+            }
+        }
         let kind = if there.is_some() { OperationKind::Write } else { OperationKind::Insert };
         let mut put = Operation::new(kind, &table.schema, key.clone()).map_err(Error::from)?;
         put.row = Some(body);
@@ -426,7 +452,9 @@ impl Env<'_> {
             (Conflict::Replace, there, _) => {
                 let mut rest: BTreeSet<Vec<u8>> = others.into_iter().map(|(other, ..)| other).collect();
                 // Where there are other unique keys MySQL deletes and inserts, even if nothing changes.
-                let deleted = u64::from(there.is_some()) + rest.len() as u64;
+                let may_keep = !table.schema.has_unique() && !table.schema.constraints().is_referenced();
+                let is_deleted = |old: &Vec<Datum>| !may_keep || *old != rows::datums(table, values);
+                let deleted = u64::from(there.as_ref().is_some_and(is_deleted)) + rest.len() as u64;
                 // The row is deleted first, so that foreign keys take their ON DELETE actions.
                 rest.extend(there.filter(|_| table.schema.constraints().is_referenced()).map(|_| key));
                 let delete = |other| Operation::new(OperationKind::Delete, &table.schema, other);
