@@ -11,9 +11,12 @@ use crate::{
     temporal,
     temporal_input::{self, Fields, Read},
     types::SqlType,
-    value::{Datum, number_prefix, split_number},
+    value::{Datum, double_text_within, number_prefix, split_number},
     wide::{PRECISION_MAX, Rounding, Wide},
 };
+
+/// The longest DOUBLE as a string operand. Any value fits with an exponent.
+const DOUBLE_TEXT_MAX: usize = 24;
 
 /// An implicit conversion of an operand.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,6 +93,9 @@ impl Conversion {
         Ok(match (self, value) {
             (_, Datum::Null) => Datum::Null,
             (Conversion::Widen(to), value) => as_type(value, to)?,
+            (Conversion::Render(SqlType::Double), Datum::Double(value)) => {
+                Datum::Text(double_text_within(value, DOUBLE_TEXT_MAX))
+            }
             (Conversion::Render(from), value) => Datum::Text(value.render(from)),
             (Conversion::RenderUnpadded(most), value) => {
                 let scale = typing::datum_type(&value).decimals().min(most);

@@ -314,7 +314,9 @@ impl Letter {
     }
 
     fn equals(&mut self, other: &mut Letter, collation: Collator, buffer: &mut Vec<u8>) -> bool {
-        if self.char == other.char || collation.is_exact() {
+        // This collation gives one weight to all characters beyond the Basic Multilingual Plane, but MySQL's LIKE tells them apart.
+        let lacks_weight = collation.base() == Collation::UnicodeCi && self.char.max(other.char) > '\u{ffff}';
+        if self.char == other.char || collation.is_exact() || lacks_weight {
             return self.char == other.char;
         }
         let digest = self.digest(collation, buffer);
@@ -338,8 +340,10 @@ mod tests {
         for collation in Collator::ALL {
             for pattern in characters().filter(|pattern| pattern != "%" && pattern != "_") {
                 for text in characters() {
-                    let expected =
-                        Some(collation.compare(&format!("{text}|"), &format!("{pattern}|")).is_eq());
+                    let expected = Some(match (collation.base(), &*text) {
+                        (Collation::UnicodeCi, "😀" | "😁") => text == pattern,
+                        _ => collation.compare(&format!("{text}|"), &format!("{pattern}|")).is_eq(),
+                    });
                     assert_eq!(like_by(&text, &pattern, None, collation), expected, "{text:?} {pattern:?}");
                 }
             }

@@ -185,6 +185,10 @@ impl Binder<'_> {
                 Argument::Digits if matches!(argument.bound_type(), SqlType::Bit(_)) => {
                     converted.push(Expr::Cast(Box::new(argument), SqlType::UNSIGNED).into_string())
                 }
+                // Beside a number, STRCMP compares bytes.
+                Argument::Text if function == Function::Strcmp && argument.bound_type().is_number() => {
+                    converted.push(Expr::Cast(Box::new(names.string(argument)), SqlType::Varbinary(u32::MAX)))
+                }
                 Argument::Text | Argument::Digits => converted.push(names.string(argument)),
                 Argument::Bytes | Argument::NumberOrText => {
                     converted.push(self.own_bytes(names.string(argument), names))

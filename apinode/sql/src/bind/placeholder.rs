@@ -90,9 +90,14 @@ fn type_of(value: &Datum, reading: Reading) -> SqlType {
             type_of(&number, Reading::Itself)
         }
         _ if reading == Reading::DateInNumber
-            && let Some(read) = value.to_i128().and_then(|number| date_from_number(number, 0)) =>
+            && let Some(number) = value.to_i128()
+            && let Some(read) = date_from_number(number, 0) =>
         {
-            if read.value.has_time { SqlType::DateTime(6) } else { SqlType::Date }
+            if read.value.has_time || number == 0 {
+                SqlType::DateTime(6)
+            } else {
+                SqlType::Date
+            }
         }
         _ if reading == Reading::Date && has_time_of_day(value) => SqlType::DateTime(6),
         _ if reading == Reading::Date => SqlType::Date,

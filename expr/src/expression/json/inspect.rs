@@ -142,6 +142,7 @@ pub(in crate::expression) fn value(call: &Call<'_>) -> Result<Datum, SqlError> {
     };
     let value = match path.find(&document, &arguments.meter)?[..] {
         [] => return fallback(3, error(codes::JSON_VALUE_MISSING, "No value")),
+        [Json::Null] => return Ok(Datum::Null),
         [value] if to == SqlType::Json => return value.to_datum(),
         [value @ (Json::Bool(_) | Json::Number(_))] if to.is_string() => value.to_datum()?,
         [value] => value.scalar().map_or_else(|| value.to_datum(), Ok)?,
