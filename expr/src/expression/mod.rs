@@ -6,6 +6,7 @@ mod cast;
 mod collate;
 pub mod compare;
 pub mod convert;
+mod declaration;
 pub mod evaluate;
 pub mod function;
 pub mod json;

@@ -5,7 +5,7 @@
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
 use super::{
-    Expr, Function,
+    Expr, Function, declaration,
     function::{Argument, Call},
     json::{self, elements},
     stored_call::FIRST_ARGUMENT,
@@ -36,7 +36,7 @@ pub struct NamedFunction {
 const ANY: Argument = Argument::Any;
 const BYTES: SqlType = SqlType::Blob(0xff_ffff);
 
-static FUNCTIONS: [NamedFunction; 9] = [
+static FUNCTIONS: [NamedFunction; 11] = [
     NamedFunction::new(&[search::MATCH], &[ANY; 2], SqlType::Double, search::score)
         .repeats()
         .handles_nulls()
@@ -47,6 +47,13 @@ static FUNCTIONS: [NamedFunction; 9] = [
         .pushed(),
     NamedFunction::new(&[elements::ELEMENTS], &[ANY; 2], BYTES, elements::of_document),
     NamedFunction::new(&[elements::WANTED_ELEMENTS], &[ANY; 2], BYTES, elements::wanted),
+    NamedFunction::new(&[declaration::DECLARED], &[ANY; 2], SqlType::Null, |call| Ok(call.values[0].clone())),
+    NamedFunction::new(
+        &[declaration::MEMBER_NUMBER],
+        &[ANY; 2],
+        SqlType::UNSIGNED,
+        declaration::member_number,
+    ),
     NamedFunction::new(&["extractvalue"], &[Argument::Text; 2], SqlType::Text(u32::MAX), xml::extract_value),
     NamedFunction::new(&["format_bytes"], &[Argument::Real], SqlType::Varchar(13), format_bytes),
     NamedFunction::new(&["format_pico_time"], &[Argument::Real], SqlType::Varchar(13), format_pico_time),

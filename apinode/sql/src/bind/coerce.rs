@@ -11,6 +11,7 @@ use super::{
     assign::{copied_column, takes_bytes},
     constant,
     float_scale::{computed_format, is_float, with_decimals},
+    local::{stored_member, variable_slot},
     names::Names,
 };
 use crate::{
@@ -54,6 +55,7 @@ impl Names<'_> {
                 Box::new(expr.converted(Conversion::HexNumber)),
                 SqlType::Integer { bytes: 8, unsigned },
             ),
+            _ if let Some(number) = expr.member_number() => number.converted(Conversion::Double),
             from if from.is_string() && from != SqlType::Json && expr.chooses_branch() => {
                 self.numeric_branches(expr)
             }
@@ -75,6 +77,7 @@ impl Names<'_> {
         let origin = of.is_number().then(|| self.origin(&expr)).flatten();
         let format = match origin {
             Some((table, column)) => table.columns[column].format,
+            None if let Some(format) = expr.declared_format() => format,
             None if is_float(of) => computed_format(self.float_scale([&expr])),
             None => return expr,
         };
@@ -171,10 +174,14 @@ impl Names<'_> {
     }
 }
 
-/// Whether a binary string comes from literals rather than from a column or an explicit cast.
+/// Whether a binary string comes from literals rather than from a column, a variable or an explicit cast.
 fn is_coercible(expr: &Expr) -> bool {
     match expr {
         Expr::Column(_, of) | Expr::Given(_, of) | Expr::Cast(_, of) => !of.is_binary(),
+        // A program's variable counts as a column, and its result as a literal.
+        Expr::Convert(inner, Conversion::Declare(of)) if matches!(**inner, Expr::Collated(..)) => {
+            !of.is_binary() || variable_slot(expr).is_none()
+        }
         Expr::Call(function, _) if function.strings() == Strings::Binary => true,
         _ => {
             let mut coercible = true;
@@ -273,6 +280,7 @@ impl Binder<'_> {
                 self.untyped(expr)
             }
             (SqlType::Time(_), SqlType::Year) => self.dated(expr),
+            _ if to.is_number() && expr.member_number().is_some() => stored_member(expr),
             (from, _) if to.is_number() && from.is_string() => names.number(expr),
             (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
             _ if to.is_temporal() => self.dated(expr),

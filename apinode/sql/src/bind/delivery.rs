@@ -2,12 +2,14 @@
 
 use sqlparser::ast;
 
-use super::{Binder, From, Output, Select, Setting, Statement, names::Names, subquery::Frame};
+use super::{
+    Binder, From, Output, Select, Setting, Statement, local::stored_member, names::Names, subquery::Frame,
+};
 use crate::{
     collation::Coercibility,
     error::{SqlError, codes},
     expression::Expr,
-    parse::Syntax,
+    parse::{Syntax, VariableName},
 };
 
 /// What becomes of the rows of a statement's outermost query.
@@ -32,17 +34,26 @@ impl Binder<'_> {
     pub(super) fn select_statement(&self, query: &ast::Query) -> Result<Statement, SqlError> {
         let mut select = self.query(query, None)?;
         if !self.parsed.into.is_empty() {
-            select.delivery = Delivery::Assign(self.variables_of(&select)?);
+            select.delivery = Delivery::Assign(self.variables_of(&mut select)?);
         } else if first_select(query).is_some_and(counts_all) {
             select.delivery = Delivery::CountAll { limit: select.limit.take(), offset: select.offset.take() };
         }
         Ok(Statement::Select(Box::new(select)))
     }
 
-    fn variables_of(&self, select: &Select) -> Result<Vec<Setting>, SqlError> {
+    fn variables_of(&self, select: &mut Select) -> Result<Vec<Setting>, SqlError> {
         if self.parsed.into.len() != select.output.len() {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::new(codes::UNION_COLUMNS, text));
+        }
+        for (index, target) in self.parsed.into.iter().enumerate() {
+            // Only the select list knows the members of an ENUM.
+            if let VariableName::Local(name) = target
+                && let Some(variable) =
+                    self.local(&[], name)?.filter(|variable| variable.sql_type.is_number())
+            {
+                select.convert_output(index, variable.sql_type, |value, _| stored_member(value));
+            }
         }
         let assign = |(index, (name, output)): (usize, (_, &Output))| {
             self.assign_to(name, Expr::Column(index, output.expr.bound_type()))

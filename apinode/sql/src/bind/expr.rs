@@ -107,7 +107,11 @@ impl Binder<'_> {
             | Ast::Convert { expr, data_type: Some(ast::DataType::Custom(name, _)), .. }
                 if name.to_string().eq_ignore_ascii_case("year") =>
             {
-                self.call(Function::YearOf, vec![self.assigned(bind(expr)?, SqlType::Year, names)], names)
+                self.call(
+                    Function::YearOf,
+                    vec![self.cast_operand(expr, bind(expr)?, SqlType::Year, names)?],
+                    names,
+                )
             }
             Ast::Convert { expr, data_type, charset: Some(charset), .. } => {
                 let text = self.recoded(bind(expr)?, &charset.to_string().to_lowercase(), names)?;
@@ -130,8 +134,11 @@ impl Binder<'_> {
             | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
                 let (operand, to) = (bind(expr)?, cast_type(data_type)?);
                 let operand = if to.is_binary() { self.own_bytes(operand, names) } else { operand };
-                let operand =
-                    if to.is_string() { names.string(operand) } else { self.assigned(operand, to, names) };
+                let operand = if to.is_string() {
+                    names.string(operand)
+                } else {
+                    self.cast_operand(expr, operand, to, names)?
+                };
                 Ok(Expr::Cast(Box::new(operand), to))
             }
             Ast::Substring { expr, substring_from: Some(from), substring_for, .. } => match substring_for {

@@ -68,6 +68,10 @@ impl Search {
             of => return (of.is_number() || of == SqlType::Null).then_some(of.decimals()),
         }
         match expr {
+            _ if let Some(NumberFormat { digits: Some((_, scale)), .. }) = expr.declared_format() => {
+                self.has_column.set(true);
+                Some(scale)
+            }
             Expr::Column(index, _) => self.column(*index, scope),
             Expr::Given(index, _) => self.given(*index, scope),
             Expr::Binary(Binary::Divide, left, right) => {

@@ -32,7 +32,7 @@ pub(crate) fn variable_column(name: &str, data_type: &[u8], program: &Program) -
 }
 
 impl Variable {
-    /// The type that expressions give its values. Only a table's ENUM column has numbers for its members.
+    /// The type that expressions give its values. An ENUM gets its numbers from [`Expr::member_number`].
     pub fn value_type(&self) -> SqlType {
         match self.sql_type {
             SqlType::Enum(length) => SqlType::Varchar(length),
@@ -42,12 +42,41 @@ impl Variable {
 
     /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
     pub(super) fn typed(&self, value: Expr) -> Expr {
+        let value = value.with_declaration(self.value_type(), &self.column.declared);
         let collated = value.collated_by(Some(self.column.collator()));
         Expr::Convert(Box::new(collated), Conversion::Declare(self.value_type()))
     }
 }
 
+/// The slot of the variable that an expression of [`Variable::typed`] reads.
+pub(crate) fn variable_slot(expr: &Expr) -> Option<usize> {
+    let Expr::Convert(collated, Conversion::Declare(_)) = expr else { return None };
+    let Expr::Collated(value, _) = &**collated else { return None };
+    if let Expr::Parameter(slot) = value.unmarked().without_declaration() { Some(*slot) } else { None }
+}
+
+/// An ENUM or SET variable stores its number in a numeric target, whereas a function's result stores its text.
+pub(super) fn stored_member(expr: Expr) -> Expr {
+    variable_slot(&expr).and_then(|_| expr.member_number()).unwrap_or(expr)
+}
+
 impl Binder<'_> {
+    /// Prepares `operand`, which was bound from `written`, for a cast to a type that is not a string.
+    pub(super) fn cast_operand(
+        &self,
+        written: &ast::Expr,
+        operand: Expr,
+        to: SqlType,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let Some(number) = operand.member_number().filter(|_| to.is_number()) else {
+            return Ok(self.assigned(operand, to, names));
+        };
+        // A cast to an integer reads the text of an ENUM or SET, unless that is a column of a trigger's row.
+        let is_column = self.local_of(written)?.is_some_and(|variable| variable.row.is_some());
+        Ok(if to.is_integer() && !is_column { operand } else { number })
+    }
+
     /// The variable of the running program that a name means. It hides a column of the same name.
     pub(super) fn local(&self, qualifier: &[&str], name: &str) -> Result<Option<&Variable>, SqlError> {
         self.locals.map_or(Ok(None), |locals| Ok(locals.find(qualifier, name)?.map(|variable| &**variable)))

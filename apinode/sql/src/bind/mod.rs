@@ -115,7 +115,7 @@ pub use self::extras::Extras;
 #[doc(hidden)]
 pub use self::implicit_commit::ImplicitCommit;
 pub(super) use self::literal::checked_number;
-pub(crate) use self::local::variable_column;
+pub(crate) use self::local::{variable_column, variable_slot};
 #[doc(hidden)]
 pub use self::row_defaults::RowDefaults;
 pub use self::{

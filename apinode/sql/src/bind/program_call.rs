@@ -320,7 +320,9 @@ impl<'a> Binder<'a> {
         // As a subquery it runs once, and an index can use its value.
         let coercibility = names.derivation(&expr).map_or(Coercibility::Coercible, Into::into);
         let output = vec![Output { name: String::new(), expr, column: None, coercibility }];
-        self.answer(Select { output, ..Select::of(From::default()) }, names, Answer::Value, None)
+        let answer =
+            self.answer(Select { output, ..Select::of(From::default()) }, names, Answer::Value, None)?;
+        Ok(result.typed(answer))
     }
 
     /// Records the triggers that a statement fires with these events on a table that it writes.

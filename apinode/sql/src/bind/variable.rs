@@ -20,7 +20,11 @@ impl Binder<'_> {
         let (name, value) = (name.to_lowercase(), self.session.user_variable(name));
         self.count_variable_copy(value.bytes())?;
         if !self.parsed.assigned.contains(&name) {
-            return Ok(constant(&value));
+            return Ok(match value {
+                // Unlike a literal, it stays binary beside a text column.
+                Datum::Binary(_) => Expr::Cast(Box::new(constant(&value)), SqlType::Varbinary(u32::MAX)),
+                _ => constant(&value),
+            });
         }
         let sql_type = self.variable_types.borrow().get(&name).copied().unwrap_or_else(|| datum_type(&value));
         let read = |sql_type| {

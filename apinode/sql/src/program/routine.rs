@@ -19,7 +19,7 @@ use super::{Action, CLOCK_SLOT, Program, Variable};
 use crate::{
     bind::{
         BoundTable, Call, Conflict, Delete, Delivery, Insert, NewRows, Receiver, Rows, Select, Setting,
-        Statement, Update,
+        Statement, Update, variable_slot,
     },
     exec::Compiled,
     expression::{Conversion, Expr},
@@ -147,9 +147,8 @@ impl Translator<'_> {
         match expr {
             Expr::Parameter(slot) => variable(slot),
             // A column has a type by itself, and is faster without the wrappers of `Variable::typed`.
-            Expr::Convert(ref inner, Conversion::Declare(declared))
-                if let Expr::Collated(inner, _) = &**inner
-                    && let Expr::Parameter(slot) = *inner.unmarked()
+            Expr::Convert(_, Conversion::Declare(declared))
+                if let Some(slot) = variable_slot(&expr)
                     && variables.get(slot).is_some_and(|own| own.value_type() == declared) =>
             {
                 variable(slot)

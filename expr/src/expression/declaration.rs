@@ -1,0 +1,71 @@
+//! Values whose declared type says more than their `SqlType`: the members of an ENUM or SET, or the format of a number.
+//!
+//! The binder finds a column's declaration in its table. A program's variable or result carries its own, in a call that returns
+//! the value unchanged.
+
+use super::{
+    Conversion, Expr,
+    function::Call,
+    named_function::{NamedFunction, key},
+};
+use crate::{
+    error::SqlError,
+    types::{Declared, NumberFormat, SqlType, members},
+    value::Datum,
+};
+
+/// Both functions take a value and the text of its declared type.
+pub(super) const DECLARED: &str = "+ declared";
+pub(super) const MEMBER_NUMBER: &str = "+ member_number";
+
+impl Expr {
+    /// Attaches a declaration to a value of type `of`, if it has members or a format.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_declaration(self, of: SqlType, declaration: &str) -> Expr {
+        let is_needed = |Declared { sql_type, format, .. }| {
+            matches!(sql_type, SqlType::Enum(_)) || format.zerofill || format.digits.is_some()
+        };
+        if !Declared::parse(declaration).is_some_and(is_needed) {
+            return self;
+        }
+        let declaration = Expr::Constant(declaration.into(), SqlType::Text(u32::MAX));
+        Expr::stored_call(&key(DECLARED), of, vec![self, declaration])
+    }
+
+    /// The value to which [`Expr::with_declaration`] was applied.
+    #[doc(hidden)]
+    pub fn without_declaration(&self) -> &Expr {
+        self.arguments_of(DECLARED).map_or(self, |arguments| &arguments[0])
+    }
+
+    /// The format in the declaration of a variable or result.
+    #[doc(hidden)]
+    pub fn declared_format(&self) -> Option<NumberFormat> {
+        Some(Declared::parse(&self.value_and_declaration()?[1].literal_value()?.text())?.format)
+    }
+
+    /// The position of an ENUM variable's value, or the bits of a SET variable's.
+    #[doc(hidden)]
+    pub fn member_number(&self) -> Option<Expr> {
+        let arguments = self.value_and_declaration().filter(|_| self.bound_type().is_string())?;
+        Some(NamedFunction::call_of(MEMBER_NUMBER, arguments.to_vec()))
+    }
+
+    fn value_and_declaration(&self) -> Option<&[Expr]> {
+        let Expr::Convert(collated, Conversion::Declare(_)) = self else { return None };
+        let Expr::Collated(value, _) = &**collated else { return None };
+        value.unmarked().arguments_of(DECLARED)
+    }
+}
+
+pub(super) fn member_number(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let (value, declaration) = (call.text(0), call.text(1));
+    let members = members(&declaration);
+    let index = |name: &str| members.iter().position(|member| member == name);
+    Ok(Datum::UInt(if declaration.starts_with("set(") {
+        value.split_terminator(',').filter_map(index).fold(0, |bits, index| bits | 1 << index)
+    } else {
+        index(&value).map_or(0, |index| index as u64 + 1)
+    }))
+}
