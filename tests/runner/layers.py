@@ -113,13 +113,13 @@ def sql_jobs() -> Iterator[Job]:
         "recorded schedules": "recorded-schedules",
         "recorded schedules innodb": "recorded-schedules --profile innodb",
         "generated": "generated --seed 1 --count 2500",
-        # About one fresh statement in 3,000 differs whatever the change; see docs/reference/known-problems.md.
+        # A few fresh statements can differ whatever the change; see docs/reference/known-problems.md.
         "fresh statements": "generated --count 2500 --tolerate 5",
         "accents": f"generated --seed 1 --count 600 {accents}",
         "examined": "examined",
         "captured": "captured",
         "generated schedules": "generated-schedules --count 200 --seed 1",
-        # See docs/reference/known-problems.md. Without the tolerance, about one run in 15 would fail whatever the change.
+        # See docs/reference/known-problems.md. Without the tolerance, some runs would fail whatever the change.
         "fresh schedules": "generated-schedules --count 200 --tolerate 1",
         "extended generated": "generated --seed 1 --count 10000",
     }

@@ -13,6 +13,7 @@ from .values import LITERALS, TYPES
 
 OPERAND = r"(\?\{[^}]*\}|(?:DATE |TIME |TIMESTAMP |\w*)'[^']*'|-?[\w.]+(?:(?<=\de)-\d+)?)"
 NUMBER = re.compile(r" *[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)? *")
+SET_OPERATOR = re.compile(" (INTERSECT|EXCEPT) ")
 DEFINITIONS = [
     (r"\(g, c\) IN \(\(0, @\), \(1, @\)\)", r"(g = 0 AND c = \1 OR g = 1 AND c = \2)"),
     (r"@ (NOT |)IN \(@, @\)", r"(\2(\1 = \3 OR \1 = \4))"),
@@ -90,12 +91,12 @@ def closing(sql, start):
     raise ValueError(f"unbalanced parentheses: {sql}")
 
 
-def nullable_intersections(sql):
-    """Adds an empty, nullable operand to each derived table or common table expression that contains an INTERSECT."""
-    for start in reversed([match.start() for match in re.finditer(r"\((?=\(*SELECT )", sql)]):
+def nullable_set_operations(sql):
+    """Adds an empty, nullable operand to each derived table or common table expression with INTERSECT or EXCEPT."""
+    for start in reversed([match.start() for match in re.finditer(r"\((?=\(*(SELECT|WITH) )", sql)]):
         end = closing(sql, start)
         body = sql[start:end]
-        if " INTERSECT " in body and (sql[:start].endswith(" AS ") or re.match(r" t\d+\b", sql[end:])):
+        if SET_OPERATOR.search(body) and (sql[:start].endswith(" AS ") or re.match(r" t\d+\b", sql[end:])):
             empty = f"SELECT y.* FROM (SELECT 1) x LEFT JOIN {body} y ON FALSE LIMIT 0"
             sql = f"{sql[:start]}({body} UNION ALL ({empty})){sql[end:]}"
     return sql
@@ -141,9 +142,16 @@ def spellings(family, case):
         # A date literal loses its day, unlike a string or a column.
         literal = r"(DAY_\w+ FROM )(?:DATE|TIMESTAMP) '([\d-]+)([^']*)'"
         rewrite("mysql-function-defect", lambda sql: [re.sub(literal, as_datetime_string, sql)])
-    if " INTERSECT " in case.sql and not case.contents:
+    if SET_OPERATOR.search(case.sql) and not case.contents:
         # In a derived table, a NULL on the right matches the last value of a NOT NULL column on the left.
-        rewrite("mysql-defect", lambda sql: [nullable_intersections(sql)])
+        # Under an outer join, (SELECT 9 EXCEPT SELECT 3) can have no rows where (SELECT 9) has one.
+        rewrite("mysql-defect", lambda sql: [nullable_set_operations(sql)])
+    if family == "subqueries":
+        # The lookup in a materialized subquery of integers rounds 0.25 to 0.
+        rewrite("mysql-defect", lambda sql: [re.sub(r"\.d (NOT )?IN \(SELECT t\d+\.\w+", r"\g<0> + 0.000", sql)])
+    if case.feature == "TIMESTAMP":
+        # A date with a zero day is NULL alone, but becomes the last day of the previous month if a time is added.
+        rewrite("mysql-function-defect", lambda sql: [re.sub(r"TIMESTAMP\((c_\w+),", r"TIMESTAMP(TIMESTAMP(\1),", sql)])
     if family == "ctes":
         # Several references to one materialized table can disturb each other.
         rewrite("mysql-defect", lambda sql: [ctes_as_tables(sql)])
