@@ -78,5 +78,27 @@ def test_no_index_gives_the_order():
     drain("", "priority, id", max(1, JOBS // 500), "UPDATE jobs SET state = state + 1")
 
 
+def test_a_claim_that_lacks_one_row_passes_locked_rows_in_batches():
+    admin = connect(0, None)
+    admin.connection.autocommit(True)
+    admin.execute(f"CREATE DATABASE {DATABASE}")
+    admin.execute(f"CREATE TABLE {DATABASE}.jobs (id INT PRIMARY KEY, priority INT, state INT DEFAULT 0)")
+    admin.executemany(f"INSERT INTO {DATABASE}.jobs (id, priority) VALUES (%s, %s)", [(id, id) for id in range(1200)])
+    holder, claimer, follower = map(connect, range(3))
+
+    def round_trips():
+        claimer.execute("SHOW SESSION STATUS LIKE 'Twofold_round_trips'")
+        return int(claimer.fetchone()[1])
+
+    with holder.connection, claimer.connection, follower.connection:
+        holder.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        holder.execute("SELECT id FROM jobs WHERE id BETWEEN 49 AND 999 FOR UPDATE")
+        before = round_trips()
+        assert claim(claimer, "priority, id", 50) == [*range(49), 1000]
+        assert (used := round_trips() - before) < 100, used
+        assert claim(follower, "priority, id", 50) == list(range(1001, 1051))
+    admin.execute(f"DROP DATABASE {DATABASE}")
+
+
 if __name__ == "__main__":
     suite.run(sys.modules[__name__])

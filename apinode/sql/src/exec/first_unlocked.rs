@@ -35,6 +35,9 @@ const RIVALS: u64 = 32;
 const SORTED_ROWS_MIN: u64 = 128;
 /// Each further pass sorts this many times more rows.
 const GROWTH: u64 = 8;
+/// After this many requests in a row have found no free row, each asks for as many keys as the first did. A scan that lacks only a
+/// few rows would otherwise trail its rivals through the whole table.
+const MISSES_MAX: u32 = 8;
 
 /// Runs a scan in this order, whose columns are positions in [`Scan::read`].
 pub(super) async fn run<'e>(
@@ -57,6 +60,7 @@ pub(super) async fn run<'e>(
     let (mut tried, mut memory) = (BTreeSet::new(), env.context.keep());
     let (mut count, mut most) =
         (reader.rows.unwrap_or(1).saturating_mul(RIVALS).max(SORTED_ROWS_MIN), KEYS_AT_ONCE);
+    let (first_request, mut misses) = (reader.request_rows(most), 0);
     loop {
         let plan = sorting_plan(reader.scan, &order, [&columns, &returned], count);
         let sorted = sort_latest(&plan, count, &sets, env).await?;
@@ -71,10 +75,18 @@ pub(super) async fn run<'e>(
             }
             let (mut done, mark, mut unused) = (0, env.lock_mark(), Vec::new());
             while done < keys.len() {
-                let wanted = &keys[done..keys.len().min(done + reader.request_rows(most))];
+                let needed = reader.request_rows(most);
+                let surplus_mark =
+                    env.backend.next_request().filter(|_| misses >= MISSES_MAX && env.has_locking_scans());
+                let length = if surplus_mark.is_some() { first_request.max(needed) } else { needed };
+                let wanted = &keys[done..keys.len().min(done + length)];
                 let results = reader.read_some(wanted, read, &mut most, env).await?;
-                let mut batch = reader.new_batch(results.len());
+                let (mut batch, end) = (reader.new_batch(results.len()), done + results.len());
                 for ((key, seen), result) in keys[done..].iter().zip(&seen[done..]).zip(results.iter()) {
+                    if batch.len() == needed {
+                        break;
+                    }
+                    done += 1;
                     let exists = decode(table, [read, read], result?, reader.key_value(key), &mut batch)?;
                     let has_moved = |column: &u16| {
                         batch.row(batch.len() - 1)[position(read, column)]
@@ -93,7 +105,10 @@ pub(super) async fn run<'e>(
                         batch.truncate(batch.len() - 1);
                     }
                 }
-                done += results.len();
+                let surplus: Vec<_> =
+                    keys[done..end].iter().filter(|key| !tried.contains(*key)).cloned().collect();
+                env.release(&table.schema, &surplus, surplus_mark).await?;
+                misses = if batch.is_empty() { misses + 1 } else { 0 };
                 // Releasing after each batch would keep the scan from catching up with its rivals.
                 if !batch.is_empty() || done == keys.len() || unused.len() >= KEYS_AT_ONCE {
                     unused.retain(|key| !tried.contains(key));
