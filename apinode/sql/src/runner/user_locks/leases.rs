@@ -17,9 +17,12 @@ use crate::runner::{
 };
 
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-/// How long a session relies on a lock after sending a write that succeeded. The rest of the lease allows for the error
-/// in this node's estimate of cluster time, so that the session ends before another can get the lock.
-const TRUSTED: Duration = LEASE.saturating_sub(Duration::from_secs(1));
+/// The end of a lease, on which a session does not rely. It allows for the error in this node's estimate of cluster time, so that
+/// the session ends before another can get the lock.
+const MARGIN: Duration = Duration::from_secs(1);
+/// An adaptive lease lasts this many times as long as its slowest write has taken, up to a limit.
+const LATENCY_FACTOR: u32 = 16;
+const ADAPTIVE_LEASE_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 struct Lock {
@@ -36,6 +39,9 @@ pub(super) struct Leases {
     locks: RefCell<BTreeMap<String, Lock>>,
     /// Published in the rows of all held locks, for deadlock detection.
     pub wait: RefCell<Option<Wait>>,
+    /// The length of the next lease. It never decreases, so a renewal cannot shorten an earlier one.
+    length: Cell<Duration>,
+    length_max: Duration,
     /// Once set, it stays set: the session is being closed.
     is_lost: Cell<bool>,
     is_renewing: Cell<bool>,
@@ -49,10 +55,22 @@ impl Leases {
             presence: runner.presence.clone(),
             locks: RefCell::default(),
             wait: RefCell::default(),
+            length: Cell::new(LEASE),
+            length_max: LEASE,
             is_lost: Cell::new(false),
             is_renewing: Cell::new(false),
             closed: channel(),
         }
+    }
+
+    /// Leases that grow while writes are slow, so that they outlast an overload.
+    pub fn adaptive(runner: &Runner) -> Leases {
+        Leases { length_max: ADAPTIVE_LEASE_MAX, ..Leases::new(runner) }
+    }
+
+    fn record_latency(&self, sent: Time) {
+        self.length
+            .update(|length| (self.handle.elapsed(sent) * LATENCY_FACTOR).clamp(length, self.length_max));
     }
 
     /// The number of names that are held or being acquired.
@@ -82,8 +100,9 @@ impl Leases {
 
     /// Completes an acquisition whose write was sent at `sent`.
     pub fn confirm(&self, name: &str, sent: Time) {
+        self.record_latency(sent);
         if let Some(lock) = self.locks.borrow_mut().get_mut(name) {
-            (lock.count, lock.trusted_until) = (1, sent + TRUSTED);
+            (lock.count, lock.trusted_until) = (1, sent + (LEASE - MARGIN));
         }
     }
 
@@ -139,14 +158,15 @@ impl Leases {
             .filter(|(_, lock)| lock.count > 0)
             .map(|(name, lock)| (name.clone(), lock.token))
             .collect();
-        let (wait, sent) = (self.wait.borrow().clone(), self.handle.now());
-        let results = rows.renew(&held, wait.as_ref()).await;
+        let (wait, sent, length) = (self.wait.borrow().clone(), self.handle.now(), self.length.get());
+        let results = rows.renew(&held, wait.as_ref(), length).await;
+        self.record_latency(sent);
         for ((name, token), result) in held.iter().zip(results) {
             let mut locks = self.locks.borrow_mut();
             // The session may have released it meanwhile.
             let Some(lock) = locks.get_mut(name).filter(|lock| lock.token == *token) else { continue };
             match result {
-                Ok(true) => lock.trusted_until = lock.trusted_until.max(sent + TRUSTED),
+                Ok(true) => lock.trusted_until = lock.trusted_until.max(sent + (length - MARGIN)),
                 Ok(false) => self.lose("has expired or was deleted"),
                 Err(error) => {
                     self.handle.log(Severity::Debug, format_args!("cannot renew user lock '{name}': {error}"))

@@ -35,7 +35,7 @@ impl OwnerLease {
         let rows = LockRows::open(runner.handle()).await?;
         let owner = Owner { process: runner.thread.node.process, connection: runner.presence.number() };
         loop {
-            let lease = OwnerLease { id, leases: Rc::new(Leases::new(runner)) };
+            let lease = OwnerLease { id, leases: Rc::new(Leases::adaptive(runner)) };
             let (name, token, sent) = (lock_name(id), runner.handle().entropy(), runner.handle().now());
             lease.leases.begin(&rows, &name, token);
             if rows.take(&name, token, owner).await.map_err(unavailable)? {

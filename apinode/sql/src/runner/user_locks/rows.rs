@@ -21,7 +21,7 @@ use crate::{
     runner::{ddl::define, handle::Handle},
 };
 
-/// How long a row lasts after its last write, in cluster time.
+/// How long a row lasts after its last write, in cluster time, unless a renewal asks for longer.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
 
 const TOKEN: u16 = 1;
@@ -82,7 +82,7 @@ impl LockRows {
         let (key, body) =
             encode_row(&self.schema, &values).map_err(|refusal| refusal.error(&self.schema, None))?;
         let mut write = Operation::new(OperationKind::Write, &self.schema, key)?;
-        (write.row, write.expiry) = (Some(body), Some(self.expiry()));
+        (write.row, write.expiry) = (Some(body), Some(self.expiry(LEASE)));
         write.conditions.any(|any| any.absent().compare(TOKEN, Comparison::Equal, &ValueRef::UInt(token)));
         let results = self.handle.execute_admitted(Operations::encode([write]), Options::default()).await;
         Ok(applied(results.get(0).map_err(|failure| failure.error.clone())?)?.is_some())
@@ -90,8 +90,13 @@ impl LockRows {
 
     /// Extends the leases of these names and tokens, and records what their holder waits for. Returns for each whether it
     /// was still held.
-    pub async fn renew(&self, locks: &[(String, u64)], wait: Option<&Wait>) -> Vec<Result<bool, Error>> {
-        let expiry = self.expiry();
+    pub async fn renew(
+        &self,
+        locks: &[(String, u64)],
+        wait: Option<&Wait>,
+        length: Duration,
+    ) -> Vec<Result<bool, Error>> {
+        let expiry = self.expiry(length);
         self.change(OperationKind::Update, locks, |update| {
             update.expiry = Some(expiry);
             update.assign(
@@ -161,8 +166,8 @@ impl LockRows {
         Ok(Operation::new(kind, &self.schema, key)?)
     }
 
-    fn expiry(&self) -> ClusterTime {
-        ClusterTime(self.handle.cluster_time().0.saturating_add(LEASE.as_millis() as u64))
+    fn expiry(&self, length: Duration) -> ClusterTime {
+        ClusterTime(self.handle.cluster_time().0.saturating_add(length.as_millis() as u64))
     }
 }
 
