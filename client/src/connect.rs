@@ -85,6 +85,7 @@ pub struct ClientOwner {
     catalog: Option<(u32, Definitions)>,
     clock: SharedClock,
     version: Arc<AtomicU16>,
+    restart: Arc<AtomicU16>,
     partitions: u16,
 }
 
@@ -145,6 +146,7 @@ impl Owner<Client> for ClientOwner {
 
     #[inline]
     fn stepped(&mut self, client: &mut Client) {
+        self.restart.store(client.view().restart, Ordering::Relaxed);
         if let Some(catalog) = client.take_catalog() {
             self.publish_catalog(catalog);
         }
@@ -237,6 +239,7 @@ pub(crate) fn connect_evaluating(
         catalog: None,
         clock: handle.clock.clone(),
         version: handle.version.clone(),
+        restart: handle.restart.clone(),
         partitions: config.partitions,
     };
     let driver = Driver::new(client, owner, mailbox, directory, metrics);

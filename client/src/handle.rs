@@ -80,6 +80,7 @@ pub struct Handle {
     admission: Option<Admission>,
     pub(crate) clock: SharedClock,
     pub(crate) version: Arc<AtomicU16>,
+    pub(crate) restart: Arc<AtomicU16>,
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle has it.
     _snapshot: Option<Arc<Transaction>>,
@@ -104,6 +105,7 @@ impl Handle {
                 admission,
                 clock,
                 version,
+                restart: Arc::default(),
                 scope: None,
                 _snapshot: None,
             },
@@ -114,6 +116,12 @@ impl Handle {
     /// The cluster version that the thread's client has learned. It never decreases.
     pub fn cluster_version(&self) -> ClusterVersion {
         ClusterVersion(self.version.load(Ordering::Relaxed))
+    }
+
+    /// The number of the latest system restart that the thread's client knows of; 0 before the cluster's first start.
+    #[doc(hidden)]
+    pub fn system_restart(&self) -> u16 {
+        self.restart.load(Ordering::Relaxed)
     }
 
     /// Records the cluster version, for programs that drive the client themselves.

@@ -226,6 +226,7 @@ impl Backend for Runner {
     }
 
     fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        self.transaction.note_scan(&self.handle);
         self.handle().scan(scan)
     }
 

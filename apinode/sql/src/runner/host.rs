@@ -86,6 +86,9 @@ pub trait Cluster {
     /// The cluster version that the client has learned. It never decreases.
     fn cluster_version(&self) -> ClusterVersion;
 
+    /// The number of the latest system restart that the client knows of; 0 before the cluster's first start.
+    fn system_restart(&self) -> u16;
+
     /// The time by which rows expire.
     fn cluster_time(&self) -> ClusterTime;
 

@@ -379,6 +379,9 @@ impl Client {
         if is_another || view.restart != self.view.restart {
             // Cluster time may start again from an earlier value.
             self.clock = ClusterClock::default();
+            if self.view.restart > 0 {
+                self.restarted_at = self.now;
+            }
         }
         self.view = Arc::new(view);
         if is_another {

@@ -6,7 +6,7 @@ use twofold_proto::{
     ids::{Epoch, PartitionId},
     message::{
         BEGIN, COMMIT, Coordinator, IndependentWrite, Kind, Outcome, ROLLBACK, ScanReq, SnapshotReq, Status,
-        TransactionReq, TransactionState, UNDO,
+        TransactionReq, TransactionState, UNDO, WhenLocked,
     },
     time::Duration,
     wire::Writer,
@@ -49,6 +49,12 @@ enum Blocked {
     Moved,
     /// Its snapshot cannot be read any more.
     Failed(Error),
+}
+
+/// Whether a commit has the form in which SQL writes the rows that a scan has found. A system restart can bring back other rows.
+fn may_follow_scan(call: &Call) -> bool {
+    matches!(call.work, Work::Statement(statement) if statement.handle.is_some() && statement.writes)
+        && call.within.lock_options().when_locked == WhenLocked::Fail
 }
 
 impl Client {
@@ -158,6 +164,10 @@ impl Client {
             _ => false,
         };
         if commits {
+            if call.since < self.restarted_at && may_follow_scan(call) {
+                let text = "the cluster restarted while the transaction was waiting";
+                return Err(Blocked::Failed(Error::new(ErrorCode::PrimaryChanged, text)));
+            }
             if self.epoch == Epoch::default() {
                 // Without an epoch it could not be told later whether the outcome was forgotten. Every frame of a worker
                 // brings one, so anything that it answers will do.

@@ -297,6 +297,8 @@ pub struct Client {
     epoch: Epoch,
     /// The newest epoch of its own commits.
     commit_epoch: Epoch,
+    /// When it last learned of a system restart.
+    restarted_at: Time,
     /// Set if its certificate is restricted.
     grant: Option<Arc<Grant>>,
     now: Time,
@@ -368,6 +370,7 @@ impl Client {
             serves: false,
             epoch: Epoch::default(),
             commit_epoch: Epoch::default(),
+            restarted_at: Time(0),
             grant: None,
             now: Time::default(),
             clock: ClusterClock::default(),

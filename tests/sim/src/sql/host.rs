@@ -86,6 +86,7 @@ pub struct Port {
     now: Cell<Time>,
     wall_clock: Cell<i64>,
     cluster_time: Cell<ClusterTime>,
+    restart: Cell<u16>,
     version: Cell<ClusterVersion>,
     tables: RefCell<Arc<Tables>>,
     catalog_waiters: RefCell<Vec<Waker>>,
@@ -119,6 +120,7 @@ impl Port {
             now: Cell::default(),
             wall_clock: Cell::default(),
             cluster_time: Cell::default(),
+            restart: Cell::default(),
             version: Cell::default(),
             tables: RefCell::new(Arc::new(
                 Tables::new(0, &Catalog::default(), partitions).expect("it is empty"),
@@ -166,6 +168,7 @@ impl Port {
         let estimate = process.client_machine().and_then(|client| client.clock().read(local));
         self.now.set(now);
         self.wall_clock.set((process.clock.wall_at_zero(now) + local.0 / 1000) as i64);
+        self.restart.set(process.client_machine().map_or(0, |client| client.view().restart));
         self.cluster_time.set(estimate.unwrap_or(ClusterTime(process.clock.wall(now))));
     }
 
@@ -323,6 +326,10 @@ impl Cluster for Port {
 
     fn cluster_version(&self) -> ClusterVersion {
         self.version.get()
+    }
+
+    fn system_restart(&self) -> u16 {
+        self.restart.get()
     }
 
     fn cluster_time(&self) -> ClusterTime {

@@ -117,6 +117,10 @@ impl<F: Future<Output = Answer>> Cluster for ThreadHost<F> {
         self.handle.cluster_version()
     }
 
+    fn system_restart(&self) -> u16 {
+        self.handle.system_restart()
+    }
+
     fn cluster_time(&self) -> ClusterTime {
         self.handle.cluster_time()
     }

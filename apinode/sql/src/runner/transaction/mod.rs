@@ -91,6 +91,13 @@ impl TransactionState {
         Some(exec::Transaction { isolation: open.isolation, written: &open.written })
     }
 
+    /// Records that the open transaction, if any, begins a scan of the latest rows.
+    pub fn note_scan(&mut self, handle: &super::handle::Handle) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.scan_restart.is_none()) {
+            open.scan_restart = std::num::NonZero::new(handle.system_restart());
+        }
+    }
+
     /// See [`exec::Backend::transaction_handle`].
     pub fn handle(&self) -> Option<u64> {
         #[cfg(feature = "mutations")]

@@ -70,6 +70,8 @@ pub(crate) struct Open {
     pub(super) began_eagerly: bool,
     /// Whether the data nodes have done more for it than to hold tables.
     has_work: bool,
+    /// The latest system restart before its first scan of the latest rows.
+    pub(super) scan_restart: Option<std::num::NonZeroU16>,
     /// When its last statement was answered.
     heard: Time,
     /// When its commit is answered.
@@ -140,6 +142,7 @@ impl Open {
             named: Vec::new(),
             began_eagerly: false,
             has_work: false,
+            scan_restart: None,
             heard: handle.now(),
             durability,
             deadline,
@@ -287,12 +290,25 @@ impl Open {
 
     /// Begins again if the data nodes have ended it before it did anything but hold tables. Returns whether it is open.
     pub(super) fn restart_if_ended(&mut self, handle: &Handle) -> bool {
-        if self.has_ended() && !self.has_work {
+        if self.has_ended() && !self.has_work && self.check_scans(handle).is_ok() {
             self.name = Some(handle.new_transaction());
             self.begin = Some(Begin { isolation: self.isolation, timestamp: None });
             self.held.clear();
         }
         !self.has_ended()
+    }
+
+    /// Ends the transaction if a system restart may have undone commits that its scans have seen. The data nodes cannot do that,
+    /// because a scan leaves no state there.
+    fn check_scans(&mut self, handle: &Handle) -> Result<(), Error> {
+        if self.scan_restart.is_none_or(|restart| restart.get() == handle.system_restart()) {
+            return Ok(());
+        }
+        self.name = None;
+        Err(Error::new(
+            ErrorCode::PrimaryChanged,
+            "the cluster has restarted since the transaction scanned a table",
+        ))
     }
 
     /// A transaction that has only read its snapshot outlives a failover or a long pause, without its tables.
@@ -476,6 +492,9 @@ impl Open {
         end: End,
         undo: Option<u32>,
     ) -> Result<Results, Failure> {
+        if end != End::Rollback {
+            self.check_scans(handle)?;
+        }
         let Some(name) = &self.name else {
             return Err(Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended").into());
         };
@@ -496,6 +515,9 @@ impl Open {
         match answer {
             Answer::Statement { state, results, .. } => {
                 self.now(state);
+                if !self.has_ended() {
+                    self.check_scans(handle)?;
+                }
                 Ok(results)
             }
             Answer::Failed(failure) => {

@@ -3,14 +3,14 @@
 use twofold_proto::{
     message::{
         BEGIN, COMMIT, Outcome, ROLLBACK, SERIALIZABLE, Status, StatusConf, TransactionConf, TransactionRef,
-        TransactionState, UNDO,
+        TransactionState, UNDO, WhenLocked,
     },
     metadata_lock::{Binding, MetadataRequest},
     routine,
 };
 
 use super::*;
-use crate::request::{Begin, End, Isolation, Statement};
+use crate::request::{Begin, End, Isolation, Locking, Scope, Statement};
 
 fn transaction(list: &[OperationRef<'_>]) -> Request {
     let options = Options::default();
@@ -116,6 +116,30 @@ fn a_whole_transaction_is_tried_again_by_the_client() {
     assert_eq!((failure.error.code, failure.operation), (ErrorCode::DuplicateKey, Some(1)));
     assert_eq!((failure.state, failure.timestamp), (Aborted, first.timestamp));
     assert_eq!(net.client.session.mark(), 2);
+}
+
+#[test]
+fn the_writes_of_a_scan_are_not_repeated_after_a_system_restart() {
+    for (when_locked, restart) in [(WhenLocked::Fail, 1), (WhenLocked::Wait, 2), (WhenLocked::Fail, 2)] {
+        let mut net = Net::ready(1);
+        net.client.cluster_version = ClusterVersion::NEWEST;
+        let members = net.view.members.clone();
+        net.see_view(Vec::new());
+        let request = Box::new(Request::Statement(statement(1, &[write(0)], End::Commit)));
+        net.submit(
+            1,
+            Request::Within(Scope::Locking(Locking { when_locked, ..Locking::default() }), request),
+        );
+        net.pass(1);
+        let view = View { number: ViewNumber(net.view.number.0 + 1), restart, members, ..View::default() };
+        net.tell(Endpoint::node(NodeId(1)), Kind::ViewOrd, |out| put_control(out, &view));
+        net.pass(100);
+        if (when_locked, restart) == (WhenLocked::Fail, 2) {
+            assert_eq!(net.failure().error.code, ErrorCode::PrimaryChanged);
+        } else {
+            assert_eq!(net.answers(), []);
+        }
+    }
 }
 
 #[test]
