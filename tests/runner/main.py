@@ -88,12 +88,17 @@ class Run:
             for pattern in listed:
                 if not any(matches(name, [pattern]) for name in names):
                     self.runner.fail(f"{source}: no job matches '{pattern}'; scripts/test --soak 1 --list names all")
+        for line in sorted(self.schedule.failed):
+            if matches(line, SOAK_ONLY) or set(line) & set("*?["):
+                self.runner.fail(f"{checkout.FAILED}: '{line}' must be the exact name of a rotating job")
+        if not any(self.selection.includes(name) for name in names):
+            self.runner.fail("the options select no job")
 
     def check_budget(self) -> None:
         minutes = [seconds / 60 for seconds in self.schedule.estimates().values()]
         self.note(
             f"by the recorded costs, a cold rotation takes {min(minutes):.1f} to {max(minutes):.1f} minutes"
-            f" of the {BUDGET_SECONDS // 60} allowed"
+            f" of the {BUDGET_SECONDS // 60} allowed on the reference host"
         )
         if rotations := self.schedule.over_budget():
             self.runner.fail(f"the rotations {rotations} exceed the time budget; see docs/internals/testing.md")
