@@ -7,9 +7,9 @@ use std::{
     time::Duration,
 };
 
-use twofold_proto::time::Time;
+use twofold_proto::{error::Error, time::Time};
 
-use super::rows::{LEASE, LockRows, Wait};
+use super::rows::{LEASE, LockRows, Owner, Wait};
 use crate::runner::{
     Presence, Runner, Severity,
     handle::Handle,
@@ -98,11 +98,26 @@ impl Leases {
         }
     }
 
-    /// Completes an acquisition whose write was sent at `sent`.
+    /// Tries to complete an acquisition. Returns false if another session holds the lock.
+    pub async fn take(&self, rows: &LockRows, name: &str, token: u64, owner: Owner) -> Result<bool, Error> {
+        loop {
+            let (sent, length) = (self.handle.now(), self.length.get());
+            if !rows.take(name, token, owner, length).await? {
+                return Ok(false);
+            }
+            self.record_latency(sent);
+            // After a slow write, the lease could lapse before its first renewal.
+            if self.length.get() == length {
+                self.confirm(name, sent);
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Completes an acquisition whose write was sent at `sent`, with the current length.
     pub fn confirm(&self, name: &str, sent: Time) {
-        self.record_latency(sent);
         if let Some(lock) = self.locks.borrow_mut().get_mut(name) {
-            (lock.count, lock.trusted_until) = (1, sent + (LEASE - MARGIN));
+            (lock.count, lock.trusted_until) = (1, sent + (self.length.get() - MARGIN));
         }
     }
 

@@ -198,7 +198,7 @@ impl Runner {
         let mut suspected = None;
         loop {
             let sent = self.handle().now();
-            let taken = rows.take(name, token, owner).await;
+            let taken = rows.take(name, token, owner, rows::LEASE).await;
             let left =
                 timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(self.handle().elapsed(began)));
             match taken {

@@ -36,10 +36,9 @@ impl OwnerLease {
         let owner = Owner { process: runner.thread.node.process, connection: runner.presence.number() };
         loop {
             let lease = OwnerLease { id, leases: Rc::new(Leases::adaptive(runner)) };
-            let (name, token, sent) = (lock_name(id), runner.handle().entropy(), runner.handle().now());
+            let (name, token) = (lock_name(id), runner.handle().entropy());
             lease.leases.begin(&rows, &name, token);
-            if rows.take(&name, token, owner).await.map_err(unavailable)? {
-                lease.leases.confirm(&name, sent);
+            if lease.leases.take(&rows, &name, token, owner).await.map_err(unavailable)? {
                 return Ok(lease);
             }
             drop(lease);

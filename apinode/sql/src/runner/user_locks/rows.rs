@@ -21,7 +21,7 @@ use crate::{
     runner::{ddl::define, handle::Handle},
 };
 
-/// How long a row lasts after its last write, in cluster time, unless a renewal asks for longer.
+/// How long a row lasts after its last write, in cluster time, unless that write asks for longer.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
 
 const TOKEN: u16 = 1;
@@ -70,7 +70,7 @@ impl LockRows {
     }
 
     /// Takes a lock if it is free or already has this token. Returns whether it did.
-    pub async fn take(&self, name: &str, token: u64, owner: Owner) -> Result<bool, Error> {
+    pub async fn take(&self, name: &str, token: u64, owner: Owner, length: Duration) -> Result<bool, Error> {
         let values = [
             name.into(),
             ValueRef::UInt(token),
@@ -82,7 +82,7 @@ impl LockRows {
         let (key, body) =
             encode_row(&self.schema, &values).map_err(|refusal| refusal.error(&self.schema, None))?;
         let mut write = Operation::new(OperationKind::Write, &self.schema, key)?;
-        (write.row, write.expiry) = (Some(body), Some(self.expiry(LEASE)));
+        (write.row, write.expiry) = (Some(body), Some(self.expiry(length)));
         write.conditions.any(|any| any.absent().compare(TOKEN, Comparison::Equal, &ValueRef::UInt(token)));
         let results = self.handle.execute_admitted(Operations::encode([write]), Options::default()).await;
         Ok(applied(results.get(0).map_err(|failure| failure.error.clone())?)?.is_some())
