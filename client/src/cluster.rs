@@ -529,7 +529,13 @@ impl Cluster {
         let _permits = self.admit(assembled.shapes.len()).await;
         let places = handle.admit(assembled.shapes.len()).await;
         let (shapes, results, _held) = handle.execute_assembled(assembled, self.options(), places).await;
-        Ok(each(&shapes, &keys, &results).collect())
+        let explained = |(result, shape): (Result<Outcome, Error>, &Shape)| match result {
+            Err(error) if error.code() == ErrorCode::TableChanged => {
+                Err(error.explained(handle, [&shape.schema]))
+            }
+            result => result,
+        };
+        Ok(each(&shapes, &keys, &results).zip(&shapes).map(explained).collect())
     }
 
     /// Runs operations as one transaction, in one request: all of them or none.
@@ -695,7 +701,13 @@ pub(crate) fn assembled(
     let operations: Vec<Operation> = operations.into_iter().collect();
     let resolved = operations.into_iter().map(|operation| operation.resolve(|| handle.cluster_time()));
     let mut assembled = Assembled::of_drafts(resolved)?;
-    redirect(&mut assembled.operations, &assembled.shapes, &handle.tables().newest());
+    let tables = handle.tables().newest();
+    for run in assembled.shapes.chunk_by(|a, b| Arc::ptr_eq(&a.schema, &b.schema)) {
+        if run.iter().any(|shape| shape.kind.writes()) {
+            tables.check_not_retired(&run[0].schema)?;
+        }
+    }
+    redirect(&mut assembled.operations, &assembled.shapes, &tables);
     Ok(assembled)
 }
 

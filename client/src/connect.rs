@@ -208,7 +208,8 @@ pub fn connect_accounted(
 }
 
 /// Like [`connect_accounted`]; see [`Client::set_evaluator`].
-pub(crate) fn connect_evaluating(
+#[doc(hidden)]
+pub fn connect_evaluating(
     connect: Connect,
     bounds: Bounds,
     metrics: DriverMetrics,

@@ -191,6 +191,8 @@ pub enum Mutation {
     WriteRangePastPrepared,
     /// A statement's read in a snapshot returns the latest row, even if that has changed since.
     StatementIgnoresSnapshot,
+    /// An optimistic snapshot includes an epoch that other workers have not closed.
+    OptimisticReadsOpenEpoch,
 }
 
 impl Mutation {
@@ -288,5 +290,6 @@ impl Mutation {
         Mutation::StatementIgnoresSnapshot,
         Mutation::BackupIgnoresWriteSets,
         Mutation::BackupCommitsFirst,
+        Mutation::OptimisticReadsOpenEpoch,
     ];
 }

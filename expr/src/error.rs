@@ -758,6 +758,50 @@ codes! {
     NO_PARTITION_FOR_VALUE = 1526, "HY000";
     /// A statement names an unknown partition.
     UNKNOWN_PARTITION = 1735, "HY000";
+    /// A statement assigns a computed column of a view.
+    COLUMN_NOT_UPDATABLE = 1348, "HY000";
+    /// A statement would change several tables of a join view.
+    VIEW_OF_SEVERAL_TARGETS = 1393, "HY000";
+    /// An INSERT into a join view has no column list.
+    JOIN_VIEW_NEEDS_COLUMNS = 1394, "HY000";
+    /// DELETE or REPLACE names a join view.
+    DELETE_FROM_JOIN_VIEW = 1395, "HY000";
+    /// ALTER EVENT renames an event to its own name.
+    SAME_EVENT_NAME = 1551, "HY000";
+    /// A stored program defines the body of an event.
+    NESTED_EVENT_BODY = 1576, "HY000";
+    /// A RANGE or LIST partition has no VALUES clause.
+    PARTITION_VALUES_MISSING = 1479, "HY000";
+    /// Only RANGE and LIST partitions can have subpartitions, by HASH or KEY.
+    SUBPARTITION_SCHEME = 1500, "HY000";
+    /// The number of partitions is zero.
+    NO_PARTITIONS = 1504, "HY000";
+    /// COALESCE PARTITION needs HASH or KEY partitions.
+    ONLY_HASH_OR_KEY = 1509, "HY000";
+    /// DROP PARTITION needs RANGE or LIST partitions.
+    ONLY_RANGE_OR_LIST = 1512, "HY000";
+    /// The other table of EXCHANGE PARTITION is partitioned.
+    EXCHANGE_PARTITIONED = 1732, "HY000";
+    /// The other table of EXCHANGE PARTITION is temporary.
+    EXCHANGE_TEMPORARY = 1733, "HY000";
+    /// The tables of EXCHANGE PARTITION have different definitions.
+    EXCHANGE_DIFFERENT = 1736, "HY000";
+    /// A row does not belong to the partition of EXCHANGE PARTITION.
+    ROW_OUTSIDE_PARTITION = 1737, "HY000";
+    /// A table of EXCHANGE PARTITION takes part in a foreign key.
+    EXCHANGE_FOREIGN_KEY = 1740, "HY000";
+    /// A PARTITION clause follows a table without partitions.
+    SELECTION_NOT_PARTITIONED = 1747, "HY000";
+    /// A new row is not in the partitions that the statement names.
+    OUTSIDE_SELECTED_PARTITIONS = 1748, "HY000";
+    /// A spatial function does not know this unit of length.
+    UNKNOWN_UNIT = 3902, "SU001";
+    /// A unit was specified for a geometry in SRID 0.
+    NO_UNIT = 3882, "SU001";
+    /// The initialization vector of an AES function is too short.
+    SHORT_IV = 1882, "HY000";
+    /// A regular expression needs too much backtracking.
+    REGEXP_TIMEOUT = 3699, "HY000";
     /// The event already exists.
     EVENT_EXISTS = 1537, "HY000";
     /// The event does not exist.

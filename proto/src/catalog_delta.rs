@@ -11,11 +11,11 @@ use crate::{
     catalog::{Definitions, TableDef},
     constraint::Constraints,
     ids::TableId,
-    message::Catalog,
+    message::{Catalog, CatalogChange},
     replication::Replication,
     schema::Table,
     sql_view::SqlView,
-    stored_program::StoredProgram,
+    stored_program::{ProgramChange, StoredProgram},
     wire::Malformed,
 };
 
@@ -44,6 +44,9 @@ pub struct CatalogDelta {
     programs: Splice<StoredProgram>,
     #[n(7)]
     replication: Option<Replication>,
+    /// See [`CatalogDelta::dropping`].
+    #[n(8)]
+    drops: Option<Vec<CatalogChange>>,
 }
 
 /// Everything that a catalog holds about one table.
@@ -125,7 +128,29 @@ impl CatalogDelta {
             views: Splice::between(&old.views, &new.views),
             programs: Splice::between(&old.programs, &new.programs),
             replication: (old.replication != new.replication).then(|| new.replication.clone()),
+            drops: None,
         }
+    }
+
+    /// A patch that makes these drops at once, in a catalog of any version, and skips missing objects. Requires cluster version 23.
+    #[doc(hidden)]
+    pub fn dropping(drops: Vec<CatalogChange>) -> CatalogChange {
+        let empty = CatalogDelta::between(&Catalog::default(), &Catalog::default());
+        CatalogChange::Patch(CatalogDelta { drops: Some(drops), ..empty }.to_bytes())
+    }
+
+    /// The drops of a change that [`CatalogDelta::dropping`] has made.
+    #[doc(hidden)]
+    pub fn drops_of(change: &CatalogChange) -> Option<Vec<CatalogChange>> {
+        let CatalogChange::Patch(bytes) = change else { return None };
+        let is_drop = |change: &CatalogChange| match change {
+            CatalogChange::DropTable(_) | CatalogChange::DropReferenced(_) | CatalogChange::DropView(_) => {
+                true
+            }
+            CatalogChange::Program(change) => matches!(**change, ProgramChange::DropAll(_)),
+            _ => false,
+        };
+        CatalogDelta::parse(bytes).ok()?.drops.filter(|drops| drops.iter().all(is_drop))
     }
 
     /// Changes `catalog`. A delta from version 0 describes a whole catalog, and replaces any other.
@@ -195,6 +220,7 @@ impl Definitions {
             views,
             programs,
             replication: (self.replication != new.replication).then(|| (*new.replication).clone()),
+            drops: None,
         }
     }
 

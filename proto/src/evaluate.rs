@@ -98,6 +98,15 @@ pub trait Expressions {
 
     /// The new value of a column of the row. `None` declines the operation.
     fn value(&self, expression: &[u8], row: &RowRef<'_>, column: u16) -> Option<ValueRef<'static>>;
+
+    /// Tests a whole row against a CHECK constraint. `None` leaves that to the data node.
+    fn check(
+        &self,
+        _check: &crate::constraint::Check,
+        _row: &RowRef<'_>,
+    ) -> Option<Result<(), crate::error::Error>> {
+        None
+    }
 }
 
 /// The column of a [`Condition::Column`] whose value encodes an [expression](Expressions). Requires cluster version 15.

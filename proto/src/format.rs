@@ -76,6 +76,9 @@ impl ClusterVersion {
     pub const V21: ClusterVersion = ClusterVersion(21);
     /// Adds the collations `utf8mb4_0900_as_ci` and `utf8mb4_0900_as_cs`.
     pub const V22: ClusterVersion = ClusterVersion(22);
+    /// Adds atomic drops of partitions and of several objects, named HASH partitions, renaming of events, CHECK constraints on large
+    /// values, and the creation times of tables.
+    pub const V23: ClusterVersion = ClusterVersion(23);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -140,6 +143,9 @@ impl ClusterVersion {
 
     /// Names an option of `table` that this version lacks, with the version that introduced it.
     fn missing_option(self, table: &Table) -> Option<(&'static str, ClusterVersion)> {
+        if self < ClusterVersion::V23 && table.options().purge.is_some() {
+            return Some(("an unfinished DROP PARTITION", ClusterVersion::V23));
+        }
         let has_strength = |column: &Column| column.collator().strength() > Strength::Primary;
         if self < ClusterVersion::V22 && table.columns.iter().any(has_strength) {
             return Some(("an accent-sensitive collation", ClusterVersion::V22));
@@ -165,8 +171,11 @@ impl ClusterVersion {
             CatalogChange::Redefine { tables, .. } => {
                 tables.iter().find_map(|change| self.missing_option(&change.new))
             }
+            _ if self < ClusterVersion::V23 && CatalogDelta::drops_of(change).is_some() => {
+                Some(("dropping several objects at once", ClusterVersion::V23))
+            }
             // Every replica applies a patch, and an older one would ignore these options.
-            CatalogChange::Patch(delta) if self < ClusterVersion::V22 => {
+            CatalogChange::Patch(delta) if self < ClusterVersion::V23 => {
                 let mut entries = CatalogDelta::parse(delta).into_iter().flat_map(|delta| delta.tables);
                 entries.find_map(|entry| self.missing_option(&entry.table))
             }

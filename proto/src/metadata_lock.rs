@@ -62,6 +62,9 @@ pub enum Intent {
     Cascade = 6,
     /// The read of a unique index entry, after which the TC reads the row. See [`crate::unique::lookups_in`].
     Entry = 7,
+    /// The client has tested the row against the CHECK constraints of the binding's catalog, because it has values in parts.
+    /// Requires cluster version 23.
+    Checked = 8,
 }
 
 impl Binding {
@@ -96,6 +99,7 @@ impl Binding {
                     5 => Intent::Child,
                     6 => Intent::Cascade,
                     7 => Intent::Entry,
+                    8 => Intent::Checked,
                     _ => Intent::Any,
                 };
                 let rest = match flags & HAS_SNAPSHOT {

@@ -29,7 +29,7 @@ use twofold_apinode_server::{
 };
 use twofold_client::{
     admission::Admission,
-    connect::{Connect, Message, connect_accounted},
+    connect::{Connect, Message, connect_evaluating},
     handle::SharedTables,
 };
 use twofold_proto::{
@@ -421,7 +421,13 @@ async fn serve(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let (node, place) = (own.own.node, own.own.worker.0.into());
     let account = accounts::thread_account(bounds.result_bytes);
-    let (driver, handle) = connect_accounted(own, bounds, metrics, Some(account));
+    let (driver, handle) = connect_evaluating(
+        own,
+        bounds,
+        metrics,
+        Some(account),
+        Some(|| Box::new(twofold_expr::program::RowExpressions::default())),
+    );
     let handle = handle.with_admission(admission);
     spawn_local(servers.sql.clone().watch_transactions(driver.local()));
     let listen = async {

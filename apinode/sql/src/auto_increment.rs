@@ -98,7 +98,8 @@ pub struct StatementIds {
     reservations: u32,
     /// Rows that the last reservation was made for and that are still to come.
     expected: u64,
-    site: Option<u8>,
+    /// The distance between the ids that it may use, and one of them; `None` for all ids.
+    series: Option<(u64, u64)>,
 }
 
 impl StatementIds {
@@ -110,19 +111,23 @@ impl StatementIds {
     /// At an active-active site, only the ids that equal its number modulo [`SITES_MAX`] are used.
     #[must_use]
     pub fn at_site(self, site: Option<u8>) -> StatementIds {
-        StatementIds { site, ..self }
+        StatementIds { series: site.map(|site| (SITES_MAX.into(), site.into())).or(self.series), ..self }
+    }
+
+    /// Applies `auto_increment_increment` and `auto_increment_offset`.
+    pub(crate) fn in_series(self, series: Option<(u64, u64)>) -> StatementIds {
+        StatementIds { series, ..self }
     }
 
     /// The id for the next row; `None` if ids must be reserved first.
     pub fn peek(&self) -> Option<u64> {
-        self.ids
-            .clone()
-            .find(|id| self.site.is_none_or(|site| id % u64::from(SITES_MAX) == u64::from(site % SITES_MAX)))
+        let skipped = self.series.map_or(0, |(step, offset)| (offset + step - self.ids.start % step) % step);
+        self.ids.start.checked_add(skipped).filter(|id| *id < self.ids.end)
     }
 
     /// How many consecutive ids to reserve, including those that belong to other sites.
     pub fn wanted(&self) -> u64 {
-        self.rows_wanted() * self.site.map_or(1, |_| SITES_MAX.into())
+        self.rows_wanted() * self.series.map_or(1, |(step, _)| step)
     }
 
     fn rows_wanted(&self) -> u64 {

@@ -319,14 +319,20 @@ fn own_table_row(database: &str, name: &str) -> Vec<Datum> {
 fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Datum> {
     let begin = ["def", &name.database, &name.table, "BASE TABLE", ENGINE].map(Datum::from);
     let mut row: Vec<Datum> = begin.to_vec();
-    row.push(Datum::Int(schema.version.into()));
+    // MySQL reports the version of a file format that it no longer has.
+    row.push(Datum::Int(10));
     row.push("Dynamic".into());
-    // `sizes::add_sizes` sets these. Times are not known.
+    // `sizes::add_sizes` sets these.
     row.extend(iter::repeat_n(Datum::Null, 6));
     row.push(number(counter));
     row.extend(iter::repeat_n(Datum::Null, 3));
     let collation = table_collation_name(schema);
-    let options = if schema.is_on_disk() { "storage=DISK" } else { "" };
+    let options = match (schema.is_on_disk(), schema.attributes().options.partitioning.is_some()) {
+        (true, true) => "storage=DISK partitioned",
+        (true, false) => "storage=DISK",
+        (false, true) => "partitioned",
+        (false, false) => "",
+    };
     row.extend([collation.into(), Datum::Null, options.into(), table_comment(schema).into()]);
     row
 }

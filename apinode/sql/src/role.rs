@@ -51,6 +51,10 @@ pub(crate) struct AccountClauses {
     pub is_locked: Option<bool>,
     /// Whether CREATE or DROP has ROLE in place of USER.
     pub names_roles: bool,
+    /// IF EXISTS in REVOKE.
+    pub ignores_missing_grant: bool,
+    /// IGNORE UNKNOWN USER in REVOKE.
+    pub ignores_missing_user: bool,
     /// DEFAULT ROLE, or USING in SHOW GRANTS.
     pub roles: Option<RoleChoice>,
     /// The actual statement, if the parsed one is an empty GRANT.

@@ -109,7 +109,37 @@ pub type PlanScope = (Scope, TimeZone, SqlMode, TemporaryNames);
 
 /// A [`PlanScope`] with the strength of its collation. Sessions in which it is equal can share bound statements.
 #[doc(hidden)]
-pub type BindScope = (PlanScope, Strength);
+pub type BindScope = (PlanScope, BindSettings);
+
+/// The settings that affect binding and have no place in a [`PlanScope`].
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct BindSettings {
+    strength: Strength,
+    duty: Duty,
+    functions: FunctionSettings,
+}
+
+/// The session variables that change the results of functions and operators. `None` is the default.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub(crate) struct FunctionSettings {
+    /// `div_precision_increment`.
+    pub division_digits: Option<u8>,
+    /// `default_week_format`.
+    pub week_format: Option<u8>,
+    /// The position of `block_encryption_mode` among the known modes.
+    pub encryption_mode: Option<u8>,
+}
+
+/// What a session's statements are for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum Duty {
+    Ordinary,
+    /// They move or delete the rows of partitions, and fire no triggers.
+    Partitions,
+    /// Likewise, and they see only the rows that a table's purge has to delete.
+    Purge,
+}
 
 /// The hidden names of a session's temporary tables, by the catalog names that they shadow; `None` if it has none.
 pub type TemporaryNames = Option<Arc<BTreeMap<String, String>>>;
@@ -208,8 +238,8 @@ pub struct Session {
     pub locked_tables: bool,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
     pub no_auto_value_on_zero: bool,
-    /// False while DROP PARTITION deletes rows.
-    pub(crate) fires_triggers: bool,
+    pub(crate) duty: Duty,
+    pub(crate) functions: FunctionSettings,
     /// `sql_mode`.
     pub sql_mode: SqlMode,
     /// The value of `FOUND_ROWS()`.
@@ -281,7 +311,8 @@ impl Session {
             unicode_only: false,
             locked_tables: false,
             no_auto_value_on_zero: false,
-            fires_triggers: true,
+            duty: Duty::Ordinary,
+            functions: FunctionSettings::default(),
             sql_mode: SqlMode::default(),
             found_rows: 0,
             cluster_version: ClusterVersion::NEWEST,
@@ -537,7 +568,10 @@ impl Session {
     /// See [`BindScope`].
     #[doc(hidden)]
     pub fn bind_scope(&self) -> BindScope {
-        (self.plan_scope(), self.collator().strength())
+        (
+            self.plan_scope(),
+            BindSettings { strength: self.collator().strength(), duty: self.duty, functions: self.functions },
+        )
     }
 
     /// The time that `SET timestamp` has given all statements, in microseconds since 1970.

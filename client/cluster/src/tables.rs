@@ -24,9 +24,20 @@ pub const TOKEN_KEY_TABLE: &str = Definitions::TOKEN_KEY_TABLE;
 /// Has a row for each replication link.
 pub const SOURCES_TABLE: &str = "mysql.replication_sources";
 
+/// Has the time at which SQL created each table.
+#[doc(hidden)]
+pub const CREATION_TIMES_TABLE: &str = "mysql.creation_times";
+
 /// The tables that no frontend can see.
-const SECRET_TABLES: [&str; 6] =
-    [TOKEN_KEY_TABLE, SOURCES_TABLE, SQL_SETTINGS_TABLE, TARGETS_TABLE, LOG_TABLE, LOG_DATA_TABLE];
+const SECRET_TABLES: [&str; 7] = [
+    TOKEN_KEY_TABLE,
+    SOURCES_TABLE,
+    SQL_SETTINGS_TABLE,
+    TARGETS_TABLE,
+    LOG_TABLE,
+    LOG_DATA_TABLE,
+    CREATION_TIMES_TABLE,
+];
 
 /// What the process knows of the cluster's tables.
 #[derive(Clone, Debug, Default)]
@@ -243,9 +254,28 @@ impl Tables {
         ((first..present.id).contains(&old.id) && fits()).then_some(present)
     }
 
+    /// Checks that writes for the definition `old` would not go to a table whose name another table has taken.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NoSuchTable`] otherwise.
+    #[doc(hidden)]
+    pub fn check_not_retired(&self, old: &Schema) -> Result<(), Error> {
+        let is_taken = self.by_name.get(&*old.name).is_some_and(|present| present.id != old.id);
+        let Some(renamed) = is_taken.then(|| self.with_id(old.id)).flatten() else { return Ok(()) };
+        let (old, new) = (&old.name, &renamed.name);
+        let text = format!(
+            "table `{old}` was renamed to `{new}` and another table has taken its name; open it again"
+        );
+        Err(Error::new(ErrorCode::NoSuchTable, text))
+    }
+
     /// Makes a data node's refusal of an old table ID a temporary error, unless one of the tables that the request
     /// `used` is known to have been dropped.
     pub fn explain<'s>(&self, failure: Failure, used: impl IntoIterator<Item = &'s Arc<Schema>>) -> Failure {
+        if failure.error.code == ErrorCode::TableChanged {
+            let retired = used.into_iter().find_map(|old| self.check_not_retired(old).err());
+            return Failure { error: retired.unwrap_or(failure.error), ..failure };
+        }
         let exists = |old: &Arc<Schema>| {
             self.successor(old).is_some() || self.table(&old.name).is_ok_and(|present| present.id == old.id)
         };

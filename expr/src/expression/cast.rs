@@ -69,7 +69,12 @@ pub fn cast(datum: Datum, wanted: SqlType, context: &Context<'_>) -> Result<Datu
             }
             Err(error) => {
                 let text = format!("Invalid utf8mb4 character string: '{}'", escaped(error.as_bytes()));
-                context.warn(codes::NOT_UTF8, text).map(|()| Datum::Null)?
+                // As in MySQL, a strict mode does not make it an error.
+                context
+                    .warnings
+                    .borrow_mut()
+                    .push(super::Level::Warning, SqlError::new(codes::NOT_UTF8, text));
+                Datum::Null
             }
         },
         SqlType::Varbinary(u32::MAX) => Datum::Binary(datum.into_bytes()),

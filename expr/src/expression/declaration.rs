@@ -3,6 +3,8 @@
 //! The binder finds a column's declaration in its table. A program's variable or result carries its own, in a call that returns
 //! the value unchanged.
 
+use twofold_proto::catalog::GEOMETRY_TYPES;
+
 use super::{
     Conversion, Expr,
     function::Call,
@@ -19,14 +21,16 @@ pub(super) const DECLARED: &str = "+ declared";
 pub(super) const MEMBER_NUMBER: &str = "+ member_number";
 
 impl Expr {
-    /// Attaches a declaration to a value of type `of`, if it has members or a format.
+    /// Attaches a declaration to a value of type `of`, if it has members, a format or a spatial type.
     #[doc(hidden)]
     #[must_use]
     pub fn with_declaration(self, of: SqlType, declaration: &str) -> Expr {
         let is_needed = |Declared { sql_type, format, .. }| {
             matches!(sql_type, SqlType::Enum(_)) || format.zerofill || format.digits.is_some()
         };
-        if !Declared::parse(declaration).is_some_and(is_needed) {
+        if !Declared::parse(declaration).is_some_and(is_needed)
+            && !GEOMETRY_TYPES.contains(&declaration.split(['\0', ' ']).next().unwrap_or_default())
+        {
             return self;
         }
         let declaration = Expr::Constant(declaration.into(), SqlType::Text(u32::MAX));
@@ -42,14 +46,20 @@ impl Expr {
     /// The format in the declaration of a variable or result.
     #[doc(hidden)]
     pub fn declared_format(&self) -> Option<NumberFormat> {
-        Some(Declared::parse(&self.value_and_declaration()?[1].literal_value()?.text())?.format)
+        Some(Declared::parse(&self.declaration()?)?.format)
     }
 
     /// The position of an ENUM variable's value, or the bits of a SET variable's.
     #[doc(hidden)]
     pub fn member_number(&self) -> Option<Expr> {
-        let arguments = self.value_and_declaration().filter(|_| self.bound_type().is_string())?;
+        let arguments = self.value_and_declaration().filter(|_| self.bound_type().is_text())?;
         Some(NamedFunction::call_of(MEMBER_NUMBER, arguments.to_vec()))
+    }
+
+    /// The declared type of a variable or result, if [`Expr::with_declaration`] has attached it.
+    #[doc(hidden)]
+    pub fn declaration(&self) -> Option<String> {
+        Some(self.value_and_declaration()?[1].literal_value()?.text())
     }
 
     fn value_and_declaration(&self) -> Option<&[Expr]> {

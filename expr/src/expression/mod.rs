@@ -15,6 +15,7 @@ pub mod named_function;
 mod numeric;
 pub(crate) mod pattern;
 mod predicate;
+mod regex_engine;
 pub mod set;
 mod small;
 pub mod store;

@@ -6,7 +6,10 @@ use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
 use super::{
     Expr, Function, declaration,
-    function::{Argument, Call},
+    function::{
+        Argument, Call,
+        cipher::{self, Direction},
+    },
     json::{self, elements},
     stored_call::FIRST_ARGUMENT,
     vector, xml,
@@ -36,7 +39,7 @@ pub struct NamedFunction {
 const ANY: Argument = Argument::Any;
 const BYTES: SqlType = SqlType::Blob(0xff_ffff);
 
-static FUNCTIONS: [NamedFunction; 11] = [
+static FUNCTIONS: [NamedFunction; 14] = [
     NamedFunction::new(&[search::MATCH], &[ANY; 2], SqlType::Double, search::score)
         .repeats()
         .handles_nulls()
@@ -54,6 +57,16 @@ static FUNCTIONS: [NamedFunction; 11] = [
         SqlType::UNSIGNED,
         declaration::member_number,
     ),
+    NamedFunction::new(&[search::EXPANDED], &[ANY; 3], SqlType::Text(u32::MAX), search::expanded)
+        .handles_nulls(),
+    NamedFunction::new(&["+ aes_encrypt"], &[ANY; 3], BYTES, |call| {
+        cipher::in_mode(call, Direction::Encrypt)
+    })
+    .repeats(),
+    NamedFunction::new(&["+ aes_decrypt"], &[ANY; 3], BYTES, |call| {
+        cipher::in_mode(call, Direction::Decrypt)
+    })
+    .repeats(),
     NamedFunction::new(&["extractvalue"], &[Argument::Text; 2], SqlType::Text(u32::MAX), xml::extract_value),
     NamedFunction::new(&["format_bytes"], &[Argument::Real], SqlType::Varchar(13), format_bytes),
     NamedFunction::new(&["format_pico_time"], &[Argument::Real], SqlType::Varchar(13), format_pico_time),
@@ -98,7 +111,7 @@ impl NamedFunction {
 
     /// All of them.
     pub fn all() -> impl Iterator<Item = &'static NamedFunction> {
-        FUNCTIONS.iter().chain(&vector::FUNCTIONS).chain(spatial::FUNCTIONS)
+        FUNCTIONS.iter().chain(&vector::FUNCTIONS).chain(spatial::functions())
     }
 
     /// The function of this name, in lower case.
@@ -109,6 +122,13 @@ impl NamedFunction {
     /// Its first name.
     pub fn name(&self) -> &'static str {
         self.names[0]
+    }
+
+    /// Whether it returns a spatial value.
+    pub fn returns_geometry(&self) -> bool {
+        self.returns == spatial::GEOMETRY
+            && self.name() != "st_asbinary"
+            && spatial::functions().any(|own| std::ptr::eq(own, self))
     }
 
     /// Whether it takes this many arguments.

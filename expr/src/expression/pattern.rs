@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use regex::{Regex, RegexBuilder};
+use regex::RegexBuilder;
 use twofold_proto::collation::{Collation, Collator};
 
-use super::Context;
+use super::{Context, regex_engine::Regex};
 use crate::{
     error::{SqlError, codes},
     value::Datum,
@@ -43,6 +43,10 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 const PATTERN_MAX: usize = 4096;
 /// Bytes of a regular expression once it is compiled, times those of the text in which it is looked for: nothing else runs meanwhile.
 const SEARCH_MAX: usize = 1 << 35;
+/// Each backtracking step can read the whole text, so their limit shrinks with that on the size: 65,536 steps up to 32 KiB.
+const BYTES_PER_BACKTRACK: usize = 16;
+/// Groups of a pattern that backtracks. Each can be compiled to the full size.
+const BACKTRACKING_GROUPS_MAX: usize = 64;
 
 impl Context<'_> {
     /// Whether a regular expression is found in a text.
@@ -52,7 +56,7 @@ impl Context<'_> {
     pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
         let flags =
             Flags { exact: self.collator().is_case_sensitive(), tests_only: true, ..Flags::default() };
-        self.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text))
+        self.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text))?
     }
 
     /// Calls `search` with a regular expression that is small enough for a text of `length` bytes.
@@ -77,7 +81,26 @@ impl Context<'_> {
         if let Some(known) = known.as_ref().filter(is_same) {
             return Ok(search(&known.regex));
         }
-        let mut builder = RegexBuilder::new(&translate(pattern, flags)?);
+        let (translated, backtracks) = translate(pattern, flags)?;
+        if backtracks {
+            let compiled = fancy_regex::RegexBuilder::new(&translated)
+                .crlf(!flags.unix_lines)
+                .multi_line(flags.multi_line)
+                .dot_matches_new_line(flags.dot_matches_all)
+                .case_insensitive(!flags.exact)
+                .delegate_size_limit(size)
+                .delegate_dfa_size_limit(PATTERN_BYTES_MAX)
+                .backtrack_limit(size / BYTES_PER_BACKTRACK)
+                .build();
+            let regex = match compiled {
+                Ok(regex) => Regex::Backtracking(Box::new(regex)),
+                Err(error) => return wrong(format_args!("{error}")),
+            };
+            return Ok(search(
+                &known.insert(Pattern { source: pattern.to_owned(), regex, flags, size }).regex,
+            ));
+        }
+        let mut builder = RegexBuilder::new(&translated);
         let compiled = builder
             .crlf(!flags.unix_lines)
             .multi_line(flags.multi_line)
@@ -86,7 +109,7 @@ impl Context<'_> {
             .size_limit(size)
             .dfa_size_limit(PATTERN_BYTES_MAX)
             .build();
-        match compiled {
+        match compiled.map(Regex::Linear) {
             Ok(regex) => {
                 Ok(search(&known.insert(Pattern { source: pattern.to_owned(), regex, flags, size }).regex))
             }
@@ -115,18 +138,28 @@ const CLASSES: [(&str, &str); 13] = [
     ("[:xdigit:]", r"[\d\p{Hex_Digit}]"),
 ];
 
-/// Rewrites the constructs that mean one thing to MySQL, which uses ICU, and another to the `regex` crate.
-fn translate(pattern: &str, flags: Flags) -> Result<String, SqlError> {
+/// Rewrites the constructs that mean one thing to MySQL, which uses ICU, and another to the `regex` crate. Also returns
+/// whether the pattern needs backtracking.
+fn translate(pattern: &str, flags: Flags) -> Result<(String, bool), SqlError> {
+    let mut backtracks = false;
     let (mut translated, mut rest, mut brackets) = (String::new(), pattern, 0usize);
     while let Some(next) = rest.chars().next() {
         let refused =
             |feature: &str| Err(SqlError::not_supported(format_args!("{feature} in regular expressions")));
+        backtracks |= brackets == 0
+            && matches!(
+                rest.as_bytes(),
+                [b'\\', b'1'..=b'9' | b'k', ..]
+                    | [b'*' | b'+' | b'?', b'+', ..]
+                    | [b'0'..=b'9' | b',', b'}', b'+', ..]
+                    | [b'(', b'?', b'=' | b'!' | b'>', ..]
+                    | [b'(', b'?', b'<', b'=' | b'!', ..]
+            );
         let (length, replacement) = match rest.as_bytes() {
             _ if let Some((name, class)) = CLASSES.iter().find(|(name, _)| rest.starts_with(name)) => {
                 (name.len(), *class)
             }
             [b'[', b':', b'<' | b'>', b':', b']', ..] => return refused(r"[[:<:]] and [[:>:]] (use \b)"),
-            [b'\\', b'1'..=b'9', ..] => return refused("back references"),
             [b'\\', b'<' | b'>', ..] => (2, &rest[1..2]),
             [b'\\', b'h', ..] => (2, r"[\p{Zs}\t]"),
             [b'\\', b'v', ..] => (2, r"[\n-\r\x{85}\p{Zl}\p{Zp}]"),
@@ -144,16 +177,18 @@ fn translate(pattern: &str, flags: Flags) -> Result<String, SqlError> {
             }
             // ICU's `$` also matches before a final line break. Without lookahead, the break has to be part of the match.
             [b'$', ..] if brackets == 0 && flags.tests_only && !flags.multi_line => (1, r"(?:\r?\n?$)"),
-            [b'*' | b'+' | b'?', b'+', ..] if brackets == 0 => return refused("possessive quantifiers"),
-            [b'(', b'?', b'=' | b'!', ..] | [b'(', b'?', b'<', b'=' | b'!', ..] if brackets == 0 => {
-                return refused("lookaround");
-            }
             _ => (next.len_utf8(), &rest[..next.len_utf8()]),
         };
         translated += replacement;
         rest = &rest[length..];
     }
-    Ok(translated)
+    if backtracks && pattern.matches('(').count() > BACKTRACKING_GROUPS_MAX {
+        let text = format!(
+            "Got error 'more than {BACKTRACKING_GROUPS_MAX} groups in a pattern that backtracks' from regexp"
+        );
+        return Err(SqlError::new(codes::BAD_PATTERN, text));
+    }
+    Ok((translated, backtracks))
 }
 
 /// The string with one character for each of its bytes.

@@ -1,6 +1,8 @@
 //! The condition of a CHECK constraint, as the catalog stores it and as a worker evaluates it.
 
 use twofold_proto::{
+    constraint::Check,
+    error::{Error, ErrorCode},
     format::ClusterVersion,
     row::RowRef,
     schema::Schema,
@@ -100,6 +102,22 @@ impl RowCheck {
         let mut columns =
             self.sources.iter().map(|source| source.column).chain(self.null_tested.iter().copied());
         columns.all(|column| row.has_value_of(other, column) == Ok(true))
+    }
+
+    /// Fails if the row violates `check`, whose condition this is.
+    #[doc(hidden)]
+    pub fn enforce(&self, check: &Check, row: &RowRef<'_>) -> Result<(), Error> {
+        let is_violated = self.is_violated(row).map_err(|error| RowCheck::failure(check, &error.text))?;
+        if is_violated { Err(check.violation()) } else { Ok(()) }
+    }
+
+    /// The error of a constraint that cannot be evaluated.
+    #[doc(hidden)]
+    pub fn failure(check: &Check, reason: &dyn std::fmt::Display) -> Error {
+        Error::new(
+            ErrorCode::CheckViolated,
+            format!("check constraint '{}' cannot be evaluated: {reason}", check.name),
+        )
     }
 
     /// Whether the condition is false for the row, as opposed to true or NULL.

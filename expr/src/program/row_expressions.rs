@@ -9,8 +9,8 @@ use std::{
 };
 
 use twofold_proto::{
-    evaluate::Expressions, format::ClusterVersion, ids::TableId, row::RowRef, schema::Schema, value::Value,
-    wire::Reader,
+    constraint::Check, error::Error, evaluate::Expressions, format::ClusterVersion, ids::TableId,
+    row::RowRef, schema::Schema, value::Value, wire::Reader,
 };
 
 use super::{
@@ -141,6 +141,10 @@ impl RowExpressions {
 }
 
 impl Expressions for RowExpressions {
+    fn check(&self, check: &Check, row: &RowRef<'_>) -> Option<Result<(), Error>> {
+        Some(super::RowCheck::new(&check.program, row.schema()).ok()?.enforce(check, row))
+    }
+
     fn holds(&self, expression: &[u8], row: &RowRef<'_>) -> Option<bool> {
         self.evaluate(expression, row, None, |compiled, values, context| {
             compiled.expr.holds(values, context).ok()

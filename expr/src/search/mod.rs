@@ -29,6 +29,8 @@ use crate::{
 pub const SEARCH: &str = "+ search";
 /// The function of a result of [`SEARCH`] and the columns.
 pub const MATCH: &str = "+ match";
+/// The function of a [`Syntax`], the text of a search, and the text of the rows that it finds.
+pub const EXPANDED: &str = "+ expanded";
 /// The decoded queries that an evaluation keeps.
 const CACHED_MAX: usize = 16;
 
@@ -236,6 +238,27 @@ pub(crate) fn search(call: &Call<'_>) -> Result<Datum, SqlError> {
         Some(result) => Ok(result.clone()),
         None => Ok(TextQuery::of_arguments(&call.values[2], &call.values[3])?.encode()),
     }
+}
+
+/// WITH QUERY EXPANSION: the text of the second search, which adds each new word of the rows once.
+pub(crate) fn expanded(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let tokenizer = call.values[0].as_bytes().and_then(Syntax::from_bytes).ok_or_else(malformed)?.tokenizer;
+    if call.values[1..].iter().any(Datum::is_null) {
+        return Ok(call.values[1].clone());
+    }
+    let (mut text, rows) = (call.text(1).into_owned(), call.text(2));
+    if rows.len() >= twofold_proto::limits::VALUE_BYTES_MAX {
+        return Err(SqlError::new(
+            codes::WRONG_ARGUMENTS,
+            "The rows of WITH QUERY EXPANSION have too much text",
+        ));
+    }
+    let mut known: std::collections::BTreeSet<_> =
+        tokenizer.runs(&text).map(|word| tokenizer.key(word)).collect();
+    for word in tokenizer.runs(&rows).filter(|word| known.insert(tokenizer.key(word))) {
+        text.extend([" ", word]);
+    }
+    Ok(Datum::Text(text))
 }
 
 pub(crate) fn score(call: &Call<'_>) -> Result<Datum, SqlError> {

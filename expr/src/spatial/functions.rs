@@ -8,7 +8,7 @@ use geo::{
 use twofold_proto::catalog::GEOMETRY_TYPES;
 
 use super::{
-    Shape, WGS_84, binary, check_degrees, check_srid, collection, coord, geojson, kind_of, line,
+    GEOMETRY, Shape, WGS_84, binary, check_degrees, check_srid, collection, coord, geojson, kind_of, line,
     measure::{self, Relation, Relation::*, invalid},
     polygon, swap_axes, text,
 };
@@ -27,9 +27,8 @@ use crate::{
 };
 
 type Names = &'static [&'static str];
-type Outcome = Result<Datum, SqlError>;
+pub(super) type Outcome = Result<Datum, SqlError>;
 
-const GEOMETRY: SqlType = SqlType::Blob(u32::MAX);
 const DOUBLE: SqlType = SqlType::Double;
 const ONE: &[Argument] = &[Text];
 const TWO: &[Argument] = &[Text, Text];
@@ -65,6 +64,18 @@ pub(crate) static FUNCTIONS: &[NamedFunction] = &[
     reader(&["st_pointfromwkb"], |call| read(call, binary::parse(&call.bytes(0)), 1)),
     reader(&["st_linefromwkb", "st_linestringfromwkb"], |call| read(call, binary::parse(&call.bytes(0)), 2)),
     reader(&["st_polyfromwkb", "st_polygonfromwkb"], |call| read(call, binary::parse(&call.bytes(0)), 3)),
+    reader(&["st_mpointfromwkb", "st_multipointfromwkb"], |call| {
+        read(call, binary::parse(&call.bytes(0)), 4)
+    }),
+    reader(&["st_mlinefromwkb", "st_multilinestringfromwkb"], |call| {
+        read(call, binary::parse(&call.bytes(0)), 5)
+    }),
+    reader(&["st_mpolyfromwkb", "st_multipolygonfromwkb"], |call| {
+        read(call, binary::parse(&call.bytes(0)), 6)
+    }),
+    reader(&["st_geomcollfromwkb", "st_geometrycollectionfromwkb"], |call| {
+        read(call, binary::parse(&call.bytes(0)), 7)
+    }),
     NamedFunction::new(&["st_geomfromgeojson"], &[Json, Count, Count], GEOMETRY, from_geojson).least(1),
     NamedFunction::new(&["st_astext", "st_aswkt"], TWO, SqlType::Text(u32::MAX), |call| {
         Ok(Datum::Text(text::write(&written(call)?)))
@@ -114,11 +125,10 @@ pub(crate) static FUNCTIONS: &[NamedFunction] = &[
     NamedFunction::new(&["st_isvalid"], ONE, SqlType::BIGINT, |call| {
         Ok(measure::is_valid(&shape(call, 0)?, call.name())?.into())
     }),
-    NamedFunction::new(&["st_numpoints"], ONE, SqlType::BIGINT, |call| match shape(call, 0)?.geometry {
-        Geometry::LineString(line) => Ok(Datum::Int(line.0.len() as i64)),
-        _ => Ok(Datum::Null),
-    }),
-    coordinate(&["st_length"], |call| Ok(number(measure::length(&shape(call, 0)?)))),
+    NamedFunction::new(&["st_length"], TWO, DOUBLE, |call| {
+        in_unit(call, 1, measure::length(&shape(call, 0)?))
+    })
+    .least(1),
     coordinate(&["st_area"], |call| {
         let shape = shape(call, 0)?;
         Ok(number(Some(
@@ -135,18 +145,15 @@ pub(crate) static FUNCTIONS: &[NamedFunction] = &[
         [Geometry::Point(a), Geometry::Point(b)] => planar(call, Some(measure::envelope(Rect::new(a, b)))),
         _ => Err(call.wrong_arguments()),
     }),
-    NamedFunction::new(&["st_distance"], TWO, DOUBLE, |call| {
-        Ok(number(pair(call)?.map(|(a, b)| measure::distance(&a, &b, call.name())).transpose()?))
-    }),
+    NamedFunction::new(&["st_distance"], &[Text; 3], DOUBLE, |call| {
+        in_unit(call, 2, pair(call)?.map(|(a, b)| measure::distance(&a, &b, call.name())).transpose()?)
+    })
+    .least(2),
     NamedFunction::new(&["st_distance_sphere"], &[Text, Text, Real], DOUBLE, distance_on_sphere).least(2),
     predicate(&["st_contains"], |call| test(call, measure::relates, Contains, false)),
     predicate(&["st_within"], |call| test(call, measure::relates, Contains, true)),
     predicate(&["st_intersects"], |call| test(call, measure::relates, Intersects, false)),
-    predicate(&["st_disjoint"], |call| {
-        Ok(test(call, measure::relates, Intersects, false)?
-            .truth()
-            .map_or(Datum::Null, |holds| (!holds).into()))
-    }),
+    predicate(&["st_disjoint"], |call| disjoint(call, measure::relates)),
     predicate(&["st_equals"], |call| test(call, measure::relates, Equals, false)),
     predicate(&["st_touches"], |call| test(call, measure::relates, Touches, false)),
     predicate(&["st_overlaps"], |call| test(call, measure::relates, Overlaps, false)),
@@ -154,13 +161,64 @@ pub(crate) static FUNCTIONS: &[NamedFunction] = &[
     predicate(&["mbrcontains"], |call| test(call, measure::bounds_relate, Contains, false)),
     predicate(&["mbrwithin"], |call| test(call, measure::bounds_relate, Contains, true)),
     predicate(&["mbrintersects"], |call| test(call, measure::bounds_relate, Intersects, false)),
+    predicate(&["mbrdisjoint"], |call| disjoint(call, measure::bounds_relate)),
+    predicate(&["mbrcovers"], |call| test(call, measure::bounds_relate, Covers, false)),
+    predicate(&["mbrcoveredby"], |call| test(call, measure::bounds_relate, Covers, true)),
+    predicate(&["mbrequals"], |call| test(call, measure::bounds_relate, Equals, false)),
+    predicate(&["mbrtouches"], |call| of_bounds(call, Touches)),
+    predicate(&["mbroverlaps"], |call| of_bounds(call, Overlaps)),
 ];
+
+/// Units of length, in meters.
+const UNITS: [(&str, f64); 12] = [
+    ("metre", 1.0),
+    ("kilometre", 1000.0),
+    ("centimetre", 0.01),
+    ("millimetre", 0.001),
+    ("foot", 0.3048),
+    ("yard", 0.9144),
+    ("fathom", 1.8288),
+    ("chain", 20.1168),
+    ("statute mile", 1609.344),
+    ("nautical mile", 1852.0),
+    ("us survey foot", 1200.0 / 3937.0),
+    ("us survey mile", 6_336_000.0 / 3937.0),
+];
+
+/// Converts a length to the unit in the optional argument at this index.
+fn in_unit(call: &Call<'_>, index: usize, length: Option<f64>) -> Outcome {
+    let Some(name) = call.values.get(index).map(Datum::text).filter(|_| length.is_some()) else {
+        return Ok(number(length));
+    };
+    if shape(call, 0)?.srid == 0 {
+        let text = format!(
+            "The geometry passed to function {} is in SRID 0, which doesn't specify a length unit.",
+            call.name()
+        );
+        return Err(SqlError::new(codes::NO_UNIT, text));
+    }
+    let unknown =
+        || SqlError::new(codes::UNKNOWN_UNIT, format!("There's no unit of measure named '{name:.64}'."));
+    let (_, meters) =
+        UNITS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name)).ok_or_else(unknown)?;
+    Ok(number(length.map(|length| length / meters)))
+}
+
+fn disjoint(call: &Call<'_>, holds: Test) -> Outcome {
+    Ok(test(call, holds, Intersects, false)?.truth().map_or(Datum::Null, |holds| (!holds).into()))
+}
+
+/// A relation of bounding rectangles, which is defined whatever the dimensions of the geometries.
+fn of_bounds(call: &Call<'_>, relation: Relation) -> Outcome {
+    pair(call)?
+        .map_or(Ok(Datum::Null), |(a, b)| Ok(measure::bounds_relate(&a, &b, relation, call.name())?.into()))
+}
 
 fn number(value: Option<f64>) -> Datum {
     value.filter(|value| value.is_finite()).map_or(Datum::Null, Datum::Double)
 }
 
-fn shape(call: &Call<'_>, index: usize) -> Result<Shape, SqlError> {
+pub(super) fn shape(call: &Call<'_>, index: usize) -> Result<Shape, SqlError> {
     let shape = Shape::decode(&call.bytes(index)).ok_or_else(|| invalid(call.name()))?;
     check_srid(shape.srid.into())?;
     shape.checked(call.name())
@@ -170,7 +228,7 @@ fn parts(call: &Call<'_>) -> Result<Vec<Geometry>, SqlError> {
     (0..call.values.len()).map(|index| Ok(shape(call, index)?.geometry)).collect()
 }
 
-fn stored(call: &Call<'_>, shape: Shape) -> Outcome {
+pub(super) fn stored(call: &Call<'_>, shape: Shape) -> Outcome {
     Ok(Datum::Binary(shape.checked(call.name())?.encode()))
 }
 
@@ -203,14 +261,14 @@ fn wrong_type(call: &Call<'_>, wanted: &str, found: &Shape) -> SqlError {
     SqlError::new(codes::WRONG_GEOMETRY_TYPE, text)
 }
 
-fn point(call: &Call<'_>) -> Result<(Point, u32), SqlError> {
+pub(super) fn point(call: &Call<'_>) -> Result<(Point, u32), SqlError> {
     match shape(call, 0)? {
         Shape { geometry: Geometry::Point(point), srid } => Ok((point, srid)),
         other => Err(wrong_type(call, "POINT", &other)),
     }
 }
 
-fn geographic_point(call: &Call<'_>) -> Result<Point, SqlError> {
+pub(super) fn geographic_point(call: &Call<'_>) -> Result<Point, SqlError> {
     match point(call)? {
         (point, WGS_84) => Ok(point),
         (_, srid) => {

@@ -12,7 +12,7 @@ use super::{Shape, collection, kind_of, members};
 use crate::error::{SqlError, codes};
 
 /// The ellipsoid of WGS 84: its major radius in meters, and its flattening.
-const RADIUS: f64 = 6_378_137.0;
+pub(super) const RADIUS: f64 = 6_378_137.0;
 const FLATTENING: f64 = 1.0 / 298.257_223_563;
 /// Meters of a geodesic that are taken for a straight line in degrees. The error is about a meter.
 const STRAIGHT_METERS: f64 = 5000.0;
@@ -25,6 +25,7 @@ const COORDINATE_MAX: f64 = 1e100;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Relation {
     Contains,
+    Covers,
     Intersects,
     Equals,
     Touches,
@@ -59,11 +60,30 @@ fn simple_parts(geometry: &Geometry) -> Vec<Geometry> {
     }
 }
 
+/// Divides each edge in the same points whichever way it runs, so that neighbors keep their common edge.
+fn densified(line: &LineString, step: f64) -> LineString {
+    let mut coords = Vec::from_iter(line.0.first().copied());
+    for edge in line.lines() {
+        let is_reversed = edge.start.x_y() > edge.end.x_y();
+        let (from, to) = if is_reversed { (edge.end, edge.start) } else { (edge.start, edge.end) };
+        // Meridians and the equator are straight already.
+        if from.x != to.x && (from.y, to.y) != (0.0, 0.0) {
+            let mut points = Geodesic.densify(&LineString(vec![from, to]), step).0;
+            if is_reversed {
+                points.reverse();
+            }
+            coords.extend(&points[1..points.len() - 1]);
+        }
+        coords.push(edge.end);
+    }
+    LineString(coords)
+}
+
 /// The geometry in a plane whose longitudes are within 180 degrees of `center`. Its geodesics become short straight lines.
 fn flattened(geometry: &Geometry, center: f64, step: f64) -> Option<Geometry> {
     let near = |x: f64, to: f64| x - 360.0 * ((x - to) / 360.0).round();
     let of_line = |line: &LineString| {
-        let (mut line, mut previous) = (Geodesic.densify(line, step), center);
+        let (mut line, mut previous) = (densified(line, step), center);
         for coord in line.coords_mut() {
             coord.x = near(coord.x, previous);
             previous = coord.x;
@@ -120,6 +140,7 @@ pub(super) fn relates(a: &Shape, b: &Shape, relation: Relation, function: &str) 
             return Ok(a.coordinate_position(&point.0) == CoordPos::Inside);
         }
         (Relation::Contains, _) => IntersectionMatrix::is_contains,
+        (Relation::Covers, _) => IntersectionMatrix::is_covers,
         (Relation::Equals, _) => IntersectionMatrix::is_equal_topo,
         (Relation::Touches, _) => IntersectionMatrix::is_touches,
         (Relation::Overlaps, _) => IntersectionMatrix::is_overlaps,

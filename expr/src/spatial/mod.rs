@@ -7,13 +7,21 @@ mod binary;
 mod functions;
 mod geojson;
 mod measure;
+mod parts;
 mod text;
+mod transform;
 
 use geo::{Coord, CoordsIter, Geometry, LineString, MapCoordsInPlace, Polygon};
 use twofold_proto::{catalog::GEOMETRY_TYPES, schema::Column};
 
-pub(crate) use self::functions::FUNCTIONS;
-use crate::error::{SqlError, codes};
+use crate::{
+    error::{SqlError, codes},
+    expression::named_function::NamedFunction,
+    types::SqlType,
+};
+
+/// The type in which expressions hold spatial values.
+pub(crate) const GEOMETRY: SqlType = SqlType::Blob(u32::MAX);
 
 /// WGS 84, the one geographic reference system.
 const WGS_84: u32 = 4326;
@@ -27,6 +35,10 @@ const DEPTH_MAX: usize = 32;
 struct Shape {
     srid: u32,
     geometry: Geometry,
+}
+
+pub(crate) fn functions() -> impl Iterator<Item = &'static NamedFunction> {
+    [functions::FUNCTIONS, parts::FUNCTIONS, transform::FUNCTIONS].into_iter().flatten()
 }
 
 /// Checks that a spatial reference system is known.

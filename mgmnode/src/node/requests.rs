@@ -120,6 +120,9 @@ pub(super) struct PendingChange {
     awaits_joining: bool,
 }
 
+/// The objects of one change that the log names.
+const LOGGED_DROPS_MAX: usize = 100;
+
 /// What the log says of a change that people have made.
 fn catalog_event(change: &CatalogChange) -> Option<Event> {
     let text = match change {
@@ -239,8 +242,15 @@ impl ManagementNode {
         self.last_change += 1;
         let number = self.last_change;
         let origin = Origin { node: self.id, incarnation: self.links.incarnation(), number };
-        let awaits_joining = matches!(change, CatalogChange::Patch(_));
-        let events = catalog_event(&change).into_iter().collect();
+        let drops = twofold_proto::catalog_delta::CatalogDelta::drops_of(&change);
+        let awaits_joining = drops.is_none() && matches!(change, CatalogChange::Patch(_));
+        let events = drops
+            .iter()
+            .flatten()
+            .take(LOGGED_DROPS_MAX)
+            .chain([&change])
+            .filter_map(catalog_event)
+            .collect();
         let proposal = self.proposal(Some(Command::Catalog { origin, change }), events);
         let command = format::encode(self.register.version(), &proposal);
         if command.len() > COMMAND_BYTES_MAX {

@@ -2,6 +2,7 @@
 
 use twofold_proto::{
     catalog::Definitions,
+    catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
     message::{Catalog, CatalogChange},
@@ -18,8 +19,13 @@ impl Register {
     pub(super) fn change_catalog(&mut self, origin: Origin, change: CatalogChange) -> Result<u64, Error> {
         use CatalogChange::{Advance, EndBuild, Patch};
         let before = self.catalog.clone();
-        let is_by_user = !matches!(change, Patch(_) | Advance { .. } | EndBuild { .. });
-        if let Err(error) = self.apply_change(change).and_then(|_| self.check_change(&before, is_by_user)) {
+        let drops = CatalogDelta::drops_of(&change);
+        let is_by_user = drops.is_some() || !matches!(change, Patch(_) | Advance { .. } | EndBuild { .. });
+        let applied = match drops {
+            Some(drops) => self.drop_all(drops),
+            None => self.apply_change(change),
+        };
+        if let Err(error) = applied.and_then(|_| self.check_change(&before, is_by_user)) {
             self.catalog = before;
             return Err(error);
         }
@@ -31,6 +37,18 @@ impl Register {
             }
         }
         Ok(self.catalog.version)
+    }
+
+    /// Makes several drops in one version of the catalog.
+    fn drop_all(&mut self, drops: Vec<CatalogChange>) -> Result<u64, Error> {
+        let version = self.catalog.version;
+        for change in drops {
+            match self.apply_change(change) {
+                Err(error) if error.code != ErrorCode::NoSuchTable => return Err(error),
+                _ => self.catalog.version = version,
+            }
+        }
+        Ok(self.changed())
     }
 
     /// A failure can leave the catalog half changed.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::TableId,
     stored_program::{PROGRAM_BYTES_MAX, PROGRAMS_MAX, ProgramChange, ProgramKey, StoredProgram},
 };
@@ -30,7 +31,14 @@ impl Register {
             ProgramChange::Create { program, precedes } => self.create_program(program, precedes)?,
             ProgramChange::Replace { old, new } => {
                 check_bytes(&new)?;
-                let (key, what) = (new.key(), described(&new.key()));
+                let key = if self.version >= ClusterVersion::V23 { old.key() } else { new.key() };
+                let what = described(&key);
+                if key != new.key() && self.program_place(&new.key()).is_some() {
+                    return Err(Error::new(
+                        ErrorCode::TableExists,
+                        format!("{} already exists", described(&new.key())),
+                    ));
+                }
                 let place = self.program_place(&key).filter(|place| *self.catalog.programs()[*place] == *old);
                 let changed =
                     || Error::new(ErrorCode::TableChanged, format!("{what} was changed concurrently"));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     redefine::{Redefinition, ViewRename},
     schema::Index,
 };
@@ -73,6 +74,9 @@ impl Register {
                 // A withdrawn index keeps its options until it is gone.
                 None => table.add_index(index.clone(), &old.key_parts(index)),
             }
+        }
+        if self.version >= ClusterVersion::V23 && table.indexes.iter().all(|index| kept(index.id).is_some()) {
+            table.indexes.sort_by_key(|index| wanted.iter().position(|own| own.id == index.id));
         }
         for index in wanted.into_iter().filter(|index| index.id.0 == 0) {
             let (index, next) = self.new_index(&table, index);

@@ -207,6 +207,17 @@ mod tests {
     }
 
     #[test]
+    fn several_drops_make_one_version() {
+        let mut register = Register { version: ClusterVersion::V23, ..patched(|_| {}) };
+        let version = change(&mut register, CatalogChange::CreateTable(table("u"))).unwrap();
+        let drops = ["t", "missing", "u"].map(|name| CatalogChange::DropTable(name.into()));
+        let patch = CatalogDelta::dropping(drops.to_vec());
+        assert!(ClusterVersion::V22.objection(&patch).is_some());
+        assert_eq!(change(&mut register, patch), Ok(version + 1));
+        assert_eq!(register.catalog().stored().count(), 0);
+    }
+
+    #[test]
     fn an_active_table_stays_able_to_converge() {
         let mut register = patched(|catalog| {
             let active = ActiveTable { stamps: TableId(catalog.next_table), is_ready: true };

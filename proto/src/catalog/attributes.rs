@@ -55,10 +55,14 @@ pub struct TableOptions {
     pub comment: String,
     /// The name of the default collation, or `binary`; `None` if it is that of the first text column.
     pub default_collation: Option<String>,
-    /// The SQL text of PARTITION BY RANGE or LIST.
+    /// The SQL text of PARTITION BY, for logical partitions.
     pub partitioning: Option<String>,
     /// The SQL text of the time at which a row expires.
     pub expiry: Option<String>,
+    /// The SQL condition of the rows that DROP or TRUNCATE PARTITION has removed, until all of them are deleted.
+    pub purge: Option<String>,
+    /// The index that an ALTER TABLE has added, until that statement publishes its constraints.
+    pub pending_index: Option<String>,
 }
 
 /// A generated column's definition.

@@ -31,6 +31,8 @@ const DEFAULT_COLLATION: &str = "\0collate=";
 const SECTION: &str = "\0collate=\0";
 const PARTITIONING: &str = "partitioning";
 const EXPIRY: &str = "expiry";
+const PURGE: &str = "purge";
+const PENDING_INDEX: &str = "pending_index";
 /// The generation follows.
 const CENTROIDS: &str = "centroids";
 
@@ -57,7 +59,9 @@ impl Purpose {
         }
         match name.split_once('.') {
             _ if [COUNTERS_TABLE, SQL_SETTINGS_TABLE].contains(&name) => Purpose::ClusterLocal,
-            Some(("mysql", "user_locks" | "token_key" | "backups")) => Purpose::ClusterLocal,
+            Some(("mysql", "user_locks" | "token_key" | "backups" | "creation_times")) => {
+                Purpose::ClusterLocal
+            }
             Some(("mysql", table)) if table.starts_with("replication_") => Purpose::ClusterLocal,
             Some(("redis", table)) if table == "internal" || table.ends_with(REDIS_PAGES) => {
                 Purpose::RedisInternal
@@ -131,6 +135,8 @@ impl Table {
             default_collation: collation.map(str::to_owned),
             partitioning: self.section(PARTITIONING).map(str::to_owned),
             expiry: self.section(EXPIRY).map(str::to_owned),
+            purge: self.section(PURGE).map(str::to_owned),
+            pending_index: self.section(PENDING_INDEX).map(str::to_owned),
         }
     }
 
@@ -177,12 +183,15 @@ impl Table {
     pub fn edit_options(&mut self, change: impl FnOnce(&mut TableOptions)) {
         let mut options = self.options();
         change(&mut options);
-        let TableOptions { storage, comment, default_collation, partitioning, expiry } = options;
+        let TableOptions { storage, comment, default_collation, partitioning, expiry, purge, pending_index } =
+            options;
         self.comment.truncate(self.comment.len() - without_sections(&self.comment).len());
         self.comment.extend([when(storage == Storage::Disk, ON_DISK), &comment]);
         self.comment.extend(default_collation.iter().flat_map(|name| [DEFAULT_COLLATION, name]));
         self.set_section(PARTITIONING, partitioning.as_deref());
         self.set_section(EXPIRY, expiry.as_deref());
+        self.set_section(PURGE, purge.as_deref());
+        self.set_section(PENDING_INDEX, pending_index.as_deref());
     }
 }
 

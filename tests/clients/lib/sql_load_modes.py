@@ -101,6 +101,9 @@ def test_set_takes_any_expression():
         assert run(c, "SELECT LOWER(@v)") == (("x",),)
     assert number(lambda: load(c, b"3\n", "INTO TABLE t (id) SET n = (SELECT MAX(n) FROM t)")) == 1093
     assert number(lambda: load(c, b"3\n", "REPLACE INTO TABLE t (id) SET n = (SELECT id FROM names)")) == 1242
+    run(c, "CREATE TABLE positive (id INT PRIMARY KEY CHECK (id > 0), n INT)")
+    summary = load(c, b"1\n-3\n", "INTO TABLE positive (id) SET n = (SELECT id FROM names)")
+    assert summary == ": 1  Deleted: 0  Skipped: 0  Warnings: 2", summary
     run(c, "DROP FUNCTION seen")
 
 

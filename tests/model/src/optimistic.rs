@@ -24,7 +24,7 @@ pub enum Rule {
     CheckRemovals,
     /// It fails if the worker is in another view than the snapshot.
     CheckView,
-    /// An exact snapshot has an epoch that every worker has left.
+    /// The snapshot has an epoch that every worker has left.
     PrecedeAllWorkers,
 }
 
@@ -33,7 +33,7 @@ pub enum Rule {
 pub struct OptimisticSnapshot {
     /// The rule to leave out.
     pub without: Option<Rule>,
-    /// Whether the snapshot must lack the transactions that begin after it.
+    /// Whether this is the client's own choice of an epoch, and not that of a pinned snapshot whose seals are in flight.
     pub is_exact: bool,
 }
 
@@ -49,6 +49,8 @@ struct Writer {
     /// Whether it was acknowledged before the snapshot opened, and whether it began afterwards.
     is_early: bool,
     is_late: bool,
+    /// Whether it began after the other transaction was acknowledged.
+    follows_other: bool,
 }
 
 impl Writer {
@@ -170,6 +172,11 @@ impl Model for OptimisticSnapshot {
         [[true, false], [false, true]]
             .into_iter()
             .flat_map(|writes| [with(writes, false), with(writes, true)])
+            .chain([State {
+                workers,
+                writers: [writer([true, false], false), writer([false, true], false)],
+                snapshot: None,
+            }])
             .collect()
     }
 
@@ -192,6 +199,8 @@ impl Model for OptimisticSnapshot {
                     return None;
                 }
                 writer.is_late |= state.snapshot.is_some() && writer.stamps == [None; WORKERS];
+                writer.follows_other |=
+                    state.writers[1 - number].epoch().is_some() && writer.stamps == [None; WORKERS];
                 writer.stamps[at] = Some(worker.epoch);
                 writer.view = writer.view.max(worker.view);
             }
@@ -243,6 +252,17 @@ impl Model for OptimisticSnapshot {
                     let mut late =
                         (0..WRITERS).filter(|writer| model.is_exact && state.writers[*writer].is_late);
                     late.all(|writer| state.sightings(writer).all(|seen| !seen))
+                },
+            ),
+            Property::always(
+                "commits are seen in their order",
+                |model: &OptimisticSnapshot, state: &State| {
+                    let is_reordered = |later: usize| {
+                        state.writers[later].follows_other
+                            && state.sightings(later).any(|seen| seen)
+                            && state.sightings(1 - later).any(|seen| !seen)
+                    };
+                    !model.is_exact || !(0..WRITERS).any(is_reordered)
                 },
             ),
             Property::sometimes("both reads see a transaction", |_, state: &State| {

@@ -475,6 +475,7 @@ fn an_optimistic_snapshot_shows_one_moment_and_needs_every_rule() {
         (CheckRows, false, whole),
         (CheckRemovals, false, whole),
         (CheckView, false, whole),
+        (PrecedeAllWorkers, true, "commits are seen in their order"),
         (PrecedeAllWorkers, true, "an exact snapshot lacks later transactions"),
     ] {
         let search = checker(Some(rule), is_exact).finish_when(HasDiscoveries::AnyOf([property].into()));

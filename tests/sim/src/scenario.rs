@@ -578,6 +578,7 @@ impl Scenario {
         match mutation {
             Mutation::SnapshotPassesLocalWrite
             | Mutation::OptimisticIgnoresRemovals
+            | Mutation::OptimisticReadsOpenEpoch
             | Mutation::SealKeepsEpoch
             | Mutation::AnswerWithoutPin
             | Mutation::ForgetVersions
@@ -691,6 +692,7 @@ impl Scenario {
             Mutation::QueryThroughPrepared | Mutation::SkipCycleConfirmation => Profile::Slow,
             Mutation::SnapshotPassesLocalWrite
             | Mutation::OptimisticIgnoresRemovals
+            | Mutation::OptimisticReadsOpenEpoch
             | Mutation::SealKeepsEpoch
             | Mutation::AnswerWithoutPin
             | Mutation::ForgetVersions

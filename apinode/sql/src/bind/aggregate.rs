@@ -99,6 +99,7 @@ impl Binder<'_> {
                 let concat = self.concat_options(&operands, distinct, &call.clauses, names)?;
                 (self.call(Function::Concat, operands, names)?, Some(Box::new(concat)))
             }
+            (Avg, 1) => (self.dividend(converted(kind, distinct, operands.remove(0), names)), None),
             (_, 1) => (converted(kind, distinct, operands.remove(0), names), None),
             (Count, 2..) if distinct => (self.combined_key(operands, names)?, None),
             _ => return Err(wrong()),

@@ -33,6 +33,7 @@ use crate::{
     expression::Level,
     parse::{
         alter::{Algorithm, Alter, Clause, Lock},
+        logical_partitions::PartitionChange,
         partition::Partitioning,
     },
     privilege::Privilege,
@@ -202,7 +203,9 @@ impl Binder<'_> {
         drafts.check_dependencies(self, &keys)?;
         constraints.check_columns(&drafts)?;
         let partitioning = match &self.parsed.partition_by {
-            None if !options.removes_partitioning && self.parsed.mysql.partitions.is_none() => {
+            None if !options.removes_partitioning
+                && !matches!(self.parsed.mysql.partitions, Some(PartitionChange::Define(_))) =>
+            {
                 partitioning(&old.schema, &drafts)?
             }
             declared => declared.clone(),

@@ -31,6 +31,11 @@ pub enum Method {
     },
 }
 
+/// The spatial type and the SRID that a column's values must have.
+pub(super) fn geometry(column: &Column) -> (Option<usize>, Option<u32>) {
+    (twofold_expr::spatial::column_kind(column), column.attributes().srid)
+}
+
 /// Whether each stored value of one column is valid in the other, and means the same there.
 pub(super) fn keeps_meaning(old: &Column, new: &Column) -> bool {
     use SqlType::*;
@@ -46,7 +51,6 @@ pub(super) fn keeps_meaning(old: &Column, new: &Column) -> bool {
         }
         (a, b) => a == b,
     };
-    let geometry = |column: &Column| (twofold_expr::spatial::column_kind(column), column.attributes().srid);
     // A column that starts to count replaces its zeros, and needs a counter.
     is_wider
         && (from.auto_increment || !to.auto_increment)
@@ -142,6 +146,15 @@ impl Alteration {
             return Err(SqlError::new(codes::ALGORITHM_REFUSED_BECAUSE, text));
         }
         Ok(Method::Rebuild { copied, blocks_writes: self.lock == Lock::Writes })
+    }
+
+    /// The same change by a rebuild.
+    pub(crate) fn rebuilding(&self) -> Alteration {
+        Alteration { forces_rebuild: true, ..self.clone() }
+    }
+
+    pub(crate) fn adds_constraints(&self) -> bool {
+        !self.declarations.is_empty()
     }
 
     fn must_rebuild(&self) -> bool {

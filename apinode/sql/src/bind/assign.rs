@@ -7,7 +7,9 @@ use super::{
     coerce::enum_position,
     comparison::{Construct, Counterpart},
     float_scale::{rounded_to, scale_of_parts, with_decimals},
+    local::variable_slot,
     names::Names,
+    subquery::Frame,
 };
 use crate::{
     collator::Derivation,
@@ -25,12 +27,16 @@ pub(super) fn takes_bytes(from: SqlType, to: SqlType) -> bool {
     to.is_binary() || matches!(to, SqlType::Bit(_)) && !matches!(from, SqlType::Enum(_))
 }
 
-/// MySQL's rules for a numeric column that is copied to a string column. `origin` is the column that `expr` holds, if any.
+/// MySQL's rules for a numeric column or variable that is copied to a string column. `origin` is the column that `expr` holds, if any.
 pub(super) fn copied_column(origin: Option<(&BoundTable, usize)>, expr: Expr, to: SqlType) -> Expr {
-    let Some((table, column)) = origin else { return expr };
+    let format = match origin {
+        Some((table, column)) => table.columns[column].format,
+        None if variable_slot(&expr).is_some() => expr.declared_format().unwrap_or_default(),
+        None => return expr,
+    };
     match expr.bound_type() {
         from if !from.is_number() || !to.is_string() || to == SqlType::Json => expr,
-        _ if to.is_long() => Names::formatted_as(expr, table.columns[column].format).into_string(),
+        _ if to.is_long() => Names::formatted_as(expr, format).into_string(),
         SqlType::Bit(_) | SqlType::Year => Expr::Cast(Box::new(expr), SqlType::UNSIGNED),
         _ => expr,
     }
@@ -38,7 +44,7 @@ pub(super) fn copied_column(origin: Option<(&BoundTable, usize)>, expr: Expr, to
 
 impl Select {
     /// Applies the rules of [`Binder::assigned`] that need the query's names, which its select list no longer has.
-    fn prepare_copy(&mut self, index: usize, to: SqlType) {
+    pub(super) fn prepare_copy(&mut self, index: usize, to: SqlType) {
         let output = &mut self.output[index];
         let source = output.column.and_then(|column| self.from.source_of(column));
         let origin = source.and_then(|(source, column)| source.origin(column));
@@ -78,7 +84,9 @@ impl Binder<'_> {
             Statement::Insert(insert) => {
                 let types: Vec<SqlType> =
                     insert.columns.iter().map(|column| insert.table.sql_type(*column)).collect();
-                self.convert_new_rows(&insert.table, &mut insert.source, &types);
+                let frame = Frame { given: std::mem::take(&mut insert.given).into(), ..Frame::default() };
+                self.convert_new_rows(&insert.table, &mut insert.source, &types, &frame);
+                insert.given = frame.given.take();
                 insert.more.bind(types, self.session.charsets.connection.charset, self.local_now());
                 insert.more.normalizes_json = self.session.has_innodb_profile();
                 self.volatile.set(self.volatile.get() || insert.more.reads_clock());
@@ -105,16 +113,17 @@ impl Binder<'_> {
         statement
     }
 
-    fn convert_new_rows(&self, table: &BoundTable, rows: &mut NewRows, types: &[SqlType]) {
+    fn convert_new_rows(&self, table: &BoundTable, rows: &mut NewRows, types: &[SqlType], frame: &Frame<'_>) {
         let from = From::of_table(table.clone());
-        let names = Names::of(&from, "field list");
+        let names = Names { frame: Some(frame), ..Names::of(&from, "field list") };
         for (index, &to) in types.iter().enumerate() {
             match rows {
                 NewRows::Select(select) => {
                     select.prepare_copy(index, to);
                     let item = &select.output[index].expr;
-                    let scale =
-                        (to.is_long() && to != SqlType::Json).then(|| select.float_scale(item)).flatten();
+                    let scale = (to.is_long() && to != SqlType::Json && matches!(item, Expr::Column(..)))
+                        .then(|| select.float_scale(item))
+                        .flatten();
                     select.convert_output(index, to, |expr, names| match scale {
                         Some(scale) => with_decimals(expr, scale),
                         None => self.assigned(expr, to, names),

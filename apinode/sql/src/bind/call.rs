@@ -44,18 +44,21 @@ impl Binder<'_> {
             (ast::FunctionArguments::List(call), over)
                 if matches!(&*name, "json_arrayagg" | "json_objectagg") =>
             {
-                super::refuse([(over.is_some(), "JSON aggregates as window functions")])?;
-                return self.json_aggregate(&name, call, names);
+                return self.json_aggregate(&name, call, over.as_ref(), names);
             }
             (ast::FunctionArguments::List(call), Some(over)) => {
-                return self.window_call(&name, call, over, names);
+                return self
+                    .window_call(&name, call, over, names)
+                    .map(|value| self.with_average_scale(&name, value));
             }
             _ if is_window_function(&name) || function.null_treatment.is_some() => {
                 return Err(syntax_error(format_args!("Expected: OVER after {name}()")));
             }
             (ast::FunctionArguments::List(call), None) => {
                 if let Some(kind) = AggregateKind::from_name(&name) {
-                    return self.aggregate_call(kind, call, names);
+                    return self
+                        .aggregate_call(kind, call, names)
+                        .map(|value| self.with_average_scale(&name, value));
                 }
                 if !call.clauses.is_empty() {
                     return Err(SqlError::not_supported(format_args!("clauses in {name}()")));
@@ -106,6 +109,13 @@ impl Binder<'_> {
             ("grouping", keys) => self.grouping(keys, names),
             ("default", [column]) => self.default_of(column, names),
             ("any_value", [value]) => self.any_value(value, names),
+            ("name_const", [label, value]) if !self.has_function(&name) => match (bind(label)?, bind(value)?)
+            {
+                (Expr::Constant(label, _), value) if !label.is_null() && names.is_constant(&value) => {
+                    Ok(value)
+                }
+                _ => Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to NAME_CONST")),
+            },
             ("isnull", [value]) => Ok(Expr::Unary(Unary::IsNull, Box::new(bind(value)?))),
             ("charset" | "collation" | "coercibility", [value]) => {
                 self.string_property(&name, &bind(value)?, names)
@@ -196,13 +206,23 @@ impl Binder<'_> {
                 Argument::Date => converted.push(self.dated(argument)),
                 Argument::Time => converted.push(timed(argument)),
                 Argument::Json => converted.push(json::document(argument, index, function.name())),
-                Argument::JsonValue => converted.push(json::value(argument)),
+                Argument::JsonValue => converted.push(json::value(names.as_geojson(argument))),
             }
         }
-        let converted = match alternatives.is_empty() {
+        let mut converted: Vec<Expr> = match alternatives.is_empty() {
             true => self.in_one_charset(function, converted, names)?,
             false => converted.into_iter().chain(self.alternatives(alternatives, names)?).collect(),
         };
+        let settings = self.session.functions;
+        let setting = |number: u8| constant(&Datum::Int(number.into()));
+        match function {
+            Function::Week if converted.len() == 1 => converted.extend(settings.week_format.map(setting)),
+            Function::AesEncrypt | Function::AesDecrypt if let Some(mode) = settings.encryption_mode => {
+                converted.insert(0, setting(mode));
+                return Ok(NamedFunction::call_of(&format!("+ {}", function.name()), converted));
+            }
+            _ => {}
+        }
         let collation = match function {
             _ if !function.compares() => None,
             // The other operands are converted to the collation of one.
@@ -323,7 +343,13 @@ impl Binder<'_> {
             ("coercibility", _) if of == SqlType::Null => Datum::Int(6),
             ("coercibility", _) if !of.is_string() => Datum::Int(5),
             ("coercibility", Derivation::Implicit(_)) => Datum::Int(2),
-            ("coercibility", _) => Datum::Int(if of.is_binary() && !operand.is_constant() { 2 } else { 4 }),
+            ("coercibility", _) => Datum::Int(
+                if of.is_binary() && (!operand.is_constant() || super::variable_slot(operand).is_some()) {
+                    2
+                } else {
+                    4
+                },
+            ),
             (_, Derivation::Ignorable) => "binary".into(),
             ("charset", Derivation::LITERAL) => connection.charset.name().into(),
             ("charset", _) => collator::charset(self.collation(coercibility)).name.into(),
@@ -458,9 +484,8 @@ impl Binder<'_> {
         arguments: &[&Ast],
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        // With a second argument, ST_SRID returns a geometry.
-        let setter =
-            NamedFunction::find("+ st_srid").filter(|_| function.name() == "st_srid" && arguments.len() == 2);
+        // With a second argument, ST_SRID and others are different functions.
+        let setter = NamedFunction::find(&format!("+ {}", function.name())).filter(|_| arguments.len() == 2);
         let function = setter.unwrap_or(function);
         if !function.takes(arguments.len()) {
             return Err(wrong_count(function.name()));

@@ -8,7 +8,7 @@ use super::view_text::ViewText;
 use crate::{
     error::{SqlError, codes},
     expression::Function,
-    parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_NATURAL},
+    parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_EXPANDED, MATCH_NATURAL},
     parse::{parse_expression, text::quoted},
 };
 
@@ -402,8 +402,14 @@ impl<'a> Printer<'a> {
                 let open = cast.strip_suffix(')').unwrap_or(cast);
                 format!("{} array)", open.strip_suffix(" charset utf8mb4").unwrap_or(open))
             }
-            (MATCH_NATURAL | MATCH_BOOLEAN, [text, columns @ ..]) => {
-                let mode = if name == MATCH_BOOLEAN { " in boolean mode" } else { "" };
+            (MATCH_NATURAL | MATCH_BOOLEAN | MATCH_EXPANDED, [text, columns @ ..]) => {
+                let mode = if name == MATCH_BOOLEAN {
+                    " in boolean mode"
+                } else if name == MATCH_EXPANDED {
+                    " with query expansion"
+                } else {
+                    ""
+                };
                 format!("(match {} against ({text}{mode}))", columns.join(","))
             }
             ("date", [of]) => format!("cast({of} as date)"),

@@ -243,11 +243,12 @@ impl Binder<'_> {
         if operator.is_arithmetic() {
             let (left, right) = (names.term(left), names.term(right));
             let (a, b) = (left.bound_type(), right.bound_type());
-            return Expr::binary(
-                operator,
-                self.typed_like(left, b),
-                self.divisor(operator, self.typed_like(right, a)),
-            );
+            let (left, right) = (self.typed_like(left, b), self.divisor(operator, self.typed_like(right, a)));
+            return if operator == Binary::Divide {
+                self.quotient(left, right)
+            } else {
+                Expr::binary(operator, left, right)
+            };
         }
         let is_bytes = |expr: &Expr| expr.bound_type().is_binary() && !expr.is_hex_literal();
         let keeps_left = !operator.is_shift() && is_bytes(&right);
@@ -285,6 +286,14 @@ impl Binder<'_> {
             (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
             _ if to.is_temporal() => self.dated(expr),
             (SqlType::Year, SqlType::Enum(_)) => expr,
+            // A computed number has no format.
+            (from, _)
+                if from.is_number()
+                    && to != SqlType::Json
+                    && (!matches!(expr, Expr::Column(..)) || names.of_subquery(&expr, |_| ()).is_some()) =>
+            {
+                expr
+            }
             (SqlType::Bit(_), _) if to.is_binary() => expr.into_string(),
             (SqlType::Float, _) if to.is_long() => names.string(expr),
             (SqlType::Double, _) if to.is_long() && to != SqlType::Json => names.formatted(expr),

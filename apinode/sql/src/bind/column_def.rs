@@ -99,6 +99,7 @@ impl Binder<'_> {
         let type_name = self.lenient_type(definition, columns.is_native, char_bytes);
         let declared = type_name.declared(name, columns.is_native, char_bytes)?;
         let sql_type = if is_binary { as_bytes(declared.sql_type) } else { declared.sql_type };
+        let mut has_invalid_update = false;
         let mut declared = Declared { sql_type, auto_increment: type_name.is_serial(), ..declared };
         if is_new_in_version_8(declared) {
             self.require_version_8(&format!("type {}", declared.type_text()))?;
@@ -119,10 +120,7 @@ impl Binder<'_> {
                 ColumnOption::PrimaryKey(_) => columns.set_key(Key::of_column(name))?,
                 ColumnOption::Collation(_) | ColumnOption::CharacterSet(_) => {}
                 ColumnOption::OnUpdate(expr) if is_now(expr, sql_type) => declared.update_now = true,
-                ColumnOption::OnUpdate(_) => {
-                    let text = format!("Invalid ON UPDATE clause for '{name}' column");
-                    return Err(SqlError::new(codes::INVALID_ON_UPDATE, text));
-                }
+                ColumnOption::OnUpdate(_) => has_invalid_update = true,
                 attribute if Attribute::of(attribute) == Some(Attribute::AutoIncrement) => {
                     if !matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) {
                         return Err(wrong_specifier(name));
@@ -186,6 +184,12 @@ impl Binder<'_> {
         }
         if default.is_some() {
             self.set_default(&mut column, default)?;
+        }
+        if has_invalid_update {
+            return Err(SqlError::new(
+                codes::INVALID_ON_UPDATE,
+                format!("Invalid ON UPDATE clause for '{name}' column"),
+            ));
         }
         column.nullable &= !declared.auto_increment;
         columns.list.push(column);

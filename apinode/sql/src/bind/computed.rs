@@ -46,6 +46,9 @@ impl Binder<'_> {
 
     /// Binds the expressions and notes the triggers that a statement needs in the tables that it writes.
     pub(super) fn bind_computed(&self, statement: &mut Statement) -> Result<(), SqlError> {
+        if let Some(view) = self.written_view.take() {
+            view.retarget(statement);
+        }
         match statement {
             Statement::Explain(statement) | Statement::ExplainTree { statement, .. } => {
                 self.bind_computed(statement)?

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use twofold_proto::schema::Schema;
 
-use super::{Binder, BoundTable, From, TableName, names::Names};
+use super::{Binder, BoundTable, From, TableName, alter_method::geometry, names::Names};
 use crate::{
     expression::Expr,
     plan::{json_text::normalized, local_time::localized},
@@ -52,6 +52,8 @@ impl Binder<'_> {
                 && (before.column_type, before.collator()) == (after.column_type, after.collator())
                 && (old.columns[source].format, old.columns[source].is_set)
                     == (new.columns[to].format, new.columns[to].is_set)
+                && geometry(before) == geometry(after)
+                && before.vector_dimensions() == after.vector_dimensions()
                 && members(&before.declared) == members(&after.declared)
                 && (after.nullable || !before.nullable)
                 && (old.columns[source].auto_increment || !new.columns[to].auto_increment);

@@ -257,13 +257,12 @@ impl Binder<'_> {
                 // The column keeps its type, literal default and CURRENT_TIMESTAMP, but no expression and no counter.
                 let declared = Declared::of_column(origin);
                 let text = match declared.sql_type {
-                    SqlType::Enum(_) => declared_type(origin),
+                    of if of.is_string() => declared_type(origin),
                     _ => Declared { auto_increment: false, ..declared }.to_string(),
                 };
-                (
-                    Column { declared: text, ..as_new(origin) }.with_collator(origin.collator()),
-                    declared.auto_increment,
-                )
+                let mut column = Column { declared: text, ..as_new(origin) }.with_collator(origin.collator());
+                column.edit_attributes(|attributes| attributes.srid = origin.attributes().srid);
+                (column, declared.auto_increment)
             }
             None => {
                 let sql_type = stored_type(&output.expr, result.sql_type);
@@ -274,6 +273,9 @@ impl Binder<'_> {
                 };
                 let mut column =
                     Column { declared: declared.type_text(), ..Column::new("", sql_type.column_type()) };
+                if result.details.is_geometry {
+                    column.declared = super::geometry::type_name(&output.expr).into();
+                }
                 if sql_type.is_text() && sql_type != SqlType::Json {
                     column.set_collator(self.collation(output.derivation()));
                 }

@@ -430,10 +430,8 @@ impl Binder<'_> {
 /// Sets the columns that place a table's rows.
 pub(super) fn partition(table: &mut Table, partitioning: &Partitioning) -> Result<(), SqlError> {
     let named = positions(&table.columns, &partitioning.columns)?;
-    refuse([(
-        is_keyless(table) && !named.is_empty(),
-        "partitioning a table without a primary key by its columns",
-    )])?;
+    // Such a table has only logical partitions.
+    let named = if is_keyless(table) { Vec::new() } else { named };
     if named.iter().any(|column| !table.primary_key.contains(column)) {
         let text = "A PRIMARY KEY must include all columns in the table's partitioning function";
         return Err(SqlError::new(codes::PARTITION_OUTSIDE_KEY, text));

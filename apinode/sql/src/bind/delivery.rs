@@ -1,14 +1,16 @@
 //! Queries whose rows are not simply sent: SQL_CALC_FOUND_ROWS, SELECT … INTO, and SET with subqueries.
 
 use sqlparser::ast;
+use twofold_expr::search::MATCH;
 
 use super::{
-    Binder, From, Output, Select, Setting, Statement, local::stored_member, names::Names, subquery::Frame,
+    AggregateKind, Binder, From, Output, Select, Setting, Statement, local::stored_member, names::Names,
+    subquery::Frame,
 };
 use crate::{
     collation::Coercibility,
     error::{SqlError, codes},
-    expression::Expr,
+    expression::{Expr, Function},
     parse::{Syntax, VariableName},
 };
 
@@ -47,18 +49,27 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::UNION_COLUMNS, text));
         }
         for (index, target) in self.parsed.into.iter().enumerate() {
-            // Only the select list knows the members of an ENUM.
+            // Only the select list knows the members of an ENUM, and the format of a number.
             if let VariableName::Local(name) = target
-                && let Some(variable) =
-                    self.local(&[], name)?.filter(|variable| variable.sql_type.is_number())
+                && let Some(variable) = self.local(&[], name)?
             {
-                select.convert_output(index, variable.sql_type, |value, _| stored_member(value));
+                select.prepare_copy(index, variable.sql_type);
+                if variable.sql_type.is_number() {
+                    select.convert_output(index, variable.sql_type, |value, _| stored_member(value));
+                }
             }
         }
-        let assign = |(index, (name, output)): (usize, (_, &Output))| {
-            self.assign_to(name, Expr::Column(index, output.expr.bound_type()))
+        let is_local = |target| matches!(target, &VariableName::Local(_));
+        let values = match self.parsed.into.iter().all(is_local) && select.distinct.is_none() {
+            true => lifted(select),
+            false => select
+                .output
+                .iter()
+                .enumerate()
+                .map(|(index, item)| Expr::Column(index, item.expr.bound_type()))
+                .collect(),
         };
-        self.parsed.into.iter().zip(&select.output).enumerate().map(assign).collect()
+        self.parsed.into.iter().zip(values).map(|(target, value)| self.assign_to(target, value)).collect()
     }
 
     /// Refuses SQL_CALC_FOUND_ROWS anywhere but in the first SELECT of a statement that returns rows.
@@ -111,6 +122,59 @@ impl Binder<'_> {
         let delivery = Delivery::Assign(settings);
         Ok(Statement::Select(Box::new(Select { given, applied, output, delivery, ..Select::of(from) })))
     }
+}
+
+/// Takes the computations out of a select list, and returns them as expressions of its new items. As in MySQL, they are then
+/// evaluated like assignments: strictly, and each after the earlier variables have their values.
+fn lifted(select: &mut Select) -> Vec<Expr> {
+    fn lift(expr: Expr, items: &mut Vec<Output>, original: &Output) -> Expr {
+        let needs_query = match &expr {
+            Expr::Column(..) | Expr::Given(..) | Expr::Among(..) => true,
+            Expr::Call(Function::Stored, _) => {
+                expr.as_named().is_none_or(|(function, _)| function.name() == MATCH)
+            }
+            // A long value need not leave its data node.
+            _ => {
+                let mut is_cheaper = false;
+                expr.each_child(&mut |child| {
+                    is_cheaper |= matches!(child, Expr::Column(_, of) if of.is_long())
+                });
+                is_cheaper && !expr.compares()
+            }
+        };
+        if !needs_query {
+            return expr.map_children(&mut |child| Ok(lift(child, items, original))).unwrap_or(Expr::NULL);
+        }
+        let value = Expr::Column(items.len(), expr.bound_type());
+        items.push(Output { expr, name: String::new(), ..*original });
+        value
+    }
+    let has_average = select
+        .group
+        .iter()
+        .flat_map(|group| &group.aggregates)
+        .any(|aggregate| aggregate.kind == AggregateKind::Avg);
+    let (mut items, mut values) = (Vec::new(), Vec::new());
+    for item in std::mem::take(&mut select.output) {
+        // An item is rounded to its scale, which would change a computation with an average.
+        if item.expr.is_volatile() || (has_average || !select.windows.is_empty()) && !item.expr.is_constant()
+        {
+            values.push(Expr::Column(items.len(), item.expr.bound_type()));
+            items.push(item);
+        } else {
+            values.push(lift(item.expr.clone(), &mut items, &item));
+        }
+    }
+    if items.is_empty() {
+        items.push(Output {
+            name: String::new(),
+            expr: Expr::NULL,
+            column: None,
+            coercibility: Coercibility::Coercible,
+        });
+    }
+    select.output = items;
+    values
 }
 
 /// A value as a user variable holds it: a date or time becomes a string.

@@ -17,7 +17,7 @@ use super::{
     key_expression,
 };
 use crate::{
-    collation, collator,
+    collator,
     information::ENGINE,
     parse::text::quoted,
     time_zone::TimeZone,
@@ -249,7 +249,7 @@ pub fn show_create_with_constraints(
     let is_binary = is_binary_table(table);
     options +=
         &format!(" DEFAULT CHARSET={}", if is_binary { BINARY } else { collator::charset(default).name });
-    if default != collation::UTF8MB3.default.into() && !is_binary {
+    if (default != collator::charset(default).default.into() || default == collator::DEFAULT) && !is_binary {
         options += &format!(" COLLATE={}", collator::name(default));
     }
     let comment = table_comment(table);
@@ -260,12 +260,13 @@ pub fn show_create_with_constraints(
     if let Some(expiry) = &stored.expiry {
         options += &format!(" {}{expiry} */", crate::parse::text::TTL_COMMENT);
     }
-    if let Some(partitioning) = &stored.partitioning {
-        options += &format!("\n/*!50500 {partitioning} */");
-    }
     let is_spread =
         table.distribution_key.iter().any(|&at| table.columns[usize::from(at)].attributes().is_spread);
-    if is_spread || table.distribution_key != table.primary_key {
+    let is_placed = is_spread || table.distribution_key != table.primary_key;
+    if let Some(partitioning) = &stored.partitioning {
+        options +=
+            &if is_placed { format!("\n{partitioning}") } else { format!("\n/*!50500 {partitioning} */") };
+    } else if is_placed {
         let placing =
             table.distribution_key.iter().map(|&column| quoted(&table.columns[usize::from(column)].name));
         options += &format!(

@@ -82,7 +82,6 @@ impl Binder<'_> {
             session.require(Privilege::Super)?;
         }
         let clauses = EventClauses::parse(&definition.parameters, session.sql_mode)?;
-        refuse([(clauses.new_name.is_some(), "ALTER EVENT … RENAME TO")])?;
         let mut schedule = old
             .as_deref()
             .and_then(Schedule::of)
@@ -112,6 +111,10 @@ impl Binder<'_> {
             created: self.now,
             ..StoredProgram::default()
         });
+        if let Some(new_name) = &clauses.new_name {
+            (program.database, program.name) =
+                (self.check_new_event(&key, new_name)?, event::procedure_name(&new_name.name));
+        }
         (program.definer_user, program.definer_host) = (definer.user.clone(), definer.host.clone());
         (program.data_access, program.altered) = (schedule.stored(), self.now);
         if !definition.body.is_empty() {
@@ -133,6 +136,24 @@ impl Binder<'_> {
                 if_not_exists: definition.if_not_exists,
             },
         }))
+    }
+
+    /// Checks the name after RENAME TO, and returns its database.
+    fn check_new_event(&self, old: &ProgramKey, name: &ProgramName) -> Result<String, SqlError> {
+        let version = self.session.cluster_version;
+        if version < ClusterVersion::V23 {
+            return Err(version.unsupported("ALTER EVENT … RENAME TO", ClusterVersion::V23).into());
+        }
+        check_name(&name.name)?;
+        match self.event(name, &name.name)? {
+            (key, _) if key == *old => {
+                Err(SqlError::new(codes::SAME_EVENT_NAME, "Same old and new event name"))
+            }
+            (_, Some(_)) => {
+                Err(SqlError::new(codes::EVENT_EXISTS, format!("Event '{}' already exists", name.name)))
+            }
+            (key, None) => self.check_changeable(&key.database).map(|()| key.database),
+        }
     }
 
     fn set_times(&self, schedule: &mut Schedule, when: &When) -> Result<(), SqlError> {

@@ -10,9 +10,9 @@ use crate::error::{SqlError, codes};
 /// The total size of all copies, in expression nodes.
 const SIZE_MAX: usize = 1 << 20;
 /// What a copied query adds to that size, besides its columns and expressions.
-pub(super) const QUERY_SIZE: usize = 2048;
+pub(super) const QUERY_SIZE: usize = 960;
 /// The depth at which no further copy begins, in nested expressions.
-const DEPTH_MAX: usize = 512;
+const DEPTH_MAX: usize = 1024;
 /// What a query adds to that depth.
 pub(super) const QUERY_DEPTH: usize = 15;
 

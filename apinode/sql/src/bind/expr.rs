@@ -9,6 +9,7 @@ use crate::{
     collator,
     error::{SqlError, codes},
     expression::{Binary, Conversion, Expr, Function, Unary, typing},
+    parse::in_list::unpacked,
     sql_mode::SqlMode,
     types::SqlType,
     value::Datum,
@@ -88,7 +89,13 @@ impl Binder<'_> {
                 Ok(Expr::Any(any?).negated(*negated))
             }
             Ast::InList { expr, list, negated } => {
-                let (of, items) = (bind(expr)?, list.iter().map(bind).collect::<Result<_, _>>()?);
+                let (of, mut items) = (bind(expr)?, Vec::with_capacity(list.len()));
+                for item in list {
+                    let run = unpacked(item).transpose()?;
+                    for item in run.as_deref().unwrap_or(std::slice::from_ref(item)) {
+                        items.push(bind(item)?);
+                    }
+                }
                 Ok(self.in_list(of, items, names)?.negated(*negated))
             }
             Ast::Between { expr, negated, low, high } => {
@@ -102,7 +109,9 @@ impl Binder<'_> {
                 self.case(operand.as_deref(), conditions, else_result.as_deref(), names)
             }
             Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
-            | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => Ok(json::cast(bind(expr)?)),
+            | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => {
+                Ok(json::cast(names.as_geojson(bind(expr)?)))
+            }
             Ast::Cast { expr, data_type: ast::DataType::Custom(name, _), .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::Custom(name, _)), .. }
                 if name.to_string().eq_ignore_ascii_case("year") =>

@@ -2,7 +2,11 @@
 
 use std::rc::Rc;
 
-use twofold_proto::{collation::Strength, ids::TableId};
+use twofold_proto::{
+    collation::Strength,
+    error::{Error, ErrorCode},
+    ids::TableId,
+};
 
 use super::{Binder, TableName, variable_copies::VariableCopies};
 use crate::{
@@ -23,6 +27,8 @@ pub struct Extras {
     pub(crate) is_evaluation: bool,
     /// Whether its subqueries read as with FOR SHARE.
     pub(crate) shares_sources: bool,
+    /// Whether EXPLAIN has FORMAT=JSON.
+    pub(crate) explains_as_json: bool,
     /// Whether SHOW STATUS has GLOBAL.
     pub(crate) shows_global: bool,
     /// The strength of the collation of CREATE DATABASE or ALTER DATABASE.
@@ -31,7 +37,7 @@ pub struct Extras {
     pub(crate) row_checks: Option<Rc<RowChecks>>,
     /// The condition of the view that it inserts through. REPLACE must not delete other rows.
     pub(crate) replaceable: Option<Rc<Expr>>,
-    pub(crate) partition_work: Option<Rc<super::retention::PartitionWork>>,
+    pub(crate) partition_work: Option<Rc<super::partition_change::PartitionWork>>,
     /// Set if its copies of user variables are large enough to be charged.
     pub(crate) variable_copies: Option<Rc<VariableCopies>>,
 }
@@ -44,13 +50,31 @@ pub(crate) struct RowChecks {
     pub partitions: Vec<PartitionCheck>,
 }
 
-/// That a row belongs to some logical partition of its table.
+/// A condition that the logical partitions of a table put on its new rows.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionCheck {
     pub table: TableId,
     pub condition: Expr,
-    /// The partitioning expression, unless it is a list of columns.
-    pub value: Option<Expr>,
+    pub rule: PartitionRule,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum PartitionRule {
+    /// The row has a partition. This is the partitioning expression, unless that is a list of columns.
+    Covered(Option<Expr>),
+    /// It is in a partition that the statement names.
+    Selected,
+    /// The purge of a dropped or truncated partition would not delete it.
+    NotPurged,
+}
+
+/// The runner waits for the end of the purge, and then repeats the statement.
+pub(crate) fn purge_in_progress() -> SqlError {
+    Error::new(
+        ErrorCode::TableChanged,
+        "the rows of a dropped or truncated partition are still being deleted",
+    )
+    .into()
 }
 
 impl RowChecks {
@@ -71,7 +95,15 @@ impl RowChecks {
         }
         for check in self.partitions.iter().filter(|check| check.table == table) {
             if !check.condition.holds(row, context)? {
-                let value = check.value.as_ref().map(|value| value.evaluate(row, context)).transpose()?;
+                let value = match &check.rule {
+                    PartitionRule::Covered(value) => value,
+                    PartitionRule::Selected => {
+                        let text = "Found a row not matching the given partition set";
+                        return Ok(Some(SqlError::new(codes::OUTSIDE_SELECTED_PARTITIONS, text)));
+                    }
+                    PartitionRule::NotPurged => return Err(purge_in_progress()),
+                };
+                let value = value.as_ref().map(|value| value.evaluate(row, context)).transpose()?;
                 let value = value.map_or("from column_list".to_owned(), |value| value.text());
                 return Ok(Some(SqlError::new(
                     codes::NO_PARTITION_FOR_VALUE,

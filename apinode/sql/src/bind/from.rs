@@ -10,6 +10,7 @@ use super::{
     hints::index_hints,
     identifiers,
     names::{Names, column_of},
+    partition_rows::selection_of,
     refuse,
     select::{Lock, Select},
     subquery::Frame,
@@ -501,9 +502,12 @@ impl Binder<'_> {
             ast::TableFactor::JsonTable { alias: Some(alias), .. } if !sources.is_empty() => {
                 return self.factor(sources, &super::json_table::lateral(factor, alias), names);
             }
-            ast::TableFactor::JsonTable { .. } => {
+            ast::TableFactor::JsonTable { columns, .. } => {
                 let (alias, made) = self.json_table(factor, names)?;
-                Source::new(alias, offset, Rows::Made(made))
+                Source {
+                    coercibilities: self.json_collations(columns)?,
+                    ..Source::new(alias, offset, Rows::Made(made))
+                }
             }
             other if let Some(source) = self.common_table(other, names)? => Source { offset, ..source },
             other => match self.named(other)? {
@@ -543,13 +547,9 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::TOO_MANY_COLUMNS, text));
         }
         let (place, star) = (sources.len(), source.range().collect());
+        let conditions = self.partition_conditions(&source, selection_of(factor))?;
         sources.push(source);
-        Ok(Joined {
-            items: vec![Item::Source(place)],
-            conditions: Vec::new(),
-            star,
-            sources: place..place + 1,
-        })
+        Ok(Joined { items: vec![Item::Source(place)], conditions, star, sources: place..place + 1 })
     }
 
     /// The name and the alias of a table; `None` for DUAL.
@@ -685,7 +685,7 @@ pub(super) fn check_table_options(factor: &ast::TableFactor) -> Result<(), SqlEr
         with_hints,
         version,
         with_ordinality,
-        partitions,
+        partitions: _,
         json_path,
         sample,
         index_hints: _,
@@ -697,7 +697,6 @@ pub(super) fn check_table_options(factor: &ast::TableFactor) -> Result<(), SqlEr
         (args.is_some(), "table functions"),
         (version.is_some(), "table versions"),
         (*with_ordinality, "WITH ORDINALITY"),
-        (!partitions.is_empty(), "PARTITION"),
         (json_path.is_some() || sample.is_some() || !with_hints.is_empty(), "this form of table reference"),
         (alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()), "column aliases for a table"),
     ])

@@ -45,6 +45,10 @@ pub(super) fn value(expr: Expr) -> Expr {
         SqlType::Decimal { .. } => return expr.into_string().converted(Conversion::Declare(SqlType::Json)),
         _ if is_condition(&expr) => Kind::Tiny as i64,
         // The codes of MySQL's column types, which are part of the JSON form of a binary string.
+        SqlType::Bit(_) => {
+            return Expr::Call(Function::JsonOfValue, vec![expr.into_string(), constant(&Datum::Int(16))]);
+        }
+        SqlType::Blob(_) if !matches!(expr, Expr::Column(..)) => 252,
         SqlType::Blob(..=0xff) => 249,
         SqlType::Blob(0x1_0000..=0xff_ffff) => 250,
         SqlType::Blob(0x100_0000..) => 251,
@@ -62,6 +66,20 @@ pub(super) fn cast(expr: Expr) -> Expr {
         from if from.is_text() => document(expr, 0, "cast_as_json"),
         SqlType::Null => expr.converted(Conversion::Declare(SqlType::Json)),
         _ => value(expr),
+    }
+}
+
+/// GROUP_CONCAT without `group_concat_max_len`.
+pub(super) fn joined(item: Expr, separator: &[u8]) -> Aggregate {
+    // A list that is cut, even at the start of a character, is still too long for the function that reads it.
+    let max_bytes = VALUE_BYTES_MAX + char::MAX.len_utf8();
+    let concat = Concat { order: Vec::new(), separator: separator.to_vec(), max_bytes, parts: Vec::new() };
+    Aggregate {
+        kind: AggregateKind::GroupConcat,
+        argument: Some(item),
+        distinct: false,
+        collation: Collation::Binary,
+        concat: Some(concat.into()),
     }
 }
 
@@ -97,7 +115,14 @@ impl Binder<'_> {
             Ast::Cast { data_type, .. } => cast_type(data_type)?,
             _ => JSON_VALUE_TYPE,
         };
-        let mut bound = vec![bind(source)?, bind(path)?, constant(&Datum::Text(to.to_string()))];
+        let source = match bind(source)? {
+            // Invalid text passes through, for the ON ERROR clause.
+            text if text.bound_type().is_text() && text.bound_type() != SqlType::Json => {
+                crate::plan::json_text::input(text)
+            }
+            other => other,
+        };
+        let mut bound = vec![source, bind(path)?, constant(&Datum::Text(to.to_string()))];
         bound.extend(clauses.iter().map(bind).collect::<Result<Vec<_>, _>>()?);
         self.call(Function::JsonScalar, bound, names)
     }
@@ -107,6 +132,7 @@ impl Binder<'_> {
         &self,
         name: &str,
         call: &ast::FunctionArgumentList,
+        over: Option<&ast::WindowType>,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let wrong = || syntax_error(format_args!("wrong arguments of {name}()"));
@@ -121,7 +147,7 @@ impl Binder<'_> {
         {
             return Err(wrong());
         }
-        let list = self.aggregated(names, |names| {
+        let bind = |names: &Names<'_>| {
             let operand = |argument: &FunctionArg| match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => self.expr(expr, names),
                 _ => Err(wrong()),
@@ -129,19 +155,19 @@ impl Binder<'_> {
             let mut operands = call.args.iter().map(operand).collect::<Result<Vec<Expr>, SqlError>>()?;
             let item = match enclose {
                 Function::JsonOfMembers => self.call(Function::JsonMember, operands, names)?,
-                _ => Expr::Call(Function::IfNull, vec![value(operands.remove(0)), constant(&"null".into())]),
+                _ => Expr::Call(
+                    Function::IfNull,
+                    vec![value(names.as_geojson(operands.remove(0))), constant(&"null".into())],
+                ),
             };
-            // A list that is cut, even at the start of a character, is still too long for the function that encloses it.
-            let max_bytes = VALUE_BYTES_MAX + char::MAX.len_utf8();
-            let concat = Concat { order: Vec::new(), separator: b",".to_vec(), max_bytes, parts: Vec::new() };
-            Ok(Aggregate {
-                kind: AggregateKind::GroupConcat,
-                argument: Some(item),
-                distinct: false,
-                collation: Collation::Binary,
-                concat: Some(concat.into()),
-            })
-        })?;
+            Ok(joined(item, b","))
+        };
+        let list = match over {
+            Some(over) => {
+                self.windowed(name, over, names, |names| bind(names).map(super::WindowFunction::Aggregate))?
+            }
+            None => self.aggregated(names, bind)?,
+        };
         Ok(Expr::Call(enclose, vec![list]))
     }
 }

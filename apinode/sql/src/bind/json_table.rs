@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableFactor};
 
-use super::{Binder, Made, What, data_type::column_type, json, names::Names, syntax_error};
+use super::{
+    Binder, Made, What, charset::CharsetClauses, data_type::column_type, json, names::Names, syntax_error,
+};
 use crate::{
+    collation::Coercibility,
+    collator::Derivation,
     error::{SqlError, codes},
     expression::{
         Context,
@@ -42,6 +46,31 @@ impl Binder<'_> {
         self.count_nodes(made.columns.len())?;
         made.name_columns(alias)?;
         Ok((alias.name.value.clone(), made))
+    }
+
+    /// How the values of each column compare.
+    pub(super) fn json_collations(&self, columns: &[JsonTableColumn]) -> Result<Vec<Coercibility>, SqlError> {
+        let (declared, mut all) = (&self.parsed.mysql.json_charsets, Vec::new());
+        for column in columns {
+            match column {
+                JsonTableColumn::Nested(nested) => all.extend(self.json_collations(&nested.columns)?),
+                JsonTableColumn::Named(named)
+                    if let Some((_, names)) =
+                        declared.iter().find(|(at, _)| *at == named.name.span.start) =>
+                {
+                    let [charset, collation] = names
+                        .each_ref()
+                        .map(|name| Some(name.as_ref()?.0.first()?.as_ident()?.value.clone()));
+                    let collator = CharsetClauses { charset, collation }.resolve(self.session)?;
+                    let collator = collator.filter(|own| crate::collator::charset(*own).name == "utf8mb4");
+                    let other =
+                        || SqlError::not_supported("a character set other than utf8mb4 in JSON_TABLE");
+                    all.push(Derivation::Implicit(collator.ok_or_else(other)?).into());
+                }
+                _ => all.push(Coercibility::Coercible),
+            }
+        }
+        Ok(all)
     }
 }
 

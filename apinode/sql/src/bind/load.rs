@@ -7,7 +7,6 @@ use super::{
     Answer, Apply, Binder, BoundTable, Conflict, From, Given, Insert, Made, NewRows, Output, Rows, Select,
     Source, Statement, What, constant,
     names::Names,
-    refuse,
     subquery::Frame,
     write::{column, refuse_reading},
 };
@@ -111,9 +110,10 @@ impl Binder<'_> {
     pub(super) fn load(&self, load: &LoadData) -> Result<Statement, SqlError> {
         let name = self.table_name(&load.table)?;
         self.check_writable(&name)?;
-        self.require(Privilege::Insert | Privileges::from(Privilege::Delete).when(load.replace), &name)?;
-        refuse([(self.stored_view(&name).is_some(), "LOAD DATA into a view")])?;
-        let table = self.table_of(name, None)?;
+        let needed = Privilege::Insert | Privileges::from(Privilege::Delete).when(load.replace);
+        self.require(needed, &name)?;
+        let table = self.inserted_table(&name, &[], needed)?;
+        self.check_selected(&table, &self.parsed.mysql.written_partitions)?;
         let loader = self.bind_loader(load, &table)?;
         let is_required = |column: usize| {
             let is_enum = matches!(table.sql_type(column), SqlType::Enum(_)) && !table.columns[column].is_set;
@@ -159,7 +159,14 @@ impl Binder<'_> {
         super::select::check_width(load.targets.len())?;
         let mut loader = Loader {
             charset: load.charset.as_deref().map(FileCharset::from_name).transpose()?,
-            fields: if load.targets.is_empty() { table.visible_columns().collect() } else { Vec::new() },
+            fields: if load.targets.is_empty() {
+                self.written_view_columns()
+                    .unwrap_or_else(|| table.visible_columns().collect())
+                    .into_iter()
+                    .collect()
+            } else {
+                Vec::new()
+            },
             variables: Vec::new(),
             assigns_variables: !self.parsed.assigned.is_empty(),
             invariants: Vec::new(),

@@ -44,7 +44,15 @@ impl Variable {
     pub(super) fn typed(&self, value: Expr) -> Expr {
         let value = value.with_declaration(self.value_type(), &self.column.declared);
         let collated = value.collated_by(Some(self.column.collator()));
-        Expr::Convert(Box::new(collated), Conversion::Declare(self.value_type()))
+        let shown = match self.value_type() {
+            SqlType::DateTime(digits)
+                if matches!(SqlType::of_column(&self.column), SqlType::Timestamp(_)) =>
+            {
+                SqlType::Timestamp(digits)
+            }
+            other => other,
+        };
+        Expr::Convert(Box::new(collated), Conversion::Declare(shown))
     }
 }
 
@@ -75,6 +83,11 @@ impl Binder<'_> {
         // A cast to an integer reads the text of an ENUM or SET, unless that is a column of a trigger's row.
         let is_column = self.local_of(written)?.is_some_and(|variable| variable.row.is_some());
         Ok(if to.is_integer() && !is_column { operand } else { number })
+    }
+
+    /// Prepares the first parameter, which holds a value of `from`, for a variable of type `to`.
+    pub(crate) fn copied_variable(&self, from: &Variable, to: SqlType) -> Expr {
+        self.assigned(from.typed(Expr::Parameter(0)), to, &Names::none("field list"))
     }
 
     /// The variable of the running program that a name means. It hides a column of the same name.

@@ -32,8 +32,12 @@ impl Select {
         if let Derivation::Implicit(collation) | Derivation::Explicit(collation) = output.derivation() {
             column.details.collation = Some(collation);
         }
+        column.details.is_geometry = sql_type.is_binary() && self.returns_geometry(output);
         if is_float(sql_type) {
             column.details.format = computed_format(self.float_scale(&output.expr));
+        }
+        if let Some(format) = output.expr.declared_format() {
+            column.details.format = format;
         }
         let Some((source, index)) = output.column.and_then(|column| self.from.source_of(column)) else {
             return column;
@@ -44,7 +48,6 @@ impl Select {
                 column.details = Details {
                     flags: Some(flags(table, index)),
                     format: table.columns[index].format,
-                    is_geometry: twofold_expr::spatial::column_kind(&table.schema.columns[index]).is_some(),
                     ..column.details
                 };
                 column.origin = Some(Origin {

@@ -30,6 +30,7 @@ mod define;
 mod delivery;
 mod dependence;
 mod describe;
+mod division;
 mod event;
 mod expansion;
 mod expr;
@@ -37,6 +38,7 @@ mod expression_index;
 mod extras;
 mod float_scale;
 mod from;
+mod geometry;
 mod group;
 mod hints;
 mod implicit_commit;
@@ -54,6 +56,8 @@ mod metadata;
 mod modify;
 mod names;
 mod null_safe;
+pub(crate) mod partition_change;
+pub(crate) mod partition_rows;
 pub(crate) mod partition_values;
 mod placeholder;
 mod program_call;
@@ -62,7 +66,7 @@ mod program_statement;
 mod query_tests;
 mod redis;
 mod rename;
-pub(crate) mod retention;
+mod retention;
 mod row;
 mod row_defaults;
 mod search;
@@ -82,6 +86,7 @@ mod variable;
 pub(crate) mod variable_copies;
 mod view;
 mod view_definition;
+mod view_merge;
 mod view_statement;
 mod view_text;
 mod view_write;
@@ -112,6 +117,7 @@ pub use self::charset::settle_default;
 pub use self::charset::{inherit_collation, settle_default_collation};
 #[doc(hidden)]
 pub use self::extras::Extras;
+pub(crate) use self::extras::purge_in_progress;
 #[doc(hidden)]
 pub use self::implicit_commit::ImplicitCommit;
 pub(super) use self::literal::checked_number;
@@ -454,10 +460,12 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// What the statement does not have right, or 1235 for what is not supported.
     pub fn bind(&self) -> Result<Statement, SqlError> {
+        if let Some((table, names)) = &self.parsed.mysql.maintained {
+            self.check_maintained(table, names.as_deref())?;
+        }
         match &self.parsed.statement {
             Syntax::Tree(statement) => {
                 let mut bound = self.statement(statement)?;
-                self.written_view.take().map_or(Ok(()), |view| view.retarget(&mut bound))?;
                 self.bind_computed(&mut bound)?;
                 self.check_user_locks(&bound)?;
                 Ok(bound)
@@ -556,7 +564,7 @@ impl<'a> Binder<'a> {
         format: Option<ast::AnalyzeFormatKind>,
     ) -> Result<Statement, SqlError> {
         use ast::{
-            AnalyzeFormat::{TRADITIONAL, TREE},
+            AnalyzeFormat::{JSON, TRADITIONAL, TREE},
             AnalyzeFormatKind::Assignment,
         };
         let statement = Box::new(self.statement(statement)?);
@@ -572,8 +580,14 @@ impl<'a> Binder<'a> {
         }
         match (format, analyze) {
             (None | Some(Assignment(TRADITIONAL)), false) => Ok(Statement::Explain(statement)),
+            (Some(Assignment(JSON)), false) => {
+                self.extras.borrow_mut().explains_as_json = true;
+                Ok(Statement::Explain(statement))
+            }
             (None | Some(Assignment(TREE)), _) => Ok(Statement::ExplainTree { statement, analyze }),
-            (Some(Assignment(_)), _) => Err(SqlError::not_supported("EXPLAIN ANALYZE FORMAT=TRADITIONAL")),
+            (Some(Assignment(format)), _) => {
+                Err(SqlError::not_supported(format_args!("EXPLAIN ANALYZE FORMAT={format}")))
+            }
             _ => Err(syntax_error("Expected: = after FORMAT")),
         }
     }

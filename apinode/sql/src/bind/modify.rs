@@ -44,7 +44,8 @@ impl Binder<'_> {
         parent: Option<&Names<'_>>,
     ) -> Result<Statement, SqlError> {
         let tables = std::slice::from_ref(&update.table);
-        self.modify(tables, update.selection.as_ref(), parent, |from, names| {
+        let (mut order, mut limit) = (Vec::new(), None);
+        let mut statement = self.modify(tables, update.selection.as_ref(), parent, |from, names| {
             let mut targets: Vec<Target> = Vec::new();
             for (column, value) in self.assignments(&update.assignments, names)? {
                 let source = from.sources.partition_point(|source| source.range().end <= column);
@@ -60,16 +61,48 @@ impl Binder<'_> {
                 }
             }
             refuse_moving_twice(from, &targets)?;
+            self.check_selected_targets(&update.table, from, &targets)?;
             let clause = match (update.order_by.is_empty(), &update.limit) {
                 (true, None) => return Ok(targets),
                 _ if from.sources.len() == 1 => {
-                    return Err(SqlError::not_supported("index hints in an UPDATE with ORDER BY or LIMIT"));
+                    (_, order, limit) = self.which(names, None, &update.order_by, update.limit.as_ref())?;
+                    return Ok(targets);
                 }
                 (false, _) => "ORDER BY",
                 (true, Some(_)) => "LIMIT",
             };
             Err(SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of UPDATE and {clause}")))
-        })
+        })?;
+        if let Statement::Modify(modify) = &mut statement {
+            (modify.select.order, modify.select.limit) = (order, limit);
+        }
+        Ok(statement)
+    }
+
+    /// Keeps the changed rows of each target within the partitions that its table reference names.
+    fn check_selected_targets(
+        &self,
+        tables: &ast::TableWithJoins,
+        from: &From,
+        targets: &[Target],
+    ) -> Result<(), SqlError> {
+        for factor in [&tables.relation].into_iter().chain(tables.joins.iter().map(|join| &join.relation)) {
+            match factor {
+                ast::TableFactor::NestedJoin { table_with_joins, .. } => {
+                    self.check_selected_targets(table_with_joins, from, targets)?
+                }
+                ast::TableFactor::Table { partitions, .. } if !partitions.is_empty() => {
+                    let alias = self.named(factor)?.map(|(name, alias)| alias.unwrap_or(name.table));
+                    let mut sources = targets.iter().map(|target| &from.sources[target.source]);
+                    let target = sources.find(|source| Some(&source.alias) == alias.as_ref());
+                    target
+                        .and_then(Source::table)
+                        .map_or(Ok(()), |table| self.check_selected(table, partitions))?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Deletes from the `named` ones of `tables`.

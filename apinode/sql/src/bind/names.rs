@@ -157,6 +157,22 @@ impl<'n> Names<'n> {
         source.origin(at)
     }
 
+    /// Inspects the subquery whose answer an expression is.
+    pub fn of_subquery<T>(&self, expr: &Expr, inspect: impl FnOnce(&super::Select) -> T) -> Option<T> {
+        let frame = self.frame?;
+        match expr {
+            Expr::Given(index, _)
+                if let Some(Given::Subquery(subquery)) = frame.given.borrow().get(*index) =>
+            {
+                Some(inspect(&subquery.select))
+            }
+            Expr::Column(column, _) => Some(inspect(
+                &frame.applied.borrow().get(column.checked_sub(frame.first_answer())?)?.subquery.select,
+            )),
+            _ => None,
+        }
+    }
+
     /// Whether an expression depends on a row of an enclosing query.
     pub fn reads_outer(&self, expr: &Expr) -> bool {
         let is_outer = |given: &Given| matches!(given, Given::Outer(_));

@@ -32,11 +32,11 @@ pub(crate) fn check_partition_values(table: &Table, session: &Session) -> Result
     let Some(text) = table.options().partitioning else { return Ok(()) };
     let all = LogicalPartitions::parse(&text)?;
     let mut tuples = tuples_of(&all.partitions, &all, table, session)?;
-    if all.is_list {
+    if all.is_list() {
         tuples.sort_by(compare);
     }
     let Some([first, _]) = tuples.array_windows().find(|[a, b]| compare(a, b).is_ge()) else { return Ok(()) };
-    Err(if all.is_list {
+    Err(if all.is_list() {
         SqlError::new(
             codes::PARTITION_VALUE_REPEATED,
             "Multiple definition of same constant in list partitioning",
@@ -78,6 +78,7 @@ pub(super) fn check_reorganized(
 }
 
 /// The partitions from which to build conditions on rows. Beside a bare YEAR column, the bound 1 would mean 2001.
+/// Strings get the padding of their columns.
 pub(super) fn for_conditions(mut all: LogicalPartitions, table: &Table) -> LogicalPartitions {
     let mut values = all.partitions.iter().flat_map(|partition| &partition.tuples).flatten();
     if !all.has_columns
@@ -85,6 +86,18 @@ pub(super) fn for_conditions(mut all: LogicalPartitions, table: &Table) -> Logic
         && values.any(|value| matches!(value.parse(), Ok(1..=99_u8)))
     {
         all.keys[0] = format!("({} + 0)", all.keys[0]);
+    }
+    for (at, key) in all.keys.iter().enumerate().filter(|_| all.has_columns) {
+        let padded = |value: &str| match key_column(table, key).map(SqlType::of_column) {
+            Some(SqlType::Binary(length)) => Some(format!("CAST({value} AS BINARY({length}))")),
+            Some(SqlType::Char(_)) if value.ends_with(" '") => Some(format!("RTRIM({value})")),
+            _ => None,
+        };
+        let values =
+            all.partitions.iter_mut().flat_map(|partition| &mut partition.tuples).map(|tuple| &mut tuple[at]);
+        for value in values.filter(|value| value.ends_with('\'')) {
+            *value = padded(value).unwrap_or_else(|| value.clone());
+        }
     }
     all
 }

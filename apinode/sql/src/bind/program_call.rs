@@ -20,11 +20,12 @@ use crate::{
     },
     privilege::Privilege,
     program::{self, Mode, Program, codes, condition::Matches},
+    session::Duty,
     types::SqlType,
 };
 
 /// MySQL's built-in functions that are refused as unsupported instead of being reported as missing stored functions.
-const UNSUPPORTED: [&str; 19] = [
+const UNSUPPORTED: [&str; 18] = [
     "benchmark",
     "gtid_subset",
     "gtid_subtract",
@@ -32,7 +33,6 @@ const UNSUPPORTED: [&str; 19] = [
     "load_file",
     "master_pos_wait",
     "match",
-    "name_const",
     "ps_current_thread_id",
     "ps_thread_id",
     "roles_graphml",
@@ -327,9 +327,8 @@ impl<'a> Binder<'a> {
 
     /// Records the triggers that a statement fires with these events on a table that it writes.
     pub(super) fn bind_triggers(&self, table: &mut BoundTable, events: &[TriggerEvent]) {
-        if !self.session.fires_triggers {
-            // Cached plans do not distinguish such a session.
-            return self.volatile.set(true);
+        if self.session.duty != Duty::Ordinary {
+            return;
         }
         // The binary log of a MySQL server has the effects of its triggers.
         let Some(programs) = self.programs.filter(|_| !table.schema.is_link_target()) else { return };

@@ -115,9 +115,7 @@ fn explain_and_analyze_have_their_statements() {
 #[test]
 fn the_remaining_gaps_are_named() {
     for (query, feature) in [
-        ("EXPLAIN FORMAT=JSON SELECT 1", "EXPLAIN FORMAT=JSON"),
         ("ANALYZE TABLE t UPDATE HISTOGRAM ON a", "histograms"),
-        ("UPDATE u USE INDEX (ab) SET a = 1 LIMIT 1", "index hints in an UPDATE with ORDER BY or LIMIT"),
         ("SELECT (SELECT SUM(t.a + (SELECT 1))) FROM t", "a subquery in an aggregate of an outer query"),
         (
             "SELECT RANK() OVER () IN (SELECT id FROM u WHERE u.a = t.a) FROM t",

@@ -12,13 +12,15 @@ use twofold_expr::{
 use twofold_proto::search::{Method, words::Tokenizer};
 
 use super::{
-    Binder, Item, Source, call::wrong_count, constant, data_type::cast_type, expression_index::INDEX_CLAUSE,
-    json, key_expression, names::Names,
+    Answer, Binder, BoundTable, From, Group, Item, Output, Select, Source, call::wrong_count, constant,
+    data_type::cast_type, expression_index::INDEX_CLAUSE, json, key_expression, names::Names,
 };
 use crate::{
+    collation::Coercibility,
     error::{SqlError, codes},
     expression::{Expr, Function},
-    parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_NATURAL},
+    parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_EXPANDED, MATCH_NATURAL},
+    plan::conditions::contains,
     types::SqlType,
     value::Datum,
 };
@@ -36,8 +38,8 @@ impl Binder<'_> {
         names: &Names<'_>,
     ) -> Result<Option<Expr>, SqlError> {
         Ok(Some(match (name, arguments) {
-            (MATCH_NATURAL | MATCH_BOOLEAN, [text, columns @ ..]) if !columns.is_empty() => {
-                self.match_against(columns, text, name == MATCH_BOOLEAN, names)?
+            (MATCH_NATURAL | MATCH_BOOLEAN | MATCH_EXPANDED, [text, columns @ ..]) if !columns.is_empty() => {
+                self.match_against(columns, text, name, names)?
             }
             (ARRAY_CAST, [Ast::Cast { expr, data_type, .. }]) => {
                 self.array_cast(expr, cast_type(data_type)?, names)?
@@ -51,7 +53,7 @@ impl Binder<'_> {
         &self,
         columns: &[&Ast],
         text: &Ast,
-        is_boolean: bool,
+        mode: &str,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         // Only checks, defaults and generated columns are bound without both.
@@ -88,10 +90,58 @@ impl Binder<'_> {
             SqlError::new(codes::NO_FULLTEXT_INDEX, "Can't find FULLTEXT index matching the column list")
         })?;
         let tokenizer = Tokenizer { parser, collation: schema.columns[usize::from(found[0].1)].collator() };
-        let syntax = Datum::Binary(Syntax { tokenizer, is_boolean }.to_bytes().to_vec());
+        let syntax =
+            Datum::Binary(Syntax { tokenizer, is_boolean: mode == MATCH_BOOLEAN }.to_bytes().to_vec());
         let head = [Datum::UInt(schema.id.0.into()), Datum::UInt(index.0.into()), syntax];
-        let search = NamedFunction::call_of(SEARCH, head.iter().map(constant).chain([text]).collect());
-        Ok(NamedFunction::call_of(MATCH, [search].into_iter().chain(columns).collect()))
+        let score = |text: Expr, columns: Vec<Expr>| {
+            let search = NamedFunction::call_of(SEARCH, head.iter().map(constant).chain([text]).collect());
+            NamedFunction::call_of(MATCH, [search].into_iter().chain(columns).collect())
+        };
+        if mode != MATCH_EXPANDED {
+            return Ok(score(text, columns));
+        }
+        let has_subquery = contains(&text, &|part| matches!(part, Expr::Given(..) | Expr::Among(..)));
+        super::refuse([(has_subquery, "a subquery in a search WITH QUERY EXPANSION")])?;
+        let indexed = schema.search_index(index).into_iter().flat_map(|index| &index.columns);
+        let own: Vec<Expr> = indexed.map(|&at| Expr::Column(at.into(), table.sql_type(at.into()))).collect();
+        let rows = self.text_of_rows(table, score(text.clone(), own.clone()), own, names)?;
+        Ok(score(
+            NamedFunction::call_of(twofold_expr::search::EXPANDED, vec![constant(&head[2]), text, rows]),
+            columns,
+        ))
+    }
+
+    /// A subquery for the text in some columns of the rows that satisfy a condition.
+    fn text_of_rows(
+        &self,
+        table: &BoundTable,
+        condition: Expr,
+        columns: Vec<Expr>,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let text =
+            Expr::Call(Function::ConcatWs, [constant(&" ".into())].into_iter().chain(columns).collect());
+        let aggregate = json::joined(text, b" ");
+        let expr = Expr::Column(0, aggregate.sql_type(&[]));
+        let select = Select {
+            filter: Some(condition),
+            group: Some(Group {
+                aggregates: vec![aggregate],
+                keys: Vec::new(),
+                collations: Vec::new(),
+                having: None,
+                rollup: false,
+                applied: Vec::new(),
+            }),
+            output: vec![Output {
+                name: String::new(),
+                expr,
+                column: None,
+                coercibility: Coercibility::Coercible,
+            }],
+            ..Select::of(From::of_table(table.clone()))
+        };
+        self.answer(select, names, Answer::Value, None)
     }
 
     fn array_cast(&self, document: &Ast, element: SqlType, names: &Names<'_>) -> Result<Expr, SqlError> {

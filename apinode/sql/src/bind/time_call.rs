@@ -218,3 +218,8 @@ fn odbc_unit(unit: &Ast) -> Result<String, SqlError> {
 fn unit_name(name: &str) -> Result<Expr, SqlError> {
     Unit::from_name(name).map(|_| constant(&name.into())).ok_or_else(|| no_unit(name))
 }
+
+/// Whether it is a call of YEAR, to which a view gives the type YEAR.
+pub(super) fn is_year(expr: &Expr) -> bool {
+    matches!(expr, Expr::Call(Function::Part, arguments) if matches!(&arguments[0], Expr::Constant(Datum::Text(field), _) if field == "year"))
+}

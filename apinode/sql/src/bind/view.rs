@@ -343,13 +343,21 @@ impl<'a> Binder<'a> {
             // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
             let is_stored = !column.declared.is_empty() && SqlType::of_column(&column) == *sql_type;
             let collator = column.collator();
-            column.declared =
-                if is_stored { declared_type(&column) } else { within_decimal_limits(*sql_type).to_string() };
-            Column {
-                name: name.clone(),
-                nullable: select.describe(output, *sql_type).nullable,
-                ..column.with_collator(collator)
+            let (described, counts) =
+                (select.describe(output, *sql_type), column.attributes().auto_increment);
+            if super::time_call::is_year(&output.expr) {
+                column.column_type = SqlType::Year.column_type();
             }
+            column.declared = match output.expr {
+                _ if is_stored => declared_type(&column),
+                _ if described.details.is_geometry => super::geometry::type_name(&output.expr).into(),
+                _ if super::time_call::is_year(&output.expr) => SqlType::Year.to_string(),
+                _ => within_decimal_limits(*sql_type).to_string(),
+            };
+            if counts || !is_stored && !described.nullable && !sql_type.is_long() && !sql_type.is_temporal() {
+                column.default = self.implied_value(&column).ok();
+            }
+            Column { name: name.clone(), nullable: described.nullable, ..column.with_collator(collator) }
         };
         made.columns.iter().enumerate().map(column).collect()
     }

@@ -349,7 +349,7 @@ impl<'a> Printer<'a> {
                 let lateral = if *lateral { "lateral " } else { "" };
                 Ok(format!("{lateral}({}) {}", self.query(subquery, Labels::All)?, alias_text(alias)))
             }
-            ast::TableFactor::Table { name, alias, index_hints, .. } => {
+            ast::TableFactor::Table { name, alias, index_hints, partitions, .. } => {
                 let (database, own) =
                     match (view.meanings.objects.get(&address(name)), &super::identifiers(name)?[..]) {
                         (Some(TableName { database, table }), _) => (Some(&**database), &**table),
@@ -357,6 +357,10 @@ impl<'a> Printer<'a> {
                         _ => return Err(unprintable()),
                     };
                 let mut text = view.qualified(database, own);
+                if !partitions.is_empty() {
+                    text +=
+                        &format!(" PARTITION ({})", joined(partitions, ",", |name| Ok(quoted(&name.value)))?);
+                }
                 if let Some(alias) = alias.as_ref().filter(|alias| alias.name.value != own) {
                     text += &format!(" {}", alias_text(alias));
                 }

@@ -219,6 +219,17 @@ impl Binder<'_> {
         over: &ast::WindowType,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
+        self.windowed(name, over, names, |names| self.window_function(name, call, names))
+    }
+
+    /// The value of the function that `bind` returns, over a window.
+    pub(super) fn windowed(
+        &self,
+        name: &str,
+        over: &ast::WindowType,
+        names: &Names<'_>,
+        bind: impl FnOnce(&Names<'_>) -> Result<WindowFunction, SqlError>,
+    ) -> Result<Expr, SqlError> {
         let (Some(named), Some(query)) = (names.windows, names.frame) else {
             return Err(match names.clause {
                 PARTITION_BY | ORDER_BY => SqlError::new(
@@ -232,7 +243,7 @@ impl Binder<'_> {
             });
         };
         let names = Names { windows: None, ..*names };
-        let function = self.window_function(name, call, &names)?;
+        let function = bind(&names)?;
         let (partition, order, frame) = match over {
             ast::WindowType::NamedWindow(name) => self.window(Definition::named(name, named, 0)?, &names)?,
             ast::WindowType::WindowSpec(clauses) => {

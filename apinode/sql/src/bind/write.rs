@@ -1,17 +1,21 @@
 //! INSERT, REPLACE, UPDATE, DELETE.
 
+use std::collections::BTreeMap;
+
 use sqlparser::ast;
 
 use super::{
     Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName, access::row_expressions,
-    modify::not_updatable, names::Names, refuse, subquery::Frame, syntax_error, upsert::name_new_row,
+    modify::not_updatable, names::Names, partition_rows::selection_of, refuse, subquery::Frame, syntax_error,
+    upsert::name_new_row,
 };
 use crate::{
     error::{SqlError, codes},
-    expression::Expr,
+    expression::{Conversion, Expr},
     parse::rows::PlainRows,
     plan::rows,
     privilege::{Privilege, Privileges},
+    types::SqlType,
 };
 
 /// What comes of a row whose key is there already.
@@ -135,7 +139,7 @@ impl Binder<'_> {
             overwrite,
             source,
             assignments,
-            partitioned,
+            partitioned: _,
             after_columns,
             has_table_keyword,
             on,
@@ -152,7 +156,6 @@ impl Binder<'_> {
             multi_table_else_clause,
         } = insert;
         refuse([
-            (partitioned.is_some(), "PARTITION"),
             (returning.is_some(), "RETURNING"),
             (priority.is_some(), "LOW_PRIORITY, DELAYED and HIGH_PRIORITY"),
             (table_alias.is_some(), "an alias for the table of an INSERT"),
@@ -177,7 +180,8 @@ impl Binder<'_> {
         let needed = Privilege::Insert
             | Privileges::from(Privilege::Delete).when(*replace_into)
             | Privileges::from(Privilege::Update).when(on.is_some());
-        let table = self.written_table(&name, None, "INSERT", needed)?;
+        let table = self.inserted_table(&name, &inserted_names(columns, assignments), needed)?;
+        self.check_selected(&table, &self.parsed.mysql.written_partitions)?;
         let frame = Frame::default();
         let from = From::of_table(table.clone());
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
@@ -319,6 +323,15 @@ impl Binder<'_> {
         if !is_plain_table(table) {
             return self.joined_update(update, parent);
         }
+        if let Some(view) = self.target_view(&table.relation, Privilege::Update, parent)? {
+            return self.change_through(
+                view,
+                Some(assignments),
+                (selection.as_ref(), order_by, limit.as_ref()),
+                parent,
+            );
+        }
+        let selected = selection_of(&table.relation);
         let (name, table) = self.written(&table.relation, Privilege::Update, parent)?;
         let (from, frame) = (From::of_table(table.clone()), Frame { parent, ..Frame::default() });
         frame.width.set(Some(from.width()));
@@ -334,16 +347,25 @@ impl Binder<'_> {
         let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
-        refuse_stale_subqueries(&table, &assignments, &applied)?;
         let values = assignments.iter().filter_map(|(_, value)| value.as_ref());
         self.require_reading(
             &name,
             &table,
             row_expressions(filter.as_ref(), &order, &applied).chain(values),
         )?;
+        let filter = self.within_partitions(filter, &table, selected)?;
+        self.check_selected(&table, selected)?;
         let update =
             Update { assignments, given, applied, filter, order, limit, table, ignore: self.parsed.ignore };
-        Ok(self.with_stored_values(Statement::Update(Box::new(update))))
+        self.finish_update(update)
+    }
+
+    pub(super) fn finish_update(&self, update: Update) -> Result<Statement, SqlError> {
+        let mut statement = self.with_stored_values(Statement::Update(Box::new(update)));
+        if let Statement::Update(update) = &mut statement {
+            feed_subqueries(update)?;
+        }
+        Ok(statement)
     }
 
     pub(super) fn delete(
@@ -365,9 +387,18 @@ impl Binder<'_> {
         } = delete;
         refuse([(returning.is_some(), "RETURNING"), (output.is_some(), "this form of DELETE")])?;
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
+        let selected = from.first().map_or(&[][..], |table| selection_of(&table.relation));
         let is_limited = !order_by.is_empty() || limit.is_some();
         let (name, table) = match (&tables[..], &from[..], using) {
             ([], [table], None) if is_plain_table(table) => {
+                if let Some(view) = self.target_view(&table.relation, Privilege::Delete, parent)? {
+                    return self.change_through(
+                        view,
+                        None,
+                        (selection.as_ref(), order_by, limit.as_ref()),
+                        parent,
+                    );
+                }
                 self.written(&table.relation, Privilege::Delete, parent)?
             }
             ([_, ..], _, None) if !is_limited => {
@@ -392,6 +423,7 @@ impl Binder<'_> {
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
         self.require_reading(&name, &table, row_expressions(filter.as_ref(), &order, &applied))?;
+        let filter = self.within_partitions(filter, &table, selected)?;
         Ok(Statement::Delete(Box::new(Delete {
             given,
             applied,
@@ -403,7 +435,7 @@ impl Binder<'_> {
         })))
     }
 
-    /// The target of an UPDATE or DELETE: the name of its table or view, and the table that changes.
+    /// The target of an UPDATE or DELETE: its name, and the table.
     fn written(
         &self,
         relation: &ast::TableFactor,
@@ -415,30 +447,22 @@ impl Binder<'_> {
             return Err(not_updatable(&source.alias, verb));
         }
         match self.named(relation)? {
-            Some((name, alias)) => {
-                self.written_table(&name, alias, verb, needed.into()).map(|table| (name, table))
-            }
+            Some((name, alias)) => self.written_table(&name, alias, needed.into()).map(|table| (name, table)),
             None => Err(SqlError::new(codes::NO_TABLES_USED, "No tables used")),
         }
     }
 
     /// A table whose rows change.
-    fn written_table(
+    pub(super) fn written_table(
         &self,
         name: &TableName,
         alias: Option<String>,
-        verb: &str,
         needed: Privileges,
     ) -> Result<BoundTable, SqlError> {
         self.check_writable(name)?;
         self.require_on_some_column(needed, name)?;
-        match self.expand_view(name)? {
-            Some(made) => self.view_as_table(name.clone(), alias, made, verb, needed),
-            None => {
-                self.restrict_to_columns(name);
-                self.table_of(name.clone(), alias)
-            }
-        }
+        self.restrict_to_columns(name);
+        self.table_of(name.clone(), alias)
     }
 
     /// The tables of the system change by statements of our own alone, which are no connection's.
@@ -451,7 +475,7 @@ impl Binder<'_> {
     }
 
     /// Which rows are meant.
-    fn which(
+    pub(super) fn which(
         &self,
         names: &Names<'_>,
         selection: Option<&ast::Expr>,
@@ -465,6 +489,19 @@ impl Binder<'_> {
         let order = self.order_list(order_by, &names("order clause"))?;
         Ok((filter, order, self.count(limit)?))
     }
+}
+
+/// The columns that an INSERT names.
+fn inserted_names<'i>(columns: &'i [ast::ObjectName], assignments: &'i [ast::Assignment]) -> Vec<&'i str> {
+    let assigned = assignments.iter().filter_map(|assignment| match &assignment.target {
+        ast::AssignmentTarget::ColumnName(name) => Some(name),
+        ast::AssignmentTarget::Tuple(_) => None,
+    });
+    columns
+        .iter()
+        .chain(assigned)
+        .filter_map(|name| Some(name.0.last()?.as_ident()?.value.as_str()))
+        .collect()
 }
 
 /// The row with this number of an INSERT has more or fewer values than there are columns.
@@ -518,22 +555,44 @@ pub(super) fn reads(expr: &Expr, wanted: impl Fn(usize) -> bool) -> bool {
     found
 }
 
-/// Subqueries run before a row's assignments, so they cannot see an earlier assignment as they would in MySQL.
-fn refuse_stale_subqueries(
-    table: &BoundTable,
-    assignments: &[(usize, Option<Expr>)],
-    applied: &[Apply],
-) -> Result<(), SqlError> {
-    let mut assigned = vec![false; table.columns.len()];
-    for (column, value) in assignments {
-        let is_assigned = |column: usize| assigned.get(column) == Some(&true);
-        let is_stale = |column: usize| {
-            let apply = column.checked_sub(assigned.len()).and_then(|place| applied.get(place));
-            apply.is_some_and(|apply| apply.inputs().any(|input| reads(input, is_assigned)))
+/// The nodes of assigned values that one expression may repeat.
+const REPEATED_SIZE_MAX: usize = 1024;
+
+/// Subqueries run before a row's assignments. To let them see earlier assignments as in MySQL, this gives them the assigned values.
+fn feed_subqueries(update: &mut Update) -> Result<(), SqlError> {
+    if update.applied.is_empty() {
+        return Ok(());
+    }
+    let (table, width) = (&update.table, update.table.columns.len());
+    // The new value of each assigned column, as an expression of the old row; `None` if that cannot be repeated.
+    let mut assigned = BTreeMap::<usize, Option<Expr>>::new();
+    for (column, value) in &update.assignments {
+        let of_old_row = |expr: &Expr| {
+            let is_known = !reads(expr, |read| assigned.get(&read) == Some(&None));
+            let mut size = 0;
+            expr.each_column(&mut |read| {
+                size += assigned.get(&read).into_iter().flatten().map(Expr::size).sum::<usize>()
+            });
+            (is_known && size <= REPEATED_SIZE_MAX).then(|| {
+                expr.with_columns(&|read, of| {
+                    assigned.get(&read).cloned().flatten().unwrap_or(Expr::Column(read, of))
+                })
+            })
         };
-        let stale = value.as_ref().is_some_and(|value| reads(value, is_stale));
-        refuse([(stale, "a subquery in SET that reads a column assigned before it")])?;
-        assigned[*column] = true;
+        for (place, apply) in update.applied.iter_mut().enumerate() {
+            if value.as_ref().is_some_and(|value| reads(value, |read| read == width + place)) {
+                for input in apply.inputs_mut() {
+                    *input = of_old_row(input).ok_or_else(|| {
+                        SqlError::not_supported("a subquery in SET that reads a column assigned before it")
+                    })?;
+                }
+            }
+        }
+        let (declared, sql_type) = (table.columns[*column], table.sql_type(*column));
+        let is_plain =
+            !matches!(sql_type, SqlType::Enum(_) | SqlType::Timestamp(_)) && declared.format.digits.is_none();
+        let new = value.as_ref().filter(|value| is_plain && !value.is_volatile()).and_then(of_old_row);
+        assigned.insert(*column, new.map(|new| Expr::Convert(Box::new(new), Conversion::Store(sql_type))));
     }
     Ok(())
 }

@@ -160,6 +160,16 @@ pub trait Backend {
     /// Keeps a plan alive for [`super::PLAN_LIFETIME`], if there is room, so that its statement can use it again.
     fn retain_plan(&mut self, _plan: &Rc<crate::plan::query::Query>) {}
 
+    /// `auto_increment_increment` and `auto_increment_offset`, unless ids are consecutive.
+    #[doc(hidden)]
+    fn id_series(&self) -> Option<(u64, u64)> {
+        None
+    }
+
+    /// Records how many rows of a batch of LOAD DATA a CHECK constraint has rejected.
+    #[doc(hidden)]
+    fn note_rejected(&mut self, _rows: u64) {}
+
     /// The cluster's number among active-active sites, as the session reports it.
     fn site(&self) -> Option<u8> {
         None

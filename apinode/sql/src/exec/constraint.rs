@@ -16,8 +16,15 @@ use crate::{
 
 /// Whether the error is a constraint violation, for which IGNORE skips the row.
 pub(super) fn is_violation(error: &SqlError) -> bool {
-    [codes::NO_REFERENCED_ROW, codes::ROW_IS_REFERENCED, codes::CHECK_VIOLATED, codes::CHECK_OPTION_FAILED]
-        .contains(&error.code)
+    [
+        codes::NO_REFERENCED_ROW,
+        codes::ROW_IS_REFERENCED,
+        codes::CHECK_VIOLATED,
+        codes::CHECK_OPTION_FAILED,
+        codes::NO_PARTITION_FOR_VALUE,
+        codes::OUTSIDE_SELECTED_PARTITIONS,
+    ]
+    .contains(&error.code)
 }
 
 impl Env<'_> {

@@ -122,7 +122,15 @@ pub(super) async fn explain<'e>(
         for subquery in &query.subqueries {
             table.add_block(&subquery.plan, "SUBQUERY");
         }
-        (COLUMNS.map(|(name, sql_type)| ResultColumn::computed(name, sql_type)).into(), table.rows)
+        match env.extras.explains_as_json {
+            true => (
+                vec![ResultColumn::computed("EXPLAIN", SqlType::Text(u32::MAX))],
+                vec![vec![super::explain_json::document(&table.rows)]],
+            ),
+            false => {
+                (COLUMNS.map(|(name, sql_type)| ResultColumn::computed(name, sql_type)).into(), table.rows)
+            }
+        }
     };
     writer.begin(&columns);
     for row in rows {

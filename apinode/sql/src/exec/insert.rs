@@ -115,6 +115,9 @@ pub(super) async fn insert<'e>(
             context.assign_id(tally.first_generated.or(context.assigned_id()));
             result?;
             tally.written().for_each(|(counter, rows)| env.backend.count_rows(counter, rows));
+            if context.loaded_rows.is_some() {
+                env.backend.note_rejected(tally.rejected);
+            }
             return Ok(done);
         };
         // A growing margin outruns a client that keeps storing ascending ids.
@@ -191,6 +194,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             NewRows::Select(_) => None,
         };
         let id_column = insert.table.columns.iter().position(|column| column.auto_increment);
+        let series = env.backend.id_series();
         let site = match insert.table.schema.role() {
             Role::Active { site, .. } => Some(site),
             // Drivers compute the keys of every table from the same `auto_increment_increment`.
@@ -204,7 +208,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             query,
             now,
             id_column: id_column.map(|column| (column, type_max(insert.table.sql_type(column)))),
-            ids: StatementIds::new(count).at_site(site),
+            ids: StatementIds::new(count).in_series(series).at_site(site),
             id_is_key: id_column
                 .is_some_and(|column| insert.table.schema.primary_key.contains(&(column as u16))),
             row_id_column: insert
@@ -307,8 +311,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
             if insert.conflict != Conflict::Ignore && !self.env.extras.ignores {
                 return Err(error);
             }
+            self.tally.skip(id, &error);
             self.env.context.warnings.borrow_mut().push(Level::Warning, error);
-            self.tally.count(id, Effect::Ignored);
             return Ok(());
         }
         let row = NewRow { values: &values, carried, id, key_is_generated, number };
@@ -426,8 +430,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
             });
             let (code, existed, changed) = match result {
                 Err(error) if skips_violations(self.insert) && is_violation(&error) => {
+                    self.tally.skip(id, &error);
                     self.env.context.warnings.borrow_mut().push(Level::Warning, error);
-                    self.tally.count(id, Effect::Ignored);
                     continue;
                 }
                 result => head(result?)?,

@@ -17,6 +17,7 @@ mod cursor;
 mod distinct;
 mod duplicate_entry;
 mod explain;
+mod explain_json;
 mod first_unlocked;
 mod global_index;
 mod hash_table;
@@ -68,6 +69,7 @@ use twofold_proto::{error::Error, failure::Failure};
 
 #[doc(hidden)]
 pub use self::backend::LockUse;
+pub(crate) use self::rebuild::uncovered_rows;
 #[doc(hidden)]
 pub use self::sample::current as table_statistics;
 pub use self::{

@@ -27,8 +27,8 @@ use super::{
 };
 use crate::{
     bind::{Conversion, is_keyless},
-    error::SqlError,
-    expression::Context,
+    error::{SqlError, codes},
+    expression::{Context, Expr},
 };
 
 /// The rows, and their bytes, at which writes to the shadow are sent.
@@ -109,6 +109,10 @@ pub struct Rebuild {
     pub now: i64,
 }
 
+pub(crate) fn uncovered_rows() -> SqlError {
+    SqlError::new(codes::NO_PARTITION_FOR_VALUE, "Table has no partition for some existing values")
+}
+
 impl Rebuild {
     /// Runs the rebuild, and returns the number of rows in the first copy.
     ///
@@ -116,8 +120,19 @@ impl Rebuild {
     /// If a row cannot be converted, or the cluster fails. The caller then releases the lock and drops the shadow. The old
     /// table is intact unless the error says that the outcome is unknown.
     pub async fn run(&self, context: &Context<'_>, host: &mut dyn RebuildHost) -> Result<usize, SqlError> {
+        self.run_checking(None, context, host).await
+    }
+
+    /// Like [`Rebuild::run`]. Each new row must satisfy `coverage`, the condition of the table's logical partitions.
+    pub(crate) async fn run_checking(
+        &self,
+        coverage: Option<&Expr>,
+        context: &Context<'_>,
+        host: &mut dyn RebuildHost,
+    ) -> Result<usize, SqlError> {
         let (conversion, old) = (&self.conversion, &self.conversion.old.schema);
-        let converter = Converter::new(conversion, context, self.now, host.first_id());
+        let mut converter = Converter::new(conversion, context, self.now, host.first_id());
+        converter.coverage = coverage;
         let is_online = !self.blocks_writes && converter.is_repeatable();
         let mut copier = Copier { converter, host, pending: Vec::new(), pending_bytes: 0 };
         if !is_online {

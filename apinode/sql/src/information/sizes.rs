@@ -27,6 +27,14 @@ pub struct TableSize {
 }
 
 impl TableSize {
+    fn put(&self, positions: [Option<usize>; SIZE_COLUMNS.len()], row: &mut [Datum]) {
+        let average = self.data_bytes.checked_div(self.rows).unwrap_or(0);
+        let values = [self.rows, average, self.data_bytes, self.index_bytes, 0, 0];
+        for (position, value) in positions.into_iter().flatten().zip(values) {
+            row[position] = Datum::UInt(value);
+        }
+    }
+
     /// `usage` and `disk_bytes` count all `replicas`.
     pub fn new(schema: &Schema, usage: &TableUsage, disk_bytes: u64, replicas: u64) -> TableSize {
         let pages = |bytes: u64| (bytes / replicas.max(1)).div_ceil(PAGE_BYTES).max(1) * PAGE_BYTES;
@@ -42,7 +50,7 @@ impl TableSize {
     }
 }
 
-fn position(view: View, column: &str) -> Option<usize> {
+pub(crate) fn position(view: View, column: &str) -> Option<usize> {
     view.columns().iter().position(|(name, _)| name == column)
 }
 
@@ -64,16 +72,21 @@ pub fn reads_cardinality(view: View, is_read: &[bool]) -> bool {
 /// Completes rows of `TABLES` or `PARTITIONS`.
 pub fn add_sizes(view: View, rows: &mut [Vec<Datum>], sizes: &BTreeMap<TableName, TableSize>) {
     let positions = SIZE_COLUMNS.map(|column| position(view, column));
-    // The rows of logical partitions are not counted separately.
     for row in rows.iter_mut().filter(|row| view != View::Partitions || row[3].is_null()) {
-        let Some(size) = sizes.get(&TableName { database: row[1].text(), table: row[2].text() }) else {
-            continue;
-        };
-        let average = size.data_bytes.checked_div(size.rows).unwrap_or(0);
-        let values = [size.rows, average, size.data_bytes, size.index_bytes, 0, 0];
-        for (position, value) in positions.into_iter().flatten().zip(values) {
-            row[position] = Datum::UInt(value);
+        if let Some(size) = sizes.get(&TableName { database: row[1].text(), table: row[2].text() }) {
+            size.put(positions, row);
         }
+    }
+}
+
+/// Completes the rows of one table's logical partitions, which have these numbers of rows. Each gets its share of the table's bytes.
+pub(crate) fn add_partition_sizes(rows: &mut [Vec<Datum>], counts: &[u64], table: TableSize) {
+    let (positions, total) =
+        (SIZE_COLUMNS.map(|column| position(View::Partitions, column)), counts.iter().sum::<u64>());
+    for (row, &rows) in rows.iter_mut().zip(counts) {
+        let share = |bytes: u64| ((bytes / PAGE_BYTES * rows / total.max(1)).max(1) * PAGE_BYTES).min(bytes);
+        TableSize { rows, data_bytes: share(table.data_bytes), index_bytes: share(table.index_bytes) }
+            .put(positions, row);
     }
 }
 

@@ -28,6 +28,18 @@ impl Scanner<'_> {
     }
 }
 
+/// The options that describe every account: passwords neither expire nor have a history.
+const NO_PASSWORD_POLICY: [&str; 6] = [
+    "PASSWORD EXPIRE NEVER",
+    "PASSWORD EXPIRE DEFAULT",
+    "PASSWORD HISTORY DEFAULT",
+    "PASSWORD REUSE INTERVAL DEFAULT",
+    "PASSWORD REQUIRE CURRENT DEFAULT",
+    "PASSWORD REQUIRE CURRENT OPTIONAL",
+];
+const PASSWORD_LIMITS: [&str; 4] =
+    ["PASSWORD HISTORY", "PASSWORD REUSE INTERVAL", "FAILED_LOGIN_ATTEMPTS", "PASSWORD_LOCK_TIME"];
+
 impl Parser<'_> {
     /// Ends a statement about users. A further word is one of MySQL's many options, as likely as a mistake.
     pub(super) fn account_statement(&self, statement: AccountStatement) -> Parse<Syntax> {
@@ -145,6 +157,17 @@ impl Parser<'_> {
         }
     }
 
+    /// Passes one of these limits if its value is 0, which turns it off.
+    fn take_unlimited(&mut self, limits: &[&'static str]) -> bool {
+        let mut ahead = self.scanner;
+        let is_off = ahead.take_any(limits) && ahead.token() == b"0";
+        if is_off {
+            self.scanner = ahead.advanced();
+            self.take("DAY");
+        }
+        is_off
+    }
+
     /// `[REQUIRE {SSL | NONE}] [WITH limit …] [ACCOUNT {LOCK | UNLOCK}]`
     fn account_options(&mut self) -> Parse<Options> {
         const LIMITS: [&str; 3] = ["MAX_USER_CONNECTIONS", "MAX_OPERATIONS_PER_SECOND", "MAX_MEMORY"];
@@ -157,6 +180,10 @@ impl Parser<'_> {
         let mut options = Options { require_tls, ..Options::default() };
         let mut has_more = self.take("WITH");
         while has_more {
+            if self.take_unlimited(&HOURLY) {
+                has_more = self.is_any(&LIMITS) || self.is_any(&HOURLY);
+                continue;
+            }
             self.refuse(&HOURLY, "hourly limits: use MAX_OPERATIONS_PER_SECOND")?;
             let limit = match self.expect_one(&LIMITS)? {
                 "MAX_USER_CONNECTIONS" => &mut options.max_connections,
@@ -166,8 +193,13 @@ impl Parser<'_> {
             *limit = Some(self.integer()?);
             has_more = self.is_any(&LIMITS) || self.is_any(&HOURLY);
         }
-        self.parsed.mysql.account.is_locked =
-            self.choose(&[("ACCOUNT LOCK", true), ("ACCOUNT UNLOCK", false)]);
+        loop {
+            if let is_locked @ Some(_) = self.choose(&[("ACCOUNT LOCK", true), ("ACCOUNT UNLOCK", false)]) {
+                self.parsed.mysql.account.is_locked = is_locked;
+            } else if !self.take_any(&NO_PASSWORD_POLICY) && !self.take_unlimited(&PASSWORD_LIMITS) {
+                break;
+            }
+        }
         Ok(options)
     }
 }

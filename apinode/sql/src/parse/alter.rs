@@ -138,21 +138,8 @@ impl Lock {
 }
 
 /// Clauses that MySQL has and Twofold does not, by their first words.
-const REFUSED: [&str; 13] = [
-    "COALESCE PARTITION",
-    "EXCHANGE PARTITION",
-    "ANALYZE PARTITION",
-    "CHECK PARTITION",
-    "OPTIMIZE PARTITION",
-    "REBUILD PARTITION",
-    "REPAIR PARTITION",
-    "DISCARD",
-    "IMPORT",
-    "WITH VALIDATION",
-    "WITHOUT VALIDATION",
-    "SECONDARY_LOAD",
-    "SECONDARY_UNLOAD",
-];
+const REFUSED: [&str; 6] =
+    ["DISCARD", "IMPORT", "WITH VALIDATION", "WITHOUT VALIDATION", "SECONDARY_LOAD", "SECONDARY_UNLOAD"];
 
 const CONSTRAINT_KINDS: [(&str, ConstraintKind); 3] = [
     ("CHECK", ConstraintKind::Check),
@@ -169,12 +156,27 @@ impl Parser<'_> {
     pub(super) fn alter_table(&mut self) -> Parse<Syntax> {
         self.refuse_conditions()?;
         let (name, mut clauses) = (self.object_name()?, Vec::new());
+        if self.advanced().is("PARTITION")
+            && let Some(verb) = self.take_one(&["ANALYZE", "CHECK", "OPTIMIZE", "REPAIR"])
+        {
+            return self.maintain_partitions(verb, name);
+        }
         if !self.is_at_end() && !self.is_any(&["PARTITION BY", "REMOVE PARTITIONING"]) {
             self.list(|parser| parser.alter_clause(&mut clauses))?;
         }
         clauses.extend(self.take("REMOVE PARTITIONING").then_some(Clause::RemovePartitioning));
         self.partition_by()?;
         Ok(syntax(Alter::Table(name, clauses)))
+    }
+
+    /// `PARTITION {ALL | name, …}`. Partitions have no storage of their own, so this is the statement for the whole table.
+    fn maintain_partitions(&mut self, verb: &str, table: ast::ObjectName) -> Parse<Syntax> {
+        self.expect("PARTITION")?;
+        self.no_binlog();
+        let names = self.partition_names()?;
+        let whole = super::parse(&format!("{verb} TABLE {table}"))?;
+        self.parsed.mysql.maintained = Some((table, names));
+        Ok(whole.statement)
     }
 
     /// `[name] options`

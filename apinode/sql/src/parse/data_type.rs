@@ -85,6 +85,12 @@ impl<'t> Parser<'t> {
 
     /// The target of CAST or CONVERT, with its character set.
     pub(super) fn cast_type(&mut self) -> Parse<(DataType, Option<ObjectName>)> {
+        if self.take_any(&["NCHAR", "NATIONAL CHAR", "NATIONAL CHARACTER"]) {
+            let length = self.is("(").then(|| self.parenthesized(|parser| parser.integer())).transpose()?;
+            let length =
+                length.map(|length| sqlparser::ast::CharacterLength::IntegerLength { length, unit: None });
+            return Ok((DataType::Char(length), Some(sqlparser::ast::Ident::new("utf8mb3").into())));
+        }
         let (data_type, charset) = (self.data_type()?, self.type_charset()?);
         self.refuse(&["BINARY"], "the attribute BINARY in a cast: use COLLATE")?;
         if charset.is_some() {

@@ -20,11 +20,14 @@ use super::{
 use crate::sql_mode::SqlMode;
 
 /// Operators on a path from the root of an expression to a leaf. Binding and evaluation recurse this deep.
-const HEIGHT_MAX: usize = 256;
+const HEIGHT_MAX: usize = 1100;
 /// AND or OR operators in one chain.
-const CHAIN_MAX: usize = 1024;
+const CHAIN_MAX: usize = 65_536;
 /// Opening parentheses in a row. The canonical text of a chain of operators begins with one for each.
 pub(super) const PARENTHESES_MAX: usize = HEIGHT_MAX + DEPTH_MAX;
+
+/// The levels of parentheses that have nodes in the syntax tree.
+const KEPT_PARENTHESES_MAX: usize = 48;
 
 /// The state of the expressions that are in progress.
 #[derive(Default)]
@@ -241,7 +244,7 @@ impl Parser<'_> {
             let (expr, height) = (left.expr, left.height);
             let node = self.measured(|parser| match parser.at_subquery() {
                 true => Ok(Expr::InSubquery { expr, subquery: parser.subquery()?, negated }),
-                false => Ok(Expr::InList { expr, list: parser.parenthesized_list(Self::expr)?, negated }),
+                false => Ok(Expr::InList { expr, list: parser.in_list()?, negated }),
             })?;
             Node::above(height.max(node.height), *node.expr)
         } else if self.take("BETWEEN") {
@@ -392,7 +395,7 @@ impl Parser<'_> {
                 let first = parser.expr()?;
                 Ok(match parser.list_after(",", Self::expr)? {
                     rest if !rest.is_empty() => Expr::Tuple([first].into_iter().chain(rest).collect()),
-                    _ if depth < DEPTH_MAX => Expr::Nested(Box::new(first)),
+                    _ if depth < KEPT_PARENTHESES_MAX => Expr::Nested(Box::new(first)),
                     // The shape of the tree has the grouping, and a node would add to the recursion of its readers.
                     _ => first,
                 })

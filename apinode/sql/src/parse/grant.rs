@@ -27,7 +27,7 @@ impl Parser<'_> {
 
     /// The rest of REVOKE.
     pub(super) fn revoke(&mut self) -> Parse<Syntax> {
-        self.refuse(&["IF EXISTS"], "REVOKE IF EXISTS")?;
+        self.parsed.mysql.account.ignores_missing_grant = self.take("IF EXISTS");
         if self.lists_roles("FROM") {
             return self.revoke_roles();
         }
@@ -39,6 +39,7 @@ impl Parser<'_> {
         };
         self.expect("FROM")?;
         let users = self.accounts()?;
+        self.parsed.mysql.account.ignores_missing_user = self.take("IGNORE UNKNOWN USER");
         self.account_statement(AccountStatement::Revoke { privileges, users })
     }
 

@@ -49,7 +49,7 @@ impl Parser<'_> {
         let replace = self.take_one(&["IGNORE", "REPLACE"]) == Some("REPLACE");
         self.expect("INTO TABLE")?;
         let table = self.object_name()?;
-        self.refuse(&["PARTITION"], "PARTITION")?;
+        self.parsed.mysql.written_partitions = self.partition_selection()?;
         let charset = self.take_charset().then(|| self.name_or_string()).transpose()?;
         self.refuse_named("LOAD DATA … ", &["COMPRESSION", "ROWS IDENTIFIED BY"])?;
         let format = self.file_format()?;

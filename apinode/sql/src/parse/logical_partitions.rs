@@ -1,18 +1,13 @@
-//! PARTITION BY RANGE and LIST, and the clauses of ALTER TABLE that manage such partitions.
+//! The named partitions of a table.
 //!
 //! These partitions do not place rows. Each is only a condition on a row's values.
 
 use std::fmt;
 
-use super::{
-    Parse, Parser,
-    scanner::{Scanner, string},
-    text::quoted,
-};
-use crate::{
-    error::{SqlError, codes},
-    sql_mode::SqlMode,
-};
+use sqlparser::ast::ObjectName;
+
+use super::{Parser, scanner::Scanner, text::quoted};
+use crate::{error::SqlError, sql_mode::SqlMode};
 
 pub(crate) const MAXVALUE: &str = "MAXVALUE";
 /// As in MySQL.
@@ -21,18 +16,30 @@ pub(crate) const PARTITIONS_MAX: usize = 8192;
 /// All expressions and values are SQL text.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct LogicalPartitions {
-    pub is_list: bool,
-    /// COLUMNS: the keys are columns of any type, and not one integer expression.
+    pub scheme: Scheme,
+    /// COLUMNS or KEY: the keys are columns of any type, and not one integer expression.
     pub has_columns: bool,
     pub keys: Vec<String>,
     pub partitions: Vec<Partition>,
+    /// How each partition is divided further.
+    pub subpartitions: Option<Box<LogicalPartitions>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scheme {
+    Range,
+    List,
+    /// HASH of an expression, or KEY of columns.
+    Hash {
+        is_linear: bool,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Partition {
     pub name: String,
     pub is_list: bool,
-    /// The tuples of a list, or the one that is the exclusive upper bound of a range.
+    /// The tuples of a list, or the one that is the exclusive upper bound of a range. A hash partition has none.
     pub tuples: Vec<Vec<String>>,
     pub comment: String,
 }
@@ -46,6 +53,11 @@ pub(crate) enum PartitionChange {
     /// `None` for ALL.
     Truncate(Option<Vec<String>>),
     Reorganize(Vec<String>, Vec<Partition>),
+    /// Adds this many hash partitions, or removes them if it is negative.
+    Resize(isize),
+    Exchange(String, ObjectName),
+    /// REBUILD, ANALYZE and the like, which act on the whole table.
+    Maintain(Option<Vec<String>>),
 }
 
 impl LogicalPartitions {
@@ -56,34 +68,76 @@ impl LogicalPartitions {
         parser.logical_partitions()
     }
 
-    pub fn method(&self) -> String {
-        format!(
-            "{}{}",
-            if self.is_list { "LIST" } else { "RANGE" },
-            if self.has_columns { " COLUMNS" } else { "" }
-        )
+    pub fn is_list(&self) -> bool {
+        self.scheme == Scheme::List
+    }
+
+    pub fn is_hashed(&self) -> bool {
+        matches!(self.scheme, Scheme::Hash { .. })
+    }
+
+    pub fn method(&self) -> &'static str {
+        match (self.scheme, self.has_columns) {
+            (Scheme::Range, false) => "RANGE",
+            (Scheme::Range, true) => "RANGE COLUMNS",
+            (Scheme::List, false) => "LIST",
+            (Scheme::List, true) => "LIST COLUMNS",
+            (Scheme::Hash { is_linear: false }, false) => "HASH",
+            (Scheme::Hash { is_linear: false }, true) => "KEY",
+            (Scheme::Hash { is_linear: true }, false) => "LINEAR HASH",
+            (Scheme::Hash { is_linear: true }, true) => "LINEAR KEY",
+        }
     }
 
     /// Holds for the rows of the partition at this position.
-    pub fn condition(&self, position: usize) -> String {
+    pub fn condition(&self, position: usize) -> Result<String, SqlError> {
         let tuples = &self.partitions[position].tuples;
-        match position.checked_sub(1) {
-            _ if self.is_list => self.among(tuples.iter()),
-            None => self.below(&tuples[0]),
-            Some(before) => format!(
-                "{} AND NOT {}",
-                self.below(&tuples[0]),
-                self.below(&self.partitions[before].tuples[0])
-            ),
+        Ok(match (self.scheme, position.checked_sub(1)) {
+            (Scheme::List, _) => self.among(tuples.iter()),
+            (Scheme::Range, None) => self.below(&tuples[0]),
+            (Scheme::Range, Some(before)) => {
+                format!(
+                    "{} AND NOT {}",
+                    self.below(&tuples[0]),
+                    self.below(&self.partitions[before].tuples[0])
+                )
+            }
+            // MySQL hashes the bytes of its own row format.
+            (Scheme::Hash { .. }, _) if self.has_columns => {
+                return Err(SqlError::not_supported("selecting a KEY partition"));
+            }
+            (Scheme::Hash { is_linear }, _) => format!("{} = {position}", self.hashed_position(is_linear)),
+        })
+    }
+
+    /// As in MySQL, NULL hashes like the smallest BIGINT.
+    fn hashed_position(&self, is_linear: bool) -> String {
+        let (key, count) = (&self.keys[0], self.partitions.len());
+        let mask = count.next_power_of_two() - 1;
+        match is_linear {
+            true => format!("IFNULL(IF({key} & {mask} < {count}, {key} & {mask}, {key} & {}), 0)", mask / 2),
+            false => {
+                format!("IFNULL(ABS(CAST({key} AS SIGNED) % {count}), {})", (i64::MIN % count as i64).abs())
+            }
         }
+    }
+
+    /// An expression for the position of a row's partition.
+    pub fn position(&self) -> Result<String, SqlError> {
+        if let (Scheme::Hash { is_linear }, false) = (self.scheme, self.has_columns) {
+            return Ok(self.hashed_position(is_linear));
+        }
+        let cases =
+            (0..self.partitions.len()).map(|at| Ok(format!(" WHEN {} THEN {at}", self.condition(at)?)));
+        Ok(format!("CASE{} END", cases.collect::<Result<String, SqlError>>()?))
     }
 
     /// Holds for the rows of any partition; `None` if that is every row.
     pub fn coverage(&self) -> Option<String> {
-        if self.is_list {
+        if self.is_list() {
             return Some(self.among(self.partitions.iter().flat_map(|partition| &partition.tuples)));
         }
-        let last = &self.partitions.last()?.tuples[0];
+        let last = self.partitions.last()?.tuples.first()?;
         (last[0] != MAXVALUE).then(|| self.below(last))
     }
 
@@ -116,6 +170,11 @@ impl LogicalPartitions {
 }
 
 impl Partition {
+    /// The hash partition that a mere count puts at this position.
+    pub fn numbered(position: usize) -> Partition {
+        Partition { name: format!("p{position}"), is_list: false, tuples: Vec::new(), comment: String::new() }
+    }
+
     /// Its values, as `information_schema.PARTITIONS` has them.
     pub fn description(&self) -> String {
         let tuple = |tuple: &Vec<String>| {
@@ -128,118 +187,32 @@ impl Partition {
 impl fmt::Display for LogicalPartitions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "PARTITION BY {} ({})", self.method(), self.keys.join(","))?;
-        for (position, partition) in self.partitions.iter().enumerate() {
+        if let Some(sub) = &self.subpartitions {
             write!(
                 f,
-                "{}PARTITION {} VALUES ",
-                if position == 0 { "\n(" } else { ",\n " },
-                quoted(&partition.name)
+                "\nSUBPARTITION BY {} ({})\nSUBPARTITIONS {}",
+                sub.method(),
+                sub.keys.join(","),
+                sub.partitions.len()
             )?;
+        }
+        if self.partitions.iter().enumerate().all(|(position, own)| *own == Partition::numbered(position)) {
+            return write!(f, "\nPARTITIONS {}", self.partitions.len());
+        }
+        for (position, partition) in self.partitions.iter().enumerate() {
+            write!(f, "{}PARTITION {}", if position == 0 { "\n(" } else { ",\n " }, quoted(&partition.name))?;
             match partition.description() {
-                values if self.is_list => write!(f, "IN ({values})")?,
-                values if values == MAXVALUE && !self.has_columns => write!(f, "LESS THAN {MAXVALUE}")?,
-                values => write!(f, "LESS THAN ({values})")?,
+                _ if self.is_hashed() => {}
+                values if self.is_list() => write!(f, " VALUES IN ({values})")?,
+                values if values == MAXVALUE && !self.has_columns => {
+                    write!(f, " VALUES LESS THAN {MAXVALUE}")?
+                }
+                values => write!(f, " VALUES LESS THAN ({values})")?,
             }
             if !partition.comment.is_empty() {
                 write!(f, " COMMENT = '{}'", partition.comment.replace('\\', "\\\\").replace('\'', "''"))?;
             }
         }
         f.write_str(")")
-    }
-}
-
-impl Parser<'_> {
-    /// `{RANGE | LIST} {(expression) | COLUMNS (column, …)} [PARTITIONS count] (partition, …)`
-    pub(super) fn logical_partitions(&mut self) -> Parse<LogicalPartitions> {
-        let method = self.expect_one(&["RANGE", "LIST"])?;
-        let has_columns = self.take_any(&["COLUMNS", "FIELDS"]);
-        let keys = match has_columns {
-            true => self.parenthesized_list(|parser| Ok(quoted(&parser.name()?)))?,
-            false => vec![self.parenthesized(Self::expression_source)?],
-        };
-        self.after("PARTITIONS", Self::literal)?;
-        self.refuse(&["SUBPARTITION"], "SUBPARTITION BY")?;
-        if !self.is("(") {
-            let text = format!("For {method} partitions each partition must be defined");
-            return Err(SqlError::new(codes::PARTITIONS_UNDEFINED, text));
-        }
-        Ok(LogicalPartitions {
-            is_list: method == "LIST",
-            has_columns,
-            keys,
-            partitions: self.partition_list()?,
-        })
-    }
-
-    /// Passes an expression, and returns its text.
-    pub(super) fn expression_source(&mut self) -> Parse<String> {
-        let (start, placeholders) = (self.scanner, self.parsed.placeholders());
-        self.expr()?;
-        if self.parsed.placeholders() > placeholders {
-            return Err(start.wanted("an expression without placeholders"));
-        }
-        Ok(string(self.since(start.start)))
-    }
-
-    fn partition_list(&mut self) -> Parse<Vec<Partition>> {
-        self.parenthesized_list(|parser| {
-            parser.expect("PARTITION")?;
-            let name = parser.name()?;
-            if !parser.is("VALUES") {
-                return Err(SqlError::not_supported("a partition without VALUES"));
-            }
-            let is_list = parser.expect_one(&["VALUES IN", "VALUES LESS THAN"])? == "VALUES IN";
-            let value = |parser: &mut Self| {
-                if parser.take(MAXVALUE) { Ok(MAXVALUE.to_owned()) } else { parser.expression_source() }
-            };
-            let tuple = |parser: &mut Self| {
-                if parser.is("(") { parser.parenthesized_list(value) } else { Ok(vec![value(parser)?]) }
-            };
-            let tuples = if is_list { parser.parenthesized_list(tuple)? } else { vec![tuple(parser)?] };
-            let mut comment = String::new();
-            while let Some(option) = parser.take_one(&["STORAGE ENGINE", "ENGINE", "COMMENT"]) {
-                parser.take("=");
-                let value = parser.name_or_string()?;
-                if option == "COMMENT" {
-                    comment = value;
-                }
-            }
-            parser.refuse_named(
-                "partition option ",
-                &["DATA", "INDEX", "MAX_ROWS", "MIN_ROWS", "TABLESPACE", "NODEGROUP"],
-            )?;
-            Ok(Partition { name, is_list, tuples, comment })
-        })
-    }
-
-    /// ADD, DROP, TRUNCATE or REORGANIZE PARTITION, if one comes next.
-    pub(super) fn partition_change(&mut self) -> Parse<Option<PartitionChange>> {
-        let names = |parser: &mut Self| parser.list(|parser| parser.name());
-        Ok(Some(
-            match self.take_one(&[
-                "ADD PARTITION",
-                "DROP PARTITION",
-                "TRUNCATE PARTITION",
-                "REORGANIZE PARTITION",
-            ]) {
-                None => return Ok(None),
-                Some(clause @ ("ADD PARTITION" | "REORGANIZE PARTITION")) if self.is_at_end() => {
-                    return Err(SqlError::not_supported(format_args!("{clause} without partitions")));
-                }
-                Some("ADD PARTITION") => {
-                    self.refuse(&["PARTITIONS"], "ADD PARTITION PARTITIONS")?;
-                    PartitionChange::Add(self.partition_list()?)
-                }
-                Some("DROP PARTITION") => PartitionChange::Drop(names(self)?),
-                Some("TRUNCATE PARTITION") => {
-                    PartitionChange::Truncate(if self.take("ALL") { None } else { Some(names(self)?) })
-                }
-                Some(_) => {
-                    let old = names(self)?;
-                    self.expect("INTO")?;
-                    PartitionChange::Reorganize(old, self.partition_list()?)
-                }
-            },
-        ))
     }
 }

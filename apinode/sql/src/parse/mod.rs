@@ -5,7 +5,7 @@
 //! | Bytes to statements | `text`, `quoting`, `hint` |
 //! | Tokens | `lexer`, `scanner` |
 //! | Shared rules and limits | `parser` |
-//! | Expressions | `expression`, `operand`, `call`, `data_type` |
+//! | Expressions | `expression`, `operand`, `in_list`, `call`, `data_type` |
 //! | Queries and writes | `query`, `tables`, `label`, `write`, `rows`, `template`, `load` |
 //! | Definitions | `define`, `column`, `key`, `partition`, `create_as`, `alter`, `view`, `program` |
 //! | Other statements | `session`, `show`, `flush`, `account`, `grant`, `named` |
@@ -29,6 +29,7 @@ mod expression;
 pub mod flush;
 mod grant;
 pub mod hint;
+pub(crate) mod in_list;
 mod key;
 mod kind;
 mod label;
@@ -134,6 +135,12 @@ pub(crate) struct MysqlClauses {
     pub index_visibility: Vec<(String, bool)>,
     pub column_visibility: Vec<(String, bool)>,
     pub partitions: Option<logical_partitions::PartitionChange>,
+    /// The table and the partitions of ANALYZE PARTITION and the like.
+    pub maintained: Option<(ast::ObjectName, Option<Vec<String>>)>,
+    /// The character sets and collations of columns of JSON_TABLE, by the positions of their names.
+    pub json_charsets: Vec<(sqlparser::tokenizer::Location, [Option<ast::ObjectName>; 2])>,
+    /// The PARTITION clause of INSERT or LOAD DATA.
+    pub written_partitions: Vec<ast::Ident>,
     /// The option TTL, or `Some(None)` for REMOVE TTL.
     pub expiry: Option<Option<expiry::Expiry>>,
     pub account: crate::role::AccountClauses,
@@ -266,7 +273,7 @@ mod tests {
         assert_eq!(parse("SELECT 1 2").unwrap_err().number(), 1064);
         assert_eq!(parse("").unwrap_err().number(), 1064);
         assert_eq!(
-            parse(&format!("SELECT {}1{}", "(".repeat(500), ")".repeat(500))).unwrap_err().number(),
+            parse(&format!("SELECT {}1{}", "(".repeat(1500), ")".repeat(1500))).unwrap_err().number(),
             1436
         );
         assert_eq!(parse("LOAD DATA INFILE 'x' INTO TABLE t").unwrap_err().number(), 1235);
@@ -323,9 +330,9 @@ mod tests {
         assert_eq!((number(&union(1025)), number(&union(1026)), number(&union(20_000))), (0, 1235, 1235));
         assert_eq!(number(&format!("TABLE a{}", " UNION TABLE a".repeat(20_000))), 1235);
         let items = |count: usize| format!("SELECT {}", vec!["(SELECT a.x)"; count].join(","));
-        assert_eq!((number(&items(63)), number(&items(64))), (0, 1235));
+        assert_eq!((number(&items(1023)), number(&items(1024))), (0, 1235));
         let limited = |depth: usize| format!("{}SELECT 1{}", "(".repeat(depth), ") LIMIT 1".repeat(depth));
-        assert_eq!((number(&limited(8)), number(&limited(9))), (0, 1436));
+        assert_eq!((number(&limited(63)), number(&limited(64))), (0, 1436));
         assert_eq!(number("SELECT ((((((((((1))))))))))"), 0);
     }
 
@@ -334,10 +341,10 @@ mod tests {
         let number =
             |text: String| parse(&format!("SELECT {text}")).map_or_else(|error| error.number(), |_| 0);
         for link in ["+1", "+(1", "+(1)", " DIV 1", " XOR 1", " IS NULL", " COLLATE x", " BETWEEN 1 AND 1"] {
-            assert_eq!(number(format!("1{}", link.repeat(300))), 1436, "{link}");
+            assert_eq!(number(format!("1{}", link.repeat(1200))), 1436, "{link}");
         }
-        assert_eq!(number(format!("f(f(1{0}){0}){0}", "+1".repeat(100))), 1436);
-        assert_eq!(number(format!("1{}", " OR a = 1".repeat(2000))), 1436);
+        assert_eq!(number(format!("f(f(1{0}){0}){0}", "+1".repeat(400))), 1436);
+        assert_eq!(number(format!("1{}", " OR a".repeat(70_000))), 1436);
         assert_eq!(number(format!("1{}", " OR a = 1 + 2".repeat(1000))), 0);
         assert_eq!(number(format!("1{}", ", 1 + 2 AND 1".repeat(1000))), 0);
         assert_eq!(number(format!("CASE{} END", " WHEN a = 1 THEN 2".repeat(1000))), 0);

@@ -17,15 +17,17 @@ use crate::{
 };
 
 /// How deep expressions, queries and joins may stand in each other.
-pub(super) const DEPTH_MAX: usize = 48;
+pub(super) const DEPTH_MAX: usize = 330;
 /// How deep queries may stand in each other: each takes more of the stack than an expression does.
-const QUERIES_MAX: usize = 8;
+const QUERIES_MAX: usize = 63;
 /// Queries of a statement, where a chain of UNIONs counts as one. Each can add a level to the plan.
-const QUERIES_IN_ALL_MAX: usize = 64;
+const QUERIES_IN_ALL_MAX: usize = 1024;
+/// INTERSECT and EXCEPT operators of a statement. Each is a level of the plan.
+const SET_OPERATIONS_MAX: usize = 256;
 /// UNIONs of a statement. A chain is flat in the plan, but each link is a level of the syntax tree.
 const UNIONS_MAX: usize = 1024;
 /// Joins of a statement, in all of its queries. Each one whose condition comes later is a level of the syntax tree.
-const JOINS_MAX: usize = 256;
+const JOINS_MAX: usize = 1024;
 /// Placeholders of a statement: the protocol counts them with 16 bits.
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
@@ -56,6 +58,8 @@ pub(super) struct Counts {
     /// INTERSECT and EXCEPT.
     pub other_set_operations: usize,
     pub joins: usize,
+    /// The values of IN lists that the syntax tree holds as text.
+    pub packed_values: usize,
     /// `||` under `PIPES_AS_CONCAT`.
     pub concatenations: usize,
 }
@@ -71,7 +75,12 @@ impl Counts {
                 "a statement of more than {UNIONS_MAX} UNIONs"
             )));
         }
-        if self.selects > QUERIES_IN_ALL_MAX + self.unions || self.other_set_operations > QUERIES_IN_ALL_MAX {
+        if self.other_set_operations > SET_OPERATIONS_MAX {
+            return Err(SqlError::not_supported(format_args!(
+                "more than {SET_OPERATIONS_MAX} INTERSECT and EXCEPT operators"
+            )));
+        }
+        if self.selects > QUERIES_IN_ALL_MAX + self.unions {
             let what = format!("a statement of more than {QUERIES_IN_ALL_MAX} queries");
             return Err(SqlError::not_supported(what));
         }

@@ -1,7 +1,14 @@
-//! The PARTITION BY clause of a table.
+//! The PARTITION BY clause of a table, and the clauses that select or manage its partitions.
 
-use super::{Parse, Parser};
-use crate::error::SqlError;
+use sqlparser::ast::Ident;
+
+use super::{
+    Parse, Parser,
+    logical_partitions::{LogicalPartitions, MAXVALUE, PARTITIONS_MAX, Partition, PartitionChange, Scheme},
+    scanner::{Scanner, string},
+    text::quoted,
+};
+use crate::error::{SqlError, codes};
 
 /// PARTITION BY KEY or HASH.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -13,27 +20,173 @@ pub struct Partitioning {
 }
 
 impl Parser<'_> {
-    /// `[PARTITION BY {KEY ([column, …]) | HASH (column)} [PARTITIONS count]]`. The cluster decides the count.
+    /// `[PARTITION BY …]`. KEY, and HASH of one column, also place the rows.
     pub(super) fn partition_by(&mut self) -> Parse<()> {
         if !self.take("PARTITION BY") {
             return Ok(());
         }
-        if self.is_any(&["RANGE", "LIST"]) {
-            self.parsed.mysql.partitions =
-                Some(super::logical_partitions::PartitionChange::Define(self.logical_partitions()?));
-            return Ok(());
-        }
-        self.refuse_named("PARTITION BY ", &["LINEAR", "KEY ALGORITHM"])?;
-        let is_hash = self.expect_one(&["KEY", "HASH"])? == "HASH";
-        if is_hash && self.is("(") && !(self.advanced().is_name() && self.advanced().advanced().is(")")) {
-            return Err(SqlError::not_supported("PARTITION BY HASH of anything but one column"));
-        }
-        let columns = self.parenthesized_items(|parser| parser.name())?;
-        self.after("PARTITIONS", Self::literal)?;
-        self.refuse(&["SUBPARTITION"], "SUBPARTITION BY")?;
-        self.refuse(&["( PARTITION"], "definitions of single partitions")?;
-        self.parsed.partition_by = Some(Partitioning { columns, is_hash });
+        let all = self.logical_partitions()?;
+        let column = |key: &String| {
+            let mut scanner = Scanner::of(key);
+            scanner.name().ok().filter(|_| scanner.is_at_end())
+        };
+        let columns = all.keys.iter().map(column).collect::<Option<_>>().filter(|_| all.is_hashed());
+        self.parsed.partition_by = columns.map(|columns| Partitioning { columns, is_hash: !all.has_columns });
+        self.parsed.mysql.partitions = Some(PartitionChange::Define(all));
         Ok(())
+    }
+
+    /// `scheme [PARTITIONS count] [SUBPARTITION BY scheme [SUBPARTITIONS count]] [(partition, …)]`
+    pub(super) fn logical_partitions(&mut self) -> Parse<LogicalPartitions> {
+        let mut all = self.partition_scheme("PARTITIONS")?;
+        if let Some(sub) = self.after("SUBPARTITION BY", |parser| parser.partition_scheme("SUBPARTITIONS"))? {
+            if all.is_hashed() || !sub.is_hashed() {
+                let text = "It is only possible to mix RANGE/LIST partitioning with HASH/KEY partitioning for subpartitioning";
+                return Err(SqlError::new(codes::SUBPARTITION_SCHEME, text));
+            }
+            all.subpartitions = Some(Box::new(sub));
+        }
+        if self.is("( PARTITION") {
+            all.partitions = self.partition_list()?;
+        } else if !all.is_hashed() {
+            let text = format!(
+                "For {} partitions each partition must be defined",
+                if all.is_list() { "LIST" } else { "RANGE" }
+            );
+            return Err(SqlError::new(codes::PARTITIONS_UNDEFINED, text));
+        }
+        Ok(all)
+    }
+
+    /// `{RANGE | LIST} {(expression) | COLUMNS (column, …)}` or `[LINEAR] {HASH (expression) | KEY ([column, …])}`, and a count.
+    fn partition_scheme(&mut self, count_word: &str) -> Parse<LogicalPartitions> {
+        let is_linear = self.take("LINEAR");
+        let methods: &[&str] = if is_linear { &["KEY", "HASH"] } else { &["RANGE", "LIST", "KEY", "HASH"] };
+        let (scheme, has_columns) = match self.expect_one(methods)? {
+            "RANGE" => (Scheme::Range, self.take_any(&["COLUMNS", "FIELDS"])),
+            "LIST" => (Scheme::List, self.take_any(&["COLUMNS", "FIELDS"])),
+            method => (Scheme::Hash { is_linear }, method == "KEY"),
+        };
+        let column = |parser: &mut Self| Ok(quoted(&parser.name()?));
+        let keys = match (scheme, has_columns) {
+            (Scheme::Hash { .. }, true) => {
+                self.after("ALGORITHM =", Self::literal)?;
+                self.parenthesized_items(column)?
+            }
+            (_, true) => self.parenthesized_list(column)?,
+            (_, false) => vec![self.parenthesized(Self::expression_source)?],
+        };
+        let partitions = (0..self.after(count_word, Self::partition_count)?.unwrap_or(1))
+            .map(Partition::numbered)
+            .collect();
+        Ok(LogicalPartitions { scheme, has_columns, keys, partitions, subpartitions: None })
+    }
+
+    fn partition_count(&mut self) -> Parse<usize> {
+        let count = string(self.token()).parse().map_err(|_| self.wanted("a number of partitions"))?;
+        self.advance();
+        match count {
+            0 => Err(SqlError::new(codes::NO_PARTITIONS, "Number of partitions = 0 is not an allowed value")),
+            1..=PARTITIONS_MAX => Ok(count),
+            _ => Err(SqlError::not_supported("more than 8192 partitions")),
+        }
+    }
+
+    /// `[PARTITION (name, …)]` after a table.
+    pub(super) fn partition_selection(&mut self) -> Parse<Vec<Ident>> {
+        Ok(self.after("PARTITION", |parser| parser.parenthesized_list(Self::ident))?.unwrap_or_default())
+    }
+
+    /// Passes an expression, and returns its text.
+    pub(super) fn expression_source(&mut self) -> Parse<String> {
+        let (start, placeholders) = (self.scanner, self.parsed.placeholders());
+        self.expr()?;
+        if self.parsed.placeholders() > placeholders {
+            return Err(start.wanted("an expression without placeholders"));
+        }
+        Ok(string(self.since(start.start)))
+    }
+
+    fn partition_list(&mut self) -> Parse<Vec<Partition>> {
+        self.parenthesized_list(|parser| {
+            parser.expect("PARTITION")?;
+            let name = parser.name()?;
+            let values = parser.take_one(&["VALUES IN", "VALUES LESS THAN"]);
+            let is_list = values == Some("VALUES IN");
+            let value = |parser: &mut Self| {
+                if parser.take(MAXVALUE) { Ok(MAXVALUE.to_owned()) } else { parser.expression_source() }
+            };
+            let tuple = |parser: &mut Self| {
+                if parser.is("(") { parser.parenthesized_list(value) } else { Ok(vec![value(parser)?]) }
+            };
+            let tuples = match values {
+                None => Vec::new(),
+                Some(_) if is_list => parser.parenthesized_list(tuple)?,
+                Some(_) => vec![tuple(parser)?],
+            };
+            let mut comment = String::new();
+            while let Some(option) =
+                parser.take_one(&["STORAGE ENGINE", "ENGINE", "COMMENT", "MAX_ROWS", "MIN_ROWS"])
+            {
+                parser.take("=");
+                match option {
+                    "COMMENT" => comment = parser.name_or_string()?,
+                    // These are only hints in MySQL too.
+                    "MAX_ROWS" | "MIN_ROWS" => drop(parser.literal()?),
+                    _ => drop(parser.name_or_string()?),
+                }
+            }
+            parser.refuse_named("partition option ", &["DATA", "INDEX", "TABLESPACE", "NODEGROUP"])?;
+            parser.refuse(&["( SUBPARTITION"], "definitions of single subpartitions")?;
+            Ok(Partition { name, is_list, tuples, comment })
+        })
+    }
+
+    /// `{ALL | name, …}`; `None` for ALL.
+    pub(super) fn partition_names(&mut self) -> Parse<Option<Vec<String>>> {
+        if self.take("ALL") { Ok(None) } else { self.list(|parser| parser.name()).map(Some) }
+    }
+
+    /// A clause of ALTER TABLE that manages partitions, if one comes next.
+    pub(super) fn partition_change(&mut self) -> Parse<Option<PartitionChange>> {
+        let names = |parser: &mut Self| parser.list(|parser| parser.name());
+        Ok(Some(
+            match self.take_one(&[
+                "ADD PARTITION",
+                "DROP PARTITION",
+                "TRUNCATE PARTITION",
+                "REORGANIZE PARTITION",
+                "COALESCE PARTITION",
+                "EXCHANGE PARTITION",
+                "REBUILD PARTITION",
+            ]) {
+                None => return Ok(None),
+                Some(clause @ ("ADD PARTITION" | "REORGANIZE PARTITION")) if self.is_at_end() => {
+                    return Err(SqlError::not_supported(format_args!("{clause} without partitions")));
+                }
+                Some("ADD PARTITION") if self.take("PARTITIONS") => {
+                    PartitionChange::Resize(self.partition_count()? as isize)
+                }
+                Some("ADD PARTITION") => PartitionChange::Add(self.partition_list()?),
+                Some("COALESCE PARTITION") => PartitionChange::Resize(-(self.partition_count()? as isize)),
+                Some("REBUILD PARTITION") => PartitionChange::Maintain(self.partition_names()?),
+                Some("EXCHANGE PARTITION") => {
+                    let name = self.name()?;
+                    self.expect("WITH TABLE")?;
+                    let other = self.object_name()?;
+                    // A row cannot be in another partition than its values say, so the rows are always checked.
+                    self.take_any(&["WITH VALIDATION", "WITHOUT VALIDATION"]);
+                    PartitionChange::Exchange(name, other)
+                }
+                Some("DROP PARTITION") => PartitionChange::Drop(names(self)?),
+                Some("TRUNCATE PARTITION") => PartitionChange::Truncate(self.partition_names()?),
+                Some(_) => {
+                    let old = names(self)?;
+                    self.expect("INTO")?;
+                    PartitionChange::Reorganize(old, self.partition_list()?)
+                }
+            },
+        ))
     }
 }
 
@@ -52,9 +205,8 @@ mod tests {
         assert_eq!(by("ENGINE=NDB PARTITION BY KEY (`a`, b)"), Ok(Some(("a,b".into(), false))));
         assert_eq!(by("partition by key ()"), Ok(Some((String::new(), false))));
         assert_eq!(by("PARTITION BY HASH (a) PARTITIONS 4"), Ok(Some(("a".into(), true))));
-        for refused in ["LINEAR KEY (a)", "HASH (a + 1)", "HASH (a) (PARTITION p)"] {
-            assert_eq!(by(&format!("PARTITION BY {refused}")), Err(1235), "{refused}");
-        }
+        assert_eq!(by("PARTITION BY LINEAR KEY (a)"), Ok(Some(("a".into(), false))));
+        assert_eq!(by("PARTITION BY HASH (a + 1)"), Ok(None));
         assert_eq!((by("PARTITION BY KEY"), by("PARTITION BY KEY (a")), (Err(1064), Err(1064)));
     }
 }

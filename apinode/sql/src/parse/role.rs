@@ -63,6 +63,7 @@ impl Parser<'_> {
         let roles = self.roles()?;
         self.expect("FROM")?;
         let users = self.accounts()?;
+        self.parsed.mysql.account.ignores_missing_user = self.take("IGNORE UNKNOWN USER");
         self.role_statement(RoleStatement::Revoke { roles, users })
     }
 

@@ -9,6 +9,7 @@ use crate::error::{SqlError, codes};
 /// Calls with the text, and then the columns.
 pub(crate) const MATCH_NATURAL: &str = "+ natural";
 pub(crate) const MATCH_BOOLEAN: &str = "+ boolean";
+pub(crate) const MATCH_EXPANDED: &str = "+ expansion";
 /// A call with the cast of one element.
 pub(crate) const ARRAY_CAST: &str = "+ array";
 /// Index options. The first is followed by a [`Method`].
@@ -38,15 +39,13 @@ impl Parser<'_> {
         self.expect("AGAINST")?;
         self.parenthesized(|parser| {
             let text = parser.search_text()?;
-            let is_boolean = parser.take("IN BOOLEAN MODE");
-            if !is_boolean {
+            let mode = if parser.take("IN BOOLEAN MODE") {
+                MATCH_BOOLEAN
+            } else {
                 parser.take("IN NATURAL LANGUAGE MODE");
-                parser.refuse(&["WITH QUERY EXPANSION"], "WITH QUERY EXPANSION")?;
-            }
-            Ok(call(
-                if is_boolean { MATCH_BOOLEAN } else { MATCH_NATURAL },
-                [text].into_iter().chain(columns).collect(),
-            ))
+                if parser.take("WITH QUERY EXPANSION") { MATCH_EXPANDED } else { MATCH_NATURAL }
+            };
+            Ok(call(mode, [text].into_iter().chain(columns).collect()))
         })
     }
 

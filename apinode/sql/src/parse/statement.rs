@@ -153,6 +153,7 @@ impl Parser<'_> {
         let format =
             self.after("FORMAT =", |parser| match parser.name_or_string()?.to_uppercase().as_str() {
                 "TRADITIONAL" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::TRADITIONAL)),
+                "JSON" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::JSON)),
                 "TREE" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::TREE)),
                 other => Err(SqlError::not_supported(format_args!("EXPLAIN FORMAT={other}"))),
             })?;

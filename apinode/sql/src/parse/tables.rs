@@ -147,12 +147,17 @@ impl Parser<'_> {
             return self.json_table();
         }
         let name = self.object_name()?;
-        self.refuse(&["PARTITION"], "PARTITION")?;
+        let mut selected = self.partition_selection()?;
         let alias = self.table_alias()?;
-        self.refuse(&["PARTITION"], "PARTITION")?;
+        // DELETE has the clause after the alias.
+        selected.extend(self.partition_selection()?);
         let hints = std::iter::from_fn(|| self.index_hint().transpose()).collect::<Parse<_>>()?;
         self.refuse(&SAMPLES, "TABLESAMPLE")?;
-        Ok(plain_table(name, alias, hints))
+        let mut table = plain_table(name, alias, hints);
+        if let TableFactor::Table { partitions, .. } = &mut table {
+            *partitions = selected;
+        }
+        Ok(table)
     }
 
     /// Unlike in MySQL, the alias of a single table can follow parentheses around it.
@@ -262,8 +267,10 @@ impl Parser<'_> {
             return Ok(JsonTableColumn::ForOrdinality(name));
         }
         let r#type = self.data_type()?;
-        if self.type_charset()?.is_some() || self.is_any(&["COLLATE", "BINARY"]) {
-            return Err(SqlError::not_supported("character sets and collations in JSON_TABLE"));
+        let clauses = [self.type_charset()?, self.after("COLLATE", Self::charset_name)?];
+        self.refuse(&["BINARY"], "the attribute BINARY in JSON_TABLE: use COLLATE")?;
+        if clauses != [None, None] {
+            self.parsed.mysql.json_charsets.push((name.span.start, clauses));
         }
         let exists = self.take("EXISTS");
         self.expect("PATH")?;

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Words, literals and signs of a statement. Their syntax tree takes many times the memory of their text.
-pub const TOKENS_MAX: usize = 262_144;
+pub const TOKENS_MAX: usize = 1 << 20;
 /// Each change of `ANSI_QUOTES` or `NO_BACKSLASH_ESCAPES` costs a pass over the rest of the query.
 const QUOTING_CHANGES_MAX: usize = 64;
 /// The announced server version, up to which `/*!80036 … */` is executed.

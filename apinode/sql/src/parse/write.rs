@@ -12,7 +12,7 @@ impl Parser<'_> {
         self.parsed.uses_rows = true;
         let (ignore, into) = (self.take("IGNORE"), self.take("INTO"));
         let table = ast::TableObject::TableName(self.object_name()?);
-        self.refuse(&["PARTITION"], "PARTITION")?;
+        self.parsed.mysql.written_partitions = self.partition_selection()?;
         let has_columns = self.is("(") && !self.at_subquery();
         let columns = if has_columns { self.parenthesized_items(Self::object_name)? } else { Vec::new() };
         let assignments = self.list_after("SET", Self::assignment)?;

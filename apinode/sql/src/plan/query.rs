@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// The depth of a plan. Planning and execution recurse once for each level.
-const DEPTH_MAX: usize = 1024;
+const DEPTH_MAX: usize = 2560;
 /// Collecting this many values of a subquery takes about as long as looking one up.
 const SET_ROWS_PER_LOOKUP: f64 = 300.0;
 
@@ -446,11 +446,12 @@ impl Lowering<'_> {
         let is_target = |source| modify.targets.iter().any(|target| target.source == source);
         let lock = |source| if is_target(source) { LockMode::Exclusive } else { select.lock };
         let (sources, nesting) = (&select.from.sources, Nesting::of(select));
-        let is_sequenced = modify.targets.iter().any(|target| {
-            sources[target.source]
-                .table()
-                .is_some_and(|table| changes_in_order(table, target.assignments.as_deref()))
-        });
+        let is_sequenced = select.limit.is_some()
+            || modify.targets.iter().any(|target| {
+                sources[target.source]
+                    .table()
+                    .is_some_and(|table| changes_in_order(table, target.assignments.as_deref()))
+            });
         // A row with several matches takes its values from the first.
         let picks_match = modify.targets.iter().any(|target| {
             let mut values = target.assignments.iter().flatten().filter_map(|(_, value)| value.as_ref());
@@ -460,6 +461,17 @@ impl Lowering<'_> {
         scope.sequence_by(sequenced_sources(select, &nesting).into_iter().filter(counts));
         let mut block = self.joined_rows(select, &mut scope, &lock, Purpose::Unordered)?;
         let (mut output, mut sequence) = (Vec::new(), scope.take_sequence());
+        // Only an UPDATE of one table with index hints has these clauses.
+        if !select.order.is_empty() || select.limit.is_some() {
+            let (order, bounds) = (
+                self.order(&select.order, &mut scope, &mut block)?,
+                Bounds { limit: select.limit.clone(), offset: None },
+            );
+            block = Block::of(
+                sorted_with_ties(block.into_plan(), order, std::mem::take(&mut sequence), bounds),
+                true,
+            );
+        }
         let deletion = Deletion::of(modify, &nesting);
         *immediate_targets = deletion.as_ref().map_or(0, |deletion| deletion.immediate);
         let is_by_table = deletion.is_some();

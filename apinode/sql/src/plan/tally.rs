@@ -3,6 +3,7 @@
 use crate::{
     bind::{Conflict, Insert, NewRows},
     counter::Counter,
+    error::{SqlError, codes},
     wire::result::Done,
 };
 
@@ -55,6 +56,8 @@ pub struct Tally {
     ignored: u64,
     updated: u64,
     unchanged: u64,
+    /// The ignored rows that a CHECK constraint or a check option has rejected. MySQL does not count them as records.
+    pub(crate) rejected: u64,
     last: RowId,
     /// The first generated id that was inserted: the new value of `LAST_INSERT_ID()`.
     pub first_generated: Option<u64>,
@@ -79,6 +82,12 @@ impl Tally {
             Effect::Updated => self.updated += 1,
             Effect::Unchanged => self.unchanged += 1,
         }
+    }
+
+    /// Counts a row that IGNORE has skipped because of this error.
+    pub(crate) fn skip(&mut self, id: RowId, error: &SqlError) {
+        self.count(id, Effect::Ignored);
+        self.rejected += u64::from(matches!(error.code, codes::CHECK_VIOLATED | codes::CHECK_OPTION_FAILED));
     }
 
     /// Notes a row that may be a duplicate. As in InnoDB, `INSERT … SELECT` moves the counter past its id regardless.
@@ -117,7 +126,9 @@ impl Tally {
         };
         let records = written + self.ignored + self.unchanged;
         if records > 1 || selects {
-            let duplicates = self.ignored + self.deleted + if selects { self.updated } else { matched };
+            let records = records - self.rejected;
+            let duplicates =
+                self.ignored - self.rejected + self.deleted + if selects { self.updated } else { matched };
             done.info = format!("Records: {records}  Duplicates: {duplicates}  Warnings: {warnings}");
         }
         done

@@ -101,7 +101,19 @@ impl<'p> Machine<'p> {
         value: &Datum,
         context: &Context<'_>,
     ) -> Result<(), SqlError> {
-        self.load(variable.slot, variable.convert(value, context)?)
+        self.load_or_clear(variable.slot, variable.convert(value, context))
+    }
+
+    /// As in MySQL, an assignment that fails leaves its variable NULL, unless that is a column of a trigger's row.
+    pub(crate) fn load_or_clear(
+        &mut self,
+        slot: usize,
+        value: Result<Datum, SqlError>,
+    ) -> Result<(), SqlError> {
+        if value.is_err() && self.program.variables[slot].row.is_none() {
+            self.load(slot, Datum::Null)?;
+        }
+        self.load(slot, value?)
     }
 
     /// The position of the current instruction.
@@ -165,6 +177,15 @@ impl<'p> Machine<'p> {
         })
     }
 
+    /// The variables of the current instruction, if it is a FETCH.
+    pub(crate) fn fetch_targets(&self) -> impl Iterator<Item = &Variable> {
+        let slots = match &self.program.instructions[self.position].action {
+            Action::Fetch(_, slots) => &slots[..],
+            _ => &[],
+        };
+        slots.iter().map(|slot| &*self.program.variables[*slot])
+    }
+
     /// Completes the current instruction with the values of its task, and moves on. `area` is the session's diagnostics area.
     /// Warnings of the task are in `context`; if a handler takes one, it runs next.
     ///
@@ -225,6 +246,9 @@ impl<'p> Machine<'p> {
 
     /// Starts the handler for an error of the current instruction. Returns false if there is none.
     pub fn handle(&mut self, error: &SqlError, area: &Warnings) -> bool {
+        if let Action::Assign(_, slots) = &self.program.instructions[self.position].action {
+            _ = self.load_or_clear(slots.start, Err(error.clone()));
+        }
         self.activate(Level::Error, error, area, -1)
     }
 

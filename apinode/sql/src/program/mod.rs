@@ -65,7 +65,7 @@ pub struct Program {
     /// The statements that the audit log records, by number.
     pub(crate) audited: std::collections::BTreeMap<usize, crate::parse::audit::Audited>,
     /// By slot.
-    variables: Vec<Arc<Variable>>,
+    pub(crate) variables: Vec<Arc<Variable>>,
     instructions: Vec<Instruction>,
     scopes: Vec<HandlerScope>,
 }

@@ -316,7 +316,15 @@ fn selected(select: &Select) -> Option<ByKey<'_>> {
     let output = |(slot, value): (usize, Expr)| {
         (slot, value.with_columns(&|index, _| select.output[index].expr.clone()))
     };
-    let assignments = local_settings(settings).filter(|_| is_plain)?.into_iter().map(output).collect();
+    let assignments: Assignments =
+        local_settings(settings).filter(|_| is_plain)?.into_iter().map(output).collect();
+    // A routine evaluates all values before it assigns any.
+    for (at, (_, value)) in assignments.iter().enumerate() {
+        let is_assigned = |part: &Expr| matches!(part, Expr::Parameter(read) if assignments[..at].iter().any(|(slot, _)| slot == read));
+        if crate::plan::conditions::contains(value, &is_assigned) {
+            return None;
+        }
+    }
     Some(ByKey {
         kind: OperationKind::Read,
         lock: source.lock,

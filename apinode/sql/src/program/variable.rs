@@ -58,22 +58,28 @@ pub struct Variable {
 
 impl Variable {
     pub(super) fn new(slot: usize, column: Column, outer: Option<Arc<Variable>>) -> Variable {
-        let sql_type = match SqlType::of_column(&column) {
+        let sql_type = SqlType::of_column(&column);
+        Variable { slot, outer, ..Variable::of_type(column, sql_type) }
+    }
+
+    /// A variable outside any program.
+    pub(crate) fn of_type(column: Column, sql_type: SqlType) -> Variable {
+        let sql_type = match sql_type {
             SqlType::Timestamp(digits) => SqlType::DateTime(digits),
             other => other,
         };
         Variable {
-            slot,
+            slot: 0,
             column: Column { nullable: true, ..column },
             sql_type,
             row: None,
             is_writable: true,
-            outer,
+            outer: None,
         }
     }
 
     /// Converts a value as a column of the variable's type would.
-    pub(super) fn convert(&self, value: &Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
+    pub(crate) fn convert(&self, value: &Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
         let stored = store(value, &self.column, self.sql_type, 1, context)?;
         Ok(Datum::from_column(stored, self.column.column_type, self.sql_type))
     }

@@ -58,6 +58,7 @@ impl Runner {
             self.check_table_locks(statement)?;
             self.touch(!matches!(**statement, Statement::Select(_)))?;
             self.check_names(statement)?;
+            self.check_snapshot_of(statement)?;
             if self.must_hold_tables(statement, context) {
                 Box::pin(self.hold_tables(statement)).await?;
             }
@@ -268,6 +269,14 @@ impl Backend for Runner {
         if retained.len() < RETAINED_PLANS_MAX {
             retained.push_back((now + exec::PLAN_LIFETIME, plan.clone()));
         }
+    }
+
+    fn note_rejected(&mut self, rows: u64) {
+        self.rejected_rows = rows;
+    }
+
+    fn id_series(&self) -> Option<(u64, u64)> {
+        self.session.id_series()
     }
 
     fn site(&self) -> Option<u8> {

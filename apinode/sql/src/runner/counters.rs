@@ -264,7 +264,7 @@ async fn run(handle: &impl CounterHost, operation: Operation) -> Result<Option<u
 }
 
 /// The first value that an operation returned, of the new row if it returned that; `None` if it is missing or negative.
-fn returned_number(result: &[u8]) -> Result<Option<u64>, SqlError> {
+pub(super) fn returned_number(result: &[u8]) -> Result<Option<u64>, SqlError> {
     let result = ResultRef::parse(&mut Reader::new(result, "result")).map_err(Error::from)?;
     match result.head.code {
         ResultCode::Ok | ResultCode::ConditionFalse | ResultCode::NotFound => {}

@@ -8,7 +8,7 @@ use super::{
     run::{Outcome, Runner},
 };
 use crate::{
-    bind::{Delivery, Select},
+    bind::{Delivery, Select, Setting},
     error::{SqlError, codes},
     exec::{Compiled, Pending, row_count},
     expression::{Context, Expr, Level},
@@ -48,14 +48,19 @@ impl Runner {
                 self.run_query(statement, Some(2), context, &mut counted).await?;
                 let found = counted.rows;
                 self.session.found_rows = found;
+                let is_local = |setting| matches!(setting, &Setting::Local(..));
+                match first.0 {
+                    // The program evaluates these, because each can read the variables before it.
+                    Some(row) if !statement.extras.is_evaluation && settings.iter().all(is_local) => {
+                        self.programs.selected = Some(row)
+                    }
+                    Some(row) => self.set_all(settings, &row, context).await?,
+                    None => context.warnings.borrow_mut().push(Level::Warning, no_data()),
+                }
                 if found > 1 {
                     return Err(
                         SqlError::new(codes::TOO_MANY_ROWS, "Result consisted of more than one row").into()
                     );
-                }
-                match first.0 {
-                    Some(row) => self.set_all(settings, &row, context).await?,
-                    None => context.warnings.borrow_mut().push(Level::Warning, no_data()),
                 }
                 let affected = if statement.extras.is_evaluation { 0 } else { found };
                 Ok(Outcome::Done(Done { affected, ..Done::default() }))

@@ -32,6 +32,8 @@ struct Progress {
     /// The lines that were inserted or skipped, and the affected rows.
     records: usize,
     affected: u64,
+    /// Those of the lines that a CHECK constraint has rejected.
+    rejected: usize,
     /// The first generated id.
     insert_id: Option<u64>,
     /// The rows that have not been inserted yet, and their size.
@@ -65,7 +67,7 @@ impl Runner {
         }
         result?;
         context.assign_id(progress.insert_id);
-        let Progress { records, affected, .. } = progress;
+        let (records, affected) = (progress.records - progress.rejected, progress.affected);
         let (deleted, skipped) = match load.insert.conflict {
             Conflict::Replace => (affected.saturating_sub(records as u64), 0),
             _ => (0, (records as u64).saturating_sub(affected)),
@@ -179,7 +181,12 @@ impl Runner {
         self.breathe().await?;
         let (mut inner, mut rows) = (context.within(Vec::new())?, Collected::default());
         inner.parameters = slots;
-        self.run_query(query, None, &inner, &mut Output::new(&mut rows)).await?;
+        match self.run_query(query, None, &inner, &mut Output::new(&mut rows)).await {
+            Err(Stop::Failed(error)) if error.code == codes::SEVERAL_ROWS && context.ignore.get() => {
+                inner.warnings.borrow_mut().push(Level::Warning, error)
+            }
+            other => drop(other?),
+        }
         // A query only warns of what is an error in a strict write.
         let warnings = inner.warnings.take();
         let is_error = |(level, warning): &&(Level, SqlError)| {
@@ -223,6 +230,7 @@ impl Runner {
         progress.insert_id = progress.insert_id.or(context.assigned_id());
         if let Outcome::Done(done) = outcome? {
             progress.affected += done.affected;
+            progress.rejected += std::mem::take(&mut self.rejected_rows) as usize;
         }
         Ok(())
     }

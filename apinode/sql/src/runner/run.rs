@@ -61,6 +61,8 @@ pub struct Runner {
     pub watch: Option<Box<dyn Watch>>,
     /// The user has lost a privilege, and the work begun before that has not been rolled back yet.
     is_revoked: bool,
+    /// See [`Backend::note_rejected`](crate::exec::Backend::note_rejected).
+    pub(super) rejected_rows: u64,
     /// What its user may take.
     pub share: Rc<dyn Quota>,
     /// Its results are charged to the account of `share`.
@@ -102,6 +104,7 @@ impl Runner {
             session,
             watch: None,
             is_revoked: false,
+            rejected_rows: 0,
             share,
             transaction: TransactionState::default(),
             table_locks: None,

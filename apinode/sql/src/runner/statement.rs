@@ -19,7 +19,7 @@ use super::{
     thread::Plan,
 };
 use crate::{
-    bind::{Binder, ImplicitCommit, Statement, TableName, Transaction},
+    bind::{Binder, ImplicitCommit, Statement, TableName, Transaction, purge_in_progress},
     charset::Charset,
     error::{SqlError, codes},
     exec::{Compiled, Pending},
@@ -403,6 +403,9 @@ impl Runner {
             return self.presence.check().is_ok() && output.rewind();
         }
         if attempt.left == 0 || !(uses_rows(statement) && has_changed && !is_over || is_overtaken) {
+            return false;
+        }
+        if *error == purge_in_progress() && Box::pin(self.await_purges(statement)).await.is_err() {
             return false;
         }
         let Some(&wait) = CATALOG_WAITS.get(attempt.waits) else { return false };

@@ -300,13 +300,33 @@ impl Runner {
         let mode = |lock: &TableLock| if lock.is_write { LockMode::Exclusive } else { LockMode::Shared };
         let locks: Vec<_> = tables.values().map(|(schema, lock)| (&***schema, mode(lock))).collect();
         let open = self.take_locks(&locks, Gates::of(self.barred_by_write_lock(), bound), wait).await?;
-        let renewal = self.session.cluster.map_or(RENEWAL_MAX, |cluster| cluster.idle_transaction / 4);
         self.table_locks = Some(TableLocks {
             tables: tables.into_iter().map(|(id, (_, lock))| (id, lock)).collect(),
             version: catalog.version,
-            holder: Some(Holder::new(open, self.handle().clone(), renewal.min(RENEWAL_MAX))),
+            holder: Some(self.holder_of(open)),
         });
         Ok(())
+    }
+
+    fn holder_of(&self, open: Open) -> Holder {
+        let renewal = self.session.cluster.map_or(RENEWAL_MAX, |cluster| cluster.idle_transaction / 4);
+        Holder::new(open, self.handle().clone(), renewal.min(RENEWAL_MAX))
+    }
+
+    /// Treats the exclusive locks of a schema change like those of LOCK TABLES … WRITE.
+    pub(super) fn as_table_locks(&self, tables: &[TableId], open: Open) -> TableLocks {
+        let catalog = self.handle().tables();
+        let lock = |id: &TableId| {
+            Some((
+                *id,
+                TableLock { name: TableName::from_catalog(&catalog.with_id(*id)?.name), is_write: true },
+            ))
+        };
+        TableLocks {
+            tables: tables.iter().filter_map(lock).collect(),
+            version: catalog.version,
+            holder: Some(self.holder_of(open)),
+        }
     }
 
     fn barred_by_write_lock(&self) -> Barred {

@@ -3,7 +3,7 @@
 use super::{PACKET_MAX, VERSION};
 use crate::{
     error::{SqlError, codes},
-    expression::WARNINGS_MAX,
+    expression::{WARNINGS_MAX, function::cipher::ENCRYPTION_MODES},
     value::Datum,
 };
 
@@ -60,8 +60,9 @@ pub(super) const GROUP_CONCAT_BYTES: u64 = 1024;
 
 /// By name, ascending.
 pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
-    ("auto_increment_increment", Number(1), Same),
-    ("auto_increment_offset", Number(1), Same),
+    ("activate_all_roles_on_login", Flag(false), No),
+    ("auto_increment_increment", Number(1), Range(1, 65_535)),
+    ("auto_increment_offset", Number(1), Range(1, 65_535)),
     // The paths of a MySQL installation are empty.
     ("basedir", Text(""), No),
     // Rows go to temporary files when they exceed `query_memory`.
@@ -73,7 +74,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("binlog_row_metadata", Text("FULL"), No),
     ("binlog_row_value_options", Text(""), Same),
     ("binlog_transaction_compression", Flag(false), Same),
-    ("block_encryption_mode", Text("aes-128-ecb"), Same),
+    ("block_encryption_mode", Text("aes-128-ecb"), Words(ENCRYPTION_MODES)),
     ("bulk_insert_buffer_size", Number(8_388_608), Inert),
     ("character_set_database", Text("utf8mb4"), Same),
     ("character_set_filesystem", Text("binary"), Same),
@@ -86,11 +87,12 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("cte_max_recursion_depth", Number(RECURSION_DEPTH as i64), Range(0, u32::MAX as u64)),
     ("datadir", Text(""), No),
     ("default_collation_for_utf8mb4", Text("utf8mb4_0900_ai_ci"), Same),
+    ("default_password_lifetime", Number(0), No),
     ("default_storage_engine", Text(crate::information::ENGINE), Inert),
     ("default_tmp_storage_engine", Text(crate::information::ENGINE), Inert),
-    ("default_week_format", Number(0), Same),
+    ("default_week_format", Number(0), Range(0, 7)),
     ("disabled_storage_engines", Text(""), No),
-    ("div_precision_increment", Number(4), Same),
+    ("div_precision_increment", Number(4), Range(0, 30)),
     ("enforce_gtid_consistency", Text("OFF"), No),
     ("eq_range_index_dive_limit", Number(200), Inert),
     ("event_scheduler", Text("ON"), Same),
@@ -147,6 +149,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("low_priority_updates", Flag(false), Same),
     ("lower_case_file_system", Flag(false), No),
     ("lower_case_table_names", Number(0), No),
+    ("mandatory_roles", Text(""), No),
     ("max_allowed_packet", Number(PACKET_MAX as i64), Same),
     ("max_error_count", Number(WARNINGS_MAX as i64), Same),
     ("max_execution_time", Number(0), Range(0, u32::MAX as u64)),

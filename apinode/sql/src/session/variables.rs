@@ -6,7 +6,7 @@ use twofold_cluster_client::request::Durability;
 use twofold_proto::{format::ClusterVersion, mysql_replication::BinaryLog, replication::SITES_MAX};
 
 use super::{
-    Charsets, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
+    Charsets, FunctionSettings, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
     registry::{
         Initial,
         Settable::{Inert, No, Range, Same, Switch, Words},
@@ -18,7 +18,7 @@ use crate::{
     charset::{Charset, Encoding},
     collator,
     error::{Code, SqlError, codes},
-    expression::{Context, Level},
+    expression::{Context, Level, function::cipher::ENCRYPTION_MODES},
     privilege::Privilege,
     sql_mode::SqlMode,
     value::Datum,
@@ -286,6 +286,12 @@ impl Session {
             }
             _ => {
                 let (known, _, settable) = known(&name)?;
+                // The sites of active-active replication divide the ids among themselves.
+                let settable = if known.starts_with("auto_increment_") && self.replication.site.is_some() {
+                    Same
+                } else {
+                    settable
+                };
                 let value = match (settable, value) {
                     (No, _) => {
                         let text = format!("Variable '{name}' is a read only variable");
@@ -314,9 +320,30 @@ impl Session {
                     Some(value) => self.variables.insert(known, value),
                     None => self.variables.remove(known),
                 };
+                self.functions = self.function_settings();
             }
         }
         Ok(())
+    }
+
+    fn function_settings(&self) -> FunctionSettings {
+        let unless =
+            |name, default| self.number(name).filter(|value| *value != default).map(|value| value as u8);
+        let mode = self.variables.get("block_encryption_mode").map(Datum::text).unwrap_or_default();
+        FunctionSettings {
+            division_digits: unless("div_precision_increment", 4),
+            week_format: unless("default_week_format", 0),
+            encryption_mode: (1..)
+                .zip(&ENCRYPTION_MODES[1..])
+                .find(|(_, name)| name.eq_ignore_ascii_case(&mode))
+                .map(|(at, _)| at),
+        }
+    }
+
+    /// `auto_increment_increment` and `auto_increment_offset`, unless ids are consecutive.
+    pub(crate) fn id_series(&self) -> Option<(u64, u64)> {
+        let increment = self.number("auto_increment_increment").filter(|increment| *increment > 1)?;
+        Some((increment, self.number("auto_increment_offset").unwrap_or(1)))
     }
 
     fn set_query_memory(&mut self, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {

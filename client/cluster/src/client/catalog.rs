@@ -1,31 +1,32 @@
 //! Changes of the catalog: management nodes are asked one after the other until one leads.
 //!
-//! A request is lost if its management node restarts, and may or may not be applied. Unless a repetition is harmless, the
-//! client then commits a *barrier*, an empty change. Raft applies the lost request before the barrier or never, so the
-//! request is sent again only if the barrier is the sole change since it was sent.
+//! A request is lost if its management node fails or stops leading, and may or may not be applied. The client then commits a
+//! *barrier*, an empty change. Raft applies the lost request before the barrier or never, so the catalog after the barrier shows
+//! the outcome.
 
 use twofold_proto::{
     catalog::Definitions,
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    hidden::is_hidden,
     links::LinkId,
-    message::{Catalog, CatalogChange, CatalogConf, CatalogReq, Kind},
-    redefine::ViewRename,
-    schema::{Column, Index, Table},
-    sql_view::SqlView,
-    stored_program::ProgramChange,
+    message::{CatalogChange, CatalogConf, CatalogReq, Kind},
     time::{Duration, Time},
 };
 
 use crate::request::{Answer, CatalogVersion};
 
-use super::{Client, NEVER, cluster::Peer};
+use super::{
+    Client, NEVER,
+    cluster::Peer,
+    lost_change::{Fate, fate, is_repeatable, was_done},
+};
 
 /// All data nodes have to learn of a change.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// How soon another management node is asked.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// How often an unanswered change checks that its management node is still connected.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Changes under way at once.
 const CHANGES_MAX: usize = 1024;
 
@@ -46,40 +47,26 @@ pub(super) struct Change {
     change: CatalogChange,
     stage: Stage,
     deadline: Time,
+    /// When to check the connection of [`Stage::Sent`].
+    check_at: Time,
     /// A request for it went away with its link: it may have been done.
     lost: bool,
+    /// Whether `stage` is that of a barrier.
+    is_barrier: bool,
     /// The catalog when it was last sent.
     before: Definitions,
     error: Option<Error>,
 }
 
 impl Change {
-    /// Whether `stage` is that of a barrier.
-    fn needs_barrier(&self) -> bool {
-        self.lost && !is_repeatable(&self.change)
-    }
-
     /// When something is to be done about it.
     pub fn due(&self) -> Time {
         match self.stage {
             Stage::Waiting(at) => at.min(self.deadline),
-            _ => self.deadline,
+            Stage::Sent(_) => self.check_at.min(self.deadline),
+            Stage::Known(_) => self.deadline,
         }
     }
-}
-
-/// Whether the two are the same but for what the catalog fills in.
-fn same_table(one: &Table, other: &Table) -> bool {
-    let blank = |table: &Table| {
-        let copies = table.copies.map(|_| Default::default());
-        let mut blank = Table { id: Default::default(), version: 0, copies, ..table.clone() };
-        for index in &mut blank.indexes {
-            index.id = Default::default();
-            index.entries = index.entries.map(|_| Default::default());
-        }
-        blank
-    };
-    blank(one) == blank(other)
 }
 
 impl Client {
@@ -92,7 +79,17 @@ impl Client {
         self.next_change = number.wrapping_add(1);
         let (stage, deadline) = (Stage::Waiting(self.now), self.now + DEADLINE);
         let before = self.catalog.clone();
-        let change = Change { token, change, stage, deadline, lost: false, before, error: None };
+        let change = Change {
+            token,
+            change,
+            stage,
+            deadline,
+            check_at: NEVER,
+            lost: false,
+            is_barrier: false,
+            before,
+            error: None,
+        };
         let replaced = self.changes.insert(number, change);
         assert!(replaced.is_none(), "catalog change {number} is still in progress after 2^32 later changes");
         self.send_change(number, None);
@@ -115,15 +112,15 @@ impl Client {
         if let Some(error) = objection {
             return self.end_change(number, Err(error));
         }
-        let sent = if !change.needs_barrier() {
+        let sent = if change.is_barrier {
+            CatalogChange::Redefine { tables: Vec::new(), views: Vec::new() }
+        } else if !change.lost || is_repeatable(&change.change) {
             change.before = self.catalog.clone();
             change.change.clone()
-        } else if self.cluster_version >= ClusterVersion::V8 {
-            CatalogChange::Redefine { tables: Vec::new(), views: Vec::new() }
         } else {
             return self.end_change(number, Err(unknown_outcome()));
         };
-        change.stage = Stage::Sent(id);
+        (change.stage, change.check_at) = (Stage::Sent(id), self.now + CHECK_EVERY);
         let request = CatalogReq { request: number, change: sent };
         let link = self.links.get_mut(id).expect("just seen");
         link.send_versioned(Kind::CatalogReq, self.cluster_version, &request);
@@ -142,11 +139,18 @@ impl Client {
                 change.stage = Stage::Waiting(self.now + RETRY_EVERY);
                 return self.prefer_another(conf.request, link);
             }
-            Ok(version) if change.needs_barrier() && version == change.before.version + 1 => {
-                change.lost = false;
+            Err(error)
+                if error.code == ErrorCode::OutcomePending && self.cluster_version >= ClusterVersion::V8 =>
+            {
+                (change.lost, change.is_barrier, change.stage) =
+                    (true, true, Stage::Waiting(self.now + RETRY_EVERY));
+                return;
+            }
+            Ok(version) if change.is_barrier && version == change.before.version + 1 => {
+                (change.lost, change.is_barrier) = (false, false);
                 return self.send_change(conf.request, None);
             }
-            Err(_) if change.needs_barrier() => Err(unknown_outcome()),
+            Err(_) if change.is_barrier => Err(unknown_outcome()),
             Err(error) if change.lost && was_done(self.catalog.catalog(), &change.change, error.code) => {
                 Ok(self.catalog.version)
             }
@@ -176,11 +180,11 @@ impl Client {
         }
     }
 
-    /// A management node has restarted, so its requests are lost.
+    /// The link to a management node was replaced, so its requests are lost.
     pub(super) fn changes_lost(&mut self, link: LinkId) {
         for change in self.changes.values_mut() {
             if change.stage == Stage::Sent(link) {
-                change.lost = true;
+                (change.lost, change.is_barrier) = (true, self.cluster_version >= ClusterVersion::V8);
                 change.stage = Stage::Waiting(self.now);
             }
         }
@@ -193,9 +197,19 @@ impl Client {
         let done: Vec<u32> =
             self.changes.iter().filter(|(_, change)| known(change)).map(|(&n, _)| n).collect();
         for number in done {
-            let change = &self.changes[&number];
-            let is_done = !change.needs_barrier() || shows_effect(self.catalog(), change);
-            self.end_change(number, if is_done { Ok(version) } else { Err(unknown_outcome()) });
+            let change = self.changes.get_mut(&number).expect("listed");
+            if !change.is_barrier {
+                self.end_change(number, Ok(version));
+                continue;
+            }
+            match fate(&change.change, &change.before, &self.catalog) {
+                Fate::Applied => self.end_change(number, Ok(version)),
+                Fate::Unknown => self.end_change(number, Err(unknown_outcome())),
+                fate @ (Fate::NotApplied | Fate::Repeatable) => {
+                    (change.lost, change.is_barrier) = (matches!(fate, Fate::Repeatable), false);
+                    self.send_change(number, None);
+                }
+            }
         }
     }
 
@@ -211,12 +225,28 @@ impl Client {
     }
 
     pub(super) fn tick_changes(&mut self) {
+        let unanswered = self.changes.values().filter_map(|change| match change.stage {
+            Stage::Sent(link) if change.check_at <= self.now => Some(link),
+            _ => None,
+        });
+        let is_down = |link: &LinkId| self.links.get(*link).is_some_and(|link| !link.is_connected());
+        let has_other =
+            || self.peers.iter().any(|(link, peer)| matches!(peer, Peer::Management) && !is_down(link));
+        if !self.changes.is_empty() && self.cluster_version >= ClusterVersion::V8 && has_other() {
+            for link in unanswered.filter(is_down).collect::<Vec<_>>() {
+                self.replace_management_link(link);
+            }
+        }
         let due: Vec<u32> =
             self.changes.iter().filter(|(_, c)| c.due() <= self.now).map(|(&n, _)| n).collect();
         for number in due {
             let change = self.changes.get_mut(&number).expect("listed");
             if change.deadline > self.now {
-                self.send_change(number, None);
+                if let Stage::Sent(_) = change.stage {
+                    change.check_at = self.now + CHECK_EVERY;
+                } else {
+                    self.send_change(number, None);
+                }
                 continue;
             }
             let unsent = matches!(change.stage, Stage::Waiting(_)) && !change.lost;
@@ -234,131 +264,6 @@ impl Client {
 }
 
 fn unknown_outcome() -> Error {
-    let text = "a management node restarted; the outcome of the catalog change is unknown";
+    let text = "the management leader changed; the outcome of the catalog change is unknown";
     Error::new(ErrorCode::OutcomePending, text)
-}
-
-/// Whether applying a change twice cannot remove or replace what others have stored in between.
-fn is_repeatable(change: &CatalogChange) -> bool {
-    match change {
-        CatalogChange::TruncateTable(_)
-        | CatalogChange::TruncateReferenced(_)
-        | CatalogChange::DropIndex { .. }
-        | CatalogChange::DropView(_) => false,
-        // Hidden names are never reused.
-        CatalogChange::DropTable(name) | CatalogChange::DropReferenced(name) => is_hidden(name),
-        // The expected definitions match again after another client has changed them back, as SWAPDB does.
-        CatalogChange::Redefine { tables, views } => {
-            views.is_empty() && tables.iter().all(|change| is_hidden(&change.old.name))
-        }
-        CatalogChange::CreateView { replace, .. } => !replace,
-        CatalogChange::Program(change) => matches!(**change, ProgramChange::Create { .. }),
-        // These only add something, or name IDs or versions that are never reused.
-        CatalogChange::CreateTable(_)
-        | CatalogChange::CreateConstrained { .. }
-        | CatalogChange::CreateIndex { .. }
-        | CatalogChange::AddColumns { .. }
-        | CatalogChange::AddParts(_)
-        | CatalogChange::ReplaceConstraints { .. }
-        | CatalogChange::CloseTable { .. }
-        | CatalogChange::SwapTable(_)
-        | CatalogChange::Patch(_)
-        | CatalogChange::EndBuild { .. }
-        | CatalogChange::Advance { .. } => true,
-    }
-}
-
-/// Whether a catalog from after the barrier has the result of a lost change.
-fn shows_effect(catalog: &Catalog, Change { change, before, .. }: &Change) -> bool {
-    let before = &**before.catalog();
-    let refusal = match change {
-        CatalogChange::TruncateTable(name) | CatalogChange::TruncateReferenced(name) => {
-            // SQL has locked the table. FLUSHDB has not, so the new ID may be from an earlier flush that `before` lacks.
-            let tables = before.table(name).zip(catalog.table(name));
-            let first_id = |catalog: &Catalog, id| catalog.first_ids.get(&id).copied().unwrap_or(id);
-            return !name.starts_with("redis.")
-                && tables.is_some_and(|(old, new)| {
-                    old.id != new.id && first_id(before, old.id) == first_id(catalog, new.id)
-                });
-        }
-        CatalogChange::Redefine { tables, views } => {
-            // The result of some changes, such as one of constraints alone, cannot be told from the old definition.
-            if tables.iter().any(|change| change.has_made(&change.old)) {
-                return false;
-            }
-            // Two concurrent swaps must both take effect, and this may be the result of the other.
-            let tables = tables.iter().map(|change| (&change.old.name, &change.new.name));
-            let names: Vec<_> = tables.chain(views.iter().map(|view| (&view.old.name, &view.name))).collect();
-            if names.len() > 1 && names.iter().all(|(_, new)| names.iter().any(|(old, _)| old == new)) {
-                return false;
-            }
-            ErrorCode::TableChanged
-        }
-        CatalogChange::CreateView { .. } => ErrorCode::TableExists,
-        CatalogChange::DropIndex { .. } => ErrorCode::NoSuchIndex,
-        _ => ErrorCode::NoSuchTable,
-    };
-    was_done(catalog, change, refusal)
-}
-
-/// Whether an error only says that a request that was lost had been done.
-fn was_done(catalog: &Catalog, change: &CatalogChange, code: ErrorCode) -> bool {
-    match change {
-        CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
-            code == ErrorCode::TableExists
-                && catalog.table(&table.name).is_some_and(|found| same_table(found, table))
-        }
-        CatalogChange::DropTable(name) | CatalogChange::DropReferenced(name) => {
-            code == ErrorCode::NoSuchTable && catalog.table(name).is_none()
-        }
-        CatalogChange::CreateIndex { table, index } => {
-            let found =
-                catalog.table(table).and_then(|table| Some(&table.indexes[table.index_named(&index.name)?]));
-            let same =
-                |found: &Index| (&found.columns, found.is_unique()) == (&index.columns, index.is_unique());
-            code == ErrorCode::IndexExists && found.is_some_and(same)
-        }
-        CatalogChange::DropIndex { table, index } => {
-            let found = catalog.table(table).and_then(|table| table.index_named(index));
-            code == ErrorCode::NoSuchIndex && found.is_none()
-        }
-        CatalogChange::AddColumns { table, columns } => {
-            let same =
-                |column: &Column, found: &Column| Column { since: found.since, ..column.clone() } == *found;
-            let is_there =
-                |table: &Table| columns.iter().all(|new| table.columns.iter().any(|had| same(new, had)));
-            code == ErrorCode::ColumnExists && catalog.table(table).is_some_and(is_there)
-        }
-        CatalogChange::CreateView { view, .. } => {
-            code == ErrorCode::TableExists && catalog.view(&view.name) == Some(view)
-        }
-        CatalogChange::DropView(name) => code == ErrorCode::NoSuchTable && catalog.view(name).is_none(),
-        CatalogChange::Program(change) => match &**change {
-            ProgramChange::Create { program, .. } | ProgramChange::Replace { new: program, .. } => {
-                catalog.programs.contains(program)
-            }
-            ProgramChange::Drop(key) => catalog.programs.iter().all(|program| program.key() != *key),
-            ProgramChange::DropAll(database) => {
-                catalog.programs.iter().all(|program| program.key().database != *database)
-            }
-        },
-        CatalogChange::Redefine { tables, views } => {
-            let is_renamed = |rename: &ViewRename| {
-                catalog.view(&rename.name)
-                    == Some(&SqlView { name: rename.name.clone(), ..rename.old.clone() })
-            };
-            code == ErrorCode::TableChanged
-                && tables.iter().all(|change| catalog.tables.iter().any(|table| change.has_made(table)))
-                && views.iter().all(is_renamed)
-        }
-        CatalogChange::TruncateTable(_)
-        | CatalogChange::TruncateReferenced(_)
-        | CatalogChange::ReplaceConstraints { .. }
-        | CatalogChange::AddParts(_)
-        | CatalogChange::CloseTable { .. }
-        | CatalogChange::SwapTable(_)
-        | CatalogChange::Patch(_)
-        | CatalogChange::EndBuild { .. }
-        | CatalogChange::Advance { .. } => false,
-    }
 }

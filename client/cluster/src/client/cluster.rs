@@ -166,16 +166,19 @@ impl Client {
     /// worker that has given this client up while it was away.
     fn on_refused_link(&mut self, id: LinkId, temporary: bool) {
         let Some(link) = self.links.get(id) else { return };
-        let (to, incarnation) = (link.peer(), link.incarnation());
         match self.peers[&id] {
-            Peer::Management if incarnation.0 != 0 => {
-                self.remove_link(id);
-                self.add_link(to, Incarnation(0), Peer::Management);
-                self.changes_lost(id);
-            }
+            Peer::Management if link.incarnation().0 != 0 => self.replace_management_link(id),
             Peer::Worker { known: true, .. } if !temporary => self.renew_link(id),
             _ => {}
         }
+    }
+
+    /// Gives up the link to a management node, so that its unanswered requests are never retransmitted.
+    pub(super) fn replace_management_link(&mut self, id: LinkId) {
+        let Some(to) = self.links.get(id).map(|link| link.peer()) else { return };
+        self.remove_link(id);
+        self.add_link(to, Incarnation(0), Peer::Management);
+        self.changes_lost(id);
     }
 
     /// Begins the link to a worker anew. What became of requests on the old one is to be asked.
@@ -407,7 +410,7 @@ impl Client {
     /// The cluster was begun anew: nothing of what the former one had is there. Of tables it hears when there are some.
     fn forget_cluster(&mut self) {
         self.catalog = Definitions::default();
-        (self.epoch, self.commit_epoch) = Default::default();
+        self.epoch = Epoch::default();
         self.lose_held();
         // Revisions of the node lists start again too.
         if let Some(config) = self.outdated_config.take().map(Arc::<ClusterConfig>::from) {

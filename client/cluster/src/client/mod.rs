@@ -41,6 +41,7 @@ mod dispatch;
 mod durable;
 mod inspect;
 mod large;
+mod lost_change;
 mod nearby;
 mod operations;
 mod origins;
@@ -295,8 +296,6 @@ pub struct Client {
     serves: bool,
     /// The newest that was seen in any frame.
     epoch: Epoch,
-    /// The newest epoch of its own commits.
-    commit_epoch: Epoch,
     /// When it last learned of a system restart.
     restarted_at: Time,
     /// Set if its certificate is restricted.
@@ -369,7 +368,6 @@ impl Client {
             snapshots: Snapshots::default(),
             serves: false,
             epoch: Epoch::default(),
-            commit_epoch: Epoch::default(),
             restarted_at: Time(0),
             grant: None,
             now: Time::default(),
@@ -587,7 +585,7 @@ impl Client {
             Request::Within(Scope::Snapshot(_), request)
                 if let Request::OpenSnapshot { handle, tables, is_exact } = *request =>
             {
-                let optimistic = self.optimistic_snapshot(is_exact);
+                let optimistic = self.optimistic_snapshot();
                 return self.submit_snapshot(token, (handle, tables, is_exact), optimistic);
             }
             Request::Within(Scope::Snapshot(handle), request) if matches!(*request, Request::Schema) => {

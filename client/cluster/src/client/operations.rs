@@ -372,7 +372,6 @@ impl Client {
     /// Answers a committed write with its result, or reports that the result is lost.
     #[inline]
     pub(super) fn deliver_write(&mut self, slot: u32, epoch: Epoch, result: Option<&[u8]>) {
-        self.commit_epoch = self.commit_epoch.max(epoch);
         let &Call { owner, durability, .. } = self.calls.get(slot);
         let room = match result {
             Some(result) if durability == Durability::Disk && result.len() > SMALL_RESULT => {

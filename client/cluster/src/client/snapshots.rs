@@ -146,18 +146,15 @@ impl Snapshots {
 
 impl Client {
     /// An optimistic snapshot that begins now, if the cluster has them.
-    pub(super) fn optimistic_snapshot(&self, is_exact: bool) -> Option<Optimistic> {
-        let before = |epoch: Epoch| epoch.0.checked_sub(1).map(Epoch);
-        let epoch = if is_exact {
-            let epoch_of = |link| match self.peers.get(link) {
-                Some(Peer::Worker { epoch, .. }) => *epoch,
-                _ => Epoch::default(),
-            };
-            before(self.routes.used.iter().map(epoch_of).min()?)?
-        } else {
-            // Reading the current epoch ends it, which is worthwhile only if it has this client's own commits.
-            before(self.epoch)?.max(self.commit_epoch)
+    ///
+    /// Every worker must have left its epoch. Otherwise one worker could add a commit to the snapshot after another had acknowledged
+    /// a commit that the snapshot lacks.
+    pub(super) fn optimistic_snapshot(&self) -> Option<Optimistic> {
+        let epoch_of = |link| match self.peers.get(link) {
+            Some(Peer::Worker { epoch, .. }) => *epoch,
+            _ => Epoch::default(),
         };
+        let epoch = Epoch(self.routes.used.iter().map(epoch_of).min()?.0.checked_sub(1)?);
         let (time, view, catalog) = (self.clock.read(self.now)?, self.view.number, self.catalog.version);
         (self.cluster_version >= ClusterVersion::V15).then_some(Optimistic { epoch, time, view, catalog })
     }

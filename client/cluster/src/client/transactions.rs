@@ -670,11 +670,8 @@ impl Client {
     ) {
         let call = self.calls.get(slot);
         let writes = call.commits_writes();
-        if state == TransactionState::Committed && writes {
-            self.commit_epoch = self.commit_epoch.max(epoch);
-            if call.durability == Durability::Disk {
-                return self.hold(slot, epoch, results);
-            }
+        if state == TransactionState::Committed && writes && call.durability == Durability::Disk {
+            return self.hold(slot, epoch, results);
         }
         if state == TransactionState::Open {
             self.keep_transaction(slot);

@@ -70,7 +70,8 @@ impl Worker {
             | Intent::Candidate
             | Intent::Reference
             | Intent::Child
-            | Intent::Cascade => {}
+            | Intent::Cascade
+            | Intent::Checked => {}
         }
         Some(mode)
     }

@@ -53,13 +53,16 @@ pub(in crate::worker) struct MetadataLocks {
     gates: BTreeMap<TableId, Vec<Gate>>,
     /// By slot, the tickets of the statements that wait for the end of its transaction.
     observers: BTreeMap<u32, BTreeSet<u64>>,
+    /// The transactions that were waiting, or had a gate, when another table took the name of a table.
+    overtaken: BTreeSet<(u32, TableId)>,
 }
 
 impl MetadataLocks {
     /// Whether an operation without a transaction certainly passes all checks.
     #[inline]
     pub fn is_clear(&self, changes: &TableChanges, binding: Option<Binding>) -> bool {
-        changes.is_clear(binding) && (binding.is_none() || self.gates.is_empty())
+        changes.is_clear(binding)
+            && if binding.is_some() { self.gates.is_empty() } else { self.overtaken.is_empty() }
     }
 
     /// Checks an operation that has no transaction.
@@ -84,6 +87,17 @@ impl MetadataLocks {
             return Ok(());
         }
         Err(locked(schema))
+    }
+
+    /// Refuses a write without a binding that has waited for the RENAME which retired its table, or would wait for it. Its client
+    /// chose the table by the old name.
+    fn check_not_overtaken(&self, slot: u32, schema: &Schema) -> Result<(), Error> {
+        let mut slots = self.gates_of(schema.id).iter().map(|gate| gate.owner).chain([slot]);
+        if !slots.any(|slot| self.overtaken.contains(&(slot, schema.id))) {
+            return Ok(());
+        }
+        let text = format!("another table has just taken the former name of table `{}`", schema.name);
+        Err(Error::new(ErrorCode::TableChanged, text))
     }
 
     fn gates_of(&self, table: TableId) -> &[Gate] {
@@ -130,9 +144,10 @@ impl MetadataLocks {
     /// A transaction has ended.
     #[inline]
     pub fn release(&mut self, slot: u32, woken: &mut Woken) {
-        if self.gates.is_empty() && self.observers.is_empty() {
+        if self.gates.is_empty() && self.observers.is_empty() && self.overtaken.is_empty() {
             return;
         }
+        self.overtaken.retain(|(other, _)| *other != slot);
         self.gates.retain(|_, gates| {
             gates.retain(|gate| gate.owner != slot);
             !gates.is_empty()
@@ -184,8 +199,12 @@ impl ParticipantState {
         }
         let statement = local.statement.as_ref().expect("it runs");
         let mode = lock_mode(operation, statement.serializable);
+        let is_unbound = binding.is_none();
         let binding = binding.filter(|binding| !is_of_foreign_key(statement, operation, *binding));
         if !self.metadata.is_clear(cx.tables.changes(), binding) {
+            if is_unbound && operation.writes() && operation.kind != OperationKind::LockRange {
+                self.metadata.check_not_overtaken(slot, schema).map_err(|error| (true, error))?;
+            }
             self.check_operation(cx, slot, schema, operation, (binding, mode))?;
         }
         // These gates do not stop operations without a binding. An unending series of them would starve a drain, and one that waits
@@ -198,6 +217,14 @@ impl ParticipantState {
             local.hold_table(HeldTable { table: schema.id, is_bound: binding.is_some(), writes });
         }
         Ok(None)
+    }
+
+    /// Another table has taken the name of this one.
+    pub fn retire_table(&mut self, table: TableId) {
+        let Some(gates) = self.metadata.gates.get(&table) else { return };
+        let waiting = self.locals.iter().filter(|(_, local)| local.statement.is_some()).map(|(slot, _)| slot);
+        let slots = gates.iter().map(|gate| gate.owner).chain(waiting);
+        self.metadata.overtaken.extend(slots.map(|slot| (slot, table)));
     }
 
     fn newcomer(&self, slot: u32, writes: bool) -> Newcomer {

@@ -431,6 +431,11 @@ impl Worker {
         let mut snapshot = SnapshotRef::Pinned(request.pin);
         if request.pin == Optimistic::PIN {
             let (optimistic, message) = Optimistic::split(request.body)?;
+            #[cfg(feature = "mutations")]
+            let optimistic = match self.cx.mutated(crate::mutation::Mutation::OptimisticReadsOpenEpoch) {
+                true => Optimistic { epoch: optimistic.epoch.next(), ..optimistic },
+                false => optimistic,
+            };
             if optimistic.epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD {
                 return Err(Malformed("SnapshotReq: epoch"));
             }

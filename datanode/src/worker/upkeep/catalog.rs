@@ -213,8 +213,16 @@ impl Worker {
             }) {
                 redefined.insert(new.id);
             }
-            let is_current =
-                |last: &&LastChange| last.schema_version == new.version && !redefined.contains(&new.id);
+            if old.is_some_and(|old| old.name != new.name && catalog.table(&old.name).is_some()) {
+                self.participant.retire_table(new.id);
+            }
+            let keeps_partitions = old.is_none_or(|old| {
+                let (old, new) = (&old.attributes().options, &new.attributes.options);
+                (&old.partitioning, &old.purge) == (&new.partitioning, &new.purge)
+            });
+            let is_current = |last: &&LastChange| {
+                last.schema_version == new.version && keeps_partitions && !redefined.contains(&new.id)
+            };
             let since =
                 changes.changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
             changes.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });

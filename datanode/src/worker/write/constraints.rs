@@ -33,30 +33,27 @@ impl Checks {
         Checks(enforced.map(|check| (check.clone(), RowCheck::new(&check.program, schema))).collect())
     }
 
-    /// Checks a row that is to be written with this expiry time, in place of `before`.
+    /// Checks a row that is to be written with this expiry time, in place of `before`. It `is_checked` if its client has tested it.
     pub fn admit(
         &self,
         row: &RowRef<'_>,
         before: Option<&RowRef<'_>>,
         expiry: ClusterTime,
+        is_checked: bool,
     ) -> Result<(), Error> {
         let schema = row.schema();
         if expiry != ClusterTime(0) && schema.constraints().is_referenced() {
             return Err(cannot_expire(&schema.name));
         }
         for (check, compiled) in &self.0 {
-            let failed = |reason: &dyn std::fmt::Display| {
-                let text = format!("check constraint '{}' cannot be evaluated: {reason}", check.name);
-                Error::new(ErrorCode::CheckViolated, text)
-            };
-            let compiled = compiled.as_ref().map_err(|malformed| failed(malformed))?;
+            let compiled = compiled.as_ref().map_err(|malformed| RowCheck::failure(check, malformed))?;
             // A value in parts cannot be read here, but a row stays valid while the condition's columns do not change.
-            if row.has_references() && before.is_some_and(|old| compiled.has_same_inputs(row, old)) {
+            if row.has_references()
+                && (is_checked || before.is_some_and(|old| compiled.has_same_inputs(row, old)))
+            {
                 continue;
             }
-            if compiled.is_violated(row).map_err(|error| failed(&error.text))? {
-                return Err(check.violation());
-            }
+            compiled.enforce(check, row)?;
         }
         Ok(())
     }

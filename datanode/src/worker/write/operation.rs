@@ -434,7 +434,15 @@ impl Worker {
         }
         let live = live.map(|row| &row.row);
         if let Some((after, expiry)) = after.as_ref().zip(expiry) {
-            plan.checks.admit(after, live, expiry)?;
+            let checked_at =
+                op.binding.filter(|binding| binding.intent == Intent::Checked).map(|binding| binding.catalog);
+            if checked_at.is_some_and(|catalog| catalog < self.cx.tables.catalog_version()) {
+                return Err(Error::new(
+                    ErrorCode::StaleSchema,
+                    "the catalog has changed since the row was checked",
+                ));
+            }
+            plan.checks.admit(after, live, expiry, checked_at.is_some())?;
         }
         if plan.has_foreign_keys && !options.skips_foreign_keys {
             key_changes(schema, (op.index, op.operation), live, after.as_ref(), &mut follow_ups)?;

@@ -3,7 +3,8 @@
 mod calendar;
 mod call;
 mod choice;
-mod cipher;
+#[doc(hidden)]
+pub mod cipher;
 mod clock;
 mod definition;
 mod hash;

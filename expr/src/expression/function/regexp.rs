@@ -2,13 +2,12 @@
 
 use std::borrow::Cow;
 
-use regex::{Captures, Regex};
-
 use super::{Call, Function};
 use crate::{
     error::{SqlError, codes},
     expression::{
         pattern::{Flags, bytewise},
+        regex_engine::{Captures, Regex},
         string::check_length,
     },
     value::Datum,
@@ -81,44 +80,39 @@ fn out_of_bounds() -> SqlError {
 }
 
 /// The successive matches from an offset on. As in ICU, an empty match may follow another match directly.
-fn matches<'t>(
-    regex: &Regex,
-    text: &'t str,
-    start: usize,
-) -> impl Iterator<Item = Result<Captures<'t>, SqlError>> {
-    let (mut next, mut work) = (Some(start), 0usize);
+fn matches(regex: &Regex, text: &str, start: usize) -> impl Iterator<Item = Result<Captures, SqlError>> {
+    let (mut next, mut work, mut searches) = (Some(start), 0usize, 0);
     std::iter::from_fn(move || {
         let from = next?;
         work = work.saturating_add(text.len() - from);
-        if work > RESCANNED_BYTES_MAX {
+        searches += 1;
+        if work > RESCANNED_BYTES_MAX || searches > regex.searches_max() {
             next = None;
             let text = "Got error 'too many matches in a text of this length' from regexp";
             return Some(Err(SqlError::new(codes::BAD_PATTERN, text)));
         }
-        let groups = regex.captures_at(text, from)?;
-        let found = groups.get_match();
+        let groups = match regex.captures_at(text, from).transpose()? {
+            Ok(groups) => groups,
+            failure => return Some(failure),
+        };
+        let found = groups.whole();
         next = match found.is_empty() {
-            true => text[found.end()..].chars().next().map(|skipped| found.end() + skipped.len_utf8()),
-            false => Some(found.end()),
+            true => text[found.end..].chars().next().map(|skipped| found.end + skipped.len_utf8()),
+            false => Some(found.end),
         };
         Some(Ok(groups))
     })
 }
 
 /// The match with this number, counted from 1.
-fn occurrence<'t>(
-    regex: &Regex,
-    text: &'t str,
-    start: usize,
-    number: i64,
-) -> Result<Option<Captures<'t>>, SqlError> {
+fn occurrence(regex: &Regex, text: &str, start: usize, number: i64) -> Result<Option<Captures>, SqlError> {
     let mut all = (1..).zip(matches(regex, text, start));
     all.find(|(count, found)| *count >= number || found.is_err()).map(|(_, found)| found).transpose()
 }
 
 pub(super) fn like(call: &Call<'_>) -> Result<Datum, SqlError> {
     let search = Search::new(call);
-    search.with(2, |regex| Ok(regex.is_match(&search.subject).into()))
+    search.with(2, |regex| Ok(regex.is_match(&search.subject)?.into()))
 }
 
 pub(super) fn instr(call: &Call<'_>) -> Result<Datum, SqlError> {
@@ -131,8 +125,8 @@ pub(super) fn instr(call: &Call<'_>) -> Result<Datum, SqlError> {
         let start =
             search.start(2).ok().filter(|start| *start < subject.len().max(1)).ok_or_else(out_of_bounds)?;
         // Unlike the other functions, this one lets `^` match at the starting position.
-        let found = occurrence(regex, &subject[start..], 0, number)?.map(|groups| groups.get_match());
-        let offset = found.map(|found| start + if returns_end == 1 { found.end() } else { found.start() });
+        let found = occurrence(regex, &subject[start..], 0, number)?.map(|groups| groups.whole());
+        let offset = found.map(|found| start + if returns_end == 1 { found.end } else { found.start });
         Ok(Datum::Int(offset.map_or(0, |offset| subject[..offset].chars().count() as i64 + 1)))
     })
 }
@@ -141,7 +135,7 @@ pub(super) fn substr(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (search, number) = (Search::new(call), call.count_or(3, 1)?);
     search.with(4, |regex| {
         let found = occurrence(regex, &search.subject, search.start(2)?, number)?;
-        Ok(found.map_or(Datum::Null, |groups| search.result(groups[0].to_owned())))
+        Ok(found.map_or(Datum::Null, |groups| search.result(search.subject[groups.whole()].to_owned())))
     })
 }
 
@@ -150,13 +144,13 @@ pub(super) fn replace(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (subject, template) = (&*search.subject, search.string(2));
     search.with(5, |regex| {
         let (start, mut result, mut copied, mut work) = (search.start(3)?, String::new(), 0, 0usize);
-        let mut substitute = |groups: Captures<'_>| {
-            result += &subject[copied..groups.get_match().start()];
-            copied = groups.get_match().end();
+        let mut substitute = |groups: Captures| {
+            result += &subject[copied..groups.whole().start];
+            copied = groups.whole().end;
             // A long template can expand to nothing.
             work = work.saturating_add(template.len());
             check_length(work / 8)?;
-            expand(&template, &groups, &mut result)
+            expand(&template, (regex, subject), &groups, &mut result)
         };
         match number {
             _ if subject.is_empty() => {}
@@ -169,7 +163,14 @@ pub(super) fn replace(call: &Call<'_>) -> Result<Datum, SqlError> {
 }
 
 /// Appends a replacement, in which `$1` and `${name}` are groups and a backslash escapes the next character.
-fn expand(template: &str, groups: &Captures<'_>, out: &mut String) -> Result<(), SqlError> {
+fn expand(
+    template: &str,
+    (regex, subject): (&Regex, &str),
+    found: &Captures,
+    out: &mut String,
+) -> Result<(), SqlError> {
+    let groups = found.groups();
+    let text_of = |number: usize| groups[number].clone().map_or("", |range| &subject[range]);
     let invalid = || SqlError::new(codes::REGEXP_GROUP_NAME, "A capture group has an invalid name.");
     let mut characters = template.chars().peekable();
     while let Some(character) = characters.next() {
@@ -177,7 +178,7 @@ fn expand(template: &str, groups: &Captures<'_>, out: &mut String) -> Result<(),
             '\\' => out.extend(characters.next()),
             '$' if characters.next_if_eq(&'{').is_some() => {
                 let name: String = characters.by_ref().take_while(|next| *next != '}').collect();
-                *out += groups.name(&name).ok_or_else(invalid)?.as_str();
+                *out += text_of(regex.group_named(&name).ok_or_else(invalid)?);
             }
             '$' => {
                 let digit = |next: &char| next.to_digit(10).map(|digit| digit as usize);
@@ -192,7 +193,7 @@ fn expand(template: &str, groups: &Captures<'_>, out: &mut String) -> Result<(),
                 if number >= groups.len() {
                     return Err(out_of_bounds());
                 }
-                *out += groups.get(number).map_or("", |group| group.as_str());
+                *out += text_of(number);
             }
             _ => out.push(character),
         }

@@ -18,6 +18,9 @@ use crate::{
     value::Datum,
 };
 
+/// The bytes that make a line of 76 characters.
+const BASE64_LINE_BYTES: usize = 57;
+
 /// Parses a string. The other arguments are the number of the argument and the function that it is meant for.
 ///
 /// From cluster version 14 there can instead be one other argument, which is true for the text of a column and false for a value that
@@ -44,7 +47,11 @@ pub(in crate::expression) fn from_value(call: &Call<'_>) -> Result<Datum, SqlErr
     let (value, kind) = (&call.values[0], call.count(1)?);
     let scalar = match value {
         Datum::Text(text) => Json::String(text.into()),
-        Datum::Binary(bytes) => Json::String(format!("base64:type{kind}:{}", STANDARD.encode(bytes)).into()),
+        Datum::Binary(bytes) => {
+            let lines: Vec<String> =
+                bytes.chunks(BASE64_LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
+            Json::String(format!("base64:type{kind}:{}", lines.join("\n")).into())
+        }
         Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_) => {
             Json::String(value.render(SqlType::Time(6)).into())
         }

@@ -344,3 +344,37 @@ fn table_locks_outlast_idleness_and_report_a_failover() {
         assert_eq!(a.done("SELECT id FROM t ORDER BY id").await, "1,3,4,5");
     });
 }
+
+#[test]
+fn a_native_handle_cannot_write_once_another_table_has_its_name() {
+    use twofold_client::{Cluster as Client, ErrorCode};
+
+    test(async |cluster, mut a, mut b| {
+        a.done("CREATE TABLE t (id INT PRIMARY KEY)").await;
+        a.done("CREATE TABLE newer LIKE t").await;
+        let client = Client::connect(cluster.management().split(',')).await.unwrap();
+        let (old, renamed) = (client.table("t").unwrap(), client.table("newer").unwrap());
+        let row = |id: i32| [("id", id.into())];
+
+        // The first write is already waiting when the names change.
+        a.done("LOCK TABLES t WRITE, newer WRITE").await;
+        let swap = async {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            a.done("RENAME TABLE t TO retired, newer TO t").await;
+            a.done("UNLOCK TABLES").await;
+        };
+        let (waited, ()) = tokio::join!(client.run(old.insert(row(1))), swap);
+        assert_eq!(waited.unwrap_err().code(), ErrorCode::NoSuchTable);
+        assert_eq!(client.run(old.insert(row(2))).await.unwrap_err().code(), ErrorCode::NoSuchTable);
+        assert_eq!(
+            client.transaction([old.insert(row(3))]).await.unwrap_err().code(),
+            ErrorCode::NoSuchTable
+        );
+
+        client.run(renamed.insert(row(4))).await.unwrap();
+        client.run(client.table("retired").unwrap().insert(row(5))).await.unwrap();
+        assert_eq!(b.done("SELECT id FROM t").await, "4");
+        assert_eq!(b.done("SELECT id FROM retired").await, "5");
+        client.close().await;
+    });
+}

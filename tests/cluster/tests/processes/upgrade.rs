@@ -455,6 +455,15 @@ fn the_accent_sensitive_keys_of_cluster_version_22_are_found() {
     check(&cluster, "version-22");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_partitions_of_cluster_version_23_are_kept() {
+    let cluster = open("version-23");
+    assert_eq!(versions(&cluster), [23, NEWEST]);
+    check_parts(&cluster, "version-23", &["partitions"]);
+    check(&cluster, "version-23");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),

@@ -14,7 +14,7 @@ use crate::{
     bind::{ColumnSource, Conversion},
     error::SqlError,
     expression::{
-        Context,
+        Context, Expr,
         store::{missing_value, store},
     },
     plan::rows,
@@ -42,6 +42,8 @@ pub(super) struct Converter<'a> {
     pub context: &'a Context<'a>,
     /// The time for CURRENT_TIMESTAMP defaults, in microseconds since 1970.
     pub now: i64,
+    /// The condition that each new row must satisfy to have a logical partition.
+    pub coverage: Option<&'a Expr>,
     /// The rows converted so far.
     pub rows: usize,
     /// The largest AUTO_INCREMENT value so far.
@@ -75,7 +77,7 @@ impl<'a> Converter<'a> {
             sources.iter().map(origin).collect(),
             if generates_ids { first_id.saturating_sub(1) } else { 0 },
         );
-        Converter { conversion, context, now, rows: 0, largest_id, generates_ids, origins }
+        Converter { conversion, context, now, coverage: None, rows: 0, largest_id, generates_ids, origins }
     }
 
     /// Whether the order of the rows decides their ids, or which value is reported as invalid. That alone is not worth
@@ -193,6 +195,11 @@ impl<'a> Converter<'a> {
         let mut datums = if new.computed.is_empty() { Vec::new() } else { rows::datums(new, &values) };
         for computed in new.computed.iter().filter(|(column, _)| sources[*column] == ColumnSource::Added) {
             values[computed.0] = rows::compute(new, computed, &mut datums, self.rows, context)?;
+        }
+        if let Some(coverage) = self.coverage
+            && !coverage.holds(&rows::datums(new, &values), context)?
+        {
+            return Err(super::uncovered_rows());
         }
         Ok(values)
     }

@@ -112,6 +112,14 @@ impl<'t> Parser<'t> {
         if label.is_some() {
             return Err(self.wanted("BEGIN, LOOP, WHILE or REPEAT"));
         }
+        if self.definition_kind() == Some("EVENT") {
+            let text = self.until(&["DO"], "a statement")?;
+            if self.is("DO") {
+                let text = "Recursion of EVENT DDL statements is forbidden when body is present";
+                return Err(SqlError::new(crate::error::codes::NESTED_EVENT_BODY, text));
+            }
+            return Ok(Node::Sql(text));
+        }
         if let Some(kind) = self.definition_kind() {
             let text = format!("Can't create a {kind} from within another stored routine");
             return Err(SqlError::new(codes::NESTED_CREATE, text));

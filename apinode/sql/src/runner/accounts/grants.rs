@@ -15,9 +15,11 @@ use crate::{
     account::{Account, Grants, LOCALHOST, Privilege as Clause, ROOT},
     bind::TableName,
     error::{SqlError, codes},
+    expression::Context,
     information,
     privilege::{Level, Object, Privilege, Privileges, privilege_needed},
     program,
+    role::AccountClauses,
     runner::{
         SYSTEM_DATABASE, Stop,
         run::{Runner, is_own},
@@ -37,7 +39,12 @@ pub(crate) struct GrantChange {
 }
 
 impl GrantChange {
-    fn apply(&self, grants: &mut Grants, account: &Account) -> Result<(), SqlError> {
+    /// Calls `not_granted` if a privilege to revoke is not held.
+    fn apply(
+        &self,
+        grants: &mut Grants,
+        not_granted: impl Fn() -> Result<(), SqlError>,
+    ) -> Result<(), SqlError> {
         let Some((object, privileges)) = &self.target else {
             *grants = Grants::default();
             return Ok(());
@@ -45,7 +52,7 @@ impl GrantChange {
         for (column, privileges) in &self.columns {
             let before = grants.granted(column);
             if !self.is_grant && !before.contains(*privileges) {
-                return Err(self.not_granted(account));
+                not_granted()?;
             }
             grants.set(column, if self.is_grant { before | *privileges } else { before - *privileges });
         }
@@ -66,7 +73,8 @@ impl GrantChange {
             }
             Level::Global => grants.set(object, before - *privileges),
             _ if held.is_empty() || !is_all && !held.contains(*privileges) => {
-                return Err(self.not_granted(account));
+                not_granted()?;
+                grants.set(object, before - *privileges);
             }
             _ => grants.set(object, before - *privileges),
         }
@@ -89,6 +97,15 @@ impl GrantChange {
         };
         SqlError::new(code, format!("{} on {kind} '{name}'", no_grant(account).text))
     }
+}
+
+/// Makes an error a warning if the statement asks for that.
+pub(super) fn tolerate(error: SqlError, is_tolerated: bool, context: &Context<'_>) -> Result<(), SqlError> {
+    if !is_tolerated {
+        return Err(error);
+    }
+    context.warnings.borrow_mut().push(crate::expression::Level::Warning, error);
+    Ok(())
 }
 
 /// Error 1141.
@@ -221,7 +238,13 @@ impl Runner {
     }
 
     /// Stores the change, in the open transaction of an internal runner.
-    pub(crate) async fn change_grants(&mut self, change: &GrantChange, by: &Identity) -> Result<(), Stop> {
+    pub(crate) async fn change_grants(
+        &mut self,
+        change: &GrantChange,
+        clauses: &AccountClauses,
+        by: &Identity,
+        context: &Context<'_>,
+    ) -> Result<(), Stop> {
         for account in &change.accounts {
             let missing = || match change.is_grant {
                 true => {
@@ -229,12 +252,17 @@ impl Runner {
                 }
                 false => change.not_granted(account),
             };
-            let mut user = self.user(account).await?.ok_or_else(missing)?;
+            let Some(mut user) = self.user(account).await? else {
+                tolerate(missing(), clauses.ignores_missing_user, context)?;
+                continue;
+            };
             if !change.is_grant && *account == Account::new(ROOT, LOCALHOST) {
                 return Err(SqlError::not_supported("revoking privileges from root@localhost").into());
             }
             check_manageable(&user, by)?;
-            change.apply(Arc::make_mut(&mut user.grants), account)?;
+            let not_granted =
+                || tolerate(change.not_granted(account), clauses.ignores_missing_grant, context);
+            change.apply(Arc::make_mut(&mut user.grants), not_granted)?;
             check_storable(&user, self.handle().cluster_version())?;
             self.put_user(&user).await?;
         }

@@ -9,8 +9,10 @@ use super::{
 use crate::{
     account::{Account, LOCALHOST, ROOT, Who},
     error::{SqlError, codes},
+    expression::Context,
     information::{View, privileges},
     privilege::{Privilege, privilege_needed},
+    role::AccountClauses,
     role::{RoleChoice, RoleGraph, RoleStatement, Roles, quoted_account},
     runner::{Stop, run::Runner},
     session::Identity,
@@ -126,7 +128,9 @@ impl Runner {
     pub(super) async fn change_roles(
         &mut self,
         statement: &RoleStatement,
+        clauses: &AccountClauses,
         by: &Identity,
+        context: &Context<'_>,
     ) -> Result<(), Stop> {
         let named = |who: &Who| who.account(by);
         match statement {
@@ -138,10 +142,23 @@ impl Runner {
                 }
             }
             RoleStatement::Revoke { roles, users } => {
+                let known = |found, is_optional| match found {
+                    Err(Stop::Failed(error)) if error.code == codes::UNKNOWN_ROLE => {
+                        Ok(super::grants::tolerate(error, is_optional, context).map(|()| None)?)
+                    }
+                    other => other.map(Some::<User>),
+                };
                 for account in users.iter().map(named) {
-                    let mut user = self.member(&account, by).await?;
+                    let Some(mut user) =
+                        known(self.member(&account, by).await, clauses.ignores_missing_user)?
+                    else {
+                        continue;
+                    };
                     for role in roles {
-                        user.roles.revoke(&self.member(role, by).await?.account);
+                        if let Some(role) = known(self.member(role, by).await, clauses.ignores_missing_grant)?
+                        {
+                            user.roles.revoke(&role.account);
+                        }
                     }
                     self.put_user(&user).await?;
                 }

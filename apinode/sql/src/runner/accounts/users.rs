@@ -192,8 +192,8 @@ impl Runner {
         let _keep_open = self.watch.as_ref().map(|watch| watch.keep_open());
         let entered = ours.enter();
         let result = match (&change, &clauses.statement) {
-            (Some(change), _) => ours.change_grants(change, &identity).await,
-            (_, Some(other)) => ours.change_roles(other, &identity).await,
+            (Some(change), _) => ours.change_grants(change, clauses, &identity, context).await,
+            (_, Some(other)) => ours.change_roles(other, clauses, &identity, context).await,
             _ => ours.change_users(statement, clauses, &identity, self.watch.as_deref(), context).await,
         };
         ours.leave(entered, result).await?;

@@ -126,6 +126,10 @@ impl Runner {
             }
         };
         self.drop_redundant_indexes(&stored).await?;
+        if adds && self.handle().cluster_version() >= ClusterVersion::V23 {
+            // The order is cosmetic, and the statement has succeeded.
+            _ = self.list_reused_indexes_last(&stored, old).await;
+        }
         if self.stored_name(name) != *name {
             self.rename_temporary(name, new_name);
         }
@@ -136,6 +140,22 @@ impl Runner {
             note_keys(name, context);
         }
         Ok(copied)
+    }
+
+    /// MySQL creates an implicit index again for each new foreign key that uses it.
+    async fn list_reused_indexes_last(&mut self, name: &TableName, old: &Schema) -> Result<(), SqlError> {
+        let schema = self.handle().tables().table(&name.catalog())?.clone();
+        let (before, now, mut table) =
+            (&old.constraints().declared, &schema.constraints().declared, schema.table().clone());
+        for key in
+            now.foreign_keys.iter().filter(|key| before.foreign_keys.iter().all(|old| old.name != key.name))
+        {
+            table.indexes.sort_by_key(|index| {
+                let columns = index.columns.iter().map(|&at| &schema.columns[usize::from(at)].name);
+                now.implicit_indexes.contains(&index.name) && columns.eq(&key.columns)
+            });
+        }
+        self.alter_in_place(&schema, table, None).await
     }
 
     /// Replaces a definition, and waits until its new columns and its new index can be used.

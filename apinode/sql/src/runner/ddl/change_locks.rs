@@ -10,7 +10,7 @@ use twofold_proto::{
 
 use crate::{
     bind::{Define, Method, ProgramDefinition, TableName},
-    error::SqlError,
+    error::{SqlError, codes},
     runner::{Tables, run::Runner, table_locks::Gates, transaction::Open},
 };
 
@@ -97,6 +97,27 @@ impl Runner {
         let open = self.take_locks(&locks, gates, &mut self.table_wait()).await?;
         self.change_lock = Some(ChangeLock { tables, open });
         Ok(())
+    }
+
+    /// Lets another session write the tables that the statement has locked. Returns whether that has borrowed the locks of LOCK TABLES,
+    /// which it must give back.
+    pub(super) async fn lend_locks(&mut self, assistant: &mut Runner) -> Result<bool, SqlError> {
+        let Some(ChangeLock { tables, open }) = self.change_lock.take() else { return Ok(false) };
+        let Some(locks) =
+            self.table_locks.as_ref().filter(|locks| tables.iter().any(|table| locks.has(*table)))
+        else {
+            assistant.table_locks = Some(self.as_table_locks(&tables, open));
+            return Ok(false);
+        };
+        if !tables.iter().all(|table| locks.has(*table)) {
+            return Err(SqlError::new(
+                codes::TABLE_NOT_LOCKED_FOR_WRITE,
+                "LOCK TABLES must lock both tables, or neither",
+            ));
+        }
+        open.end(self.handle(), End::Rollback).await?;
+        assistant.table_locks = self.table_locks.take();
+        Ok(true)
     }
 
     /// Hands the lock over to a rebuild of this table.

@@ -10,8 +10,9 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
-    constraint::{Check, CheckState, Constraints, ForeignKey},
+    constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::{Epoch, TableSet},
     message::{CatalogChange, Outcome, Status, WhenLocked},
     operation::Operation,
@@ -209,15 +210,35 @@ impl Runner {
     pub(crate) async fn add_constraints(
         &mut self,
         old: &Schema,
-        new: Table,
+        mut new: Table,
         wanted: Constraints,
     ) -> Result<(), SqlError> {
         let drop =
             |index: &Index| CatalogChange::DropIndex { table: old.name.clone(), index: index.name.clone() };
         let changes = added_indexes(&new).map(drop).collect();
-        self.alter_in_place(old, new, None).await?;
-        let undo = Undo { handle: self.handle().clone(), changes };
-        undo.finish(self.replace_constraints(old, wanted).await).await
+        let index = added_indexes(&new).next().map(|index| index.name.clone());
+        let mut lease = None;
+        if index.is_some() && self.handle().cluster_version() >= ClusterVersion::V23 {
+            lease = Some(OwnerLease::acquire_id(self, old.id.0.into()).await?);
+            new.edit_options(|options| options.pending_index = index);
+        }
+        let added = async {
+            self.alter_in_place(old, new, None).await?;
+            let undo = Undo { handle: self.handle().clone(), changes };
+            undo.finish(self.replace_constraints(old, wanted, &mut lease).await).await
+        };
+        let result = added.await;
+        let table = self
+            .handle()
+            .tables()
+            .table(&old.name)
+            .ok()
+            .filter(|_| result.is_err() && lease.is_some())
+            .cloned();
+        if let Some(change) = table.and_then(|table| without_pending_index(&table)) {
+            _ = changed(self.handle(), change).await;
+        }
+        result
     }
 
     /// Drops the indexes that were created for foreign keys, and that other indexes now replace.
@@ -233,12 +254,23 @@ impl Runner {
 
     /// Replaces a table's constraints atomically, after validating its rows against those that are new. The table must have the
     /// indexes that they need. This also discards the pending constraints of a statement whose API node has failed.
-    async fn replace_constraints(&mut self, table: &Schema, wanted: Constraints) -> Result<(), SqlError> {
+    async fn replace_constraints(
+        &mut self,
+        table: &Schema,
+        wanted: Constraints,
+        lease: &mut Option<OwnerLease>,
+    ) -> Result<(), SqlError> {
         let (handle, old) = (self.handle().clone(), &table.constraints().declared);
         let replace = |old: &Constraints, new: &Constraints| CatalogChange::ReplaceConstraints {
             table: table.id,
             old: old.clone(),
             new: new.clone(),
+        };
+        let publish = |old: &Constraints| match handle.tables().with_id(table.id) {
+            Some(now) if now.attributes().options.pending_index.is_some() => {
+                settlement(now, now.table().clone(), old, wanted.clone())
+            }
+            _ => replace(old, &wanted),
         };
         let before = published(old);
         let is_new =
@@ -247,15 +279,17 @@ impl Runner {
         let is_new = |check: &&Check| check.state == CheckState::Enforced && !before.checks.contains(check);
         let checks: Vec<&Check> = wanted.checks.iter().filter(is_new).collect();
         if keys.is_empty() && checks.is_empty() {
-            return Ok(changed(&handle, replace(old, &wanted)).await?);
+            return Ok(changed(&handle, publish(old)).await?);
         }
-        let _lease = OwnerLease::acquire_id(self, table.id.0.into()).await?;
+        if lease.is_none() {
+            *lease = Some(OwnerLease::acquire_id(self, table.id.0.into()).await?);
+        }
         let staged = stage(before.clone(), &keys, &checks);
         let undo = Undo { handle: handle.clone(), changes: vec![replace(&staged, &before)] };
         let replaced = async {
             changed(&handle, replace(old, &staged)).await?;
             self.validate(table, &keys, &checks).await?;
-            Ok(changed(&handle, replace(&staged, &wanted)).await?)
+            Ok(changed(&handle, publish(&staged)).await?)
         };
         undo.finish(replaced.await).await
     }
@@ -338,22 +372,45 @@ impl Runner {
     }
 }
 
+/// The change to the definition `new`, in which no index is pending, and from the `staged` constraints to the `wanted` ones.
+fn settlement(table: &Schema, mut new: Table, staged: &Constraints, wanted: Constraints) -> CatalogChange {
+    new.edit_options(|options| options.pending_index = None);
+    let constraints = Some(Revision { old: staged.clone(), new: wanted, renamed_columns: Vec::new() });
+    CatalogChange::Redefine {
+        tables: vec![Redefinition { old: table.table().clone(), new, constraints }],
+        views: Vec::new(),
+    }
+}
+
+/// If a table has a pending index, the change that removes it and the unpublished constraints.
+fn without_pending_index(table: &Schema) -> Option<CatalogChange> {
+    let (name, staged) = (table.attributes().options.pending_index.as_ref()?, &table.constraints().declared);
+    let (mut new, kept) = (table.table().clone(), published(staged));
+    // Another statement may have come to rely on it.
+    let is_needed = |index: &Index| {
+        let columns = index.columns.iter().map(|&at| &table.columns[usize::from(at)].name);
+        kept.foreign_keys.iter().any(|key| columns.clone().take(key.columns.len()).eq(&key.columns))
+    };
+    new.indexes.retain(|index| index.name != *name || is_needed(index));
+    Some(settlement(table, new, staged, kept))
+}
+
 /// Removes the unpublished constraints of statements whose API node has failed. Sends no request while there are none.
 pub(crate) async fn sweep_constraints(handle: &Handle) {
     let catalog = handle.tables();
     for table in catalog.schemas() {
         let staged = &table.constraints().declared;
-        if !constraint::has_unpublished(staged)
+        if !constraint::has_unpublished(staged) && table.attributes().options.pending_index.is_none()
             || OwnerLease::is_held(handle, table.id.0.into()).await != Ok(false)
         {
             continue;
         }
         // This fails if the statement has finished meanwhile.
-        let change = CatalogChange::ReplaceConstraints {
+        let change = without_pending_index(table).unwrap_or_else(|| CatalogChange::ReplaceConstraints {
             table: table.id,
             old: staged.clone(),
             new: published(staged),
-        };
+        });
         if changed(handle, change).await.is_ok() {
             handle.log(
                 Severity::Info,

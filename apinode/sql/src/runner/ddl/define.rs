@@ -13,6 +13,7 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
+    catalog_delta::CatalogDelta,
     collation::Collator,
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -22,14 +23,16 @@ use twofold_proto::{
     operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
     schema::{Column, ColumnType, Schema, Table},
+    stored_program::ProgramChange,
     value::ValueRef,
     wire::Reader,
 };
 
+use super::partitions::purged_tables;
 use crate::{
     bind::{
-        BoundTable, Define, TableName, check_members, inherit_collator,
-        partition_values::check_partition_values, settle_default, table_exists,
+        BoundTable, Define, TableName, check_members, inherit_collator, partition_change::PartitionWork,
+        partition_values::check_partition_values, purge_in_progress, settle_default, table_exists,
     },
     collator,
     error::{SqlError, codes},
@@ -49,7 +52,7 @@ use crate::{
 
 const SELECT_DATABASES: &str = "SELECT name, `collation` FROM mysql.databases";
 /// How often a statement that waits for others looks whether it is still wanted.
-const BREATH: Duration = Duration::from_millis(100);
+pub(super) const BREATH: Duration = Duration::from_millis(100);
 /// How long it is waited for a management leader to say that a table is there which is known here.
 const KNOWN_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -110,6 +113,23 @@ pub(crate) async fn changed(handle: &Handle, change: CatalogChange) -> Result<()
             format!("unexpected response to a catalog change: {other:?}"),
         )),
     }
+}
+
+/// Drops those of several objects that still exist. That is atomic, unless the cluster version or their number prevents it.
+pub(super) async fn drop_all(handle: &Handle, drops: Vec<CatalogChange>) -> Result<(), Error> {
+    if drops.len() > 1 && handle.cluster_version() >= ClusterVersion::V23 {
+        match changed(handle, CatalogDelta::dropping(drops.clone())).await {
+            Err(error) if error.code == ErrorCode::TooLarge => {}
+            result => return result,
+        }
+    }
+    for change in drops {
+        match changed(handle, change).await {
+            Err(error) if error.code == ErrorCode::NoSuchTable => {}
+            other => other?,
+        }
+    }
+    Ok(())
 }
 
 /// An operation on the row of a database, and the collation that it has; a new one has this one.
@@ -226,18 +246,33 @@ impl Runner {
             context.warnings.borrow_mut().push(*level, warning.clone());
         }
         let bound = statement.origin().map_or(self.version().number, |origin| origin.catalog);
-        let partition_work = statement.extras.partition_work.as_deref();
-        if let Some(work) = partition_work {
-            Box::pin(self.prepare_partitions(work)).await?;
-        }
-        self.lock_for_change(define, bound).await?;
-        let mut defined = self.apply_define(statement, define, context, output).await;
-        if let Some(work) =
-            partition_work.filter(|work| work.leaves_gap && work.deleted.is_some() && defined.is_ok())
+        if matches!(define, Define::Alter(_) | Define::Optimize(_))
+            && purged_tables(statement).next().is_some()
         {
             self.unlock_change().await;
-            defined = Box::pin(self.empty_partitions(work)).await.and(defined);
+            self.await_purges(statement).await?;
+            return Err(purge_in_progress().into());
         }
+        match (define, statement.extras.partition_work.as_deref()) {
+            (Define::Alter(alteration), Some(PartitionWork::Exchange(_, other))) => {
+                self.lock_named(&[alteration.old.name.clone(), other.catalog()], bound, false).await?
+            }
+            _ => self.lock_for_change(define, bound).await?,
+        }
+        let before = self.handle().tables();
+        let defined = self.apply_define(statement, define, context, output).await;
+        let mut names = self.changed_by(define, &before);
+        match define {
+            Define::CreateTable { table, .. } => names.push(table.name.clone()),
+            Define::CreateHidden(creation) => names.push(creation.name.catalog()),
+            Define::Alter(alteration) if alteration.name != alteration.new_name => {
+                names.push(alteration.new_name.catalog())
+            }
+            Define::Optimize(tables) => names.extend(tables.iter().map(|(name, _)| name.catalog())),
+            _ => {}
+        }
+        names.retain(|name| !twofold_proto::hidden::is_hidden(name));
+        self.update_creation_times(&before, &names).await;
         self.update_table_locks();
         defined
     }
@@ -262,7 +297,13 @@ impl Runner {
                 self.create_via_hidden(creation, context, output).await.map(Outcome::Done)
             }
             _ => {
-                let mut done = Done { affected: self.define(define, context).await?, ..Done::default() };
+                let affected = match (define, &statement.extras.partition_work) {
+                    (Define::Alter(alteration), Some(work)) => {
+                        Box::pin(self.alter_partitions(alteration, work, context)).await?
+                    }
+                    _ => self.define(define, context).await?,
+                };
+                let mut done = Done { affected, ..Done::default() };
                 if matches!(define, Define::Alter(_) | Define::AlterTable { .. }) {
                     let warnings = context.warnings.borrow().count;
                     done.info = format!("Records: {}  Duplicates: 0  Warnings: {warnings}", done.affected);
@@ -358,12 +399,15 @@ impl Runner {
                     .filter(|table| TableName::from_catalog(table).database == *name)
                     .map(str::to_owned)
                     .collect();
-                let removals = self.removals(tables.into_iter())?;
-                let count = removals.len() as u64 + self.drop_views_in(name).await?;
-                self.drop_programs_in(name).await?;
-                for removal in removals {
-                    changed(&handle, removal).await?;
+                let views = self.permitted_views().into_iter().filter(|(view, _)| view.database == *name);
+                let mut drops: Vec<_> =
+                    views.map(|(view, _)| CatalogChange::DropView(view.catalog())).collect();
+                drops.extend(self.removals(tables.into_iter())?);
+                let count = drops.len() as u64;
+                if handle.tables().programs().any(|program| program.database == *name) {
+                    drops.insert(0, CatalogChange::Program(Box::new(ProgramChange::DropAll(name.clone()))));
                 }
+                drop_all(&handle, drops).await?;
                 on_database(&handle, name, OperationKind::Delete, collator::DEFAULT).await?;
                 if self.session.database.as_ref() == Some(name) {
                     self.session.database = None;
@@ -423,14 +467,8 @@ impl Runner {
                 let (temporary, stored): (Vec<_>, Vec<_>) =
                     names.iter().partition(|name| self.stored_name(name) != **name);
                 let removals = self.removals(stored.into_iter().map(TableName::catalog))?;
+                drop_all(&handle, removals).await?;
                 temporary.into_iter().for_each(|name| self.drop_temporary(name));
-                for removal in removals {
-                    match changed(&handle, removal).await {
-                        // Another one was faster.
-                        Err(error) if error.code == ErrorCode::NoSuchTable => {}
-                        other => other?,
-                    }
-                }
                 Ok(0)
             }
             Define::DropTemporary { names, if_exists } => {
@@ -482,7 +520,7 @@ impl Runner {
     }
 
     /// Replaces a table by an empty one. Its AUTO_INCREMENT counter starts again, because counters belong to table IDs.
-    async fn truncate(&mut self, name: &TableName) -> Result<u64, Stop> {
+    pub(super) async fn truncate(&mut self, name: &TableName) -> Result<u64, Stop> {
         let missing = || SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
         let schema = self.handle().tables().table(&name.catalog()).map_err(|_| missing())?.clone();
         let truncation = self.truncation(&schema)?;

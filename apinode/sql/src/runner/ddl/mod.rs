@@ -3,9 +3,10 @@
 pub(super) mod alter;
 pub(super) mod change_locks;
 mod constraints;
+mod creation_times;
 pub(super) mod define;
 pub(super) mod hidden;
-mod partitions;
+pub(super) mod partitions;
 pub(super) mod rebuild;
 pub(super) mod temporary;
 pub(super) mod views;

@@ -1,45 +1,262 @@
-//! The rows of logical partitions, when ALTER TABLE changes those.
+//! The rows of logical partitions, when ALTER TABLE changes those. See `docs/internals/schema-changes.md`.
+//!
+//! DROP and TRUNCATE PARTITION take effect with one catalog change, which records the condition of the removed rows. SQL does not
+//! see those rows from then on. The *purge* deletes them in batches and then removes the condition. Any API node can finish it.
 
-use crate::{
-    bind::retention::PartitionWork,
-    error::{SqlError, codes},
-    parse::text::quoted,
-    runner::{Runner, Stop, scheduler::expiry::BATCH_ROWS},
+use std::{sync::Arc, time::Duration};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    schema::Schema,
 };
 
+use crate::{
+    bind::{
+        Alteration, Method, TableName, auto_increment_column, partition_change::PartitionWork, shown_columns,
+    },
+    error::{SqlError, codes},
+    exec::Compiled,
+    expression::Context,
+    parse::text::quoted,
+    runner::{Runner, Severity, Stop, scheduler::expiry::BATCH_ROWS},
+    session::Duty,
+    sql_mode::SqlMode,
+};
+
+/// How often a statement starts its purge before it leaves that to the scheduler, and the pause in between.
+const PURGE_ATTEMPTS: u32 = 20;
+const PURGE_PAUSE: Duration = Duration::from_millis(500);
+
+pub(crate) fn qualified(name: &TableName) -> String {
+    format!("{}.{}", quoted(&name.database), quoted(&name.table))
+}
+
+/// The tables of a statement that had an unfinished purge when it was bound.
+pub(crate) fn purged_tables(statement: &Compiled) -> impl Iterator<Item = &Arc<Schema>> {
+    let tables = statement.origin().into_iter().flat_map(|origin| &origin.tables);
+    tables.filter(|table| table.attributes().options.purge.is_some())
+}
+
 impl Runner {
-    /// Checks the rows against the new partitions, and deletes those of the old ones. If the statement then fails, it can be repeated.
-    pub(super) async fn prepare_partitions(&mut self, work: &PartitionWork) -> Result<(), Stop> {
-        // The other session would wait for this one's locks.
-        if self.table_locks.is_some() && (work.coverage.is_some() || work.deleted.is_some()) {
-            return Err(SqlError::not_supported("this change of partitions under LOCK TABLES").into());
-        }
-        if let Some(coverage) = &work.coverage {
-            let (database, table) = (quoted(&work.table.database), quoted(&work.table.table));
-            let text = format!("SELECT 1 FROM {database}.{table} WHERE NOT {coverage} LIMIT 1");
-            if !self.assistant().collect(&text).await?.1.is_empty() {
-                return Err(SqlError::new(
-                    codes::NO_PARTITION_FOR_VALUE,
-                    "Table has no partition for some existing values",
-                )
-                .into());
+    /// Runs an ALTER TABLE that concerns the rows of partitions. Returns the number of rows that were copied.
+    pub(super) async fn alter_partitions(
+        &mut self,
+        alteration: &Alteration,
+        work: &PartitionWork,
+        context: &Context<'_>,
+    ) -> Result<u64, Stop> {
+        let condition = match work {
+            PartitionWork::Check(_) if !is_checked_in_place(alteration)? => {
+                return self.alter(&alteration.rebuilding(), context).await;
             }
+            PartitionWork::DeleteAll if !alteration.old.constraints().is_referenced() => {
+                return self.truncate(&alteration.name).await;
+            }
+            PartitionWork::DeleteAll => "TRUE",
+            PartitionWork::Check(text) | PartitionWork::Delete(text) | PartitionWork::Exchange(text, _) => {
+                text
+            }
+        };
+        let mut assistant = self.assistant();
+        let is_borrowed = self.lend_locks(&mut assistant).await?;
+        let result = match work {
+            PartitionWork::Check(_) => {
+                match assistant.has_row(&alteration.name, &format!("NOT {condition}")).await {
+                    Ok(true) => Err(crate::exec::uncovered_rows().into()),
+                    Ok(false) => self.alter(alteration, context).await,
+                    Err(stop) => Err(stop),
+                }
+            }
+            PartitionWork::Exchange(_, other) => {
+                self.exchange(&mut assistant, &alteration.old, condition, other).await.map(|()| 0)
+            }
+            _ => self
+                .remove_rows(&mut assistant, alteration, condition, is_borrowed, context)
+                .await
+                .map(|()| 0),
+        };
+        if is_borrowed {
+            self.table_locks = assistant.table_locks.take();
         }
-        self.empty_partitions(work).await
+        assistant.reset().await;
+        result
     }
 
-    pub(super) async fn empty_partitions(&mut self, work: &PartitionWork) -> Result<(), Stop> {
-        let Some(condition) = &work.deleted else { return Ok(()) };
-        let mut assistant = self.assistant();
-        assistant.session.fires_triggers = false;
-        while assistant.delete_some("DELETE", &work.table, condition, BATCH_ROWS).await? == BATCH_ROWS {
-            self.breathe().await?;
+    /// A session with all privileges that stores rows unchanged.
+    pub(in crate::runner) fn assistant(&self) -> Runner {
+        let mut assistant = Runner::of_ours(self.thread.clone());
+        let session = &mut assistant.session;
+        (session.duty, session.is_replica, session.durability) =
+            (Duty::Partitions, self.session.is_replica, Default::default());
+        session.use_sql_mode(SqlMode::parse("NO_AUTO_VALUE_ON_ZERO", drop).unwrap_or_default());
+        assistant
+    }
+
+    async fn has_row(&mut self, table: &TableName, condition: &str) -> Result<bool, Stop> {
+        Ok(!self
+            .collect(&format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", qualified(table)))
+            .await?
+            .1
+            .is_empty())
+    }
+
+    /// DROP or TRUNCATE PARTITION. The assistant has the table's lock, which `is_borrowed` from LOCK TABLES or its own.
+    async fn remove_rows(
+        &mut self,
+        assistant: &mut Runner,
+        alteration: &Alteration,
+        condition: &str,
+        is_borrowed: bool,
+        context: &Context<'_>,
+    ) -> Result<(), Stop> {
+        let Alteration { name, old, .. } = alteration;
+        let (table, is_referenced) = (qualified(name), old.constraints().is_referenced());
+        if is_referenced {
+            // A foreign key can refuse a deletion, and the purge must not fail.
+            assistant.collect("BEGIN").await?;
+            assistant.collect(&format!("DELETE FROM {table} WHERE {condition}")).await?;
+            assistant.collect("ROLLBACK").await?;
+        }
+        let is_truncation = alteration.new.options().partitioning == old.attributes().options.partitioning;
+        let resets_counter = match auto_increment_column(old).filter(|_| is_truncation) {
+            Some(column) => {
+                let id = quoted(&old.columns[usize::from(column)].name);
+                assistant
+                    .has_row(name, &format!("{id} = (SELECT MAX({id}) FROM {table}) AND ({condition})"))
+                    .await?
+            }
+            None => false,
+        };
+        self.breathe().await?;
+        if self.handle().cluster_version() < ClusterVersion::V23 {
+            while assistant.delete_some("DELETE", name, condition, BATCH_ROWS).await? == BATCH_ROWS {}
+            return self.alter(alteration, context).await.map(drop);
+        }
+        // The catalog version makes the text unique, so that a late purge cannot end a later one.
+        let (mut marked, version) = (alteration.clone(), self.version().number);
+        marked.new.edit_options(|options| options.purge = Some(format!("{condition} /* {version} */")));
+        self.alter(&marked, context).await?;
+
+        // It is too late to fail, or to be killed: other protocols may write to the partition once the statement has returned.
+        if !is_referenced && !resets_counter && !is_borrowed {
+            _ = assistant.unlock_tables().await;
+        }
+
+        let purged = async {
+            // The lock only avoids duplicate work, and cannot be taken while memory is full.
+            _ = assistant.lock_upkeep(old, 0).await;
+            for attempts_left in (0..PURGE_ATTEMPTS).rev() {
+                match assistant.purge(name, &|| Ok(())).await {
+                    Err(_) if attempts_left > 0 => assistant.handle().sleep(PURGE_PAUSE).await,
+                    result => {
+                        result?;
+                        break;
+                    }
+                }
+            }
+            if resets_counter {
+                assistant.check_locks_held()?;
+                assistant.reset_counter(name, 1).await?;
+            }
+            Ok(())
+        };
+        if let Err(Stop::Failed(error)) = purged.await {
+            self.handle().log(
+                Severity::Info,
+                format_args!("the purge of {name} continues in the background: {}", error.text),
+            );
         }
         Ok(())
     }
 
-    /// A session with all privileges and default settings.
-    fn assistant(&self) -> Runner {
-        Runner::of_ours(self.thread.clone())
+    /// Deletes the rows of a table's dropped and truncated partitions, for as long as `check` succeeds. Requires an assistant.
+    pub(in crate::runner) async fn purge(
+        &mut self,
+        name: &TableName,
+        check: &dyn Fn() -> Result<(), SqlError>,
+    ) -> Result<(), Stop> {
+        let (schema, restart) =
+            (self.handle().tables().table(&name.catalog())?.clone(), self.handle().system_restart());
+        if schema.attributes().options.purge.is_none() {
+            return Ok(());
+        }
+        (self.session.duty, self.session.is_replica) = (Duty::Purge, schema.is_link_target());
+        // A row that got a child after the statement had lost its lock stays.
+        let verb = if schema.constraints().is_referenced() { "DELETE IGNORE" } else { "DELETE" };
+        self.delete_in_batches(verb, name, "TRUE", check).await?;
+        // A system restart rolls back rows, but not the catalog.
+        if self.await_durability().await?.is_none_or(|epoch| epoch.restart() != restart) {
+            return Err(Error::new(ErrorCode::Timeout, "the cluster restarted during the purge").into());
+        }
+        let mut purged = schema.table().clone();
+        purged.edit_options(|options| options.purge = None);
+        Ok(self.alter_in_place(&schema, purged, None).await?)
     }
+
+    /// Waits until the tables of a statement have other definitions than those with a purge, at most for `lock_wait_timeout`.
+    pub(in crate::runner) async fn await_purges(&mut self, statement: &Compiled) -> Result<(), SqlError> {
+        let (handle, wait) = (self.handle().clone(), self.table_wait());
+        loop {
+            let catalog = handle.tables();
+            let is_current =
+                |old: &Arc<Schema>| catalog.with_id(old.id).is_some_and(|now| now.table() == old.table());
+            if !purged_tables(statement).any(is_current) {
+                return Ok(());
+            }
+            if wait.is_over() {
+                let text = "the rows of a dropped or truncated partition are still being deleted";
+                return Err(Error::new(ErrorCode::LockWaitTimeout, text).into());
+            }
+            handle.timeout(super::define::BREATH, handle.wait_for(catalog.version.next())).await;
+            self.breathe().await?;
+        }
+    }
+
+    /// EXCHANGE PARTITION, as one transaction of an assistant that has locked both tables.
+    async fn exchange(
+        &mut self,
+        assistant: &mut Runner,
+        schema: &Schema,
+        condition: &str,
+        other: &TableName,
+    ) -> Result<(), Stop> {
+        if assistant.has_row(other, &format!("NOT ({condition})")).await? {
+            return Err(SqlError::new(
+                codes::ROW_OUTSIDE_PARTITION,
+                "Found a row that does not match the partition",
+            )
+            .into());
+        }
+        let stored = shown_columns(schema).filter(|(_, column)| column.attributes().generated.is_none());
+        let columns = stored.map(|(_, column)| quoted(&column.name)).collect::<Vec<_>>().join(",");
+        let buffer = TableName { table: format!("exchange {:x}", self.handle().entropy()), ..other.clone() };
+        let [table, other, buffer] = [&TableName::from_catalog(&schema.name), other, &buffer].map(qualified);
+        let copy = |from: &str, to: &str, condition: &str| {
+            format!("INSERT INTO {to} ({columns}) SELECT {columns} FROM {from} WHERE {condition}")
+        };
+        for statement in [
+            format!("CREATE TEMPORARY TABLE {buffer} SELECT {columns} FROM {other}"),
+            "SET durability = 'disk'".into(),
+            "BEGIN".into(),
+            format!("DELETE FROM {other}"),
+            copy(&table, &other, condition),
+            format!("DELETE FROM {table} WHERE {condition}"),
+            copy(&buffer, &table, "TRUE"),
+            "COMMIT".into(),
+        ] {
+            self.breathe().await?;
+            assistant.collect(&statement).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a query of the old table can check the new partitions. Otherwise a rebuild checks each row.
+fn is_checked_in_place(alteration: &Alteration) -> Result<bool, SqlError> {
+    let old = &alteration.old;
+    Ok(
+        matches!(alteration.method()?, Method::InPlace(new) if (&new.columns, &new.indexes) == (&old.columns, &old.indexes))
+            && !alteration.adds_constraints(),
+    )
 }

@@ -131,11 +131,12 @@ impl Runner {
         context: &Context<'_>,
     ) -> Result<usize, SqlError> {
         let (now, parsed) = (self.handle().wall_clock(), parse("DO 0")?);
-        let conversion = Binder::new(&|_| None, &self.session, now, &parsed).conversion(
-            &rebuild.old,
-            shadow,
-            &rebuild.copied,
-        );
+        let (conversion, coverage) = {
+            let binder = Binder::new(&|_| None, &self.session, now, &parsed);
+            let conversion = binder.conversion(&rebuild.old, shadow, &rebuild.copied);
+            let coverage = binder.coverage_of(&conversion.new)?;
+            (conversion, coverage)
+        };
         context.strict.set(true);
         context.ignore.set(!context.sql_mode.has(SqlMode::STRICT));
         let swap = Swap {
@@ -150,7 +151,13 @@ impl Runner {
         let held = self.take_change_lock(rebuild.old.id);
         self.transaction.adopt(held);
         let (old, lock) = (&rebuild.old, if self.transaction.is_open() { Lock::Initial } else { Lock::None });
-        steps.run(context, &mut Host { runner: self, old, shadow, lock, next_id: rebuild.next_id }).await
+        steps
+            .run_checking(
+                coverage.as_ref(),
+                context,
+                &mut Host { runner: self, old, shadow, lock, next_id: rebuild.next_id },
+            )
+            .await
     }
 
     /// Waits until all data nodes accept writes to a table that has just been swapped in.

@@ -169,26 +169,8 @@ impl Runner {
             }
             context.warnings.borrow_mut().push(Level::Note, error);
         }
-        self.drop_existing_views(views.into_iter().map(TableName::catalog).collect()).await
-    }
-
-    /// Drops the views of a database, and returns their number.
-    pub(crate) async fn drop_views_in(&self, database: &str) -> Result<u64, SqlError> {
-        let views = self.permitted_views().into_iter().filter(|(name, _)| name.database == database);
-        let names: Vec<String> = views.map(|(_, view)| view.name.clone()).collect();
-        let count = names.len() as u64;
-        self.drop_existing_views(names).await.map(|()| count)
-    }
-
-    async fn drop_existing_views(&self, names: Vec<String>) -> Result<(), SqlError> {
-        for name in names {
-            match changed(self.handle(), CatalogChange::DropView(name)).await {
-                // Another session dropped it first.
-                Err(error) if error.code == ErrorCode::NoSuchTable => {}
-                other => other?,
-            }
-        }
-        Ok(())
+        let drops = views.into_iter().map(|view| CatalogChange::DropView(view.catalog())).collect();
+        Ok(super::define::drop_all(self.handle(), drops).await?)
     }
 
     /// The views on which the user has a privilege.
@@ -218,7 +200,8 @@ impl Runner {
                     // The answer does not depend on the privileges of the user or of any definer.
                     let ours = Runner::of_ours(self.thread.clone());
                     self.breathe().await?;
-                    let is_updatable = ours.bind_with(&about("DELETE FROM", &name)?, &[], &trusted).0.is_ok();
+                    let refusal = ours.bind_with(&about("DELETE FROM", &name)?, &[], &trusted).0.err();
+                    let is_updatable = refusal.is_none_or(|error| error.code == codes::DELETE_FROM_JOIN_VIEW);
                     let (identity, mut view) = (&self.session.identity, SqlView::clone(&view));
                     let held = identity.grants.on_table(&name.database, &name.table);
                     let is_definer = identity.account == definer(&view);

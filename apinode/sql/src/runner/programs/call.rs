@@ -108,13 +108,16 @@ impl Runner {
         };
         self.session.row_count = 0;
         let mut machine = self.run_routine(&loaded, &arguments, None, context, &mut *output.writer).await?;
-        let (mut assigned, mut outputs) = (Vec::new(), Vec::new());
+        let (mut assigned, mut sources, mut outputs) = (Vec::new(), Vec::new(), Vec::new());
         for (position, receiver) in &call.receivers {
             let parameter = &loaded.program.parameters[*position].1;
             let value = machine.take(parameter.slot);
             match receiver {
                 Receiver::User(name) => self.set_user(name, parameter.for_user_variable(value))?,
-                Receiver::Local(slot) => assigned.push((*slot, value)),
+                Receiver::Local(slot) => {
+                    assigned.push((*slot, value));
+                    sources.push(parameter.clone());
+                }
                 Receiver::Placeholder(index) => {
                     outputs.push((
                         *index,
@@ -124,7 +127,7 @@ impl Runner {
                 }
             }
         }
-        (self.programs.assigned, self.programs.outputs) = (assigned, outputs);
+        (self.programs.assigned, self.programs.sources, self.programs.outputs) = (assigned, sources, outputs);
         Ok(Outcome::Done(Done { affected: self.session.row_count.max(0) as u64, ..Done::default() }))
     }
 

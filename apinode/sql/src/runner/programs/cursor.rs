@@ -10,6 +10,7 @@ use crate::{
     codec::{put_batch, read_batch},
     error::{SqlError, codes},
     exec::{Pending, TempFile},
+    program::Variable,
     runner::{Writer, handle::Handle},
     value::Datum,
     wire::result::ResultColumn,
@@ -23,6 +24,8 @@ pub(super) struct Rows {
     handle: Handle,
     /// The number of columns.
     pub width: usize,
+    /// Each column as a variable.
+    pub sources: Vec<Variable>,
     /// The rows in memory, and how many of them have been fetched.
     block: Batch,
     fetched: usize,
@@ -37,7 +40,17 @@ pub(super) struct Rows {
 impl Rows {
     pub fn new(handle: Handle, memory: Kept) -> Rows {
         let (block, stored) = (Batch::new(0), VecDeque::new());
-        Rows { handle, width: 0, block, fetched: 0, memory, file: None, stored, failure: None }
+        Rows {
+            handle,
+            width: 0,
+            sources: Vec::new(),
+            block,
+            fetched: 0,
+            memory,
+            file: None,
+            stored,
+            failure: None,
+        }
     }
 
     async fn store_block(&mut self) -> Result<(), SqlError> {
@@ -85,6 +98,7 @@ impl Writer for Rows {
 
     fn begin(&mut self, columns: &[ResultColumn]) {
         (self.width, self.block) = (columns.len(), Batch::new(columns.len()));
+        self.sources = columns.iter().map(|column| super::copy::as_variable(column, &self.handle)).collect();
     }
 
     fn row(&mut self, _: &[ResultColumn], row: &[Datum]) -> bool {

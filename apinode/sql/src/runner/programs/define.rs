@@ -59,6 +59,7 @@ impl Runner {
                 }
             }
             ProgramDefinition::Alter(old, new) => {
+                check_database(self.handle(), &new.database).await?;
                 let change =
                     ProgramChange::Replace { old: Box::new(StoredProgram::clone(old)), new: new.clone() };
                 Ok(self.change_programs(change).await?)
@@ -127,14 +128,6 @@ impl Runner {
                 Ok(SqlError::new(codes::TRIGGER_EXISTS_ON_TABLE, text))
             }
         }
-    }
-
-    /// Drops the programs of a database that is being dropped.
-    pub(crate) async fn drop_programs_in(&self, database: &str) -> Result<(), SqlError> {
-        if self.handle().tables().programs().any(|program| program.database == database) {
-            self.change_programs(ProgramChange::DropAll(database.to_owned())).await?;
-        }
-        Ok(())
     }
 
     /// Refuses to move a table with triggers into another database. Both names are those of the catalog.

@@ -196,6 +196,15 @@ impl Runner {
                 }
                 let outcome = Box::pin(self.run_step(number, binding, invocation, machine, writer)).await?;
                 values = std::mem::take(&mut self.programs.assigned);
+                for ((slot, value), from) in values.iter_mut().zip(std::mem::take(&mut self.programs.sources))
+                {
+                    self.prepare_copy(
+                        value,
+                        &from,
+                        &invocation.loaded.program.variables[*slot],
+                        &invocation.memory,
+                    )?;
+                }
                 self.end_result(outcome, invocation, writer).await?;
                 if is_diagnostic {
                     let context = self.assigning(&[], &invocation.memory);
@@ -237,6 +246,11 @@ impl Runner {
                 values.extend(
                     rows.next().await?.ok_or_else(no_data)?.iter_mut().map(std::mem::take).enumerate(),
                 );
+                for (((_, value), from), to) in
+                    values.iter_mut().zip(&rows.sources).zip(machine.fetch_targets())
+                {
+                    self.prepare_copy(value, from, to, &invocation.memory)?;
+                }
             }
             Task::Close(cursor) => drop(invocation.cursors[cursor].take().ok_or_else(closed)?),
         }
@@ -322,6 +336,26 @@ impl Runner {
         self.share.spend_operation();
     }
 
+    /// Makes the assignments of SELECT … INTO one after the other. As in MySQL, one that fails leaves its variable NULL.
+    fn assign_row(
+        &mut self,
+        settings: &[Setting],
+        row: &[Datum],
+        invocation: &Invocation<'_>,
+        machine: &mut Machine<'_>,
+    ) -> Result<(), SqlError> {
+        for setting in settings {
+            let Setting::Local(slot, value) = setting else { continue };
+            let context = self.assigning(machine.values(), &invocation.memory);
+            let variable = &invocation.loaded.program.variables[*slot];
+            let value = value.evaluate(row, &context).and_then(|value| variable.convert(&value, &context));
+            self.session.warnings.append(context.warnings.take());
+            drop(context);
+            machine.load_or_clear(*slot, value)?;
+        }
+        Ok(())
+    }
+
     /// Runs a statement of the program, and binds it again if its tables change. It leaves its assignments in
     /// [`super::Invocations::assigned`].
     async fn run_step(
@@ -329,7 +363,7 @@ impl Runner {
         number: usize,
         binding: Binding,
         invocation: &mut Invocation<'_>,
-        machine: &Machine<'_>,
+        machine: &mut Machine<'_>,
         writer: &mut dyn Writer,
     ) -> Result<Outcome, Stop> {
         let (in_transaction, mut output) = (self.transaction.is_open(), Output::new(writer));
@@ -342,6 +376,9 @@ impl Runner {
             self.programs.caught = machine.caught().cloned();
             self.programs.assigned.clear();
             let result = self.run(&statement, machine.values(), &mut output).await;
+            if let Some(row) = self.programs.selected.take() {
+                self.assign_row(statement.settings(), &row, invocation, machine)?;
+            }
             let is_repeated =
                 result.is_err() && self.again(&mut attempt, &statement, &result, &mut output).await;
             self.refresh(invocation);

@@ -2,6 +2,7 @@
 
 mod cache;
 mod call;
+mod copy;
 mod cursor;
 mod define;
 mod diagnostics;
@@ -40,6 +41,10 @@ pub(crate) struct Invocations {
     pub side_effects: u64,
     /// The values that the last statement has assigned to variables of its program.
     pub assigned: Values,
+    /// The parameters that those values come from, if the statement was a CALL.
+    pub sources: Vec<std::sync::Arc<crate::program::Variable>>,
+    /// The row that the last statement has selected INTO variables of its program.
+    pub selected: Option<Vec<crate::value::Datum>>,
     /// The values that the last CALL has left for its placeholders, each with the placeholder's position.
     pub outputs: Vec<(usize, ResultColumn, Datum)>,
     /// The condition of the handler that the running statement belongs to.

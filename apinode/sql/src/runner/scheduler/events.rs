@@ -47,6 +47,8 @@ struct Event {
     /// The latest run that this node has tried to claim, and whether it has tried to end the event.
     seen: i64,
     is_ended: bool,
+    /// Its definition before a rename. Other nodes may have claimed a run under that name.
+    former: Option<Arc<StoredProgram>>,
     /// Each run in progress has a copy.
     running: Rc<()>,
 }
@@ -70,7 +72,11 @@ impl Events {
             // Times from before the event's definition do not count.
             let seen = program.altered - program.altered.rem_euclid(SECOND) - 1;
             let event = known.remove(&program.key()).filter(|event| event.program == *program);
+            let is_renamed = |old: &&Event| {
+                old.program.created == program.created && catalog.program(&old.program.key()).is_none()
+            };
             let fresh = || Event {
+                former: known.values().find(is_renamed).map(|old| old.program.clone()),
                 program: program.clone(),
                 schedule,
                 seen,
@@ -92,8 +98,16 @@ impl Events {
             event.seen = due.unwrap_or(event.seen);
             let (program, schedule, running) =
                 (event.program.clone(), event.schedule.clone(), event.running.clone());
+            let former =
+                event.former.clone().filter(|_| now < program.altered + ENDING_DELAY.as_micros() as i64);
             let mut runner = Runner::of_ours(thread.clone());
             thread.handle.spawn(Box::pin(async move {
+                let due = match former.zip(due) {
+                    Some((former, due)) => {
+                        runner.claim(&former, due).await.is_ok_and(|is_first| is_first).then_some(due)
+                    }
+                    None => due,
+                };
                 if let Err(Stop::Failed(error)) = runner.run_event(&program, schedule, due, is_last).await {
                     let name = event::name_of(&program.name).unwrap_or_default();
                     runner.handle().log(

@@ -5,25 +5,52 @@ use twofold_proto::schema::Schema;
 
 use crate::{
     bind::TableName,
-    parse::{expiry::Expiry, text::quoted},
-    runner::{Outcome, Runner, Stop},
+    error::{Code, SqlError, codes},
+    parse::expiry::Expiry,
+    runner::{Outcome, Runner, Stop, ddl::partitions::qualified},
 };
 
 /// The rows of one transaction.
 pub(in crate::runner) const BATCH_ROWS: u64 = 2000;
 
+const SMALLER_MAY_HELP: [Code; 4] =
+    [codes::TRANSACTION_TOO_LARGE, codes::TABLE_FULL, codes::TEMPORARY, codes::DEADLOCK];
+
 impl Runner {
     pub(super) async fn delete_expired(&mut self, schema: &Schema, expiry: &str) -> Result<(), Stop> {
         let (table, condition) = (TableName::from_catalog(&schema.name), Expiry::parse(expiry)?.condition());
-        let mut limit = BATCH_ROWS;
+        self.delete_in_batches("DELETE IGNORE", &table, &condition, &|| Ok(())).await
+    }
+
+    /// Deletes all rows for which a condition holds. `check` can end that between two transactions.
+    pub(in crate::runner) async fn delete_in_batches(
+        &mut self,
+        verb: &str,
+        table: &TableName,
+        condition: &str,
+        check: &dyn Fn() -> Result<(), SqlError>,
+    ) -> Result<(), Stop> {
+        let (mut batch, mut limit) = (BATCH_ROWS, BATCH_ROWS);
         loop {
-            let deleted = self.delete_some("DELETE IGNORE", &table, &condition, limit).await?;
+            check()?;
+            let deleted = match self.delete_some(verb, table, condition, limit).await {
+                Err(Stop::Failed(error)) if batch > 1 && SMALLER_MAY_HELP.contains(&error.code) => {
+                    batch /= 2;
+                    limit = batch;
+                    continue;
+                }
+                result => result?,
+            };
             // A row that a foreign key protects gives a warning, and counts towards the limit of every statement that meets it.
-            let skipped = (self.session.warnings.count as u64).min(limit.saturating_sub(deleted));
+            let skipped = if verb == "DELETE" {
+                0
+            } else {
+                (self.session.warnings.count as u64).min(limit.saturating_sub(deleted))
+            };
             if deleted + skipped < limit {
                 return Ok(());
             }
-            limit = skipped + skipped.max(BATCH_ROWS);
+            limit = skipped + skipped.max(batch);
         }
     }
 
@@ -35,8 +62,7 @@ impl Runner {
         condition: &str,
         limit: u64,
     ) -> Result<u64, Stop> {
-        let (database, table) = (quoted(&table.database), quoted(&table.table));
-        let text = format!("{verb} FROM {database}.{table} WHERE {condition} LIMIT {limit}");
+        let text = format!("{verb} FROM {} WHERE {condition} LIMIT {limit}", qualified(table));
         Ok(match self.collect(&text).await?.0 {
             Outcome::Done(done) => done.affected,
             Outcome::Rows => 0,

@@ -1,4 +1,4 @@
-//! Work that no statement starts: events, the deletion of expired rows, and the training of vector indexes.
+//! Work that no statement starts: events, the deletion of expired rows and of dropped partitions, and the training of vector indexes.
 //!
 //! Every API node runs the scheduler. A job on a table first takes a user lock, and a run of an event is claimed in a table, so only
 //! one node does each.
@@ -25,8 +25,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 type Due = Rc<Cell<Option<Time>>>;
 
 fn needs_upkeep(schema: &Schema) -> bool {
-    let has_work =
-        schema.attributes().options.expiry.is_some() || vectors::vector_indexes(schema).next().is_some();
+    let options = &schema.attributes().options;
+    let has_work = options.expiry.is_some()
+        || options.purge.is_some()
+        || vectors::vector_indexes(schema).next().is_some();
     has_work && !schema.is_hidden() && schema.role() != Role::ReadOnly
 }
 
@@ -75,7 +77,7 @@ async fn keep_up(thread: Rc<Thread>, schema: Arc<Schema>, due: Due) {
         let name = TableName::from_catalog(&schema.name);
         handle.log(
             Severity::Warning,
-            format_args!("cannot expire the rows or train the vector index of {name}: {}", error.text),
+            format_args!("cannot delete old rows or train the vector index of {name}: {}", error.text),
         );
     }
     runner.reset().await;
@@ -84,6 +86,13 @@ async fn keep_up(thread: Rc<Thread>, schema: Arc<Schema>, due: Due) {
 
 impl Runner {
     async fn upkeep(&mut self, schema: &Arc<Schema>) -> Result<(), Stop> {
+        if schema.attributes().options.purge.is_some() {
+            // The lock only avoids duplicate work, and cannot be taken while memory is full.
+            if !self.lock_upkeep(schema, 0).await.unwrap_or(true) {
+                return Ok(());
+            }
+            return self.assistant().purge(&TableName::from_catalog(&schema.name), &|| Ok(())).await;
+        }
         let expiry = schema.attributes().options.expiry.as_ref().filter(|_| !is_replica(schema));
         let is_outgrown = self.has_outgrown_centroids(schema).await?;
         if (expiry.is_some() || is_outgrown) && self.lock_upkeep(schema, 0).await? {
@@ -101,7 +110,7 @@ impl Runner {
     }
 
     /// Waits at most this many seconds for the right to work on a table. It lasts until the runner is reset.
-    async fn lock_upkeep(&mut self, schema: &Schema, seconds: u32) -> Result<bool, Stop> {
+    pub(super) async fn lock_upkeep(&mut self, schema: &Schema, seconds: u32) -> Result<bool, Stop> {
         let (_, rows) =
             self.collect(&format!("SELECT GET_LOCK('twofold.upkeep.{}', {seconds})", schema.id.0)).await?;
         Ok(rows.first().and_then(|row| row.first()).and_then(Datum::to_i128) == Some(1))

@@ -82,7 +82,28 @@ impl Runner {
         let counters = counters::next_ids(self.handle(), tables).await?;
         let mut rows = view.rows_with_counters(&catalog, &counters);
         if sizes::reads_sizes(view, is_read) {
-            sizes::add_sizes(view, &mut rows, &self.table_sizes(&catalog.tables).await);
+            let sizes = self.table_sizes(&catalog.tables).await;
+            sizes::add_sizes(view, &mut rows, &sizes);
+            if view == View::Partitions {
+                for (rows, (name, schema)) in
+                    rows.chunk_by_mut(|a, b| a[1..3] == b[1..3]).zip(&catalog.tables)
+                {
+                    if let Some((counts, size)) =
+                        self.count_partitions(name, schema).await.zip(sizes.get(name))
+                    {
+                        sizes::add_partition_sizes(rows, &counts, *size);
+                    }
+                    self.breathe().await?;
+                }
+            }
+        }
+        if let Some(column) = sizes::position(view, "CREATE_TIME").filter(|column| is_read[*column]) {
+            let times = self.creation_times(catalog.tables.iter().map(|(name, _)| name)).await;
+            for row in &mut rows {
+                if let Some(time) = times.get(&TableName { database: row[1].text(), table: row[2].text() }) {
+                    row[column] = Datum::DateTime(self.session.time_zone().local(time - time % 1_000_000));
+                }
+            }
         }
         let reads_definition = sizes::reads_any(view, &["VIEW_DEFINITION"], is_read);
         rows.extend(self.rows_about_views(view, reads_definition, &is_wanted).await?);

@@ -9,11 +9,11 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{BoundTable, TableName},
+    bind::{BoundTable, TableName, partition_rows::partitions_of},
     error::SqlError,
     exec::{Backend, table_statistics},
     information::sizes::{self, TableSize},
-    runner::run::Runner,
+    runner::{ddl::partitions::qualified, run::Runner},
     system::table_usage,
     value::Datum,
 };
@@ -79,6 +79,25 @@ impl Runner {
             asked_at,
             expires: now + ((now - asked_at) * LIFETIME_FACTOR).min(LIFETIME_MAX),
         })
+    }
+
+    /// The number of rows in each logical partition or subpartition, by one scan; `None` if it is not known.
+    pub(super) async fn count_partitions(&self, name: &TableName, schema: &Schema) -> Option<Vec<u64>> {
+        let all = partitions_of(schema).ok()??;
+        let (width, within) = match &all.subpartitions {
+            Some(sub) => (sub.partitions.len(), sub.position().ok()?),
+            None => (1, "0".into()),
+        };
+        let query = format!(
+            "SELECT {} * {width} + {within}, COUNT(*) FROM {} GROUP BY 1",
+            all.position().ok()?,
+            qualified(name)
+        );
+        let mut counts = vec![0; all.partitions.len() * width];
+        for row in self.assistant().collect(&query).await.ok()?.1.iter().filter(|row| !row[0].is_null()) {
+            *counts.get_mut(row[0].to_i128()? as usize)? = row[1].to_i128()? as u64;
+        }
+        Some(counts)
     }
 
     /// A table's rows in `STATISTICS`, by the optimizer's sample. If that cannot be taken, the cardinalities are NULL.

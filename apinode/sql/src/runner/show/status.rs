@@ -15,6 +15,7 @@ impl Runner {
             ("Connection_errors_max_connections", node.refused),
             ("Connections", node.accepted),
             ("Created_tmp_files", node.spill_files),
+            ("Flush_commands", all[Counter::Flush]),
             ("Innodb_rows_deleted", all[Counter::RowsDeleted]),
             ("Innodb_rows_inserted", all[Counter::RowsInserted]),
             ("Innodb_rows_updated", all[Counter::RowsUpdated]),
@@ -25,6 +26,7 @@ impl Runner {
             ("Queries", all.statements()),
             ("Threads_connected", node.connected as u64),
             ("Threads_running", node.running as u64),
+            ("Uptime_since_flush_status", self.handle().uptime().as_secs()),
             ("Uptime", self.handle().uptime().as_secs()),
         ];
         let numbers = Counter::VARIABLES.iter().map(|&(name, counter)| (name, scoped[counter])).chain(global);

@@ -70,6 +70,8 @@ pub(crate) struct Open {
     pub(super) began_eagerly: bool,
     /// Whether the data nodes have done more for it than to hold tables.
     has_work: bool,
+    /// The catalog when its snapshot was opened.
+    pub(super) snapshot_catalog: Option<Arc<crate::runner::Tables>>,
     /// The latest system restart before its first scan of the latest rows.
     pub(super) scan_restart: Option<std::num::NonZeroU16>,
     /// When its last statement was answered.
@@ -142,6 +144,7 @@ impl Open {
             named: Vec::new(),
             began_eagerly: false,
             has_work: false,
+            snapshot_catalog: None,
             scan_restart: None,
             heard: handle.now(),
             durability,

@@ -1,6 +1,6 @@
 //! The snapshots of statements and transactions.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use twofold_cluster_client::{
     query::Query,
@@ -11,11 +11,14 @@ use twofold_proto::{
     ids::{Epoch, TableSet},
     message::Optimistic,
     operation::Operation,
+    schema::Schema,
     time::Time,
 };
 
 use crate::{
-    exec::{Consistency, IndexScan, Pending, Replies, Snapshot},
+    bind::Statement,
+    error::{SqlError, codes},
+    exec::{Compiled, Consistency, IndexScan, Pending, Replies, Snapshot},
     runner::{handle::Handle, run::Runner},
     session::Isolation,
 };
@@ -81,6 +84,30 @@ impl Runner {
         snapshot.handle.moment().await.filter(|moment| moment.catalog >= catalog)
     }
 
+    /// Refuses to read a table whose purge ran in the transaction's snapshot and has ended. Some removed rows would reappear.
+    pub(crate) fn check_snapshot_of(&self, statement: &Compiled) -> Result<(), SqlError> {
+        let open = self.transaction.open.as_ref().filter(|open| open.snapshot.is_some());
+        let Some((catalog, origin)) =
+            open.and_then(|open| open.snapshot_catalog.as_ref()).zip(statement.origin())
+        else {
+            return Ok(());
+        };
+        let was_purged = |table: &Arc<Schema>| {
+            let then = catalog.with_id(table.id).and_then(|then| then.attributes().options.purge.as_ref());
+            then.is_some() && then != table.attributes().options.purge.as_ref()
+        };
+        if catalog.version.number != origin.catalog
+            && matches!(**statement, Statement::Select(_))
+            && origin.tables.iter().any(was_purged)
+        {
+            return Err(SqlError::new(
+                codes::TABLE_CHANGED,
+                "Table definition has changed, please retry transaction",
+            ));
+        }
+        Ok(())
+    }
+
     /// The epoch of the transaction's snapshot, if that is open.
     pub(crate) fn snapshot_epoch(&self) -> Option<Epoch> {
         self.transaction.open.as_ref()?.snapshot.as_ref()?.epoch
@@ -126,10 +153,12 @@ impl Runner {
         }
         let consistency = self.read_consistency();
         let tables = if consistency == Consistency::Transaction { TableSet::ALL } else { tables };
+        let catalog = self.handle().tables();
         let (handle, epoch) =
             self.handle().open_snapshot(tables, consistency != Consistency::Statement).await?;
         let snapshot = Rc::new(OpenSnapshot { epoch: Some(epoch), ..self.snapshot_of(handle) });
         if let Some(open) = self.transaction.open.as_mut().filter(|open| open.reads_snapshot) {
+            open.snapshot_catalog = Some(catalog);
             open.snapshot = Some(snapshot.clone());
         }
         Ok(snapshot)

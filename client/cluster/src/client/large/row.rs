@@ -4,13 +4,15 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use twofold_proto::{
+    constraint::CheckState,
     error::{Error, ErrorCode},
     evaluate::{Action, CurrentRow, evaluate, evaluate_with},
+    format::ClusterVersion,
     ids::{TableId, TableSet, Version},
     large::{PART_BYTES, REFERENCE_BYTES, Reference, STORED_ROW, parts_table},
     limits::{LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     message::{CatalogChange, WhenLocked},
-    metadata_lock::Binding,
+    metadata_lock::{Binding, Intent},
     operation::{
         BodyRef, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef, ReturnedRow,
     },
@@ -295,6 +297,7 @@ impl Job {
             (stored.body, schema) = (expanded, with_parts);
         };
         let mut write = BodyRef::default();
+        let mut binding = None;
         let row;
         let kind = match action {
             Err(refusal) => return Ok(Some((result, Some(refusal.error(&schema, Some(key)))))),
@@ -305,11 +308,12 @@ impl Job {
             }
             Ok(Action::Put { expiry }) => {
                 row = self.store_values(&schema, key, &body, stored.as_ref()).await?;
+                binding = self.check_constraints(&schema, key, body, via).await?;
                 (write.row, write.expiry) = (Some(&row[..]), Some(expiry));
                 OperationKind::Write
             }
         };
-        let mut body = Vec::new();
+        let mut body = Vec::from_iter(binding.into_iter().flat_map(Binding::to_bytes));
         write.encode(&mut body);
         let write = OperationRef { kind, schema_version: schema.version, body: &body, ..*operation };
         match self.write_row(&write).await {
@@ -325,6 +329,43 @@ impl Job {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Tests a new row against its table's CHECK constraints, since a data node cannot read values in parts. Returns the binding that
+    /// tells the data node so.
+    async fn check_constraints(
+        &mut self,
+        schema: &Schema,
+        key: &[u8],
+        mut body: Vec<u8>,
+        via: Via,
+    ) -> Result<Option<Binding>, Failure> {
+        let Some(evaluator) = self.evaluator else { return Ok(None) };
+        let (catalog, version) =
+            self.port.with(|client| (client.catalog.clone(), client.cluster_version)).await;
+        let checks = catalog.table_by_id(schema.id).map_or(&[][..], |table| &table.constraints.checks);
+        if checks.is_empty() || version < ClusterVersion::V23 {
+            return Ok(None);
+        }
+        for check in checks.iter().filter(|check| check.state != CheckState::NotEnforced) {
+            loop {
+                let row = RowRef::new(schema, schema.version, key, &body).map_err(Error::from)?;
+                let Some(result) = evaluator().check(check, &row) else { return Ok(None) };
+                // It may have failed for lack of a value that the write has not changed.
+                let Some((column, reference)) = row.references().next().filter(|_| result.is_err()) else {
+                    break result?;
+                };
+                let with_parts = self.schema_of(schema.id, schema.version, true).await?;
+                let Some(value) = self.fetch(&with_parts, reference, via).await? else { return Ok(None) };
+                body = row.with_value(column, &value).map_err(Error::from)?;
+            }
+        }
+        Ok(Some(Binding {
+            catalog: catalog.version,
+            holds_table: true,
+            intent: Intent::Checked,
+            ..Binding::default()
+        }))
     }
 
     async fn is_outdated(&mut self, schema: &Schema) -> bool {

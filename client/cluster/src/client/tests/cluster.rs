@@ -358,6 +358,44 @@ fn a_lost_destructive_change_is_repeated_only_if_the_catalog_is_unchanged() {
 }
 
 #[test]
+fn a_lost_change_is_repeated_if_only_other_tables_have_changed() {
+    let tables = vec![table("t"), Table { id: TableId(8), ..table("other") }];
+    let catalog = Catalog { version: 9, tables, ..Catalog::default() };
+    for lost in [
+        CatalogChange::TruncateTable("t".into()),
+        CatalogChange::DropTable("t".into()),
+        rename(&[("t", "u")]),
+    ] {
+        assert_eq!(next_change(&mut after_barrier(&lost, &catalog)), Some(lost));
+    }
+}
+
+#[test]
+fn the_client_finds_the_outcome_when_the_leader_steps_down_or_disappears() {
+    for answers in [true, false] {
+        let mut net = Net::ready(1);
+        net.client.cluster_version = ClusterVersion::NEWEST;
+        net.submit(7, Request::Change(CatalogChange::DropTable("t".into())));
+        assert!(change(&mut net, FIRST).is_some());
+        if answers {
+            answer_change(
+                &mut net,
+                FIRST,
+                0,
+                Err(Error::new(ErrorCode::OutcomePending, "the leader changed")),
+            );
+        } else {
+            let link = net.to(FIRST);
+            net.step(Input::Link(LinkInput::Disconnected { link }));
+        }
+        net.pass(1000);
+        assert_eq!(net.answers(), []);
+        let barrier = change(&mut net, if answers { FIRST } else { SECOND });
+        assert_eq!(barrier.map(|request| request.change), Some(rename(&[])));
+    }
+}
+
+#[test]
 fn a_lost_change_succeeds_only_if_the_catalog_shows_its_effect() {
     let (truncate, drop) = (CatalogChange::TruncateTable("t".into()), CatalogChange::DropTable("t".into()));
     let with = |tables| Catalog { version: 9, tables, ..Catalog::default() };
@@ -365,13 +403,15 @@ fn a_lost_change_succeeds_only_if_the_catalog_shows_its_effect() {
     let truncated = Catalog { first_ids: [(TableId(8), table("t").id)].into(), ..recreated.clone() };
     for (lost, catalog, is_done) in [
         (&truncate, truncated, true),
-        (&truncate, with(vec![table("t")]), false),
         (&truncate, recreated.clone(), false),
         (&drop, with(Vec::new()), true),
         (&drop, recreated, false),
-        (&rename(&[("t", "t")]), with(vec![table("t")]), false),
         (&rename(&[("t", "u")]), with(vec![table("u")]), true),
-        (&rename(&[("t", "u"), ("u", "t")]), with(vec![table("u"), table("t")]), false),
+        (
+            &rename(&[("redis.db0", "redis.db1"), ("redis.db1", "redis.db0")]),
+            with(vec![table("redis.db1"), table("redis.db0")]),
+            false,
+        ),
     ] {
         let mut net = after_barrier(lost, &catalog);
         match is_done {

@@ -65,7 +65,7 @@ impl Seen {
 
     /// The same for an optimistic snapshot, if so specified.
     pub fn optimistic(self, is_optimistic: bool) -> Seen {
-        Seen { is_optimistic, ..self }
+        Seen { is_optimistic, is_exact: self.is_exact || is_optimistic, ..self }
     }
 
     /// The final state, as a snapshot that contains everything.
@@ -129,6 +129,22 @@ impl Seen {
         Err(format!("note {row} is {note:?} after {counts:?} writes: {}", bounds()))
     }
 
+    /// Checks that it shows no write which began after the acknowledgement of a write that it lacks, whichever clients made them.
+    fn check_order(&self, writes: &[BTreeMap<i64, Write>]) -> Result<(), String> {
+        let counts = || {
+            let count = |row| Some((*self.values.get(&(ACCOUNTS, row))?)? % UNIT);
+            (0..).zip(writes).filter_map(move |(row, writes)| Some((writes, count(row)?)))
+        };
+        let shown = counts().flat_map(|(writes, count)| writes.range(..=count)).map(|(_, write)| write);
+        let lacking = counts().flat_map(|(writes, count)| writes.range(count + 1..)).map(|(_, write)| write);
+        match (shown.max_by_key(|write| write.invoked), lacking.min_by_key(|write| write.answered)) {
+            (Some(later), Some(earlier)) if earlier.answered < later.invoked => {
+                Err(format!("it shows {later:?} without the earlier {earlier:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn check(&self, writes: &[BTreeMap<i64, Write>]) -> Result<(), String> {
         // The epoch of an optimistic snapshot can lack acknowledged writes, but not of the rows that it has shown.
         let criteria = if self.is_optimistic {
@@ -173,13 +189,15 @@ impl Log {
 
     /// Checks the snapshots so far, and forgets them.
     pub fn check(&mut self) -> Verdict {
-        std::mem::take(&mut self.snapshots).iter().try_for_each(|seen| {
-            let wrong = |problem| Violation {
-                anomaly: "wrong snapshot",
-                explanation: format!("{problem}, in {seen:?}"),
-            };
-            seen.check(&self.writes).map_err(wrong)
-        })
+        let snapshots = std::mem::take(&mut self.snapshots);
+        let check_all = |anomaly, check: &dyn Fn(&Seen) -> Result<(), String>| {
+            snapshots.iter().try_for_each(|seen| {
+                check(seen)
+                    .map_err(|problem| Violation { anomaly, explanation: format!("{problem}, in {seen:?}") })
+            })
+        };
+        check_all("reordered commits", &|seen| seen.check_order(&self.writes))?;
+        check_all("wrong snapshot", &|seen| seen.check(&self.writes))
     }
 
     /// Checks the snapshots so far, and forgets the writes that a restart of the cluster may have lost. After an orderly

@@ -1,0 +1,169 @@
+//! The conditions that logical partitions put on the rows that a statement reads and writes.
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use sqlparser::ast;
+use twofold_proto::schema::Schema;
+
+use super::{
+    Binder, BoundTable, Rows, Source, TableName,
+    extras::{PartitionCheck, PartitionRule},
+    names::same_name,
+    partition_values::for_conditions,
+};
+use crate::{
+    error::{SqlError, codes},
+    expression::Expr,
+    parse::logical_partitions::LogicalPartitions,
+    plan::local_time::localized,
+    session::Duty,
+};
+
+/// The names in the PARTITION clause of a table reference.
+pub(super) fn selection_of(factor: &ast::TableFactor) -> &[ast::Ident] {
+    if let ast::TableFactor::Table { partitions, .. } = factor { partitions } else { &[] }
+}
+
+/// The partitions of a table, in the form from which conditions are built.
+pub(crate) fn partitions_of(table: &Schema) -> Result<Option<LogicalPartitions>, SqlError> {
+    let text = table.attributes().options.partitioning.as_deref();
+    text.map(|text| Ok(for_conditions(LogicalPartitions::parse(text)?, table))).transpose()
+}
+
+pub(super) fn unknown_partition(name: &str, table: &TableName) -> SqlError {
+    SqlError::new(codes::UNKNOWN_PARTITION, format!("Unknown partition '{name}' in table '{}'", table.table))
+}
+
+/// Holds for the rows of the partitions and subpartitions with these names.
+pub(super) fn condition_of(
+    all: &LogicalPartitions,
+    table: &TableName,
+    names: &[String],
+) -> Result<String, SqlError> {
+    let position = |name: &str| all.partitions.iter().position(|partition| same_name(&partition.name, name));
+    let subpartition = |name: &str| {
+        let (sub, (parent, number)) = all.subpartitions.as_ref().zip(name.rsplit_once("sp"))?;
+        Some((position(parent)?, sub, number.parse().ok().filter(|number| *number < sub.partitions.len())?))
+    };
+    let condition = |name: &String| match (position(name), subpartition(&name.to_lowercase())) {
+        (Some(at), _) => all.condition(at),
+        (None, Some((at, sub, number))) => {
+            Ok(format!("{} AND {}", all.condition(at)?, sub.condition(number)?))
+        }
+        (None, None) => Err(unknown_partition(name, table)),
+    };
+    let distinct = BTreeSet::from_iter(names);
+    Ok(distinct.into_iter().map(condition).collect::<Result<Vec<_>, _>>()?.join(" OR "))
+}
+
+pub(super) fn not_partitioned() -> SqlError {
+    SqlError::new(codes::SELECTION_NOT_PARTITIONED, "PARTITION () clause on non partitioned table")
+}
+
+fn selected_condition(table: &BoundTable, selected: &[ast::Ident]) -> Result<Option<String>, SqlError> {
+    if selected.is_empty() {
+        return Ok(None);
+    }
+    let names: Vec<String> = selected.iter().map(|name| name.value.clone()).collect();
+    condition_of(&partitions_of(&table.schema)?.ok_or_else(not_partitioned)?, &table.name, &names).map(Some)
+}
+
+impl Binder<'_> {
+    fn on_row(&self, table: &BoundTable, text: &str) -> Result<Expr, SqlError> {
+        Ok(self.key_part(table, "partition function", text)?.0)
+    }
+
+    /// The conditions that keep a source to its `selected` partitions, and hide the rows of dropped partitions that are not deleted yet.
+    pub(super) fn partition_conditions(
+        &self,
+        source: &Source,
+        selected: &[ast::Ident],
+    ) -> Result<Vec<Expr>, SqlError> {
+        let Rows::Table(table) = &source.rows else {
+            return if selected.is_empty() { Ok(Vec::new()) } else { Err(not_partitioned()) };
+        };
+        let placed =
+            |condition: &Expr| condition.with_columns(&|column, of| Expr::Column(source.offset + column, of));
+        Ok(self.conditions_of_table(table, selected)?.iter().map(placed).collect())
+    }
+
+    fn conditions_of_table(
+        &self,
+        table: &BoundTable,
+        selected: &[ast::Ident],
+    ) -> Result<Vec<Expr>, SqlError> {
+        let purge = table.schema.attributes().options.purge.as_deref();
+        let visible = match self.session.duty {
+            // A purge that has been overtaken must delete nothing.
+            Duty::Purge => Some(purge.unwrap_or("FALSE").to_owned()),
+            _ => purge.map(|purge| format!("NOT ({purge})")),
+        };
+        let mut conditions = Vec::new();
+        for text in [visible, selected_condition(table, selected)?].into_iter().flatten() {
+            conditions.extend_from_slice(self.on_row(table, &text)?.conjuncts());
+        }
+        Ok(conditions)
+    }
+
+    /// Adds those conditions to the filter of an UPDATE or DELETE.
+    pub(super) fn within_partitions(
+        &self,
+        filter: Option<Expr>,
+        table: &BoundTable,
+        selected: &[ast::Ident],
+    ) -> Result<Option<Expr>, SqlError> {
+        let mut all = self.conditions_of_table(table, selected)?;
+        if all.is_empty() {
+            return Ok(filter);
+        }
+        all.extend(filter.iter().flat_map(Expr::conjuncts).cloned());
+        Ok(if all.len() > 1 { Some(Expr::All(all)) } else { all.pop() })
+    }
+
+    /// Makes the statement refuse to write rows outside the `selected` partitions.
+    pub(super) fn check_selected(&self, table: &BoundTable, selected: &[ast::Ident]) -> Result<(), SqlError> {
+        if !selected.is_empty() && self.written_view.borrow().is_some() {
+            return Err(not_partitioned());
+        }
+        selected_condition(table, selected)?
+            .map_or(Ok(()), |text| self.add_check(table, &text, PartitionRule::Selected))
+    }
+
+    /// Makes the statement refuse rows of this table that belong to no partition, or that a purge would delete.
+    pub(super) fn check_coverage(&self, table: &BoundTable) -> Result<(), SqlError> {
+        let Some(partitions) = partitions_of(&table.schema)? else { return Ok(()) };
+        if let Some(purge) = &table.schema.attributes().options.purge {
+            // Any row could be the duplicate of a hidden one, unless each unique key has the columns of the condition.
+            let (schema, mut is_separate) = (&table.schema, true);
+            let unique = schema.indexes.iter().filter(|index| index.is_unique()).map(|index| &index.columns);
+            let keys = unique.chain((!super::is_keyless(schema)).then_some(&schema.primary_key));
+            self.on_row(table, purge)?.each_column(&mut |column| {
+                is_separate &= keys.clone().all(|key| key.contains(&(column as u16)))
+            });
+            let allowed = if is_separate { format!("NOT ({purge})") } else { "FALSE".into() };
+            self.add_check(table, &allowed, PartitionRule::NotPurged)?;
+        }
+        let Some(coverage) = partitions.coverage() else { return Ok(()) };
+        let value =
+            (!partitions.has_columns).then(|| self.on_stored_row(table, &partitions.keys[0])).transpose()?;
+        self.add_check(table, &coverage, PartitionRule::Covered(value))
+    }
+
+    /// The check of [`Binder::check_coverage`], for the rows that a rebuild writes.
+    pub(crate) fn coverage_of(&self, table: &BoundTable) -> Result<Option<Expr>, SqlError> {
+        let coverage = partitions_of(&table.schema)?.and_then(|partitions| partitions.coverage());
+        coverage.map(|text| self.on_stored_row(table, &text)).transpose()
+    }
+
+    fn on_stored_row(&self, table: &BoundTable, text: &str) -> Result<Expr, SqlError> {
+        Ok(localized(self.on_row(table, text)?, self.session.time_zone()))
+    }
+
+    /// The latest check is tested first.
+    fn add_check(&self, table: &BoundTable, text: &str, rule: PartitionRule) -> Result<(), SqlError> {
+        let check =
+            PartitionCheck { table: table.schema.id, condition: self.on_stored_row(table, text)?, rule };
+        Rc::make_mut(self.extras.borrow_mut().row_checks.get_or_insert_default()).partitions.insert(0, check);
+        Ok(())
+    }
+}

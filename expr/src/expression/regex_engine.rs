@@ -1,0 +1,65 @@
+//! The two engines of regular expressions. The linear one runs every pattern that it can.
+
+use std::ops::Range;
+
+use crate::error::{SqlError, codes};
+
+#[derive(Debug)]
+pub(super) enum Regex {
+    Linear(regex::Regex),
+    /// For lookaround, back references, atomic groups and possessive quantifiers.
+    Backtracking(Box<fancy_regex::Regex>),
+}
+
+/// A match, with the offsets of its capture groups.
+pub(super) struct Captures(Vec<Option<Range<usize>>>);
+
+impl Captures {
+    pub fn whole(&self) -> Range<usize> {
+        self.0[0].clone().unwrap_or_default()
+    }
+
+    /// The groups by number; the first is the whole match.
+    pub fn groups(&self) -> &[Option<Range<usize>>] {
+        &self.0
+    }
+}
+
+pub(super) fn too_much_backtracking() -> SqlError {
+    SqlError::new(codes::REGEXP_TIMEOUT, "Timeout exceeded in regular expression match.")
+}
+
+impl Regex {
+    pub fn is_match(&self, text: &str) -> Result<bool, SqlError> {
+        match self {
+            Regex::Linear(regex) => Ok(regex.is_match(text)),
+            Regex::Backtracking(regex) => regex.is_match(text).map_err(|_| too_much_backtracking()),
+        }
+    }
+
+    /// The first match from an offset on.
+    pub fn captures_at(&self, text: &str, from: usize) -> Result<Option<Captures>, SqlError> {
+        Ok(match self {
+            Regex::Linear(regex) => regex
+                .captures_at(text, from)
+                .map(|all| Captures(all.iter().map(|group| Some(group?.range())).collect())),
+            Regex::Backtracking(regex) => {
+                let found = regex.captures_from_pos(text, from).map_err(|_| too_much_backtracking())?;
+                found.map(|all| Captures(all.iter().map(|group| Some(group?.range())).collect()))
+            }
+        })
+    }
+
+    /// The number of the group with this name.
+    pub fn group_named(&self, name: &str) -> Option<usize> {
+        match self {
+            Regex::Linear(regex) => regex.capture_names().position(|own| own == Some(name)),
+            Regex::Backtracking(regex) => regex.capture_names().position(|own| own == Some(name)),
+        }
+    }
+
+    /// The searches that one call may make. Each can use the whole limit on backtracking.
+    pub fn searches_max(&self) -> usize {
+        if matches!(self, Regex::Linear(_)) { usize::MAX } else { 1024 }
+    }
+}
