@@ -50,6 +50,8 @@ SIM_PARTS = {"the_fixed_set_of_seeds": 20, "every_deliberate_fault_is_found": 10
 SIM_EXTENDED = re.compile(r"the_fixed_set_of_seeds_with_(?!isolation)|availability::.*cut_of")
 # Client suites that rotate at a smaller size. The soak also runs them at their default size.
 SHORTENED = {
+    "atomic_ddl": {"FAULTS": "2"},
+    "commit_order": {"TRIALS": "2000"},
     "soak/many_tables": {"TABLES": "4000"},
     "soak/mixed_faults": {"MINUTES": "1"},
     "soak/redis_queues": {"JOBS": "10000"},
@@ -114,7 +116,7 @@ def sql_jobs() -> Iterator[Job]:
         "recorded schedules innodb": "recorded-schedules --profile innodb",
         "generated": "generated --seed 1 --count 2500",
         # A few fresh statements can differ whatever the change; see docs/reference/known-problems.md.
-        "fresh statements": "generated --count 2500 --tolerate 5",
+        "fresh statements": "generated --count 2500 --tolerate 1",
         "accents": f"generated --seed 1 --count 600 {accents}",
         "examined": "examined",
         "captured": "captured",

@@ -37,6 +37,10 @@ class Case:
     contents: str = ""
     reset: tuple = ()
     rollback: bool = False
+    # Whether MySQL can run other spellings of it afterwards.
+    is_repeatable: bool = True
+    # Whether it cannot be prepared.
+    is_text: bool = False
     # A query for the row with id `{}`. Generated ids have gaps, so insert ids are compared by the rows they name.
     row_by_id: str = ""
     # Cases by plan name that Twofold must answer exactly as it answers this one.

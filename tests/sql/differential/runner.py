@@ -43,7 +43,7 @@ class Runner:
                 for setup in setups:
                     self.set_up(setup)
                 self.report.statements[self.family] += 1
-                self.check(item, prepared() or bool(PARAMETER.search(item.sql)))
+                self.check(item, (prepared() and not item.is_text) or bool(PARAMETER.search(item.sql)))
                 count, skipped, setups = count - 1, 0, []
             else:
                 skipped += 1
@@ -69,10 +69,10 @@ class Runner:
             found = [*compare.outcomes(case, actual, expected), *compare.metadata(case, actual, expected)]
             self.report.both_failed[self.family] += bool(actual.error and expected.error)
             self.check_plans(case, prepared, actual, contents)
-        if actual.error == expected.error:
+        if bool(actual.error) == bool(expected.error):
             found += compare.rows("contents", contents, expected_contents)
         if self.unexplained(case, prepared, found, expected.message) and not actual.refused_feature:
-            if self.agrees_with_other_spelling(case, prepared, actual, contents):
+            if case.is_repeatable and self.agrees_with_other_spelling(case, prepared, actual, contents):
                 found = [difference for difference in found if difference[0] == "meta label"]
             elif case.row_ids and any(kind == "value" for kind, *_ in found):
                 return self.check_rows(case, prepared, actual, expected)
