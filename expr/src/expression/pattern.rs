@@ -5,7 +5,7 @@ use std::fmt;
 use regex::RegexBuilder;
 use twofold_proto::collation::{Collation, Collator};
 
-use super::{Context, regex_engine::Regex};
+use super::{Context, Expr, Function, regex_engine::Regex};
 use crate::{
     error::{SqlError, codes},
     value::Datum,
@@ -138,6 +138,17 @@ const CLASSES: [(&str, &str); 13] = [
     ("[:xdigit:]", r"[\d\p{Hex_Digit}]"),
 ];
 
+/// Whether an expression matches a constant pattern that can take more than linear time.
+pub(crate) fn backtracks(expr: &Expr) -> bool {
+    let pattern = if let Expr::Call(Function::Regexp, arguments) = expr { arguments.get(1) } else { None };
+    let pattern =
+        pattern.filter(|it| it.is_constant()).and_then(|it| it.evaluate(&[], &Context::default()).ok());
+    let mut found =
+        pattern.is_some_and(|it| matches!(translate(&it.text(), Flags::default()), Ok((_, true))));
+    expr.each_child(&mut |child| found = found || backtracks(child));
+    found
+}
+
 /// Rewrites the constructs that mean one thing to MySQL, which uses ICU, and another to the `regex` crate. Also returns
 /// whether the pattern needs backtracking.
 fn translate(pattern: &str, flags: Flags) -> Result<(String, bool), SqlError> {
@@ -160,7 +171,7 @@ fn translate(pattern: &str, flags: Flags) -> Result<(String, bool), SqlError> {
                 (name.len(), *class)
             }
             [b'[', b':', b'<' | b'>', b':', b']', ..] => return refused(r"[[:<:]] and [[:>:]] (use \b)"),
-            [b'\\', b'<' | b'>', ..] => (2, &rest[1..2]),
+            [b'\\', b'<' | b'>' | b'K', ..] => (2, &rest[1..2]),
             [b'\\', b'h', ..] => (2, r"[\p{Zs}\t]"),
             [b'\\', b'v', ..] => (2, r"[\n-\r\x{85}\p{Zl}\p{Zp}]"),
             [b'\\', ..0x80, ..] => (2, &rest[..2]),

@@ -54,6 +54,9 @@ impl RowCheck {
     /// Like [`RowCheck::encode`], within the wider limits of the workers of this cluster version.
     #[doc(hidden)]
     pub fn encode_at(condition: &Expr, version: ClusterVersion) -> Option<Vec<u8>> {
+        if crate::expression::pattern::backtracks(condition) {
+            return None;
+        }
         if version < ClusterVersion::V15 {
             return RowCheck::encode(condition);
         }

@@ -456,9 +456,9 @@ fn queries_as_deep_as_they_may_be_fit_the_stack() {
         ("SELECT * FROM (", ") q"),
     ] {
         let numbers: Vec<u16> =
-            (1..50).map(|depth| client.query(&nested(depth, begin, end)).number()).collect();
+            (1..70).map(|depth| client.query(&nested(depth, begin, end)).number()).collect();
         let done = numbers.iter().take_while(|&&number| number == 0).count();
-        assert!(done == 8 && numbers[done..].iter().all(|&number| number == 1436), "{begin}: {numbers:?}");
+        assert!(done == 63 && numbers[done..].iter().all(|&number| number == 1436), "{begin}: {numbers:?}");
     }
 }
 

@@ -269,6 +269,7 @@ impl<'a> Printer<'a> {
                 Value::HexStringLiteral(digits) if !digits.is_empty() => {
                     format!("0x{}", digits.to_lowercase())
                 }
+                _ if let Some(run) = crate::parse::in_list::unpacked(expr) => self.list(&run?)?,
                 Value::Placeholder(_) => return Err(self.variable()),
                 other => other.to_string(),
             },

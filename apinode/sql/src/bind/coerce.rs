@@ -140,6 +140,7 @@ impl Names<'_> {
     pub(super) fn sort_key(&self, expr: Expr, collation: Collator) -> Expr {
         match expr.bound_type() {
             SqlType::Json => expr.converted(Conversion::JsonKey(SqlType::Json)),
+            _ if let Some(number) = expr.member_number() => number,
             _ => enum_position(&expr, self.origin(&expr)).unwrap_or_else(|| expr.sort_key_by(collation)),
         }
     }

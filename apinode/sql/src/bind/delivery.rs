@@ -124,12 +124,30 @@ impl Binder<'_> {
     }
 }
 
+/// Whether an expression has effects, or needs the state of a running statement.
+pub(crate) fn needs_statement(expr: &Expr) -> bool {
+    use Function::{
+        GetLock, InsertId, IsFreeLock, IsUsedLock, ReleaseAllLocks, ReleaseLock, SetInsertId, Sleep,
+    };
+    crate::plan::conditions::contains(expr, &|part| match part {
+        Expr::Call(
+            InsertId | SetInsertId | GetLock | ReleaseLock | ReleaseAllLocks | IsFreeLock | IsUsedLock
+            | Sleep,
+            _,
+        ) => true,
+        Expr::Call(function, _) => function.is_volatile(),
+        _ => false,
+    })
+}
+
 /// Takes the computations out of a select list, and returns them as expressions of its new items. As in MySQL, they are then
 /// evaluated like assignments: strictly, and each after the earlier variables have their values.
 fn lifted(select: &mut Select) -> Vec<Expr> {
     fn lift(expr: Expr, items: &mut Vec<Output>, original: &Output) -> Expr {
         let needs_query = match &expr {
             Expr::Column(..) | Expr::Given(..) | Expr::Among(..) => true,
+            // Together with its operand it is exact, also in the hour that a time zone repeats.
+            Expr::Call(Function::ToUtc, _) => true,
             Expr::Call(Function::Stored, _) => {
                 expr.as_named().is_none_or(|(function, _)| function.name() == MATCH)
             }
@@ -157,7 +175,9 @@ fn lifted(select: &mut Select) -> Vec<Expr> {
     let (mut items, mut values) = (Vec::new(), Vec::new());
     for item in std::mem::take(&mut select.output) {
         // An item is rounded to its scale, which would change a computation with an average.
-        if item.expr.is_volatile() || (has_average || !select.windows.is_empty()) && !item.expr.is_constant()
+        if item.expr.is_volatile()
+            || needs_statement(&item.expr)
+            || (has_average || !select.windows.is_empty()) && !item.expr.is_constant()
         {
             values.push(Expr::Column(items.len(), item.expr.bound_type()));
             items.push(item);

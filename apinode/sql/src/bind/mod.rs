@@ -115,6 +115,7 @@ pub(crate) use self::charset::inherit_collator;
 pub use self::charset::settle_default;
 #[allow(deprecated, reason = "released paths")]
 pub use self::charset::{inherit_collation, settle_default_collation};
+pub(crate) use self::delivery::needs_statement;
 #[doc(hidden)]
 pub use self::extras::Extras;
 pub(crate) use self::extras::purge_in_progress;

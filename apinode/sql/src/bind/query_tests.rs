@@ -30,19 +30,16 @@ fn chain(length: usize, link: &str) -> String {
 #[test]
 fn the_expansion_of_common_table_expressions_is_bounded() {
     let check = || {
-        select(&chain(30, "SELECT x + 1 AS x FROM @"));
+        select(&chain(63, "SELECT x + 1 AS x FROM @"));
         select(&chain(7, "SELECT l.x FROM @ l, @ r"));
-        assert_eq!(number(&chain(60, "SELECT x FROM @")), 1436);
+        assert_eq!(number(&chain(100, "SELECT x FROM @")), 1436);
         assert_eq!(number(&chain(30, "SELECT l.x FROM @ l, @ r")), 1436);
         assert_eq!(number(&chain(30, "SELECT (1, 1) IN (SELECT x, x FROM @) AS x")), 1436);
         assert_eq!(number(&chain(30, &format!("SELECT (SELECT x FROM @){} AS x", " + 1".repeat(200)))), 1436);
         let long = format!("SELECT l.x, '{}' AS y FROM @ l, @ r", "a".repeat(1 << 20));
         assert_eq!(number(&chain(7, &long)), 1436);
     };
-    // A quarter of the stack of a server thread.
-    #[expect(clippy::disallowed_types, reason = "only a new thread has a stack of a chosen size")]
-    let thread = std::thread::Builder::new().stack_size(8 << 20);
-    thread.spawn(check).unwrap().join().unwrap();
+    crate::parse::with_server_stack(check);
 }
 
 #[test]

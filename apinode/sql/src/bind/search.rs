@@ -12,8 +12,9 @@ use twofold_expr::{
 use twofold_proto::search::{Method, words::Tokenizer};
 
 use super::{
-    Answer, Binder, BoundTable, From, Group, Item, Output, Select, Source, call::wrong_count, constant,
-    data_type::cast_type, expression_index::INDEX_CLAUSE, json, key_expression, names::Names,
+    Answer, Binder, BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, SetOperation, Source,
+    What, call::wrong_count, constant, data_type::cast_type, expression_index::INDEX_CLAUSE, json,
+    key_expression, names::Names,
 };
 use crate::{
     collation::Coercibility,
@@ -119,12 +120,16 @@ impl Binder<'_> {
         columns: Vec<Expr>,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
+        // The words come from the whole table, also behind a view.
+        if !names.sources.iter().any(|source| source.table().is_some_and(|own| own.name == table.name)) {
+            self.require(crate::privilege::Privilege::Select, &table.name)?;
+        }
         let text =
             Expr::Call(Function::ConcatWs, [constant(&" ".into())].into_iter().chain(columns).collect());
         let aggregate = json::joined(text, b" ");
         let expr = Expr::Column(0, aggregate.sql_type(&[]));
         let select = Select {
-            filter: Some(condition),
+            filter: self.within_partitions(Some(condition), table, &[])?,
             group: Some(Group {
                 aggregates: vec![aggregate],
                 keys: Vec::new(),
@@ -141,7 +146,12 @@ impl Binder<'_> {
             }],
             ..Select::of(From::of_table(table.clone()))
         };
-        self.answer(select, names, Answer::Value, None)
+        // As a derived table, it may read the table that an UPDATE or DELETE changes.
+        let (output, of) = (select.output.clone(), select.output[0].expr.bound_type());
+        let part = Part { select, all: true, operation: SetOperation::Union };
+        let made = Made { columns: vec![(String::new(), of)], what: What::Parts(vec![part]) };
+        let from = From::of_source(Source::new(String::new(), 0, Rows::Made(made)));
+        self.answer(Select { output, ..Select::of(from) }, names, Answer::Value, None)
     }
 
     fn array_cast(&self, document: &Ast, element: SqlType, names: &Names<'_>) -> Result<Expr, SqlError> {

@@ -93,7 +93,6 @@ fn what_is_not_supported_is_named() {
         ("CREATE TABLE x (a INT PRIMARY KEY) ENCRYPTION='Y'", "ENCRYPTION"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COMMENT='twofold=COPIED'", "table COMMENT 'twofold=COPIED'"),
         ("SET @@persist.sql_mode = ''", "SET PERSIST"),
-        ("ALTER TABLE w COALESCE PARTITION 1", "ALTER TABLE … COALESCE PARTITION"),
         ("SHOW PROFILES", "SHOW PROFILES"),
     ];
     let wrong: Vec<_> = cases.into_iter().filter(|(query, name)| refused(query) != *name).collect();

@@ -256,6 +256,19 @@ impl Parser<'_> {
     fn alter_clause(&mut self, clauses: &mut Vec<Clause>) -> Parse<()> {
         self.refuse_named("ALTER TABLE … ", &REFUSED)?;
         if let change @ Some(_) = self.partition_change()? {
+            use super::logical_partitions::PartitionChange::{Drop, Exchange, Truncate};
+            let is_alone =
+                clauses.iter().all(|clause| matches!(clause, Clause::Algorithm(_) | Clause::Lock(_)));
+            match change {
+                Some(Exchange(..)) if !is_alone => {
+                    return Err(self.wanted("EXCHANGE PARTITION without other clauses"));
+                }
+                // There is nothing to copy.
+                Some(Drop(_) | Truncate(_)) => {
+                    clauses.retain(|clause| !matches!(clause, Clause::Algorithm(Algorithm::Copy)))
+                }
+                _ => {}
+            }
             self.parsed.mysql.partitions = change;
             return self.expect_end();
         }

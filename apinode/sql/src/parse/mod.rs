@@ -13,6 +13,8 @@
 //! To add a statement, write its rule as a method of `Parser` in the file of its area, and list its first words in
 //! `statement::STATEMENTS` and `kind::FIRST_WORDS`. A clause that the tree cannot hold goes into `MysqlClauses`. Valid MySQL that
 //! Twofold lacks gets error 1235 from `Scanner::refuse`, never a syntax error.
+//!
+//! The most deeply nested statements need a thread with several MiB of stack, more than Rust gives a new thread by default.
 
 mod account;
 pub mod alter;
@@ -257,6 +259,14 @@ pub(crate) fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
     SqlError::new(codes::SYNTAX, format!("You have an error in your SQL syntax: {detail}"))
 }
 
+/// Runs a test with the stack that a server thread has left inside the deepest stored program.
+#[cfg(test)]
+pub(crate) fn with_server_stack(test: fn()) {
+    #[expect(clippy::disallowed_types, reason = "only a new thread has a stack of a chosen size")]
+    let thread = std::thread::Builder::new().stack_size(12 << 20);
+    thread.spawn(test).unwrap().join().unwrap();
+}
+
 #[cfg(test)]
 mod tests {
     mod mysql;
@@ -325,36 +335,45 @@ mod tests {
 
     #[test]
     fn queries_are_bounded_in_number_and_depth() {
-        let number = |text: &str| parse(text).map_or_else(|error| error.number(), |_| 0);
-        let union = |count: usize| vec!["SELECT 1"; count].join(" UNION ");
-        assert_eq!((number(&union(1025)), number(&union(1026)), number(&union(20_000))), (0, 1235, 1235));
-        assert_eq!(number(&format!("TABLE a{}", " UNION TABLE a".repeat(20_000))), 1235);
-        let items = |count: usize| format!("SELECT {}", vec!["(SELECT a.x)"; count].join(","));
-        assert_eq!((number(&items(1023)), number(&items(1024))), (0, 1235));
-        let limited = |depth: usize| format!("{}SELECT 1{}", "(".repeat(depth), ") LIMIT 1".repeat(depth));
-        assert_eq!((number(&limited(63)), number(&limited(64))), (0, 1436));
-        assert_eq!(number("SELECT ((((((((((1))))))))))"), 0);
+        with_server_stack(|| {
+            let number = |text: &str| parse(text).map_or_else(|error| error.number(), |_| 0);
+            let union = |count: usize| vec!["SELECT 1"; count].join(" UNION ");
+            assert_eq!((number(&union(1025)), number(&union(1026)), number(&union(20_000))), (0, 1235, 1235));
+            assert_eq!(number(&format!("TABLE a{}", " UNION TABLE a".repeat(20_000))), 1235);
+            let items = |count: usize| format!("SELECT {}", vec!["(SELECT a.x)"; count].join(","));
+            assert_eq!((number(&items(1023)), number(&items(1024))), (0, 1235));
+            let limited =
+                |depth: usize| format!("{}SELECT 1{}", "(".repeat(depth), ") LIMIT 1".repeat(depth));
+            assert_eq!((number(&limited(63)), number(&limited(64))), (0, 1436));
+            assert_eq!(number("SELECT ((((((((((1))))))))))"), 0);
+        });
     }
 
     #[test]
     fn expressions_are_bounded_in_height() {
-        let number =
-            |text: String| parse(&format!("SELECT {text}")).map_or_else(|error| error.number(), |_| 0);
-        for link in ["+1", "+(1", "+(1)", " DIV 1", " XOR 1", " IS NULL", " COLLATE x", " BETWEEN 1 AND 1"] {
-            assert_eq!(number(format!("1{}", link.repeat(1200))), 1436, "{link}");
-        }
-        assert_eq!(number(format!("f(f(1{0}){0}){0}", "+1".repeat(400))), 1436);
-        assert_eq!(number(format!("1{}", " OR a".repeat(70_000))), 1436);
-        assert_eq!(number(format!("1{}", " OR a = 1 + 2".repeat(1000))), 0);
-        assert_eq!(number(format!("1{}", ", 1 + 2 AND 1".repeat(1000))), 0);
-        assert_eq!(number(format!("CASE{} END", " WHEN a = 1 THEN 2".repeat(1000))), 0);
+        with_server_stack(|| {
+            let number =
+                |text: String| parse(&format!("SELECT {text}")).map_or_else(|error| error.number(), |_| 0);
+            for link in
+                ["+1", "+(1", "+(1)", " DIV 1", " XOR 1", " IS NULL", " COLLATE x", " BETWEEN 1 AND 1"]
+            {
+                assert_eq!(number(format!("1{}", link.repeat(1200))), 1436, "{link}");
+            }
+            assert_eq!(number(format!("f(f(1{0}){0}){0}", "+1".repeat(400))), 1436);
+            assert_eq!(number(format!("1{}", " OR a".repeat(70_000))), 1436);
+            assert_eq!(number(format!("1{}", " OR a = 1 + 2".repeat(1000))), 0);
+            assert_eq!(number(format!("1{}", ", 1 + 2 AND 1".repeat(1000))), 0);
+            assert_eq!(number(format!("CASE{} END", " WHEN a = 1 THEN 2".repeat(1000))), 0);
+        });
     }
 
     #[test]
     fn nesting_outside_expressions_is_bounded() {
-        let columns = "NESTED '$' COLUMNS(".repeat(20_000);
-        let error = parse(&format!("SELECT 1 FROM JSON_TABLE('1', '$' COLUMNS({columns}")).unwrap_err();
-        assert_eq!(error.number(), 1436);
+        with_server_stack(|| {
+            let columns = "NESTED '$' COLUMNS(".repeat(20_000);
+            let error = parse(&format!("SELECT 1 FROM JSON_TABLE('1', '$' COLUMNS({columns}")).unwrap_err();
+            assert_eq!(error.number(), 1436);
+        });
     }
 
     #[test]

@@ -65,13 +65,17 @@ pub fn integer(value: usize) -> Expr {
     Expr::Constant(Datum::Int(value as i64), SqlType::BIGINT)
 }
 
+/// The conjuncts of the first branch of an OR that are looked for in the others.
+const COMMON_MAX: usize = 64;
+
 /// Appends the conjuncts of a condition. Those that every branch of an OR has are moved out of it.
 pub fn split(condition: Expr, out: &mut Vec<Expr>) {
     match condition {
         Expr::All(parts) => parts.into_iter().for_each(|part| split(part, out)),
         Expr::Any(branches) if branches.iter().any(|branch| matches!(branch, Expr::All(_))) => {
             let in_all = |part: &&Expr| branches[1..].iter().all(|branch| branch.conjuncts().contains(part));
-            let common: Vec<Expr> = branches[0].conjuncts().iter().filter(in_all).cloned().collect();
+            let common: Vec<Expr> =
+                branches[0].conjuncts().iter().take(COMMON_MAX).filter(in_all).cloned().collect();
             if common.is_empty() {
                 return out.push(Expr::Any(branches));
             }

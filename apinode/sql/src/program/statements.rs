@@ -94,6 +94,7 @@ impl Compiler {
                     };
                     *name = ConditionName::Value(state);
                 }
+                ProgramSyntax::Drop(_, name, _) if crate::event::name_of(&name.name).is_some() => {}
                 ProgramSyntax::Alter(kind, ..) | ProgramSyntax::Drop(kind, ..)
                     if *kind != ProgramKind::Trigger =>
                 {

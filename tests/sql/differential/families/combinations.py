@@ -127,7 +127,7 @@ def partitions(rng):
             yield Case(sql.split()[0], sql, operands, contents=contents, reset=reset, is_repeatable=False)
 
 
-WORDS = "enamel mug bowl steel fork oak tray linen cloth glass".split()
+WORDS = ["enamel", "mug", "bowl", "steel", "fork", "oak", "tray", "linen", "cloth", "glass"]
 
 
 def shape(rng):

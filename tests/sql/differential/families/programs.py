@@ -168,14 +168,14 @@ class Procedure:
         if depth > 1 or rng.random() < 0.75:
             return rng.choice(simple)
         body, counter = self.statements(depth + 1), f"i{depth}"
+        loop = f"WHILE {counter} < 2 DO SET {counter} = {counter} + 1; {body} END WHILE"
+        cursor = f"DECLARE r CURSOR FOR SELECT c{self.source(a)} FROM t {self.rows()}"
         return rng.choice([
             f"IF {self.condition()} THEN {body} ELSE {self.statements(depth + 1)} END IF",
-            f"BEGIN DECLARE {counter} INT DEFAULT 0;"
-            f" WHILE {counter} < 2 DO SET {counter} = {counter} + 1; {body} END WHILE; END",
+            f"BEGIN DECLARE {counter} INT DEFAULT 0; {loop}; END",
             # Without DO, MySQL can pass the warning of an earlier statement to the new handler.
             f"DO 0; BEGIN {self.handler()} {body} END",
-            f"BEGIN DECLARE r CURSOR FOR SELECT c{self.source(a)} FROM t {self.rows()};"
-            f" OPEN r; {body} FETCH r INTO v{a}; END",
+            f"BEGIN {cursor}; OPEN r; {body} FETCH r INTO v{a}; END",
         ])  # fmt: skip
 
     def statements(self, depth):

@@ -110,8 +110,8 @@ fn expansion_is_bounded() {
         assert!([0, number].contains(&deepest.number()), "{deepest:?}");
         (level, number)
     };
-    assert_eq!(chain("deep", &|below| format!("SELECT id FROM {below}")), (35, 1436));
-    assert_eq!(chain("wide", &|below| format!("SELECT a.id FROM {below} a, {below} b")), (8, 1436));
+    assert_eq!(chain("deep", &|below| format!("SELECT id FROM {below}")), (69, 1436));
+    assert_eq!(chain("wide", &|below| format!("SELECT a.id FROM {below} a, {below} b")), (9, 1436));
     let sum = "+1".repeat(240);
     assert_eq!(chain("sum", &|below| format!("SELECT id{sum} AS id FROM {below}")).1, 1436);
     assert_eq!(chain("high", &|below| format!("SELECT (SELECT id FROM {below}){sum} AS id")).1, 1436);

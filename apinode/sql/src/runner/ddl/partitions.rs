@@ -13,7 +13,8 @@ use twofold_proto::{
 
 use crate::{
     bind::{
-        Alteration, Method, TableName, auto_increment_column, partition_change::PartitionWork, shown_columns,
+        Alteration, Method, TableName, added_indexes, auto_increment_column, partition_change::PartitionWork,
+        shown_columns,
     },
     error::{SqlError, codes},
     exec::Compiled,
@@ -50,7 +51,15 @@ impl Runner {
             PartitionWork::Check(_) if !is_checked_in_place(alteration)? => {
                 return self.alter(&alteration.rebuilding(), context).await;
             }
-            PartitionWork::DeleteAll if !alteration.old.constraints().is_referenced() => {
+            PartitionWork::Delete(_) | PartitionWork::DeleteAll if !is_one_step(alteration)? => {
+                return Err(
+                    SqlError::not_supported("DROP or TRUNCATE PARTITION together with this change").into()
+                );
+            }
+            PartitionWork::DeleteAll
+                if !alteration.old.constraints().is_referenced()
+                    && alteration.new == *alteration.old.table() =>
+            {
                 return self.truncate(&alteration.name).await;
             }
             PartitionWork::DeleteAll => "TRUE",
@@ -139,7 +148,9 @@ impl Runner {
         self.alter(&marked, context).await?;
 
         // It is too late to fail, or to be killed: other protocols may write to the partition once the statement has returned.
-        if !is_referenced && !resets_counter && !is_borrowed {
+        // The action of a foreign key could move a row into the purge, or out of it.
+        let has_parent = !old.constraints().declared.foreign_keys.is_empty();
+        if !is_referenced && !has_parent && !resets_counter && !is_borrowed {
             _ = assistant.unlock_tables().await;
         }
 
@@ -250,6 +261,13 @@ impl Runner {
         }
         Ok(())
     }
+}
+
+/// Whether the other clauses of a statement fit into the catalog change that starts a purge.
+fn is_one_step(alteration: &Alteration) -> Result<bool, SqlError> {
+    let is_instant =
+        matches!(alteration.method()?, Method::InPlace(new) if added_indexes(&new).next().is_none());
+    Ok(is_instant && !alteration.adds_constraints() && alteration.new_name == alteration.name)
 }
 
 /// Whether a query of the old table can check the new partitions. Otherwise a rebuild checks each row.

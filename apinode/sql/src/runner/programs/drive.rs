@@ -10,13 +10,12 @@ use super::{
     remote::Remainder,
 };
 use crate::{
-    bind::{Setting, Statement},
+    bind::{Setting, Statement, needs_statement},
     budget::Kept,
     counter::Counter,
     error::{SqlError, codes as common},
     exec::{Backend, Compiled},
-    expression::{Context, Expr, Function, Level, Warnings},
-    plan::conditions::contains,
+    expression::{Context, Level, Warnings},
     program::{self, Machine, Task, Values, codes},
     runner::{
         Outcome, Output, Runner, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,
@@ -46,17 +45,7 @@ pub(super) struct Invocation<'i> {
 
 /// Whether a statement is one expression that has no effects and needs no state of a running statement.
 fn is_plain(statement: &Statement) -> bool {
-    use Function::*;
-    let needs_statement = |part: &Expr| match part {
-        Expr::Call(
-            InsertId | SetInsertId | GetLock | ReleaseLock | ReleaseAllLocks | IsFreeLock | IsUsedLock
-            | Sleep,
-            _,
-        ) => true,
-        Expr::Call(function, _) => function.is_volatile(),
-        _ => false,
-    };
-    matches!(statement, Statement::Set(settings) if matches!(&settings[..], [Setting::Local(_, value)] if !contains(value, &needs_statement)))
+    matches!(statement, Statement::Set(settings) if matches!(&settings[..], [Setting::Local(_, value)] if !needs_statement(value)))
 }
 
 fn closed() -> SqlError {

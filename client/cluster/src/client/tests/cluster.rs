@@ -433,8 +433,9 @@ fn a_lost_change_without_a_barrier_has_an_unknown_outcome() {
 #[test]
 fn a_lost_change_of_a_hidden_table_is_repeated() {
     let hidden = hidden_name(1, 1);
+    let catalog = Catalog { version: 9, tables: vec![table(&hidden)], ..Catalog::default() };
     for lost in [rename(&[(&hidden, "t")]), CatalogChange::DropTable(hidden)] {
-        assert_eq!(next_change(&mut after_losing(&lost, ClusterVersion::NEWEST)), Some(lost));
+        assert_eq!(next_change(&mut after_barrier(&lost, &catalog)), Some(lost));
     }
 }
 
