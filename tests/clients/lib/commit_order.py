@@ -1,8 +1,13 @@
-"""A writer sets row x through one API node, and then row y through the other. No query may find y ahead of x."""
+"""A writer sets row x through one API node, and then row y through the other. No query may find y ahead of x.
+
+A query that restarts in a pinned snapshot can, if both writes run while that opens (docs/reference/known-problems.md). Those are
+counted separately.
+"""
 
 import os
 import random
 import sys
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
@@ -26,15 +31,17 @@ def query(pair, steps):
 
 
 def read(number, current):
-    cursor, rng, violations = connect(number % 2), random.Random(number), 0
+    """Counts the trials by their kind of snapshot, and by whether they found y ahead."""
+    cursor, rng, counts, restarts = connect(number % 2), random.Random(number), Counter(), "0"
     for trial in range(TRIALS // READERS):
         cursor.execute(f"REPLACE INTO own VALUES ({number * 100 + trial % 16}, {trial})")
         # A statement that keeps meeting changes stops trying optimistic snapshots, so the text varies.
-        text = query(current[0], rng.choice([0, 1, 3])).replace("y.n", f"y.n AS n{trial % 500}")
-        cursor.execute(text)
+        cursor.execute(query(current[0], rng.choice([0, 1, 3])).replace("y.n", f"y.n AS n{number}_{trial}"))
         x, y = cursor.fetchone()
-        violations += y > x
-    return violations
+        cursor.execute("SHOW SESSION STATUS LIKE 'Twofold_snapshot_restarts'")
+        before, restarts = restarts, cursor.fetchone()[1]
+        counts["optimistic" if restarts == before else "pinned", y > x] += 1
+    return counts
 
 
 def test_commits_are_seen_in_their_order():
@@ -54,9 +61,10 @@ def test_commits_are_seen_in_their_order():
             first.execute(f"UPDATE x SET n = {value} WHERE id = {pair}")
             second.execute(f"UPDATE y SET n = {value} WHERE id = {10 * pair + 100}")
             first, second = second, first
-        violations = sum(reader.result() for reader in readers)
-    print(f"{violations} violations in {TRIALS} queries beside {value} pairs of updates", file=sys.stderr)
-    assert violations == 0
+        counts = sum((reader.result() for reader in readers), Counter())
+    for kind in "optimistic", "pinned":
+        print(f"{kind}: {counts[kind, True]} out of order, {counts[kind, False]} in order", file=sys.stderr)
+    assert counts["optimistic", False] and not counts["optimistic", True]
 
 
 suite.run(sys.modules[__name__])

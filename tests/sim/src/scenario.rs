@@ -1001,7 +1001,10 @@ impl Scenario {
             }
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
-            Mix::Snapshots => Box::new(Users::new(users, None, Snapshots::new(&self.config))),
+            Mix::Snapshots => {
+                let is_mutated = self.mutation == Some(Mutation::OptimisticReadsOpenEpoch);
+                Box::new(Users::new(users, None, Snapshots::new(&self.config).reading_open_epoch(is_mutated)))
+            }
             Mix::Locks => {
                 let locks = Locks::new(!self.is_upgrade(), self.profile == Profile::Calm);
                 Box::new(Users::new(users, patience(6, 2, 60), locks))

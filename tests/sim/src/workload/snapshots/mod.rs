@@ -97,12 +97,18 @@ pub struct Snapshots {
     log: Log,
     /// The first violation that was found before a restart of the cluster.
     wrong: Option<Violation>,
+    /// Whether a mutation makes optimistic snapshots read the next epoch. Only the checks of real time can then find fault.
+    reads_open_epoch: bool,
 }
 
 impl Snapshots {
     /// For this cluster.
     pub fn new(config: &ClusterConfig) -> Snapshots {
-        Snapshots { config: config.clone(), log: Log::default(), wrong: None }
+        Snapshots { config: config.clone(), log: Log::default(), wrong: None, reads_open_epoch: false }
+    }
+
+    pub(crate) fn reading_open_epoch(self, reads_open_epoch: bool) -> Snapshots {
+        Snapshots { reads_open_epoch, ..self }
     }
 
     fn write(&self, user: &mut User<'_, Waits>) -> Step {
@@ -294,7 +300,9 @@ impl Work for Snapshots {
             }
             (Waits::Table, _) => Step::Rest,
             (Waits::Open(mut snapshot), Answer::Snapshot(epoch)) => {
-                (snapshot.seen.epoch, snapshot.seen.opened) = (*epoch, user.now);
+                let is_ahead = self.reads_open_epoch && snapshot.seen.is_optimistic;
+                (snapshot.seen.epoch, snapshot.seen.opened) =
+                    (if is_ahead { epoch.next() } else { *epoch }, user.now);
                 snapshot.pinned = snapshot.survivors(user).cloned().collect();
                 self.proceed(snapshot, user)
             }
