@@ -124,19 +124,26 @@ impl Binder<'_> {
     }
 }
 
-/// Whether an expression has effects, or needs the state of a running statement.
+/// Whether an expression needs the state of a running statement.
 pub(crate) fn needs_statement(expr: &Expr) -> bool {
     use Function::{
         GetLock, InsertId, IsFreeLock, IsUsedLock, ReleaseAllLocks, ReleaseLock, SetInsertId, Sleep,
     };
-    crate::plan::conditions::contains(expr, &|part| match part {
-        Expr::Call(
-            InsertId | SetInsertId | GetLock | ReleaseLock | ReleaseAllLocks | IsFreeLock | IsUsedLock
-            | Sleep,
-            _,
-        ) => true,
-        Expr::Call(function, _) => function.is_volatile(),
-        _ => false,
+    crate::plan::conditions::contains(expr, &|part| {
+        matches!(
+            part,
+            Expr::Call(
+                InsertId
+                    | SetInsertId
+                    | GetLock
+                    | ReleaseLock
+                    | ReleaseAllLocks
+                    | IsFreeLock
+                    | IsUsedLock
+                    | Sleep,
+                _
+            )
+        )
     })
 }
 

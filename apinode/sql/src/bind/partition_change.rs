@@ -121,7 +121,12 @@ impl Binder<'_> {
                 (removed, work) = (listed(names, "DROP")?, Some(PartitionWork::Delete(condition(names)?)))
             }
             PartitionChange::Truncate(None) => work = Some(PartitionWork::DeleteAll),
-            PartitionChange::Truncate(Some(names)) => work = Some(PartitionWork::Delete(condition(names)?)),
+            PartitionChange::Truncate(Some(names)) => {
+                let (rows, mut partitions) = (condition(names)?, all.partitions.iter());
+                let is_all =
+                    partitions.all(|partition| names.iter().any(|name| same_name(name, &partition.name)));
+                work = Some(if is_all { PartitionWork::DeleteAll } else { PartitionWork::Delete(rows) });
+            }
             PartitionChange::Reorganize(names, new) => {
                 (removed, added) = (listed(names, "REORGANIZE")?, new.clone())
             }

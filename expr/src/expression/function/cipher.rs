@@ -15,7 +15,7 @@ use crate::{
 const BLOCK: usize = 16;
 type Block = [u8; BLOCK];
 
-/// The values of `block_encryption_mode`: three key sizes for each of [`CHAININGS`]. The first is the default.
+/// The values of `block_encryption_mode`: three key sizes for each chaining mode. The first is the default.
 #[doc(hidden)]
 pub const ENCRYPTION_MODES: &[&str] = &[
     "aes-128-ecb",

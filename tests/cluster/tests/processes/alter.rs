@@ -13,8 +13,8 @@ fn await_tables(cluster: &Cluster, expected: u64) {
 
 #[test]
 fn temporary_tables_are_private_and_end_with_their_owner() {
-    /// `memcached`, `mysql.token_key`, `mysql.user_locks` and `t`.
-    const LASTING: u64 = 4;
+    /// `memcached`, `mysql.creation_times`, `mysql.token_key`, `mysql.user_locks` and `t`.
+    const LASTING: u64 = 5;
     let cluster = Cluster::start(&["--api-nodes", "2"]);
     crate::block_on(async {
         let mut sessions = Vec::new();

@@ -12,10 +12,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{
-        Alteration, Method, TableName, added_indexes, auto_increment_column, partition_change::PartitionWork,
-        shown_columns,
-    },
+    bind::{Alteration, Method, TableName, added_indexes, partition_change::PartitionWork, shown_columns},
     error::{SqlError, codes},
     exec::Compiled,
     expression::Context,
@@ -25,6 +22,8 @@ use crate::{
     sql_mode::SqlMode,
 };
 
+/// The condition for a truncation of every partition. As in MySQL, only that restarts the AUTO_INCREMENT counter.
+const ALL_ROWS: &str = "TRUE";
 /// How often a statement starts its purge before it leaves that to the scheduler, and the pause in between.
 const PURGE_ATTEMPTS: u32 = 20;
 const PURGE_PAUSE: Duration = Duration::from_millis(500);
@@ -62,7 +61,7 @@ impl Runner {
             {
                 return self.truncate(&alteration.name).await;
             }
-            PartitionWork::DeleteAll => "TRUE",
+            PartitionWork::DeleteAll => ALL_ROWS,
             PartitionWork::Check(text) | PartitionWork::Delete(text) | PartitionWork::Exchange(text, _) => {
                 text
             }
@@ -127,16 +126,7 @@ impl Runner {
             assistant.collect(&format!("DELETE FROM {table} WHERE {condition}")).await?;
             assistant.collect("ROLLBACK").await?;
         }
-        let is_truncation = alteration.new.options().partitioning == old.attributes().options.partitioning;
-        let resets_counter = match auto_increment_column(old).filter(|_| is_truncation) {
-            Some(column) => {
-                let id = quoted(&old.columns[usize::from(column)].name);
-                assistant
-                    .has_row(name, &format!("{id} = (SELECT MAX({id}) FROM {table}) AND ({condition})"))
-                    .await?
-            }
-            None => false,
-        };
+        let resets_counter = condition == ALL_ROWS;
         self.breathe().await?;
         if self.handle().cluster_version() < ClusterVersion::V23 {
             while assistant.delete_some("DELETE", name, condition, BATCH_ROWS).await? == BATCH_ROWS {}

@@ -15,7 +15,8 @@ use crate::{
     counter::Counter,
     error::{SqlError, codes as common},
     exec::{Backend, Compiled},
-    expression::{Context, Level, Warnings},
+    expression::{Context, Expr, Level, Warnings},
+    plan::conditions::contains,
     program::{self, Machine, Task, Values, codes},
     runner::{
         Outcome, Output, Runner, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,
@@ -45,7 +46,8 @@ pub(super) struct Invocation<'i> {
 
 /// Whether a statement is one expression that has no effects and needs no state of a running statement.
 fn is_plain(statement: &Statement) -> bool {
-    matches!(statement, Statement::Set(settings) if matches!(&settings[..], [Setting::Local(_, value)] if !needs_statement(value)))
+    let is_volatile = |part: &Expr| matches!(part, Expr::Call(function, _) if function.is_volatile());
+    matches!(statement, Statement::Set(settings) if matches!(&settings[..], [Setting::Local(_, value)] if !needs_statement(value) && !contains(value, &is_volatile)))
 }
 
 fn closed() -> SqlError {
