@@ -24,7 +24,7 @@ use crate::{
 use OperationKind::{Delete, Insert, Read, Update, Write};
 
 /// A table, as it was when [`Cluster::table`](crate::Cluster::table) was asked for it. It stays valid when the table is
-/// truncated or renamed. Once another table has taken its name, its writes fail with [`ErrorCode::NoSuchTable`].
+/// truncated or renamed. Once another table has taken its name, its writes fail with `TF-1002`.
 #[derive(Clone, Debug)]
 pub struct Table(pub(crate) Arc<Schema>);
 
