@@ -1002,7 +1002,7 @@ impl Scenario {
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
             Mix::Snapshots => {
-                let is_mutated = self.mutation == Some(Mutation::OptimisticReadsOpenEpoch);
+                let is_mutated = self.mutation == Some(Mutation::OptimisticReadsOpenEpoch) && !self.control;
                 Box::new(Users::new(users, None, Snapshots::new(&self.config).reading_open_epoch(is_mutated)))
             }
             Mix::Locks => {

@@ -65,7 +65,12 @@ impl Seen {
 
     /// The same for an optimistic snapshot, if so specified.
     pub fn optimistic(self, is_optimistic: bool) -> Seen {
-        Seen { is_optimistic, is_exact: self.is_exact || is_optimistic, ..self }
+        Seen { is_optimistic, ..self }
+    }
+
+    /// A client that cannot open an optimistic snapshot pins one instead, which takes a round trip.
+    fn is_unpinned(&self) -> bool {
+        self.is_optimistic && self.opened <= self.requested + std::time::Duration::from_micros(2)
     }
 
     /// The final state, as a snapshot that contains everything.
@@ -89,7 +94,7 @@ impl Seen {
     }
 
     fn must_lack(&self, write: &Write, by: Criterion) -> bool {
-        by != Criterion::Epoch && self.is_exact && write.invoked >= self.opened
+        by != Criterion::Epoch && (self.is_exact || self.is_unpinned()) && write.invoked >= self.opened
             || by != Criterion::RealTime && write.epoch.is_some_and(|epoch| epoch > self.epoch)
     }
 
@@ -131,7 +136,7 @@ impl Seen {
 
     /// The client does not learn when the last seal of an inexact snapshot has arrived.
     fn overlaps_opening(&self, write: &Write) -> bool {
-        !self.is_optimistic
+        !self.is_unpinned()
             && write.answered >= self.requested
             && (!self.is_exact || write.invoked <= self.opened)
     }
