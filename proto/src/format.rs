@@ -146,6 +146,9 @@ impl ClusterVersion {
         if self < ClusterVersion::V23 && table.options().purge.is_some() {
             return Some(("an unfinished DROP PARTITION", ClusterVersion::V23));
         }
+        if self < ClusterVersion::V23 && table.options().pending_index.is_some() {
+            return Some(("an unfinished ADD FOREIGN KEY", ClusterVersion::V23));
+        }
         let has_strength = |column: &Column| column.collator().strength() > Strength::Primary;
         if self < ClusterVersion::V22 && table.columns.iter().any(has_strength) {
             return Some(("an accent-sensitive collation", ClusterVersion::V22));

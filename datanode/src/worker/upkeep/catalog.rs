@@ -225,7 +225,17 @@ impl Worker {
             };
             let since =
                 changes.changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
-            changes.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
+            let keeps_checks = previous
+                .table_by_id(new.id)
+                .is_some_and(|old| old.constraints.checks == new.constraints.checks);
+            let checks_since = changes
+                .changed
+                .get(&new.id)
+                .filter(|_| keeps_checks)
+                .map_or(catalog.version, |last| last.checks_since);
+            changes
+                .changed
+                .insert(new.id, LastChange { catalog: since, schema_version: new.version, checks_since });
             changes.latest_change = changes.latest_change.max(since);
         }
         changes.withdrawn.clear();

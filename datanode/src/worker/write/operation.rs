@@ -436,11 +436,8 @@ impl Worker {
         if let Some((after, expiry)) = after.as_ref().zip(expiry) {
             let checked_at =
                 op.binding.filter(|binding| binding.intent == Intent::Checked).map(|binding| binding.catalog);
-            if checked_at.is_some_and(|catalog| catalog < self.cx.tables.catalog_version()) {
-                return Err(Error::new(
-                    ErrorCode::StaleSchema,
-                    "the catalog has changed since the row was checked",
-                ));
+            if let Some(catalog) = checked_at {
+                self.cx.tables.changes().check_constraints_unchanged(schema.id, catalog)?;
             }
             plan.checks.admit(after, live, expiry, checked_at.is_some())?;
         }

@@ -219,7 +219,7 @@ impl Runner {
         let index = added_indexes(&new).next().map(|index| index.name.clone());
         let mut lease = None;
         if index.is_some() && self.handle().cluster_version() >= ClusterVersion::V23 {
-            lease = Some(OwnerLease::acquire_id(self, old.id.0.into()).await?);
+            lease = Some(self.lease_constraints(old).await?);
             new.edit_options(|options| options.pending_index = index);
         }
         let added = async {
@@ -239,6 +239,15 @@ impl Runner {
             _ = changed(self.handle(), change).await;
         }
         result
+    }
+
+    /// Waits until no other statement is adding constraints to a table. Such a statement needs the table's lock to finish.
+    async fn lease_constraints(&mut self, table: &Schema) -> Result<OwnerLease, SqlError> {
+        let id = table.id.0.into();
+        if OwnerLease::is_held(self.handle(), id).await? {
+            self.unlock_change().await;
+        }
+        OwnerLease::acquire_id(self, id).await
     }
 
     /// Drops the indexes that were created for foreign keys, and that other indexes now replace.
@@ -282,7 +291,7 @@ impl Runner {
             return Ok(changed(&handle, publish(old)).await?);
         }
         if lease.is_none() {
-            *lease = Some(OwnerLease::acquire_id(self, table.id.0.into()).await?);
+            *lease = Some(self.lease_constraints(table).await?);
         }
         let staged = stage(before.clone(), &keys, &checks);
         let undo = Undo { handle: handle.clone(), changes: vec![replace(&staged, &before)] };

@@ -79,6 +79,9 @@ impl Runner {
     /// Runs an operation on the row of each table, and returns the previous times.
     async fn on_times(&self, kind: OperationKind, tables: &[TableId]) -> Option<Vec<Option<u64>>> {
         let (handle, mut times) = (self.handle(), Vec::new());
+        if tables.is_empty() {
+            return Some(times);
+        }
         let schema =
             Schema::new(handle.tables().definitions().table(CREATION_TIMES_TABLE)?.table.clone()).ok()?;
         let operation = |table: &TableId| {

@@ -27,6 +27,8 @@ pub(super) struct LastChange {
     pub catalog: u64,
     /// The table's version in that catalog. A request can raise the worker's own schema before the next catalog arrives.
     pub schema_version: u32,
+    /// The catalog version since which the table has had its present CHECK constraints.
+    pub checks_since: u64,
 }
 
 /// What the adopted catalog says. Only [catalog adoption](super) and [`Context::raise_version`] change it.
@@ -185,6 +187,17 @@ impl TableChanges {
     pub fn check_readable(&self, table: TableId) -> Result<(), Error> {
         match self.withdrawn.contains(&table) {
             true => Err(Error::new(ErrorCode::StaleSchema, "the index is being dropped")),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses a row that its client has tested against the CHECK constraints of this catalog version, if those have changed.
+    pub fn check_constraints_unchanged(&self, table: TableId, catalog: u64) -> Result<(), Error> {
+        match self.changed.get(&table).is_some_and(|changed| catalog < changed.checks_since) {
+            true => Err(Error::new(
+                ErrorCode::StaleSchema,
+                "the constraints have changed since the row was checked",
+            )),
             false => Ok(()),
         }
     }
