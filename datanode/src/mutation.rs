@@ -193,6 +193,10 @@ pub enum Mutation {
     StatementIgnoresSnapshot,
     /// An optimistic snapshot includes an epoch that other workers have not closed.
     OptimisticReadsOpenEpoch,
+    /// A worker does not share its epoch with the other workers of its node.
+    KeepEpochFromNode,
+    /// A commit ends while another node group can still add later ones to a snapshot that lacks it.
+    CommitWithoutWitnesses,
 }
 
 impl Mutation {
@@ -291,5 +295,7 @@ impl Mutation {
         Mutation::BackupIgnoresWriteSets,
         Mutation::BackupCommitsFirst,
         Mutation::OptimisticReadsOpenEpoch,
+        Mutation::KeepEpochFromNode,
+        Mutation::CommitWithoutWitnesses,
     ];
 }

@@ -10,6 +10,7 @@ mod memory;
 mod node;
 mod reserve;
 mod row_reads;
+mod shared_epoch;
 mod vitals;
 mod writer;
 

@@ -37,6 +37,7 @@ use crate::{
     disk::{DiskMailbox, mailbox as disk_mailbox, start as start_disk},
     memory,
     row_reads::{OpenFiles, RowReader},
+    shared_epoch::SharedEpoch,
     vitals::{Pulse, Vitals},
 };
 
@@ -167,6 +168,7 @@ fn start(
     let (data_memory, own_data_memory) =
         (arguments.data_memory.unwrap_or(config.data_memory), arguments.data_memory);
     let mut vitals = Vec::new();
+    let epoch = Arc::new(SharedEpoch::default());
     for (place, mailbox) in mailboxes.iter().enumerate() {
         let pulse = Arc::new(Pulse::default());
         vitals.push(Vitals::new(pulse.clone()));
@@ -175,7 +177,7 @@ fn start(
         let (metrics, node, disk) = (metrics.driver(&name), node.clone(), disk.clone());
         let (open_files, to_worker) = (open_files.clone(), mailbox.clone());
         let own = Endpoint::new(id, WorkerId(place as u16));
-        let memory = data_memory / u64::from(workers);
+        let (memory, epoch) = (data_memory / u64::from(workers), epoch.clone());
         thread::spawn(&name, move || {
             let rows = RowReader::start(open_files, use_io_uring, move |results| {
                 let message = ToWorker::Disk(FromDisk::RowFiles(FromRowFiles::Read(results)));
@@ -183,7 +185,7 @@ fn start(
             });
             pulse.attach();
             let owner = WorkerOwner { id: own.worker, node, disk, rows, pulse };
-            let worker = Worker::new(config, own, incarnation, memory).with_signals();
+            let worker = Worker::new(config, own, incarnation, memory).with_signals().with_node_epoch(epoch);
             Driver::new(worker, owner, mailbox, directory, metrics).run()
         })?;
     }

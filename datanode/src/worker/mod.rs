@@ -71,7 +71,7 @@ use self::replica::Part;
 use self::{
     access::Access,
     cold::Cold,
-    context::Context,
+    context::{CommitOrder, Context},
     coordinator::CoordinatorState,
     participant::ParticipantState,
     read::{CatalogMarks, Observers, QueryScans, Snapshots},
@@ -80,7 +80,11 @@ use self::{
     upkeep::{Eviction, Idleness, Marker, Measuring, Moves, Purge, Reclaim, Steps, TableSums, Ticker},
     write::Batches,
 };
-pub use self::{cold::SpillLimits, context::Pace, metrics::Counters};
+pub use self::{
+    cold::SpillLimits,
+    context::{NodeEpoch, Pace},
+    metrics::Counters,
+};
 use crate::{
     disk::{RowRead, ToDisk},
     local::{FromWorker, ToWorker, Word},
@@ -327,6 +331,14 @@ impl Worker {
         self
     }
 
+    /// The same worker, sharing its epoch with the other workers of its node. Snapshots rely on that to show commits in their order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_node_epoch(mut self, epoch: Arc<dyn NodeEpoch>) -> Worker {
+        self.cx.commit_order = CommitOrder::new(epoch);
+        self
+    }
+
     /// What the driver must deliver to [`Node::on_signal`](crate::node::Node::on_signal) after the effects of a step, through the same queue.
     #[doc(hidden)]
     #[inline]
@@ -346,6 +358,7 @@ impl Worker {
     #[inline]
     fn begin_step(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.cx.now = self.cx.now.max(now);
+        self.cx.adopt_node_epoch();
         self.idleness.advance_time(&mut self.cx);
         std::mem::swap(&mut self.cx.effects, effects);
     }
@@ -469,6 +482,7 @@ impl Linked for Worker {
         self.cx.store.record_reads();
         self.cx.pacing.end_turn();
         let all = self.ticker.take_seal_all();
+        self.cx.publish_epoch();
         self.cx.links.seal(self.cx.epoch, all);
         std::mem::swap(&mut self.cx.effects, effects);
     }

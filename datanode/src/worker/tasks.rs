@@ -135,6 +135,7 @@ impl Worker {
             Action::Marked { view, epoch } => self.marker.on_marked(&mut self.cx, view, epoch),
             Action::Counted { view, life } => on_counted(&mut self.cx, view, life),
             Action::Continue(number) => self.on_slice_replicated(number),
+            Action::Witnessed(epoch) => self.cx.commit_order.note_reached(epoch),
         }
     }
 

@@ -1,8 +1,4 @@
-"""A writer sets row x through one API node, and then row y through the other. No query may find y ahead of x.
-
-A query that restarts in a pinned snapshot can, if both writes run while that opens (docs/reference/known-problems.md). Those are
-counted separately.
-"""
+"""A writer sets row x through one API node, and then row y through the other. No query may find y ahead of x."""
 
 import os
 import random
@@ -64,7 +60,7 @@ def test_commits_are_seen_in_their_order():
         counts = sum((reader.result() for reader in readers), Counter())
     for kind in "optimistic", "pinned":
         print(f"{kind}: {counts[kind, True]} out of order, {counts[kind, False]} in order", file=sys.stderr)
-    assert counts["optimistic", False] and not counts["optimistic", True]
+        assert counts[kind, False] and not counts[kind, True]
 
 
 suite.run(sys.modules[__name__])

@@ -13,6 +13,8 @@ pub mod catalog;
 pub mod change_stream;
 pub mod check;
 pub mod checkpoints;
+#[doc(hidden)]
+pub mod commit_order;
 pub mod config;
 mod coordinator;
 pub mod deadlock;

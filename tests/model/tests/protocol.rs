@@ -485,6 +485,21 @@ fn an_optimistic_snapshot_shows_one_moment_and_needs_every_rule() {
 }
 
 #[test]
+fn a_pinned_snapshot_keeps_commit_order_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::commit_order::{CommitOrder, Rule::*};
+
+    let check = |second, without| CommitOrder { second, without }.checker().spawn_bfs().join();
+    (1..8).for_each(|second| check(second, None).assert_properties());
+    for (rule, second) in
+        [(ShareEpoch, 3), (WitnessBeforeSeal, 4), (WitnessAfterSeal, 4), (WitnessOnEveryNode, 6)]
+    {
+        let found = check(second, Some(rule)).discovery("commits are seen in their order");
+        assert!(found.is_some(), "{rule:?} is not needed");
+    }
+}
+
+#[test]
 fn incremental_checkpoints_restore_the_rows_and_need_every_rule() {
     use stateright::{Checker, Model};
     use twofold_model::checkpoints::{Chains, Rule::*};

@@ -579,12 +579,18 @@ impl Scenario {
             Mutation::SnapshotPassesLocalWrite
             | Mutation::OptimisticIgnoresRemovals
             | Mutation::OptimisticReadsOpenEpoch
+            | Mutation::KeepEpochFromNode
+            | Mutation::CommitWithoutWitnesses
             | Mutation::SealKeepsEpoch
             | Mutation::AnswerWithoutPin
             | Mutation::ForgetVersions
             | Mutation::ForgetVersionEntries
             | Mutation::ReadNewIndex => {
                 self.mix = vec![(Mix::Snapshots, 12)];
+                if mutation == Mutation::CommitWithoutWitnesses {
+                    // A seal has to reach one group late, and no replica or shared client may carry the epoch there first.
+                    (self.config, self.workers) = (config(1, 4, 1, 12, 12), vec![1; 4]);
+                }
                 if mutation == Mutation::AnswerWithoutPin {
                     self.config.snapshot_memory = 2 << 10;
                 }
@@ -693,6 +699,7 @@ impl Scenario {
             Mutation::SnapshotPassesLocalWrite
             | Mutation::OptimisticIgnoresRemovals
             | Mutation::OptimisticReadsOpenEpoch
+            | Mutation::KeepEpochFromNode
             | Mutation::SealKeepsEpoch
             | Mutation::AnswerWithoutPin
             | Mutation::ForgetVersions
@@ -708,6 +715,7 @@ impl Scenario {
             | Mutation::RevisitOwnWrites
             | Mutation::UndoWholeRoutine
             | Mutation::StatementIgnoresSnapshot
+            | Mutation::CommitWithoutWitnesses
             | Mutation::OvertakeUnapplied => Profile::Calm,
             Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::LockPastBatch => {
                 Profile::Calm
@@ -1003,7 +1011,10 @@ impl Scenario {
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
             Mix::Snapshots => {
                 let is_mutated = self.mutation == Some(Mutation::OptimisticReadsOpenEpoch) && !self.control;
-                Box::new(Users::new(users, None, Snapshots::new(&self.config).reading_open_epoch(is_mutated)))
+                let races_seals = self.mutation == Some(Mutation::CommitWithoutWitnesses);
+                let snapshots =
+                    Snapshots::new(&self.config).reading_open_epoch(is_mutated).racing_seals(races_seals);
+                Box::new(Users::new(users, None, snapshots))
             }
             Mix::Locks => {
                 let locks = Locks::new(!self.is_upgrade(), self.profile == Profile::Calm);

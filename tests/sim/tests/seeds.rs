@@ -106,6 +106,8 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::WriteRangePastPrepared, 2),
     (Mutation::StatementIgnoresSnapshot, 8),
     (Mutation::ReadUnfilledCopies, 24),
+    (Mutation::KeepEpochFromNode, 7),
+    (Mutation::CommitWithoutWitnesses, 5),
 ];
 
 /// Rare paths: the fixed set has to take each of them.

@@ -2,6 +2,7 @@
 //!
 //! Nothing here calls a part. Work for another part is left as a [`Task`].
 
+mod commit_order;
 mod epochs;
 mod memory;
 mod pacing;
@@ -26,14 +27,15 @@ use twofold_proto::{
 };
 use twofold_storage::store::Store;
 
-pub use self::pacing::Pace;
-use self::{epochs::OpenEpochs, memory::Memory, pacing::Pacing, peers::Peers, waits::Waits};
 pub(super) use self::{
+    commit_order::CommitOrder,
     memory::{COMPACTION_PERCENT, TARGET_PERCENT, check_statement_bytes},
     pacing::{BYTES_PER_UNIT, Job, LOCK_WORK, PARTITION_WORK, ROW_WORK},
     peers::{ClientPeer, Peer, Said},
     waits::{Action, outstanding},
 };
+pub use self::{commit_order::NodeEpoch, pacing::Pace};
+use self::{epochs::OpenEpochs, memory::Memory, pacing::Pacing, peers::Peers, waits::Waits};
 #[cfg(feature = "mutations")]
 use super::observe::Observed;
 use super::{
@@ -83,6 +85,7 @@ pub(super) struct Context {
     pub tables: Tables,
     pub outcomes: Outcomes,
     pub epochs: OpenEpochs,
+    pub commit_order: CommitOrder,
     pub memory: Memory,
     pub pacing: Pacing,
     pub waits: Waits,
@@ -131,6 +134,7 @@ impl Context {
             tables: Tables::default(),
             outcomes: Outcomes::default(),
             epochs: OpenEpochs::default(),
+            commit_order: CommitOrder::default(),
             memory: Memory::new(&config),
             pacing: Pacing::default(),
             waits: Waits::default(),

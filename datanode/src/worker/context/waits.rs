@@ -28,6 +28,8 @@ pub(in crate::worker) enum Action {
     Counted { view: ViewNumber, life: Life },
     /// The replicas have processed a slice of the paused job with this number.
     Continue(u64),
+    /// The nodes of the other groups have reached this epoch.
+    Witnessed(Epoch),
 }
 
 /// What waits for several links: for so many yet.
@@ -83,7 +85,8 @@ impl Waits {
 
     fn enqueue(&mut self, (link, position): (LinkId, u64), wait: Wait) {
         let queue = &mut self.queues.entry(link).or_default().waits;
-        debug_assert!(queue.back().is_none_or(|last| last.0 <= position), "positions grow");
+        // The last wait can be for an empty frame that is only created when this iteration ends.
+        debug_assert!(queue.back().is_none_or(|last| last.0 <= position + 1), "positions grow");
         queue.push_back((position, wait));
     }
 

@@ -146,6 +146,7 @@ impl Snapshots {
             };
             self.unpin(cx, client, request.pin);
             self.open.insert((client, request.pin), snapshot);
+            cx.commit_order.note_pin((client, request.pin), tables);
             cx.counters.pins += 1;
             Pinned { newest, epoch: cx.epoch, time: cx.time }
         });
@@ -186,6 +187,7 @@ impl Snapshots {
         }
         snapshot.moment = Some(Moment { epoch, time, is_optimistic: false });
         close_epoch(cx, epoch);
+        cx.commit_order.note_seal((client, pin), epoch);
         if let Some(link) = cx.client_link(client).filter(|_| confirm) {
             link.send(Kind::SealConf as u8, 0, |out| out.put_u64(pin));
         }
@@ -200,12 +202,14 @@ impl Snapshots {
 
     pub fn unpin(&mut self, cx: &mut Context, client: LinkId, pin: u64) {
         if let Some(snapshot) = self.open.remove(&(client, pin)) {
+            cx.commit_order.note_unpin((client, pin));
             cx.store.versions_mut().unpin(snapshot.pin);
         }
     }
 
     pub fn unpin_all(&mut self, cx: &mut Context, client: LinkId) {
-        for (_, snapshot) in self.open.extract_if((client, 0)..=(client, u64::MAX), |_, _| true) {
+        for (pin, snapshot) in self.open.extract_if((client, 0)..=(client, u64::MAX), |_, _| true) {
+            cx.commit_order.note_unpin(pin);
             cx.store.versions_mut().unpin(snapshot.pin);
         }
     }

@@ -64,13 +64,14 @@ impl WriteSets {
         let header = &write_set.header;
         let (partition, number) = (header.partition, header.number);
         let action = Action::Confirm { slot, partition, number, view: cx.membership.view().number };
+        let witnesses = cx.witnesses(header.stamp, write_set.tables);
         let links = &cx.links;
         let counted = cx.partitions[partition].replicas(Part::Counts);
         #[cfg(feature = "mutations")]
         let counted =
             counted.filter(|_| cx.mutation != Some(crate::mutation::Mutation::CommitWithoutReplicas));
         let outstanding = counted.filter_map(|link| outstanding(links, link));
-        cx.waits.add(outstanding, action, &mut cx.tasks);
+        cx.waits.add(outstanding.chain(witnesses), action, &mut cx.tasks);
     }
 
     /// The disk knows the views up to this one.

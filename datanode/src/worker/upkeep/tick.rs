@@ -80,6 +80,7 @@ impl Worker {
         if complete > self.cx.complete {
             assert!(complete < self.cx.epoch, "epoch {complete:?} is complete in {:?}", self.cx.epoch);
             self.cx.complete = complete;
+            self.cx.commit_order.note_reached(complete.next());
         }
         if self.redo.is_hurried() && self.cx.now.since(self.ticker.ticked) < self.cx.config.epoch() {
             self.redo.log_epoch(&mut self.cx);

@@ -182,7 +182,7 @@ impl Batches {
         while let Some(slot) = self.open.pop() {
             let batch = self.all.get(slot).expect("it is open");
             let (writes, bytes) = (batch.writes.len(), batch.bytes.len());
-            let Batch { client, backup, stamp, .. } = *batch;
+            let Batch { client, backup, stamp, tables, .. } = *batch;
             if writes == 0 {
                 let batch = self.all.remove(slot).expect("it is open");
                 self.recycle(batch);
@@ -199,7 +199,8 @@ impl Batches {
             let backup = backup.filter(|_| !cx.mutated(crate::mutation::Mutation::CommitWithoutReplicas));
             request_acknowledgement(cx, backup);
             let position = backup.and_then(|link| outstanding(&cx.links, link));
-            cx.waits.add(position.into_iter(), Action::Batch(slot), &mut cx.tasks);
+            let witnesses = cx.witnesses(stamp, tables);
+            cx.waits.add(position.into_iter().chain(witnesses), Action::Batch(slot), &mut cx.tasks);
         }
     }
 

@@ -15,6 +15,7 @@ mod queue;
 mod releases;
 mod routes;
 mod row_files;
+mod shared_epoch;
 pub mod trace;
 mod wait_graph;
 

@@ -32,6 +32,7 @@ use super::{
     machine::{Actor, Message},
     network::End,
     row_files::RowFiles,
+    shared_epoch::SharedEpoch,
 };
 use death::Armed;
 pub use death::{RARE_LONGER, Trigger};
@@ -245,10 +246,12 @@ impl World {
                 let mut machine = Node::new(local, settings).with_handoffs();
                 machine.set_mutation(self.mutation);
                 let mut actors = vec![Actor::Node(Box::new(machine))];
+                let epoch = std::sync::Arc::new(SharedEpoch::default());
                 for number in 0..workers {
                     let own = Endpoint::new(node, WorkerId(number));
                     let memory = config.data_memory / u64::from(workers);
-                    let mut worker = Worker::new(config.clone(), own, incarnation, memory);
+                    let mut worker =
+                        Worker::new(config.clone(), own, incarnation, memory).with_node_epoch(epoch.clone());
                     if self.has_signals {
                         worker = worker.with_signals();
                     }

@@ -134,16 +134,7 @@ impl Seen {
         Err(format!("note {row} is {note:?} after {counts:?} writes: {}", bounds()))
     }
 
-    /// The client does not learn when the last seal of an inexact snapshot has arrived.
-    fn overlaps_opening(&self, write: &Write) -> bool {
-        !self.is_unpinned()
-            && write.answered >= self.requested
-            && (!self.is_exact || write.invoked <= self.opened)
-    }
-
     /// Checks that it shows no write which began after the acknowledgement of a write that it lacks, whichever clients made them.
-    ///
-    /// Two writes can both overlap the opening of a pinned snapshot, and then fall on either side of its seals.
     fn check_order(&self, writes: &[BTreeMap<i64, Write>]) -> Result<(), String> {
         let counts = || {
             let count = |row| Some((*self.values.get(&(ACCOUNTS, row))?)? % UNIT);
@@ -152,10 +143,7 @@ impl Seen {
         let shown = counts().flat_map(|(writes, count)| writes.range(..=count)).map(|(_, write)| write);
         let lacking = counts().flat_map(|(writes, count)| writes.range(count + 1..)).map(|(_, write)| write);
         match (shown.max_by_key(|write| write.invoked), lacking.min_by_key(|write| write.answered)) {
-            (Some(later), Some(earlier))
-                if earlier.answered < later.invoked
-                    && !(self.overlaps_opening(earlier) && self.overlaps_opening(later)) =>
-            {
+            (Some(later), Some(earlier)) if earlier.answered < later.invoked => {
                 Err(format!("it shows {later:?} without the earlier {earlier:?}"))
             }
             _ => Ok(()),

@@ -99,16 +99,28 @@ pub struct Snapshots {
     wrong: Option<Violation>,
     /// Whether a mutation makes optimistic snapshots read the next epoch. Only the checks of real time can then find fault.
     reads_open_epoch: bool,
+    /// Whether it aims at commits between the seals of a snapshot: writes have one row, and nothing pauses.
+    races_seals: bool,
 }
 
 impl Snapshots {
     /// For this cluster.
     pub fn new(config: &ClusterConfig) -> Snapshots {
-        Snapshots { config: config.clone(), log: Log::default(), wrong: None, reads_open_epoch: false }
+        Snapshots {
+            config: config.clone(),
+            log: Log::default(),
+            wrong: None,
+            reads_open_epoch: false,
+            races_seals: false,
+        }
     }
 
     pub(crate) fn reading_open_epoch(self, reads_open_epoch: bool) -> Snapshots {
         Snapshots { reads_open_epoch, ..self }
+    }
+
+    pub(crate) fn racing_seals(self, races_seals: bool) -> Snapshots {
+        Snapshots { races_seals, ..self }
     }
 
     fn write(&self, user: &mut User<'_, Waits>) -> Step {
@@ -117,7 +129,7 @@ impl Snapshots {
             |row, amount: i64| rows::update(&accounts, row, Change::Add(ValueRef::Int(amount * UNIT + 1)));
         let (row, invoked) = (user.random.below(ROWS), user.now);
         user.begin(Isolation::ReadCommitted);
-        match user.random.below(6) {
+        match user.random.below(if self.races_seals { 1 } else { 6 }) {
             0 => user.operate(Waits::Write { rows: vec![row], note: None, invoked }, &add(row, 0)),
             1..4 => {
                 let value = user.fresh() as i64;
@@ -154,7 +166,8 @@ impl Snapshots {
         let (handle, is_exact) = (user.fresh(), user.random.one_in(2));
         let tables: TableSet = TABLES.iter().map(|name| user.schema(name).id).collect();
         let pause_max = Duration::from_millis(*user.random.pick(&[0, 0, 0, 0, 0, 0, 5, 5, 60, 500]));
-        let is_optimistic = pause_max.is_zero() && handle % 2 == 0;
+        let pause_max = if self.races_seals { Duration::ZERO } else { pause_max };
+        let is_optimistic = pause_max.is_zero() && !self.races_seals && handle % 2 == 0;
         let snapshot = Box::new(Snapshot {
             handle,
             seen: Seen::new(user.now, is_exact).optimistic(is_optimistic),
@@ -251,7 +264,7 @@ impl Work for Snapshots {
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
         match user.random.below(100) {
-            0 | 1 => self.change_table(user),
+            0 | 1 if !self.races_seals => self.change_table(user),
             2..10 if user.version >= ClusterVersion::V6 => self.open(user),
             _ => self.write(user),
         }
