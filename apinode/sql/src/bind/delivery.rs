@@ -213,7 +213,7 @@ fn counts_all(select: &ast::Select) -> bool {
     select.select_modifiers.as_ref().is_some_and(|modifiers| modifiers.sql_calc_found_rows)
 }
 
-fn first_select(query: &ast::Query) -> Option<&ast::Select> {
+pub(super) fn first_select(query: &ast::Query) -> Option<&ast::Select> {
     let mut body = &query.body;
     loop {
         body = match &**body {

@@ -5,6 +5,7 @@ use sqlparser::ast;
 use super::{
     Binder, BoundTable, From, Modify, Select, Source, Statement, Target, identifiers,
     names::Names,
+    partition_rows::selection_in,
     subquery::Frame,
     write::{refuse_generated, refuse_reading},
 };
@@ -61,7 +62,9 @@ impl Binder<'_> {
                 }
             }
             refuse_moving_twice(from, &targets)?;
-            self.check_selected_targets(&update.table, from, &targets)?;
+            for table in targets.iter().filter_map(|target| from.sources[target.source].table()) {
+                self.check_selected(table, selection_in(&update.table, &table.alias).unwrap_or_default())?;
+            }
             let clause = match (update.order_by.is_empty(), &update.limit) {
                 (true, None) => return Ok(targets),
                 _ if from.sources.len() == 1 => {
@@ -77,32 +80,6 @@ impl Binder<'_> {
             (modify.select.order, modify.select.limit) = (order, limit);
         }
         Ok(statement)
-    }
-
-    /// Keeps the changed rows of each target within the partitions that its table reference names.
-    fn check_selected_targets(
-        &self,
-        tables: &ast::TableWithJoins,
-        from: &From,
-        targets: &[Target],
-    ) -> Result<(), SqlError> {
-        for factor in [&tables.relation].into_iter().chain(tables.joins.iter().map(|join| &join.relation)) {
-            match factor {
-                ast::TableFactor::NestedJoin { table_with_joins, .. } => {
-                    self.check_selected_targets(table_with_joins, from, targets)?
-                }
-                ast::TableFactor::Table { partitions, .. } if !partitions.is_empty() => {
-                    let alias = self.named(factor)?.map(|(name, alias)| alias.unwrap_or(name.table));
-                    let mut sources = targets.iter().map(|target| &from.sources[target.source]);
-                    let target = sources.find(|source| Some(&source.alias) == alias.as_ref());
-                    target
-                        .and_then(Source::table)
-                        .map_or(Ok(()), |table| self.check_selected(table, partitions))?;
-                }
-                _ => {}
-            }
-        }
-        Ok(())
     }
 
     /// Deletes from the `named` ones of `tables`.

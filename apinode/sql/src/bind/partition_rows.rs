@@ -7,21 +7,35 @@ use twofold_proto::schema::Schema;
 
 use super::{
     Binder, BoundTable, Rows, Source, TableName,
+    delivery::first_select,
     extras::{PartitionCheck, PartitionRule},
     names::same_name,
     partition_values::for_conditions,
 };
 use crate::{
     error::{SqlError, codes},
-    expression::Expr,
-    parse::logical_partitions::LogicalPartitions,
-    plan::local_time::localized,
+    expression::{Expr, function::Repeated},
+    parse::{Syntax, logical_partitions::LogicalPartitions, view::parse_query},
     session::Duty,
+    types::SqlType,
 };
 
 /// The names in the PARTITION clause of a table reference.
 pub(super) fn selection_of(factor: &ast::TableFactor) -> &[ast::Ident] {
     if let ast::TableFactor::Table { partitions, .. } = factor { partitions } else { &[] }
+}
+
+/// The same for the table with this alias, wherever it is in a join.
+pub(super) fn selection_in<'t>(tables: &'t ast::TableWithJoins, wanted: &str) -> Option<&'t [ast::Ident]> {
+    let mut factors = [&tables.relation].into_iter().chain(tables.joins.iter().map(|join| &join.relation));
+    factors.find_map(|factor| match factor {
+        ast::TableFactor::NestedJoin { table_with_joins, .. } => selection_in(table_with_joins, wanted),
+        ast::TableFactor::Table { name, alias, partitions, .. } if !partitions.is_empty() => {
+            let alias = alias.as_ref().map(|alias| &alias.name).or_else(|| name.0.last()?.as_ident())?;
+            (alias.value == wanted).then_some(partitions)
+        }
+        _ => None,
+    })
 }
 
 /// The partitions of a table, in the form from which conditions are built.
@@ -69,6 +83,7 @@ fn selected_condition(table: &BoundTable, selected: &[ast::Ident]) -> Result<Opt
 }
 
 impl Binder<'_> {
+    /// An expression of a row as it is stored, with each TIMESTAMP in UTC.
     fn on_row(&self, table: &BoundTable, text: &str) -> Result<Expr, SqlError> {
         Ok(self.key_part(table, "partition function", text)?.0)
     }
@@ -100,7 +115,14 @@ impl Binder<'_> {
         };
         let mut conditions = Vec::new();
         for text in [visible, selected_condition(table, selected)?].into_iter().flatten() {
-            conditions.extend_from_slice(self.on_row(table, &text)?.conjuncts());
+            // The planner makes each TIMESTAMP a local time, but a row's partition is the same in every time zone.
+            let condition = self.on_row(table, &text)?.with_columns(&|at, of| match of {
+                SqlType::Timestamp(_) => {
+                    Expr::Column(at, of).to_utc(self.session.time_zone(), Repeated::First)
+                }
+                _ => Expr::Column(at, of),
+            });
+            conditions.extend_from_slice(condition.conjuncts());
         }
         Ok(conditions)
     }
@@ -129,6 +151,24 @@ impl Binder<'_> {
             .map_or(Ok(()), |text| self.add_check(table, &text, PartitionRule::Selected))
     }
 
+    /// Does the same for the PARTITION clause that a view has for its table.
+    pub(super) fn check_selected_by_view(
+        &self,
+        table: &BoundTable,
+        view: &TableName,
+    ) -> Result<(), SqlError> {
+        if table.schema.attributes().options.partitioning.is_some()
+            && let Some(view) = self.catalog_view(view)
+            && let Syntax::Tree(statement) = &parse_query(&view.query)?.statement
+            && let ast::Statement::Query(query) = &**statement
+            && let Some(select) = first_select(query)
+            && let Some(selected) = select.from.iter().find_map(|tables| selection_in(tables, &table.alias))
+        {
+            return self.check_selected(table, selected);
+        }
+        Ok(())
+    }
+
     /// Makes the statement refuse rows of this table that belong to no partition, or that a purge would delete.
     pub(super) fn check_coverage(&self, table: &BoundTable) -> Result<(), SqlError> {
         let Some(partitions) = partitions_of(&table.schema)? else { return Ok(()) };
@@ -144,25 +184,19 @@ impl Binder<'_> {
             self.add_check(table, &allowed, PartitionRule::NotPurged)?;
         }
         let Some(coverage) = partitions.coverage() else { return Ok(()) };
-        let value =
-            (!partitions.has_columns).then(|| self.on_stored_row(table, &partitions.keys[0])).transpose()?;
+        let value = (!partitions.has_columns).then(|| self.on_row(table, &partitions.keys[0])).transpose()?;
         self.add_check(table, &coverage, PartitionRule::Covered(value))
     }
 
     /// The check of [`Binder::check_coverage`], for the rows that a rebuild writes.
     pub(crate) fn coverage_of(&self, table: &BoundTable) -> Result<Option<Expr>, SqlError> {
         let coverage = partitions_of(&table.schema)?.and_then(|partitions| partitions.coverage());
-        coverage.map(|text| self.on_stored_row(table, &text)).transpose()
-    }
-
-    fn on_stored_row(&self, table: &BoundTable, text: &str) -> Result<Expr, SqlError> {
-        Ok(localized(self.on_row(table, text)?, self.session.time_zone()))
+        coverage.map(|text| self.on_row(table, &text)).transpose()
     }
 
     /// The latest check is tested first.
     fn add_check(&self, table: &BoundTable, text: &str, rule: PartitionRule) -> Result<(), SqlError> {
-        let check =
-            PartitionCheck { table: table.schema.id, condition: self.on_stored_row(table, text)?, rule };
+        let check = PartitionCheck { table: table.schema.id, condition: self.on_row(table, text)?, rule };
         Rc::make_mut(self.extras.borrow_mut().row_checks.get_or_insert_default()).partitions.insert(0, check);
         Ok(())
     }

@@ -154,7 +154,10 @@ impl<'a> Binder<'a> {
         within.changes_collation |= session.collator() != self.session.collator();
         let bound = self.view_query(&view.query, &session, &within);
         let mut made = bound.map_err(|error| match error.code {
-            codes::VIEW_RECURSIVE | codes::STACK_OVERRUN | codes::TOO_MANY_TABLES => error,
+            codes::VIEW_RECURSIVE
+            | codes::STACK_OVERRUN
+            | codes::TOO_MANY_TABLES
+            | codes::UNKNOWN_PARTITION => error,
             _ => invalid(name),
         })?;
         if made.columns.len() != view.columns.len() {

@@ -8,6 +8,8 @@ pub(super) struct Merged {
     pub select: Select,
     /// The conditions that a check option applies to.
     pub checked: Vec<Expr>,
+    /// The view whose query names the tables.
+    pub innermost: TableName,
 }
 
 /// The nodes on a path through a merged expression. Each view adds its own, and evaluation recurses this deep.
@@ -83,7 +85,7 @@ impl Binder<'_> {
                 let inherited = below.conditions().len();
                 (self.merge(own, below)?, inherited)
             }
-            _ => (Merged { select: own, checked: Vec::new() }, 0),
+            _ => (Merged { select: own, checked: Vec::new(), innermost: name.clone() }, 0),
         };
         let conditions = merged.conditions().to_vec();
         match CheckOption::split(&view.query).1 {
@@ -96,7 +98,8 @@ impl Binder<'_> {
 
     /// Merges a query with the view that is its only source. The view's conditions and subqueries come first.
     pub(super) fn merge(&self, mut outer: Select, view: Merged) -> Result<Merged, SqlError> {
-        let (mut conditions, Merged { select: inner, checked }) = (view.conditions().to_vec(), view);
+        let (mut conditions, Merged { select: inner, checked, innermost }) =
+            (view.conditions().to_vec(), view);
         let first_answer = inner.from.width() + inner.applied.len();
         let place = |node: &mut Expr| match node {
             Expr::Column(column, _) if *column >= inner.output.len() => {
@@ -142,6 +145,6 @@ impl Binder<'_> {
             order: if outer.order.is_empty() { inner.order } else { outer.order },
             ..outer
         };
-        Ok(Merged { select, checked })
+        Ok(Merged { select, checked, innermost })
     }
 }

@@ -313,7 +313,7 @@ impl Binder<'_> {
         ))
     }
 
-    /// Checks the privileges below a view, and makes the statement apply its check option to the table of this source.
+    /// Checks the privileges below a view, and makes the statement apply its check option and PARTITION clause to this source.
     fn prepare_view(
         &self,
         view: &TargetView,
@@ -323,7 +323,11 @@ impl Binder<'_> {
     ) -> Result<(), SqlError> {
         self.check_not_system(&table.name.database)?;
         self.check_writing_below(&view.name, &view.made, source, needed)?;
-        if !view.merged.checked.is_empty() && needed != Privilege::Delete.into() {
+        if needed == Privilege::Delete.into() {
+            return Ok(());
+        }
+        self.check_selected_by_view(table, &view.merged.innermost)?;
+        if !view.merged.checked.is_empty() {
             let condition =
                 self.stored_row_condition(view, table, &view.merged.checked, "WITH CHECK OPTION")?;
             Rc::make_mut(self.extras.borrow_mut().row_checks.get_or_insert_default()).view =
