@@ -75,6 +75,7 @@ pub enum Derivation {
     Ignorable,
     /// It consists of literals. `None` stands for the connection's collation. A select list records the collation if the statement
     /// cannot infer it: the planner is not given the connection's strength, and a view has its own connection settings.
+    /// The text of a JSON value and the result of a stored function also count as literals, with their own collations.
     Coercible(Option<Collator>),
     /// A column.
     Implicit(Collator),
@@ -123,10 +124,11 @@ impl Derivation {
             (Implicit(a), Implicit(_)) | (Implicit(_), Implicit(a)) if a.is_by_code_point() => Implicit(a),
             (Implicit(a), Implicit(b)) => Mixed(a, b),
             (one @ Implicit(_), _) | (_, one @ Implicit(_)) => one,
-            // A binary collation wins. MySQL refuses other mixes, which earlier releases compare by the connection's collation.
+            // The larger character set wins, and then a binary collation.
+            // MySQL refuses other mixes, which earlier releases compare by the connection's collation.
             (Coercible(a), Coercible(b)) => Coercible(std::cmp::max_by_key(b, a, |own| {
-                own.map_or((false, Strength::Primary, true), |own| {
-                    (own.is_by_code_point(), own.strength(), false)
+                own.map_or((Collator::AI_CI.repertoire(), false, Strength::Primary, true), |own| {
+                    (own.repertoire(), own.is_by_code_point(), own.strength(), false)
                 })
             })),
             (one @ Coercible(_), _) | (_, one @ Coercible(_)) => one,

@@ -409,11 +409,14 @@ fn column_constant(value: &Datum, column: SqlType, context: &Context<'_>) -> Res
             None => warn_truncated("time", value, context).map(|()| None)?,
         },
         _ if column.is_temporal() => {
-            let Some(Read { value: date, .. }) =
+            let Some(Read { value: date, complete }) =
                 read_date(value).filter(|read| !read.value.is_partial() || read.value.is_zero())
             else {
                 return warn_no_date(value, context).map(|()| None);
             };
+            if !complete {
+                warn_no_date(value, context)?;
+            }
             let day = (date.year * 100 + date.month) * 100 + date.day;
             Some(match (date.local(&context.time_zone).or(date.instant_or_zero()), column) {
                 (Some(at), SqlType::Date) => Datum::Date(temporal::split(temporal::round(at, 0)).0),

@@ -221,6 +221,7 @@ impl Target<'_> {
             Datum::Int(value) => Some(*value as u64),
             Datum::Double(value) => Some(*value as i64 as u64),
             Datum::Time(_) => datum.to_i128().map(|number| number as u64),
+            Datum::Decimal(_) | Datum::Wide(_) if datum.to_f64() < 0.0 => None,
             _ => datum
                 .as_bytes()
                 .map_or(Some(datum.clone()), hex_number)

@@ -199,7 +199,8 @@ pub fn second_digits(sql_type: SqlType) -> u8 {
 /// Fractional digits when `expr`, of type `of`, is read as a DATETIME. A string literal has as many as were written.
 pub fn written_second_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
-    literal.as_ref().and_then(read_date).map_or(unwritten_digits(expr, of), |read| read.value.precision)
+    let date = literal.as_ref().and_then(read_date).filter(|read| !read.value.is_beyond_month());
+    date.map_or(unwritten_digits(expr, of), |read| read.value.precision)
 }
 
 /// Likewise when it is read as a TIME.

@@ -44,8 +44,13 @@ impl Binder<'_> {
             std::iter::successors(Some(names), |names| names.frame?.parent).collect();
         let given_before: Vec<usize> =
             levels.iter().map(|names| names.frame.map_or(0, |frame| frame.given.borrow().len())).collect();
+
+        let columns_before = names.outer_columns();
         let aggregate = bind(&Names { aggregates: None, windows: None, ..*names })?;
-        let (level, aggregate) = owner(aggregate, &levels)?.ok_or_else(misplaced_aggregate)?;
+        // Unlike a column, an alias does not move an aggregate to the enclosing query.
+        let stays = names.aggregates.is_some() && names.outer_columns() == columns_before;
+        let levels = if stays { &levels[..1] } else { &levels[..] };
+        let (level, aggregate) = owner(aggregate, levels)?.ok_or_else(misplaced_aggregate)?;
         let sql_type = aggregate.sql_type(&[]);
         let mut aggregates = levels[level].aggregates.ok_or_else(misplaced_aggregate)?.borrow_mut();
         let index = aggregates.iter().position(|known| *known == aggregate).unwrap_or_else(|| {

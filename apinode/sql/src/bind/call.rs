@@ -1,6 +1,7 @@
 //! Function calls.
 
 use sqlparser::ast::{self, Expr as Ast};
+use twofold_proto::collation::Collation;
 
 use super::{
     AggregateKind, Binder, collate::strings_of, comparison::Construct, constant, json, names::Names,
@@ -161,10 +162,10 @@ impl Binder<'_> {
             (Function::JsonValid, [value]) if !json::can_be_document(value.bound_type()) => {
                 Ok(Expr::Constant(false.into(), SqlType::Bool))
             }
-            (Function::JsonQuote, [value]) if value.bound_type() == SqlType::Json => Err(SqlError::new(
-                codes::INCORRECT_TYPE,
-                "Incorrect type for argument 1 in function json_quote.",
-            )),
+            // A document is not a string. Like a number, it is an error unless it is NULL.
+            (Function::JsonQuote, [value]) if value.bound_type() == SqlType::Json => {
+                Ok(Expr::Call(function, vec![Expr::Call(Function::CharLength, bound)]))
+            }
             (Function::Position, _) => self.field(bound, names),
             (Function::FindInSet, [wanted, list]) if names.is_constant(wanted) => {
                 self.find_in_set(wanted, list, names)
@@ -236,7 +237,11 @@ impl Binder<'_> {
             Function::NullIf | Function::Position => {
                 Some(self.collation_of(&converted, names)?.unwrap_or_default())
             }
-            Function::JsonSearch => Some(self.collation(names.derivation(json::source(&converted[0]))?)),
+            Function::JsonSearch => {
+                // The strings of a document are binary, whichever text it was parsed from. Only the pattern can override that.
+                let strings = Derivation::Coercible(Some(Collation::PaddedBinary.into()));
+                Some(self.collation(strings.and(names.derivation(&converted[2])?)?))
+            }
             _ => Some(self.collation_of(strings_of(function, &converted), names)?.unwrap_or_default()),
         };
         let call = Expr::Call(function, converted).collated_by(collation);

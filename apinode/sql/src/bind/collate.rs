@@ -3,7 +3,8 @@
 use twofold_proto::collation::{Collation, Collator, Repertoire, Strength};
 
 use super::{
-    Binder, Made, Output, Rows, Source, Subquery, WINDOWS, What, WindowFunction,
+    Binder, Made, Output, Rows, Select, Source, Subquery, WINDOWS, What, WindowFunction,
+    local::result_collator,
     names::{AGGREGATES, Names},
     subquery::Given,
 };
@@ -38,6 +39,17 @@ impl Subquery {
     }
 }
 
+impl Select {
+    /// Whether MySQL makes an ordinary column of this item when it materializes the query: an aggregate, or a function's result.
+    pub(super) fn materializes(&self, item: usize) -> bool {
+        let value = match (&self.output[item].expr, &self.group) {
+            (Expr::Column(at, _), Some(group)) => group.keys.get(*at),
+            (expr, _) => Some(expr),
+        };
+        !self.is_mergeable() && value.is_none_or(|value| result_collator(value.unmarked()).is_some())
+    }
+}
+
 impl Names<'_> {
     /// Why an expression compares as it does.
     ///
@@ -68,7 +80,8 @@ impl Names<'_> {
             Expr::Case(_, cases, otherwise) => {
                 self.of_all(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()))?
             }
-            // A variable or the result of a stored program.
+            _ if let Some(own) = result_collator(expr) => Coercible(Some(own)),
+            // A variable of a stored program.
             Expr::Convert(inner, Conversion::Declare(_)) if matches!(**inner, Expr::Collated(..)) => {
                 Implicit(inner.split_collated().1)
             }
@@ -79,7 +92,7 @@ impl Names<'_> {
             }
             Expr::Call(function, arguments) => match function.strings() {
                 Strings::Connection | Strings::Binary => Derivation::LITERAL,
-                Strings::Json => Implicit(Collation::PaddedBinary.into()),
+                Strings::Json => Coercible(Some(Collation::PaddedBinary.into())),
                 Strings::First => self.of_all(arguments.first())?,
                 Strings::All => self.of_all(strings_of(*function, arguments))?,
             },
@@ -97,21 +110,22 @@ impl Names<'_> {
     }
 
     pub(super) fn of_all<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> Result<Derivation, SqlError> {
-        self.each_of(all)?.into_iter().try_fold(Derivation::Ignorable, Derivation::and)
+        all.into_iter().try_fold(Derivation::Ignorable, |before, expr| before.and(self.derivation(expr)?))
     }
 
-    /// The coercibility of each operand. Text from a JSON document yields to the collation of a column beside it.
-    fn each_of<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> Result<Vec<Derivation>, SqlError> {
-        let is_weak =
-            |expr: &Expr| matches!(expr, Expr::Call(function, _) if function.strings() == Strings::Json);
-        let all = all.into_iter().map(|expr| Ok((self.derivation(expr)?, is_weak(expr))));
-        let all = all.collect::<Result<Vec<(Derivation, bool)>, SqlError>>()?;
-        let has_column = all.iter().any(|one| matches!(one, (Derivation::Implicit(_), false)));
-        let yields = |one: Derivation, is_weak: bool| is_weak && has_column && one != Derivation::Ignorable;
-        Ok(all
-            .into_iter()
-            .map(|(one, is_weak)| if yields(one, is_weak) { Derivation::LITERAL } else { one })
-            .collect())
+    /// Whether it is a cast, or a column of JSON_TABLE or a system view. These take precedence over literals of any collation.
+    fn is_connection_text(&self, expr: &Expr) -> bool {
+        let is_computed = |source: &Source| {
+            matches!(source.rows, Rows::Made(Made { what: What::View(_) | What::Json(..), .. }))
+        };
+        // A lateral JSON_TABLE is bound as a derived table.
+        let is_lateral = |source: &Source| {
+            source
+                .derived()
+                .is_some_and(|select| matches!(&select.from.sources[..], [only] if is_computed(only)))
+        };
+        matches!(expr, Expr::Cast(..))
+            || self.referenced(expr).is_some_and(|(source, _)| is_computed(source) || is_lateral(source))
     }
 
     fn derivation_of_column(&self, index: usize) -> Result<Derivation, SqlError> {
@@ -209,7 +223,22 @@ impl Binder<'_> {
         operands: impl IntoIterator<Item = &'e Expr>,
         names: &Names<'_>,
     ) -> Result<Option<Collator>, SqlError> {
-        self.together(names.each_of(operands)?)
+        let (mut all, mut has_connection_text, mut declared) = (Vec::new(), false, None);
+        for operand in operands {
+            let derivation = names.derivation(operand)?;
+            has_connection_text |= derivation == Derivation::LITERAL && names.is_connection_text(operand);
+            declared =
+                declared.or(result_collator(operand).filter(|own| own.repertoire() == Repertoire::Unicode));
+            all.push(derivation);
+        }
+        let are_literals =
+            all.iter().all(|one| matches!(one, Derivation::Coercible(_) | Derivation::Ignorable));
+        Ok(self.together(all)?.map(|common| match declared {
+            _ if are_literals && has_connection_text => self.session.collator(),
+            // MySQL refuses a conflict between a function's result and a literal.
+            Some(declared) if are_literals && !common.is_by_code_point() => declared,
+            _ => common,
+        }))
     }
 }
 

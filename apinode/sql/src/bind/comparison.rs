@@ -14,7 +14,7 @@
 use super::{Binder, names::Names};
 use crate::{
     error::SqlError,
-    expression::{Binary, Conversion, Expr, Unary},
+    expression::{Binary, Conversion, Expr, Function, Unary},
     temporal_input::date_from_text,
     types::SqlType,
     value::Datum,
@@ -263,6 +263,27 @@ impl Binder<'_> {
             self.collated_comparison(Binary::Equal, (forms[index].clone(), item), names)
         };
         Ok((None, converted.into_iter().map(equal).collect::<Result<_, _>>()?))
+    }
+
+    /// Like [`Binder::against_list`] for the CASE statement, which compares a copy of its operand with each value as `=` does.
+    pub(super) fn against_branches(
+        &self,
+        of: Expr,
+        values: Vec<Expr>,
+        names: &Names<'_>,
+    ) -> Result<(Option<Expr>, Vec<Expr>), SqlError> {
+        // The copy of an ENUM is a plain string.
+        let of =
+            if of.member_number().is_some() { self.call(Function::Coalesce, vec![of], names)? } else { of };
+        let collations = values.iter().filter_map(|value| self.collation_of([&of, value], names).transpose());
+        let collations = collations.collect::<Result<Vec<_>, _>>()?;
+        // Separate comparisons would call a function once for each.
+        if collations.iter().all(|collation| *collation == collations[0]) || self.volatile_calls.get() > 0 {
+            return self.against_list(of, values, Construct::Operator, names);
+        }
+        let equal =
+            |value| self.copied(&of).and_then(|()| self.comparison(Binary::Equal, of.clone(), value, names));
+        Ok((None, values.into_iter().map(equal).collect::<Result<_, _>>()?))
     }
 
     /// If all operands are strings, one binary string among them makes all compare by their bytes.

@@ -106,7 +106,7 @@ impl Binder<'_> {
                 Ok(self.like([bind(expr)?, bind(pattern)?], escape, names)?.negated(*negated))
             }
             Ast::Case { operand, conditions, else_result, .. } => {
-                self.case(operand.as_deref(), conditions, else_result.as_deref(), names)
+                self.case(operand.as_deref(), conditions, else_result.as_deref(), Construct::Case, names)
             }
             Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => {
@@ -222,18 +222,22 @@ impl Binder<'_> {
         Ok(Expr::Like(Box::new(of), Box::new(pattern), escape).collated_by(collation))
     }
 
-    fn case(
+    pub(super) fn case(
         &self,
         operand: Option<&Ast>,
         cases: &[ast::CaseWhen],
         otherwise: Option<&Ast>,
+        construct: Construct,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let bind = |expr: &Ast| self.expr(expr, names);
         let operand = operand.map(bind).transpose()?;
         let conditions = cases.iter().map(|case| bind(&case.condition)).collect::<Result<Vec<_>, _>>()?;
         let (operand, conditions) = match operand {
-            Some(operand) => self.against_list(operand, conditions, Construct::Case, names)?,
+            Some(operand) if construct != Construct::Case => {
+                self.against_branches(operand, conditions, names)?
+            }
+            Some(operand) => self.against_list(operand, conditions, construct, names)?,
             None => (None, conditions.into_iter().map(|condition| names.number(condition)).collect()),
         };
         let collation = match &operand {

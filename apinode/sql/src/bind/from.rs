@@ -109,7 +109,12 @@ impl Made {
             }
             _ => return Derivation::LITERAL,
         };
-        derivation_of(parts, column)
+        match (derivation_of(parts, column), &parts[..]) {
+            (Derivation::Coercible(Some(own)), [only]) if only.select.materializes(column) => {
+                Derivation::Implicit(own)
+            }
+            (derivation, _) => derivation,
+        }
     }
 
     /// Applies the column list of a derived table or common table expression, and checks that the names differ.

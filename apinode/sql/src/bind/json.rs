@@ -32,11 +32,6 @@ pub(super) fn document(expr: Expr, index: usize, function: &str) -> Expr {
     Expr::Call(Function::JsonOfText, [expr].into_iter().chain(place.iter().map(constant)).collect())
 }
 
-/// The operand that [`document`] was given.
-pub(super) fn source(document: &Expr) -> &Expr {
-    if let Expr::Call(Function::JsonOfText, arguments) = document { &arguments[0] } else { document }
-}
-
 /// An operand as a JSON value. A string becomes a JSON string.
 pub(super) fn value(expr: Expr) -> Expr {
     let kind = match expr.bound_type() {

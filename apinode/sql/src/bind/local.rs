@@ -1,7 +1,7 @@
 //! The variables of stored programs: their declared types, and their use in statements.
 
 use sqlparser::ast;
-use twofold_proto::schema::Column;
+use twofold_proto::{collation::Collator, schema::Column};
 
 use super::{Binder, Setting, column_def::Columns, names::Names, syntax_error};
 use crate::{
@@ -61,6 +61,13 @@ pub(crate) fn variable_slot(expr: &Expr) -> Option<usize> {
     let Expr::Convert(collated, Conversion::Declare(_)) = expr else { return None };
     let Expr::Collated(value, _) = &**collated else { return None };
     if let Expr::Parameter(slot) = value.unmarked().without_declaration() { Some(*slot) } else { None }
+}
+
+/// The collation of an expression that is the result of a stored function.
+pub(super) fn result_collator(expr: &Expr) -> Option<Collator> {
+    let Expr::Convert(collated, Conversion::Declare(of)) = expr else { return None };
+    let is_result = of.is_text() && matches!(**collated, Expr::Collated(..)) && variable_slot(expr).is_none();
+    is_result.then(|| collated.split_collated().1)
 }
 
 /// An ENUM or SET variable stores its number in a numeric target, whereas a function's result stores its text.

@@ -29,7 +29,10 @@ impl Select {
             Some(index) => self.is_nullable(&Expr::Column(index, sql_type), false),
             None => self.is_nullable(&output.expr, true),
         };
-        if let Derivation::Implicit(collation) | Derivation::Explicit(collation) = output.derivation() {
+        if let Derivation::Implicit(collation)
+        | Derivation::Coercible(Some(collation))
+        | Derivation::Explicit(collation) = output.derivation()
+        {
             column.details.collation = Some(collation);
         }
         column.details.is_geometry = sql_type.is_binary() && self.returns_geometry(output);

@@ -189,6 +189,11 @@ impl<'n> Names<'n> {
         reads
     }
 
+    /// See [`Frame::outer_columns`].
+    pub fn outer_columns(&self) -> usize {
+        self.frame.map_or(0, |frame| frame.outer_columns.get())
+    }
+
     fn in_sources(&self, qualifier: &[&str], name: &str) -> Found {
         Ok(self.own(qualifier, name)?.map(|(column, sql_type)| Expr::Column(column, sql_type)))
     }
@@ -236,12 +241,18 @@ impl<'n> Names<'n> {
     fn in_outer_within(&self, depth_max: usize, qualifier: &[&str], name: &str) -> Found {
         let Some(frame @ Frame { parent: Some(parent), .. }) = self.frame else { return Ok(None) };
         let depth_max = depth_max.min(parent.depth_max);
-        let mut found = None;
+        let (mut found, mut is_alias) = (None, false);
         if parent.depth() <= depth_max {
-            found = parent.first_of(&[Names::in_sources, Names::by_label], qualifier, name)?;
+            found = parent.in_sources(qualifier, name)?;
+            if found.is_none() {
+                found = parent.by_label(qualifier, name)?;
+                is_alias = found.is_some();
+            }
         }
         if found.is_none() {
+            let columns_before = parent.outer_columns();
             found = parent.in_outer_within(depth_max, qualifier, name)?;
+            is_alias = parent.outer_columns() == columns_before;
         }
         let Some(expr) = found else { return Ok(None) };
         if uses_window(&expr) {
@@ -251,6 +262,7 @@ impl<'n> Names<'n> {
             let text = format!("Reference '{name}' not supported (reference to group function)");
             return Err(SqlError::new(codes::ILLEGAL_REFERENCE, text));
         }
+        frame.outer_columns.update(|count| count + usize::from(!is_alias));
         let sql_type = expr.sql_type(&[]);
         Ok(Some(Expr::Given(frame.give(Given::Outer(expr)), sql_type)))
     }

@@ -202,6 +202,10 @@ impl<'a> Binder<'a> {
             _ if own.is_number() => {
                 let spelled = others.is_temporal().then(|| self.assumed_type(index, Reading::DateInNumber));
                 match spelled.flatten().filter(|spelled| spelled.is_temporal()) {
+                    // A cast would make the zero date NULL.
+                    Some(to @ SqlType::DateTime(_)) => {
+                        return Expr::Cast(Box::new(placeholder.converted(Conversion::DateTimeOrZero)), to);
+                    }
                     Some(spelled) if others == SqlType::Date => spelled,
                     Some(_) => SqlType::DateTime(6),
                     None => return placeholder,

@@ -6,7 +6,9 @@ use sqlparser::ast;
 use twofold_proto::stored_program::{ProgramKey, ProgramKind, StoredProgram, TriggerEvent};
 
 use super::{
-    Answer, Binder, BoundTable, From, Output, Select, Setting, Statement, identifiers,
+    Answer, Binder, BoundTable, From, Output, Select, Setting, Statement,
+    comparison::Construct,
+    identifiers,
     names::{Names, unwrapped},
 };
 use crate::{
@@ -157,6 +159,18 @@ impl<'a> Binder<'a> {
             ProgramSyntax::Call(name, arguments) => self.call_procedure(name, arguments),
             ProgramSyntax::Value(value, purpose) => self.settings_statement(|names| {
                 let value = match purpose {
+                    // Unlike the expression, the statement compares as `=` does.
+                    _ if self.parsed.mysql.is_case_statement
+                        && let ast::Expr::Case { operand, conditions, else_result, .. } = &**value =>
+                    {
+                        self.case(
+                            operand.as_deref(),
+                            conditions,
+                            else_result.as_deref(),
+                            Construct::Operator,
+                            names,
+                        )?
+                    }
                     Purpose::Condition => Expr::Unary(Unary::IsTrue, Box::new(self.condition(value, names)?)),
                     Purpose::Variable(to) => self.assigned(self.expr(value, names)?, *to, names),
                 };

@@ -254,15 +254,21 @@ pub(super) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<super::Orde
     else {
         return Vec::new();
     };
-    let source = sources
-        .iter()
-        .find(|source| matches!(arguments[1], Expr::Column(at, _) if source.range().contains(&at)));
-    let Some((offset, table)) = source.and_then(|source| Some((source.offset, source.table()?))) else {
+    let searched =
+        |source: &Source| matches!(arguments[1], Expr::Column(at, _) if source.range().contains(&at));
+    let is_unordered = |source: &Source| !source.derived().is_some_and(Select::has_explicit_order);
+    let (Some(source), Expr::Column(at, _)) =
+        (sources.iter().find(|source| searched(source) && is_unordered(source)), &arguments[1])
+    else {
         return Vec::new();
     };
-    let key = table.schema.primary_key.iter().map(|&at| usize::from(at)).map(|at| super::Order {
-        expr: Expr::Column(offset + at, table.sql_type(at)).sort_key_by(table.schema.columns[at].collator()),
-        descending: false,
+    let Some((table, _)) = source.origin(at - source.offset) else { return Vec::new() };
+    // A view need not have the whole key.
+    let key = table.schema.primary_key.iter().map(|&at| usize::from(at)).map_while(|at| {
+        let is_part = |(of, column): (&BoundTable, usize)| std::ptr::eq(of, table) && column == at;
+        let column = (0..source.range().len()).find(|column| source.origin(*column).is_some_and(is_part))?;
+        let value = Expr::Column(source.offset + column, source.sql_type(column));
+        Some(super::Order { expr: value.sort_key_by(table.schema.columns[at].collator()), descending: false })
     });
     [super::Order { expr: score.clone(), descending: true }].into_iter().chain(key).collect()
 }

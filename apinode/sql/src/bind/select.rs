@@ -307,7 +307,7 @@ impl Binder<'_> {
         } else if let Some(having) = having {
             bound.require(having);
         }
-        let is_plain = !is_grouped && bound.distinct.is_none() && bound.windows.is_empty();
+        let is_plain = !is_grouped && bound.windows.is_empty();
         if let Some(filter) = bound.filter.as_ref().filter(|_| is_plain && order_by.is_none()) {
             bound.order = super::search::by_relevance(filter, &bound.from.sources);
         }

@@ -129,6 +129,8 @@ pub(super) struct Frame<'n> {
     pub common: RefCell<Vec<usize>>,
     /// Whether FROM has a STRAIGHT_JOIN.
     pub straight: Cell<bool>,
+    /// How often a name has meant a column of an enclosing query, rather than an alias in its select list.
+    pub outer_columns: Cell<usize>,
 }
 
 impl Frame<'_> {

@@ -143,6 +143,8 @@ pub(crate) struct MysqlClauses {
     pub json_charsets: Vec<(sqlparser::tokenizer::Location, [Option<ast::ObjectName>; 2])>,
     /// The PARTITION clause of INSERT or LOAD DATA.
     pub written_partitions: Vec<ast::Ident>,
+    /// Whether it is the expression that chooses the branch of a CASE statement.
+    pub is_case_statement: bool,
     /// The option TTL, or `Some(None)` for REMOVE TTL.
     pub expiry: Option<Option<expiry::Expiry>>,
     pub account: crate::role::AccountClauses,

@@ -310,9 +310,7 @@ impl Compiler {
                 text.extend([b" WHEN (", *value, format!(") THEN {number}").as_bytes()].concat());
             }
             text.extend(format!(" ELSE {} END", arms.len()).bytes());
-            tests.push(self.evaluate(&text, Purpose::Variable(SqlType::BIGINT), |value| {
-                Action::Switch(value, Vec::new())
-            })?);
+            tests.push(self.switch(&text)?);
             self.land(tests[0]);
         }
         for (condition, body) in arms {

@@ -17,6 +17,7 @@ use crate::{
         syntax_error, text,
     },
     session::{Identity, Session},
+    types::SqlType,
 };
 
 /// The first words of statements that no program can contain, and their names in the error.
@@ -126,6 +127,17 @@ impl Compiler {
     ) -> Result<usize, SqlError> {
         let parsed = parse_value(&self.normalized(text)?, self.program.environment.sql_mode, purpose);
         let action = self.add(parsed)?.map_or_else(Action::Fail, action);
+        Ok(self.emit(action))
+    }
+
+    /// Emits a jump to the branch whose number a CASE expression gives.
+    pub(super) fn switch(&mut self, text: Text<'_>) -> Result<usize, SqlError> {
+        let purpose = Purpose::Variable(SqlType::BIGINT);
+        let mut parsed = parse_value(&self.normalized(text)?, self.program.environment.sql_mode, purpose);
+        if let Ok(parsed) = &mut parsed {
+            parsed.mysql.is_case_statement = true;
+        }
+        let action = self.add(parsed)?.map_or_else(Action::Fail, |value| Action::Switch(value, Vec::new()));
         Ok(self.emit(action))
     }
 

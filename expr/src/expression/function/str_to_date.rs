@@ -78,10 +78,11 @@ impl<'t> Reader<'t> {
         taken
     }
 
-    /// A number of at most this many digits, and how many it has.
+    /// A number of at most this many digits, and how many it has. A plus sign counts as one.
     fn digits(&mut self, most: usize) -> Option<(i64, usize)> {
-        let digits = self.take(most, u8::is_ascii_digit);
-        Some((str::from_utf8(digits).ok()?.parse().ok()?, digits.len()))
+        let sign = self.take(1, |byte| *byte == b'+').len();
+        let digits = self.take(most - sign, u8::is_ascii_digit);
+        Some((str::from_utf8(digits).ok()?.parse().ok()?, sign + digits.len()))
     }
 
     fn number(&mut self, most: usize) -> Option<i64> {

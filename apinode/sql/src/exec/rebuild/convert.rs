@@ -2,6 +2,7 @@
 //!
 //! MySQL's ALTER TABLE has rules of its own. Above all, a number reaches a string, ENUM, SET or date as the text that it displayed.
 
+use twofold_expr::expression::json::normal_input;
 use twofold_proto::{collation::Repertoire, schema::Column, value::Value};
 
 use crate::{
@@ -73,6 +74,16 @@ impl Change<'_> {
             (_, SqlType::Json) if from.is_binary() || matches!(from, SqlType::Bit(_)) => {
                 let text = "Cannot create a JSON value from a string with CHARACTER SET 'binary'.";
                 return Err(SqlError::new(codes::JSON_CHARSET, text));
+            }
+            (_, SqlType::Json)
+                if from != to && matches!(&datum, Datum::Text(text) if normal_input(text).is_none()) =>
+            {
+                self.store(&datum)?;
+                let text = format!(
+                    "Invalid JSON text: a number is too large or the nesting too deep for column '{}' at row {}",
+                    self.to.column.name, self.row
+                );
+                return Err(SqlError::new(codes::INVALID_JSON, text));
             }
             (SqlType::Bit(bits), _) if to.is_long() => Datum::Binary(datum.bit_bytes(bits)),
             (SqlType::Bit(_), _) => datum,
@@ -152,10 +163,12 @@ impl Change<'_> {
     fn leading_integer(&self, datum: &Datum) -> Result<Datum, SqlError> {
         let text = datum.text();
         let (number, complete) = split_number(&text);
-        if !complete {
+        let digits = number.split(['.', 'e', 'E']).next().unwrap_or_default();
+        // MySQL drops a fraction or an exponent silently only from a string of variable length.
+        let is_fixed = matches!(self.from.declared.sql_type, SqlType::Char(_) | SqlType::Binary(_));
+        if !complete || is_fixed && digits != number || number.parse().is_ok_and(f64::is_infinite) {
             self.not_a_number("INTEGER", datum)?;
         }
-        let digits = number.split(['.', 'e', 'E']).next().unwrap_or_default();
         self.integer(
             Datum::parse_exact(digits).unwrap_or_else(|| Datum::Double(digits.parse().unwrap_or(0.0))),
         )
