@@ -39,6 +39,10 @@ class Case:
     rollback: bool = False
     # Whether MySQL can run other spellings of it afterwards.
     is_repeatable: bool = True
+    # The statements that undo it before that, unless it is rolled back.
+    undo: tuple = ()
+    # The views that it can read, as the elements of a WITH clause.
+    views: tuple = ()
     # Whether it cannot be prepared.
     is_text: bool = False
     # A query for the row with id `{}`. Generated ids have gaps, so insert ids are compared by the rows they name.

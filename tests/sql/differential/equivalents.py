@@ -14,6 +14,7 @@ from .values import LITERALS, TYPES
 OPERAND = r"(\?\{[^}]*\}|(?:DATE |TIME |TIMESTAMP |\w*)'[^']*'|-?[\w.]+(?:(?<=\de)-\d+)?)"
 NUMBER = re.compile(r" *[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)? *")
 SET_OPERATOR = re.compile(" (INTERSECT|EXCEPT) ")
+RELATIONAL = {"queries", "joins", "nested", "subqueries", "groups", "windows", "sets", "ctes", "views", "updates", "large"}
 DEFINITIONS = [
     (r"\(g, c\) IN \(\(0, @\), \(1, @\)\)", r"(g = 0 AND c = \1 OR g = 1 AND c = \2)"),
     (r"@ (NOT |)IN \(@, @\)", r"(\2(\1 = \3 OR \1 = \4))"),
@@ -102,9 +103,17 @@ def nullable_set_operations(sql):
     return sql
 
 
+def derived_operands(sql):
+    """Makes a derived table of each parenthesized operand on the right of a UNION."""
+    for start in reversed([match.end() for match in re.finditer(r" UNION (ALL )?(?=\()", sql)]):
+        end = closing(sql, start)
+        sql = f"{sql[:start]}(SELECT * FROM {sql[start:end]} operand){sql[end:]}"
+    return sql
+
+
 def ctes_as_tables(sql):
     """Replaces each reference to a nonrecursive common table expression by a derived table."""
-    for name in dict.fromkeys(re.findall(r"\bq\d+\b", sql)):
+    for name in dict.fromkeys(re.findall(r"\b[qv]\d+\b", sql)):
         if definition := re.search(rf"\b{name} (\([^()]*\) |)AS (?=\()", sql):
             body = sql[definition.end() : closing(sql, definition.end())]
             if not re.search(rf"\b{name}\b", body):
@@ -114,6 +123,11 @@ def ctes_as_tables(sql):
 
 def as_datetime_string(match):
     return f"{match[1]}'{match[2]}{match[3] or ' 00:00:00'}'"
+
+
+def other_plans(family):
+    """Settings of `optimizer_switch`, none of which may change the result of a statement."""
+    return ["hash_set_operations=off", "block_nested_loop=off", "default"] if family in RELATIONAL else []
 
 
 def spellings(family, case):
@@ -142,7 +156,14 @@ def spellings(family, case):
         # A date literal loses its day, unlike a string or a column.
         literal = r"(DAY_\w+ FROM )(?:DATE|TIMESTAMP) '([\d-]+)([^']*)'"
         rewrite("mysql-function-defect", lambda sql: [re.sub(literal, as_datetime_string, sql)])
-    if SET_OPERATOR.search(case.sql) and not case.contents:
+    if case.views:
+        rewrite("mysql-defect", lambda sql: [f"WITH {', '.join(case.views)} {sql}"])
+    if family in RELATIONAL:
+        # With DISTINCT, GROUP BY and a column that is selected twice, the rows can come in the wrong direction.
+        ordered = r"^(SELECT DISTINCT .*) (ORDER BY (o?\d( DESC)?(, )?)+( LIMIT [\w ,]+)?)$"
+        rewrite("mysql-defect", lambda sql: [re.sub(ordered, r"SELECT * FROM (\1) unsorted \2", sql)])
+        # An average keeps more digits than its type in a nested UNION, but not in a derived one.
+        rewrite("mysql-plan", lambda sql: [derived_operands(sql)])
         # In a derived table, a NULL on the right matches the last value of a NOT NULL column on the left.
         # Under an outer join, (SELECT 9 EXCEPT SELECT 3) can have no rows where (SELECT 9) has one.
         rewrite("mysql-defect", lambda sql: [nullable_set_operations(sql)])
@@ -152,16 +173,16 @@ def spellings(family, case):
     if case.feature == "TIMESTAMP":
         # A date with a zero day is NULL alone, but becomes the last day of the previous month if a time is added.
         rewrite("mysql-function-defect", lambda sql: [re.sub(r"TIMESTAMP\((c_\w+),", r"TIMESTAMP(TIMESTAMP(\1),", sql)])
-    if family == "ctes":
+    if family in ("ctes", "views"):
         # Several references to one materialized table can disturb each other.
         rewrite("mysql-defect", lambda sql: [ctes_as_tables(sql)])
     if family == "names":
         same_label = r"(\(SELECT [^,]*\) AS (\w), .*\(SELECT [^,]*\) AS )\2\b"
         rewrite("mysql-defect", lambda sql: [re.sub(same_label, r"\1renamed", sql)])
-    if family in ("joins", "nested", "subqueries", "groups", "windows", "sets", "ctes"):
+    if family in RELATIONAL:
         # An index lookup by a string of another collation can miss rows that the comparison accepts.
-        table = r"\b[abcd] t\d+\b(?! (USE|FORCE|IGNORE) )"
-        rewrite("mysql-plan", lambda sql: [re.sub(table, r"\g<0> USE INDEX ()", sql)])
+        table = r"\b([abcd] t\d+)\b( (USE|FORCE|IGNORE) [A-Z ]+\([^()]*\))*"
+        rewrite("mysql-plan", lambda sql: [re.sub(table, r"\1 USE INDEX ()", sql)])
     if "GROUP_CONCAT" in case.sql and not case.contents:
         # MySQL's GROUP_CONCAT sorts NULL as 0.
         first_key = r"(GROUP_CONCAT\([^()]* ORDER BY )(t\d+\.\w+)( DESC|)(?=,)"

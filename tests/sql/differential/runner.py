@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from . import compare
 from .case import Setup
-from .equivalents import spellings
+from .equivalents import other_plans, spellings
 from .report import Difference
 from .server import PARAMETER
 
@@ -81,9 +81,23 @@ class Runner:
             self.set_up(Setup(case.reset))
         return failed
 
-    def agrees_with_other_spelling(self, case, prepared, actual, contents):
+    def other_answers(self, case, prepared):
+        """Yields a rule, a statement and MySQL's answer, for other spellings of a case and under other plans."""
+
+        def answer(sql):
+            self.mysql.require(*case.undo)
+            return execute(self.mysql, replace(case, sql=sql), prepared, read_warnings=True)
+
         for name, sql in spellings(self.family, case):
-            other, other_contents = execute(self.mysql, replace(case, sql=sql), prepared, read_warnings=True)
+            yield name, sql, answer(sql)
+        for switch in other_plans(self.family):
+            self.mysql.require("SET @switch = @@optimizer_switch", f"SET optimizer_switch = '{switch}'")
+            result = answer(case.sql)
+            self.mysql.require("SET optimizer_switch = @switch")
+            yield "mysql-plan", f"{case.sql} /* {switch} */", result
+
+    def agrees_with_other_spelling(self, case, prepared, actual, contents):
+        for name, sql, (other, other_contents) in self.other_answers(case, prepared):
             found = [*compare.outcomes(case, actual, other), *compare.metadata(case, actual, other)]
             found = [difference for difference in found if difference[0] != "meta label"]
             if actual.error == other.error:

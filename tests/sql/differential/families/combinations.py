@@ -77,6 +77,7 @@ PARTITION_KEYS = [
     ("YEAR", "(k)", lambda n: 1995 + n, lambda n: 1995 + n),
     ("DATE", "(MONTH(k))", lambda n: f"'2024-{n + 1}-15'", lambda n: n + 1),
     ("DATETIME", "(TO_DAYS(k))", lambda n: f"'2024-1-{n + 1} 10:00'", lambda n: f"TO_DAYS('2024-1-{n + 1}')"),
+    ("TIMESTAMP", "(UNIX_TIMESTAMP(k))", lambda n: f"FROM_UNIXTIME({86400 + n})", lambda n: 86400 + n),
     ("DATE", "COLUMNS (k)", *[lambda n: f"'2024-{n + 1:02}-01'"] * 2),
     ("CHAR(2)", "COLUMNS (k)", lambda n: f"'{chr(65 + n)}'", lambda n: f"'{chr(97 + n)}'"),
     ("BINARY(3)", "COLUMNS (k)", *[lambda n: f"'{chr(97 + n)}'"] * 2),
@@ -92,7 +93,7 @@ def partition(scheme, bound, at):
 
 def partition_statement(rng, value, added):
     name, ignore = f"p{rng.randrange(4)}", rng.choice(["", " IGNORE"])
-    target = "t" + rng.choice(["", f" PARTITION ({name})", f" PARTITION (p0, {name})"])
+    target = rng.choice(["t", f"t PARTITION ({name})", f"t PARTITION (p0, {name})", "v"])
     rows = ", ".join(f"({number(rng, 50)}, {value(rng.randrange(12))})" for _ in range(2))
     if rng.random() < 0.15:
         clauses = [f"{verb} PARTITION {name}" for verb in ("DROP", "TRUNCATE", "TRUNCATE")]
@@ -119,7 +120,8 @@ def partitions(rng):
         rows = [(n, value(n)) for n in range(9) if n % 4 != 3] + [(9, "NULL")] * (not is_keyed)
         reset = (*table("x", columns), "DROP TABLE IF EXISTS t", f"CREATE TABLE t ({columns}) {clause}")
         reset += (refill("t", rows)[1],)
-        yield Setup(reset)
+        view = "CREATE OR REPLACE VIEW v AS SELECT * FROM t PARTITION (p1, p2) WHERE id <> 4"
+        yield Setup([f"SET time_zone = '{rng.choice(['+00:00', '+05:30', '-08:00'])}'", *reset, view])
         contents = "SELECT 't', id, k FROM t UNION ALL SELECT 'x', id, k FROM x"
         for _ in range(STATEMENTS_PER_SCHEMA):
             sql = partition_statement(rng, value, partition(scheme, bound, 3))

@@ -139,10 +139,13 @@ class Procedure:
         at = self.source(0)
         return 0 if UNMIXED.search(f"{self.types[0]} to {self.types[at]}") else at
 
-    def value(self, at):
-        at = self.source(at)
-        literal = self.rng.choice(TYPES[self.types[at]][1])
-        return self.rng.choice([f"v{at}", f"v{at}", literal, "NULL", f"(SELECT c{at} FROM t {self.rows()})"])
+    def value(self, target):
+        at = self.source(target)
+        values = [f"v{at}", f"v{at}", self.rng.choice(TYPES[self.types[at]][1]), "NULL"]
+        # MySQL converts a date or time by its value, but by its text if a subquery returns it. No handler catches that error.
+        if at == target or not self.types[at].startswith(("date", "time")):
+            values.append(f"(SELECT c{at} FROM t {self.rows()})")
+        return self.rng.choice(values)
 
     def rows(self):
         return "WHERE " + self.rng.choice(["id = 1", "id = 2", "id = 3", "id = 9", "id = n", "id > 1 ORDER BY id"])

@@ -47,7 +47,7 @@ class Mix:
 
     def rounds(self, rng, tables):
         """Yields statements outside and inside a transaction; on large tables, also with little memory."""
-        relations, views = [table.relation() for table in tables], []
+        relations, views, definitions = [table.relation() for table in tables], [], ()
 
         def build(make):
             while True:
@@ -62,6 +62,7 @@ class Mix:
             sql, relation = build(lambda builder: named.view(builder, len(views)))
             yield Setup([sql])
             views.append(relation)
+            definitions += (re.sub(r"CREATE OR REPLACE VIEW (.*?) AS (.*)", r"\1 AS (\2)", sql),)
         for memory in [None, 262144] * 3 if self.large else [None]:
             if self.large:
                 yield Setup([f"SET query_memory = {memory or 'DEFAULT'}"], twofold_only=True)
@@ -74,7 +75,8 @@ class Mix:
                     if shape in CHANGES:
                         yield from self.change(rng, build, shape, tables, state)
                     else:
-                        yield build(lambda builder, shape=shape, state=state: query(builder, shape, state))
+                        case = build(lambda builder, shape=shape, state=state: query(builder, shape, state))
+                        yield replace(case, views=definitions)
                 yield Setup(["ROLLBACK"])
 
     def change(self, rng, build, shape, tables, state):
@@ -95,11 +97,9 @@ class Mix:
         commit = "transaction" not in state and not self.large and rng.random() < 0.3
         if "transaction" in state:
             yield Setup(["SAVEPOINT unchanged"])
-        yield Case(feature(shape), sql, state, contents=contents, rollback="transaction" not in state and not commit)
-        if "transaction" in state:
-            yield Setup(["ROLLBACK TO unchanged"])
-        elif commit:
-            yield Setup(restore)
+        undo = ("ROLLBACK TO unchanged",) if "transaction" in state else tuple(restore) * commit
+        yield Case(feature(shape), sql, state, contents=contents, rollback=not undo, undo=undo)
+        yield Setup(undo)
 
 
 def feature(shape):
