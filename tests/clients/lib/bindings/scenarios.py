@@ -240,6 +240,18 @@ def test_large_values(do):
     same(do("batch", [op("get", "i:1")]) + do(*scan("PRIMARY")), [f"i:1|{body}|d:1.7500"] * 2)
 
 
+@in_each_language("swapped", "id INT PRIMARY KEY")
+def test_a_handle_does_not_write_to_a_retired_table(do):
+    sql("CREATE TABLE successor LIKE swapped")
+    sql("RENAME TABLE swapped TO retired")
+    do("batch", [op("insert", id="i:1")])
+    sql("RENAME TABLE retired TO swapped")
+    sql("RENAME TABLE swapped TO retired, successor TO swapped")
+    do.fails(1002, "swapped", "batch", [op("insert", id="i:2")])
+    same(sql("TABLE retired") + sql("TABLE swapped"), [(1,)])
+    sql("DROP TABLE retired")
+
+
 def numbers(clauses):
     return ["i:{}|i:{}|d:{}".format(*row) for row in sql(f"SELECT * FROM numbers {clauses}")]
 
