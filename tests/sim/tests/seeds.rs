@@ -34,7 +34,7 @@ use twofold_sim::{
 /// The fixed set.
 const SEEDS: u64 = STABLE_SEEDS;
 /// Seeds that reach the paths in `RARE` together. The rest of the fixed set follows only if they no longer do.
-const RARE_PATH_SEEDS: &[u64] = &[11, 39, 76, 94, 125, 188, 270, 1_797_948_477_873_709];
+const RARE_PATH_SEEDS: &[u64] = &[11, 19, 39, 76, 94, 125, 188, 270, 368, 1_000_014];
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// A third has those with snapshots, lock checks and large transactions up to this one, and more until every rare path is reached.
@@ -64,50 +64,48 @@ const MUTATION_SEEDS: u64 = 100;
 /// The seed that finds each deliberate fault, unless that is seed 1. The others are tried only if it no longer does.
 const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::ServeBeforeReconciling, 5),
-    (Mutation::SkipFence, 5),
+    (Mutation::SkipFence, 30),
     (Mutation::SkipOperationCount, 10),
     (Mutation::CommitUnheardOf, 4),
-    (Mutation::SwapWithoutLock, 3),
-    (Mutation::CommitOnFirstConfirmation, 6),
-    (Mutation::CommitAtFirstReplica, 27),
+    (Mutation::CommitOnFirstConfirmation, 4),
+    (Mutation::CommitAtFirstReplica, 16),
     (Mutation::NotFoundMeansAborted, 2),
     (Mutation::LoseRangeLocks, 6),
-    (Mutation::ScanUnderAnyView, 2),
-    (Mutation::SkipOldRows, 2),
+    (Mutation::ScanUnderAnyView, 8),
     (Mutation::BackupCommitsFirst, 22),
     (Mutation::ConfirmBySlotAlone, 11),
     (Mutation::DurableBeforeFlush, 9),
     (Mutation::RestorePastCut, 4),
-    (Mutation::ReadThroughPrepared, 41),
+    (Mutation::ReadThroughPrepared, 26),
     (Mutation::UpBeforeDurable, 17),
-    (Mutation::CheckpointTooNew, 32),
-    (Mutation::ForgetReplies, 8),
+    (Mutation::CheckpointTooNew, 8),
+    (Mutation::ForgetReplies, 16),
     (Mutation::FollowClockJumps, 2),
-    (Mutation::GuessReplies, 8),
+    (Mutation::GuessReplies, 47),
     (Mutation::ReadNewIndex, 2),
-    (Mutation::SkipCycleConfirmation, 1),
-    (Mutation::CopyUnapplied, 2),
+    (Mutation::SkipCycleConfirmation, 2),
+    (Mutation::CopyUnapplied, 8),
     (Mutation::SkipFirstChanges, 2),
     (Mutation::WriteClosedTable, 3),
-    (Mutation::HideSealedEpochs, 12),
-    (Mutation::SearchPastWriters, 2),
     (Mutation::SwapBeforeDurable, 13),
-    (Mutation::LockPastBatch, 2),
     (Mutation::KeepCatalogMarks, 4),
     (Mutation::StreamCopiedEpochs, 2),
     (Mutation::SkipMoveBarrier, 4),
     (Mutation::SkipPartitionReset, 2),
     (Mutation::SkipRowFileFlush, 2),
-    (Mutation::DeleteRowFilesEarly, 1),
-    (Mutation::ReleaseUnderReads, 2),
+    (Mutation::DeleteRowFilesEarly, 2),
+    (Mutation::ReleaseUnderReads, 3),
     (Mutation::DropLostRows, 3),
     (Mutation::KeepHolders, 3),
-    (Mutation::UndoWholeRoutine, 27),
+    (Mutation::UndoWholeRoutine, 30),
     (Mutation::WriteRangePastPrepared, 2),
-    (Mutation::StatementIgnoresSnapshot, 8),
+    (Mutation::StatementIgnoresSnapshot, 10),
     (Mutation::ReadUnfilledCopies, 24),
     (Mutation::KeepEpochFromNode, 7),
     (Mutation::CommitWithoutWitnesses, 5),
+    (Mutation::OptimisticReadsOpenEpoch, 2),
+    (Mutation::KeepBatchesAtView, 30),
+    (Mutation::AskUnbuiltIndex, 2),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
