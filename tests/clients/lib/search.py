@@ -159,9 +159,16 @@ def examined(run, statement):
     def total():
         return run("SELECT SUM(`reads`) FROM twofold.tables WHERE table_name IN ('live', 'points')")[0][0]
 
-    before = total()
-    run(statement)
-    return total() - before
+    def restarts():
+        return run("SHOW SESSION STATUS LIKE 'Twofold_snapshot_restarts'")
+
+    # A query that meets a recent write starts again in another snapshot, and so examines its rows twice.
+    for _ in range(10):
+        before, earlier_restarts = total(), restarts()
+        run(statement)
+        if restarts() == earlier_restarts:
+            return total() - before
+    raise AssertionError(f"every execution started again: {statement}")
 
 
 def test_a_search_examines_only_its_candidates():
