@@ -817,7 +817,8 @@ impl Run<'_> {
         let settled = |user: &User| !user.busy && self.workloads[user.workload].is_settled(user.number);
         self.users.iter().all(settled)
             && are_all_up(&self.world)
-            && !self.world.places(Kind::Data).into_iter().any(|place| self.is_leaving(place))
+            // A node that was asked to stop stays `up` until a management leader has removed it.
+            && !self.world.places(Kind::Data).into_iter().any(|place| self.world.is_to_end(place))
             && newest_view(&self.world).topology.is_none_or(|topology| topology.is_settled())
             && self.is_idle()
             && self.inquiry.is_settled()
@@ -825,11 +826,6 @@ impl Run<'_> {
             && self.is_sql_idle()
             && self.client_is_ready(self.world.places(Kind::Client)[0], &self.tables)
             && self.are_indexes_built()
-    }
-
-    /// A node that was asked to stop stays `up` until a management leader has removed it.
-    fn is_leaving(&self, place: usize) -> bool {
-        self.world.processes()[place].state == State::Running && self.world.is_to_end(place)
     }
 
     /// Whether all clients know that all indexes are built, and the register has none that comes or goes.
