@@ -59,10 +59,21 @@ pub struct TableOptions {
     pub partitioning: Option<String>,
     /// The SQL text of the time at which a row expires.
     pub expiry: Option<String>,
-    /// The SQL condition of the rows that DROP or TRUNCATE PARTITION has removed, until all of them are deleted.
-    pub purge: Option<String>,
+    /// The rows that DROP or TRUNCATE PARTITION has removed, until all of them are deleted.
+    pub purge: Option<Purge>,
     /// The index that an ALTER TABLE has added, until that statement publishes its constraints.
     pub pending_index: Option<String>,
+}
+
+/// Rows that SQL no longer shows, and that are being deleted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Purge {
+    /// The SQL text of their condition.
+    pub condition: String,
+    /// An encoded CHECK condition that exactly those rows violate. Without one, data nodes assume that every row does.
+    pub check: Option<Vec<u8>>,
+    /// Whether their children stay as they are, because the statement ran without `foreign_key_checks`.
+    pub skips_foreign_keys: bool,
 }
 
 /// A generated column's definition.

@@ -10,7 +10,7 @@
 //! The pairs at the end of a declaration are its *annotations*, sorted by name. In them, `%`, `=` and the zero byte are written as
 //! `%25`, `%3D` and `%00`. The text before them never ends with a zero byte, so they are read from the end.
 
-use super::{ColumnAttributes, Generated, Purpose, TableAttributes, TableOptions};
+use super::{ColumnAttributes, Generated, Purge, Purpose, TableAttributes, TableOptions};
 use crate::{
     annotation::{SPREAD, STORED, VIRTUAL},
     collation::{Collation, Collator, Strength},
@@ -32,6 +32,10 @@ const SECTION: &str = "\0collate=\0";
 const PARTITIONING: &str = "partitioning";
 const EXPIRY: &str = "expiry";
 const PURGE: &str = "purge";
+/// Its value is hexadecimal.
+const PURGE_CHECK: &str = "purge_check";
+/// It has no value.
+const PURGE_SKIPS_FOREIGN_KEYS: &str = "purge_skips_foreign_keys";
 const PENDING_INDEX: &str = "pending_index";
 /// The generation follows.
 const CENTROIDS: &str = "centroids";
@@ -135,7 +139,11 @@ impl Table {
             default_collation: collation.map(str::to_owned),
             partitioning: self.section(PARTITIONING).map(str::to_owned),
             expiry: self.section(EXPIRY).map(str::to_owned),
-            purge: self.section(PURGE).map(str::to_owned),
+            purge: self.section(PURGE).map(|condition| Purge {
+                condition: condition.to_owned(),
+                check: self.section(PURGE_CHECK).and_then(from_hex),
+                skips_foreign_keys: self.section(PURGE_SKIPS_FOREIGN_KEYS).is_some(),
+            }),
             pending_index: self.section(PENDING_INDEX).map(str::to_owned),
         }
     }
@@ -190,7 +198,12 @@ impl Table {
         self.comment.extend(default_collation.iter().flat_map(|name| [DEFAULT_COLLATION, name]));
         self.set_section(PARTITIONING, partitioning.as_deref());
         self.set_section(EXPIRY, expiry.as_deref());
-        self.set_section(PURGE, purge.as_deref());
+        self.set_section(PURGE, purge.as_ref().map(|purge| &*purge.condition));
+        self.set_section(
+            PURGE_SKIPS_FOREIGN_KEYS,
+            purge.as_ref().filter(|purge| purge.skips_foreign_keys).map(|_| ""),
+        );
+        self.set_section(PURGE_CHECK, purge.and_then(|purge| purge.check).map(to_hex).as_deref());
         self.set_section(PENDING_INDEX, pending_index.as_deref());
     }
 }
@@ -206,6 +219,14 @@ impl TableAttributes {
             columns: table.columns.iter().map(Column::attributes).collect(),
         }
     }
+}
+
+fn to_hex(bytes: Vec<u8>) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
 }
 
 fn when(condition: bool, text: &str) -> &str {

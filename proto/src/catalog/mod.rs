@@ -23,7 +23,9 @@ use std::{
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 
 pub use self::{
-    attributes::{ColumnAttributes, GEOMETRY_TYPES, Generated, Purpose, TableAttributes, TableOptions},
+    attributes::{
+        ColumnAttributes, GEOMETRY_TYPES, Generated, Purge, Purpose, TableAttributes, TableOptions,
+    },
     legacy::split_declaration,
     update::{CatalogReceiver, Update},
 };

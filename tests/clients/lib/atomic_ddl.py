@@ -6,6 +6,7 @@ import random
 import subprocess
 import sys
 import time
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
@@ -200,6 +201,30 @@ def test_another_node_finishes_a_purge():
     assert result.result() and admin("SELECT COUNT(*) FROM t") == ((30_000,),)
     admin("INSERT INTO t VALUES (-1, 1, 'beside the purge')", "INSERT INTO t VALUES (0, 0, 'waits for the purge')")
     assert stored_rows() == 30_002 and admin("SELECT id FROM t PARTITION (a)") == ((0,),)
+    twofold("cluster", "restart", "api2")
+
+
+def insert_by_http(row):
+    url = f"http://127.0.0.1:{os.environ['HTTP_PORT']}/v1/tables/d.t/rows"
+    request = urllib.request.Request(url, json.dumps(row).encode(), {"Content-Type": "application/json"})
+    try:
+        urllib.request.urlopen(request).close()
+    except urllib.error.HTTPError as error:
+        assert b"still being deleted" in error.read()
+        return False
+    return True
+
+
+def test_a_purge_keeps_what_other_protocols_write_meanwhile():
+    create(60)
+    pid, result = pid_of("api2"), pool.submit(Session(1).error, "ALTER TABLE t TRUNCATE PARTITION a")
+    eventually(lambda: stored_rows() < 60_000, stored_rows)
+    os.kill(pid, 9)
+    assert result.result() and admin("SELECT COUNT(*) FROM t PARTITION (a)") == ((0,),)
+    assert insert_by_http({"id": -1, "p": 1})
+    eventually(lambda: insert_by_http({"id": -2, "p": 0}), stored_rows)
+    eventually(lambda: stored_rows() == 30_002, stored_rows)
+    assert admin("SELECT id FROM t WHERE id < 0 ORDER BY id") == ((-2,), (-1,))
     twofold("cluster", "restart", "api2")
 
 

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use sqlparser::ast;
 use twofold_proto::{
+    catalog::Purge,
     format::ClusterVersion,
     schema::{Schema, Table},
 };
@@ -31,8 +32,8 @@ use crate::{
 pub(crate) enum PartitionWork {
     /// All rows must satisfy this condition.
     Check(String),
-    /// The rows that satisfy this condition are deleted.
-    Delete(String),
+    /// These rows are deleted.
+    Delete(Purge),
     DeleteAll,
     /// The rows that satisfy this condition change places with all rows of another table.
     Exchange(String, TableName),
@@ -99,9 +100,12 @@ impl Binder<'_> {
             _ => old.ok_or_else(not_partitioned)?,
         };
         let listed = |names: &[String], verb: &str| {
-            positions(&all, names, |_| {
+            let wrong = || {
                 SqlError::new(codes::NO_PARTITION_TO_DROP, format!("Error in list of partitions to {verb}"))
-            })
+            };
+            Some(positions(&all, names, |_| wrong())?)
+                .filter(|found| found.len() == names.len())
+                .ok_or_else(wrong)
         };
         let condition =
             |names: &[String]| condition_of(&for_conditions(all.clone(), definition), table, names);
@@ -118,14 +122,18 @@ impl Binder<'_> {
             }
             PartitionChange::Drop(names) if names.len() >= count => removed.extend(0..count),
             PartitionChange::Drop(names) => {
-                (removed, work) = (listed(names, "DROP")?, Some(PartitionWork::Delete(condition(names)?)))
+                removed = listed(names, "DROP")?;
+                work = Some(PartitionWork::Delete(self.purge_of(table, condition(names)?)?));
             }
             PartitionChange::Truncate(None) => work = Some(PartitionWork::DeleteAll),
             PartitionChange::Truncate(Some(names)) => {
                 let (rows, mut partitions) = (condition(names)?, all.partitions.iter());
                 let is_all =
                     partitions.all(|partition| names.iter().any(|name| same_name(name, &partition.name)));
-                work = Some(if is_all { PartitionWork::DeleteAll } else { PartitionWork::Delete(rows) });
+                work = Some(match is_all {
+                    true => PartitionWork::DeleteAll,
+                    false => PartitionWork::Delete(self.purge_of(table, rows)?),
+                });
             }
             PartitionChange::Reorganize(names, new) => {
                 (removed, added) = (listed(names, "REORGANIZE")?, new.clone())

@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, rc::Rc};
 
 use sqlparser::ast;
-use twofold_proto::schema::Schema;
+use twofold_expr::program::RowCheck;
+use twofold_proto::{catalog::Purge, schema::Schema};
 
 use super::{
     Binder, BoundTable, Rows, Source, TableName,
@@ -107,7 +108,7 @@ impl Binder<'_> {
         table: &BoundTable,
         selected: &[ast::Ident],
     ) -> Result<Vec<Expr>, SqlError> {
-        let purge = table.schema.attributes().options.purge.as_deref();
+        let purge = table.schema.attributes().options.purge.as_ref().map(|purge| &*purge.condition);
         let visible = match self.session.duty {
             // A purge that has been overtaken must delete nothing.
             Duty::Purge => Some(purge.unwrap_or("FALSE").to_owned()),
@@ -172,7 +173,7 @@ impl Binder<'_> {
     /// Makes the statement refuse rows of this table that belong to no partition, or that a purge would delete.
     pub(super) fn check_coverage(&self, table: &BoundTable) -> Result<(), SqlError> {
         let Some(partitions) = partitions_of(&table.schema)? else { return Ok(()) };
-        if let Some(purge) = &table.schema.attributes().options.purge {
+        if let Some(Purge { condition: purge, .. }) = &table.schema.attributes().options.purge {
             // Any row could be the duplicate of a hidden one, unless each unique key has the columns of the condition.
             let (schema, mut is_separate) = (&table.schema, true);
             let unique = schema.indexes.iter().filter(|index| index.is_unique()).map(|index| &index.columns);
@@ -186,6 +187,13 @@ impl Binder<'_> {
         let Some(coverage) = partitions.coverage() else { return Ok(()) };
         let value = (!partitions.has_columns).then(|| self.on_row(table, &partitions.keys[0])).transpose()?;
         self.add_check(table, &coverage, PartitionRule::Covered(value))
+    }
+
+    /// The purge of a table's rows with this condition.
+    pub(super) fn purge_of(&self, table: &TableName, condition: String) -> Result<Purge, SqlError> {
+        let kept = self.on_row(&self.table_of(table.clone(), None)?, &format!("NOT ({condition})"))?;
+        let check = RowCheck::encode_at(&kept, self.session.cluster_version);
+        Ok(Purge { condition, check, skips_foreign_keys: !self.session.checks_foreign_keys() })
     }
 
     /// The check of [`Binder::check_coverage`], for the rows that a rebuild writes.

@@ -3,6 +3,7 @@
 
 use twofold_expr::program::RowCheck;
 use twofold_proto::{
+    catalog::Purge,
     constraint::{Check, CheckState, Relation},
     error::{Error, ErrorCode},
     operation::{Assignment, Change, OperationRef},
@@ -56,6 +57,30 @@ impl Checks {
             compiled.enforce(check, row)?;
         }
         Ok(())
+    }
+}
+
+/// The rows that the purge of a dropped or truncated partition is deleting.
+#[derive(Debug)]
+pub(in crate::worker) struct PurgedRows(Option<RowCheck>);
+
+impl PurgedRows {
+    pub fn compile(purge: &Purge, schema: &Schema) -> PurgedRows {
+        PurgedRows(purge.check.as_ref().and_then(|check| RowCheck::new(check, schema).ok()))
+    }
+
+    /// Refuses a write that the purge would delete, or that would bring back a removed row. Its client repeats it.
+    pub fn admit(&self, row: &RowRef<'_>, before: Option<&RowRef<'_>>) -> Result<(), Error> {
+        let is_purged =
+            |row: &RowRef<'_>| self.0.as_ref().is_none_or(|check| check.is_violated(row).unwrap_or(true));
+        if !is_purged(row) && !before.is_some_and(is_purged) {
+            return Ok(());
+        }
+        let table = &row.schema().name;
+        let text = format!(
+            "the rows of a dropped or truncated partition of table `{table}` are still being deleted"
+        );
+        Err(Error::new(ErrorCode::StaleSchema, text))
     }
 }
 

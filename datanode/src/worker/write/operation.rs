@@ -440,6 +440,11 @@ impl Worker {
                 self.cx.tables.changes().check_constraints_unchanged(schema.id, catalog)?;
             }
             plan.checks.admit(after, live, expiry, checked_at.is_some())?;
+            // SQL tests its rows itself, also by conditions that data nodes cannot evaluate.
+            let is_of_sql = op.binding.is_some() && checked_at.is_none();
+            if let Some(purged) = plan.purged_rows.as_ref().filter(|_| !is_of_sql) {
+                purged.admit(after, live)?;
+            }
         }
         if plan.has_foreign_keys && !options.skips_foreign_keys {
             key_changes(schema, (op.index, op.operation), live, after.as_ref(), &mut follow_ups)?;

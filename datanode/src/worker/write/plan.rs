@@ -8,7 +8,7 @@ use twofold_proto::{
 };
 use twofold_redis::{layout, operation::is_command};
 
-use super::constraints::Checks;
+use super::constraints::{Checks, PurgedRows};
 
 /// Which single-row autocommit writes of a table can be [batched](super::batch).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +34,7 @@ pub(in crate::worker) struct WritePlan {
     /// Whether only SQL may insert and update its rows.
     pub has_generated_columns: bool,
     pub checks: Checks,
+    pub purged_rows: Option<PurgedRows>,
     /// Whether it is the parent or the child of a foreign key.
     pub has_foreign_keys: bool,
     pub has_entry_tables: bool,
@@ -76,9 +77,11 @@ impl WritePlan {
         // Internal tables inherit the columns of their owner, but nobody computes their values.
         let has_generated_columns =
             !is_internal && schema.next().unwrap_or(&schema).attributes().has_generated_columns();
+        let purge = schema.attributes().options.purge.as_ref().filter(|_| !is_internal);
         let is_plain = !(schema.is_followed()
             || schema.owns_parts()
             || schema.resolved_constraints().is_some()
+            || purge.is_some()
             || has_generated_columns);
         // A backup applies a batched write before its primary does.
         let batching = if is_closed
@@ -100,6 +103,7 @@ impl WritePlan {
             role,
             has_generated_columns,
             checks: Checks::compile(&schema),
+            purged_rows: purge.map(|purge| PurgedRows::compile(purge, &schema)),
             has_foreign_keys: schema.constraints().has_relations(),
             has_entry_tables: schema.has_entry_tables(),
             copies: schema.copies,

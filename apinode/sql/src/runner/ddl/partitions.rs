@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
+    catalog::Purge,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     schema::Schema,
@@ -46,7 +47,7 @@ impl Runner {
         work: &PartitionWork,
         context: &Context<'_>,
     ) -> Result<u64, Stop> {
-        let condition = match work {
+        match work {
             PartitionWork::Check(_) if !is_checked_in_place(alteration)? => {
                 return self.alter(&alteration.rebuilding(), context).await;
             }
@@ -61,28 +62,29 @@ impl Runner {
             {
                 return self.truncate(&alteration.name).await;
             }
-            PartitionWork::DeleteAll => ALL_ROWS,
-            PartitionWork::Check(text) | PartitionWork::Delete(text) | PartitionWork::Exchange(text, _) => {
-                text
-            }
-        };
+            _ => {}
+        }
         let mut assistant = self.assistant();
         let is_borrowed = self.lend_locks(&mut assistant).await?;
         let result = match work {
-            PartitionWork::Check(_) => {
+            PartitionWork::Check(condition) => {
                 match assistant.has_row(&alteration.name, &format!("NOT {condition}")).await {
                     Ok(true) => Err(crate::exec::uncovered_rows().into()),
                     Ok(false) => self.alter(alteration, context).await,
                     Err(stop) => Err(stop),
                 }
             }
-            PartitionWork::Exchange(_, other) => {
+            PartitionWork::Exchange(condition, other) => {
                 self.exchange(&mut assistant, &alteration.old, condition, other).await.map(|()| 0)
             }
-            _ => self
-                .remove_rows(&mut assistant, alteration, condition, is_borrowed, context)
-                .await
-                .map(|()| 0),
+            PartitionWork::Delete(purge) => {
+                self.remove_rows(&mut assistant, alteration, purge, is_borrowed, context).await.map(|()| 0)
+            }
+            PartitionWork::DeleteAll => {
+                let skips_foreign_keys = !self.session.checks_foreign_keys();
+                let purge = Purge { condition: ALL_ROWS.into(), check: None, skips_foreign_keys };
+                self.remove_rows(&mut assistant, alteration, &purge, is_borrowed, context).await.map(|()| 0)
+            }
         };
         if is_borrowed {
             self.table_locks = assistant.table_locks.take();
@@ -114,12 +116,13 @@ impl Runner {
         &mut self,
         assistant: &mut Runner,
         alteration: &Alteration,
-        condition: &str,
+        purge: &Purge,
         is_borrowed: bool,
         context: &Context<'_>,
     ) -> Result<(), Stop> {
         let Alteration { name, old, .. } = alteration;
-        let (table, is_referenced) = (qualified(name), old.constraints().is_referenced());
+        let (table, condition) = (qualified(name), &purge.condition);
+        let is_referenced = assistant.prepare_foreign_keys(old, purge).await?;
         if is_referenced {
             // A foreign key can refuse a deletion, and the purge must not fail.
             assistant.collect("BEGIN").await?;
@@ -134,10 +137,11 @@ impl Runner {
         }
         // The catalog version makes the text unique, so that a late purge cannot end a later one.
         let (mut marked, version) = (alteration.clone(), self.version().number);
-        marked.new.edit_options(|options| options.purge = Some(format!("{condition} /* {version} */")));
+        let purge = Purge { condition: format!("{condition} /* {version} */"), ..purge.clone() };
+        marked.new.edit_options(|options| options.purge = Some(purge));
         self.alter(&marked, context).await?;
 
-        // It is too late to fail, or to be killed: other protocols may write to the partition once the statement has returned.
+        // It is too late to fail, or to be killed.
         // The action of a foreign key could move a row into the purge, or out of it.
         let has_parent = !old.constraints().declared.foreign_keys.is_empty();
         if !is_referenced && !has_parent && !resets_counter && !is_borrowed {
@@ -171,6 +175,14 @@ impl Runner {
         Ok(())
     }
 
+    /// Makes an assistant treat foreign keys as a purge's statement does. Returns whether deletions can then concern children.
+    async fn prepare_foreign_keys(&mut self, table: &Schema, purge: &Purge) -> Result<bool, Stop> {
+        if purge.skips_foreign_keys {
+            self.collect("SET foreign_key_checks = 0").await?;
+        }
+        Ok(table.constraints().is_referenced() && !purge.skips_foreign_keys)
+    }
+
     /// Deletes the rows of a table's dropped and truncated partitions, for as long as `check` succeeds. Requires an assistant.
     pub(in crate::runner) async fn purge(
         &mut self,
@@ -179,12 +191,10 @@ impl Runner {
     ) -> Result<(), Stop> {
         let (schema, restart) =
             (self.handle().tables().table(&name.catalog())?.clone(), self.handle().system_restart());
-        if schema.attributes().options.purge.is_none() {
-            return Ok(());
-        }
+        let Some(purge) = &schema.attributes().options.purge else { return Ok(()) };
         (self.session.duty, self.session.is_replica) = (Duty::Purge, schema.is_link_target());
         // A row that got a child after the statement had lost its lock stays.
-        let verb = if schema.constraints().is_referenced() { "DELETE IGNORE" } else { "DELETE" };
+        let verb = if self.prepare_foreign_keys(&schema, purge).await? { "DELETE IGNORE" } else { "DELETE" };
         self.delete_in_batches(verb, name, "TRUE", check).await?;
         // A system restart rolls back rows, but not the catalog.
         if self.await_durability().await?.is_none_or(|epoch| epoch.restart() != restart) {
