@@ -230,7 +230,7 @@ pub(super) fn to_integer(datum: &Datum, context: &Context<'_>) -> Result<i128, S
     let (number, most, complete) = match datum {
         Datum::Int(value) => return Ok((*value).into()),
         Datum::UInt(value) => return Ok((*value).into()),
-        Datum::Double(value) => return Ok((value.round_ties_even() as i64).into()),
+        Datum::Double(value) => (value.round_ties_even() as i128, i64::MAX.into(), true),
         Datum::Text(_) | Datum::Binary(_) => {
             let text = datum.as_bytes().unwrap_or_default().trim_ascii();
             let (sign, rest) = match text {
@@ -253,6 +253,10 @@ pub(super) fn to_integer(datum: &Datum, context: &Context<'_>) -> Result<i128, S
 
 /// A count or a position, saturating at the range of BIGINT.
 pub(super) fn to_count(datum: &Datum, context: &Context<'_>) -> Result<i64, SqlError> {
+    if let Datum::Double(value) = datum {
+        // The limit has the same effect as any larger count, so this needs no warning.
+        return Ok(value.round_ties_even() as i64);
+    }
     let number = to_integer(datum, context)?;
     // MySQL reads a string as 64 signed bits.
     Ok(if datum.is_string() { number as i64 } else { number.min(i64::MAX.into()) as i64 })

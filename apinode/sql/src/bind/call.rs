@@ -190,7 +190,7 @@ impl Binder<'_> {
                 Argument::Real => converted.push(names.real(argument)),
                 Argument::Condition | Argument::Count => converted.push(names.number(argument)),
                 Argument::NumberOrText if argument.bound_type().is_number() => converted.push(argument),
-                Argument::Digits if argument.is_hex_literal() => {
+                Argument::Digits if argument.is_hex_literal() && !is_empty_literal(&argument) => {
                     converted.push(argument.converted(Conversion::HexNumber))
                 }
                 Argument::Digits if matches!(argument.bound_type(), SqlType::Bit(_)) => {
@@ -511,6 +511,10 @@ impl Binder<'_> {
         }
         super::search::specialized(function, values)
     }
+}
+
+fn is_empty_literal(expr: &Expr) -> bool {
+    matches!(expr, Expr::Convert(inner, _) if matches!(&**inner, Expr::Constant(Datum::Binary(bytes), _) if bytes.is_empty()))
 }
 
 pub(super) fn wrong_count(name: &str) -> SqlError {

@@ -7,7 +7,7 @@ use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, UnaryOperator, Val
 use super::view_text::ViewText;
 use crate::{
     error::{SqlError, codes},
-    expression::Function,
+    expression::{Function, named_function::NamedFunction},
     parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_EXPANDED, MATCH_NATURAL},
     parse::{parse_expression, text::quoted},
 };
@@ -107,7 +107,10 @@ fn is_predicate(expr: &Ast) -> bool {
         Ast::Value(value) => matches!(value.value, Value::Boolean(_)),
         Ast::Function(function) => {
             let name = function.name.to_string().to_lowercase();
-            name == "isnull" || Function::from_name(&name).is_some_and(Function::is_predicate)
+            // Data nodes evaluate no named function, so such a constraint is refused for that reason.
+            name == "isnull"
+                || Function::from_name(&name).is_some_and(Function::is_predicate)
+                || NamedFunction::find(&name).is_some()
         }
         Ast::IsNull(_) | Ast::IsNotNull(_) | Ast::IsUnknown(_) | Ast::IsNotUnknown(_) => true,
         Ast::IsTrue(_) | Ast::IsNotTrue(_) | Ast::IsFalse(_) | Ast::IsNotFalse(_) => true,

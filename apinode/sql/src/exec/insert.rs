@@ -335,10 +335,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 self.entered.get_or_insert_with(|| self.env.backend.enter());
                 self.flush(End::Stay).await?;
                 self.tally.attempted(insert, id);
-                match self.env.extras.ignores {
-                    true => Box::pin(self.write_or_skip(&row)).await?,
-                    false => self.read_and_write(&row).await?,
-                }
+                self.read_and_write(&row).await?
             }
         };
         self.ids.advance(id.unsigned().filter(|_| matches!(effect, Effect::Inserted(_))));
@@ -548,19 +545,6 @@ impl<'i, 'c> Inserter<'i, 'c> {
             && (extras.ignores || extras.row_checks.is_some() || !self.query.upsert_inputs.is_empty())
     }
 
-    /// Like [`Inserter::read_and_write`], under IGNORE: a row that would be a duplicate or violate a constraint is skipped.
-    async fn write_or_skip(&mut self, new: &NewRow<'_>) -> Result<(RowId, Effect), SqlError> {
-        let entered = self.env.backend.enter();
-        let written = self.read_and_write(new).await;
-        self.env.backend.leave(entered, written.is_ok()).await?;
-        match written {
-            Err(error) if self.taken_id.is_none() => {
-                skip_conflict(error, self.env).map(|()| (new.id, Effect::Ignored))
-            }
-            written => written,
-        }
-    }
-
     /// Runs the subqueries of ON DUPLICATE KEY UPDATE that read the existing row or the new one.
     async fn run_upsert_subqueries(&mut self, row: &[Datum]) -> Result<Kept, SqlError> {
         let (query, mut memory) = (self.query, self.env.context.keep());
@@ -575,42 +559,68 @@ impl<'i, 'c> Inserter<'i, 'c> {
     }
 
     /// Writes a row after locking and reading those that it conflicts with. Returns the id of the row that was affected.
+    ///
+    /// IGNORE skips a row that would be a duplicate or violate a constraint. It neither undoes a trigger's writes nor skips its errors.
     async fn read_and_write(&mut self, new: &NewRow<'_>) -> Result<(RowId, Effect), SqlError> {
-        let NewRow { values, id, key_is_generated, number, .. } = *new;
-        let (insert, table) = (self.insert, &self.insert.table);
-        match self.env.insert_among(insert, values, key_is_generated).await? {
-            Placement::Done(effect) => Ok((id, effect)),
-            Placement::KeyTaken(error) => {
+        let (NewRow { values, id, key_is_generated, .. }, ignores) = (*new, self.env.extras.ignores);
+        let entered = ignores.then(|| self.env.backend.enter());
+        let placed = self.env.insert_among(self.insert, values, key_is_generated).await;
+        if let Some(entered) = entered {
+            self.env.backend.leave(entered, !matches!(placed, Err(_) | Ok(Placement::KeyTaken(_)))).await?;
+        }
+        let written = match placed {
+            Ok(Placement::Done(effect)) => Ok((id, effect)),
+            Ok(Placement::KeyTaken(error)) => {
                 self.note_duplicate(id);
                 Err(error)
             }
-            Placement::Update { key, row, assignments } => {
-                let id = self.id_column.and_then(|(column, _)| row[column].to_i128());
-                let id = id.map_or(RowId::Absent, RowId::Explicit);
-                let new = new.datums(insert);
-                let _answers = match self.query.upsert_inputs.is_empty() {
-                    true => None,
-                    false => Some(Box::pin(self.run_upsert_subqueries(&[&row[..], &new].concat())).await?),
-                };
-                let is_written = table.triggers.watch(TriggerEvent::Update)
-                    || self.env.extras.row_checks.is_some()
-                    || self.env.must_wait_for(assignments.iter().flat_map(|(_, value)| value));
-                let values = if is_written {
-                    let change =
-                        Assignment { list: assignments, row: &[row, new].concat(), now: self.now, number };
-                    Box::pin(self.env.update_one(table, key.clone(), &change)).await??
-                } else {
-                    changed(table, assignments, &row, Some(&new), self.now, number, &self.env.context)?
-                };
-                let Some(values) = values else { return Ok((id, Effect::Unchanged)) };
-                let new_id = self.id_column.and_then(|(column, _)| values[column].as_ref()?.as_integer());
-                let id = new_id.map_or(id, RowId::Explicit);
-                if !is_written {
-                    self.env.update_rows(table, vec![RowUpdate { key, values }]).await?;
-                }
-                Ok((id, Effect::Updated))
+            Ok(Placement::Update { key, row, assignments }) => {
+                self.update_duplicate(new, key, row, assignments).await?
             }
+            Err(error) => Err(error),
+        };
+        match written {
+            Err(error) if ignores && self.taken_id.is_none() => {
+                skip_conflict(error, self.env).map(|()| (id, Effect::Ignored))
+            }
+            written => written,
         }
+    }
+
+    /// Applies ON DUPLICATE KEY UPDATE to a locked row. The inner result is that of the write itself.
+    async fn update_duplicate(
+        &mut self,
+        new: &NewRow<'_>,
+        key: Vec<u8>,
+        row: Vec<Datum>,
+        assignments: &[(usize, Option<Expr>)],
+    ) -> Result<Result<(RowId, Effect), SqlError>, SqlError> {
+        let (table, number, new) = (&self.insert.table, new.number, new.datums(self.insert));
+        let id = self.id_column.and_then(|(column, _)| row[column].to_i128());
+        let id = id.map_or(RowId::Absent, RowId::Explicit);
+        let _answers = match self.query.upsert_inputs.is_empty() {
+            true => None,
+            false => Some(Box::pin(self.run_upsert_subqueries(&[&row[..], &new].concat())).await?),
+        };
+        let is_plain = !(table.triggers.watch(TriggerEvent::Update)
+            || self.env.extras.ignores
+            || self.env.extras.row_checks.is_some()
+            || self.env.must_wait_for(assignments.iter().flat_map(|(_, value)| value)));
+        let values = if is_plain {
+            changed(table, assignments, &row, Some(&new), self.now, number, &self.env.context)?
+        } else {
+            let change = Assignment { list: assignments, row: &[row, new].concat(), now: self.now, number };
+            match Box::pin(self.env.update_one(table, key.clone(), &change)).await? {
+                Ok(values) => values,
+                Err(error) => return Ok(Err(error)),
+            }
+        };
+        let Some(values) = values else { return Ok(Ok((id, Effect::Unchanged))) };
+        let new_id = self.id_column.and_then(|(column, _)| values[column].as_ref()?.as_integer());
+        if is_plain {
+            self.env.update_rows(table, vec![RowUpdate { key, values }]).await?;
+        }
+        Ok(Ok((new_id.map_or(id, RowId::Explicit), Effect::Updated)))
     }
 }
 

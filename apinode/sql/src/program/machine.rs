@@ -9,6 +9,8 @@ use crate::{
     budget::Kept,
     error::SqlError,
     expression::{Context, Level, Warnings},
+    time_zone::TimeZone,
+    types::SqlType,
     value::Datum,
 };
 
@@ -72,6 +74,18 @@ impl<'p> Machine<'p> {
     /// Sets the local time that `NOW()` returns, in microseconds.
     pub fn set_clock(&mut self, now: i64) {
         self.values[CLOCK_SLOT] = Datum::DateTime(now - now.rem_euclid(1_000_000));
+    }
+
+    /// Keeps the instants of TIMESTAMP variables, which hold local times. A trigger's rows stay in the zone of their statement.
+    pub(crate) fn change_time_zone(&mut self, old: &TimeZone, new: &TimeZone) {
+        for (value, variable) in self.values.iter_mut().zip(&self.program.variables) {
+            if let (Datum::DateTime(at), SqlType::Timestamp(_)) =
+                (value, SqlType::of_column(&variable.column))
+                && variable.row.is_none()
+            {
+                *at = new.local(old.instant(*at));
+            }
+        }
     }
 
     /// Gives a slot a value that has its type already.

@@ -31,6 +31,9 @@ const TABLE_LOCK_TIMEOUT: &str = "lock_wait_timeout";
 /// The highest `innodb_lock_wait_timeout` in seconds, which is 49 days.
 const LOCK_WAIT_TIMEOUT_MAX: u64 = u32::MAX as u64 / 1000;
 
+/// Other ways to write the fixed values of variables.
+const OTHER_SPELLINGS: [(&str, &str); 2] = [("completion_type", "0"), ("optimizer_trace", "enabled=off")];
+
 /// The variable that `SET CHARACTER SET x` assigns. No statement can name it without quotes.
 pub(crate) const CHARACTER_SET: &str = "set character set";
 
@@ -304,6 +307,11 @@ impl Session {
                         Some(value.clone())
                     }
                     (Same | Inert, Some(value)) if is_same(&self.variable(known)?, value) => None,
+                    (Same, Some(value))
+                        if OTHER_SPELLINGS.contains(&(known, &value.text().to_lowercase())) =>
+                    {
+                        None
+                    }
                     (Inert, Some(_)) => {
                         warn(
                             context,

@@ -304,10 +304,10 @@ functions! {
 
     /// The square root.
     Sqrt = "sqrt" => define(|call| math::unary(call, f64::sqrt), &[Real], DOUBLE).pushed(V7, Scalar);
-    /// Converts radians to degrees.
-    Degrees = "degrees" => define(|call| math::unary(call, f64::to_degrees), &[Real], DOUBLE).pushed(V7, Scalar);
-    /// Converts degrees to radians.
-    Radians = "radians" => define(|call| math::unary(call, f64::to_radians), &[Real], DOUBLE).pushed(V7, Scalar);
+    /// Converts radians to degrees. Adding zero drops the sign of a zero, as in MySQL.
+    Degrees = "degrees" => define(|call| math::unary(call, |angle| angle.to_degrees() + 0.0), &[Real], DOUBLE).pushed(V7, Scalar);
+    /// Converts degrees to radians, likewise.
+    Radians = "radians" => define(|call| math::unary(call, |angle| angle.to_radians() + 0.0), &[Real], DOUBLE).pushed(V7, Scalar);
     /// The exponential function.
     Exp = "exp" => define(|call| math::unary(call, f64::exp), &[Real], DOUBLE);
     /// Raises to a power.

@@ -24,6 +24,7 @@ use crate::{
     },
     session::BindScope,
     sql_mode::SqlMode,
+    time_zone::TimeZone,
     value::Datum,
 };
 
@@ -40,6 +41,8 @@ pub(super) struct Invocation<'i> {
     /// What bound statements must have been bound for. Only statements change the scope.
     pub scope: Rc<BindScope>,
     pub version: CatalogVersion,
+    /// The zone in which its TIMESTAMP variables are held.
+    time_zone: TimeZone,
     /// How often it has translated its procedure into a routine.
     pub translations: u8,
 }
@@ -80,6 +83,7 @@ impl Runner {
             accepts_results: writer.begin_results(),
             scope,
             version,
+            time_zone: self.session.time_zone().clone(),
             translations: 0,
         };
         let (mut steps, mut remainder) = (0u32, self.resume_callee(machine)?);
@@ -210,7 +214,7 @@ impl Runner {
                 self.programs.caught = None;
                 self.count(Counter::ProgramStatements);
                 let result = Box::pin(self.run_named(text, &mut Output::new(writer))).await;
-                self.refresh(invocation);
+                self.refresh(invocation, machine);
                 self.end_result(result?, invocation, writer).await?;
                 warnings = std::mem::take(&mut self.session.warnings);
             }
@@ -284,7 +288,11 @@ impl Runner {
     }
 
     /// Notes the changes of the catalog and of the session that a statement may have made.
-    fn refresh(&self, invocation: &mut Invocation<'_>) {
+    fn refresh(&self, invocation: &mut Invocation<'_>, machine: &mut Machine<'_>) {
+        let zone = self.session.time_zone();
+        if *zone != invocation.time_zone {
+            machine.change_time_zone(&std::mem::replace(&mut invocation.time_zone, zone.clone()), zone);
+        }
         let scope = self.session.bind_scope();
         if scope != *invocation.scope {
             invocation.scope = Rc::new(scope);
@@ -372,7 +380,7 @@ impl Runner {
             }
             let is_repeated =
                 result.is_err() && self.again(&mut attempt, &statement, &result, &mut output).await;
-            self.refresh(invocation);
+            self.refresh(invocation, machine);
             match result {
                 _ if is_repeated => statement = self.binding(number, invocation, machine).await?.statement,
                 Ok(outcome) => return Ok(outcome),
