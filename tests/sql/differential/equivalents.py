@@ -6,7 +6,7 @@ if MySQL gives Twofold's answer for another spelling. Each rewrite has its reaso
 
 import re
 from decimal import Decimal
-from itertools import islice, product
+from itertools import islice, permutations, product
 
 from .server import PARAMETER
 from .values import LITERALS, TYPES
@@ -42,9 +42,20 @@ def literals(kind, value):
 
 
 def with_literals(sql):
+    """Replaces all parameters, and then one at a time."""
     parts = PARAMETER.split(sql)
     for chosen in islice(product(*map(literals, parts[1::3], parts[2::3])), 16):
         yield "".join(text + literal for text, literal in zip(parts[::3], [*chosen, ""], strict=True))
+    for one in PARAMETER.finditer(sql):
+        yield sql[: one.start()] + literals(*one.groups())[0] + sql[one.end() :]
+
+
+def reordered_alternatives(sql):
+    """Changes the operand from which MySQL takes the type of a parameter."""
+    if call := re.search(rf"\b(GREATEST|LEAST)\({OPERAND}, {OPERAND}, {OPERAND}\)", sql):
+        for order in permutations(call.groups()[1:]):
+            yield sql.replace(call[0], f"{call[1]}({', '.join(order)})")
+    yield re.sub(rf"COALESCE\((?:NULL, {OPERAND}|{OPERAND}, NULL), {OPERAND}\)", r"COALESCE(\1\2, \3, NULL)", sql)
 
 
 def by_definition(sql):
@@ -148,6 +159,12 @@ def spellings(family, case):
         rewrite("copied-column", as_expression)
     if family in ("compare", "arithmetic", "cast", "functions", "store", "plans"):
         rewrite("parameter-as-literal", with_literals)
+    if case.feature in ("COALESCE", "GREATEST", "LEAST") and PARAMETER.search(case.sql):
+        rewrite("parameter-among-alternatives", reordered_alternatives)
+    if case.feature == "STRCMP" and re.search("date|time", ",".join(case.operands)):
+        # STRCMP compares strings, but MySQL can convert one to the type of a date or time beside it.
+        strings = rf"STRCMP\({OPERAND}, {OPERAND}\)", r"STRCMP(CONCAT(\1), CONCAT(\2))"
+        rewrite("mysql-function-defect", lambda sql: [re.sub(*strings, sql)])
     if family in ("compare", "plans") or case.feature == "NULLIF":
         rewrite("exact-constant", exact_constants)
     if family == "functions":
@@ -179,6 +196,14 @@ def spellings(family, case):
     if family == "names":
         same_label = r"(\(SELECT [^,]*\) AS (\w), .*\(SELECT [^,]*\) AS )\2\b"
         rewrite("mysql-defect", lambda sql: [re.sub(same_label, r"\1renamed", sql)])
+        # A key `a + a` is taken for the selected `a + t.a`, although USING gives `a` another table.
+        rewrite("mysql-defect", lambda sql: [re.sub(r"(USING .*ORDER BY \w \+ \w)\b", r"\1 + 0", sql)])
+    if family in RELATIONAL:
+        # If a window is ordered by the argument, MIN or MAX of a date is its first value, even if that is NULL.
+        extreme = r"\b(MIN|MAX)\((t\d+\.t)\) OVER"
+        rewrite("mysql-defect", lambda sql: [re.sub(extreme, r"\1(COALESCE(\2)) OVER", sql)])
+        # An index lookup rounds an average of 1.5 to 2, also in a derived table.
+        rewrite("mysql-plan", lambda sql: [re.sub(r"(t\d+\.\w+)( (=|<=>) \(SELECT AVG)", r"\1 + 0\2", sql)])
     if family in RELATIONAL:
         # An index lookup by a string of another collation can miss rows that the comparison accepts.
         table = r"\b([abcd] t\d+)\b( (USE|FORCE|IGNORE) [A-Z ]+\([^()]*\))*"

@@ -16,6 +16,8 @@ def execute(server, case, prepared, read_warnings=False):
     result, contents = server.run(case.sql, prepared), []
     if read_warnings and result.warnings:
         result.message = server.warning_texts()
+    elif read_warnings and not result.error:
+        result.message = result.prepare_warnings
     if case.row_by_id and result.insert_id:
         result.insert_id = f"id of {server.run(case.row_by_id.format(result.insert_id)).rows}"
     if case.contents:
@@ -72,7 +74,7 @@ class Runner:
         if bool(actual.error) == bool(expected.error):
             found += compare.rows("contents", contents, expected_contents)
         if self.unexplained(case, prepared, found, expected.message) and not actual.refused_feature:
-            if case.is_repeatable and self.agrees_with_other_spelling(case, prepared, actual, contents):
+            if case.is_repeatable and self.agrees_with_other_spelling(case, prepared, actual, contents, expected):
                 found = [difference for difference in found if difference[0] == "meta label"]
             elif case.row_ids and any(kind == "value" for kind, *_ in found):
                 return self.check_rows(case, prepared, actual, expected)
@@ -96,9 +98,12 @@ class Runner:
             self.mysql.require("SET optimizer_switch = @switch")
             yield "mysql-plan", f"{case.sql} /* {switch} */", result
 
-    def agrees_with_other_spelling(self, case, prepared, actual, contents):
+    def agrees_with_other_spelling(self, case, prepared, actual, contents, expected):
+        # Another spelling can have other types, so those count only if they differ in the original.
+        has_same_types = actual.columns and expected.columns and not any(compare.metadata(case, actual, expected))
         for name, sql, (other, other_contents) in self.other_answers(case, prepared):
-            found = [*compare.outcomes(case, actual, other), *compare.metadata(case, actual, other)]
+            types = [] if has_same_types else compare.metadata(case, actual, other)
+            found = [*compare.outcomes(case, actual, other), *types]
             found = [difference for difference in found if difference[0] != "meta label"]
             if actual.error == other.error:
                 found += compare.rows("contents", contents, other_contents)

@@ -4,7 +4,7 @@ import re
 import socket
 import uuid
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from mysql.connector import Error
 from mysql.connector.connection import MySQLConnection
@@ -32,6 +32,8 @@ class Result:
     warnings: int = 0
     error: int = 0
     message: str = ""
+    # The texts of the warnings that preparing the statement gave.
+    prepare_warnings: str = ""
 
     @property
     def refused_feature(self):
@@ -81,8 +83,10 @@ class Server:
                 return self.result(reply, reply.get("columns"), binary=False)
             statement = connection.cmd_stmt_prepare(PARAMETER.sub("?", sql).encode())
             try:
+                warnings = self.warning_texts() if statement["warning_count"] else ""
                 reply = connection.cmd_stmt_execute(statement["statement_id"], parameters, statement["parameters"])
-                return self.result(reply, reply[1] if isinstance(reply, tuple) else None, binary=True)
+                result = self.result(reply, reply[1] if isinstance(reply, tuple) else None, binary=True)
+                return replace(result, prepare_warnings=warnings)
             finally:
                 connection.cmd_stmt_close(statement["statement_id"])
         except Error as error:

@@ -119,6 +119,10 @@ UNMIXED = re.compile(
 )
 
 
+# Against its manual, MySQL does not close a cursor when an EXIT handler leaves an enclosing block. The next one would be open already.
+CLOSE_IF_OPEN = "BEGIN DECLARE CONTINUE HANDLER FOR 1326 DO 0; CLOSE r; END"
+
+
 class Procedure:
     """A random procedure with a variable `v0`, `v1`, … for each column `c0`, `c1`, … of table `t`."""
 
@@ -178,7 +182,7 @@ class Procedure:
             f"BEGIN DECLARE {counter} INT DEFAULT 0; {loop}; END",
             # Without DO, MySQL can pass the warning of an earlier statement to the new handler.
             f"DO 0; BEGIN {self.handler()} {body} END",
-            f"BEGIN {cursor}; OPEN r; {body} FETCH r INTO v{a}; END",
+            f"BEGIN {cursor}; {CLOSE_IF_OPEN}; OPEN r; {body} FETCH r INTO v{a}; END",
         ])  # fmt: skip
 
     def statements(self, depth):
