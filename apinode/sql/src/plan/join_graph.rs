@@ -157,6 +157,8 @@ impl Optimizer<'_> {
         while block.items.len() > INPUTS_MAX {
             let items = block.items.drain(..INPUTS_MAX).collect();
             let front = Block { items, conditions: Vec::new(), ..block };
+            // Further subqueries keep their order, so that the cost of the statement grows linearly with their number.
+            block.straight |= block.items.iter().all(|item| item.kind != JoinKind::Inner);
             block.items.insert(0, Item::inner(Node::Block(front).into()));
         }
         let keeps_order = block.keeps_order;
