@@ -335,7 +335,7 @@ impl Target<'_> {
                 }
                 valid.to_owned()
             }
-            Datum::Double(value) => double_text_within(*value, length),
+            Datum::Double(value) => self.double_text(*value, length),
             other => other.text(),
         };
         if let Err(error) = crate::collation::check_repertoire(&text, self.column, self.row) {
@@ -357,9 +357,17 @@ impl Target<'_> {
         self.fitted(text.into())
     }
 
+    /// A DOUBLE in a string column of this length.
+    fn double_text(&self, value: f64, length: usize) -> String {
+        /// In a TEXT or BLOB, a longer number gets an exponent. Unlike MySQL, this keeps all of its digits.
+        const PLAIN_MAX: usize = 22;
+        let width = if self.sql_type.is_long() { PLAIN_MAX.max(format!("{value:e}").len()) } else { length };
+        double_text_within(value, width.min(length))
+    }
+
     fn binary(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
         let mut bytes = match datum {
-            Datum::Double(value) => double_text_within(*value, length).into_bytes(),
+            Datum::Double(value) => self.double_text(*value, length).into_bytes(),
             other => other.clone().into_bytes(),
         };
         // With the right length, its characters would pass for floats.
