@@ -196,8 +196,8 @@ def spellings(family, case):
     if family == "names":
         same_label = r"(\(SELECT [^,]*\) AS (\w), .*\(SELECT [^,]*\) AS )\2\b"
         rewrite("mysql-defect", lambda sql: [re.sub(same_label, r"\1renamed", sql)])
-        # A key `a + a` is taken for the selected `a + t.a`, although USING gives `a` another table.
-        rewrite("mysql-defect", lambda sql: [re.sub(r"(USING .*ORDER BY \w \+ \w)\b", r"\1 + 0", sql)])
+        # A key such as `-a` is taken for the selected `-t.a`, although USING gives `a` another table.
+        rewrite("mysql-defect", lambda sql: [re.sub(r"(USING .*ORDER BY (-\w|\w [+%] \w))\b", r"\1 + 0", sql)])
     if family in RELATIONAL:
         # If a window is ordered by the argument, MIN or MAX of a date is its first value, even if that is NULL.
         extreme = r"\b(MIN|MAX)\((t\d+\.t)\) OVER"
@@ -208,6 +208,9 @@ def spellings(family, case):
         # An index lookup by a string of another collation can miss rows that the comparison accepts.
         table = r"\b([abcd] t\d+)\b( (USE|FORCE|IGNORE) [A-Z ]+\([^()]*\))*"
         rewrite("mysql-plan", lambda sql: [re.sub(table, r"\1 USE INDEX ()", sql)])
+    if family in RELATIONAL and " OVER " in case.sql:
+        # A frame before the current row is not empty if that row is a group of a constant table.
+        rewrite("mysql-plan", lambda sql: [re.sub(r"(WHERE t\d+\.id)( = \d+ GROUP BY)", r"\1 + 0\2", sql)])
     if "GROUP_CONCAT" in case.sql and not case.contents:
         # MySQL's GROUP_CONCAT sorts NULL as 0.
         first_key = r"(GROUP_CONCAT\([^()]* ORDER BY )(t\d+\.\w+)( DESC|)(?=,)"
