@@ -208,6 +208,12 @@ def spellings(family, case):
         # An index lookup by a string of another collation can miss rows that the comparison accepts.
         table = r"\b([abcd] t\d+)\b( (USE|FORCE|IGNORE) [A-Z ]+\([^()]*\))*"
         rewrite("mysql-plan", lambda sql: [re.sub(table, r"\1 USE INDEX ()", sql)])
+    if family in RELATIONAL:
+        # The lookup of a value or NULL in a UNION stops at its first row.
+        rewrite("mysql-plan", lambda sql: [re.sub(r" OR (t\d+\.\w+ IS NULL)\)", r" OR (\1) + 0)", sql)])
+        # A correlated subquery keeps the DISTINCT values of an earlier row, although it counts no rows.
+        of_no_rows = r"(\(SELECT (?:SUM|AVG|COUNT)\()DISTINCT ((?:(?!SELECT).)* HAVING COUNT\(\*\) < 1\))"
+        rewrite("mysql-defect", lambda sql: [re.sub(of_no_rows, r"\1\2", sql)])
     if family in RELATIONAL and " OVER " in case.sql:
         # A frame before the current row is not empty if that row is a group of a constant table.
         rewrite("mysql-plan", lambda sql: [re.sub(r"(WHERE t\d+\.id)( = \d+ GROUP BY)", r"\1 + 0\2", sql)])
