@@ -1,6 +1,6 @@
 //! Functional dependence: the columns whose values follow from the keys of GROUP BY.
 
-use std::{cell::Cell, collections::BTreeSet};
+use std::{borrow::Cow, cell::Cell, collections::BTreeSet};
 
 use super::{
     Select,
@@ -35,14 +35,14 @@ impl<'s> Determined<'s> {
 
     /// Adds the columns that are functionally dependent on those it has.
     fn close(&mut self, select: &Select) {
-        let filter = select.filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
-        self.add_not_null(&select.from, &select.from.items, filter, &|_| true);
+        let (items, filter) = simplify_outer_joins(select);
+        self.add_not_null(&select.from, &items, &filter, &|_| true);
         loop {
             let before = self.columns.len();
             select.from.sources.iter().for_each(|source| self.add_by_key(source));
-            self.add_inner_derived(&select.from, &select.from.items);
-            self.add_equal(filter);
-            self.add_outer_joined(&select.from, &select.from.items);
+            self.add_inner_derived(&select.from, &items);
+            self.add_equal(&filter);
+            self.add_outer_joined(&select.from, &items);
             if self.columns.len() == before {
                 return;
             }
@@ -57,21 +57,7 @@ impl<'s> Determined<'s> {
         conditions: &[Expr],
         restricts: &dyn Fn(usize) -> bool,
     ) {
-        for condition in conditions {
-            let operands = match condition.split_collated().0 {
-                Expr::Binary(operator, left, right)
-                    if operator.is_comparison() && *operator != Binary::NullSafeEqual =>
-                {
-                    vec![left, right]
-                }
-                Expr::In(of, _) | Expr::Between(of, _) | Expr::Like(of, ..) => vec![of],
-                Expr::Unary(Unary::Not, inner) if let Expr::Unary(Unary::IsNull, of) = &**inner => vec![of],
-                _ => Vec::new(),
-            };
-            self.not_null.extend(
-                operands.into_iter().filter_map(|operand| column(operand)).filter(|&at| restricts(at)),
-            );
-        }
+        self.not_null.extend(conditions.iter().flat_map(not_null_columns).filter(|&at| restricts(at)));
         for item in items {
             let Item::Left { items, on } = item else { continue };
             let mut inner = Vec::new();
@@ -169,6 +155,43 @@ impl<'s> Determined<'s> {
             }
         }
     }
+}
+
+/// The joins and the filter of a query, in which each outer join whose NULL rows the filter rejects is an inner join.
+fn simplify_outer_joins(select: &Select) -> (Cow<'_, [Item]>, Cow<'_, [Expr]>) {
+    let mut filter = Cow::Borrowed(select.filter.as_ref().map(Expr::conjuncts).unwrap_or_default());
+    let mut items = Cow::Borrowed(&select.from.items[..]);
+    let mut not_null: BTreeSet<usize> = filter.iter().flat_map(not_null_columns).collect();
+    let is_inner = |item: &Item, not_null: &BTreeSet<usize>| {
+        let mut is_rejected = false;
+        item.each_source(&mut |source| {
+            is_rejected |= not_null.range(select.from.sources[source].range()).next().is_some()
+        });
+        is_rejected && matches!(item, Item::Left { .. })
+    };
+    while let Some(position) = items.iter().position(|item| is_inner(item, &not_null))
+        && let Item::Left { items: inner, on } = items.to_mut().remove(position)
+    {
+        items.to_mut().splice(position..position, inner);
+        not_null.extend(on.iter().flat_map(not_null_columns));
+        filter.to_mut().extend(on);
+    }
+    (items, filter)
+}
+
+/// The columns that are not NULL if a condition holds.
+fn not_null_columns(condition: &Expr) -> impl Iterator<Item = usize> {
+    let operands = match condition.split_collated().0 {
+        Expr::Binary(operator, left, right)
+            if operator.is_comparison() && *operator != Binary::NullSafeEqual =>
+        {
+            vec![left, right]
+        }
+        Expr::In(of, _) | Expr::Between(of, _) | Expr::Like(of, ..) => vec![of],
+        Expr::Unary(Unary::Not, inner) if let Expr::Unary(Unary::IsNull, of) = &**inner => vec![of],
+        _ => Vec::new(),
+    };
+    operands.into_iter().filter_map(|operand| column(operand))
 }
 
 pub(super) fn column(expr: &Expr) -> Option<usize> {
