@@ -149,8 +149,9 @@ pub fn two_digit_year(year: i64) -> i64 {
 pub fn date_from_text(text: &[u8]) -> Option<Read<Fields>> {
     let mut cursor = Cursor(text.trim_ascii());
     let run = cursor.0.iter().take_while(|byte| byte.is_ascii_digit() || **byte == b'T').count();
-    // Without separators the fields have fixed widths, and the total length gives the width of the year.
-    let (year_width, width) = match cursor.0.get(run) {
+    // Without separators the fields have fixed widths, and the total length gives the width of the year. As in MySQL, a trailing
+    // space counts as a separator.
+    let (year_width, width) = match text.trim_ascii_start().get(run) {
         None | Some(b'.') => (if matches!(run, 4 | 8 | 14..) { 4 } else { 2 }, 2),
         Some(_) => (run, usize::MAX),
     };

@@ -52,7 +52,7 @@ pub enum Conversion {
     DateConstant,
     /// From a constant to the type of the column that it is compared with. A constant that does not convert stays as it is.
     ColumnConstant(SqlType),
-    /// From a JSON document to the SQL value of the scalar in it.
+    /// From a JSON document to the number in it, which stays text if it is in a string.
     JsonScalar,
     /// From a JSON document to the string in it; NULL, with a warning, if it holds anything else.
     JsonString,
@@ -131,7 +131,7 @@ impl Conversion {
             (Conversion::ColumnConstant(column), value) => {
                 column_constant(&value, column, context)?.unwrap_or(value)
             }
-            (Conversion::JsonScalar, value) => json::scalar(value),
+            (Conversion::JsonScalar, value) => json_number(value, context)?,
             (Conversion::JsonString, value) => match json::scalar(value) {
                 text @ Datum::Text(_) => text,
                 other => warn_truncated("CHAR", &other, context).map(|()| Datum::Null)?,
@@ -141,6 +141,19 @@ impl Conversion {
             (_, value) => value,
         })
     }
+}
+
+/// See [`Conversion::JsonScalar`]. Any other document warns, and converts by the numeric prefix of its text.
+fn json_number(document: Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
+    let scalar = json::scalar(document);
+    let Datum::Text(text) = &scalar else { return Ok(scalar) };
+    let (number, complete) = split_number(text);
+    if complete || text.trim_ascii().is_empty() {
+        return Ok(scalar);
+    }
+    context
+        .warn(codes::JSON_NOT_NUMBER, format!("Invalid JSON value for CAST to a number: '{text:.128}'"))?;
+    Ok(if number.is_empty() { "0" } else { number }.into())
 }
 
 /// The number that the bytes of a hexadecimal literal stand for; `None` past 64 bits.

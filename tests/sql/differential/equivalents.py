@@ -132,6 +132,16 @@ def ctes_as_tables(sql):
     return sql
 
 
+def with_own_recursion(sql):
+    """Gives the second table of a self-join of a recursive common table expression its own copy of that expression."""
+    if join := re.search(r"\b(r\d+) t\d+ [A-Z_ ]*JOIN (\1) t\d+\b", sql):
+        if definition := re.search(rf"\b{join[1]} \([^()]*\) AS (?=\()", sql):
+            end = closing(sql, definition.end())
+            copy = re.sub(rf"\b{join[1]}\b", "copy", sql[definition.start() : end])
+            return f"{sql[:end]}, {copy}{sql[end : join.start(2)]}copy{sql[join.end(2) :]}"
+    return sql
+
+
 def as_datetime_string(match):
     return f"{match[1]}'{match[2]}{match[3] or ' 00:00:00'}'"
 
@@ -192,7 +202,7 @@ def spellings(family, case):
         rewrite("mysql-function-defect", lambda sql: [re.sub(r"TIMESTAMP\((c_\w+),", r"TIMESTAMP(TIMESTAMP(\1),", sql)])
     if family in ("ctes", "views"):
         # Several references to one materialized table can disturb each other.
-        rewrite("mysql-defect", lambda sql: [ctes_as_tables(sql)])
+        rewrite("mysql-defect", lambda sql: [ctes_as_tables(sql), with_own_recursion(sql)])
     if family == "names":
         same_label = r"(\(SELECT [^,]*\) AS (\w), .*\(SELECT [^,]*\) AS )\2\b"
         rewrite("mysql-defect", lambda sql: [re.sub(same_label, r"\1renamed", sql)])
