@@ -10,9 +10,9 @@ use super::{
 };
 use crate::{
     bind::Answer,
-    budget::size,
+    budget::{Kept, size},
     expression::{GivenValue, Quantified, Set, set::decides},
-    plan::tree::{Apply, JoinKind, Plan, Subquery},
+    plan::tree::{Apply, JoinKind, Node, Plan, Subquery},
     value::Datum,
 };
 
@@ -114,13 +114,32 @@ async fn quantify<'e>(
     finished(flow, true).map(|()| result)
 }
 
-pub(super) fn open<'e>(input: Opened<'e>, apply: &'e Apply) -> Opened<'e> {
+pub(super) async fn open<'e>(
+    plan: &'e Plan,
+    apply: &'e Apply,
+    env: &mut Env<'e>,
+    demand: Demand,
+) -> Result<Opened<'e>, Halt> {
+    // Consecutive subqueries share one operator, because separate ones would each copy the values of all earlier ones. EXPLAIN
+    // needs separate ones to count their rows.
+    let mut chain = vec![apply];
+    while let Node::Apply(earlier) = &chain[chain.len() - 1].input.node
+        && !(is_lateral(apply) || is_lateral(earlier) || env.trace.is_some())
+    {
+        chain.push(earlier);
+    }
+    chain.reverse();
+    let input = super::open(&chain[0].input, env, demand).await?;
     let sorted = input.sorted;
-    let applied = Opened::new(async move |env, sink| match apply.kind {
-        JoinKind::Inner | JoinKind::Left => lateral(input, apply, env, sink).await,
-        _ => per_row(input, apply, env, sink).await,
+    let applied = Opened::new(async move |env, sink| match is_lateral(apply) {
+        true => lateral(input, apply, env, sink).await,
+        false => per_row(input, chain, plan.columns.len(), env, sink).await,
     });
-    applied.sorted(sorted)
+    Ok(applied.sorted(sorted))
+}
+
+fn is_lateral(apply: &Apply) -> bool {
+    matches!(apply.kind, JoinKind::Inner | JoinKind::Left)
 }
 
 fn set_arguments(apply: &Apply, values: &[Datum], env: &mut Env<'_>) {
@@ -186,51 +205,80 @@ pub(super) fn answer_kind(kind: &JoinKind) -> Answer {
     }
 }
 
-/// Computes one value for each row. Answers are remembered by their arguments while there is memory to spare.
+/// A subquery that yields one value for each row. Answers are remembered by their arguments while there is memory to spare.
+struct PerRow<'e> {
+    apply: &'e Apply,
+    known: KeyTable,
+    answers: Vec<Datum>,
+    memory: Kept,
+    arguments: Vec<Datum>,
+}
+
+impl<'e> PerRow<'e> {
+    fn new(apply: &'e Apply, env: &Env<'e>) -> PerRow<'e> {
+        let known = KeyTable::new(apply.arguments.len() + usize::from(comparison_of(apply).is_some()));
+        PerRow { apply, known, answers: Vec::new(), memory: env.context.keep(), arguments: Vec::new() }
+    }
+
+    /// Returns the value for a row, and whether the subquery had to run.
+    async fn value(&mut self, row: &[Datum], env: &mut Env<'e>) -> Result<(Datum, bool), Halt> {
+        let PerRow { apply, known, answers, memory, arguments } = self;
+        let comparison = comparison_of(apply);
+        let exprs = apply.arguments.iter().map(|(_, value)| value).chain(comparison.map(|test| &test.of));
+        arguments.clear();
+        evaluate_into(exprs, row, &env.context, arguments)?;
+        if let Some(number) = known.find(arguments) {
+            return Ok((answers[number].clone(), false));
+        }
+        set_arguments(apply, arguments, env);
+        let value = match (comparison, arguments.last()) {
+            (Some(comparison), Some(operand)) => quantify(&apply.subquery, operand, comparison, env).await?,
+            _ => value(&apply.subquery, answer_kind(&apply.kind), env).await?,
+        };
+        if !apply.varies && memory.more_to_spare(size(arguments) + value.bytes()) {
+            known.insert(arguments);
+            answers.push(value.clone());
+        }
+        env.pause().await?;
+        Ok((value, true))
+    }
+}
+
+fn comparison_of(apply: &Apply) -> Option<&Quantified> {
+    if let JoinKind::Quantified { comparison, .. } = &apply.kind { Some(comparison) } else { None }
+}
+
+/// Runs these subqueries in order for each row. Each one filters the row or appends a value to it.
 async fn per_row<'e>(
     input: Opened<'e>,
-    apply: &'e Apply,
+    chain: Vec<&'e Apply>,
+    width: usize,
     env: &mut Env<'e>,
     sink: &mut dyn Sink<'e>,
 ) -> Flow {
-    let comparison =
-        if let JoinKind::Quantified { comparison, .. } = &apply.kind { Some(&**comparison) } else { None };
-    let exprs =
-        apply.arguments.iter().map(|(_, value)| value).chain(comparison.map(|comparison| &comparison.of));
-    let (mut known, mut answers, mut memory) =
-        (KeyTable::new(exprs.clone().count()), Vec::<Datum>::new(), env.context.keep());
-    let is_filter = matches!(apply.kind, JoinKind::Semi | JoinKind::Anti);
-    let (mut output, mut arguments) =
-        (Output::new(apply.input.columns.len() + usize::from(!is_filter)), Vec::new());
+    let mut chain: Vec<PerRow<'e>> = chain.into_iter().map(|apply| PerRow::new(apply, env)).collect();
+    let (mut output, mut row) = (Output::new(width), Vec::with_capacity(width));
     input
         .each(env, async |env, mut batch| {
             for index in 0..batch.len() {
-                arguments.clear();
-                evaluate_into(exprs.clone(), batch.row(index), &env.context, &mut arguments)?;
-                let remembered = known.find(&arguments).map(|number| answers[number].clone());
-                let is_new = remembered.is_none();
-                let value = match remembered {
-                    Some(value) => value,
-                    None => {
-                        set_arguments(apply, &arguments, env);
-                        match (comparison, arguments.last()) {
-                            (Some(comparison), Some(operand)) => {
-                                quantify(&apply.subquery, operand, comparison, env).await?
-                            }
-                            _ => value(&apply.subquery, answer_kind(&apply.kind), env).await?,
-                        }
+                row.clear();
+                row.extend(batch.row_mut(index).iter_mut().map(std::mem::take));
+                let (mut is_kept, mut is_expensive) = (true, false);
+                for subquery in &mut chain {
+                    let (value, has_run) = subquery.value(&row, env).await?;
+                    is_expensive |= has_run;
+                    match subquery.apply.kind {
+                        JoinKind::Semi => is_kept = value == true.into(),
+                        JoinKind::Anti => is_kept = value != true.into(),
+                        _ => row.push(value),
                     }
-                };
-                if is_new && !apply.varies && memory.more_to_spare(size(&arguments) + value.bytes()) {
-                    known.insert(&arguments);
-                    answers.push(value.clone());
+                    if !is_kept {
+                        break;
+                    }
                 }
-                let is_kept = !is_filter || (value == true.into()) == (apply.kind == JoinKind::Semi);
-                let row =
-                    batch.row_mut(index).iter_mut().map(std::mem::take).chain((!is_filter).then_some(value));
-                if is_kept && output.push(row) || is_new {
-                    output.pass(env, sink).await?;
-                    env.pause().await?;
+                // A LIMIT should be able to stop after an expensive row.
+                if is_kept && output.push(row.drain(..)) || is_expensive {
+                    output.flush(env, sink).await?;
                 }
             }
             output.flush(env, sink).await

@@ -334,7 +334,7 @@ fn open<'a, 'e>(
                 window::open(open(input, env, demand).await?, windows)
             }
             Node::Join(join) => Box::pin(join::open(plan, join, env, demand)).await?,
-            Node::Apply(apply) => apply::open(open(&apply.input, env, demand).await?, apply),
+            Node::Apply(apply) => Box::pin(apply::open(plan, apply, env, demand)).await?,
             Node::Recursive(recursive) => recursive::open(recursive),
             Node::Scan(_) | Node::Block(_) => unreachable!("a scan is open by now, and blocks are replaced"),
         };

@@ -17,7 +17,8 @@ pub(super) fn resolve_exactly(plan: Plan, columns: &[ColumnId]) -> Result<Plan, 
     if plan.columns == columns {
         return Ok(plan);
     }
-    let value = |id: &ColumnId| Ok((*id, Expr::Column(position(&plan.columns, *id)?, SqlType::Null)));
+    let positions = Positions::of(&plan.columns);
+    let value = |id: &ColumnId| Ok((*id, Expr::Column(positions.get(*id)?, SqlType::Null)));
     let exprs = columns.iter().map(value).collect::<Result<_, SqlError>>()?;
     Ok(Plan {
         rows: plan.rows,
@@ -27,8 +28,8 @@ pub(super) fn resolve_exactly(plan: Plan, columns: &[ColumnId]) -> Result<Plan, 
 }
 
 fn distinct(mut columns: Vec<ColumnId>) -> Vec<ColumnId> {
-    let mut seen = std::collections::BTreeSet::new();
-    columns.retain(|id| seen.insert(*id));
+    let (positions, mut next) = (Positions::of(&columns), 0..);
+    columns.retain(|id| positions.find(*id) == next.next());
     columns
 }
 
@@ -36,21 +37,59 @@ fn missing(id: ColumnId) -> SqlError {
     SqlError::new(codes::INTERNAL, format!("the plan reads column {id} where it is not available"))
 }
 
-fn position(columns: &[ColumnId], id: ColumnId) -> Result<usize, SqlError> {
-    columns.iter().position(|column| *column == id).ok_or_else(|| missing(id))
+/// The first position of each ID in a list of columns. A statement's IDs are dense, so an array serves as the map.
+struct Positions {
+    least: ColumnId,
+    by_id: Vec<Option<u32>>,
 }
 
-fn place(expr: &mut Expr, columns: &[ColumnId]) -> Result<(), SqlError> {
-    let mut last = 0;
-    if !all_columns(expr, |id| {
-        last = id;
-        columns.contains(&id)
-    }) {
-        return Err(missing(last));
+impl Positions {
+    fn of(columns: &[ColumnId]) -> Positions {
+        let (mut least, mut end) = (UNREAD, 0);
+        for &id in columns {
+            if id != UNREAD {
+                (least, end) = (least.min(id), end.max(id + 1));
+            }
+        }
+        let mut by_id = vec![None; end.saturating_sub(least)];
+        for (position, &id) in columns.iter().enumerate() {
+            if id != UNREAD {
+                by_id[id - least].get_or_insert(position as u32);
+            }
+        }
+        Positions { least, by_id }
     }
-    *expr =
-        expr.with_columns(&|id, sql_type| Expr::Column(position(columns, id).unwrap_or_default(), sql_type));
-    Ok(())
+
+    fn find(&self, id: ColumnId) -> Option<usize> {
+        Some((*self.by_id.get(id.checked_sub(self.least)?)?)? as usize)
+    }
+
+    fn get(&self, id: ColumnId) -> Result<usize, SqlError> {
+        self.find(id).ok_or_else(|| missing(id))
+    }
+
+    fn contains(&self, id: ColumnId) -> bool {
+        self.find(id).is_some()
+    }
+
+    /// Replaces the IDs in an expression by their positions.
+    fn place(&self, expr: &mut Expr) -> Result<(), SqlError> {
+        let mut last = 0;
+        if !all_columns(expr, |id| {
+            last = id;
+            self.contains(id)
+        }) {
+            return Err(missing(last));
+        }
+        *expr = expr.with_columns(&|id, sql_type| Expr::Column(self.find(id).unwrap_or_default(), sql_type));
+        Ok(())
+    }
+}
+
+/// Separates the columns that `input` defines from the others.
+fn split_by_input(mut columns: Vec<ColumnId>, input: &Plan) -> (Vec<ColumnId>, Vec<ColumnId>) {
+    let defined = Positions::of(&Vec::from_iter(input.defined()));
+    (columns.extract_if(.., |id| defined.contains(*id)).collect(), columns)
 }
 
 fn in_place(plan: &mut Plan, resolved: impl FnOnce(Plan) -> Result<Plan, SqlError>) -> Result<(), SqlError> {
@@ -69,7 +108,8 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
     };
     let wanted = with_assignments.as_deref().unwrap_or(wanted);
     if let Node::Project { input, exprs } = &mut plan.node {
-        exprs.retain(|(id, _)| wanted.contains(id));
+        let is_wanted = Positions::of(wanted);
+        exprs.retain(|(id, _)| is_wanted.contains(*id));
         if exprs.is_empty() {
             return resolve(std::mem::replace(input, Node::Single.into()), wanted);
         }
@@ -93,7 +133,8 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
         Node::Apply(apply) => apply.kind.result().into_iter().collect(),
         _ => Vec::new(),
     };
-    let mut needed: Vec<ColumnId> = wanted.iter().copied().filter(|id| !own.contains(id)).collect();
+    let (mut needed, is_own) = (wanted.to_vec(), Positions::of(&own));
+    needed.retain(|id| !is_own.contains(*id));
     plan.each_own_expr(&mut |expr| expr.each_column(&mut |id| needed.push(id)));
     let needed = distinct(needed);
     match &mut plan.node {
@@ -106,8 +147,8 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
             plan.columns = wanted.to_vec();
         }
         Node::Union { inputs } => {
-            let positions =
-                wanted.iter().map(|id| position(&plan.columns, *id)).collect::<Result<Vec<_>, _>>()?;
+            let positions = Positions::of(&plan.columns);
+            let positions = wanted.iter().map(|id| positions.get(*id)).collect::<Result<Vec<_>, _>>()?;
             for (input, ids) in inputs {
                 *ids = positions.iter().map(|at| ids[*at]).collect();
                 in_place(input, |input| resolve_exactly(input, ids))?;
@@ -146,8 +187,8 @@ fn resolve_unary(
             .map(|id| (*id, computed.remove(id).unwrap_or(Expr::Column(*id, SqlType::Null))))
             .collect();
     }
-    let mut placed = Ok(());
-    plan.each_own_expr(&mut |expr| placed = placed.clone().and(place(expr, &columns)));
+    let (positions, mut placed) = (Positions::of(&columns), Ok(()));
+    plan.each_own_expr(&mut |expr| placed = placed.clone().and(positions.place(expr)));
     plan.columns = match &plan.node {
         Node::Project { .. } => wanted.to_vec(),
         Node::Aggregate(aggregation) => aggregation.ids.clone(),
@@ -161,43 +202,44 @@ fn resolve_scan(scan: &mut Scan, wanted: &[ColumnId]) -> Result<(), SqlError> {
     scan.filter.iter().for_each(|filter| filter.each_column(&mut |column| read.push(column)));
     read.sort_unstable();
     read.dedup();
+    let positions = Positions::of(&read);
     let output = |id: &ColumnId| match scan.column(*id) {
-        Some(column) => position(&read, column),
+        Some(column) => positions.get(column),
         None if *id == scan.key_column() => Ok(read.len()),
         None => Err(missing(*id)),
     };
     scan.output = wanted.iter().map(output).collect::<Result<_, _>>()?;
     scan.conditions = scan.filter.as_ref().map(Expr::conjuncts).unwrap_or_default().to_vec();
-    scan.conditions.iter_mut().try_for_each(|condition| place(condition, &read))?;
+    scan.conditions.iter_mut().try_for_each(|condition| positions.place(condition))?;
     scan.read = read.into_iter().map(|column| column as u16).collect();
     Ok(())
 }
 
 fn resolve_join(join: &mut Join, wanted: &[ColumnId], needed: Vec<ColumnId>) -> Result<(), SqlError> {
-    let of_right = join.inputs[1].defined();
-    let (right, left): (Vec<_>, Vec<_>) = needed.into_iter().partition(|id| of_right.contains(id));
+    let (right, left) = split_by_input(needed, &join.inputs[1]);
     for (side, (input, needed)) in join.inputs.iter_mut().zip([left, right]).enumerate() {
         in_place(input, |input| resolve(input, &needed))?;
-        join.keys.iter_mut().try_for_each(|key| place(&mut key.sides[side], &input.columns))?;
+        let positions = Positions::of(&input.columns);
+        join.keys.iter_mut().try_for_each(|key| positions.place(&mut key.sides[side]))?;
     }
-    let all = join.inputs.iter().flat_map(|input| &input.columns).copied().chain(join.kind.result());
-    let all: Vec<ColumnId> = all.collect();
-    join.on.iter_mut().try_for_each(|condition| place(condition, &all))?;
-    join.output = wanted.iter().map(|id| position(&all, *id)).collect::<Result<_, _>>()?;
+    let [left, right] = &join.inputs;
+    let all = Positions::of(&[&left.columns, &right.columns, join.kind.result().as_slice()].concat());
+    join.on.iter_mut().try_for_each(|condition| all.place(condition))?;
+    join.output = wanted.iter().map(|id| all.get(*id)).collect::<Result<_, _>>()?;
     Ok(())
 }
 
 /// Returns its columns: the input's, followed by the subquery's or by the answer.
 fn resolve_apply(apply: &mut Apply, needed: Vec<ColumnId>) -> Result<Vec<ColumnId>, SqlError> {
-    let of_subquery = apply.subquery.defined();
-    let (mut inner, outer): (Vec<_>, Vec<_>) = needed.into_iter().partition(|id| of_subquery.contains(id));
+    let (mut inner, outer) = split_by_input(needed, &apply.subquery);
     in_place(&mut apply.input, |input| resolve(input, &outer))?;
     let columns = &apply.input.columns;
-    apply.arguments.iter_mut().try_for_each(|(_, value)| place(value, columns))?;
+    let positions = Positions::of(columns);
+    apply.arguments.iter_mut().try_for_each(|(_, value)| positions.place(value))?;
     match &mut apply.kind {
         JoinKind::Scalar { value } => inner = vec![*value],
         JoinKind::Quantified { value, comparison, .. } => {
-            place(&mut comparison.of, columns)?;
+            positions.place(&mut comparison.of)?;
             inner = vec![*value];
         }
         _ => {}
