@@ -546,9 +546,9 @@ codes! {
     ACTION_ON_GENERATED = 3104, "HY000";
     /// The text is not valid JSON.
     INVALID_JSON = 3140, "22032";
-    /// A JSON value is used as a number, but is none.
+    /// A JSON value is used as a number, a date or a time, but is none.
     #[doc(hidden)]
-    JSON_NOT_NUMBER = 3156, "22018";
+    JSON_CAST = 3156, "22018";
     /// The value of `time_zone` is not a known zone or a valid offset.
     UNKNOWN_TIME_ZONE = 1298, "HY000";
     /// UNCOMPRESS cannot read its argument.

@@ -134,7 +134,7 @@ impl Conversion {
             (Conversion::JsonScalar, value) => json_number(value, context)?,
             (Conversion::JsonString, value) => match json::scalar(value) {
                 text @ Datum::Text(_) => text,
-                other => warn_truncated("CHAR", &other, context).map(|()| Datum::Null)?,
+                other => warn_json("a date or time", &other, context).map(|()| Datum::Null)?,
             },
             (Conversion::JsonKey(from), value) => Datum::Binary(json::sort_key(&value, from)),
             (Conversion::Store(to), value) => super::store::as_stored(&value, to, context)?,
@@ -151,9 +151,14 @@ fn json_number(document: Datum, context: &Context<'_>) -> Result<Datum, SqlError
     if complete || text.trim_ascii().is_empty() {
         return Ok(scalar);
     }
+    warn_json("a number", &scalar, context)?;
+    // As a YEAR, the text "0" would be 2000.
+    Ok(if number.is_empty() { Datum::Int(0) } else { number.into() })
+}
+
+fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> Result<(), SqlError> {
     context
-        .warn(codes::JSON_NOT_NUMBER, format!("Invalid JSON value for CAST to a number: '{text:.128}'"))?;
-    Ok(if number.is_empty() { "0" } else { number }.into())
+        .warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to {wanted}: '{:.128}'", value.text()))
 }
 
 /// The number that the bytes of a hexadecimal literal stand for; `None` past 64 bits.

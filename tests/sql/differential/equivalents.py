@@ -194,7 +194,6 @@ def spellings(family, case):
         # In a derived table, a NULL on the right matches the last value of a NOT NULL column on the left.
         # Under an outer join, (SELECT 9 EXCEPT SELECT 3) can have no rows where (SELECT 9) has one.
         rewrite("mysql-defect", lambda sql: [nullable_set_operations(sql)])
-    if family == "subqueries":
         # The lookup in a materialized subquery of integers rounds 0.25 to 0.
         rewrite("mysql-defect", lambda sql: [re.sub(r"\.d (NOT )?IN \(SELECT t\d+\.\w+", r"\g<0> + 0.000", sql)])
     if case.feature == "TIMESTAMP":
@@ -214,11 +213,9 @@ def spellings(family, case):
         rewrite("mysql-defect", lambda sql: [re.sub(extreme, r"\1(COALESCE(\2)) OVER", sql)])
         # An index lookup rounds an average of 1.5 to 2, also in a derived table.
         rewrite("mysql-plan", lambda sql: [re.sub(r"(t\d+\.\w+)( (=|<=>) \(SELECT AVG)", r"\1 + 0\2", sql)])
-    if family in RELATIONAL:
         # An index lookup by a string of another collation can miss rows that the comparison accepts.
         table = r"\b([abcd] t\d+)\b( (USE|FORCE|IGNORE) [A-Z ]+\([^()]*\))*"
         rewrite("mysql-plan", lambda sql: [re.sub(table, r"\1 USE INDEX ()", sql)])
-    if family in RELATIONAL:
         # The lookup of a value or NULL in a UNION stops at its first row.
         rewrite("mysql-plan", lambda sql: [re.sub(r" OR (t\d+\.\w+ IS NULL)\)", r" OR (\1) + 0)", sql)])
         # A correlated subquery keeps the DISTINCT values of an earlier row, although it counts no rows.
