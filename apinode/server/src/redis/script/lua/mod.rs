@@ -64,7 +64,7 @@ impl Interpreter {
         native.add("check", |call| call.run.check())?;
         native.add("expect_growth", |call| call.run.expect(call.lua, call.number(1)? as usize))?;
         native.add("caught", errors::caught)?;
-        native.add("describe", errors::describe)?;
+        native.add_handler("describe", errors::describe)?;
         native.add("find_pattern", |call| strings::find(call, false))?;
         native.add("compile", load_string)?;
         let sandbox = compile(&lua, include_bytes!("sandbox.lua"), "=sandbox", lua.globals())?;
@@ -165,5 +165,41 @@ fn load_string(call: &Call<'_>) -> Result<mlua::MultiValue> {
         Ok(function) => call.lua.pack_multi(function),
         Err(Error::SyntaxError { message, .. }) => call.lua.pack_multi((Value::Nil, message)),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::{Arc, Mutex};
+
+    use super::super::limits::Signal;
+    use super::super::pool::Link;
+    use super::*;
+
+    #[test]
+    fn a_stopped_script_calls_its_error_handler_once() {
+        let (interpreter, calls) = (Interpreter::new().unwrap(), Rc::new(Cell::new(0)));
+        let counted = calls.clone();
+        let count = move |_: &Lua, _: &mlua::debug::Debug<'_>| {
+            counted.set(counted.get() + 1);
+            Ok(VmState::Continue)
+        };
+        interpreter.lua.set_global_hook(HookTriggers::ON_CALLS, count).unwrap();
+        let (memory, signal) =
+            (|| Reservation::new(own_account(), Purpose::Scripts), Arc::new(Signal::new()));
+        // Without channels, the first command stops the script.
+        let link = Link {
+            channels: None,
+            signal: signal.clone(),
+            memory: Arc::new(Mutex::new(memory())),
+            headroom: 0,
+        };
+        let input =
+            Input { keys: Vec::new(), arguments: Vec::new(), protocol: Default::default(), memory: memory() };
+        let script = Arc::new(Script::parse(b"return redis.call('PING')").ok().unwrap());
+        let _ = interpreter.run(Job { script, input: Some(input), link });
+        assert!(signal.get().is_some());
+        assert!((3..20).contains(&calls.get()), "{} calls", calls.get());
     }
 }

@@ -184,16 +184,32 @@ impl<'a> Library<'a> {
     }
 
     fn add_boxed(&self, name: &'static str, body: Body) -> Result<()> {
-        let function = self.lua.create_function(move |lua, args| {
-            let run = Run::current(lua)?;
-            run.check_heap(lua)?;
-            // Otherwise `pcall` could catch a panic, and the script would go on to commit.
-            catch(|| body(&Call { lua, run: &run, name, args }))
-                .map_err(|_| run.abort(Abort::Panicked))?
-                .map_err(|error| run.note(error))
-        })?;
+        self.table.raw_set(name, self.lua.create_function(move |lua, args| invoke(lua, name, &*body, args))?)
+    }
+
+    /// Adds a handler for `xpcall`, which returns nothing instead of failing. Lua passes the error of a handler to the same
+    /// handler, 200 levels deep, and the handler of a script that has been stopped would fail at each level.
+    pub fn add_handler(&self, name: &'static str, body: fn(&Call<'_>) -> Result<Value>) -> Result<()> {
+        let body = move |call: &Call<'_>| body(call)?.into_lua_multi(call.lua);
+        let function = self
+            .lua
+            .create_function(move |lua, args| Ok(invoke(lua, name, &body, args).unwrap_or_default()))?;
         self.table.raw_set(name, function)
     }
+}
+
+fn invoke(
+    lua: &Lua,
+    name: &'static str,
+    body: &dyn Fn(&Call<'_>) -> Result<MultiValue>,
+    args: MultiValue,
+) -> Result<MultiValue> {
+    let run = Run::current(lua)?;
+    run.check_heap(lua)?;
+    // Otherwise `pcall` could catch a panic, and the script would go on to commit.
+    catch(|| body(&Call { lua, run: &run, name, args }))
+        .map_err(|_| run.abort(Abort::Panicked))?
+        .map_err(|error| run.note(error))
 }
 
 type Body = Box<dyn Fn(&Call<'_>) -> Result<MultiValue>>;
