@@ -83,22 +83,53 @@ pub fn round(at: i64, digits: u8) -> i64 {
 
 /// `2024-02-29`.
 pub fn date_text(days: i32) -> String {
+    let mut text = Vec::with_capacity(10);
+    put_date(days, &mut text);
+    String::from_utf8(text).expect("a date is ASCII")
+}
+
+/// Appends [`date_text`].
+#[doc(hidden)]
+pub fn put_date(days: i32, out: &mut Vec<u8>) {
     let (year, month, day) = civil(days);
-    format!("{year:04}-{month:02}-{day:02}")
+    match year {
+        0..=9999 => out.extend_from_slice([two_digits(year / 100), two_digits(year % 100)].as_flattened()),
+        // Other frontends can store days that are out of range.
+        _ => out.extend_from_slice(format!("{year:04}").as_bytes()),
+    }
+    out.extend_from_slice([after(b'-', month), after(b'-', day)].as_flattened());
+}
+
+/// Appends [`date_time_text`].
+#[doc(hidden)]
+pub fn put_date_time(at: i64, digits: u8, out: &mut Vec<u8>) {
+    let (days, micros) = split(at);
+    let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);
+    put_date(days, out);
+    let clock = [after(b' ', seconds / 3600), after(b':', seconds / 60 % 60), after(b':', seconds % 60)];
+    out.extend_from_slice(clock.as_flattened());
+    if digits > 0 {
+        let fraction = [fraction / 10_000, fraction / 100 % 100, fraction % 100].map(two_digits);
+        out.push(b'.');
+        out.extend_from_slice(&fraction.as_flattened()[..usize::from(digits.min(6))]);
+    }
+}
+
+/// The digits of a number below 100.
+fn two_digits(number: i64) -> [u8; 2] {
+    [b'0' + number as u8 / 10, b'0' + number as u8 % 10]
+}
+
+fn after(separator: u8, number: i64) -> [u8; 3] {
+    let [tens, ones] = two_digits(number);
+    [separator, tens, ones]
 }
 
 /// `2024-02-29 12:00:00`, with so many digits of a second.
 pub fn date_time_text(at: i64, digits: u8) -> String {
-    let (days, micros) = split(at);
-    let seconds = micros / 1_000_000;
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    let mut text = format!("{} {hour:02}:{minute:02}:{second:02}", date_text(days));
-    if digits > 0 {
-        let fraction = format!("{:06}", micros % 1_000_000);
-        text.push('.');
-        text.push_str(&fraction[..usize::from(digits.min(6))]);
-    }
-    text
+    let mut text = Vec::with_capacity(26);
+    put_date_time(at, digits, &mut text);
+    String::from_utf8(text).expect("a time is ASCII")
 }
 
 /// Reads a day, maybe with the time: `2024-2-29`, `24-02-29T1:02:03.5`, `20240229010203`; any punctuation stands between the

@@ -18,7 +18,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
-pub use self::collator::{Collator, Strength};
+pub use self::collator::{Collator, Strength, bytes_prefix};
 pub use self::repertoire::{LATIN1_HIGH, Repertoire};
 use crate::format::ClusterVersion;
 

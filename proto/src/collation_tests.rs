@@ -12,6 +12,13 @@ fn near_text() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
+    fn a_prefix_is_the_start_of_the_sort_key(text in "[aZl \t\x01_]{0,10}[·é\u{301}😀 b]{0,3}") {
+        for collator in Collator::ALL {
+            prop_assert_eq!(collator.sort_key_prefix(&text, &mut vec![1]), bytes_prefix(&collator.sort_key(&text)), "{:?}", collator);
+        }
+    }
+
+    #[test]
     fn padded_collations_compare_as_texts_of_equal_length(
         a in "[\\x00\\x1f !A\u{4e00}]{0,4}",
         b in "[\\x00\\x1f !A\u{4e00}]{0,4}",

@@ -109,24 +109,62 @@ impl<'a> RowRef<'a> {
     #[doc(hidden)]
     #[inline]
     pub fn visit(&self, mut visit: impl FnMut(u16, ValueRef<'a>)) -> Result<(), Malformed> {
-        let mut variable = Reader::new(&self.body[self.layout.variable_start..], "row");
+        let mut variable = self.variable_part();
         for (index, (column, place)) in (0..).zip(self.schema.columns.iter().zip(&self.layout.places)) {
-            match *place {
-                Place::Fixed { bit, offset, width } if !is_null(self.body, bit) => {
-                    visit(index, column.column_type.read_fixed(&self.body[offset..offset + width])?);
-                }
-                Place::Variable { bit, .. } => {
-                    let length = variable.varint()?;
-                    let bytes = variable.bytes(length as usize)?;
-                    match is_null(self.body, bit) {
-                        true => visit(index, self.get(index)?),
-                        false => visit(index, variable_value(column.column_type, bytes)?),
-                    }
-                }
-                _ => visit(index, self.get(index)?),
-            }
+            visit(index, self.next_value(index, column.column_type, Some(place), &mut variable)?);
         }
         self.later_columns().try_for_each(|index| self.get(index).map(|value| visit(index, value)))
+    }
+
+    /// The value of every column, in one pass over the row. Those after an error are meaningless.
+    #[doc(hidden)]
+    #[inline]
+    pub fn iter(self) -> impl ExactSizeIterator<Item = Result<ValueRef<'a>, Malformed>> {
+        let mut variable = self.variable_part();
+        self.schema.columns.iter().enumerate().map(move |(index, column)| {
+            self.next_value(index as u16, column.column_type, self.layout.places.get(index), &mut variable)
+        })
+    }
+
+    /// Fails if [`RowRef::get`] would fail for some column. Integers outside the key need no reading for this.
+    ///
+    /// # Errors
+    /// As [`RowRef::get`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_readable(&self) -> Result<(), Malformed> {
+        let mut variable = self.variable_part();
+        for &index in &self.layout.restricted {
+            let place = self.layout.places.get(usize::from(index));
+            self.next_value(index, self.column_type(index), place, &mut variable)?;
+        }
+        self.schema.primary_key.iter().try_for_each(|&index| self.get(index).map(drop))
+    }
+
+    fn variable_part(&self) -> Reader<'a> {
+        Reader::new(&self.body[self.layout.variable_start..], "row")
+    }
+
+    /// Like [`RowRef::get`], if `variable` has passed all variable-width columns before this one.
+    #[inline(always)]
+    fn next_value(
+        &self,
+        index: u16,
+        column_type: ColumnType,
+        place: Option<&Place>,
+        variable: &mut Reader<'a>,
+    ) -> Result<ValueRef<'a>, Malformed> {
+        match place {
+            Some(&Place::Fixed { bit, offset, width }) if !is_null(self.body, bit) => {
+                column_type.read_fixed(&self.body[offset..offset + width])
+            }
+            Some(&Place::Variable { bit, .. }) => {
+                let length = variable.varint()?;
+                let bytes = variable.bytes(length as usize)?;
+                if is_null(self.body, bit) { self.get(index) } else { variable_value(column_type, bytes) }
+            }
+            _ => self.get(index),
+        }
     }
 
     /// The columns that it lacks, as they were added later.
@@ -183,7 +221,7 @@ impl<'a> RowRef<'a> {
     /// If there is no such version, or the row is malformed.
     pub fn encode_as_of(&self, version: u32, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let layout = self.schema.layout(version).ok_or(Malformed("row: unknown version of the schema"))?;
-        encode_layout(self.schema, layout, |column| self.value(column), out)
+        encode_layout(self.schema, layout, 0..layout.places.len() as u16, |column| self.value(column), out)
     }
 
     /// The values of all columns.
@@ -388,22 +426,48 @@ pub fn encode_body_with<'v>(
     value_of: impl FnMut(u16) -> Result<ValueRef<'v>, Refusal>,
     out: &mut Vec<u8>,
 ) -> Result<(), Refusal> {
-    encode_layout(schema, schema.newest_layout(), value_of, out)
+    encode_columns_with(schema, 0..schema.columns.len() as u16, value_of, out)
+}
+
+/// Like [`encode_body_with`], for some columns in ascending order. Each other column outside the key must have an
+/// [`integer_offset`], and is left as 0.
+///
+/// # Errors
+/// As [`encode_body_with`].
+#[doc(hidden)]
+pub fn encode_columns_with<'v>(
+    schema: &Schema,
+    columns: impl Iterator<Item = u16>,
+    value_of: impl FnMut(u16) -> Result<ValueRef<'v>, Refusal>,
+    out: &mut Vec<u8>,
+) -> Result<(), Refusal> {
+    encode_layout(schema, schema.newest_layout(), columns, value_of, out)
+}
+
+/// Where a body of the newest layout has the little-endian value of an integer column that cannot be NULL.
+#[doc(hidden)]
+pub fn integer_offset(schema: &Schema, column: u16) -> Option<usize> {
+    let (index, places) = (usize::from(column), &schema.newest_layout().places);
+    let (column, &Place::Fixed { offset, .. }) = (&schema.columns[index], places.get(index)?) else {
+        return None;
+    };
+    (!column.nullable && matches!(column.column_type.family(), Family::Int | Family::UInt)).then_some(offset)
 }
 
 fn encode_layout<'v>(
     schema: &Schema,
     layout: &Layout,
+    columns: impl Iterator<Item = u16>,
     mut value_of: impl FnMut(u16) -> Result<ValueRef<'v>, Refusal>,
     out: &mut Vec<u8>,
 ) -> Result<(), Refusal> {
     let start = out.len();
     out.resize(start + layout.variable_start, 0);
-    for (index, (column, place)) in schema.columns.iter().zip(&layout.places).enumerate() {
+    for index in columns {
+        let (column, place) = (&schema.columns[usize::from(index)], &layout.places[usize::from(index)]);
         if let Place::Key(_) = place {
             continue;
         }
-        let index = index as u16;
         let fitted = value_of(index).and_then(|value| column.fit(value).map_err(Refusal::of_column(index)));
         let value = match fitted {
             Ok(value) => value,

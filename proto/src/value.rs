@@ -46,11 +46,11 @@ pub type Value = ValueRef<'static>;
 const TAG_NULL: u8 = 0;
 const TAG_FALSE: u8 = 1;
 const TAG_TRUE: u8 = 2;
-const TAG_INT: u8 = 3;
-const TAG_UINT: u8 = 4;
+pub(crate) const TAG_INT: u8 = 3;
+pub(crate) const TAG_UINT: u8 = 4;
 const TAG_FLOAT: u8 = 5;
-const TAG_TEXT: u8 = 6;
-const TAG_BINARY: u8 = 7;
+pub(crate) const TAG_TEXT: u8 = 6;
+pub(crate) const TAG_BINARY: u8 = 7;
 
 impl<'a> ValueRef<'a> {
     /// The value with bytes of its own.

@@ -1,5 +1,7 @@
 //! What a step of a scan makes of the rows that it goes through: it gives them out, or groups of them (`twofold_proto::aggregate`).
 
+mod compiled;
+
 use std::collections::BTreeMap;
 
 use twofold_proto::{
@@ -14,6 +16,7 @@ use twofold_proto::{
     wire::{Malformed, Writer, put_block_with},
 };
 
+use self::compiled::Compiled;
 use crate::{
     arena::StoredRow,
     evaluate::{CurrentRow, append_deferred, append_scanned, holds},
@@ -43,6 +46,9 @@ pub struct Taken<'a, 'o> {
     start: usize,
     /// Whether the program reads only what stubs have, once that matters.
     stubs_suffice: Option<bool>,
+    /// Set at the second row, because a single row does not repay it.
+    compiled: Option<Compiled<'a>>,
+    has_looked: bool,
 }
 
 impl<'a, 'o> Taken<'a, 'o> {
@@ -72,6 +78,8 @@ impl<'a, 'o> Taken<'a, 'o> {
             out,
             start,
             stubs_suffice: None,
+            compiled: None,
+            has_looked: false,
         })
     }
 
@@ -131,7 +139,14 @@ impl<'a, 'o> Taken<'a, 'o> {
         if !current.is_live(now) {
             return Ok(());
         }
-        let holds = holds(&self.body.conditions, Some(current));
+        if std::mem::replace(&mut self.has_looked, true) && self.compiled.is_none() {
+            self.compiled = Some(Compiled::new(current.row.schema(), &self.body));
+        }
+        let compiled = self.compiled.as_ref();
+        let holds = match compiled.and_then(|compiled| compiled.holds(&current.row)) {
+            Some(holds) => Ok(holds),
+            None => holds(&self.body.conditions, Some(current)),
+        };
         if holds == Ok(false) {
             return Ok(());
         }
@@ -140,6 +155,9 @@ impl<'a, 'o> Taken<'a, 'o> {
         }
         before(self.out);
         put_block_with(self.out, |out| {
+            if holds.is_ok() && compiled.is_some_and(|compiled| compiled.append(&current.row, out)) {
+                return Ok(());
+            }
             match holds.and_then(|_| append_scanned(current, self.schema_version, &self.body, out)) {
                 Err(refusal) if refusal.code == ResultCode::RowTooBig && current.row.has_references() => {
                     append_deferred(current, out);

@@ -490,6 +490,11 @@ impl Session {
         self.number("foreign_key_checks") != Some(0)
     }
 
+    /// `query_shortcuts`.
+    pub(crate) fn takes_shortcuts(&self) -> bool {
+        self.number("query_shortcuts") != Some(0)
+    }
+
     /// `sql_safe_updates`.
     pub fn has_safe_updates(&self) -> bool {
         self.number("sql_safe_updates") == Some(1)

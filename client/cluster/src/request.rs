@@ -441,6 +441,17 @@ impl Results {
         Results { bytes: Vec::new(), slots: vec![Slot::Missing; operations] }
     }
 
+    /// These results, in their order.
+    pub(crate) fn of<'r>(results: impl ExactSizeIterator<Item = &'r [u8]> + Clone) -> Results {
+        let mut bytes = Vec::with_capacity(results.clone().map(<[u8]>::len).sum());
+        let append = |result: &[u8]| {
+            bytes.extend_from_slice(result);
+            Slot::Done { start: bytes.len() - result.len(), length: result.len() }
+        };
+        let slots = results.map(append).collect();
+        Results { bytes, slots }
+    }
+
     /// This failure, of so many operations.
     pub fn failed(operations: usize, failure: &Failure) -> Results {
         let slots = vec![Slot::Failed(Box::new(failure.clone())); operations];

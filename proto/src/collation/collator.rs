@@ -2,8 +2,15 @@
 
 use std::cmp::Ordering;
 
-use super::{Collation, Method, Repertoire, first_difference, levels};
+use super::{ASCII, Collation, Method, Repertoire, first_difference, levels};
 use crate::format::ClusterVersion;
+
+/// The first eight bytes as a big-endian number, padded with zeros.
+#[inline]
+pub fn bytes_prefix(bytes: &[u8]) -> u64 {
+    let padded = || std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
+    u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(padded))
+}
 
 /// The last level of the Unicode Collation Algorithm that a comparison considers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
@@ -126,6 +133,36 @@ impl Collator {
         let mut key = Vec::with_capacity(text.len() + 1 + 4 * self.strength as usize);
         self.put_sort_key(text, &mut key);
         key
+    }
+
+    /// The first bytes of a text's sort key as a big-endian number, padded with zeros. Texts with different numbers compare as
+    /// those do. `scratch` is a buffer for the whole key, which most ASCII text does not need.
+    #[inline]
+    pub fn sort_key_prefix(self, text: &str, scratch: &mut Vec<u8>) -> u64 {
+        // The ninth byte could continue a contraction, and the general collation would trim a trailing space.
+        if let Some(&[start @ .., ninth]) = text.as_bytes().first_chunk::<9>()
+            && start.is_ascii()
+            && ninth.is_ascii()
+        {
+            match self.base.method() {
+                Method::General if start[7] != b' ' => {
+                    return u64::from_be_bytes(start.map(|byte| byte.to_ascii_uppercase()));
+                }
+                Method::Primary
+                    if let codes = start.map(|byte| ASCII[usize::from(byte & 0x7f)])
+                        && !codes.contains(&0) =>
+                {
+                    return u64::from_be_bytes(codes);
+                }
+                _ => {}
+            }
+        }
+        if self.is_binary() {
+            return bytes_prefix(text.as_bytes());
+        }
+        scratch.clear();
+        self.put_sort_key(text, scratch);
+        bytes_prefix(scratch)
     }
 
     /// The part of a sort key that holds the primary weights.

@@ -1,7 +1,11 @@
 //! Fast reads of one column from many rows.
 
 use super::RowRef;
-use crate::schema::{Family, Place, Schema};
+use crate::{
+    schema::{Family, Place, Schema},
+    value::{TAG_BINARY, TAG_INT, TAG_TEXT, TAG_UINT},
+    wire::Writer,
+};
 
 /// The position of a column in rows of the schema's newest layout, computed once for a scan.
 ///
@@ -14,6 +18,8 @@ pub struct Accessor {
     /// The byte of the null bitmap that has the column's bit, and the mask of that bit.
     null: (u32, u8),
     position: Position,
+    /// The tag of the column's encoded values, if it has a position.
+    tag: u8,
 }
 
 /// The two most common types have variants of their own, which saves a second dispatch per value.
@@ -62,7 +68,13 @@ impl Accessor {
             Some(Place::Fixed { bit, .. } | Place::Variable { bit, .. }) => (*bit as u32 / 8, 1 << (bit % 8)),
             _ => (0, 0),
         };
-        Accessor { columns: places.len(), null, position: position.unwrap_or(Position::Other) }
+        let tag = match position.map(|_| type_of(column).family()) {
+            Some(Family::Int) => TAG_INT,
+            Some(Family::UInt) => TAG_UINT,
+            Some(Family::Text) => TAG_TEXT,
+            _ => TAG_BINARY,
+        };
+        Accessor { columns: places.len(), null, position: position.unwrap_or(Position::Other), tag }
     }
 
     /// The row's body, if it has the expected layout and the column is not NULL.
@@ -110,14 +122,39 @@ impl Accessor {
     pub fn bytes<'a>(&self, row: &RowRef<'a>) -> Option<&'a [u8]> {
         let Position::Variable { rank } = self.position else { return None };
         let body = self.body(row)?;
-        // Only lengths that take one byte.
-        let length_at =
-            |at: usize| body.get(at).filter(|length| **length < 0x80).map(|length| usize::from(*length));
+        // Only lengths that take one or two bytes.
+        let content_at = |at: usize| match *body.get(at..)? {
+            [length @ ..0x80, ..] => Some(at + 1..at + 1 + usize::from(length)),
+            [low, high @ ..0x80, ..] => {
+                Some(at + 2..at + 2 + (usize::from(low & 0x7f) | usize::from(high) << 7))
+            }
+            _ => None,
+        };
         let mut at = row.layout.variable_start;
         for _ in 0..rank {
-            at += 1 + length_at(at)?;
+            at = content_at(at)?.end;
         }
-        body.get(at + 1..at + 1 + length_at(at)?)
+        body.get(content_at(at)?)
+    }
+
+    /// Appends the value as [`ValueRef::encode`](crate::value::ValueRef::encode) does. Text is not validated again, so the row must
+    /// be a stored one.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn encode(&self, row: &RowRef<'_>, out: &mut Vec<u8>) -> Option<()> {
+        if let Position::Variable { .. } = self.position {
+            let bytes = self.bytes(row)?;
+            match bytes.len() {
+                length @ ..0x80 => out.put(&[self.tag, length as u8]),
+                length => out.put(&[self.tag, length as u8 | 0x80, (length >> 7) as u8]),
+            }
+            out.put(bytes);
+        } else {
+            let mut encoded = [self.tag; 9];
+            encoded[1..].copy_from_slice(&self.integer(row)?.to_le_bytes());
+            out.put(&encoded);
+        }
+        Some(())
     }
 }
 
@@ -156,7 +193,10 @@ mod tests {
             for (column, value) in values.iter().enumerate() {
                 let accessor = Accessor::new(&schema, column as u16);
                 prop_assert_eq!(accessor.integer(&row), value.as_integer().map(|value| value as i64));
-                prop_assert_eq!(accessor.bytes(&row), value.as_bytes().filter(|_| text.len() < 0x80));
+                prop_assert_eq!(accessor.bytes(&row), value.as_bytes());
+                let (mut direct, mut expected) = (Vec::new(), Vec::new());
+                value.encode(&mut expected);
+                prop_assert_eq!(accessor.encode(&row, &mut direct).map(|()| direct), (!value.is_null()).then_some(expected));
             }
         }
     }

@@ -47,6 +47,8 @@ class Case:
     is_text: bool = False
     # A query for the row with id `{}`. Generated ids have gaps, so insert ids are compared by the rows they name.
     row_by_id: str = ""
+    # Whether Twofold returns even tied rows in the same order with and without its shortcuts.
+    has_stable_order: bool = False
     # Cases by plan name that Twofold must answer exactly as it answers this one.
     plans: dict = field(default_factory=dict)
 

@@ -71,6 +71,7 @@ class Runner:
             found = [*compare.outcomes(case, actual, expected), *compare.metadata(case, actual, expected)]
             self.report.both_failed[self.family] += bool(actual.error and expected.error)
             self.check_plans(case, prepared, actual, contents)
+            self.check_shortcuts(case, prepared, actual)
         if bool(actual.error) == bool(expected.error):
             found += compare.rows("contents", contents, expected_contents)
         if self.unexplained(case, prepared, found, expected.message) and not actual.refused_feature:
@@ -131,6 +132,18 @@ class Runner:
                 continue
             found = [*compare.outcomes(case, actual, expected), *compare.rows("contents", contents, expected_contents)]
             self.record(variant, prepared, [(f"plan {name}: {kind}", *rest) for kind, *rest in found[:1]])
+
+    def check_shortcuts(self, case, prepared, expected):
+        """Repeats a query of rows through the general operators."""
+        if case.expression or case.contents or not case.is_repeatable or not case.sql.startswith("SELECT"):
+            return
+        self.report.plans += 1
+        self.twofold.require("SET query_shortcuts = 0")
+        actual, _ = execute(self.twofold, case, prepared)
+        self.twofold.require("SET query_shortcuts = 1")
+        strict = replace(case, ordered=case.ordered or case.has_stable_order)
+        found = [*compare.outcomes(strict, actual, expected), *compare.metadata(case, actual, expected)]
+        self.record(case, prepared, [(f"plan without shortcuts: {kind}", *rest) for kind, *rest in found[:1]])
 
     def differences(self, case, prepared, found, warnings):
         source = self.family, self.seed, case.feature, ",".join(case.operands), case.sql, prepared, warnings

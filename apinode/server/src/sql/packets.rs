@@ -16,7 +16,9 @@ use twofold_apinode::sql::{
     wire::{
         capability,
         packet::{Mark, Packets},
-        result::{Answers, ResultColumn, binary_row, put_binary_row, put_header, put_text_row},
+        result::{
+            Answers, DefinitionCache, ResultColumn, binary_row, put_binary_row, put_header, put_text_row,
+        },
     },
 };
 use twofold_proto::error::Error;
@@ -88,6 +90,13 @@ impl Writer for PacketWriter<'_> {
         match self.cursor {
             Some(_) => put_header(self.packets, columns),
             None => self.answers.put_columns(self.packets, columns),
+        }
+    }
+
+    fn begin_cached(&mut self, columns: &[ResultColumn], cache: &DefinitionCache) {
+        match self.cursor {
+            Some(_) => put_header(self.packets, columns),
+            None => self.answers.put_cached_columns(self.packets, columns, cache),
         }
     }
 

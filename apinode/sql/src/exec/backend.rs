@@ -30,7 +30,7 @@ use crate::{
     },
     plan::{statistics::TableStatistics, tree::SystemSource},
     value::Datum,
-    wire::result::ResultColumn,
+    wire::result::{DefinitionCache, ResultColumn},
 };
 
 /// One session's access to the cluster, to temporary files and to its scheduler.
@@ -186,6 +186,12 @@ pub trait Backend {
 
     /// The largest committed value of a table's AUTO_INCREMENT column, or 0.
     fn largest_id<'a>(&'a mut self, table: &'a Arc<Schema>) -> Pending<'a, Result<u64, SqlError>>;
+
+    /// Whether simple queries may bypass the operators.
+    #[doc(hidden)]
+    fn takes_shortcuts(&self) -> bool {
+        true
+    }
 
     /// Whether the running statement can call stored functions or fire triggers.
     fn runs_programs(&self) -> bool {
@@ -384,6 +390,12 @@ pub trait TempFile {
 pub trait ResultWriter {
     /// Begins the result.
     fn begin(&mut self, columns: &[ResultColumn]);
+
+    /// Like `begin`, for columns that are the same in each execution.
+    #[doc(hidden)]
+    fn begin_cached(&mut self, columns: &[ResultColumn], _cache: &DefinitionCache) {
+        self.begin(columns);
+    }
 
     /// Adds a row. Returns whether [`ResultWriter::send`] must be called before the next.
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;

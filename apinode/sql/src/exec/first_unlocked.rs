@@ -160,6 +160,7 @@ fn sorting_plan(scan: &Scan, order: &[Order], [columns, returned]: [&[u16]; 2], 
 /// The first rows of that plan, from the latest rows at any isolation level. Its warnings are dropped.
 async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>) -> Result<Spool, Halt> {
     let mut inner = Env {
+        short_range: Default::default(),
         context: env.context.within(env.context.given.clone())?,
         backend: &mut *env.backend,
         previous: BTreeMap::new(),

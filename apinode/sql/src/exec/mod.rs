@@ -47,6 +47,7 @@ mod sample;
 mod scan;
 mod search;
 mod seek;
+mod short_range;
 mod sort;
 mod spill;
 mod statement;
@@ -177,6 +178,7 @@ struct Env<'e> {
     attempt: Option<&'e optimistic::Attempt>,
     /// Set while an UPDATE or DELETE lets its scan write the rows that it finds.
     range_write: Option<Box<range_write::RangeWrite<'e>>>,
+    short_range: short_range::Shortcut<'e>,
     extras: crate::bind::Extras,
     collators: &'e crate::plan::query::Collators,
 }

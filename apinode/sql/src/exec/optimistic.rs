@@ -11,7 +11,12 @@ use twofold_proto::{
 };
 
 use super::{Backend, Consistency, Halt, Pending, ResultWriter};
-use crate::{error::SqlError, plan::query::Footprint, value::Datum, wire::result::ResultColumn};
+use crate::{
+    error::SqlError,
+    plan::query::Footprint,
+    value::Datum,
+    wire::result::{DefinitionCache, ResultColumn},
+};
 
 /// The round trips after which an attempt is given up, so that a conflict wastes little work.
 const ROUND_TRIPS_MAX: u64 = 48;
@@ -126,6 +131,10 @@ impl<'w> Withheld<'w> {
 impl ResultWriter for Withheld<'_> {
     fn begin(&mut self, columns: &[ResultColumn]) {
         self.writer.begin(columns);
+    }
+
+    fn begin_cached(&mut self, columns: &[ResultColumn], cache: &DefinitionCache) {
+        self.writer.begin_cached(columns, cache);
     }
 
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {

@@ -4,7 +4,7 @@ use twofold_expr::batch::Batch;
 use twofold_proto::operation::LockMode;
 
 use super::{
-    Env, Flow, ResultWriter,
+    Client, Env, Flow,
     isolation::Extent,
     read::decode,
     rows::{all_hold, evaluate_into, pick, window_of},
@@ -16,7 +16,6 @@ use crate::{
         point::Point,
         tree::{ColumnId, Node, Plan, Scan},
     },
-    wire::result::ResultColumn,
 };
 
 /// A plan that only reads one row and computes values from it.
@@ -29,9 +28,6 @@ pub(super) struct PointRead<'e> {
 impl<'e> PointRead<'e> {
     /// The read that a plan amounts to with the present values, if it does.
     pub fn of(mut plan: &'e Plan, env: &Env<'_>) -> Option<PointRead<'e>> {
-        if env.backend.runs_programs() {
-            return None;
-        }
         let mut projection = None;
         loop {
             plan = match &plan.node {
@@ -51,21 +47,17 @@ impl<'e> PointRead<'e> {
     }
 
     /// Reads the row with the locks and the snapshot that an opened scan would use, and writes the result.
-    pub async fn run(
-        self,
-        columns: &[ResultColumn],
-        env: &mut Env<'_>,
-        writer: &mut dyn ResultWriter,
-    ) -> Flow {
+    pub async fn run(self, env: &mut Env<'_>, mut client: Client<'_>) -> Flow {
         let PointRead { scan, point: Point { key, is_exact }, projection } = self;
         let mut mode = env.latest(scan);
-        writer.begin(columns);
+        client.begin();
         if !env.locks_rows(scan) && env.is_consistent() && !env.may_skip_snapshot(Extent::Row) {
             mode.snapshot = Some(env.snapshot().await?);
         }
         let mark = (mode.lock == LockMode::Shared).then(|| env.lock_mark()).flatten();
         let keys = [key];
         let results = env.read_keys(&scan.table.schema, &keys, &scan.read, &mode).await?;
+        let Client { writer, columns, .. } = client;
         let mut batch = Batch::with_capacity(scan.read.len(), 1);
         if !decode(&scan.table, [&scan.read, &scan.read], results.get(0)?, None, &mut batch)? {
             return Ok(env.release(&scan.table.schema, &keys, mark).await?);

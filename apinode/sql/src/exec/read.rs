@@ -217,6 +217,8 @@ pub(super) struct Reader<'e> {
     /// The rows that have been passed on.
     pub returned: u64,
     pub mode: ReadMode,
+    /// Whether its path has all rows of its plan node, in one range.
+    pub is_whole_scan: bool,
 }
 
 /// The rows of one reply of an ordered scan.
@@ -586,15 +588,23 @@ impl<'e> Reader<'e> {
                 Some(snapshot) => snapshot.scan(scan),
                 None => env.backend.scan(scan),
             };
+            let mut is_first =
+                self.is_whole_scan && !self.locks && mark.is_none() && self.own.is_none() && self.is_exact();
             if mark.is_none() && self.skips_offset(sink) {
+                is_first = false;
                 Box::pin(self.skip_offset(&mut *replies, &program, env, sink)).await?;
             }
             loop {
                 // Steps grow while the filter keeps a LIMIT from being reached.
                 let least = if repeat.is_some() && !self.is_filtered { TRIAL_ROWS_MIN } else { 1 };
                 step = self.rows.map_or(0, |rows| rows.max(4 * step).clamp(least, u32::MAX.into()));
-                let Some(results) = replies.next(step as u32).await? else { break };
+                let Some(mut results) = replies.next(step as u32).await? else { break };
                 env.allow_for(&results);
+                if std::mem::take(&mut is_first)
+                    && env.take_short_range(&self, &mut results, replies.is_finished())
+                {
+                    return Ok(env.pause().await?);
+                }
                 let is_final = !self.locks && mark.is_none() && self.is_filtered && self.rows.is_none();
                 if is_final
                     && (repeat.is_none() || replies.is_finished())

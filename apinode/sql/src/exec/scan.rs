@@ -184,6 +184,7 @@ pub(super) fn open<'e>(
         key_filters,
         rows: demand.rows.filter(|_| !(locks && is_sorted_later)),
         returned: 0,
+        is_whole_scan: false,
         mode: env.latest(scan),
     };
     if let Some(search) = search {
@@ -214,6 +215,7 @@ pub(super) fn open<'e>(
             Opened::new(async move |env, sink| reader.by_global_index(path, env, sink).await).sorted(sorted)
         );
     }
+    reader.is_whole_scan = !is_lookup && path.requests() == 1;
     Ok(Opened::new(async move |env, sink| reader.run(path, env, sink).await).sorted(sorted))
 }
 

@@ -375,6 +375,7 @@ impl<'e> Seek<'e> {
         let is_filtered =
             push(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)? == Pushed::All;
         let reader = Reader {
+            is_whole_scan: false,
             scan,
             locks: false,
             sorted: true,

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The rows that are sorted at once.
-const RUN_ROWS: usize = 4096;
+pub(super) const RUN_ROWS: usize = 4096;
 /// The runs on disk that are merged at once.
 const MERGE_WIDTH: usize = 32;
 /// The largest LIMIT for which the data nodes select the first rows.

@@ -18,6 +18,7 @@ use super::{
     point::PointRead,
     rows::first_rows,
     sample,
+    short_range::Shortcut,
     trace::Trace,
     write,
 };
@@ -31,7 +32,7 @@ use crate::{
     sql_mode::SqlMode,
     types::SqlType,
     value::Datum,
-    wire::result::{Done, ResultColumn},
+    wire::result::{DefinitionCache, Done, ResultColumn},
 };
 
 /// A bound statement, with whatever its executions can share.
@@ -45,7 +46,7 @@ pub struct Compiled {
     /// Otherwise its latest plan.
     latest: RefCell<LatestPlan>,
     /// Set if the result's columns do not depend on values.
-    columns: OnceCell<Vec<ResultColumn>>,
+    columns: OnceCell<(Vec<ResultColumn>, DefinitionCache)>,
     /// If it can call stored functions or fire triggers: the catalog names of its tables, which those must not write.
     pub program_tables: Option<Rc<[String]>>,
     /// The rules of a LOAD DATA.
@@ -207,6 +208,7 @@ pub async fn execute(
             snapshot: None,
             attempt: attempt.as_ref(),
             range_write: None,
+            short_range: Shortcut::None,
             extras: compiled.extras.clone(),
             collators: &query.collators,
         };
@@ -351,18 +353,17 @@ async fn run<'e>(
         }
         Statement::Select(select) => {
             let computed;
-            let columns = match compiled.columns.get() {
-                Some(columns) => columns,
-                None if select.output.iter().all(|output| output.column.is_some()) => {
-                    compiled.columns.get_or_init(|| select.columns(&[]))
-                }
-                None => {
-                    computed = select.columns(env.context.parameters);
-                    &computed
-                }
+            let is_fixed = || select.output.iter().all(|output| output.column.is_some());
+            let (columns, cache) = if compiled.columns.get().is_some() || is_fixed() {
+                let (columns, cache) =
+                    compiled.columns.get_or_init(|| (select.columns(&[]), Default::default()));
+                (columns, Some(cache))
+            } else {
+                computed = select.columns(env.context.parameters);
+                (&computed, None)
             };
             let limit = execution.select_limit.filter(|_| select.limit.is_none());
-            send_rows(query, columns, limit, env, writer).await.map(|()| None)
+            send_rows(query, limit, env, Client { writer, columns, cache }).await.map(|()| None)
         }
         Statement::Insert(bound) => Box::pin(insert::insert(bound, query, execution, env)).await.map(Some),
         _ => Box::pin(write::change(statement, query, execution, env)).await.map(Some),
@@ -371,21 +372,31 @@ async fn run<'e>(
 
 async fn send_rows<'e>(
     query: &'e Query,
-    columns: &[ResultColumn],
     limit: Option<u64>,
     env: &mut Env<'e>,
-    writer: &mut dyn ResultWriter,
+    mut client: Client<'_>,
 ) -> Flow {
-    if let Some(read) = PointRead::of(&query.root, env).filter(|_| limit != Some(0)) {
-        return read.run(columns, env, writer).await;
+    let takes_shortcuts = env.backend.takes_shortcuts() && !env.backend.runs_programs();
+    if takes_shortcuts
+        && limit != Some(0)
+        && let Some(read) = PointRead::of(&query.root, env)
+    {
+        return read.run(env, client).await;
+    }
+    if takes_shortcuts && limit.is_none() {
+        env.short_range = Shortcut::Possible(&query.root);
     }
     // An error that opening finds is reported without a result.
     let mut rows = open(&query.root, env, Demand { rows: limit, visible: true, ..Demand::default() }).await?;
     if let Some(limit) = limit {
         rows = first_rows(rows, 0, limit);
     }
-    writer.begin(columns);
-    rows.run(env, &mut Client { writer, columns }).await
+    client.begin();
+    rows.run(env, &mut client).await?;
+    match std::mem::take(&mut env.short_range) {
+        Shortcut::Taken(range) => range.write(client).await,
+        _ => Ok(()),
+    }
 }
 
 pub(super) async fn write_row(

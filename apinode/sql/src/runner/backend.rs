@@ -299,6 +299,10 @@ impl Backend for Runner {
         Box::pin(counters::largest_id(self.handle(), table))
     }
 
+    fn takes_shortcuts(&self) -> bool {
+        self.session.takes_shortcuts()
+    }
+
     fn runs_programs(&self) -> bool {
         self.programs.tables.is_some()
     }

@@ -6,7 +6,7 @@ use super::Stop;
 use crate::{
     exec::{Pending, ResultWriter},
     value::Datum,
-    wire::result::ResultColumn,
+    wire::result::{DefinitionCache, ResultColumn},
 };
 
 /// Writes the result of a statement as the client's protocol has it.
@@ -15,6 +15,11 @@ pub trait Writer {
     fn rewind(&mut self) -> bool;
     /// Begins a result.
     fn begin(&mut self, columns: &[ResultColumn]);
+    /// Like `begin`, for columns that are the same in each execution.
+    #[doc(hidden)]
+    fn begin_cached(&mut self, columns: &[ResultColumn], _cache: &DefinitionCache) {
+        self.begin(columns);
+    }
     /// A row of it. Whether so much waits now that it is to be sent.
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
     /// Sends what waits, once there is room for it.
@@ -95,6 +100,10 @@ impl ResultWriter for Output<'_> {
 
     fn begin(&mut self, columns: &[ResultColumn]) {
         self.writer.begin(columns);
+    }
+
+    fn begin_cached(&mut self, columns: &[ResultColumn], cache: &DefinitionCache) {
+        self.writer.begin_cached(columns, cache);
     }
 
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {

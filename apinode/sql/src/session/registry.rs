@@ -176,6 +176,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("protocol_version", Number(10), No),
     ("query_cache_size", Number(0), Same),
     ("query_cache_type", Text("OFF"), Same),
+    ("query_shortcuts", Flag(true), Switch),
     ("range_optimizer_max_mem_size", Number(8_388_608), Inert),
     ("read_buffer_size", Number(131_072), Inert),
     ("read_only", Flag(false), No),

@@ -130,6 +130,7 @@ impl Packets {
     }
 
     /// Sends a payload, which `write` appends.
+    #[inline]
     pub fn put(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.output.len();
         self.output.extend_from_slice(&[0; HEADER]);
@@ -141,8 +142,14 @@ impl Packets {
             let header = (length as u32 | u32::from(self.sequence) << 24).to_le_bytes();
             self.output[start..start + HEADER].copy_from_slice(&header);
             self.sequence = self.sequence.wrapping_add(1);
-            return;
+        } else {
+            self.split(start);
         }
+    }
+
+    /// Divides the packet that begins at `start` into parts.
+    #[cold]
+    fn split(&mut self, start: usize) {
         let payload = self.output.split_off(start);
         // One that fills its last part is followed by an empty one.
         let mut rest = &payload[HEADER..];
@@ -218,6 +225,7 @@ impl Put for Vec<u8> {
         self.extend_from_slice(&value.to_le_bytes());
     }
 
+    #[inline]
     fn put_number(&mut self, value: u64) {
         let bytes = value.to_le_bytes();
         match value {
@@ -237,6 +245,7 @@ impl Put for Vec<u8> {
         }
     }
 
+    #[inline]
     fn put_string(&mut self, bytes: &[u8]) {
         self.put_number(bytes.len() as u64);
         self.extend_from_slice(bytes);

@@ -2,6 +2,8 @@
 
 pub use twofold_expr::kind::Kind;
 
+use std::cell::RefCell;
+
 use twofold_proto::collation::{Collator, Repertoire};
 
 use super::{
@@ -46,6 +48,11 @@ pub struct Details {
     /// Whether it is a spatial column, whose values drivers decode.
     pub(crate) is_geometry: bool,
 }
+
+/// The encoded definitions of a statement's columns, with the number of the collation that they were encoded for.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct DefinitionCache(RefCell<(Option<u16>, Vec<Vec<u8>>)>);
 
 /// The protocol's type for spatial columns.
 const GEOMETRY: u8 = 255;
@@ -136,6 +143,29 @@ impl Answers {
     /// The columns of a result; rows follow.
     pub fn put_columns(&self, packets: &mut Packets, columns: &[ResultColumn]) {
         put_header(packets, columns);
+        self.put_separator(packets);
+    }
+
+    /// Like [`Answers::put_columns`], for the columns that `cache` belongs to.
+    #[doc(hidden)]
+    pub fn put_cached_columns(
+        &self,
+        packets: &mut Packets,
+        columns: &[ResultColumn],
+        cache: &DefinitionCache,
+    ) {
+        let (encoding, mut cached) = (packets.encoding, cache.0.borrow_mut());
+        let id = encoding.map(|encoding| encoding.id);
+        if cached.1.is_empty() || cached.0 != id {
+            let encode = |column| {
+                let mut definition = Vec::with_capacity(64);
+                put_definition(&mut definition, column, encoding);
+                definition
+            };
+            *cached = (id, columns.iter().map(encode).collect());
+        }
+        packets.put(|out| out.put_number(columns.len() as u64));
+        cached.1.iter().for_each(|definition| packets.put(|out| out.extend_from_slice(definition)));
         self.put_separator(packets);
     }
 
@@ -294,17 +324,36 @@ pub fn put_text_row(packets: &mut Packets, columns: &[ResultColumn], row: &[Datu
 }
 
 fn put_text(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
-    let sql_type = column.sql_type;
+    let (sql_type, is_plain) = (column.sql_type, !column.details.format.zerofill);
     // A utf8mb3 client gets its own literals back as it sent them.
     let is_literal = charset == Charset::Utf8mb3 && column.details.collation.is_none();
     match datum {
         Datum::Null => out.push(0xfb),
-        Datum::Text(text) if is_literal || sql_type.is_binary() => out.put_string(text.as_bytes()),
+        Datum::Text(text) if charset == Charset::Utf8mb4 || is_literal || sql_type.is_binary() => {
+            out.put_string(text.as_bytes())
+        }
         Datum::Text(text) => out.put_string(&charset.encode(text)),
         Datum::Binary(bytes) => out.put_string(bytes),
         other if let SqlType::Bit(bits) = sql_type => out.put_string(&other.bit_bytes(bits)),
+        Datum::Int(value) if is_plain => out.put_string(itoa::Buffer::new().format(*value).as_bytes()),
+        Datum::UInt(value) if is_plain && sql_type != SqlType::Year => {
+            out.put_string(itoa::Buffer::new().format(*value).as_bytes())
+        }
+        Datum::Date(days) if is_plain => put_short(out, |out| temporal::put_date(*days, out)),
+        Datum::DateTime(at) if is_plain => {
+            put_short(out, |out| temporal::put_date_time(*at, sql_type.decimals(), out))
+        }
         other => out.put_string(column.details.format.render(other, sql_type).as_bytes()),
     }
+}
+
+/// Appends a string of at most 250 bytes, whose length takes one byte.
+#[inline]
+fn put_short(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.push(0);
+    write(out);
+    out[start] = (out.len() - start - 1) as u8;
 }
 
 /// A row of a prepared statement's result.
@@ -315,11 +364,14 @@ pub fn put_binary_row(packets: &mut Packets, columns: &[ResultColumn], row: &[Da
 
 /// Appends the payload of such a row.
 pub fn binary_row(out: &mut Vec<u8>, columns: &[ResultColumn], row: &[Datum], charset: Charset) {
-    out.push(0);
-    let nulls = out.len();
-    out.resize(nulls + (columns.len() + 2).div_ceil(8), 0);
+    let nulls = out.len() + 1;
+    // The header, and the null bitmap, whose first two bits are unused.
+    out.extend_from_slice(&[0, 0]);
+    if columns.len() > 6 {
+        out.resize(nulls + (columns.len() + 2).div_ceil(8), 0);
+    }
     for (index, (column, datum)) in columns.iter().zip(row).enumerate() {
-        if *datum == Datum::Null {
+        if datum.is_null() {
             out[nulls + (index + 2) / 8] |= 1 << ((index + 2) % 8);
         } else {
             put_binary(out, column, datum, charset);

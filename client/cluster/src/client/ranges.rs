@@ -7,9 +7,10 @@
 //! Groups (`twofold_proto::aggregate`) have no place in that order, and nothing can be taken from them again. So they are answered when all
 //! workers have told of the same entries: who has gone further than another is asked again, for less.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use twofold_proto::{
+    collation::bytes_prefix,
     error::{Error, ErrorClass, ErrorCode},
     ids::{PartitionId, ViewNumber},
     index::EntryRange,
@@ -360,22 +361,27 @@ fn merge(step: &RangeStep, pieces: &[Piece]) -> Answer {
     };
     let certain =
         |entry: &[u8]| from.is_none_or(|from| entry >= &from[..]) && to.is_none_or(|to| entry < &to[..]);
-    let mut rows: Vec<(&[u8], &[u8])> = Vec::new();
+    // Each row has the prefix of its entry, which decides most comparisons, its entry and its result.
+    let mut rows: Vec<(u64, &[u8], &[u8])> =
+        Vec::with_capacity(pieces.iter().map(|piece| piece.count as usize).sum());
     for piece in pieces {
         let mut reader = Reader::new(&piece.rows, "rows");
         while let (Ok(entry), Ok(row)) = (reader.block(), reader.block()) {
             if !certain(entry) {
                 break;
             }
-            rows.push((entry, row));
+            rows.push((bytes_prefix(entry), entry, row));
         }
     }
     // Each worker's are in order: the sort only merges.
-    rows.sort_by(|(a, _), (b, _)| if step.descending { b.cmp(a) } else { a.cmp(b) });
+    match step.descending {
+        true => rows.sort_by_key(|&(prefix, entry, _)| Reverse((prefix, entry))),
+        false => rows.sort_by_key(|&(prefix, entry, _)| (prefix, entry)),
+    }
     let beyond = step.rows != 0 && rows.len() > step.rows as usize;
     let rest = if beyond {
         rows.truncate(step.rows as usize);
-        rows.last().map(|(entry, _)| step.range.after(entry, step.descending))
+        rows.last().map(|(_, entry, _)| step.range.after(entry, step.descending))
     } else {
         let EntryRange { from: first, to: last } = &step.range;
         match (from, to) {
@@ -385,7 +391,5 @@ fn merge(step: &RangeStep, pieces: &[Piece]) -> Answer {
             }
         }
     };
-    let mut results = Results::new(0);
-    rows.iter().for_each(|(_, row)| results.push(row));
-    Answer::Range { rest, rows: results }
+    Answer::Range { rest, rows: Results::of(rows.iter().map(|(_, _, row)| *row)) }
 }

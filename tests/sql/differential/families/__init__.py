@@ -15,6 +15,7 @@ from . import (
     precedence,
     programs,
     queries,
+    ranges,
     relational,
     writes,
 )
@@ -41,6 +42,7 @@ FAMILIES = {
     "names": Family(names.generate, 6),
     "queries": Family(queries.generate, 7),
     "plans": Family(plans.generate, 5),
+    "ranges": Family(ranges.generate, 2),
     "writes": Family(writes.generate, 6),
     "joins": Family(relational.JOINS.generate, 4),
     "nested": Family(relational.NESTING.generate, 3),
