@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The capacity that a request starts with for each operation.
-const TYPICAL_OPERATION_BYTES: usize = 96;
+pub(crate) const TYPICAL_OPERATION_BYTES: usize = 96;
 
 /// What the result of an operation is read by.
 #[derive(Clone, Debug)]
@@ -73,7 +73,10 @@ pub fn columns(schema: &Schema, names: &[String]) -> Result<Vec<u16>, Error> {
 }
 
 /// Like [`columns`], for borrowed names.
-fn projection<'n>(schema: &Schema, names: impl Iterator<Item = &'n str>) -> Result<Vec<u16>, Error> {
+pub(crate) fn projection<'n>(
+    schema: &Schema,
+    names: impl Iterator<Item = &'n str>,
+) -> Result<Vec<u16>, Error> {
     let mut indexes = Vec::with_capacity(names.size_hint().0.min(schema.columns.len()));
     for name in names {
         let index = column(schema, name)?;
@@ -113,6 +116,13 @@ pub fn compare(
 /// # Errors
 /// If they do not fit.
 pub fn key(schema: &Schema, values: &[ValueRef<'_>]) -> Result<Vec<u8>, Error> {
+    let mut key = Vec::with_capacity(schema.primary_key.len() * size_of::<u64>());
+    append_key(schema, values, &mut key).map(|()| key)
+}
+
+/// Like [`key`], into a buffer.
+#[inline]
+pub(crate) fn append_key(schema: &Schema, values: &[ValueRef<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
     let columns = schema.primary_key.len();
     if values.len() != columns {
         let text = format!(
@@ -123,8 +133,7 @@ pub fn key(schema: &Schema, values: &[ValueRef<'_>]) -> Result<Vec<u8>, Error> {
         );
         return error(ErrorCode::BadValue, text);
     }
-    let mut key = Vec::with_capacity(columns * size_of::<u64>());
-    encode_key(schema, values, &mut key).map_err(|refusal| match refusal.code {
+    encode_key(schema, values, out).map_err(|refusal| match refusal.code {
         ResultCode::RowTooBig => Error { code: ErrorCode::KeyTooLarge, ..refusal.error(schema, None) },
         _ => {
             let place = schema.primary_key.iter().position(|&index| Some(index) == refusal.column);
@@ -133,8 +142,7 @@ pub fn key(schema: &Schema, values: &[ValueRef<'_>]) -> Result<Vec<u8>, Error> {
                 None => refusal.error(schema, None),
             }
         }
-    })?;
-    Ok(key)
+    })
 }
 
 /// Where rows with this distribution key live.
@@ -149,6 +157,16 @@ pub fn distribution_key(schema: &Schema, values: &[ValueRef<'_>]) -> Result<KeyH
         return error(ErrorCode::BadValue, text);
     }
     hash_distribution_key(schema, values).map_err(|refusal| refusal.error(schema, None))
+}
+
+/// The value of a column that a new row does not name.
+pub(crate) fn default_value(schema: &Schema, index: u16) -> Result<ValueRef<'_>, Error> {
+    let column = &schema.columns[usize::from(index)];
+    if schema.primary_key.contains(&index) || column.default.is_none() && !column.nullable {
+        let text = format!("a row of table `{}` needs a value for column `{}`", schema.name, column.name);
+        return error(ErrorCode::BadValue, text);
+    }
+    Ok(column.default_value())
 }
 
 /// Key and body of a row.
@@ -171,17 +189,10 @@ fn row<'v>(
         }
     }
     let mut others = others.into_iter();
-    for (index, column) in schema.columns.iter().enumerate().skip(values.len()) {
+    for index in values.len()..schema.columns.len() {
         values.push(match others.next().flatten() {
             Some(value) => value,
-            None if schema.primary_key.contains(&(index as u16))
-                || column.default.is_none() && !column.nullable =>
-            {
-                let text =
-                    format!("a row of table `{}` needs a value for column `{}`", schema.name, column.name);
-                return error(ErrorCode::BadValue, text);
-            }
-            None => column.default_value(),
+            None => default_value(schema, index as u16)?,
         });
     }
     encode_row(schema, &values).map_err(|refusal| {
@@ -318,7 +329,7 @@ impl Assembly {
         Ok(Assembly::unhashed(kind, schema, key)?.with_row(body))
     }
 
-    fn with_row(mut self, body: Vec<u8>) -> Assembly {
+    pub(crate) fn with_row(mut self, body: Vec<u8>) -> Assembly {
         self.bytes += body.len();
         self.operation.row = Some(body);
         self
@@ -344,9 +355,12 @@ impl Assembly {
     /// As [`columns`].
     #[doc(hidden)]
     pub fn return_old<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
-        self.shape.before = projection(&self.shape.schema, names)?;
-        self.operation.before = Columns::List(self.shape.before.clone());
-        Ok(())
+        projection(&self.shape.schema, names).map(|columns| self.return_old_by_index(columns))
+    }
+
+    pub(crate) fn return_old_by_index(&mut self, columns: Vec<u16>) {
+        self.operation.before = Columns::List(columns.clone());
+        self.shape.before = columns;
     }
 
     /// Makes a read return its row as it is stored, for [`crate::whole_rows`] to decode.
@@ -444,8 +458,24 @@ impl Assembly {
     }
 }
 
-fn failure_of(index: usize, error: Error) -> Failure {
+pub(crate) fn failure_of(index: usize, error: Error) -> Failure {
     Failure { operation: Some(index as u16), ..error.into() }
+}
+
+pub(crate) fn check_count(operations: usize) -> Result<(), Error> {
+    if operations > REQUEST_OPERATIONS_MAX {
+        let text = format!("the request has {operations} operations; the limit is {REQUEST_OPERATIONS_MAX}");
+        return error(ErrorCode::TooLarge, text);
+    }
+    Ok(())
+}
+
+#[inline]
+pub(crate) fn check_bytes(operations: &Operations, most: usize) -> Result<(), Error> {
+    if operations.bytes.len() > most {
+        return error(ErrorCode::TooLarge, format!("the request's operations exceed {most} bytes"));
+    }
+    Ok(())
 }
 
 /// Operations of a request, and the shapes of their results.
@@ -509,11 +539,7 @@ impl Assembled {
         given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
         mut is_wrong: impl FnMut(usize, Error) -> Result<(), Failure>,
     ) -> Result<Assembled, Failure> {
-        if given.len() > REQUEST_OPERATIONS_MAX {
-            let text =
-                format!("the request has {} operations; the limit is {REQUEST_OPERATIONS_MAX}", given.len());
-            return Err(Error::new(ErrorCode::TooLarge, text).into());
-        }
+        check_count(given.len())?;
         let (mut assembled, mut most) = (Assembled::default(), TRANSACTION_BYTES_MAX);
         let mut unhashed = Unhashed::with_capacity(given.len());
         assembled.shapes.reserve(given.len());
@@ -532,10 +558,7 @@ impl Assembled {
                 },
                 Err(error) => is_wrong(index, error)?,
             }
-            if assembled.operations.bytes.len() > most {
-                let text = format!("the request's operations exceed {most} bytes");
-                return Err(failure_of(index, Error::new(ErrorCode::TooLarge, text)));
-            }
+            check_bytes(&assembled.operations, most).map_err(|error| failure_of(index, error))?;
         }
         unhashed.complete(&mut assembled.operations.bytes);
         Ok(assembled)

@@ -56,6 +56,10 @@
 //! [`assemble`] for their encoding, [`embed`] for a workload that lives in the client's own thread. They change as the project
 //! does.
 
+// The derive macro names this crate.
+#[cfg(test)]
+extern crate self as twofold_client;
+
 pub mod admission;
 pub mod assemble;
 pub mod changes;
@@ -72,6 +76,8 @@ mod hashing;
 mod held;
 mod operation;
 pub mod query;
+#[doc(hidden)]
+pub mod record;
 mod row;
 pub mod scan;
 mod snapshot;
@@ -81,16 +87,19 @@ mod tables;
 mod tests;
 mod transaction;
 mod truncation;
+mod typed;
 #[doc(hidden)]
 pub mod whole_rows;
 
 pub use cluster::{Builder, Cluster, TransactionOutcome};
 pub use error::{Error, Token};
 pub use operation::{Condition, Lock, NewTable, Operation, Table};
+pub use record::{Field, Record};
 pub use row::{Outcome, Row};
 pub use scan::{Rows, Scan};
 pub use snapshot::Snapshot;
 pub use transaction::{Commit, Savepoint, Transaction};
+pub use twofold_client_derive::Record;
 pub use twofold_cluster_client::request::{Durability, Isolation};
 pub use twofold_proto::{
     disk_table::Storage,
@@ -101,3 +110,4 @@ pub use twofold_proto::{
     time::ClusterTime,
     value::{Value, ValueRef},
 };
+pub use typed::TypedTable;

@@ -244,6 +244,14 @@ impl Operation {
         })
     }
 
+    /// Like [`Operation::returning_old`], for distinct columns of the table.
+    pub(crate) fn returning_old_by_index(self, columns: &[u16]) -> Operation {
+        self.then(|assembly| {
+            assembly.return_old_by_index(columns.to_vec());
+            Ok(())
+        })
+    }
+
     /// Returns these columns of the row as it becomes; all, if there are none.
     pub fn returning_new<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Operation {
         self.part(&[Insert, Update, Write], "new row", |assembly| assembly.return_new(names.into_iter()))

@@ -1,25 +1,66 @@
 //! What operations return.
 
-use std::{ops, sync::Arc};
+use std::{
+    fmt, ops,
+    sync::{Arc, OnceLock},
+};
 
+use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::Version,
     operation::{OperationKind, Refusal, ResultCode, ResultRef, ReturnedRow},
+    row::RowRef,
     schema::Schema,
     time::ClusterTime,
-    value::Value,
+    value::{Value, ValueRef},
     wire::Reader,
 };
 
 use crate::{assemble::Shape, whole_rows::visit_columns};
 
 /// The columns of a row that were asked for, in that order.
-#[derive(Clone, PartialEq, Debug)]
+///
+/// A whole row is checked when it is read, and its values are decoded when they are first used.
+#[derive(Clone)]
 pub struct Row {
     schema: Arc<Schema>,
     columns: Arc<[u16]>,
-    values: Vec<Value>,
+    values: Values,
+}
+
+#[derive(Clone)]
+enum Values {
+    Decoded(Vec<Value>),
+    Encoded(Box<Encoded>),
+}
+
+/// A whole row as the data node has stored it. All its columns are readable.
+#[derive(Clone)]
+struct Encoded {
+    schema_version: u32,
+    key_length: usize,
+    /// The key, followed by the body.
+    bytes: SmallVec<[u8; 128]>,
+    /// The first value that was used, with its column. Using a second one decodes them all.
+    first: OnceLock<(u16, Value)>,
+    all: OnceLock<Vec<Value>>,
+}
+
+const CHECKED: &str = "the row was checked when it was read";
+
+impl Encoded {
+    fn row<'a>(&'a self, schema: &'a Schema) -> RowRef<'a> {
+        let (key, body) = self.bytes.split_at(self.key_length);
+        RowRef::new(schema, self.schema_version, key, body).expect(CHECKED)
+    }
+
+    fn decode(&self, schema: &Schema) -> Vec<Value> {
+        let mut values = self.row(schema).values().expect(CHECKED);
+        // A row of the schema's next version has further columns.
+        values.truncate(schema.columns.len());
+        values
+    }
 }
 
 impl Row {
@@ -40,35 +81,113 @@ impl Row {
         key: &[u8],
         returned: &ReturnedRow<'_>,
     ) -> Result<Row, Error> {
-        let mut values: Vec<Value> = Vec::with_capacity(columns.len());
-        visit_columns(schema, listed, key, returned, |_, value| values.push(value.into_owned()))
-            .map_err(|_| Error::new(ErrorCode::Internal, "a row was returned with unexpected columns"))?;
-        Ok(Row { schema: schema.clone(), columns: columns.clone(), values })
+        let values = match (*returned, listed) {
+            (ReturnedRow::Whole { schema_version, body }, []) => {
+                RowRef::new(schema, schema_version, key, body).and_then(|row| row.check_readable()).map(
+                    |()| {
+                        let mut bytes = SmallVec::from_slice(key);
+                        bytes.extend_from_slice(body);
+                        let (key_length, first, all) = (key.len(), OnceLock::new(), OnceLock::new());
+                        Values::Encoded(Box::new(Encoded { schema_version, key_length, bytes, first, all }))
+                    },
+                )
+            }
+            _ => {
+                let mut values = Vec::with_capacity(columns.len());
+                visit_columns(schema, listed, key, returned, |_, value| values.push(value.into_owned()))
+                    .map(|()| Values::Decoded(values))
+            }
+        };
+        Ok(Row {
+            schema: schema.clone(),
+            columns: columns.clone(),
+            values: values.map_err(|_| malformed_row())?,
+        })
     }
 
     /// The value of a column, if it was asked for.
     pub fn get(&self, column: &str) -> Option<&Value> {
         let index = self.schema.column_index(column)?;
+        if let Values::Encoded(encoded) = &self.values
+            && encoded.all.get().is_none()
+        {
+            let decode = || (index, encoded.row(&self.schema).get(index).expect(CHECKED).into_owned());
+            if let (first, value) = encoded.first.get_or_init(decode)
+                && *first == index
+            {
+                return Some(value);
+            }
+        }
         let place = self.columns.iter().position(|&of| of == index)?;
-        self.values.get(place)
+        self.values().get(place)
     }
 
     /// The names and values.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Value)> {
         let names = self.columns.iter().map(|&index| self.schema.columns[usize::from(index)].name.as_str());
-        names.zip(&self.values)
+        names.zip(self.values())
     }
 
     /// The values, in the order of [`Row::iter`].
     #[doc(hidden)]
     #[inline]
     pub fn values(&self) -> &[Value] {
-        &self.values
+        match &self.values {
+            Values::Decoded(values) => values,
+            Values::Encoded(encoded) => encoded.all.get_or_init(|| encoded.decode(&self.schema)),
+        }
+    }
+
+    /// Like [`Row::values`], but nothing is copied or kept.
+    #[doc(hidden)]
+    #[inline]
+    pub fn borrowed_values(&self) -> impl ExactSizeIterator<Item = ValueRef<'_>> {
+        let mut encoded = self.encoded().map(RowRef::iter);
+        (0..self.columns.len()).map(move |place| match &mut encoded {
+            Some(values) => values.next().and_then(Result::ok).expect(CHECKED),
+            None => self.values()[place].borrowed(),
+        })
     }
 
     /// The values alone.
     pub fn into_values(self) -> Vec<Value> {
-        self.values
+        match self.values {
+            Values::Decoded(values) => values,
+            Values::Encoded(mut encoded) => {
+                encoded.all.take().unwrap_or_else(|| encoded.decode(&self.schema))
+            }
+        }
+    }
+
+    /// The stored form of a whole row.
+    pub(crate) fn encoded(&self) -> Option<RowRef<'_>> {
+        if let Values::Encoded(encoded) = &self.values { Some(encoded.row(&self.schema)) } else { None }
+    }
+
+    /// Whether it has exactly these columns of this definition of a table.
+    pub(crate) fn has_columns(&self, schema: &Arc<Schema>, columns: &[u16]) -> bool {
+        Arc::ptr_eq(&self.schema, schema) && *self.columns == *columns
+    }
+}
+
+pub(crate) fn malformed_row() -> Error {
+    Error::new(ErrorCode::Internal, "a row was returned with unexpected columns")
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Row) -> bool {
+        (&self.schema, &self.columns, self.values()) == (&other.schema, &other.columns, other.values())
+    }
+}
+
+impl fmt::Debug for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Row { schema, columns, .. } = self;
+        f.debug_struct("Row")
+            .field("schema", schema)
+            .field("columns", columns)
+            .field("values", &self.values())
+            .finish()
     }
 }
 

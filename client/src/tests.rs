@@ -50,7 +50,7 @@ fn tables() -> Tables {
 }
 
 /// Runs a test with so many operations under way at most.
-fn test(in_flight: usize, body: impl AsyncFnOnce(Cluster, Table, Receiver<Submission>)) {
+pub(crate) fn test(in_flight: usize, body: impl AsyncFnOnce(Cluster, Table, Receiver<Submission>)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let known = SharedTables::new();
@@ -73,7 +73,7 @@ async fn next_statement(submissions: &mut Receiver<Submission>) -> (Statement, R
     }
 }
 
-async fn next_batch(submissions: &mut Receiver<Submission>) -> (Operations, Reply) {
+pub(crate) async fn next_batch(submissions: &mut Receiver<Submission>) -> (Operations, Reply) {
     match next(submissions).await {
         Submission::Request(Request::Independent { operations, .. }, reply) => (operations, reply),
         other => panic!("{other:?}"),
@@ -89,7 +89,7 @@ async fn nothing_more(submissions: &mut Receiver<Submission>) {
 }
 
 /// So many results of operations that were done, with no rows.
-fn done(count: usize) -> Results {
+pub(crate) fn done(count: usize) -> Results {
     let mut results = Results::default();
     for _ in 0..count {
         let mut bytes = Vec::new();

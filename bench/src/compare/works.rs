@@ -191,7 +191,7 @@ const MEMCACHED: Work = Work { part: Part::Memcached, versus: "memcached", ..LOO
 
 const INSERTS: Work = Work {
     name: "inserts in batches",
-    ours: native("--interface table --definers 16 --in-flight 1600 --phases insert"),
+    ours: native("--interface typed --definers 16 --in-flight 1600 --phases insert"),
     theirs: redis("--connections 16 --pipeline 100 --phases fill"),
     versus: "Redis SET, new keys, pipelined",
     reference: Some(655e3),
@@ -200,7 +200,7 @@ const INSERTS: Work = Work {
 
 const UPDATES: Work = Work {
     name: "updates in batches",
-    ours: native("--interface table --definers 16 --in-flight 1600 --phases update"),
+    ours: native("--interface typed --definers 16 --in-flight 1600 --phases update"),
     theirs: redis("--connections 16 --pipeline 100 --phases set"),
     versus: "Redis SET pipelined",
     target: Some(1.3),
@@ -217,7 +217,7 @@ const EMBEDDED_UPDATES: Work = Work {
 
 const READS: Work = Work {
     name: "reads in batches",
-    ours: native("--interface table --definers 16 --in-flight 1600 --phases read"),
+    ours: native("--interface typed --definers 16 --in-flight 1600 --phases read"),
     theirs: redis("--connections 16 --multi-get 100 --phases get"),
     versus: "Redis MGET",
     target: Some(2.0),

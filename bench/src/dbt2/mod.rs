@@ -7,7 +7,7 @@
 //! | `driver` | what a driver does |
 //! | `sql`, `sql_transactions` | that by SQL, at any server of MySQL's protocol |
 //! | `procedures` | that by stored procedures, at the same servers |
-//! | `native`, `native_transactions` | that by the native client |
+//! | `native`, `native_transactions`, `records` | that by the native client |
 //! | `load`, `run`, `check` | the subcommands |
 //! | `counts`, `report`, `page` | what happened; text and JSON; HTML |
 //! | `history` | numbers of payments |
@@ -23,6 +23,7 @@ mod page;
 mod population;
 mod procedures;
 pub mod random;
+mod records;
 mod report;
 mod run;
 pub mod schema;

@@ -10,6 +10,7 @@ use twofold_client::{
 use super::{
     driver::{Database, Numbers, Session, Target},
     population::Row,
+    records::Records,
     schema::{Definition, TABLES},
     transactions::{Done, Fault, FaultClass, Transaction},
 };
@@ -94,7 +95,8 @@ impl Database for NativeDatabase {
             order_line,
             stock,
         };
-        Ok(NativeSession { cluster: self.cluster.clone(), tables: Rc::new(tables), failed: None })
+        let records = Rc::new(Records::new(&tables).map_err(fault)?);
+        Ok(NativeSession { cluster: self.cluster.clone(), tables: Rc::new(tables), records, failed: None })
     }
 }
 
@@ -119,6 +121,7 @@ pub(super) struct Tables {
 pub struct NativeSession {
     pub(super) cluster: Cluster,
     pub(super) tables: Rc<Tables>,
+    pub(super) records: Rc<Records>,
     /// What the last attempt has failed with: the next one begins with its age.
     failed: Option<Error>,
 }

@@ -10,6 +10,7 @@ use super::{
     history,
     native::{NativeSession, number, text, together, wrong},
     now_micros,
+    records::{History, NewOrderKey, Order, OrderLine},
     schema::DISTRICTS,
     transactions::{
         Delivery, Done, NewOrder, ORDERS_LOOKED_AT, OrderStatus, Payment, Sought, StockLevel, left, median,
@@ -23,8 +24,13 @@ fn next(outcomes: &mut impl Iterator<Item = Outcome>) -> Result<Outcome, Error> 
 }
 
 /// The time of seconds, as SQL keeps it.
-fn now() -> Value {
-    Value::Int(now_micros() / 1_000_000 * 1_000_000)
+fn now() -> i64 {
+    now_micros() / 1_000_000 * 1_000_000
+}
+
+/// A number in the type of its column.
+fn fit<T>(number: impl TryInto<T>) -> Result<T, Error> {
+    number.try_into().map_err(|_| wrong("a number is out of its column's range"))
 }
 
 impl NativeSession {
@@ -47,7 +53,7 @@ impl NativeSession {
 
     pub(super) async fn new_order(&mut self, order: &NewOrder) -> Result<Done, Error> {
         let NewOrder { warehouse, district, customer, .. } = *order;
-        let tables = self.tables.clone();
+        let (tables, records) = (self.tables.clone(), self.records.clone());
         let dist = format!("s_dist_{district:02}");
         let stocks: BTreeSet<(u64, u64)> = order.lines.iter().map(|line| (line.supply, line.item)).collect();
         let items: BTreeSet<u64> = order.lines.iter().map(|line| line.item).collect();
@@ -70,17 +76,14 @@ impl NativeSession {
         }));
         let mut open = self.begin();
         // Nothing changes an item, so it needs not be read in the transaction.
-        let item_reads =
-            items.iter().map(|&item| tables.item.read([item]).columns(["i_price", "i_name", "i_data"]));
-        let (outcomes, item_outcomes) = tokio::join!(open.batch(operations), self.cluster.batch(item_reads));
+        let item_reads = self.cluster.read_batch(&records.item, items.iter().map(|&item| [item]));
+        let (outcomes, item_rows) = tokio::join!(open.batch(operations), item_reads);
         let mut outcomes = outcomes?.into_iter().skip(1);
         let id = number(next(&mut outcomes)?.old_row.as_ref(), "d_next_o_id")?;
         next(&mut outcomes)?;
         let mut prices = BTreeMap::new();
-        for (&item, outcome) in items.iter().zip(item_outcomes?) {
-            if let Some(row) = outcome?.row {
-                prices.insert(item, number(Some(&row), "i_price")?);
-            }
+        for (&item, row) in items.iter().zip(item_rows?) {
+            prices.extend(row?.map(|row| (item, row.i_price)));
         }
         let mut stock: BTreeMap<(u64, u64), Stock> = BTreeMap::new();
         for (&key, outcome) in stocks.iter().zip(outcomes) {
@@ -89,22 +92,19 @@ impl NativeSession {
                 stock.insert(key, Stock { quantity, taken: 0, lines: 0, dist });
             }
         }
-        let key: [(&str, Value); 3] =
-            [("o_w_id", warehouse.into()), ("o_d_id", district.into()), ("o_id", id.into())];
-        let rest: [(&str, Value); 5] = [
-            ("o_c_id", customer.into()),
-            ("o_entry_d", now()),
-            ("o_carrier_id", Value::Null),
-            ("o_ol_cnt", (order.lines.len() as u64).into()),
-            ("o_all_local", u64::from(order.all_local()).into()),
-        ];
+        let (w_id, d_id, o_id) = (fit(warehouse)?, fit(district)?, fit(id)?);
         let mut writes = vec![
-            tables.orders.insert(key.into_iter().chain(rest)),
-            tables.new_order.insert([
-                ("no_w_id", warehouse.into()),
-                ("no_d_id", district.into()),
-                ("no_o_id", id.into()),
-            ]),
+            records.order.insert(&Order {
+                o_w_id: w_id,
+                o_d_id: d_id,
+                o_id,
+                o_c_id: fit(customer)?,
+                o_entry_d: now(),
+                o_carrier_id: None,
+                o_ol_cnt: fit(order.lines.len())?,
+                o_all_local: order.all_local().into(),
+            }),
+            records.new_order.insert(&NewOrderKey { no_w_id: w_id, no_d_id: d_id, no_o_id: o_id }),
         ];
         let known = order.lines.iter().filter_map(|line| Some((line, *prices.get(&line.item)?)));
         let mut lines = 0;
@@ -115,18 +115,18 @@ impl NativeSession {
             stock.taken += line.quantity;
             stock.lines += 1;
             lines += 1;
-            writes.push(tables.order_line.insert([
-                ("ol_w_id", warehouse.into()),
-                ("ol_d_id", district.into()),
-                ("ol_o_id", id.into()),
-                ("ol_number", lines.into()),
-                ("ol_i_id", line.item.into()),
-                ("ol_supply_w_id", line.supply.into()),
-                ("ol_delivery_d", Value::Null),
-                ("ol_quantity", line.quantity.into()),
-                ("ol_amount", (line.quantity * price).into()),
-                ("ol_dist_info", stock.dist.as_str().into()),
-            ]));
+            writes.push(records.order_line.insert(&OrderLine {
+                ol_w_id: w_id,
+                ol_d_id: d_id,
+                ol_o_id: o_id,
+                ol_number: lines,
+                ol_i_id: fit(line.item)?,
+                ol_supply_w_id: fit(line.supply)?,
+                ol_delivery_d: None,
+                ol_quantity: fit(line.quantity)?,
+                ol_amount: line.quantity * price,
+                ol_dist_info: stock.dist.clone(),
+            }));
         }
         writes.extend(stock.iter().filter(|(_, stock)| stock.lines > 0).map(|(&(supply, item), stock)| {
             let remote = if supply == warehouse { 0 } else { stock.lines };
@@ -169,20 +169,19 @@ impl NativeSession {
             let data = noted(payment, id, &text(customer.as_ref(), "c_data")?);
             paid = paid.set("c_data", data.as_str());
         }
-        let data = history::data(&warehouse_name, &district_name);
         let writes = [
             paid,
-            tables.history.insert([
-                ("h_w_id", warehouse.into()),
-                ("h_id", history::number().into()),
-                ("h_d_id", district.into()),
-                ("h_c_w_id", customer_warehouse.into()),
-                ("h_c_d_id", customer_district.into()),
-                ("h_c_id", id.into()),
-                ("h_date", now()),
-                ("h_amount", amount.into()),
-                ("h_data", data.as_str().into()),
-            ]),
+            self.records.history.insert(&History {
+                h_w_id: fit(warehouse)?,
+                h_id: fit(history::number())?,
+                h_d_id: fit(district)?,
+                h_c_w_id: fit(customer_warehouse)?,
+                h_c_d_id: fit(customer_district)?,
+                h_c_id: fit(id)?,
+                h_date: now(),
+                h_amount: amount,
+                h_data: history::data(&warehouse_name, &district_name),
+            }),
             tables.district.update([warehouse, district]).add("d_ytd", amount),
             tables.warehouse.update([warehouse]).add("w_ytd", amount),
         ];
@@ -204,11 +203,9 @@ impl NativeSession {
         number(read?.row.as_ref(), "c_balance")?;
         let newest = newest?;
         let (order, lines) = (number(newest.as_ref(), "o_id")?, number(newest.as_ref(), "o_ol_cnt")?);
-        let columns = ["ol_i_id", "ol_supply_w_id", "ol_quantity", "ol_amount", "ol_delivery_d"];
-        let line =
-            |line| tables.order_line.read([warehouse as i64, district as i64, order, line]).columns(columns);
-        for outcome in self.cluster.batch((1..=lines).map(line)).await? {
-            number(outcome?.row.as_ref(), "ol_amount")?;
+        let keys = (1..=lines).map(|line| [warehouse as i64, district as i64, order, line]);
+        for line in self.cluster.read_batch(&self.records.line_status, keys).await? {
+            line?.ok_or_else(|| wrong("order line is missing"))?;
         }
         Ok(Done::Committed)
     }
@@ -281,11 +278,9 @@ impl NativeSession {
         while let Some(row) = lines.next().await? {
             items.insert(number(Some(&row), "ol_i_id")? as u64);
         }
-        let stock =
-            items.into_iter().map(|item| tables.stock.read([warehouse, item]).columns(["s_quantity"]));
-        let mut low = 0;
-        for outcome in self.cluster.batch(stock).await? {
-            low += u64::from(number(outcome?.row.as_ref(), "s_quantity")? < threshold);
+        let (keys, mut low) = (items.into_iter().map(|item| [warehouse, item]), 0);
+        for stock in self.cluster.read_batch(&self.records.stock_quantity, keys).await? {
+            low += u64::from(stock?.ok_or_else(|| wrong("item has no stock row"))?.s_quantity < threshold);
         }
         // It is the answer, for which nobody has a screen here.
         std::hint::black_box(low);

@@ -1,6 +1,7 @@
 //! Single rows by their key, as NDB's flexAsynch does it.
 
 pub mod definers;
+mod records;
 pub mod rows;
 mod shares;
 mod tasks;
@@ -67,6 +68,8 @@ enum Interface {
     Embed,
     /// Named columns and decoded rows, through Table and Cluster::batch
     Table,
+    /// Records, through TypedTable and its batches; requires the default row size
+    Typed,
 }
 
 /// Inserts, updates, reads and deletes single rows by primary key through the native client, like NDB's
@@ -275,7 +278,7 @@ struct Bench<'a> {
     /// The number of this process's first thread.
     first: usize,
     threads: Vec<Thread<Plan>>,
-    /// With [`Interface::Table`], these produce the load, and `threads` only manage the table.
+    /// Except with [`Interface::Embed`], these produce the load, and `threads` only manage the table.
     tasks: Vec<Tasks>,
     /// The other processes, in the first.
     shares: Vec<Share>,
@@ -298,6 +301,12 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     if arguments.batch_limit.is_some() && arguments.interface != Interface::Embed {
         return Err("--batch-limit requires --interface embed".into());
     }
+    let is_typed = arguments.interface == Interface::Typed;
+    if is_typed && (usize::from(arguments.row_size) != records::ROW_BYTES || arguments.assign > 0) {
+        return Err(
+            format!("--interface typed requires --row-size {} and no --assign", records::ROW_BYTES).into()
+        );
+    }
     let cluster = Cluster::find(&arguments.cluster)?;
     let mut processes = Processes::find(&arguments.server_pids, cluster.found.servers())?;
     let (sender, outcomes) = channel();
@@ -309,9 +318,10 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     };
     let threads = own.clone().zip(&progress).map(start).collect::<Result<Vec<_>, _>>()?;
     let start = |progress: &Arc<AtomicU64>| {
-        Tasks::start(arguments.cluster.builder(), arguments.table.clone(), sender.clone(), progress.clone())
+        let (builder, table) = (arguments.cluster.builder(), arguments.table.clone());
+        Tasks::start(builder, (table, is_typed), sender.clone(), progress.clone())
     };
-    let tasks = progress.iter().filter(|_| arguments.interface == Interface::Table).map(start);
+    let tasks = progress.iter().filter(|_| arguments.interface != Interface::Embed).map(start);
     let tasks = tasks.collect::<Result<Vec<_>, _>>()?;
     let others = if arguments.share == 0 { 1..arguments.processes } else { 0..0 };
     let shares = others.map(|number| Share::start(number, sender.clone())).collect::<Result<Vec<_>, _>>()?;

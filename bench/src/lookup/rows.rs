@@ -163,6 +163,11 @@ impl Operations {
         }
     }
 
+    /// What the operations do.
+    pub fn kind(&self) -> OperationKind {
+        self.kind
+    }
+
     /// Whether this is the table that the operations were made for.
     pub fn is_for(&self, table: &twofold_client::Table) -> bool {
         table.definition().id == self.table

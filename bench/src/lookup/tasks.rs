@@ -1,4 +1,4 @@
-//! The workload of a thread through the ordinary client: one task for each definer, which calls [`Cluster::batch`].
+//! The workload of a thread through the ordinary client: one task for each definer, which sends batches.
 
 use std::{
     cell::RefCell,
@@ -16,10 +16,14 @@ use tokio::{
     task::JoinSet,
     time::sleep,
 };
-use twofold_client::{Builder, Cluster, Table};
+use twofold_client::{Builder, Cluster, Table, TypedTable};
+use twofold_proto::operation::OperationKind;
 use twofold_runtime::{Clock, thread};
 
-use super::definers::{Outcome, Plan};
+use super::{
+    definers::{Outcome, Plan},
+    records::{self, Row},
+};
 use crate::{
     Failure,
     measure::{Schedule, Tally},
@@ -34,13 +38,13 @@ const TABLE_POLLS_MAX: usize = 10_000;
 pub struct Tasks(UnboundedSender<Plan>);
 
 impl Tasks {
-    /// Connects, and then runs each plan on `table`. `progress` counts the results of the current plan.
+    /// Connects, and then runs each plan on `table`, with records if `is_typed`. `progress` counts the results of the current plan.
     ///
     /// # Errors
     /// If the thread cannot start or connect.
     pub fn start(
         builder: Builder,
-        table: String,
+        (table, is_typed): (String, bool),
         outcomes: Sender<Outcome>,
         progress: Arc<AtomicU64>,
     ) -> Result<Tasks, Failure> {
@@ -51,7 +55,7 @@ impl Tasks {
             connected.send(cluster.as_ref().map(drop).map_err(ToString::to_string)).ok()?;
             let cluster = cluster.ok()?;
             while let Some(plan) = planned.recv().await {
-                outcomes.send(run(&cluster, &table, plan, &progress).await).ok()?;
+                outcomes.send(run(&cluster, (&table, is_typed), plan, &progress).await).ok()?;
             }
             Some(())
         };
@@ -76,12 +80,24 @@ async fn find_table(cluster: &Cluster, name: &str, plan: &Plan) -> Option<Table>
     None
 }
 
-async fn run(cluster: &Cluster, name: &str, plan: Plan, progress: &Arc<AtomicU64>) -> Outcome {
+async fn run(
+    cluster: &Cluster,
+    (name, is_typed): (&str, bool),
+    plan: Plan,
+    progress: &Arc<AtomicU64>,
+) -> Outcome {
     let mut outcome = Outcome { tally: Tally::default(), finished: plan.window.start };
     progress.store(0, Ordering::Relaxed);
     let Some(table) = find_table(cluster, name, &plan).await else {
         outcome.tally.fail("the table was dropped or replaced");
         return outcome;
+    };
+    let typed = match is_typed.then(|| table.typed()).transpose() {
+        Ok(typed) => typed,
+        Err(error) => {
+            outcome.tally.fail(error.to_string());
+            return outcome;
+        }
     };
     sleep(plan.window.start.since(Clock.now())).await;
     let (cluster, definers, schedule) =
@@ -89,7 +105,8 @@ async fn run(cluster: &Cluster, name: &str, plan: Plan, progress: &Arc<AtomicU64
     let (shared, mut tasks) = (Rc::new(RefCell::new((plan, outcome))), JoinSet::new());
     for number in 0..definers {
         let schedule = schedule.map(|schedule| schedule.share(number, definers));
-        tasks.spawn_local(define(cluster.clone(), table.clone(), schedule, shared.clone(), progress.clone()));
+        let tables = (table.clone(), typed.clone());
+        tasks.spawn_local(define(cluster.clone(), tables, schedule, shared.clone(), progress.clone()));
     }
     tasks.join_all().await;
     Rc::into_inner(shared).expect("all tasks have ended").into_inner().1
@@ -98,36 +115,56 @@ async fn run(cluster: &Cluster, name: &str, plan: Plan, progress: &Arc<AtomicU64
 /// Sends one batch after another until the phase ends.
 async fn define(
     cluster: Cluster,
-    table: Table,
+    (table, typed): (Table, Option<TypedTable<Row>>),
     mut schedule: Option<Schedule>,
     shared: Rc<RefCell<(Plan, Outcome)>>,
     progress: Arc<AtomicU64>,
 ) {
-    let (window, mut keys) = (shared.borrow().0.window, Vec::new());
+    let (window, kind, mut keys) =
+        (shared.borrow().0.window, shared.borrow().0.operations.kind(), Vec::new());
     loop {
         let began = Schedule::wait(&mut schedule, window.end).await;
-        let operations: Vec<_> = {
+        {
             let plan = &mut shared.borrow_mut().0;
             keys.clear();
             keys.extend((0..plan.next_batch(Clock.now())).map_while(|_| plan.draw.next()));
-            keys.iter().map(|&key| plan.operations.by_names(&table, key)).collect()
-        };
-        if operations.is_empty() {
+        }
+        if keys.is_empty() {
             return;
         }
-        let results = cluster.batch(operations).await.unwrap_or_else(|error| vec![Err(error); keys.len()]);
-        let (now, (plan, outcome)) = (Clock.now(), &mut *shared.borrow_mut());
-        for (&key, result) in keys.iter().zip(&results) {
-            match plan.operations.check_outcome(key, result) {
-                Ok(()) if window.counts(now) => {
-                    outcome.tally.done += 1;
-                    outcome.tally.latencies.add(now.since(began).as_nanos() as u64);
-                }
-                Ok(()) => {}
-                Err(reason) => outcome.tally.fail(reason),
+        let faults = match typed.as_ref().filter(|_| kind != OperationKind::Delete) {
+            Some(typed) => {
+                let counter = progress.load(Ordering::Relaxed) as u32;
+                records::run_batch((&cluster, typed), kind, (&keys, counter)).await
+            }
+            None => run_batch(&cluster, &table, &keys, &shared).await,
+        };
+        let (now, outcome) = (Clock.now(), &mut shared.borrow_mut().1);
+        if window.counts(now) {
+            for _ in faults.len()..keys.len() {
+                outcome.tally.done += 1;
+                outcome.tally.latencies.add(now.since(began).as_nanos() as u64);
             }
         }
+        faults.into_iter().for_each(|reason| outcome.tally.fail(reason));
         outcome.finished = now;
         progress.fetch_add(keys.len() as u64, Ordering::Relaxed);
     }
+}
+
+/// Runs one batch by the names of columns, and describes each operation that has failed.
+async fn run_batch(
+    cluster: &Cluster,
+    table: &Table,
+    keys: &[u64],
+    shared: &RefCell<(Plan, Outcome)>,
+) -> Vec<String> {
+    let operations: Vec<_> =
+        keys.iter().map(|&key| shared.borrow_mut().0.operations.by_names(table, key)).collect();
+    let results = cluster.batch(operations).await.unwrap_or_else(|error| vec![Err(error); keys.len()]);
+    let operations = &shared.borrow().0.operations;
+    keys.iter()
+        .zip(&results)
+        .filter_map(|(&key, result)| operations.check_outcome(key, result).err())
+        .collect()
 }

@@ -95,9 +95,9 @@ impl Column {
         self.declared.sql_type.integer_range().is_some_and(|(_, most)| most >= 1 << 53)
     }
 
-    /// The SQL value of a stored one.
+    /// The SQL value of a stored one. It borrows the bytes that the stored one borrows.
     #[inline]
-    pub(crate) fn read<'v>(&self, value: &'v ValueRef<'_>) -> Value<'v> {
+    pub(crate) fn read<'v>(&self, value: &ValueRef<'v>) -> Value<'v> {
         match (value, self.declared.sql_type) {
             (ValueRef::Null, _) => Value::Null,
             (_, SqlType::Decimal { .. }) => Value::Decimal(self.render(value).into()),
@@ -114,10 +114,10 @@ impl Column {
             (&ValueRef::Bool(value), _) => Value::Int(value.into()),
             (&ValueRef::Float(value), _) => Value::Float(value),
             (ValueRef::Text(text), _) if self.has_normal_json => {
-                Value::Text(normal_column(text).map_or(Cow::Borrowed(text), Cow::Owned))
+                Value::Text(normal_column(text).map_or_else(|| text.clone(), Cow::Owned))
             }
-            (ValueRef::Text(text), _) => Value::Text(Cow::Borrowed(text)),
-            (ValueRef::Binary(bytes), _) => Value::Bytes(Cow::Borrowed(bytes)),
+            (ValueRef::Text(text), _) => Value::Text(text.clone()),
+            (ValueRef::Binary(bytes), _) => Value::Bytes(bytes.clone()),
         }
     }
 

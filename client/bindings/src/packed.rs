@@ -208,7 +208,7 @@ fn put_row(out: &mut Vec<u8>, row: Row<'_>, dialect: Dialect) {
     let is_script = dialect == Dialect::JavaScript;
     out.put_u8(ROW);
     for (column, stored) in row.stored() {
-        match column.read(stored) {
+        match column.read(&stored) {
             Value::Null => out.put_u8(NULL),
             Value::Int(value) if is_script && !column.is_wide() => {
                 number(out, FLOAT, (value as f64).to_bits())
@@ -219,7 +219,7 @@ fn put_row(out: &mut Vec<u8>, row: Row<'_>, dialect: Dialect) {
             Value::Text(text) => string(out, TEXT, text.as_bytes()),
             Value::Bytes(bytes) => string(out, BYTES, &bytes),
             Value::Decimal(digits) => string(out, DECIMAL, digits.as_bytes()),
-            _ if is_script => string(out, TEXT, column.render(stored).as_bytes()),
+            _ if is_script => string(out, TEXT, column.render(&stored).as_bytes()),
             Value::Date(days) => number(out, DATE, days as u64),
             Value::DateTime(at) => number(out, DATE_TIME, at as u64),
             Value::Timestamp(at) => number(out, TIMESTAMP, at as u64),

@@ -65,19 +65,19 @@ impl Table {
 pub struct Row<'a> {
     /// The table.
     pub table: &'a Table,
-    stored: &'a [twofold_client::Value],
+    stored: &'a twofold_client::Row,
 }
 
 impl<'a> Row<'a> {
     /// The SQL values.
     #[inline]
     pub fn values(self) -> impl ExactSizeIterator<Item = Value<'a>> {
-        self.stored().map(|(column, value)| column.read(value))
+        self.stored().map(|(column, value)| column.read(&value))
     }
 
     #[inline]
-    pub(crate) fn stored(self) -> impl ExactSizeIterator<Item = (&'a Column, &'a ValueRef<'static>)> {
-        self.table.selected.iter().zip(self.stored)
+    pub(crate) fn stored(self) -> impl ExactSizeIterator<Item = (&'a Column, ValueRef<'a>)> {
+        self.table.selected.iter().zip(self.stored.borrowed_values())
     }
 }
 
@@ -105,7 +105,7 @@ impl Outcomes {
     pub fn iter(&self) -> impl Iterator<Item = Result<Option<Row<'_>>>> {
         let tables = self.tables.iter().flat_map(|(table, count)| std::iter::repeat_n(&**table, *count));
         self.results.iter().zip(tables).enumerate().map(|(position, (result, table))| match result {
-            Ok(outcome) => Ok(outcome.row.as_ref().map(|row| Row { table, stored: row.values() })),
+            Ok(outcome) => Ok(outcome.row.as_ref().map(|row| Row { table, stored: row })),
             Err(error) => Err(Error { operation: Some(position), ..error.clone().into() }),
         })
     }

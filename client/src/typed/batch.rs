@@ -1,0 +1,274 @@
+//! Batches of one kind of operation on one typed table. They are encoded straight into the request, and decoded straight from the
+//! results, so a row costs no allocation beyond those of its own fields.
+
+use smallvec::SmallVec;
+use twofold_cluster_client::{
+    client::LARGE_REQUEST_BYTES_MAX,
+    request::{Failure, Operations, Results},
+};
+use twofold_proto::{
+    error::{self, ErrorCode},
+    ids::TableId,
+    key::distribution_hash,
+    limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    operation::{
+        BodyRef, LockMode, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef,
+        ReturnedRow,
+    },
+    placement::KeyHash,
+    row::RowRef,
+    schema::Schema,
+    value::ValueRef,
+    wire::Reader,
+};
+
+use super::TypedTable;
+use crate::{
+    Cluster, Error, Record, Table,
+    assemble::{self, TYPICAL_OPERATION_BYTES, check_bytes, check_count, failure_of},
+    handle::{Handle, Held},
+    hashing::{self, Unhashed},
+    record::Values,
+    row::malformed_row,
+};
+
+impl Cluster {
+    /// Reads the rows with these keys in one request, like [`Cluster::batch`]. A result is `None` if there is no such row.
+    ///
+    /// # Errors
+    /// If a key does not fit the table, or there are too many. The failure of a single read is in its place.
+    pub async fn read_batch<'v, R: Record>(
+        &self,
+        table: &TypedTable<R>,
+        keys: impl IntoIterator<Item = impl IntoIterator<Item = impl Into<ValueRef<'v>>>>,
+    ) -> Result<Vec<Result<Option<R>, Error>>, Error> {
+        let handle = self.handle();
+        let (request, keys) = table.reads(handle, keys.into_iter())?;
+        let (results, _held) = self.run_encoded(handle, &table.table, request).await;
+        let record = |(result, key): (Result<&[u8], &Failure>, &[u8])| match result {
+            Ok(bytes) => table.decode_result(key, bytes),
+            Err(failure) => Err(explained(failure, handle, &table.table)),
+        };
+        Ok((0..results.len()).map(|position| record((results.get(position), keys.get(position)))).collect())
+    }
+
+    /// Inserts these rows in one request, each as a transaction of its own, like [`Cluster::batch`].
+    ///
+    /// # Errors
+    /// If a record does not fit the table, or there are too many. Nothing is written then. The failure of a single insert is in
+    /// its place.
+    pub async fn insert_batch<'r, R: Record + 'r>(
+        &self,
+        table: &TypedTable<R>,
+        records: impl IntoIterator<Item = &'r R>,
+    ) -> Result<Vec<Result<(), Error>>, Error> {
+        let handle = self.handle();
+        let request = table.writes(handle, OperationKind::Insert, records.into_iter())?;
+        Ok(self.run_writes(handle, &table.table, request).await)
+    }
+
+    /// Like [`Cluster::insert_batch`], but replaces the rows that exist.
+    ///
+    /// # Errors
+    /// As [`Cluster::insert_batch`].
+    pub async fn write_batch<'r, R: Record + 'r>(
+        &self,
+        table: &TypedTable<R>,
+        records: impl IntoIterator<Item = &'r R>,
+    ) -> Result<Vec<Result<(), Error>>, Error> {
+        let handle = self.handle();
+        let request = table.writes(handle, OperationKind::Write, records.into_iter())?;
+        Ok(self.run_writes(handle, &table.table, request).await)
+    }
+
+    async fn run_writes(
+        &self,
+        handle: &Handle,
+        table: &Table,
+        request: Operations,
+    ) -> Vec<Result<(), Error>> {
+        let (results, _held) = self.run_encoded(handle, table, request).await;
+        let outcome = |result: Result<&[u8], &Failure>| {
+            let bytes = result.map_err(|failure| explained(failure, handle, table))?;
+            let head = ResultRef::parse(&mut Reader::new(bytes, "result")).map_err(error::Error::from)?.head;
+            match head.code {
+                ResultCode::Ok => Ok(()),
+                code => Err(Refusal { code, column: head.column }.error(&table.0, None).into()),
+            }
+        };
+        results.iter().map(outcome).collect()
+    }
+
+    async fn run_encoded(
+        &self,
+        handle: &Handle,
+        table: &Table,
+        request: Operations,
+    ) -> (Results, Option<Held>) {
+        let _permits = self.admit(request.count.into()).await;
+        let places = handle.admit(request.count.into()).await;
+        handle.execute_following(request, self.options(), places, |_, _| Some(&table.0)).await
+    }
+}
+
+#[cold]
+fn explained(failure: &Failure, handle: &Handle, table: &Table) -> Error {
+    let error = Error::from(failure.clone());
+    if error.code() == ErrorCode::TableChanged { error.explained(handle, [&table.0]) } else { error }
+}
+
+/// Encoded keys, one after the other. A whole row comes back without its key.
+struct Keys {
+    bytes: Vec<u8>,
+    /// The start of each key, and the end of the last.
+    bounds: Vec<usize>,
+}
+
+impl Keys {
+    #[inline]
+    fn get(&self, position: usize) -> &[u8] {
+        &self.bytes[self.bounds[position]..self.bounds[position + 1]]
+    }
+}
+
+impl<R: Record> TypedTable<R> {
+    fn reads<'v>(
+        &self,
+        handle: &Handle,
+        given: impl Iterator<Item = impl IntoIterator<Item = impl Into<ValueRef<'v>>>>,
+    ) -> Result<(Operations, Keys), Failure> {
+        let (schema, expected) = (self.schema(), given.size_hint().0);
+        let mut request = Request::new(handle, schema, OperationKind::Read, expected)?;
+        let columns: Vec<u8> = self.mapping.columns.iter().flat_map(|column| column.to_le_bytes()).collect();
+        let before = if self.mapping.reads_whole { Projection::All } else { Projection::Columns(&columns) };
+        let (mut body, mut values) = (Vec::new(), SmallVec::<[ValueRef<'v>; 4]>::new());
+        BodyRef { before, ..BodyRef::default() }.encode(&mut body);
+        let mut keys = Keys {
+            bytes: Vec::with_capacity(expected * size_of::<u64>()),
+            bounds: Vec::with_capacity(expected + 1),
+        };
+        keys.bounds.push(0);
+        for (position, key) in given.enumerate() {
+            values.clear();
+            key.into_iter().for_each(|value| values.push(value.into()));
+            let start = keys.bytes.len();
+            assemble::append_key(schema, &values, &mut keys.bytes)
+                .and_then(|()| request.push(&keys.bytes[start..], &body))
+                .map_err(|error| failure_of(position, error))?;
+            keys.bounds.push(keys.bytes.len());
+        }
+        Ok((request.finish(), keys))
+    }
+
+    fn writes<'r>(
+        &self,
+        handle: &Handle,
+        kind: OperationKind,
+        records: impl Iterator<Item = &'r R>,
+    ) -> Result<Operations, Failure>
+    where
+        R: 'r,
+    {
+        let mut request = Request::new(handle, self.schema(), kind, records.size_hint().0)?;
+        let (mut key, mut row, mut body) = (Vec::new(), Vec::new(), Vec::new());
+        for (position, record) in records.enumerate() {
+            let pushed = self.encode(record, &mut key, &mut row).and_then(|()| {
+                body.clear();
+                BodyRef { row: Some(&row), ..BodyRef::default() }.encode(&mut body);
+                request.push(&key, &body)
+            });
+            pushed.map_err(|error| failure_of(position, error))?;
+        }
+        Ok(request.finish())
+    }
+
+    #[inline]
+    fn decode_result(&self, key: &[u8], bytes: &[u8]) -> Result<Option<R>, Error> {
+        let ResultRef { head, before, .. } =
+            ResultRef::parse(&mut Reader::new(bytes, "result")).map_err(error::Error::from)?;
+        match (head.code, before) {
+            (ResultCode::Ok, Some(ReturnedRow::Whole { schema_version, body })) => {
+                let row =
+                    RowRef::new(self.schema(), schema_version, key, body).map_err(|_| malformed_row())?;
+                self.decode_whole(row).map(Some)
+            }
+            (ResultCode::Ok, Some(ReturnedRow::Values(values))) => {
+                self.decode_projected(key, values).map(Some)
+            }
+            (ResultCode::Ok, None) => Err(malformed_row().into()),
+            (ResultCode::NotFound, _) => Ok(None),
+            (code, _) => Err(Refusal { code, column: head.column }.error(self.schema(), None).into()),
+        }
+    }
+
+    #[inline(never)]
+    fn decode_projected(&self, key: &[u8], values: &[u8]) -> Result<R, Error> {
+        if !self.mapping.reads_whole {
+            return self.decode_values(&[], Values::Projected(Reader::new(values, "projected values")));
+        }
+        // These are the values of all columns, in the table's order.
+        let all = (0..self.schema().columns.len() as u16).collect();
+        self.decode(&crate::Row::new(&self.table.0, &all, key, &ReturnedRow::Values(values))?)
+    }
+}
+
+/// A request that is being encoded.
+struct Request<'s> {
+    schema: &'s Schema,
+    /// The table's ID, which a truncation changes.
+    table: TableId,
+    kind: OperationKind,
+    operations: Operations,
+    /// `None` if each key is hashed at once.
+    unhashed: Option<Unhashed>,
+    bytes_max: usize,
+}
+
+impl<'s> Request<'s> {
+    /// `expected` is a lower bound on the number of operations.
+    fn new(
+        handle: &Handle,
+        schema: &'s Schema,
+        kind: OperationKind,
+        expected: usize,
+    ) -> Result<Self, error::Error> {
+        check_count(expected)?;
+        let tables = handle.tables().newest();
+        if kind.writes() {
+            tables.check_not_retired(schema)?;
+        }
+        let table = tables.successor(schema).map_or(schema.id, |present| present.id);
+        let operations =
+            Operations { bytes: Vec::with_capacity(expected * TYPICAL_OPERATION_BYTES), count: 0 };
+        let unhashed = hashing::is_batched(schema).then(|| Unhashed::with_capacity(expected));
+        Ok(Request { schema, table, kind, operations, unhashed, bytes_max: TRANSACTION_BYTES_MAX })
+    }
+
+    #[inline]
+    fn push(&mut self, key: &[u8], body: &[u8]) -> Result<(), error::Error> {
+        let Request { schema, table, kind, .. } = *self;
+        check_count(usize::from(self.operations.count) + 1)?;
+        let hash = match &mut self.unhashed {
+            Some(unhashed) => {
+                unhashed.push(self.operations.bytes.len(), key);
+                KeyHash(Default::default())
+            }
+            None => distribution_hash(schema, key)?,
+        };
+        let lock = if kind.writes() { LockMode::Exclusive } else { LockMode::None };
+        OperationRef { kind, lock, table, schema_version: schema.version, hash, key, body }
+            .encode(&mut self.operations.bytes);
+        self.operations.count += 1;
+        if body.len() > ROW_BYTES_MAX && schema.owns_parts() {
+            self.bytes_max = LARGE_REQUEST_BYTES_MAX;
+        }
+        check_bytes(&self.operations, self.bytes_max)
+    }
+
+    fn finish(mut self) -> Operations {
+        if let Some(unhashed) = self.unhashed {
+            unhashed.complete(&mut self.operations.bytes);
+        }
+        self.operations
+    }
+}
