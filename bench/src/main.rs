@@ -13,6 +13,7 @@
 //! | `queries` | TPC-H-derived and reporting queries, checked against a second server |
 //! | `changes` | the lag of the change stream |
 //! | `scale` | clusters of many machines, simulated |
+//! | `instructions` | the instructions of real servers for each operation |
 //! | `journal` | notes every acknowledged write while nodes fail, and looks for all of them afterwards |
 //! | `keys`, `measure`, `cpu`, `report`, `page` | which keys; the window that counts; CPU time; what is printed; pages with plots |
 
@@ -23,6 +24,7 @@ mod compare;
 mod cpu;
 mod dbt2;
 mod execute;
+mod instructions;
 mod journal;
 mod keys;
 mod lookup;
@@ -83,6 +85,7 @@ enum Command {
     Changes(changes::Arguments),
     /// Simulates clusters of many machines: throughput and latency by data nodes, workers, warehouses and clients
     Scale(scale::Arguments),
+    Instructions(instructions::Arguments),
     /// Writes and reads during node failures, records every acknowledged write in a file, and reports how
     /// long keys were unavailable
     Journal(journal::Arguments),
@@ -151,6 +154,7 @@ fn main() -> ExitCode {
         Command::Queries(arguments) => queries::run(arguments),
         Command::Changes(arguments) => changes::run(arguments),
         Command::Scale(arguments) => scale::run(arguments),
+        Command::Instructions(arguments) => instructions::run(arguments),
         Command::Journal(arguments) => journal::run(arguments),
         Command::Verify(arguments) => journal::verify(arguments),
         Command::DelayRelay(arguments) => compare::delay::run_relay(arguments),

@@ -54,9 +54,13 @@ use crate::{
     report::{self, CpuResult, LatencyResult, PhaseResult},
 };
 
+pub use cluster::local as local_address;
+pub use everyday::Sample;
 use outcome::{Outcome, Round};
 use servers::Competitor;
+pub use servers::run as run_program;
 use steal::{STOLEN_MAX, Ticks};
+pub use sysbench::create_database;
 use works::{Client, FILL, NOT_MEASURED, Part, Quantity, Server, Side, WORKS, Work};
 
 /// How long the cluster may take to give its config.

@@ -10,6 +10,7 @@ use super::{servers::run, works::Server};
 use crate::{
     Failure,
     cpu::Processes,
+    queries::COLLATION,
     report::{CpuResult, LatencyResult, PhaseResult},
 };
 
@@ -29,13 +30,15 @@ pub fn target(server: Server, port: u16) -> String {
     )
 }
 
-/// Creates a database on Twofold or MariaDB, unless it exists.
+/// Creates a database on Twofold or MariaDB, unless it exists. Their default collations differ, so it names one.
 ///
 /// # Errors
 /// If MariaDB's command line is missing, or the server refuses it.
 pub fn create_database(port: u16, name: &str) -> Result<(), Failure> {
-    let (port, create) =
-        (format!("--port={port}"), format!("--execute=CREATE DATABASE IF NOT EXISTS {name}"));
+    let (port, create) = (
+        format!("--port={port}"),
+        format!("--execute=CREATE DATABASE IF NOT EXISTS {name} COLLATE {COLLATION}"),
+    );
     run("mariadb", ["--host=127.0.0.1", &port, "--user=root", &create].into_iter())
 }
 

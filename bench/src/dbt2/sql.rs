@@ -16,6 +16,7 @@ use super::{
     schema::{Definition, LOADED, TABLES},
     transactions::{Done, Fault, FaultClass, Transaction},
 };
+use crate::queries::COLLATION;
 
 /// Statements that a connection keeps prepared: more than the transactions have.
 const STATEMENTS: usize = 128;
@@ -125,7 +126,9 @@ impl Database for Server {
 
     async fn create_tables(&self) -> Result<(), Fault> {
         let mut session = self.session().await?;
-        session.run_text(&format!("CREATE DATABASE IF NOT EXISTS {}", self.database)).await?;
+        session
+            .run_text(&format!("CREATE DATABASE IF NOT EXISTS {} COLLATE {COLLATION}", self.database))
+            .await?;
         session.run_text(&format!("USE {}", self.database)).await?;
         for table in TABLES {
             session.run_text(&format!("DROP TABLE IF EXISTS {}", table.name)).await?;

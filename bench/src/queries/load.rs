@@ -24,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// An empty table that is created last, so that an interrupted load is not mistaken for a complete one.
 const MARKER: &str = "load_complete";
 /// Twofold, MariaDB and MySQL all have this collation.
-const COLLATION: &str = "utf8mb4_general_ci";
+pub const COLLATION: &str = "utf8mb4_general_ci";
 
 /// Choices in the table definitions.
 #[derive(Args, Clone, Debug)]

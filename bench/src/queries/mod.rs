@@ -28,7 +28,7 @@ use twofold_runtime::Credentials;
 
 use crate::{Failure, Verdict, cpu::Processes, report};
 
-pub use load::{Schema, analyze_table, fill};
+pub use load::{COLLATION, Schema, analyze_table, fill};
 pub use results::SuiteResult;
 use results::Summary;
 pub use rows::{Row, first_difference};

@@ -99,6 +99,18 @@ impl<'a> Pool<'a> {
         result
     }
 
+    /// Inserts the rows that the executions with these numbers consume.
+    pub fn supply(&mut self, statement: &Statement, size: Size, numbers: Range<u64>) -> Result<(), String> {
+        let inserts = statement.supply.map(|supply| supply(size, numbers)).unwrap_or_default();
+        inserts.into_iter().try_for_each(|insert| self.execute(&[insert]).map(drop))
+    }
+
+    /// Removes the rows that a statement has added.
+    pub fn clean_up(&mut self, statement: &Statement, size: Size) -> Result<(), String> {
+        let Some(cleanup) = statement.cleanup else { return Ok(()) };
+        self.execute(&[Literals::new(size, 0).fill(cleanup)]).map(drop)
+    }
+
     /// Throughput is the number of executions divided by the time until the last one ends.
     pub fn measure(&mut self, load: Load) -> Result<(PhaseResult, Digests), String> {
         let (server, threads, name) = (self.server, self.threads.len(), load.statement.name);

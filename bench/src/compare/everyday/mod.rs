@@ -8,12 +8,14 @@
 //! | `bulk` | UPDATE and DELETE of a million rows |
 //! | `driver` | connections and timing |
 //! | `results` | ratios, targets and the report |
+//! | `sample` | a fixed number of executions, for instruction counts |
 
 mod bulk;
 mod data;
 mod driver;
 mod literals;
 mod results;
+mod sample;
 mod statements;
 
 use std::{
@@ -44,6 +46,7 @@ use driver::{Digests, Load, Pool};
 use literals::Literals;
 pub use results::Report;
 use results::{Measurement, SERVERS, Setting, StatementResult, Targets};
+pub use sample::Sample;
 use statements::{STATEMENTS, Statement};
 
 const DEFAULT_POSTS: u64 = 200_000;
@@ -283,13 +286,13 @@ impl Bench<'_> {
     }
 
     fn supply(&mut self, side: usize, statement: &Statement, numbers: Range<u64>) -> Result<(), String> {
-        let inserts = statement.supply.map(|supply| supply(self.size, numbers)).unwrap_or_default();
-        inserts.into_iter().try_for_each(|insert| self.execute(side, &[insert]).map(drop))
+        self.pools[side]
+            .supply(statement, self.size, numbers)
+            .map_err(|error| format!("{}: {error}", SERVERS[side]))
     }
 
     fn clean_up(&mut self, side: usize, statement: &Statement) -> Result<(), String> {
-        let Some(cleanup) = statement.cleanup else { return Ok(()) };
-        self.execute(side, &[Literals::new(self.size, 0).fill(cleanup)]).map(drop)
+        self.pools[side].clean_up(statement, self.size).map_err(|error| format!("{}: {error}", SERVERS[side]))
     }
 
     /// Waits until the servers have finished their background work.
