@@ -282,6 +282,8 @@ impl Binder<'_> {
                 self.untyped(expr)
             }
             (SqlType::Time(_), SqlType::Year) => self.dated(expr),
+            // A DOUBLE would be truncated, but a number in JSON is rounded.
+            (SqlType::Json, SqlType::Year) => Expr::Cast(Box::new(names.number(expr)), SqlType::BIGINT),
             _ if to.is_number() && expr.member_number().is_some() => stored_member(expr),
             (from, _) if to.is_number() && from.is_string() => names.number(expr),
             (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
