@@ -134,12 +134,13 @@ def ctes_as_tables(sql):
 
 def with_own_recursion(sql):
     """Gives the second table of a self-join of a recursive common table expression its own copy of that expression."""
-    if join := re.search(r"\b(r\d+) t\d+ [A-Z_ ]*JOIN (\1) t\d+\b", sql):
-        if definition := re.search(rf"\b{join[1]} \([^()]*\) AS (?=\()", sql):
-            end = closing(sql, definition.end())
-            copy = re.sub(rf"\b{join[1]}\b", "copy", sql[definition.start() : end])
-            return f"{sql[:end]}, {copy}{sql[end : join.start(2)]}copy{sql[join.end(2) :]}"
-    return sql
+    join = re.search(r"\b(r\d+) t\d+ [A-Z_ ]*JOIN (\1) t\d+\b", sql)
+    definition = join and re.search(rf"\b{join[1]} \([^()]*\) AS (?=\()", sql)
+    if not definition:
+        return sql
+    end = closing(sql, definition.end())
+    copy = re.sub(rf"\b{join[1]}\b", "copy", sql[definition.start() : end])
+    return f"{sql[:end]}, {copy}{sql[end : join.start(2)]}copy{sql[join.end(2) :]}"
 
 
 def as_datetime_string(match):
