@@ -67,6 +67,21 @@ def test_watch():
     assert first.pipeline("WATCH " + "w" * 4000, "MULTI", "INCR w", "EXEC", "GET w")[-2:] == [None, "2"]
 
 
+def test_watch_notices_a_key_that_existed_only_within_a_transaction():
+    def is_noticed(*commands):
+        assert first("WATCH passing") == "OK"
+        second.pipeline("MULTI", *commands, "EXEC")
+        assert second("EXISTS passing") == 0
+        return first.pipeline("MULTI", "PING", "EXEC")[-1] is None
+
+    assert second("SET resident 1") == "OK"
+    assert is_noticed("RENAME resident passing", "RENAME passing resident")
+    assert is_noticed("SET passing 1", "RENAME passing resident")
+    assert is_noticed("COPY resident passing", "SINTERSTORE passing missing")
+    assert is_noticed("SET passing 1", "DEL passing")
+    assert not is_noticed("GET resident", "SINTERSTORE passing missing", "DEL passing")
+
+
 def test_blocked_clients_are_served_in_order_unless_they_left():
     waiters = [Connection(1).block("BLPOP other jobs 0") for _ in range(5)]
     waiters.pop(0).close()

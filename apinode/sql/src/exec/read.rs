@@ -601,7 +601,7 @@ impl<'e> Reader<'e> {
                 let Some(mut results) = replies.next(step as u32).await? else { break };
                 env.allow_for(&results);
                 if std::mem::take(&mut is_first)
-                    && env.take_short_range(&self, &mut results, replies.is_finished())
+                    && env.take_short_range(self, &mut results, replies.is_finished())
                 {
                     return Ok(env.pause().await?);
                 }

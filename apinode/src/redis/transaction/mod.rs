@@ -63,6 +63,8 @@ struct Locked {
     local: Option<OwnedValue>,
     /// Whether `local` must be written.
     is_changed: bool,
+    /// Whether the transaction has given it a value that `local` may no longer show.
+    has_existed: bool,
     /// A part of its current value, if `local` is `None`.
     partial: Option<Box<PartialValue>>,
     /// Whether it is not locked yet, and is assumed to have been absent.

@@ -203,6 +203,9 @@ impl Transaction<'_> {
         let (records_events, locked) = (self.engine.options(name.db).origin.is_some(), self.locked(name));
         let partial = locked.partial.take();
         let was_absent = locked.is_absent() || partial.as_ref().is_some_and(|partial| partial.head.is_none());
+        locked.has_existed |= will_exist
+            || locked.local.as_ref().is_some_and(|value| value.changes() > 0)
+            || partial.as_ref().is_some_and(|partial| partial.is_changed);
         locked.events.extend(partial.into_iter().flat_map(|partial| partial.events));
         if records_events && (will_exist || !was_absent) {
             locked.events.extend(was_absent.then_some(Event::New).into_iter().chain([event]));
@@ -443,9 +446,10 @@ impl Transaction<'_> {
             let locked = self.locked(name);
             let Some(mut value) = locked.local.take().filter(|_| locked.is_changed) else { continue };
             let events = std::mem::take(&mut locked.events);
+            let has_existed = locked.has_existed || value.changes() > 0;
             row.clear();
             let head = value.encode(&mut row)?.then(|| (&row[..], value.row_expiry()));
-            self.write_head(name, head, head.is_some() || value.changes() > 0, &events, &mut operations);
+            self.write_head(name, head, head.is_some() || has_existed, &events, &mut operations);
             self.write_pages(name, value, &mut operations).await?;
         }
         if self.handle.is_none() {
