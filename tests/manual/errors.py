@@ -13,7 +13,9 @@ PROGRAM_CODES = Path("apinode/sql/src/program/codes.rs")
 GRPC_STATUSES = Path("apinode/server/src/grpc/status.rs")
 HTTP_STATUSES = Path("apinode/server/src/http/problem.rs")
 
-ENTRY = re.compile(r'((?: +///.*\n)+) +(\w+) = (\d+),(?: (\w+),)?\s+"((?:[^"\\]|\\.|\\\n)*)";\n')
+ENTRY = re.compile(
+    r'((?: +///.*\n)+)(?: +#\[doc\(hidden\)\]\n)? +(\w+) = (\d+),(?: (\w+),)?\s+"((?:[^"\\]|\\.|\\\n)*)";\n'
+)
 
 Row = tuple[str, ...]
 
