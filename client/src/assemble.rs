@@ -13,6 +13,7 @@ use twofold_proto::{
     hidden::is_hidden,
     key::{encode_key, hash_distribution_key},
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    metadata_lock::NameCheck,
     operation::{
         Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode,
         WHOLE_ROW_BODY,
@@ -506,7 +507,15 @@ impl Assembled {
     pub fn of_drafts(
         given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
     ) -> Result<Assembled, Failure> {
-        Assembled::gather(given, |index, error| Err(failure_of(index, error)))
+        Assembled::with_name_check(given, None)
+    }
+
+    /// Like [`Assembled::of_drafts`]. Each write carries the check.
+    pub(crate) fn with_name_check(
+        given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
+        check: Option<NameCheck>,
+    ) -> Result<Assembled, Failure> {
+        Assembled::gather(given, check, |index, error| Err(failure_of(index, error)))
     }
 
     /// Those of these that are right, each to be done on its own, and for each of all what is wrong with it.
@@ -528,7 +537,7 @@ impl Assembled {
         given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
     ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
         let mut wrong = vec![None; given.len().min(REQUEST_OPERATIONS_MAX)];
-        let assembled = Assembled::gather(given, |index, error| {
+        let assembled = Assembled::gather(given, None, |index, error| {
             wrong[index] = Some(error);
             Ok(())
         })?;
@@ -537,6 +546,7 @@ impl Assembled {
 
     fn gather(
         given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
+        check: Option<NameCheck>,
         mut is_wrong: impl FnMut(usize, Error) -> Result<(), Failure>,
     ) -> Result<Assembled, Failure> {
         check_count(given.len())?;
@@ -552,7 +562,7 @@ impl Assembled {
                         if assembly.bytes > ROW_BYTES_MAX && assembly.shape.schema.owns_parts() {
                             most = LARGE_REQUEST_BYTES_MAX;
                         }
-                        assembled.push(assembly, &mut unhashed);
+                        assembled.push(assembly, check, &mut unhashed);
                     }
                     Err(error) => is_wrong(index, error)?,
                 },
@@ -564,12 +574,17 @@ impl Assembled {
         Ok(assembled)
     }
 
-    fn push(&mut self, assembly: Box<Assembly>, unhashed: &mut Unhashed) {
+    fn push(&mut self, assembly: Box<Assembly>, check: Option<NameCheck>, unhashed: &mut Unhashed) {
         self.locks |= assembly.locks();
         if !assembly.is_hashed {
             unhashed.push(self.operations.bytes.len(), &assembly.operation.key);
         }
-        assembly.operation.encode(&mut self.operations.bytes);
+        match check.filter(|_| assembly.shape.kind.writes()) {
+            Some(check) => {
+                assembly.operation.encode_with_prefix(&check.to_bytes(), &mut self.operations.bytes)
+            }
+            None => assembly.operation.encode(&mut self.operations.bytes),
+        }
         self.operations.count += 1;
         self.shapes.push(assembly.shape);
     }

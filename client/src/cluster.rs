@@ -26,6 +26,7 @@ use twofold_proto::{
     ids::TableSet,
     ids::{Endpoint, NodeId, WorkerId},
     message::{self, CatalogChange, Status},
+    metadata_lock::NameCheck,
     redefine::Redefinition,
     schema::Column,
 };
@@ -694,14 +695,19 @@ impl Cluster {
     }
 }
 
+/// Lets data nodes refuse a write if `tables` lacks the change that gave its table's name to another one.
+pub(crate) fn name_check(handle: &Handle, tables: &crate::handle::Tables) -> Option<NameCheck> {
+    (handle.cluster_version() >= ClusterVersion::V23).then_some(NameCheck { catalog: tables.version.number })
+}
+
 pub(crate) fn assembled(
     operations: impl IntoIterator<Item = Operation>,
     handle: &Handle,
 ) -> Result<Assembled, Error> {
     let operations: Vec<Operation> = operations.into_iter().collect();
     let resolved = operations.into_iter().map(|operation| operation.resolve(|| handle.cluster_time()));
-    let mut assembled = Assembled::of_drafts(resolved)?;
     let tables = handle.tables().newest();
+    let mut assembled = Assembled::with_name_check(resolved, name_check(handle, &tables))?;
     for run in assembled.shapes.chunk_by(|a, b| Arc::ptr_eq(&a.schema, &b.schema)) {
         if run.iter().any(|shape| shape.kind.writes()) {
             tables.check_not_retired(&run[0].schema)?;

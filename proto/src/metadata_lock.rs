@@ -3,10 +3,11 @@
 //! ```text
 //! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read, 4 READ COMMITTED, 8 has a snapshot, intent in the high half),
 //!          u64 catalog version, the snapshot if it has one
+//! name check: u8 0xff, u8 0xf0, u64 catalog version
 //! request: u8 whether for all workers, u8 16, u8 action; for a gate: u8 barred, u64 admits before; for writers: u64 began before
 //! ```
 //!
-//! A binding precedes the body of an operation, where no combination of parts is 0xff. A request stands where a
+//! A binding or a name check precedes the body of an operation, where no combination of parts is 0xff. A request stands where a
 //! [`LockRange`](OperationKind::LockRange) has its range.
 
 use crate::{
@@ -23,6 +24,8 @@ const WAITS_TO_READ: u8 = 2;
 const READ_COMMITTED: u8 = 4;
 const HAS_SNAPSHOT: u8 = 8;
 const INTENT_SHIFT: u8 = 4;
+/// The second byte of a name check, which distinguishes it from a binding.
+const NAME_CHECK_MARK: u8 = 0xf0;
 /// The second byte of a request, which distinguishes it from a range.
 pub(crate) const REQUEST_MARK: u8 = 16;
 
@@ -83,10 +86,11 @@ impl Binding {
         bytes
     }
 
-    /// Splits the body of an operation into its binding, if it has one, and the rest.
+    /// Splits the body of an operation into its binding, if it has one, and the rest. A [`NameCheck`] is skipped.
     #[inline]
     pub fn split(body: &[u8]) -> (Option<Binding>, &[u8]) {
         match body.split_first_chunk::<{ Binding::BYTES }>() {
+            Some(([BINDING_MARK, NAME_CHECK_MARK, ..], rest)) => (None, rest),
             Some(([BINDING_MARK, flags, catalog @ ..], rest)) => {
                 let (holds_table, waits_to_read) = (flags & HOLDS_TABLE != 0, flags & WAITS_TO_READ != 0);
                 let (catalog, is_read_committed) =
@@ -145,6 +149,35 @@ impl Binding {
         prefix[1] |= HAS_SNAPSHOT;
         snapshot.encode(&mut prefix);
         operation.encode_with_prefix(&prefix, out);
+    }
+}
+
+/// States that no other table had the name by which a native client knows the table of a write. Requires cluster version 23.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NameCheck {
+    /// The version of the catalog in which the client has checked that.
+    pub catalog: u64,
+}
+
+impl NameCheck {
+    /// Its encoding, which a body follows.
+    #[inline]
+    pub fn to_bytes(self) -> [u8; Binding::BYTES] {
+        let mut bytes = [BINDING_MARK; Binding::BYTES];
+        bytes[1] = NAME_CHECK_MARK;
+        bytes[2..].copy_from_slice(&self.catalog.to_le_bytes());
+        bytes
+    }
+
+    /// The check that precedes the body of an operation.
+    #[inline]
+    pub fn of(body: &[u8]) -> Option<NameCheck> {
+        match body.first_chunk::<{ Binding::BYTES }>()? {
+            [BINDING_MARK, NAME_CHECK_MARK, catalog @ ..] => {
+                Some(NameCheck { catalog: u64::from_le_bytes(*catalog) })
+            }
+            _ => None,
+        }
     }
 }
 

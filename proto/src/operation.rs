@@ -611,7 +611,8 @@ impl Operation {
     }
 
     /// Like [`Operation::encode`], with these bytes at the start of the body.
-    pub(crate) fn encode_with_prefix(&self, prefix: &[u8], out: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn encode_with_prefix(&self, prefix: &[u8], out: &mut Vec<u8>) {
         let list = |columns: &Columns| match columns {
             Columns::List(list) => list.iter().flat_map(|index| index.to_le_bytes()).collect(),
             _ => Vec::new(),

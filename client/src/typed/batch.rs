@@ -11,6 +11,7 @@ use twofold_proto::{
     ids::TableId,
     key::distribution_hash,
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    metadata_lock::NameCheck,
     operation::{
         BodyRef, LockMode, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef,
         ReturnedRow,
@@ -170,10 +171,11 @@ impl<R: Record> TypedTable<R> {
         R: 'r,
     {
         let mut request = Request::new(handle, self.schema(), kind, records.size_hint().0)?;
-        let (mut key, mut row, mut body) = (Vec::new(), Vec::new(), Vec::new());
+        let mut body = Vec::from_iter(request.name_check.into_iter().flat_map(NameCheck::to_bytes));
+        let (mut key, mut row, prefix) = (Vec::new(), Vec::new(), body.len());
         for (position, record) in records.enumerate() {
             let pushed = self.encode(record, &mut key, &mut row).and_then(|()| {
-                body.clear();
+                body.truncate(prefix);
                 BodyRef { row: Some(&row), ..BodyRef::default() }.encode(&mut body);
                 request.push(&key, &body)
             });
@@ -218,6 +220,7 @@ struct Request<'s> {
     /// The table's ID, which a truncation changes.
     table: TableId,
     kind: OperationKind,
+    name_check: Option<NameCheck>,
     operations: Operations,
     /// `None` if each key is hashed at once.
     unhashed: Option<Unhashed>,
@@ -241,7 +244,16 @@ impl<'s> Request<'s> {
         let operations =
             Operations { bytes: Vec::with_capacity(expected * TYPICAL_OPERATION_BYTES), count: 0 };
         let unhashed = hashing::is_batched(schema).then(|| Unhashed::with_capacity(expected));
-        Ok(Request { schema, table, kind, operations, unhashed, bytes_max: TRANSACTION_BYTES_MAX })
+        let name_check = crate::cluster::name_check(handle, &tables);
+        Ok(Request {
+            schema,
+            table,
+            kind,
+            name_check,
+            operations,
+            unhashed,
+            bytes_max: TRANSACTION_BYTES_MAX,
+        })
     }
 
     #[inline]

@@ -110,6 +110,9 @@ impl Worker {
             _ => return None,
         };
         let mut operation = OperationRef::parse(&mut reader).ok()?;
+        if self.cx.tables.changes().has_outdated_name(&operation) {
+            return None;
+        }
         let binding = Binding::take(&mut operation);
         let is_read = operation.kind == OperationKind::Read && operation.lock == LockMode::None;
         if !reader.is_empty() || !(if kind == Kind::ReadReq { is_read } else { operation.writes() }) {

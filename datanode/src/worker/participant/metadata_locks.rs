@@ -96,8 +96,7 @@ impl MetadataLocks {
         if !slots.any(|slot| self.overtaken.contains(&(slot, schema.id))) {
             return Ok(());
         }
-        let text = format!("another table has just taken the former name of table `{}`", schema.name);
-        Err(Error::new(ErrorCode::TableChanged, text))
+        Err(name_taken(schema))
     }
 
     fn gates_of(&self, table: TableId) -> &[Gate] {
@@ -159,6 +158,12 @@ impl MetadataLocks {
     pub fn slots(&self) -> impl Iterator<Item = u32> {
         self.gates.values().flatten().map(|gate| gate.owner).chain(self.observers.keys().copied())
     }
+}
+
+#[cold]
+pub(super) fn name_taken(schema: &Schema) -> Error {
+    let text = format!("another table has just taken the former name of table `{}`", schema.name);
+    Error::new(ErrorCode::TableChanged, text)
 }
 
 /// The sender of the refused operation waits with a `Hold` request, and then finds out whether its statement is still valid.

@@ -18,6 +18,7 @@ use super::{
     BlindPart, ParticipantState,
     local::{Local, Origin, Statement, Wait},
     locking::lock_mode,
+    metadata_locks::name_taken,
 };
 use crate::worker::{
     Worker,
@@ -241,6 +242,10 @@ impl Worker {
                 }
             };
             if let Err(error) = self.check_snapshot_of(&operation) {
+                return Ran::Failed { operation: index, open: true, error };
+            }
+            if self.cx.tables.changes().has_outdated_name(&operation) {
+                let error = name_taken(&self.cx.tables[operation.table]);
                 return Ran::Failed { operation: index, open: true, error };
             }
             let binding = Binding::take(&mut operation);

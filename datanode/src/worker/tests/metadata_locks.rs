@@ -3,7 +3,7 @@
 use twofold_proto::{
     format::ClusterVersion,
     message::{TABLE_LOCK_TIMESTAMP, TransactionRef, TransactionState},
-    metadata_lock::{Barred, Binding, Intent, MetadataRequest},
+    metadata_lock::{Barred, Binding, Intent, MetadataRequest, NameCheck},
 };
 
 use super::*;
@@ -174,4 +174,33 @@ fn a_new_column_invalidates_bindings_even_if_a_request_has_announced_it() {
     (0..2).for_each(|node| cluster.tell_table(node, 3, columns::wider(2)));
     let bound = Binding { catalog: 2, ..FIRST };
     assert_eq!(cluster.bound_alone(2, bound, &write(keys[1], 1)), [Err(ErrorCode::TableChanged)]);
+}
+
+#[test]
+fn a_write_is_refused_if_another_table_has_taken_the_name_since_its_check() {
+    for is_atomic in [false, true] {
+        let (mut cluster, keys) = cluster();
+        let checked_in = |cluster: &mut Cluster, number: u32, catalog: u64| {
+            let (operation, wide, mut body) = (write(keys[1], number.into()), u64::from(number), Vec::new());
+            IndependentWrite { request: number, number: wide, timestamp: wide, commit_number: wide }
+                .encode(&mut body);
+            operation.encode_with_prefix(&NameCheck { catalog }.to_bytes(), &mut body);
+            cluster.send(1, Kind::WriteReq, &body);
+            cluster.settle();
+            outcomes(&cluster.hear(1))
+        };
+        if !is_atomic {
+            cluster.rename_accounts();
+        }
+        assert_eq!(checked_in(&mut cluster, 1, 1), [Ok(())]);
+        let mut catalog = Catalog { version: 3, ..catalog() };
+        catalog.tables.push(Table { id: TableId(catalog.next_table), ..catalog.tables[0].clone() });
+        catalog.tables[0].name = "renamed".into();
+        catalog.next_table += 1;
+        (0..2).for_each(|node| cluster.tell(node, ToWorker::Catalog(Arc::new(catalog.clone()))));
+        cluster.settle();
+        assert_eq!(checked_in(&mut cluster, 2, 2), [Err(ErrorCode::TableChanged)]);
+        assert_eq!(cluster.balance(keys[1]), Some(1));
+        assert_eq!(checked_in(&mut cluster, 3, 3), [Ok(())]);
+    }
 }

@@ -213,8 +213,16 @@ impl Worker {
             }) {
                 redefined.insert(new.id);
             }
-            if old.is_some_and(|old| old.name != new.name && catalog.table(&old.name).is_some()) {
-                self.participant.retire_table(new.id);
+            if let Some(renamed) = changes.former_names.remove(&new.name).filter(|id| *id != new.id) {
+                changes.retired.insert(renamed, catalog.version);
+            }
+            if let Some(old) = old.filter(|old| old.name != new.name) {
+                if catalog.table(&old.name).is_some() {
+                    changes.retired.insert(new.id, catalog.version);
+                    self.participant.retire_table(new.id);
+                } else {
+                    changes.former_names.insert(old.name.clone(), new.id);
+                }
             }
             let keeps_partitions = old.is_none_or(|old| {
                 let (old, new) = (&old.attributes().options, &new.attributes.options);

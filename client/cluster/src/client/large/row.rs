@@ -12,7 +12,7 @@ use twofold_proto::{
     large::{PART_BYTES, REFERENCE_BYTES, Reference, STORED_ROW, parts_table},
     limits::{LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     message::{CatalogChange, WhenLocked},
-    metadata_lock::{Binding, Intent},
+    metadata_lock::{Binding, Intent, NameCheck},
     operation::{
         BodyRef, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef, ReturnedRow,
     },
@@ -191,9 +191,10 @@ impl Job {
             .encode(&mut body);
         let mut locking = self.within;
         for operation in operations {
-            // This read takes the operation's lock, so its binding is checked here.
+            // This read takes the operation's lock, so its binding or name is checked here.
             let binding = Binding::split(operation.body).0.map(Binding::to_bytes);
-            let body = [binding.as_ref().map_or(&[][..], |binding| binding), &body].concat();
+            let prefix = binding.or(NameCheck::of(operation.body).map(NameCheck::to_bytes));
+            let body = [prefix.as_ref().map_or(&[][..], |prefix| prefix), &body].concat();
             OperationRef { kind: OperationKind::Read, body: &body, ..*operation }.encode(&mut bytes);
             // Only reads skip locked rows.
             if let Within::Locking(options) = &mut locking

@@ -11,7 +11,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
     key::key_text,
-    metadata_lock::Binding,
+    metadata_lock::{Binding, NameCheck},
     operation::{OperationKind, OperationRef},
     schema::Schema,
 };
@@ -59,6 +59,10 @@ pub(in crate::worker) struct TableChanges {
     pub(super) latest_change: u64,
     /// The entry tables of unique indexes that are being dropped. Other workers may have stopped adding to them.
     pub(super) withdrawn: BTreeSet<TableId>,
+    /// The names that tables had before a RENAME, while no table has them.
+    pub(super) former_names: BTreeMap<String, TableId>,
+    /// By table, the latest catalog version in which another table has taken one of its former names.
+    pub(super) retired: BTreeMap<TableId, u64>,
 }
 
 impl Tables {
@@ -150,6 +154,8 @@ impl Tables {
         self.with_backup_reads.remove(&table);
         self.with_upkeep.remove(&table);
         self.changes.changed.remove(&table);
+        self.changes.retired.remove(&table);
+        self.changes.former_names.retain(|_, renamed| *renamed != table);
     }
 
     /// Whether the store has rows of tables that no catalog has mentioned yet.
@@ -176,6 +182,15 @@ impl TableChanges {
     #[inline]
     pub fn is_clear(&self, binding: Option<Binding>) -> bool {
         self.withdrawn.is_empty() && binding.is_none_or(|binding| binding.catalog >= self.latest_change)
+    }
+
+    /// Whether another table has taken a name of the operation's table since the operation's [`NameCheck`].
+    #[inline]
+    pub fn has_outdated_name(&self, operation: &OperationRef<'_>) -> bool {
+        !self.retired.is_empty()
+            && NameCheck::of(operation.body).is_some_and(|check| {
+                self.retired.get(&operation.table).is_some_and(|since| check.catalog < *since)
+            })
     }
 
     pub fn check_entries(&self, operation: &OperationRef<'_>) -> Result<(), Error> {
