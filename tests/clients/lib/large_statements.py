@@ -99,6 +99,37 @@ def test_many_subqueries():
     ])  # fmt: skip
 
 
+def test_chains_of_joins_agree_with_separate_operators():
+    cursor.execute("CREATE TABLE c (id INT PRIMARY KEY, k INT, u INT, s VARCHAR(9), KEY (k))")
+    rows = [(at, at % 150 or None, at * 7 % 400, "aA"[at % 2] + str(at % 91)) for at in range(300)]
+    cursor.executemany("INSERT INTO c VALUES (%s, %s, %s, %s)", rows)
+    values = [
+        "(SELECT COUNT(*) + MAX(u) FROM c WHERE k = o.u AND id > #)",
+        "(SELECT REPEAT(s, 300) FROM c WHERE id = o.k + # AND u <> o.id)",
+        "EXISTS (SELECT 1 FROM c WHERE s = o.s AND u > o.u + #)",
+        "(SELECT s FROM c WHERE k = o.k AND u > # ORDER BY u LIMIT 1)",
+        "(SELECT SUM(id) FROM c WHERE s = o.s AND u > #)",
+        "o.id % 2 + # > ANY (SELECT u FROM c WHERE id > # AND k < o.k % 2 * 30)",
+    ]
+    conditions = [
+        "EXISTS (SELECT 1 FROM c WHERE k = o.k AND id > #)",
+        "NOT EXISTS (SELECT 1 FROM c WHERE u = o.id AND k = #)",
+        "(SELECT u FROM c WHERE id = o.k) <> #",
+    ]
+    listed = repeated(", ".join(values[:-1]), ", ", "{}")(12) + ", " + values[-1].replace("#", "20")
+    where = repeated(" AND ".join(conditions), " AND ", "{}")(20)
+    for text in [
+        f"SELECT id, {listed} FROM c o ORDER BY id",
+        f"SELECT id, {listed} FROM c o WHERE {where} ORDER BY id DESC LIMIT 3, 40",
+    ]:
+        results = []
+        for shortcuts, memory in [(0, "DEFAULT"), (1, 1 << 20), (1, "DEFAULT")]:
+            cursor.execute(f"SET query_shortcuts = {shortcuts}, query_memory = {memory}")
+            cursor.execute(text)
+            results.append(cursor.fetchall())
+        assert len(results[0]) >= 40 and results.count(results[0]) == 3
+
+
 def test_long_chains():
     check(50_000, 70_000, [
         repeated("id = #", " OR ", COUNT),

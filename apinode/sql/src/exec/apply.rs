@@ -138,7 +138,7 @@ pub(super) async fn open<'e>(
     Ok(applied.sorted(sorted))
 }
 
-fn is_lateral(apply: &Apply) -> bool {
+pub(super) fn is_lateral(apply: &Apply) -> bool {
     matches!(apply.kind, JoinKind::Inner | JoinKind::Left)
 }
 
@@ -206,7 +206,7 @@ pub(super) fn answer_kind(kind: &JoinKind) -> Answer {
 }
 
 /// A subquery that yields one value for each row. Answers are remembered by their arguments while there is memory to spare.
-struct PerRow<'e> {
+pub(super) struct PerRow<'e> {
     apply: &'e Apply,
     known: KeyTable,
     answers: Vec<Datum>,
@@ -215,13 +215,13 @@ struct PerRow<'e> {
 }
 
 impl<'e> PerRow<'e> {
-    fn new(apply: &'e Apply, env: &Env<'e>) -> PerRow<'e> {
+    pub fn new(apply: &'e Apply, env: &Env<'e>) -> PerRow<'e> {
         let known = KeyTable::new(apply.arguments.len() + usize::from(comparison_of(apply).is_some()));
         PerRow { apply, known, answers: Vec::new(), memory: env.context.keep(), arguments: Vec::new() }
     }
 
     /// Returns the value for a row, and whether the subquery had to run.
-    async fn value(&mut self, row: &[Datum], env: &mut Env<'e>) -> Result<(Datum, bool), Halt> {
+    pub async fn value(&mut self, row: &[Datum], env: &mut Env<'e>) -> Result<(Datum, bool), Halt> {
         let PerRow { apply, known, answers, memory, arguments } = self;
         let comparison = comparison_of(apply);
         let exprs = apply.arguments.iter().map(|(_, value)| value).chain(comparison.map(|test| &test.of));

@@ -3,6 +3,8 @@
 //! If the hashed input outgrows memory, both inputs are partitioned on disk. Each partition's left rows are then hashed chunk by
 //! chunk, so a key with any number of rows, or a join without keys, needs no further case.
 
+use std::borrow::Cow;
+
 use twofold_cluster_client::query::QuerySource;
 use twofold_expr::{batch::Batch, bloom::BloomFilter, key, sort::SortKey};
 
@@ -19,7 +21,7 @@ use super::{
 use crate::{
     error::{SqlError, codes},
     expression::{Context, Expr},
-    plan::tree::{Join, JoinKind, JoinMethod, Plan},
+    plan::tree::{Join, JoinKey, JoinKind, JoinMethod, Plan},
     value::Datum,
 };
 
@@ -59,7 +61,7 @@ pub(super) async fn open<'e>(
         left = Some(opened);
     }
     let sorted = join.keeps_order && left.as_ref().is_some_and(|left| left.sorted);
-    let mut joiner = Joiner::new(join, [left_demand, right_demand]);
+    let mut joiner = Joiner::new(join, Layout::of(join), [left_demand, right_demand]);
     if env.is_dry() {
         joiner.open_for_explain(left.is_some(), env).await?;
     }
@@ -73,13 +75,93 @@ pub(super) async fn open<'e>(
     Ok(opened.sorted(sorted))
 }
 
+/// The parts of a [`Join`] that depend on the columns of its left rows.
+struct Layout<'e> {
+    left_width: usize,
+    keys: Cow<'e, [JoinKey]>,
+    on: Cow<'e, [Expr]>,
+    output: Cow<'e, [usize]>,
+}
+
+impl Layout<'_> {
+    fn of(join: &Join) -> Layout<'_> {
+        let Join { inputs, keys, on, output, .. } = join;
+        Layout {
+            left_width: inputs[LEFT].columns.len(),
+            keys: keys.into(),
+            on: on.into(),
+            output: output.into(),
+        }
+    }
+}
+
+/// A join with keys whose caller supplies the left rows. Each is a number, followed by some columns of the left input. A joined row
+/// is that number, followed by the mark or by the right row.
+pub(super) struct ChunkJoiner<'e> {
+    joiner: Joiner<'e>,
+    /// The whole right input, once it has been hashed.
+    right: Option<HashTable>,
+    chunks: usize,
+}
+
+impl<'e> ChunkJoiner<'e> {
+    /// `read` has the positions of those columns, which must include all that the join reads.
+    pub fn new(join: &'e Join, read: &[usize]) -> ChunkJoiner<'e> {
+        let [whole_width, right_width] = join.inputs.each_ref().map(|input| input.columns.len());
+        let (left_width, end) = (1 + read.len(), 1 + read.len() + right_width);
+        let position = |at| {
+            read.iter()
+                .position(|own| *own == at)
+                .map_or_else(|| at - whole_width + left_width, |own| 1 + own)
+        };
+        let narrowed = |expr: &Expr| expr.with_columns(&|at, sql_type| Expr::Column(position(at), sql_type));
+        let key =
+            |key: &JoinKey| JoinKey { sides: [narrowed(&key.sides[LEFT]), key.sides[RIGHT].clone()], ..*key };
+        let added = if join.kind.result().is_some() { end..end + 1 } else { left_width..end };
+        let (keys, on) = (join.keys.iter().map(key).collect(), join.on.iter().map(narrowed).collect());
+        let layout = Layout { left_width, keys, on, output: (0..1).chain(added).collect() };
+        ChunkJoiner { joiner: Joiner::new(join, layout, Default::default()), right: None, chunks: 0 }
+    }
+
+    /// Joins a chunk of left rows, in any order.
+    pub async fn run(&mut self, left: Batch, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        if left.is_empty() {
+            return Ok(());
+        }
+        let joiner = &mut self.joiner;
+        self.chunks += 1;
+        // Without an index, each chunk would scan the right input again.
+        if matches!((joiner.join.method, self.chunks), (JoinMethod::HashRight, 1) | (JoinMethod::HashLeft, 2))
+        {
+            let (mut table, mut fits) = (joiner.new_table(RIGHT, env), true);
+            let flow = super::open(&joiner.join.inputs[RIGHT], env, Demand::default())
+                .await?
+                .each(env, async |env, batch| {
+                    let memory = env.context.keep();
+                    fits = table.add(batch, &joiner.keys[RIGHT], &env.context)?
+                        && memory.free() > memory.limit() / 2;
+                    if fits { Ok(()) } else { Err(Halt::Enough) }
+                })
+                .await;
+            finished(flow, !fits)?;
+            self.right = fits.then_some(table);
+        }
+        if let Some(right) = &self.right {
+            return joiner.probe_with_left(right, &left, env, sink).await;
+        }
+        let mut table = joiner.new_table(LEFT, env);
+        table.add(left, &joiner.keys[LEFT], &env.context)?;
+        joiner.probe_chunk(table, Right::Input, env, sink).await
+    }
+}
+
 /// The state of a running join.
 struct Joiner<'e> {
     join: &'e Join,
+    layout: Layout<'e>,
     demands: [Demand; 2],
     /// The keys of each input, under their collations.
     keys: [Vec<Expr>; 2],
-    left_width: usize,
     /// A left row followed by a right row, of which only the columns that `on` reads are filled in.
     pair: Vec<Datum>,
     on_columns: Vec<usize>,
@@ -104,27 +186,17 @@ enum Right<'r> {
 }
 
 impl<'e> Joiner<'e> {
-    fn new(join: &'e Join, demands: [Demand; 2]) -> Joiner<'e> {
+    fn new(join: &'e Join, layout: Layout<'e>, demands: [Demand; 2]) -> Joiner<'e> {
         let keys = [LEFT, RIGHT].map(|side| {
-            join.keys.iter().map(|key| key.sides[side].clone().sort_key_by(key.collator())).collect()
+            layout.keys.iter().map(|key| key.sides[side].clone().sort_key_by(key.collator())).collect()
         });
-        let [left_width, right_width] = join.inputs.each_ref().map(|input| input.columns.len());
+        let width = layout.left_width + join.inputs[RIGHT].columns.len();
         let mut on_columns = Vec::new();
-        join.on.iter().for_each(|condition| condition.each_column(&mut |column| on_columns.push(column)));
+        layout.on.iter().for_each(|condition| condition.each_column(&mut |column| on_columns.push(column)));
         on_columns.sort_unstable();
         on_columns.dedup();
-        let (pair, output) = (vec![Datum::Null; left_width + right_width], Output::new(join.output.len()));
-        Joiner {
-            join,
-            demands,
-            keys,
-            left_width,
-            pair,
-            on_columns,
-            output,
-            numbers_rows: false,
-            pairs_tested: 0,
-        }
+        let (pair, output) = (vec![Datum::Null; width], Output::new(layout.output.len()));
+        Joiner { join, demands, keys, layout, pair, on_columns, output, numbers_rows: false, pairs_tested: 0 }
     }
 
     /// Whether the keys of this side's rows may discard rows of the other side.
@@ -158,7 +230,7 @@ impl<'e> Joiner<'e> {
     ) -> Result<Opened<'e>, Halt> {
         let mut demand = self.demands[1 - build].clone();
         if self.restricts_other(build) && table.distinct_keys() <= BloomFilter::KEYS_MAX {
-            demand.keys.push(table.key_set(&self.join.keys, build, &env.context)?);
+            demand.keys.push(table.key_set(&self.layout.keys, build, &env.context)?);
         }
         let mut probe = super::open(&self.join.inputs[1 - build], env, demand).await?;
         // Only the existence of a key matters, and an index returns the rows of each key together.
@@ -174,7 +246,8 @@ impl<'e> Joiner<'e> {
     }
 
     fn new_table(&self, side: usize, env: &Env<'_>) -> HashTable {
-        HashTable::new(env, self.join.inputs[side].columns.len(), self.join.keys.len())
+        let width = if side == LEFT { self.layout.left_width } else { self.join.inputs[RIGHT].columns.len() };
+        HashTable::new(env, width, self.join.keys.len())
     }
 
     fn first_chunk_rows(&self) -> usize {
@@ -452,9 +525,9 @@ impl<'e> Joiner<'e> {
     fn is_match(&mut self, left: &[Datum], right: &[Datum], context: &Context<'_>) -> Result<bool, SqlError> {
         for &column in &self.on_columns {
             self.pair[column]
-                .clone_from(left.get(column).unwrap_or_else(|| &right[column - self.left_width]));
+                .clone_from(left.get(column).unwrap_or_else(|| &right[column - self.layout.left_width]));
         }
-        all_hold(&self.join.on, &self.pair, context)
+        all_hold(&self.layout.on, &self.pair, context)
     }
 
     /// Handles a matching pair. Returns whether the output is full.
@@ -488,10 +561,14 @@ impl<'e> Joiner<'e> {
     #[inline]
     fn emit(&mut self, left: &[Datum], right: &[Datum], rest: Datum, number: usize) -> bool {
         let value = |column: &usize| {
-            left.get(*column).or_else(|| right.get(column - self.left_width)).unwrap_or(&rest).clone()
+            left.get(*column).or_else(|| right.get(column - self.layout.left_width)).unwrap_or(&rest).clone()
         };
         self.output.push(
-            self.join.output.iter().map(value).chain(self.numbers_rows.then_some(Datum::Int(number as i64))),
+            self.layout
+                .output
+                .iter()
+                .map(value)
+                .chain(self.numbers_rows.then_some(Datum::Int(number as i64))),
         )
     }
 }

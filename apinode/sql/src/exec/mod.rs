@@ -52,6 +52,7 @@ mod sort;
 mod spill;
 mod statement;
 mod stored_call;
+mod subquery_chain;
 mod trace;
 mod transaction;
 mod trigger;
@@ -334,6 +335,9 @@ fn open<'a, 'e>(
             Node::Window { input, windows, .. } => {
                 let demand = Demand { visible: demand.visible, ..Demand::default() };
                 window::open(open(input, env, demand).await?, windows)
+            }
+            Node::Join(_) | Node::Apply(_) if let Some(length) = subquery_chain::length(plan, env) => {
+                Box::pin(subquery_chain::open(plan, length, env, demand)).await?
             }
             Node::Join(join) => Box::pin(join::open(plan, join, env, demand)).await?,
             Node::Apply(apply) => Box::pin(apply::open(plan, apply, env, demand)).await?,

@@ -239,8 +239,9 @@ impl Optimizer<'_> {
             let varies = is_dependent && item.kind != JoinKind::Inner && item.plan.is_volatile();
             let earlier = if varies { (1 << position) - 1 } else { 0 };
             let needs = read.map(reads).fold(earlier, |all, more| all | more) & !(1 << position);
+            let may_get_keys = !(is_dependent || position == 0 && block.straight);
             let original =
-                (!is_dependent && has_join(&item.plan)).then(|| (item.plan.clone(), pushed.clone()));
+                (may_get_keys && has_join(&item.plan)).then(|| (item.plan.clone(), pushed.clone()));
             let planned = self.optimize(item.plan, pushed, &want);
             owned.extend(item.on.into_iter().map(|condition| (condition, Some(position))));
             let (kind, columns) = (item.kind, columns.clone());

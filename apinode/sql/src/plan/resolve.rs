@@ -1,5 +1,7 @@
 //! The last step of planning: drops the columns that nothing reads, and replaces column IDs by positions.
 
+use std::cell::{Cell, OnceCell};
+
 use super::{
     conditions::all_columns,
     tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan, UNREAD},
@@ -13,7 +15,7 @@ use crate::{
 
 /// Resolves a plan so that its rows are exactly these columns.
 pub(super) fn resolve_exactly(plan: Plan, columns: &[ColumnId]) -> Result<Plan, SqlError> {
-    let plan = resolve(plan, &distinct(columns.to_vec()))?;
+    let plan = resolve(plan, &with_columns(Vec::new(), columns))?;
     if plan.columns == columns {
         return Ok(plan);
     }
@@ -27,9 +29,12 @@ pub(super) fn resolve_exactly(plan: Plan, columns: &[ColumnId]) -> Result<Plan, 
     })
 }
 
-fn distinct(mut columns: Vec<ColumnId>) -> Vec<ColumnId> {
-    let (positions, mut next) = (Positions::of(&columns), 0..);
-    columns.retain(|id| positions.find(*id) == next.next());
+/// Appends those of `more` that `columns` lacks.
+fn with_columns(mut columns: Vec<ColumnId>, more: &[ColumnId]) -> Vec<ColumnId> {
+    let (known, firsts) = (Positions::of(&columns), Positions::of(more));
+    let is_new = |(at, id): &(usize, &ColumnId)| firsts.find(**id) == Some(*at) && !known.contains(**id);
+    let new: Vec<ColumnId> = more.iter().enumerate().filter(is_new).map(|(_, id)| *id).collect();
+    columns.extend(new);
     columns
 }
 
@@ -37,31 +42,31 @@ fn missing(id: ColumnId) -> SqlError {
     SqlError::new(codes::INTERNAL, format!("the plan reads column {id} where it is not available"))
 }
 
-/// The first position of each ID in a list of columns. A statement's IDs are dense, so an array serves as the map.
-struct Positions {
-    least: ColumnId,
-    by_id: Vec<Option<u32>>,
+/// Finds the first position of an ID in a list of columns.
+struct Positions<'c> {
+    columns: &'c [ColumnId],
+    searches: Cell<usize>,
+    /// Built once a long list has been searched often.
+    sorted: OnceCell<Vec<(ColumnId, usize)>>,
 }
 
-impl Positions {
-    fn of(columns: &[ColumnId]) -> Positions {
-        let (mut least, mut end) = (UNREAD, 0);
-        for &id in columns {
-            if id != UNREAD {
-                (least, end) = (least.min(id), end.max(id + 1));
-            }
-        }
-        let mut by_id = vec![None; end.saturating_sub(least)];
-        for (position, &id) in columns.iter().enumerate() {
-            if id != UNREAD {
-                by_id[id - least].get_or_insert(position as u32);
-            }
-        }
-        Positions { least, by_id }
+impl Positions<'_> {
+    fn of(columns: &[ColumnId]) -> Positions<'_> {
+        Positions { columns, searches: Cell::new(0), sorted: OnceCell::new() }
     }
 
     fn find(&self, id: ColumnId) -> Option<usize> {
-        Some((*self.by_id.get(id.checked_sub(self.least)?)?)? as usize)
+        const FEW: usize = 16;
+        if self.columns.len() <= FEW || self.searches.replace(self.searches.get() + 1) < FEW {
+            return self.columns.iter().position(|own| *own == id);
+        }
+        let sorted = self.sorted.get_or_init(|| {
+            let mut all: Vec<_> = self.columns.iter().copied().zip(0..).collect();
+            all.sort_unstable();
+            all
+        });
+        let (found, position) = *sorted.get(sorted.partition_point(|(own, _)| *own < id))?;
+        (found == id).then_some(position)
     }
 
     fn get(&self, id: ColumnId) -> Result<usize, SqlError> {
@@ -88,8 +93,9 @@ impl Positions {
 
 /// Separates the columns that `input` defines from the others.
 fn split_by_input(mut columns: Vec<ColumnId>, input: &Plan) -> (Vec<ColumnId>, Vec<ColumnId>) {
-    let defined = Positions::of(&Vec::from_iter(input.defined()));
-    (columns.extract_if(.., |id| defined.contains(*id)).collect(), columns)
+    let defined = input.defined();
+    let least = defined.first().copied().unwrap_or_default();
+    (columns.extract_if(.., |id| *id >= least && defined.contains(id)).collect(), columns)
 }
 
 fn in_place(plan: &mut Plan, resolved: impl FnOnce(Plan) -> Result<Plan, SqlError>) -> Result<(), SqlError> {
@@ -102,7 +108,7 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
     // Assignments to variables are evaluated in the order written, even if their values are not needed.
     let with_assignments = match &plan.node {
         Node::Project { exprs, .. } if exprs.iter().any(|(_, expr)| expr.assigns()) => {
-            Some(distinct(exprs.iter().map(|(id, _)| *id).chain(wanted.iter().copied()).collect()))
+            Some(with_columns(exprs.iter().map(|(id, _)| *id).collect(), wanted))
         }
         _ => None,
     };
@@ -134,9 +140,12 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
         _ => Vec::new(),
     };
     let (mut needed, is_own) = (wanted.to_vec(), Positions::of(&own));
-    needed.retain(|id| !is_own.contains(*id));
-    plan.each_own_expr(&mut |expr| expr.each_column(&mut |id| needed.push(id)));
-    let needed = distinct(needed);
+    if let Some(least) = own.iter().min() {
+        needed.retain(|id| id < least || !is_own.contains(*id));
+    }
+    let mut read = Vec::new();
+    plan.each_own_expr(&mut |expr| expr.each_column(&mut |id| read.push(id)));
+    let needed = with_columns(needed, &read);
     match &mut plan.node {
         Node::Single | Node::Previous { .. } | Node::Json { .. } | Node::Block(_) => {}
         Node::System { .. } => {
@@ -223,9 +232,15 @@ fn resolve_join(join: &mut Join, wanted: &[ColumnId], needed: Vec<ColumnId>) -> 
         join.keys.iter_mut().try_for_each(|key| positions.place(&mut key.sides[side]))?;
     }
     let [left, right] = &join.inputs;
-    let all = Positions::of(&[&left.columns, &right.columns, join.kind.result().as_slice()].concat());
+    let columns = [&left.columns, &right.columns, join.kind.result().as_slice()].concat();
+    let all = Positions::of(&columns);
     join.on.iter_mut().try_for_each(|condition| all.place(condition))?;
-    join.output = wanted.iter().map(|id| all.get(*id)).collect::<Result<_, _>>()?;
+    // Most columns of a long chain of joins keep their positions.
+    let kept = wanted.iter().zip(&columns).take_while(|(a, b)| a == b).count();
+    join.output = (0..kept).collect();
+    for id in &wanted[kept..] {
+        join.output.push(all.get(*id)?);
+    }
     Ok(())
 }
 
