@@ -54,6 +54,8 @@ pub struct Groups<'g> {
     columns: Option<Vec<usize>>,
     /// Group numbers by the hash of the unfolded keys. A hit saves computing sort keys.
     recent: Vec<u32>,
+    /// See [`Groups::ranked`].
+    is_ranked: bool,
     /// One entry per aggregate.
     states: Vec<States>,
     /// The bytes of all states of one new group.
@@ -80,12 +82,50 @@ impl<'g> Groups<'g> {
             shown: folds.then(|| Batch::new(width)),
             columns: grouping.keys.iter().map(column).collect(),
             recent: vec![u32::MAX; if folds { RECENT } else { 0 }],
+            is_ranked: false,
             state_bytes: states.iter().map(States::group_bytes).sum(),
             states,
             bytes: 0,
             values: vec![Datum::Null; width],
             folded: vec![Datum::Null; width],
         }
+    }
+
+    /// Like [`Groups::new`], if the last aggregate is the MIN of a unique column. A group then shows the key values of the row that has
+    /// the minimum, in whatever order its rows and partial rows arrive.
+    #[doc(hidden)]
+    pub fn ranked(grouping: &'g Grouping) -> Groups<'g> {
+        Groups { is_ranked: true, ..Groups::new(grouping) }
+    }
+
+    /// Whether this is the minimum of a ranked group.
+    fn is_first(&self, group: usize, rank: Option<&Datum>) -> bool {
+        matches!(self.states.last(), Some(States::Values(least)) if Some(&least[group]) == rank)
+    }
+
+    fn show(&mut self, group: usize, keys: &[Datum]) {
+        for (shown, key) in self.shown.iter_mut().flat_map(|shown| shown.row_mut(group)).zip(keys) {
+            self.bytes += key.bytes().saturating_sub(shown.bytes());
+            shown.assign(key);
+        }
+    }
+
+    #[inline(never)]
+    fn show_if_first(&mut self, group: usize, row: &[Datum], context: &Context<'_>) -> Result<(), SqlError> {
+        if let Some(Expr::Column(rank, _)) = self.grouping.aggregates.last().and_then(Aggregate::operand)
+            && self.is_first(group, row.get(*rank))
+        {
+            // Computed keys are still in the buffer.
+            let mut keys = take(&mut self.values);
+            if self.columns.is_some() {
+                for ((key, _), value) in self.grouping.keys.iter().zip(&mut keys) {
+                    key.evaluate_into(row, context, value)?;
+                }
+            }
+            self.show(group, &keys);
+            self.values = keys;
+        }
+        Ok(())
     }
 
     /// Finds or makes the row's group and adds the row to all aggregates that are not `distinct`. Returns the group's number.
@@ -102,6 +142,9 @@ impl<'g> Groups<'g> {
             if self.bytes > before + STATEMENT_MAX {
                 context.keep().more(self.bytes - before)?;
             }
+        }
+        if self.is_ranked {
+            self.show_if_first(group, row, context)?;
         }
         Ok(group)
     }
@@ -129,6 +172,9 @@ impl<'g> Groups<'g> {
             let state;
             (state, rest) = rest.split_at(state::width(aggregate.kind));
             states.merge(aggregate, group, state, context, &mut self.bytes)?;
+        }
+        if self.is_ranked && self.is_first(group, partial.last()) {
+            self.show(group, keys);
         }
         Ok(())
     }

@@ -161,6 +161,28 @@ fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> Result<(), S
         .warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to {wanted}: '{:.128}'", value.text()))
 }
 
+pub(super) const JSON_INTEGER: &str = "+ json_integer";
+
+impl super::Expr {
+    /// Prepares a JSON document for an integer column. A string that is more than an integer warns, and keeps its leading digits.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn json_for_integer(self) -> Self {
+        super::named_function::NamedFunction::call_of(JSON_INTEGER, vec![self])
+    }
+}
+
+pub(super) fn json_integer(call: &super::function::Call<'_>) -> Result<Datum, SqlError> {
+    let document = &call.values[0];
+    let Datum::Text(text) = json::scalar(document.clone()) else { return Ok(document.clone()) };
+    let digits = split_number(&text).0.split(['.', 'e', 'E']).next().unwrap_or_default();
+    if digits == text.trim_ascii_start() {
+        return Ok(document.clone());
+    }
+    call.context.warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to INTEGER: '{text:.128}'"))?;
+    Ok(Datum::Text(Datum::parse_exact(digits).unwrap_or(Datum::Int(0)).text()))
+}
+
 /// The number that the bytes of a hexadecimal literal stand for; `None` past 64 bits.
 pub fn hex_number(bytes: &[u8]) -> Option<Datum> {
     bytes

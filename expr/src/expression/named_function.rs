@@ -5,7 +5,7 @@
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
 use super::{
-    Expr, Function, declaration,
+    Expr, Function, convert, declaration,
     function::{
         Argument, Call,
         cipher::{self, Direction},
@@ -39,7 +39,7 @@ pub struct NamedFunction {
 const ANY: Argument = Argument::Any;
 const BYTES: SqlType = SqlType::Blob(0xff_ffff);
 
-static FUNCTIONS: [NamedFunction; 14] = [
+static FUNCTIONS: [NamedFunction; 15] = [
     NamedFunction::new(&[search::MATCH], &[ANY; 2], SqlType::Double, search::score)
         .repeats()
         .handles_nulls()
@@ -67,6 +67,7 @@ static FUNCTIONS: [NamedFunction; 14] = [
         cipher::in_mode(call, Direction::Decrypt)
     })
     .repeats(),
+    NamedFunction::new(&[convert::JSON_INTEGER], &[ANY], SqlType::Json, convert::json_integer),
     NamedFunction::new(&["extractvalue"], &[Argument::Text; 2], SqlType::Text(u32::MAX), xml::extract_value),
     NamedFunction::new(&["format_bytes"], &[Argument::Real], SqlType::Varchar(13), format_bytes),
     NamedFunction::new(&["format_pico_time"], &[Argument::Real], SqlType::Varchar(13), format_pico_time),

@@ -415,7 +415,9 @@ impl Target<'_> {
         };
         // LOAD DATA has already reported the value that it has replaced by the empty string.
         let is_reported = text.is_empty() && self.context.loaded_rows.is_some() && self.context.ignore.get();
-        if member.is_none() && !is_reported {
+        // As text, though not as a number, position 0 stands for the empty value.
+        let is_position_zero = datum.is_string() && position(text) == Some(0);
+        if member.is_none() && !is_reported && !is_position_zero {
             self.misfit(self.truncated())?;
         }
         Ok(member.cloned().unwrap_or_default().into())

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Expr, Function, Unary},
+    expression::{Context, Expr, Function, Unary, json::normal_column},
     types::SqlType,
     value::Datum,
 };
@@ -136,6 +136,12 @@ impl RowCheck {
                 }
                 false => SqlError::new(codes::INTERNAL, malformed.to_string()),
             })?;
+            if let (Datum::Text(text), SqlType::Json) = (value, source.sql_type)
+                && row.schema().has_normal_json()
+                && let Some(normal) = normal_column(text)
+            {
+                *text = normal;
+            }
         }
         for &column in &self.null_tested {
             values.push(match row.get(column) {

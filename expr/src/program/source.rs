@@ -22,7 +22,7 @@ pub(super) struct Source {
     pub form: Form,
     pub column: u16,
     column_type: ColumnType,
-    sql_type: SqlType,
+    pub sql_type: SqlType,
 }
 
 /// The variant of [`Datum`] that [`Datum::from_column`] produces, where there is a fast path for it.

@@ -10,6 +10,7 @@ use crate::{
     large::parts_table,
     replication::{Role, stamps_table},
     schema::{InvalidTable, Schema, Table},
+    sql_profile::SqlProfile,
     value::Value,
 };
 
@@ -31,6 +32,7 @@ impl Definitions {
         let mut affected: BTreeSet<TableId> = changed.iter().copied().collect();
         if self.replication != other.replication
             || self.sql_settings().is_read_only != other.sql_settings().is_read_only
+            || self.sql_settings().profile != other.sql_settings().profile
             || self.link_targets() != other.link_targets()
         {
             affected.extend(self.tables.keys().copied());
@@ -66,6 +68,7 @@ impl Definitions {
                 table.attributes.purpose == Purpose::User
                     && self.is_link_target(crate::constraint::split_name(&table.name).0),
             )
+            .with_normal_json(self.sql_settings().profile == SqlProfile::Innodb)
             .with_parts(table.parts)
             .with_closed(self.closed.contains_key(&table.id)))
     }

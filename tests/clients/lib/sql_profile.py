@@ -187,6 +187,23 @@ def test_json_from_other_writers_has_that_text_too():
     assert "2.0e0" in twofold("get", "docs", "1")
 
 
+def test_check_constraints_see_that_text_too():
+    sql = Session()
+    sql("CREATE TABLE short_docs (id INT PRIMARY KEY, d JSON CHECK (LENGTH(d) < 6))")
+    twofold("set", "short_docs", "id=1", "d=[   1   ]")
+    assert "short_docs_chk_1" in twofold("set", "short_docs", "id=2", "d=[1,2]", succeeds=False)
+
+
+def test_ids_follow_the_key_of_a_table_without_an_ordered_index():
+    sql, count = Session(), 9000
+    twofold("table", "create", "unordered", "k:int32", "--key", "k")
+    sql("INSERT INTO unordered VALUES " + ", ".join(f"({k - 100})" for k in range(count)))
+    # The keys do not fit in memory together.
+    sql("SET query_memory = 262144")
+    sql("ALTER TABLE unordered ADD id INT AUTO_INCREMENT UNIQUE")
+    assert sql("SELECT COUNT(*), SUM(id = k + 101) FROM unordered") == [(count, count)]
+
+
 def test_loaded_json_has_that_text_too():
     file = DIRECTORY / "docs.tsv"
     file.write_text('3\t{"a": 1.50}\n')

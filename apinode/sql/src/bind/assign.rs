@@ -6,6 +6,7 @@ use super::{
     Binder, BoundTable, Conflict, From, Given, Made, NewRows, Select, SetOperation, Statement, What,
     coerce::enum_position,
     comparison::{Construct, Counterpart},
+    constant,
     float_scale::{rounded_to, scale_of_parts, with_decimals},
     local::variable_slot,
     names::Names,
@@ -15,7 +16,7 @@ use crate::{
     collator::Derivation,
     expression::{Expr, Function},
     plan::{json_text::normalized, local_time::localized},
-    types::SqlType,
+    types::{SqlType, members},
 };
 
 fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
@@ -27,8 +28,25 @@ pub(super) fn takes_bytes(from: SqlType, to: SqlType) -> bool {
     to.is_binary() || matches!(to, SqlType::Bit(_)) && !matches!(from, SqlType::Enum(_))
 }
 
-/// MySQL's rules for a numeric column or variable that is copied to a string column. `origin` is the column that `expr` holds, if any.
+/// Lets the empty value of an ENUM, which stands for an invalid one, be copied to another ENUM even in a strict mode.
+fn with_empty_member(expr: Expr) -> Expr {
+    // Position 0, in a spelling that is unlikely to be a member.
+    let (empty, zero) = (constant(&"".into()), constant(&"+0000".into()));
+    Expr::Case(Some(Box::new(expr.clone())), vec![(empty, zero)], Some(Box::new(expr)))
+}
+
+/// MySQL's rules for a column or variable that is copied to a string column. `origin` is the column that `expr` holds, if any.
 pub(super) fn copied_column(origin: Option<(&BoundTable, usize)>, expr: Expr, to: SqlType) -> Expr {
+    if matches!(to, SqlType::Enum(_)) {
+        let declaration = match origin {
+            Some((table, column)) => Some(table.schema.columns[column].declared.clone()),
+            None => variable_slot(&expr).and(expr.declaration()),
+        };
+        if declaration.is_some_and(|of| of.starts_with("enum(") && !members(&of).iter().any(String::is_empty))
+        {
+            return with_empty_member(expr);
+        }
+    }
     let format = match origin {
         Some((table, column)) => table.columns[column].format,
         None if variable_slot(&expr).is_some() => expr.declared_format().unwrap_or_default(),

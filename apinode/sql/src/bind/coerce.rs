@@ -284,6 +284,7 @@ impl Binder<'_> {
             (SqlType::Time(_), SqlType::Year) => self.dated(expr),
             // A DOUBLE would be truncated, but a number in JSON is rounded.
             (SqlType::Json, SqlType::Year) => Expr::Cast(Box::new(names.number(expr)), SqlType::BIGINT),
+            (SqlType::Json, SqlType::Bool | SqlType::Integer { .. }) => names.number(expr.json_for_integer()),
             _ if to.is_number() && expr.member_number().is_some() => stored_member(expr),
             (from, _) if to.is_number() && from.is_string() => names.number(expr),
             (SqlType::Json, SqlType::Time(_)) => self.dated(expr),

@@ -504,7 +504,8 @@ impl Binder<'_> {
                 made.name_columns(alias)?;
                 Source::new(alias.name.value.clone(), offset, Rows::Made(made))
             }
-            ast::TableFactor::JsonTable { alias: Some(alias), .. } if !sources.is_empty() => {
+            ast::TableFactor::JsonTable { alias: Some(alias), json_expr, .. } if !sources.is_empty() => {
+                self.note_original(json_expr, sources, names);
                 return self.factor(sources, &super::json_table::lateral(factor, alias), names);
             }
             ast::TableFactor::JsonTable { columns, .. } => {

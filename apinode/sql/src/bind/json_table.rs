@@ -5,7 +5,8 @@ use std::sync::Arc;
 use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableFactor};
 
 use super::{
-    Binder, Made, What, charset::CharsetClauses, data_type::column_type, json, names::Names, syntax_error,
+    Binder, Made, What, charset::CharsetClauses, check_text, data_type::column_type, json, names::Names,
+    syntax_error, view_text::ViewText,
 };
 use crate::{
     collation::Coercibility,
@@ -15,7 +16,7 @@ use crate::{
         Context,
         json::{JsonColumn, JsonTable, ValueColumn},
     },
-    parse::query_of_table,
+    parse::{query_of_table, text::quoted},
     types::SqlType,
     value::Datum,
 };
@@ -116,4 +117,46 @@ fn column(column: &JsonTableColumn) -> Result<JsonColumn, SqlError> {
             })
         }
     })
+}
+
+/// A path and its columns in the canonical text of a view.
+pub(super) fn columns_text(
+    path: &ast::ValueWithSpan,
+    columns: &[JsonTableColumn],
+    view: ViewText<'_>,
+) -> Result<String, SqlError> {
+    let texts = columns.iter().map(|column| match column {
+        JsonTableColumn::ForOrdinality(name) => Ok(format!("{} for ordinality", quoted(&name.value))),
+        JsonTableColumn::Nested(nested) => {
+            Ok(format!("nested path {}", columns_text(&nested.path, &nested.columns, view)?))
+        }
+        JsonTableColumn::Named(named) => column_text(named, view),
+    });
+    let texts = texts.collect::<Result<Vec<_>, SqlError>>()?;
+    Ok(format!("{} columns ({})", check_text::string(&string(path)?), texts.join(", ")))
+}
+
+fn column_text(column: &ast::JsonTableNamedColumn, view: ViewText<'_>) -> Result<String, SqlError> {
+    let literal = |text| string(text).map(|text| check_text::string(&text));
+    let sql_type = column_type(&column.name.value, &column.r#type)?;
+    let mut text = format!("{} {sql_type}", quoted(&column.name.value));
+    let clauses = view.parsed.mysql.json_charsets.iter().find(|(at, _)| *at == column.name.span.start);
+    if clauses.is_some() || sql_type.is_text() && sql_type != SqlType::Json && view.has_default_collation {
+        text += " character set utf8mb4";
+    }
+    if let Some((_, [_, Some(collation)])) = clauses {
+        text += &format!(" collate {collation}");
+    }
+    text += &format!("{} path {}", if column.exists { " exists" } else { "" }, literal(&column.path)?);
+    for (handling, event) in [(&column.on_empty, "empty"), (&column.on_error, "error")] {
+        text += &match handling {
+            None => continue,
+            Some(JsonTableColumnErrorHandling::Null) => format!(" null on {event}"),
+            Some(JsonTableColumnErrorHandling::Error) => format!(" error on {event}"),
+            Some(JsonTableColumnErrorHandling::Default(value)) => {
+                format!(" default {} on {event}", literal(value)?)
+            }
+        };
+    }
+    Ok(text)
 }

@@ -3,7 +3,10 @@
 //! The stored query is bound to learn what its names mean, and then [printed](super::view_text). Dumps recreate views from that
 //! text. It is therefore used only if it binds to the same columns, and prints the same again; otherwise the stored text is.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use sqlparser::ast;
 use twofold_proto::sql_view::SqlView;
@@ -54,6 +57,8 @@ pub(super) struct Meanings {
     pub objects: BTreeMap<usize, TableName>,
     /// The pairs of columns that USING or NATURAL compares.
     pub common_columns: BTreeMap<usize, BTreeMap<[usize; 2], [ColumnName; 2]>>,
+    /// The common table expressions that are used.
+    pub common_tables: BTreeSet<usize>,
 }
 
 /// Identifies a node. Not all nodes have a location in the text.
@@ -103,6 +108,19 @@ impl Binder<'_> {
                 _ => return,
             };
         meanings.borrow_mut().objects.insert(address(name), TableName { database, table });
+    }
+
+    pub(super) fn note_common_table(&self, table: &ast::Cte) {
+        self.meanings().map(|meanings| meanings.borrow_mut().common_tables.insert(address(table)));
+    }
+
+    /// Records the names in an expression of which only a copy is bound.
+    pub(super) fn note_original(&self, expr: &ast::Expr, sources: &[Source], names: &Names<'_>) {
+        if self.meanings().is_some() {
+            let star = Vec::from_iter(sources.iter().flat_map(Source::range));
+            // After an error, the query cannot be printed.
+            let _ = self.expr(expr, &Names { sources, star: &star, ..*names });
+        }
     }
 
     pub(super) fn note_common_column(

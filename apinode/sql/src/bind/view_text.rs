@@ -8,6 +8,7 @@ use super::{
     PRIMARY, TableName,
     check_text::{Printer, comparison, string, unnested},
     data_type::cast_type,
+    json_table,
     names::unwrapped,
     view_definition::{ColumnName, Meanings, address},
     view_statement::column_name,
@@ -76,7 +77,7 @@ fn alias_text(alias: &ast::TableAlias) -> String {
 }
 
 fn is_bare(query: &ast::Query) -> bool {
-    query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none() && query.locks.is_empty()
+    query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none()
 }
 
 fn is_descending(key: &ast::OrderByExpr) -> bool {
@@ -170,12 +171,12 @@ impl<'a> Printer<'a> {
     }
 
     fn query(&mut self, query: &ast::Query, labels: Labels<'_>) -> Text {
-        if !query.locks.is_empty() {
-            return Err(unprintable());
-        }
-        let mut text = String::new();
-        if let Some(with) = &query.with {
-            let tables = joined(&with.cte_tables, ", ", |table| {
+        let (mut text, used) = (String::new(), &self.view()?.meanings.common_tables);
+        let is_used = |table: &&ast::Cte| used.contains(&address(*table));
+        if let Some(with) =
+            query.with.as_ref().filter(|with| with.cte_tables.iter().any(|table| is_used(&table)))
+        {
+            let tables = joined(with.cte_tables.iter().filter(is_used), ", ", |table| {
                 Ok(format!("{} as ({})", alias_text(&table.alias), self.query(&table.query, Labels::All)?))
             })?;
             text = format!("with {}{tables} ", if with.recursive { "recursive " } else { "" });
@@ -348,6 +349,10 @@ impl<'a> Printer<'a> {
             ast::TableFactor::Derived { lateral, subquery, alias: Some(alias), .. } => {
                 let lateral = if *lateral { "lateral " } else { "" };
                 Ok(format!("{lateral}({}) {}", self.query(subquery, Labels::All)?, alias_text(alias)))
+            }
+            ast::TableFactor::JsonTable { json_expr, json_path, columns, alias: Some(alias) } => {
+                let columns = json_table::columns_text(json_path, columns, view)?;
+                Ok(format!("json_table({}, {columns}) {}", self.value(json_expr)?, alias_text(alias)))
             }
             ast::TableFactor::Table { name, alias, index_hints, partitions, .. } => {
                 let (database, own) =

@@ -205,6 +205,7 @@ impl Binder<'_> {
     fn expand(&self, with: &With<'_>, index: usize, names: &Names<'_>) -> Result<Made, SqlError> {
         let (table, id) = (&with.tables[index], self.expansion.references.get());
         self.expansion.references.set(id + 1);
+        self.note_common_table(table);
         let recursion = Recursion { id, table, previous: RefCell::new(None), references: Cell::new(0) };
         let visible =
             With { tables: &with.tables[..index], current: with.is_recursive.then_some(&recursion), ..*with };

@@ -6,6 +6,7 @@ use twofold_expr::{
     key::{self, Fold, Folding},
     program,
 };
+use twofold_proto::collation::Collator;
 
 use super::{
     BATCH_ROWS, Demand, Env, Flow, Halt, Opened, Pending, Sink,
@@ -56,7 +57,7 @@ pub(super) async fn open<'e>(
         let input = super::open(input, env, Demand { rows, pushes: false, ..unordered.clone() }).await?;
         if input.sorted {
             env.note(plan, || "Using groups in index order".into());
-            return Ok(by_runs(input, grouping, runs));
+            return Ok(by_runs(input, aggregation, runs));
         }
     }
     let mut input = match deciding {
@@ -69,6 +70,12 @@ pub(super) async fn open<'e>(
         pipeline.rows = None;
         let mut partial = grouping.clone();
         partial.keys.iter_mut().for_each(|(key, _)| *key = pipeline.inline(key, &env.context));
+        // Workers do not rank rows, so they return each spelling as a group.
+        for key in partial.keys.iter_mut().filter(|_| aggregation.is_ranked()) {
+            if let (text, Fold::Text(_)) = Fold::split(key) {
+                *key = Fold::Text(Collator::BINARY).key(text.clone());
+            }
+        }
         for aggregate in &mut partial.aggregates {
             aggregate.each_expr_mut(&mut |expr| *expr = pipeline.inline(expr, &env.context));
         }
@@ -82,7 +89,7 @@ pub(super) async fn open<'e>(
         env.note(plan, || "Using temporary".into());
     }
     Ok(Opened::new(async move |env, sink| {
-        let mut aggregator = Aggregator::new(env, grouping, 0);
+        let mut aggregator = Aggregator::new(env, aggregation, 0);
         match (merges, takes_first) {
             (true, _) => input.each(env, async |env, batch| Ok(aggregator.merge(&batch, env).await?)).await?,
             (_, true) => aggregator.add_first(input, env).await?,
@@ -96,10 +103,10 @@ pub(super) async fn open<'e>(
 }
 
 /// Returns the groups of each run as soon as it ends.
-fn by_runs<'e>(input: Opened<'e>, grouping: &'e Grouping, mut runs: Runs) -> Opened<'e> {
+fn by_runs<'e>(input: Opened<'e>, aggregation: &'e Aggregation, mut runs: Runs) -> Opened<'e> {
     let opened = Opened::new(async move |env, sink| {
-        let keys = distinct_keys(grouping, &env.context);
-        let start = |env: &Env<'e>| (Aggregator::new(env, grouping, 0), deduplicators(&keys, env));
+        let keys = distinct_keys(&aggregation.grouping, &env.context);
+        let start = |env: &Env<'e>| (Aggregator::new(env, aggregation, 0), deduplicators(&keys, env));
         let mut current = start(env);
         input
             .each(env, async |env, batch| {
@@ -167,8 +174,13 @@ fn deduplicators<'k>(keys: &'k DistinctKeys, env: &Env<'_>) -> Vec<(usize, Dedup
     keys.iter().map(|(at, keys)| (*at, Deduplicator::new(env, keys, 0))).collect()
 }
 
+fn new_groups(aggregation: &Aggregation) -> Groups<'_> {
+    let grouping = &aggregation.grouping;
+    if aggregation.is_ranked() { Groups::ranked(grouping) } else { Groups::new(grouping) }
+}
+
 struct Aggregator<'g> {
-    grouping: &'g Grouping,
+    aggregation: &'g Aggregation,
     groups: Groups<'g>,
     memory: Kept,
     spilled: Option<Partitions>,
@@ -176,10 +188,10 @@ struct Aggregator<'g> {
 }
 
 impl<'g> Aggregator<'g> {
-    fn new(env: &Env<'_>, grouping: &'g Grouping, level: u32) -> Aggregator<'g> {
+    fn new(env: &Env<'_>, aggregation: &'g Aggregation, level: u32) -> Aggregator<'g> {
         Aggregator {
-            grouping,
-            groups: Groups::new(grouping),
+            aggregation,
+            groups: new_groups(aggregation),
             memory: env.context.keep(),
             spilled: None,
             level,
@@ -187,7 +199,7 @@ impl<'g> Aggregator<'g> {
     }
 
     async fn add_all<'e>(&mut self, input: Opened<'e>, env: &mut Env<'e>) -> Flow {
-        let keys = distinct_keys(self.grouping, &env.context);
+        let keys = distinct_keys(&self.aggregation.grouping, &env.context);
         let mut seen = deduplicators(&keys, env);
         input.each(env, async |env, batch| self.add(&batch, &mut seen, env).await).await?;
         self.add_deferred(seen, env).await
@@ -224,7 +236,7 @@ impl<'g> Aggregator<'g> {
 
     /// Computes a lone MIN or MAX from the first row in which its column is not NULL.
     async fn add_first<'e>(&mut self, input: Opened<'e>, env: &mut Env<'e>) -> Flow {
-        let argument = self.grouping.aggregates[0].argument.as_ref().unwrap_or(&Expr::NULL);
+        let argument = self.aggregation.grouping.aggregates[0].argument.as_ref().unwrap_or(&Expr::NULL);
         let flow = input
             .each(env, async |env, batch| {
                 for row in batch.rows() {
@@ -252,11 +264,10 @@ impl<'g> Aggregator<'g> {
     }
 
     async fn spill(&mut self, env: &mut Env<'_>) -> Result<(), SqlError> {
-        let Grouping { keys, .. } = self.grouping;
-        let spilled = self
-            .spilled
-            .get_or_insert_with(|| Partitions::new(env, self.grouping.partial_width(), self.level));
-        let mut groups = std::mem::replace(&mut self.groups, Groups::new(self.grouping));
+        let grouping @ Grouping { keys, .. } = &self.aggregation.grouping;
+        let spilled =
+            self.spilled.get_or_insert_with(|| Partitions::new(env, grouping.partial_width(), self.level));
+        let mut groups = std::mem::replace(&mut self.groups, new_groups(self.aggregation));
         let (count, mut key) = (groups.len(), Vec::<Datum>::new());
         for start in (0..count).step_by(BATCH_ROWS) {
             let mut partials = groups.take_partial(start..count.min(start + BATCH_ROWS));
@@ -291,7 +302,7 @@ impl<'g> Aggregator<'g> {
                 return Ok(());
             };
             for blocks in spilled.finish(env).await? {
-                let mut partition = Aggregator::new(env, self.grouping, self.level + 1);
+                let mut partition = Aggregator::new(env, self.aggregation, self.level + 1);
                 for block in blocks {
                     partition.merge(&block.into_batch().await?, env).await?;
                 }

@@ -170,6 +170,10 @@ pub trait Backend {
     #[doc(hidden)]
     fn note_rejected(&mut self, _rows: u64) {}
 
+    /// Records how many rows an OFFSET has skipped. If a query returns no row, its own OFFSET is the last to report.
+    #[doc(hidden)]
+    fn note_skipped(&mut self, _rows: u64) {}
+
     /// The cluster's number among active-active sites, as the session reports it.
     fn site(&self) -> Option<u8> {
         None

@@ -3,7 +3,7 @@
 mod convert;
 mod rows;
 
-use std::{fmt, rc::Rc, time::Duration};
+use std::{collections::BinaryHeap, fmt, rc::Rc, time::Duration};
 
 use twofold_cluster_client::{
     request::{Answer, Failure, Isolation, Operations, Options, Request, Results},
@@ -236,6 +236,9 @@ impl Copier<'_> {
     async fn copy(&mut self, snapshot: &dyn Snapshot) -> Result<usize, SqlError> {
         let ranges =
             clustered_order(&self.converter.conversion.old.schema).filter(|_| self.converter.needs_order());
+        if ranges.is_none() && !self.converter.is_repeatable() {
+            return self.copy_in_key_order(snapshot).await;
+        }
         let mut replies = self.scan(snapshot, self.converter.program(), ranges);
         while let Some(results) = replies.next(0).await? {
             for result in results.iter() {
@@ -247,6 +250,49 @@ impl Copier<'_> {
         }
         self.flush().await?;
         Ok(self.converter.rows)
+    }
+
+    /// Like [`Copier::copy`], for a table without an ordered primary index. Each scan finds as many of the next keys as fit in memory.
+    async fn copy_in_key_order(&mut self, snapshot: &dyn Snapshot) -> Result<usize, SqlError> {
+        let mut last = None;
+        loop {
+            let (mut keys, mut memory, mut is_full) =
+                (BinaryHeap::new(), self.converter.context.keep(), false);
+            let mut replies = self.scan(snapshot, self.converter.key_program(), None);
+            while let Some(results) = replies.next(0).await? {
+                for result in results.iter() {
+                    let Some(row) = OldRow::parse(result?)? else { continue };
+                    let key = self.converter.key(&row)?;
+                    if last.as_ref().is_some_and(|last| key <= *last) {
+                        continue;
+                    }
+                    is_full = is_full
+                        || !memory.more_to_spare(key.len() + size_of_val(&key)) && keys.len() >= WRITE_ROWS;
+                    keys.push(key);
+                    if is_full {
+                        keys.pop();
+                    }
+                }
+                self.host.pause(Progress::Copying(self.converter.rows)).await?;
+            }
+            let mut keys = keys.into_sorted_vec();
+            for keys in keys.chunks(self.rows_per_read()) {
+                for row in self.read(snapshot, keys).await? {
+                    let insert = self.converter.insert(&row)?;
+                    self.queue(insert).await?;
+                }
+                self.host.pause(Progress::Copying(self.converter.rows)).await?;
+            }
+            if !is_full {
+                self.flush().await?;
+                return Ok(self.converter.rows);
+            }
+            last = keys.pop();
+        }
+    }
+
+    fn rows_per_read(&self) -> usize {
+        if self.converter.conversion.old.schema.owns_parts() { READ_ROWS / 32 } else { READ_ROWS }
     }
 
     /// Brings the shadow from the snapshot that it has `copied` to a new one. Returns the number of changed rows.
@@ -266,9 +312,8 @@ impl Copier<'_> {
             }
             self.host.pause(Progress::CatchingUp).await?;
         }
-        let at_once = if schema.owns_parts() { READ_ROWS / 32 } else { READ_ROWS };
         for (snapshot, inserts) in [(&copied.0, false), (&next.0, true)] {
-            for keys in keys.chunks(at_once) {
+            for keys in keys.chunks(self.rows_per_read()) {
                 for row in self.read(&**snapshot, keys).await? {
                     let write =
                         if inserts { self.converter.insert(&row) } else { self.converter.delete(&row) };

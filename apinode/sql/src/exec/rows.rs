@@ -214,11 +214,9 @@ pub(super) async fn limit<'e>(
 /// The rows after the first `skip`, up to the one with the number `last`.
 pub(super) fn first_rows(input: Opened<'_>, skip: u64, last: u64) -> Opened<'_> {
     Opened::new(async move |env, sink| {
-        if last <= skip {
-            return Ok(());
-        }
         let mut limited = Limited { offset: skip, limit: last - skip, sink };
-        let flow = input.run(env, &mut limited).await;
+        let flow = if last == 0 { Ok(()) } else { input.run(env, &mut limited).await };
+        env.backend.note_skipped(skip - limited.offset);
         finished(flow, limited.limit == 0)
     })
 }
@@ -242,7 +240,7 @@ impl<'e> Sink<'e> for Limited<'_, 'e> {
                 self.sink.push(env, batch).await?;
                 self.limit -= passed;
             }
-            if self.limit == 0 { Err(Halt::Enough) } else { Ok(()) }
+            if self.limit == 0 && self.offset == 0 { Err(Halt::Enough) } else { Ok(()) }
         })
     }
 

@@ -16,7 +16,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Client, Env, Flow, client::StoredRows, read::Reader, rows::window_of, scan::may_read_parts,
+    Backend, Client, Env, Flow, client::StoredRows, read::Reader, rows::window_of, scan::may_read_parts,
     sort::RUN_ROWS,
 };
 use crate::{
@@ -164,7 +164,7 @@ impl Key {
 
 impl ShortRange<'_> {
     /// Writes the result.
-    pub async fn write(self: Box<Self>, client: Client<'_>) -> Flow {
+    pub async fn write(self: Box<Self>, backend: &mut dyn Backend, client: Client<'_>) -> Flow {
         let rows = StoredRows::new(self.scan, &self.reply)?;
         let mut chosen: Vec<usize> = (0..rows.len()).collect();
         for stage in &self.stages {
@@ -175,7 +175,10 @@ impl ShortRange<'_> {
                     firsts
                 }
                 Stage::Sort { keys, is_distinct } => sort(&rows, &chosen, keys, *is_distinct),
-                Stage::Limit { skip, last } => (*skip..chosen.len().min(*last)).collect(),
+                Stage::Limit { skip, last } => {
+                    backend.note_skipped(chosen.len().min(*skip) as u64);
+                    (*skip..chosen.len().min(*last)).collect()
+                }
             };
             chosen = places.into_iter().map(|place| chosen[place]).collect();
         }

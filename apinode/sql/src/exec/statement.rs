@@ -394,7 +394,7 @@ async fn send_rows<'e>(
     client.begin();
     rows.run(env, &mut client).await?;
     match std::mem::take(&mut env.short_range) {
-        Shortcut::Taken(range) => range.write(client).await,
+        Shortcut::Taken(range) => range.write(env.backend, client).await,
         _ => Ok(()),
     }
 }

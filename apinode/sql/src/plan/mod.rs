@@ -41,6 +41,7 @@ pub(crate) mod sequence;
 mod simplify;
 mod sort_ahead;
 mod span;
+mod spelling;
 pub mod statistics;
 mod stored_calls;
 mod subquery;

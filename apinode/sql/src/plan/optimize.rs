@@ -185,7 +185,11 @@ impl<'o> Optimizer<'o> {
                 let input = self.input(input, below, &want);
                 Estimate { rows: self.groups(keys, input.rows), ..input }
             }
-            Node::Aggregate(aggregation) => self.aggregation(aggregation, &mut conditions, want),
+            Node::Aggregate(aggregation) => {
+                let estimate = self.aggregation(aggregation, &mut conditions, want);
+                aggregation.rank_rows(self.context);
+                estimate
+            }
             Node::Window { input, ids, .. } if self.sequence_keys.ordinals.contains(&ids[0]) => {
                 self.input(input, std::mem::take(&mut conditions), &Want::default()).unordered()
             }

@@ -25,7 +25,7 @@ use crate::{
 /// Identifies a column within a statement.
 pub type ColumnId = usize;
 
-/// In a resolved plan, replaces the ID of a system table's column that no other operator reads.
+/// Replaces the ID of a column that no other operator reads, in a system table or among aggregates.
 pub(crate) const UNREAD: ColumnId = ColumnId::MAX;
 
 /// A node and its result.

@@ -275,6 +275,10 @@ impl Backend for Runner {
         self.rejected_rows = rows;
     }
 
+    fn note_skipped(&mut self, rows: u64) {
+        self.skipped_rows = rows;
+    }
+
     fn id_series(&self) -> Option<(u64, u64)> {
         self.session.id_series()
     }

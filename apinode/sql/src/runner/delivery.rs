@@ -47,7 +47,7 @@ impl Runner {
                 let mut counted = Output::new(&mut first);
                 self.run_query(statement, Some(2), context, &mut counted).await?;
                 let found = counted.rows;
-                self.session.found_rows = found;
+                self.note_found_rows(select, found, context);
                 let is_local = |setting| matches!(setting, &Setting::Local(..));
                 match first.0 {
                     // The program evaluates these, because each can read the variables before it.
@@ -70,12 +70,9 @@ impl Runner {
 
     /// Sets `FOUND_ROWS()` after a query without SQL_CALC_FOUND_ROWS has sent `rows`. Rows that OFFSET skipped count too.
     pub(super) fn note_found_rows(&mut self, select: &Select, rows: u64, context: &Context<'_>) {
-        let skipped = select
-            .offset
-            .as_ref()
-            .filter(|_| rows > 0)
-            .and_then(|offset| row_count(Some(offset), context).ok()?);
-        self.session.found_rows = rows.saturating_add(skipped.unwrap_or(0));
+        let offset = row_count(select.offset.as_ref(), context).ok().flatten().unwrap_or(0);
+        let skipped = if rows == 0 { offset.min(self.skipped_rows) } else { offset };
+        self.session.found_rows = rows.saturating_add(skipped);
     }
 }
 

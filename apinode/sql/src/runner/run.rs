@@ -63,6 +63,8 @@ pub struct Runner {
     is_revoked: bool,
     /// See [`Backend::note_rejected`](crate::exec::Backend::note_rejected).
     pub(super) rejected_rows: u64,
+    /// See [`Backend::note_skipped`](crate::exec::Backend::note_skipped).
+    pub(super) skipped_rows: u64,
     /// What its user may take.
     pub share: Rc<dyn Quota>,
     /// Its results are charged to the account of `share`.
@@ -105,6 +107,7 @@ impl Runner {
             watch: None,
             is_revoked: false,
             rejected_rows: 0,
+            skipped_rows: 0,
             share,
             transaction: TransactionState::default(),
             table_locks: None,

@@ -2,6 +2,7 @@
 
 use twofold_proto::{
     error::Error,
+    key::encode_key,
     operation::{BodyRef, Columns, Operation, OperationKind, Projection, ResultRef},
     time::ClusterTime,
     value::{Value, ValueRef},
@@ -35,6 +36,12 @@ impl OldRow {
         let values = row.values().map(|value| value.map(ValueRef::into_owned)).collect::<Result<_, _>>()?;
         Ok(Some(OldRow { expiry: head.expiry, values }))
     }
+}
+
+fn program_for(columns: impl Iterator<Item = u16>) -> Vec<u8> {
+    let (list, mut program): (Vec<u8>, _) = (columns.flat_map(u16::to_le_bytes).collect(), vec![]);
+    BodyRef { before: Projection::Columns(&list), version: true, ..BodyRef::default() }.encode(&mut program);
+    program
 }
 
 pub(super) struct Converter<'a> {
@@ -109,10 +116,19 @@ impl<'a> Converter<'a> {
 
     /// The program of a scan for whole rows.
     pub fn program(&self) -> Vec<u8> {
-        let (list, mut program): (Vec<u8>, _) = (self.columns().flat_map(u16::to_le_bytes).collect(), vec![]);
-        BodyRef { before: Projection::Columns(&list), version: true, ..BodyRef::default() }
-            .encode(&mut program);
-        program
+        program_for(self.columns())
+    }
+
+    /// The program of a scan for the columns of the primary key.
+    pub fn key_program(&self) -> Vec<u8> {
+        program_for(self.conversion.old.schema.primary_key.iter().copied())
+    }
+
+    /// The encoded key of a row that such a scan has returned.
+    pub fn key(&self, row: &OldRow) -> Result<Vec<u8>, Error> {
+        let (schema, mut key) = (&self.conversion.old.schema, Vec::new());
+        encode_key(schema, &row.values, &mut key).map_err(|refusal| refusal.error(schema, None))?;
+        Ok(key)
     }
 
     /// The read of a whole row.
