@@ -176,7 +176,7 @@ pub(super) fn json_integer(call: &super::function::Call<'_>) -> Result<Datum, Sq
     let document = &call.values[0];
     let Datum::Text(text) = json::scalar(document.clone()) else { return Ok(document.clone()) };
     let digits = split_number(&text).0.split(['.', 'e', 'E']).next().unwrap_or_default();
-    if digits == text.trim_ascii_start() {
+    if !digits.is_empty() && digits == text.trim_ascii_start() {
         return Ok(document.clone());
     }
     call.context.warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to INTEGER: '{text:.128}'"))?;

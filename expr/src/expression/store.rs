@@ -117,6 +117,10 @@ pub fn implicit_value(column: &Column, sql_type: SqlType, context: &Context<'_>)
     store(&implicit, column, sql_type, 1, context)
 }
 
+/// The [`position`] of an ENUM's empty value, in a spelling that is unlikely to be a member.
+#[doc(hidden)]
+pub const POSITION_ZERO: &str = "+0000";
+
 /// The position in an ENUM for which a text stands, if it is not a member.
 #[doc(hidden)]
 pub fn position(text: &str) -> Option<usize> {

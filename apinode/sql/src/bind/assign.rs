@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     collator::Derivation,
-    expression::{Expr, Function},
+    expression::{Expr, Function, store::POSITION_ZERO},
     plan::{json_text::normalized, local_time::localized},
     types::{SqlType, members},
 };
@@ -30,8 +30,7 @@ pub(super) fn takes_bytes(from: SqlType, to: SqlType) -> bool {
 
 /// Lets the empty value of an ENUM, which stands for an invalid one, be copied to another ENUM even in a strict mode.
 fn with_empty_member(expr: Expr) -> Expr {
-    // Position 0, in a spelling that is unlikely to be a member.
-    let (empty, zero) = (constant(&"".into()), constant(&"+0000".into()));
+    let (empty, zero) = (constant(&"".into()), constant(&POSITION_ZERO.into()));
     Expr::Case(Some(Box::new(expr.clone())), vec![(empty, zero)], Some(Box::new(expr)))
 }
 

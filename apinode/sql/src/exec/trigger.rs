@@ -11,7 +11,10 @@ use super::{Env, Firing, isolation::ReadMode, update::RowUpdate, write};
 use crate::{
     bind::{BoundTable, Insert},
     error::SqlError,
-    expression::{Context, Expr, store::store},
+    expression::{
+        Context, Expr,
+        store::{POSITION_ZERO, store},
+    },
     plan::{json_text, rows},
     time_zone::TimeZone,
     types::SqlType,
@@ -27,6 +30,12 @@ fn localized(table: &BoundTable, mut row: Vec<Datum>, zone: &TimeZone) -> Vec<Da
         }
     }
     row
+}
+
+/// A value of NEW, ready to be stored. The trigger has checked it, so an empty ENUM is no error.
+fn from_trigger(table: &BoundTable, column: usize, value: Datum) -> Datum {
+    let is_empty = matches!(&value, Datum::Text(text) if text.is_empty());
+    if is_empty && matches!(table.sql_type(column), SqlType::Enum(_)) { POSITION_ZERO.into() } else { value }
 }
 
 /// The row that a BEFORE INSERT trigger sees. NOT NULL is checked only after the trigger, and an id is 0 until it is generated.
@@ -131,6 +140,7 @@ impl Env<'_> {
             // A default such as UUID() must keep the value that the trigger has seen.
             let is_default = table.columns[column].computed.is_some() && is_computed(insert, given, column);
             if value != seen[column] || is_default && !value.is_null() {
+                let value = from_trigger(table, column, value);
                 match columns.iter().position(|listed| *listed == column) {
                     Some(at) => values[at] = Some(value),
                     None => {
@@ -204,7 +214,8 @@ impl Env<'_> {
             {
                 if *value != seen[column] || values[column] == Some(Value::Null) {
                     let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
-                    let value = store(value, definition, sql_type, number, &self.context)?;
+                    let value = from_trigger(table, column, value.clone());
+                    let value = store(&value, definition, sql_type, number, &self.context)?;
                     current[column] = Datum::from_column(value.borrowed(), definition.column_type, sql_type);
                     values[column] = Some(value);
                 }
