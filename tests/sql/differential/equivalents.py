@@ -209,8 +209,8 @@ def spellings(family, case):
         # A key such as `-a` is taken for the selected `-t.a`, although USING gives `a` another table.
         rewrite("mysql-defect", lambda sql: [re.sub(r"(USING .*ORDER BY (-\w|\w [+%] \w))\b", r"\1 + 0", sql)])
     if family in RELATIONAL:
-        # If a window is ordered by the argument, MIN or MAX of a date is its first value, even if that is NULL.
-        extreme = r"\b(MIN|MAX)\((t\d+\.t)\) OVER"
+        # If a window is ordered by the argument, MIN or MAX is its first value, even if that is NULL.
+        extreme = r"\b(MIN|MAX)\((t\d+\.\w+)\) OVER"
         rewrite("mysql-defect", lambda sql: [re.sub(extreme, r"\1(COALESCE(\2)) OVER", sql)])
         # An index lookup rounds an average of 1.5 to 2, also in a derived table.
         rewrite("mysql-plan", lambda sql: [re.sub(r"(t\d+\.\w+)( (=|<=>) \(SELECT AVG)", r"\1 + 0\2", sql)])
