@@ -70,9 +70,13 @@ impl Cluster {
         };
         let measure = |name, program: &str, words: &str| {
             let mut command = callgrind(&root.join(name));
-            // The management node fetches the metrics every second. That costs as much as dozens of statements.
+            // Metrics are collected and fetched every second. That costs as much as dozens of statements.
             command
-                .args(["--toggle-collect=twofold_runtime::metrics::Metrics::text*", "--collect-atstart=yes"]);
+                .args(
+                    ["Metrics::text", "DriverMetrics::tell"]
+                        .map(|name| format!("--toggle-collect=twofold_runtime::metrics::{name}*")),
+                )
+                .arg("--collect-atstart=yes");
             command.args(["--instr-atstart=no", &pipes(root)]).arg(programs.join(program));
             spawn(name, command, &format!("--mgm 127.0.0.1:{} {words}", MGM_PORT + offset))
         };

@@ -141,7 +141,7 @@ fn count_key_operations(arguments: &Arguments, report: &mut dyn FnMut(&str, f64)
     let mut fills: Vec<&str> = workloads.iter().map(|workload| &*workload.fill).collect();
     fills.dedup();
     for fill in fills {
-        operations(Command::new(own_program()?), fill, &cluster)?;
+        run_program(&own_program()?.to_string_lossy(), fill.split(' '))?;
     }
     cluster.instrument()?;
     for workload in &workloads {
