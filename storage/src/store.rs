@@ -544,8 +544,8 @@ impl Store {
                         index.building = None;
                         break;
                     };
-                    // A partition counts as a row, so that empty ones come to an end, too.
-                    left -= 1;
+                    // Passing this many partitions costs about as much as entering a row.
+                    left -= u32::from(partition.0.is_multiple_of(32));
                     index.building = Some((PartitionId(partition.0 + 1), 0));
                     let fragment = fragments.of(table).map(|of| &of.fragment);
                     for group in fragment.into_iter().flat_map(|fragment| fragment.groups(tag)) {

@@ -69,8 +69,7 @@ impl Worker {
             catalog.version,
         );
         self.cx.tell_node(Word::Catalog(catalog.version));
-        // What there is to build is built at the ticks.
-        self.ticker.build_indexes(&mut self.cx, 0);
+        self.begin_index_builds();
         #[cfg(feature = "mutations")]
         self.check_schemas(catalog);
     }

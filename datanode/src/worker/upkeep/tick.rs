@@ -51,7 +51,7 @@ impl Ticker {
     }
 
     /// Goes on building indexes, and tells the node how far that is.
-    pub(super) fn build_indexes(&mut self, cx: &mut Context, rows: u32) -> BuildProgress {
+    fn build_indexes(&mut self, cx: &mut Context, rows: u32) -> BuildProgress {
         let progress = cx.store.build_indexes(rows);
         let is_built = progress == BuildProgress::Done;
         if is_built && self.indexes_told.0 < cx.tables.catalog_version() && rows > 0 {
@@ -110,8 +110,7 @@ impl Worker {
         self.disowned.forget_old(self.cx.now);
         self.query_scans.tick(self.cx.now);
         self.moves.pace_moves(&self.cx);
-        let is_busy = self.moves.is_busy(self.cx.now);
-        self.ticker.maintenance_slices = if is_busy { MAINTENANCE_SLICES } else { IDLE_MAINTENANCE_SLICES };
+        self.allow_maintenance();
         self.maintain();
         // Eviction and the row cache keep memory full on purpose, and start compactions themselves.
         if !self.eviction.has_caches(&self.cx) && !self.cx.store.has_disk_tables() || !is_short(&self.cx) {
@@ -142,6 +141,18 @@ impl Worker {
         ask_for_acknowledgements(&mut self.cx);
         self.ticker.seal_all = true;
         self.update_idleness(true);
+    }
+
+    fn allow_maintenance(&mut self) {
+        let is_busy = self.moves.is_busy(self.cx.now);
+        self.ticker.maintenance_slices = if is_busy { MAINTENANCE_SLICES } else { IDLE_MAINTENANCE_SLICES };
+    }
+
+    /// Lets the indexes of a new catalog be built without waiting for the next tick.
+    pub(super) fn begin_index_builds(&mut self) {
+        if self.ticker.build_indexes(&mut self.cx, 0) == BuildProgress::Unfinished {
+            self.allow_maintenance();
+        }
     }
 
     /// Runs one slice of freeing dropped tables and unused pages, and of building indexes, if this tick has one left.
