@@ -197,6 +197,10 @@ pub enum Mutation {
     KeepEpochFromNode,
     /// A commit ends while another node group can still add later ones to a snapshot that lacks it.
     CommitWithoutWitnesses,
+    /// A range write at REPEATABLE READ does not lock its ranges.
+    WriteRangeUnlocked,
+    /// A read in an optimistic snapshot ignores the gates that stop readers.
+    OptimisticPassesGates,
 }
 
 impl Mutation {
@@ -297,5 +301,7 @@ impl Mutation {
         Mutation::OptimisticReadsOpenEpoch,
         Mutation::KeepEpochFromNode,
         Mutation::CommitWithoutWitnesses,
+        Mutation::WriteRangeUnlocked,
+        Mutation::OptimisticPassesGates,
     ];
 }

@@ -68,6 +68,8 @@ pub enum Intent {
     /// The client has tested the row against the CHECK constraints of the binding's catalog, because it has values in parts.
     /// Requires cluster version 23.
     Checked = 8,
+    /// A [range write](crate::range_write) that also locks its ranges. Requires cluster version 23.
+    Ranges = 9,
 }
 
 impl Binding {
@@ -104,6 +106,7 @@ impl Binding {
                     6 => Intent::Cascade,
                     7 => Intent::Entry,
                     8 => Intent::Checked,
+                    9 => Intent::Ranges,
                     _ => Intent::Any,
                 };
                 let rest = match flags & HAS_SNAPSHOT {

@@ -4,6 +4,7 @@ import os
 import sys
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 import pymysql
@@ -205,6 +206,28 @@ def test_a_range_write_waits_for_a_row_without_holding_later_ones() -> None:
         waiting.join()
         assert writes.rowcount == 10, writes.rowcount
         writes.execute("ROLLBACK")
+
+
+def test_a_range_write_that_waits_for_its_table_disturbs_no_other_transaction() -> None:
+    with connect() as locker, locker.cursor() as locks:
+        locks.execute("LOCK TABLES plans.posts WRITE")
+        # Each has rows at every worker, and together they use every thread of the API node.
+        others = [connect() for _ in range(4)]
+        for at, other in enumerate(others):
+            other.begin()
+            other.query(f"SELECT * FROM plans.users WHERE id BETWEEN {at}00 AND {at}50 FOR UPDATE")
+        waiting = threading.Thread(target=sql, args=("UPDATE posts SET views = views + 1 WHERE author = 89",))
+        waiting.start()
+        waiters = "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting%'"
+        while waiting.is_alive() and not others[0].query(waiters):
+            time.sleep(0.01)
+        locks.execute("UNLOCK TABLES")
+        waiting.join()
+    for other in others:
+        other.commit()
+        other.close()
+    logs = [log.read_text() for log in Path(os.environ["SCRATCH"]).glob("api*.log")]
+    assert logs and not any("the session has expired" in log for log in logs)
 
 
 def rows_read(statement: str) -> int:

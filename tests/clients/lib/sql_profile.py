@@ -158,6 +158,43 @@ def test_events_follow_the_profile():
         assert recorded.check_file(recorded.CASES / "innodb/event_session.slt", server)
 
 
+SHORT_STATEMENTS = [
+    "SELECT * FROM trips WHERE u = 1",
+    "SELECT * FROM trips WHERE u = -1",
+    "SELECT * FROM trips WHERE k = 1",
+    "SELECT COUNT(*) FROM trips",
+    "UPDATE trips SET v = v + 1 WHERE k = 2",
+    "DELETE FROM trips WHERE k = -1",
+]
+
+
+def round_trips(sql, statement):
+    status = "SHOW SESSION STATUS LIKE 'Twofold_round_trips'"
+    before = int(sql(status)[0][1])
+    sql(statement)
+    return int(sql(status)[0][1]) - before
+
+
+def test_short_statements_take_one_round_trip_and_wait_for_lock_tables():
+    sql = Session()
+    sql("CREATE TABLE trips (id INT PRIMARY KEY, u INT UNIQUE, k INT, v INT, KEY (k))")
+    sql("INSERT INTO trips VALUES " + ", ".join(f"({at}, {at}, {at // 5}, 0)" for at in range(100)))
+    for statement in SHORT_STATEMENTS:
+        # Statistics and the rows of the latest epoch take further round trips. A table scan needs an ordinary snapshot.
+        wanted = 3 if "WHERE" not in statement else 1
+        assert any(round_trips(sql, statement) <= wanted for _ in range(1000)), statement
+    waiters = "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for table%'"
+    observer = Session()
+    sql("LOCK TABLES trips WRITE")
+    with ThreadPoolExecutor(len(SHORT_STATEMENTS)) as pool:
+        pending = [pool.submit(Session(), statement) for statement in SHORT_STATEMENTS]
+        while observer(waiters) != [(1,)] * len(pending) and not any(one.done() for one in pending):
+            time.sleep(0.01)
+        passed = [one.done() for one in pending]
+        sql("UNLOCK TABLES")
+    assert not any(passed) and not any(one.exception() for one in pending), passed
+
+
 def test_json_columns_have_the_text_that_mysql_gives():
     with scratch_database(SQL_PORT) as (server,):
         assert recorded.check_file(JSON_CASES, server)

@@ -2,6 +2,7 @@
 //!
 //! Each transaction writes its keys in ascending order, and locks each until it ends. A step of the scan reads all keys at once.
 //! Every key is at a worker of its own, so a range lock is granted key by key, in any order.
+//! A scan that locks ranges may first be tried as a range write, whose steps run at the workers in any order and never wait.
 
 use stateright::{Model, Property};
 
@@ -19,6 +20,10 @@ pub enum Rule {
     StopAtContended,
     /// The rows of a range are read after its lock has been granted everywhere.
     ReadAfterLock,
+    /// A step of a range write locks its range, and not only its rows.
+    LockWrittenRange,
+    /// A declined range write releases its locks.
+    ReleaseDeclined,
 }
 
 /// The model, with at most one rule left out.
@@ -44,6 +49,8 @@ fn first(keys: Keys) -> usize {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
+    /// The workers of these keys have yet to take their step.
+    RangeWrite(Keys),
     Scan,
     /// Locks the range that ends before this key.
     LockRange(usize),
@@ -96,6 +103,8 @@ pub enum Step {
     End(usize, bool),
     /// The worker of this key grants its part of the range.
     Grant(usize),
+    /// The worker of this key takes its step of the range write.
+    WriteRange(usize),
     /// The scan takes its next step.
     Advance,
 }
@@ -131,8 +140,22 @@ impl LockingScan {
                 state.position = key + 1;
                 Phase::Scan
             }
-            Phase::LockRange(_) | Phase::LockRow(_) | Phase::Done => return None,
+            Phase::RangeWrite(0) => Phase::Done,
+            Phase::RangeWrite(_) | Phase::LockRange(_) | Phase::LockRow(_) | Phase::Done => return None,
         })
+    }
+
+    fn write_range(self, state: &mut State, key: Keys) -> Option<Phase> {
+        let Phase::RangeWrite(remaining) = state.phase else { return None };
+        state.candidates = Some((remaining & key != 0).then_some(0)?);
+        if state.pending() & key != 0 {
+            state.returned = 0;
+            state.locked = if self.obeys(Rule::ReleaseDeclined) { 0 } else { state.locked };
+            return Some(Phase::Scan);
+        }
+        state.returned |= state.rows & key;
+        state.locked |= if self.obeys(Rule::LockWrittenRange) { key } else { state.rows & key };
+        Some(Phase::RangeWrite(remaining & !key))
     }
 }
 
@@ -141,14 +164,25 @@ impl Model for LockingScan {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let (writers, phase) = (Default::default(), Phase::Scan);
-        let with =
-            |rows| State { rows, writers, phase, position: 0, candidates: None, locked: 0, returned: 0 };
-        (0..=below(KEYS)).map(with).collect()
+        let writers = Default::default();
+        let with = |rows, phase| State {
+            rows,
+            writers,
+            phase,
+            position: 0,
+            candidates: None,
+            locked: 0,
+            returned: 0,
+        };
+        let phases =
+            [Phase::Scan].into_iter().chain(self.locks_ranges.then_some(Phase::RangeWrite(below(KEYS))));
+        phases.flat_map(|phase| (0..=below(KEYS)).map(move |rows| with(rows, phase))).collect()
     }
 
     fn actions(&self, _: &State, actions: &mut Vec<Step>) {
-        actions.extend((0..KEYS).map(Step::Grant).chain([Step::Advance]));
+        actions.extend(
+            (0..KEYS).flat_map(|key| [Step::Grant(key), Step::WriteRange(key)]).chain([Step::Advance]),
+        );
         for writer in 0..WRITERS {
             actions.extend((0..KEYS).map(|key| Step::Write(writer, key)));
             actions.extend([true, false].map(|commits| Step::End(writer, commits)));
@@ -173,6 +207,7 @@ impl Model for LockingScan {
             Step::Grant(key) if is_free(key) && matches!(state.phase, Phase::LockRange(end) if key < end) => {
                 next.locked |= 1 << key;
             }
+            Step::WriteRange(key) => next.phase = self.write_range(&mut next, 1 << key)?,
             Step::Advance => next.phase = self.advance(&mut next)?,
             Step::Write(..) | Step::Grant(_) => return None,
         }
@@ -186,7 +221,9 @@ impl Model for LockingScan {
             }),
             Property::always("a writer that began first is never blocked", |_, state: &State| {
                 let mut open = state.writers.iter().filter(|writer| writer.committed.is_none());
-                open.all(|writer| state.locked <= below(first(writer.early)))
+                // A range write delays it only until a step is declined.
+                matches!(state.phase, Phase::RangeWrite(_))
+                    || open.all(|writer| state.locked <= below(first(writer.early)))
             }),
             Property::always("a locked range has no phantom", |model: &LockingScan, state: &State| {
                 !model.locks_ranges

@@ -1,6 +1,7 @@
 //! A model of a schema change beside a transaction that writes at two workers. See `docs/internals/model.md`.
 //!
 //! The workers and the transaction's API node learn of the change separately. The commit is atomic here.
+//! A query in an optimistic snapshot holds no table, and reads at any one worker.
 
 use stateright::{Model, Property};
 
@@ -21,6 +22,10 @@ pub enum Rule {
     FailHolders,
     /// The API node rolls back a holder whose next statement finds another table under the name.
     CheckName,
+    /// A worker refuses the query while it has a gate.
+    QueryChecksGates,
+    /// It also does if its catalog differs from the query's.
+    QueryChecksCatalog,
 }
 
 /// The model, with at most one rule left out.
@@ -83,6 +88,15 @@ pub enum Step {
 impl MetadataLock {
     fn obeys(self, rule: Rule) -> bool {
         self.without != Some(rule)
+    }
+
+    /// Whether some worker would answer a query that the API node binds now.
+    fn admits_query(self, state: &State) -> bool {
+        (0..WORKERS).any(|worker| {
+            let is_stopped = state.gates[worker] && self.obeys(Rule::QueryChecksGates);
+            let is_stale = state.workers[worker] != state.api_node && self.obeys(Rule::QueryChecksCatalog);
+            !is_stopped && !is_stale
+        })
     }
 
     /// Takes the next step of the schema change, unless it has to wait.
@@ -177,6 +191,12 @@ impl Model for MetadataLock {
             }),
             Property::always("only a failover rolls a holder back", |model: &MetadataLock, state: &State| {
                 model.fails || state.transaction != Transaction::RolledBack
+            }),
+            Property::always("no query reads during the change", |model: &MetadataLock, state: &State| {
+                model.fails || state.phase != Phase::Change || !model.admits_query(state)
+            }),
+            Property::always("a query sees an acknowledged change", |model: &MetadataLock, state: &State| {
+                state.phase != Phase::Acknowledged || model.admits_query(state) == state.api_node
             }),
             Property::sometimes("a transaction commits after the change", |_, state: &State| {
                 state.transaction == Transaction::Committed(true)

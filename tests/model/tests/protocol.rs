@@ -333,6 +333,8 @@ fn a_schema_change_is_ordered_with_a_writer_and_needs_every_rule() {
         (CheckBinding, false, ordered),
         (FailHolders, true, ordered),
         (CheckName, true, "a transaction sees one definition"),
+        (QueryChecksGates, false, "no query reads during the change"),
+        (QueryChecksCatalog, false, "a query sees an acknowledged change"),
     ] {
         assert!(check(Some(rule), fails).discovery(property).is_some(), "{rule:?}");
     }
@@ -454,6 +456,8 @@ fn a_locking_scan_follows_earlier_writers_and_needs_every_rule() {
         (Rescan, false, "a writer that began first is seen whole"),
         (StopAtContended, true, "a writer that began first is never blocked"),
         (ReadAfterLock, true, "a locked range has no phantom"),
+        (LockWrittenRange, true, "a locked range has no phantom"),
+        (ReleaseDeclined, true, "a writer that began first is never blocked"),
     ] {
         check(Some(rule), locks_ranges).assert_any_discovery(property);
     }

@@ -472,6 +472,7 @@ impl Scenario {
     /// Whether its SQL sessions have the InnoDB profile.
     pub fn has_innodb_profile(&self) -> bool {
         sql_style(self.seed).is_some() && self.seed % 4 < 2
+            || self.sql.iter().any(|(style, _)| *style == sql::Style::Shelves)
     }
 
     /// A scenario without faults in which the checks of a workload must find a mistake in its statements.
@@ -640,6 +641,9 @@ impl Scenario {
             Mutation::UndoWholeRoutine
             | Mutation::WriteRangePastPrepared
             | Mutation::StatementIgnoresSnapshot => self.use_sql(sql::Style::Schedules),
+            Mutation::WriteRangeUnlocked | Mutation::OptimisticPassesGates => {
+                self.use_sql(sql::Style::Shelves)
+            }
             Mutation::RevisitOwnWrites => {
                 (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
             }
@@ -721,9 +725,11 @@ impl Scenario {
                 Profile::Calm
             }
             Mutation::KeepBatchesAtView => Profile::Deaths,
-            Mutation::AcceptStaleBindings | Mutation::KeepHolders | Mutation::WriteRangePastPrepared => {
-                Profile::Slow
-            }
+            Mutation::OptimisticPassesGates => Profile::Calm,
+            Mutation::AcceptStaleBindings
+            | Mutation::KeepHolders
+            | Mutation::WriteRangePastPrepared
+            | Mutation::WriteRangeUnlocked => Profile::Slow,
             Mutation::SkipParentLock | Mutation::ForgetOwnChildren | Mutation::StampByClock => Profile::Calm,
             Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,

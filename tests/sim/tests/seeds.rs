@@ -106,6 +106,8 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::OptimisticReadsOpenEpoch, 2),
     (Mutation::KeepBatchesAtView, 30),
     (Mutation::AskUnbuiltIndex, 2),
+    (Mutation::WriteRangeUnlocked, 2),
+    (Mutation::OptimisticPassesGates, 1),
 ];
 
 /// Rare paths: the fixed set has to take each of them.

@@ -170,6 +170,19 @@ pub trait Backend {
     #[doc(hidden)]
     fn note_rejected(&mut self, _rows: u64) {}
 
+    /// Whether the query has yet to hold its tables. Until it does, it may read only by key and in an optimistic snapshot, because
+    /// those reads notice a table lock or a schema change.
+    #[doc(hidden)]
+    fn has_deferred_hold(&self) -> bool {
+        false
+    }
+
+    /// Holds those tables.
+    #[doc(hidden)]
+    fn take_deferred_hold(&mut self) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Records how many rows an OFFSET has skipped. If a query returns no row, its own OFFSET is the last to report.
     #[doc(hidden)]
     fn note_skipped(&mut self, _rows: u64) {}

@@ -170,10 +170,17 @@ impl Env<'_> {
         self.footprint.is_single_read
             && match (self.backend.consistency(), extent) {
                 (Consistency::Transaction, _) | (_, Extent::Wide) => false,
-                (_, Extent::Row | Extent::Partition) => true,
+                (_, Extent::Row) => true,
+                _ if self.backend.has_deferred_hold() => false,
+                (_, Extent::Partition) => true,
                 (Consistency::StrictStatement, _) => false,
                 (_, Extent::Lookup) => true,
             }
+    }
+
+    /// See [`Backend::has_deferred_hold`].
+    pub(super) async fn hold_tables(&mut self) -> Result<(), SqlError> {
+        if self.backend.has_deferred_hold() { self.backend.take_deferred_hold().await } else { Ok(()) }
     }
 
     /// The statement's snapshot. The first call opens it.
@@ -183,7 +190,10 @@ impl Env<'_> {
         }
         let snapshot = match self.attempt.is_some_and(|attempt| attempt.open(self.backend.round_trips())) {
             true => self.backend.optimistic_snapshot(self.footprint.tables).await?,
-            false => self.backend.snapshot(self.footprint.tables).await?,
+            false => {
+                self.hold_tables().await?;
+                self.backend.snapshot(self.footprint.tables).await?
+            }
         };
         Ok(self.snapshot.insert(snapshot).clone())
     }

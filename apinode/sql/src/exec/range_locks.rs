@@ -30,7 +30,7 @@ use crate::{
 /// The rows that a scan waits for singly. It then queues for the rest of its range, so that writers cannot starve it.
 pub(super) const ROW_WAITS_MAX: u32 = 8;
 /// A scan with more ranges queues for them at once.
-const RANGES_MAX: usize = 32;
+pub(super) const RANGES_MAX: usize = 32;
 
 /// The range locks that a scan takes before it reads.
 #[derive(Default)]

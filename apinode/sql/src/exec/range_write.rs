@@ -14,6 +14,7 @@ use twofold_proto::{
     index::EntryRange,
     limits::ROW_BYTES_MAX,
     locking_scan::Contended,
+    metadata_lock::Intent,
     operation::{LockMode, Operation, OperationKind},
     placement::KeyHash,
     range_write::{self, RangeResult},
@@ -22,6 +23,7 @@ use twofold_proto::{
 use super::{
     Env, Halt, LockUse, Route,
     pushed_write::{PlainWrite, RowChanges, write_of},
+    range_locks::RANGES_MAX,
     read::Reader,
     transaction::{LARGE_REQUEST_ROWS, REQUEST_BYTES, failed, head},
 };
@@ -140,12 +142,18 @@ impl<'e> Env<'e> {
         let (mark, mut rows) = (self.backend.next_request(), (0, 0));
         let commits = !self.is_interactive && !request.is_resumable;
         let route = Route::Transaction(if commits { End::Commit } else { End::Stay });
+        let intent =
+            if self.range_lock(reader.scan) == LockMode::None { Intent::Any } else { Intent::Ranges };
         let ending = loop {
             let operation = request.operation(&request.template().map_err(Error::from)?, hash, commits);
             if operation.body_bytes() > ROW_BYTES_MAX {
                 break Some(Ending::Repeat(Some(Method::Keys)));
             }
-            let result = match self.backend.execute_for(&[operation], route, LockUse::TRIAL).await {
+            let result = match self
+                .backend
+                .execute_for(&[operation], route, LockUse { intent, ..LockUse::TRIAL })
+                .await
+            {
                 Ok(results) => RangeResult::parse(results.get(0)?).map_err(Error::from)?,
                 // A failure that names an operation has come before the commit.
                 Err(failure) if commits && failure.operation.is_some() && failure.token.is_none() => {
@@ -205,10 +213,15 @@ impl<'e> Env<'e> {
         // Deferred updates would need a request of their own.
         let has_deferred = self.backend.locked().is_some_and(|locked| locked.rows.has_unsent());
         let (write, scan) = (self.range_write.as_ref()?, reader.scan);
+        // A failed request must leave no range locked, so its transaction has to end with it.
+        let can_lock_ranges = !self.is_interactive
+            && ranges.len() <= RANGES_MAX
+            && self.backend.takes_shortcuts()
+            && self.backend.cluster().version >= ClusterVersion::V23;
         if write.needs_order()
             || has_deferred
             || !(scan.returns_key() && reader.locks && reader.key_filters.is_empty() && reader.rows.is_none())
-            || self.range_lock(scan) != LockMode::None
+            || self.range_lock(scan) != LockMode::None && !can_lock_ranges
             || self.may_have_written(scan.table.schema.id)
             || scan.table.schema.is_on_disk()
             || !self.is_interactive && !self.is_repeatable(Route::Transaction(End::Commit))

@@ -74,6 +74,8 @@ pub struct Origin {
     pub tables: Vec<std::sync::Arc<twofold_proto::schema::Schema>>,
     /// Whether it uses only rows that it names by their keys, once an execution has found out.
     pub is_by_key: OnceCell<bool>,
+    /// Likewise, whether it only updates or deletes keys or ranges of one table.
+    pub writes_ranges: OnceCell<bool>,
 }
 
 impl Compiled {
@@ -189,11 +191,14 @@ pub async fn execute(
             let text = "NOWAIT and SKIP LOCKED require cluster version 6";
             return Err(SqlError::new(codes::NOT_SUPPORTED, text).into());
         }
-        let entered =
-            (is_dry != Some(true) && needs_transaction(backend, &footprint)).then(|| backend.enter());
         let (previous, trace) = (BTreeMap::new(), is_dry.map(|dry| Trace::new(dry, backend.round_trips())));
         let attempt = is_optimistic.then(|| Attempt::new(&footprint, &compiled.backoff, backend, writer));
         let attempt = attempt.flatten();
+        if attempt.is_none() && backend.has_deferred_hold() {
+            backend.take_deferred_hold().await?;
+        }
+        let entered =
+            (is_dry != Some(true) && needs_transaction(backend, &footprint)).then(|| backend.enter());
         let mut env = Env {
             backend,
             context: inner,

@@ -117,6 +117,9 @@ impl Env<'_> {
             let (mut keys, rows) = match self.look_up_at_once(table, &schema, &entries, &all, mode).await? {
                 Some(both) => both,
                 None => {
+                    if mode.snapshot.is_none() {
+                        self.hold_tables().await?;
+                    }
                     let mut keys = self.keys_of(table.schema.id, &schema, &entries, mode).await?;
                     keys.sort_unstable();
                     keys.dedup();

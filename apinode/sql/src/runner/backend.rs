@@ -12,6 +12,7 @@ use twofold_proto::{
     limits::LARGE_ROW_BYTES_MAX,
     metadata_lock::Binding,
     operation::{LARGE_OPERATION_BODY_MAX, Operation},
+    range_write,
     schema::Schema,
 };
 
@@ -60,7 +61,10 @@ impl Runner {
             self.check_names(statement)?;
             self.check_snapshot_of(statement)?;
             if self.must_hold_tables(statement, context) {
-                Box::pin(self.hold_tables(statement)).await?;
+                match self.may_defer_hold(statement) {
+                    true => self.metadata.deferred = self.tables_to_hold(statement),
+                    false => Box::pin(self.hold_tables(statement)).await?,
+                }
             }
         }
         let execution = Execution {
@@ -164,6 +168,15 @@ impl Backend for Runner {
         Box::pin(async move { Ok(Rc::new(self.open_optimistic_snapshot(tables).await?) as Rc<dyn Snapshot>) })
     }
 
+    fn has_deferred_hold(&self) -> bool {
+        !self.metadata.deferred.is_empty()
+    }
+
+    fn take_deferred_hold(&mut self) -> Pending<'_, Result<(), SqlError>> {
+        let tables = std::mem::take(&mut self.metadata.deferred);
+        Box::pin(self.hold_for_statement(tables))
+    }
+
     fn look_up<'a>(
         &'a mut self,
         entries: &'a [Operation],
@@ -218,7 +231,11 @@ impl Backend for Runner {
                         // Independent operations fail singly, and only reads are sent together.
                         Ok(results) => results.iter().any(|result| result.is_err_and(is_refusal)),
                     };
-                if !is_refused {
+                // Such a request must be the first of its transaction, so it cannot follow the wait.
+                let commits_range = || {
+                    route == Route::Transaction(End::Commit) && operations.iter().any(range_write::is_request)
+                };
+                if !is_refused || commits_range() {
                     return result;
                 }
                 Box::pin(self.await_tables(operations)).await?;

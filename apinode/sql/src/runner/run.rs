@@ -300,6 +300,7 @@ impl Runner {
         }
         self.programs.tables = outer_tables;
         (self.metadata.binding, self.metadata.holder) = (outer_binding, None);
+        self.metadata.deferred.clear();
         self.settle_temporary(&mut result);
         if result.is_ok() && uses_tables(statement) {
             // It was, or began, the transaction that SET TRANSACTION described.

@@ -10,7 +10,7 @@ use twofold_proto::{
     limits::TRANSACTION_BYTES_MAX,
     links::LinkId,
     message::{TransactionConf, TransactionState},
-    metadata_lock::Binding,
+    metadata_lock::{Binding, Intent},
     operation::OperationRef,
     placement::KeyHash,
     range_write::{RangeResult, RangeWrite, Rest, is_anchor},
@@ -145,6 +145,8 @@ impl CoordinatorState {
             });
         }
         let coordinated = self.coordinated.get_mut(&id).expect("it has a request");
+        coordinated.everywhere |=
+            request.is_everywhere && binding.is_some_and(|binding| binding.intent == Intent::Ranges);
         if is_declined {
             parts.clear();
         } else if let Some(primary) = map.primary(own).filter(|_| commits) {

@@ -71,7 +71,8 @@ impl Worker {
             | Intent::Reference
             | Intent::Child
             | Intent::Cascade
-            | Intent::Checked => {}
+            | Intent::Checked
+            | Intent::Ranges => {}
         }
         Some(mode)
     }

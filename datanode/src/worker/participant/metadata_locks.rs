@@ -82,6 +82,15 @@ impl MetadataLocks {
         }
     }
 
+    /// Fails a read in an optimistic snapshot while a gate stops readers. Its query has not held its tables, and may use any.
+    #[inline]
+    pub fn check_optimistic_read(&self) -> Result<(), Error> {
+        match !self.gates.is_empty() && self.gates.values().flatten().any(|gate| gate.barred.has_readers()) {
+            true => Err(Error::new(ErrorCode::SnapshotTooOld, "a table is locked against readers")),
+            false => Ok(()),
+        }
+    }
+
     fn check_gates(&self, schema: &Schema, newcomer: Newcomer) -> Result<(), Error> {
         if self.stopping(schema.id, newcomer).next().is_none() {
             return Ok(());
@@ -266,6 +275,9 @@ impl ParticipantState {
             }
             return Ok(());
         }
+        // An entry may be missing, and then no row of its table is read.
+        let owner = cx.tables.catalog().owner_of(schema.id).filter(|_| binding.intent == Intent::Entry);
+        let schema = owner.and_then(|owner| cx.tables.get(owner.id)).map_or(schema, |owner| owner);
         cx.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
         if mode.is_some() || binding.waits_to_read {
             self.metadata.check_gates(schema, self.newcomer(slot, writes)).map_err(|error| (true, error))?;

@@ -11,10 +11,11 @@ use twofold_proto::{
     index::EntryRange,
     key::distribution_hash,
     limits::TRANSACTION_BYTES_MAX,
-    metadata_lock::Binding,
-    operation::{BodyRef, OperationRef, ResultRef},
+    metadata_lock::{Binding, Intent},
+    operation::{BodyRef, LockMode, Operation, OperationRef, ResultRef},
     partition_set::PartitionSet,
     placement::KeyHash,
+    range_lock::LockedRange,
     range_write::{RangeResult, RangeWrite},
     schema::{Index, Schema},
     wire::{Reader, Writer, put_block_with},
@@ -77,6 +78,7 @@ struct Target<'a> {
     partition: PartitionId,
     /// The write of each row, without its conditions and its key.
     write: OperationRef<'a>,
+    locks_ranges: bool,
 }
 
 struct Match {
@@ -132,6 +134,7 @@ impl Worker {
             filter: body.conditions,
             partition: operation.hash.partition(self.cx.config.partitions),
             write: OperationRef { body: &unconditional, ..write },
+            locks_ranges: binding.is_some_and(|binding| binding.intent == Intent::Ranges),
         };
         let local = self.participant.locals.get_mut(slot).expect("it runs");
         // A row's operation must not wait, because it could not be resumed.
@@ -143,7 +146,11 @@ impl Worker {
         let lists_keys = !request.is_resumable;
         let next = self.next_chunk(slot, &target, &step).and_then(|chunk| {
             if request.is_resumable || chunk.next.is_none() {
-                let context = (slot, position, binding);
+                let context =
+                    (slot, position, binding.map(|binding| Binding { intent: Intent::Any, ..binding }));
+                if target.locks_ranges {
+                    self.lock_ranges(context, &target, &mut step.result)?;
+                }
                 self.write_chunk(context, &target.write, &chunk.rows, lists_keys, &mut step.result)?;
             }
             Ok(chunk.next)
@@ -195,7 +202,7 @@ impl Worker {
         let is_same_view = request.rest.view == self.cx.membership.view().number;
         if step.result.is_declined
             || request.is_everywhere && !(is_same_view && self.cx.partitions.serves_all(self.cx.own))
-            || self.participant.has_range_locks(schema.id)
+            || !target.locks_ranges && self.participant.has_range_locks(schema.id)
             || self.cx.store.is_disk_table(schema.id)
             || schema.parts().is_some()
             || is_command(&target.write)
@@ -241,6 +248,37 @@ impl Worker {
         Ok(chunk)
     }
 
+    /// Locks the ranges of a step exclusively, without waiting.
+    fn lock_ranges(
+        &mut self,
+        (slot, position, binding): (u32, u16, Option<Binding>),
+        &Target { schema, request, partition, .. }: &Target<'_>,
+        result: &mut RangeResult,
+    ) -> Result<(), Obstacle> {
+        #[cfg(feature = "mutations")]
+        if self.cx.mutated(crate::mutation::Mutation::WriteRangeUnlocked) {
+            return Ok(());
+        }
+        for range in &request.ranges {
+            let range = LockedRange {
+                everywhere: request.is_everywhere,
+                of_index: Some((request.index, range.clone())),
+            };
+            let mut lock = Operation::lock_range(schema, KeyHash::in_partition(partition), &range);
+            lock.lock = LockMode::Exclusive;
+            let lock = lock.to_bytes();
+            let lock =
+                OperationRef::parse(&mut Reader::new(&lock, "range lock")).map_err(|_| Obstacle::Declined)?;
+            self.participant.locals.get_mut(slot).expect("it runs").count_operation(partition);
+            result.partitions.push(partition);
+            let progress = self.run_operation(slot, position, &lock, binding);
+            let local = self.participant.locals.get_mut(slot).expect("it runs");
+            local.statement.as_mut().expect("it runs").results.clear();
+            check_done(progress, result)?;
+        }
+        Ok(())
+    }
+
     fn write_chunk(
         &mut self,
         (slot, position, binding): (u32, u16, Option<Binding>),
@@ -265,20 +303,26 @@ impl Worker {
             statement.results.clear();
             statement.has_new_lock = false;
             result.keys.extend(lists_keys.then(|| (key.clone(), has_changed)));
-            match progress {
-                Ok(Progress::Done) if statement.bytes() <= FOLLOW_UP_BYTES_MAX => {
-                    (result.found, result.changed) =
-                        (result.found + 1, result.changed + u32::from(has_changed));
-                }
-                Ok(Progress::Waits(wait)) => {
-                    result.is_declined = true;
-                    return Err(Obstacle::Waits(wait));
-                }
-                Ok(Progress::Done | Progress::Conflict) | Err((true, _)) => return Err(Obstacle::Declined),
-                Err((false, error)) => return Err(Obstacle::Failed(error)),
+            check_done(progress, result)?;
+            if statement.bytes() > FOLLOW_UP_BYTES_MAX {
+                return Err(Obstacle::Declined);
             }
+            (result.found, result.changed) = (result.found + 1, result.changed + u32::from(has_changed));
         }
         Ok(())
+    }
+}
+
+/// Declines a step unless its operation has finished.
+fn check_done(progress: Result<Progress, (bool, Error)>, result: &mut RangeResult) -> Result<(), Obstacle> {
+    match progress {
+        Ok(Progress::Done) => Ok(()),
+        Ok(Progress::Waits(wait)) => {
+            result.is_declined = true;
+            Err(Obstacle::Waits(wait))
+        }
+        Ok(Progress::Conflict) | Err((true, _)) => Err(Obstacle::Declined),
+        Err((false, error)) => Err(Obstacle::Failed(error)),
     }
 }
 
@@ -288,7 +332,7 @@ impl ParticipantState {
     fn find_rows(
         &self,
         cx: &mut Context,
-        &Target { schema, request, ref filter, partition: own, ref write }: &Target<'_>,
+        &Target { schema, request, ref filter, partition: own, ref write, .. }: &Target<'_>,
         index: &Index,
         from: &[u8],
         rivals: &[u32],

@@ -277,12 +277,7 @@ impl Snapshots {
     }
 
     /// Begins a read. Returns the moment of its snapshot, if that can still be read here.
-    pub(super) fn moment(
-        &self,
-        cx: &Context,
-        client: LinkId,
-        snapshot: SnapshotRef,
-    ) -> Result<Moment, Error> {
+    fn moment(&self, cx: &Context, client: LinkId, snapshot: SnapshotRef) -> Result<Moment, Error> {
         let pin = match snapshot {
             SnapshotRef::Pinned(pin) => pin,
             SnapshotRef::Optimistic(snapshot) => return watch_changes(cx, snapshot),
@@ -368,6 +363,18 @@ fn watch_changes(cx: &Context, snapshot: Optimistic) -> Result<Moment, Error> {
 }
 
 impl Worker {
+    /// See [`Snapshots::moment`].
+    pub(super) fn begin_snapshot_read(&self, client: LinkId, snapshot: SnapshotRef) -> Result<Moment, Error> {
+        #[cfg(feature = "mutations")]
+        if self.cx.mutated(crate::mutation::Mutation::OptimisticPassesGates) {
+            return self.snapshots.moment(&self.cx, client, snapshot);
+        }
+        if matches!(snapshot, SnapshotRef::Optimistic(_)) {
+            self.participant.metadata().check_optimistic_read()?;
+        }
+        self.snapshots.moment(&self.cx, client, snapshot)
+    }
+
     /// Promotes the batched writes that a read of these tables in a snapshot may have to wait for.
     pub(super) fn promote_for_snapshot(&mut self, tables: TableSet, moment: Moment) {
         #[cfg(feature = "mutations")]
@@ -493,7 +500,7 @@ impl Worker {
             Read::Scan(scan) => (scan.table, scan.schema_version, None, scan.partition),
             Read::Range(range) => (range.table, range.schema_version, Some(range.index), range.partition),
         };
-        let moment = self.snapshots.moment(&self.cx, client, snapshot)?;
+        let moment = self.begin_snapshot_read(client, snapshot)?;
         let through = match read {
             Read::Scan(scan) if !moment.is_optimistic => changes_through(scan.program),
             _ => None,

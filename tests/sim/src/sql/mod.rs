@@ -69,6 +69,8 @@ pub enum Style {
     Teams,
     /// Searches through inverted indexes.
     Searches,
+    /// The part of [`Style::Schedules`] that has only autocommit statements.
+    Shelves,
 }
 
 /// A deliberate mistake in a workload's SQL, which one of its checks must find.
@@ -189,6 +191,7 @@ impl Sql {
                 Style::Rebuilds => Rc::new(Rebuilds::default()),
                 Style::Schedules => Rc::new(Schedules::default()),
                 Style::OnlineCopy => Rc::new(OnlineCopy::default()),
+                Style::Shelves => Rc::new(schedules::shelves::Shelves::default()),
                 Style::Teams => Rc::new(teams::Teams),
                 Style::Searches => Rc::new(searches::Searches),
             }

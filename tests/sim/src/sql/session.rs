@@ -200,6 +200,11 @@ impl Session {
     pub(super) async fn serve(mut self, work: &dyn Work) {
         let shared = self.port.shared.clone();
         self.port.wait_for(shared.created.get()).await;
+        // All checks hold with and without shortcuts.
+        if self.runner.session.connection.is_multiple_of(5) {
+            let result = self.run("SET query_shortcuts = 0").await;
+            self.judge(result.map(drop)).await;
+        }
         while !shared.is_ending.get() {
             if !shared.is_calm && self.random.one_in(200) {
                 let closes_at = self.port.now() + Duration::from_micros(self.random.below(10_000));

@@ -66,6 +66,7 @@ impl Runner {
                 catalog: tables.version.number,
                 tables: used.take().into_values().collect(),
                 is_by_key: Default::default(),
+                writes_ranges: Default::default(),
             };
             let mut compiled =
                 Compiled::from(statement).with_program_tables(programs.program_tables()).with_origin(origin);

@@ -20,7 +20,7 @@ use crate::{
     error::SqlError,
     exec::Compiled,
     expression::{Context, Expr},
-    plan::{Access, Wish, access},
+    plan::{Access, Wish, access, estimate::without_effects},
     runner::{
         Presence,
         handle::Handle,
@@ -33,6 +33,8 @@ use crate::{
 const FIRST_SLICE: Duration = Duration::from_millis(25);
 const SLICE: Duration = Duration::from_millis(100);
 
+const TYPICAL_REQUEST_BYTES: usize = 256;
+
 /// What the running statement has to do with metadata locks.
 #[derive(Default)]
 pub(crate) struct Metadata {
@@ -40,9 +42,14 @@ pub(crate) struct Metadata {
     pub binding: Option<Binding>,
     /// Holds the tables of a statement that has no transaction.
     pub holder: Option<Open>,
+    /// See [`Backend::has_deferred_hold`](crate::exec::Backend::has_deferred_hold).
+    pub deferred: Vec<WantedTable>,
     /// Whether a data node has found the binding out of date.
     pub is_stale: bool,
 }
+
+/// A table to hold, with its schema version and whether it is to be written.
+type WantedTable = (TableId, u32, bool);
 
 /// Encodes the operations of a statement.
 #[derive(Clone, Copy, Default)]
@@ -57,7 +64,7 @@ impl Encoder<'_> {
     /// `held` are the tables that the transaction itself holds.
     pub fn encode<'o>(self, operations: impl Iterator<Item = &'o Operation>, held: &[TableId]) -> Operations {
         let Some(binding) = self.binding else { return Operations::encode(operations) };
-        let mut encoded = Operations::default();
+        let mut encoded = Operations { bytes: Vec::with_capacity(TYPICAL_REQUEST_BYTES), count: 0 };
         for operation in operations {
             let holds_table = held.contains(&operation.table) || self.holds(operation.table);
             Binding { holds_table, ..binding }.encode(operation, &mut encoded.bytes);
@@ -174,6 +181,21 @@ pub(crate) fn is_by_key(statement: &Statement, context: &Context<'_>) -> bool {
     }
 }
 
+/// Whether a statement is an UPDATE or DELETE that uses only its own table, and not the entries of a unique index.
+fn writes_ranges(statement: &Statement, context: &Context<'_>) -> bool {
+    let (table, filter) = match statement {
+        Statement::Update(update) if update.given.is_empty() && update.applied.is_empty() => {
+            (&update.table, &update.filter)
+        }
+        Statement::Delete(delete) if delete.given.is_empty() && delete.applied.is_empty() => {
+            (&delete.table, &delete.filter)
+        }
+        _ => return false,
+    };
+    let way = without_effects(context, || access(table, filter.as_ref(), &Wish::default(), context));
+    matches!(way, Ok(Access::Keys(_) | Access::Ranges(_) | Access::Scan))
+}
+
 impl Runner {
     /// The binding for the operations of a statement.
     pub(crate) fn binding_of(&self, statement: &Compiled) -> Option<Binding> {
@@ -227,15 +249,38 @@ impl Runner {
         };
         self.metadata.binding.is_some_and(|binding| binding.waits_to_read)
             && statement.origin().is_some_and(|origin| {
-                self.transaction.open.is_some() && is_unlocked()
-                    || !*origin.is_by_key.get_or_init(|| is_by_key(statement, context))
+                let carries_binding = || {
+                    *origin.is_by_key.get_or_init(|| is_by_key(statement, context))
+                        || self.locks_own_ranges()
+                            && *origin.writes_ranges.get_or_init(|| writes_ranges(statement, context))
+                };
+                self.transaction.open.is_some() && is_unlocked() || !carries_binding()
             })
+    }
+
+    /// Whether a write gets a transaction of its own, and locks what it scans.
+    fn locks_own_ranges(&self) -> bool {
+        self.transaction.open.is_none()
+            && !self.next_isolation().is_read_committed()
+            && self.session.takes_shortcuts()
+    }
+
+    /// Whether a statement can try to do without holding its tables.
+    pub(crate) fn may_defer_hold(&self, statement: &Compiled) -> bool {
+        matches!(**statement, Statement::Select(_))
+            && self.transaction.open.is_none()
+            && self.session.cluster_version >= ClusterVersion::V23
+            && self.session.takes_shortcuts()
     }
 
     /// Holds the tables of a statement until the end of its transaction, or of the statement if it has none.
     pub(crate) async fn hold_tables(&mut self, statement: &Compiled) -> Result<(), SqlError> {
+        self.hold_for_statement(self.tables_to_hold(statement)).await
+    }
+
+    pub(crate) fn tables_to_hold(&self, statement: &Compiled) -> Vec<WantedTable> {
         let Some(origin) = statement.origin().filter(|_| self.metadata.binding.is_some()) else {
-            return Ok(());
+            return Vec::new();
         };
         let changed = changed_tables(statement);
         let writes = |table: &Schema| match &**statement {
@@ -250,8 +295,11 @@ impl Runner {
         let tables = origin.tables.iter().filter(|schema| !schema.is_hidden());
         let is_new = |table| !self.transaction.open.as_ref().is_some_and(|open| open.held().contains(&table));
         let tables = tables.filter(|schema| is_new(schema.id));
-        let held =
-            self.hold(tables.map(|schema| (schema.id, schema.version, writes(schema))).collect()).await;
+        tables.map(|schema| (schema.id, schema.version, writes(schema))).collect()
+    }
+
+    pub(crate) async fn hold_for_statement(&mut self, tables: Vec<WantedTable>) -> Result<(), SqlError> {
+        let held = self.hold(tables).await;
         self.metadata.holder = held.map_err(|failure| self.wait_failed(failure))?;
         Ok(())
     }
@@ -275,9 +323,8 @@ impl Runner {
         self.hold(tables).await.map(drop)
     }
 
-    /// Holds tables, each given with its schema version and whether it is to be written. Returns their holder, unless that is the
-    /// open transaction.
-    async fn hold(&mut self, mut tables: Vec<(TableId, u32, bool)>) -> Result<Option<Open>, Failure> {
+    /// Holds tables. Returns their holder, unless that is the open transaction.
+    async fn hold(&mut self, mut tables: Vec<WantedTable>) -> Result<Option<Open>, Failure> {
         let encoder =
             Encoder { binding: self.metadata.binding, holder: None, table_locks: self.table_locks.as_ref() };
         tables.retain(|(table, ..)| !encoder.holds(*table));

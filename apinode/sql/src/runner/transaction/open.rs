@@ -219,6 +219,21 @@ impl Open {
         }
     }
 
+    /// Whether it has done nothing yet, and has the default options, which are those of a blind transaction.
+    pub(super) fn can_commit_blind(&self) -> bool {
+        self.begin.is_some()
+            && self.scan_restart.is_none()
+            && self.durability == Durability::Memory
+            && self.deadline.is_none()
+    }
+
+    /// Ends it without a request, because the data nodes do not have it.
+    pub(super) fn forget(&mut self) {
+        if let Some(name) = self.name.take() {
+            name.ended();
+        }
+    }
+
     /// Whether a routine can be its next request. Deferred updates need another one to carry them.
     pub(super) fn can_call_routine(&self) -> bool {
         !self.has_ended() && !self.read_only && !self.locked.has_unsent()
@@ -469,10 +484,7 @@ impl Open {
         // The data nodes need not keep the versions that the commit replaces.
         self.snapshot = None;
         if self.begin.is_some() || self.has_ended() {
-            // The cluster has never heard of it.
-            if let Some(name) = self.name.take() {
-                name.ended();
-            }
+            self.forget();
             return Ok(());
         }
         if !self.has_work {
@@ -535,10 +547,8 @@ impl Open {
     }
 
     fn now(&mut self, state: TransactionState) {
-        if state != TransactionState::Open
-            && let Some(name) = self.name.take()
-        {
-            name.ended();
+        if state != TransactionState::Open {
+            self.forget();
         }
     }
 

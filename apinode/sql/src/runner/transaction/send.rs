@@ -1,18 +1,25 @@
 //! Sends the executor's operations, in the open transaction or on their own.
 
-use super::metadata_locks::Encoder;
+use std::sync::Arc;
+
+use super::{metadata_locks::Encoder, open::Open};
 use crate::{
     exec::{LockUse, Route, Snapshot},
     runner::Runner,
 };
-use twofold_cluster_client::request::{End, Failure, Operations, Results};
+use twofold_cluster_client::request::{Answer, End, Failure, Operations, Request, Results};
 use twofold_proto::{
-    error::{Error, ErrorCode},
+    error::{Error, ErrorClass, ErrorCode},
     format::ClusterVersion,
     message::WhenLocked,
     metadata_lock::{Binding, Intent},
-    operation::Operation,
+    operation::{Operation, OperationKind},
+    schema::Schema,
 };
+
+/// A worker refuses a blind transaction that does not fit in one slice of its work.
+const BLIND_ROWS_MAX: usize = 128;
+const BLIND_BYTES_MAX: usize = 64 << 10;
 
 impl Runner {
     /// Sends operations of the executor once.
@@ -28,6 +35,12 @@ impl Runner {
             Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
         };
         let when_locked = if purpose.is_trial { WhenLocked::Fail } else { when_locked };
+        if end == Some(End::Commit)
+            && self.suits_blind_transaction(operations)
+            && let Some(results) = Box::pin(self.commit_blind(operations)).await?
+        {
+            return Ok(results);
+        }
         let (options, scoped) = (self.options(), self.handle_for(operations, when_locked));
         let handle = scoped.as_ref().unwrap_or(&self.handle);
         let encoder = Encoder {
@@ -52,6 +65,46 @@ impl Runner {
             open.written.put_first(open.position().request - 1);
         }
         Ok(results)
+    }
+
+    /// Whether these operations are a whole transaction of a few inserts, which need neither follow-ups nor lock options.
+    fn suits_blind_transaction(&self, operations: &[Operation]) -> bool {
+        let is_insert =
+            |own: &Operation| own.kind == OperationKind::Insert && own.table == operations[0].table;
+        let is_plain = |table: &Arc<Schema>| {
+            !(table.is_followed()
+                || table.constraints().has_relations()
+                || table.parts().is_some()
+                || table.is_on_disk()
+                || table.attributes().has_generated_columns())
+        };
+        (2..=BLIND_ROWS_MAX).contains(&operations.len())
+            && operations.iter().all(is_insert)
+            && operations.iter().map(Operation::body_bytes).sum::<usize>() <= BLIND_BYTES_MAX
+            && self.transaction.open.as_ref().is_some_and(Open::can_commit_blind)
+            && self.table_locks.is_none()
+            && !self.session.is_replica
+            && self.session.takes_shortcuts()
+            && self.handle.cluster_version() >= ClusterVersion::V20
+            && self.handle.tables().with_id(operations[0].table).is_some_and(is_plain)
+    }
+
+    /// Commits with one round between the data nodes less. Returns `None` if that has had no effect.
+    async fn commit_blind(&mut self, inserts: &[Operation]) -> Result<Option<Results>, Failure> {
+        let operations =
+            Encoder { binding: self.metadata.binding, ..Encoder::default() }.encode(inserts.iter(), &[]);
+        let result = match self.handle.submit(Request::blind_transaction(operations)).await {
+            Answer::Statement { results, .. } => Ok(Some(results)),
+            Answer::Failed(failure) if failure.error.code.class() != ErrorClass::Unknown => return Ok(None),
+            Answer::Failed(failure) => Err(failure),
+            other => Err(Error::new(
+                ErrorCode::Internal,
+                format!("unexpected response to a transaction: {other:?}"),
+            )
+            .into()),
+        };
+        self.transaction.open.iter_mut().for_each(Open::forget);
+        result
     }
 
     /// See [`Backend::look_up`](crate::exec::Backend::look_up).
@@ -79,7 +132,11 @@ impl Runner {
             || self.transaction.open.as_ref().is_some_and(|open| open.held().contains(&row.table));
         let mut reads = Operations { count: 2 * entries.len() as u16, bytes: Vec::new() };
         for entry in entries {
-            Binding { intent: Intent::Entry, ..binding }.encode_in(moment, entry, &mut reads.bytes);
+            Binding { intent: Intent::Entry, holds_table, ..binding }.encode_in(
+                moment,
+                entry,
+                &mut reads.bytes,
+            );
         }
         for _ in entries {
             Binding { holds_table, ..binding }.encode_in(moment, row, &mut reads.bytes);

@@ -149,7 +149,7 @@ impl Worker {
         };
         self.query_scans.work += STEP_WORK + (body.len() / BYTES_PER_UNIT) as u64;
         let moment = snapshot
-            .map(|snapshot| self.snapshots.moment(&self.cx, client, snapshot))
+            .map(|snapshot| self.begin_snapshot_read(client, snapshot))
             .transpose()
             .map_err(|error| Refusal(step.target, error));
         let admitted = moment.and_then(|moment| {

@@ -5,6 +5,7 @@ mod books;
 mod families;
 mod jobs;
 mod piles;
+pub(super) mod shelves;
 mod totals;
 mod triggers;
 
@@ -17,7 +18,7 @@ use crate::history::SystemRestart;
 const CHANGE_ODDS: u64 = 10;
 
 /// The workload.
-pub struct Schedules([Box<dyn Work>; 7]);
+pub struct Schedules([Box<dyn Work>; 8]);
 
 impl Default for Schedules {
     fn default() -> Schedules {
@@ -29,6 +30,7 @@ impl Default for Schedules {
             Box::<jobs::Jobs>::default(),
             Box::<piles::Piles>::default(),
             Box::new(badges::Badges),
+            Box::<shelves::Shelves>::default(),
         ])
     }
 }
