@@ -378,6 +378,22 @@ impl Link {
         before.into_iter().chain(first).chain(after).chain(frames).filter(move |_| connected)
     }
 
+    /// Whether [`Link::unwritten`] has a piece.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_unwritten(&self) -> bool {
+        self.connected && (self.writing < self.sent.len() || self.bare_written < self.bare.len())
+    }
+
+    /// The only piece of [`Link::unwritten`], if that is a frame.
+    #[doc(hidden)]
+    #[inline]
+    pub fn unwritten_frame(&self) -> Option<&[u8]> {
+        let is_alone =
+            self.connected && self.writing + 1 == self.sent.len() && self.bare_written == self.bare.len();
+        is_alone.then(|| &self.sent[self.writing].bytes[self.written..])
+    }
+
     /// Reports that the first `n` bytes of [`Link::unwritten`] were written.
     pub fn wrote(&mut self, mut n: usize) {
         self.has_written |= n > 0;

@@ -354,7 +354,28 @@ pub struct ResultRef<'a> {
     pub after: Option<ReturnedRow<'a>>,
 }
 
+/// The head of a result with only projected values, and the schema version that marks those.
+const PLAIN_VALUES: [u8; 4] = [ResultCode::Ok as u8, EXISTED | BEFORE, 0, 0];
+
 impl<'a> ResultRef<'a> {
+    /// The encoded values of a result that has nothing else, as most rows of a scan do.
+    #[doc(hidden)]
+    #[inline]
+    pub fn plain_values(result: &'a [u8]) -> Option<&'a [u8]> {
+        Reader::new(result.strip_prefix(&PLAIN_VALUES)?, "row").block().ok()
+    }
+
+    /// Appends such a result. After an error, the caller must remove what was appended.
+    #[doc(hidden)]
+    #[inline]
+    pub fn encode_plain_values<E>(
+        out: &mut Vec<u8>,
+        append: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        out.extend_from_slice(&PLAIN_VALUES);
+        put_block_with(out, append)
+    }
+
     /// Reads one result.
     pub fn parse(reader: &mut Reader<'a>) -> Result<ResultRef<'a>, Malformed> {
         let head = ResultHead::parse(reader)?;

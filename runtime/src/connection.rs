@@ -261,23 +261,26 @@ impl Connection {
                 self.unblock()?;
                 continue;
             }
-            let mut pieces = [IoSlice::new(&[]); PIECES];
-            let mut count = 0;
-            let mut offered = 0;
             let preamble = Some(&self.preamble[self.preamble_written..]).filter(|bytes| !bytes.is_empty());
-            for (piece, bytes) in pieces.iter_mut().zip(preamble.into_iter().chain(link.unwritten())) {
-                *piece = IoSlice::new(bytes);
-                count += 1;
-                offered += bytes.len();
-            }
-            if count == 0 {
+            if preamble.is_none() && !link.has_unwritten() {
                 break;
             }
             if written.bytes >= WRITE_BYTES {
                 written.more = true;
                 break;
             }
-            let taken = match self.transport.write(&pieces[..count]) {
+            let (offered, result) = match link.unwritten_frame().filter(|_| preamble.is_none()) {
+                Some(frame) => (frame.len(), self.transport.write(&[IoSlice::new(frame)])),
+                None => {
+                    let (mut pieces, mut count, mut offered) = ([IoSlice::new(&[]); PIECES], 0, 0);
+                    for (piece, bytes) in pieces.iter_mut().zip(preamble.into_iter().chain(link.unwritten()))
+                    {
+                        (*piece, count, offered) = (IoSlice::new(bytes), count + 1, offered + bytes.len());
+                    }
+                    (offered, self.transport.write(&pieces[..count]))
+                }
+            };
+            let taken = match result {
                 Ok(taken) => taken,
                 Err(error) => match error.kind() {
                     io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => {

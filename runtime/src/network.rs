@@ -421,9 +421,7 @@ impl Network {
     pub fn write(&mut self, links: &mut Links, dirty: &mut Vec<LinkId>, fans_out: bool) {
         // Each epoch touches every link of a worker, and few of them have anything new.
         dirty.retain(|&id| {
-            links.get(id).is_some_and(|link| {
-                link.unwritten().next().is_some() || link.acknowledged() < link.position()
-            })
+            links.get(id).is_some_and(|link| link.has_unwritten() || link.acknowledged() < link.position())
         });
         let covered = if fans_out { fan_out::covered_nodes(links, dirty) } else { Vec::new() };
         dirty.append(&mut self.unwritten);

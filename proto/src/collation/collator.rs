@@ -146,7 +146,9 @@ impl Collator {
         {
             match self.base.method() {
                 Method::General if start[7] != b' ' => {
-                    return u64::from_be_bytes(start.map(|byte| byte.to_ascii_uppercase()));
+                    let mut upper = start;
+                    upper.make_ascii_uppercase();
+                    return u64::from_be_bytes(upper);
                 }
                 Method::Primary
                     if let codes = start.map(|byte| ASCII[usize::from(byte & 0x7f)])

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use twofold_proto::{
     collation::Collator,
     filter::{Comparison, Condition, Filter},
-    operation::{BodyRef, Projection, Refusal, ResultCode, ResultHead, ReturnedRow},
+    operation::{BodyRef, Projection, Refusal, ResultRef},
     row::{Accessor, RowRef},
     schema::{ColumnType, Schema},
     value::ValueRef,
@@ -72,8 +72,7 @@ impl<'a> Compiled<'a> {
     #[inline]
     pub fn append(&self, row: &RowRef<'_>, out: &mut Vec<u8>) -> bool {
         let (Some(columns), start) = (&self.columns, out.len()) else { return false };
-        ResultHead { existed: true, before: true, ..ResultHead::new(ResultCode::Ok) }.encode(out);
-        let appended = ReturnedRow::encode_values(out, |out| {
+        let appended = ResultRef::encode_plain_values(out, |out| {
             for (column, accessor) in columns {
                 if accessor.encode(row, out).is_none() {
                     row.value(*column)?.encode(out);

@@ -2,7 +2,13 @@
 
 mod replica;
 
-use std::{io, net::SocketAddr, pin::pin, rc::Rc, sync::Arc};
+use std::{
+    io,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    rc::Rc,
+    sync::Arc,
+};
 
 use tokio::{
     io::AsyncWriteExt,
@@ -86,6 +92,8 @@ struct Connection {
     partial: PartialRequest,
     /// Whether there may be such values.
     has_long_data: bool,
+    /// Ends the wait for a command. Postponing a timer costs much less than registering a new one.
+    read_timer: Pin<Box<time::Sleep>>,
 }
 
 /// Serves a connection until it ends.
@@ -118,6 +126,7 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         memory,
         partial: PartialRequest::default(),
         has_long_data: false,
+        read_timer: Box::pin(time::sleep(Duration::ZERO)),
     };
     // Dropped before the socket, so a client that sees it close no longer finds the connection in the process list.
     let listed = place;
@@ -189,12 +198,19 @@ impl Connection {
             let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
             let read = tls::read(&self.stream, &mut self.tls, self.packets.input());
             let read = self.partial.receive(&self.memory, self.share.account().await_command(read));
-            match time::timeout(if is_idle { timeouts.idle } else { timeouts.read }, read).await {
-                Ok(Ok(0)) => return Ok(None),
-                Ok(Ok(bytes)) => self.counters.add(Counter::BytesReceived, bytes as i64),
-                Ok(Err(error)) => return Err(error.into()),
-                Err(_) if is_idle => return Err(idle_timeout().into()),
-                Err(_) => {
+            self.read_timer
+                .as_mut()
+                .reset(time::Instant::now() + if is_idle { timeouts.idle } else { timeouts.read });
+            let read = tokio::select! {
+                biased;
+                bytes = read => Some(bytes?),
+                () = &mut self.read_timer => None,
+            };
+            match read {
+                Some(0) => return Ok(None),
+                Some(bytes) => self.counters.add(Counter::BytesReceived, bytes as i64),
+                None if is_idle => return Err(idle_timeout().into()),
+                None => {
                     return Err(SqlError::new(
                         codes::READ_TIMEOUT,
                         "Got timeout reading communication packets",

@@ -5,6 +5,7 @@ use std::{
     io,
     pin::{Pin, pin},
     sync::Arc,
+    task::Poll,
     time::Duration,
 };
 
@@ -46,11 +47,15 @@ pub(super) async fn flush(
 ) -> io::Result<()> {
     for part in packets.output().chunks(4 * WRITE_BYTES) {
         let mut write = pin!(tls::write(stream, tls, part));
-        let watched = poll_fn(|context| {
+        let mut watched = pin!(poll_fn(|context| {
             let written = write.as_mut().poll(context).map_ok(|()| part.len());
             memory.watch(context, written)
-        });
-        time::timeout(timeout, watched).await??;
+        }));
+        // Most replies fit in the socket's buffer, and need no timer.
+        match poll_fn(|context| Poll::Ready(watched.as_mut().poll(context))).await {
+            Poll::Ready(written) => written?,
+            Poll::Pending => time::timeout(timeout, watched).await??,
+        };
         counters.add(Counter::BytesSent, part.len() as i64);
     }
     packets.sent();

@@ -1,6 +1,9 @@
 //! Encryption: what goes between TLS and a client's socket.
 
-use std::io::{self, Read, Write};
+use std::{
+    future::poll_fn,
+    io::{self, Read, Write},
+};
 
 use prost::bytes::BufMut;
 use rustls::{ProtocolVersion, ServerConnection};
@@ -32,7 +35,7 @@ pub(super) async fn write(stream: &TcpStream, tls: &mut Tls, bytes: &[u8]) -> io
             // As many as it has room for.
             Some(tls) => tls.writer().write(&bytes[written..])?,
             None => {
-                stream.writable().await?;
+                poll_fn(|task| stream.poll_write_ready(task)).await?;
                 some(stream.try_write(&bytes[written..]))?
             }
         };
@@ -63,7 +66,7 @@ fn some(written: io::Result<usize>) -> io::Result<usize> {
 pub(super) async fn read(stream: &TcpStream, tls: &mut Tls, input: &mut Vec<u8>) -> io::Result<usize> {
     loop {
         send(stream, tls).await?;
-        stream.readable().await?;
+        poll_fn(|task| stream.poll_read_ready(task)).await?;
         let read = match tls {
             Some(tls) => decrypted(stream, tls, input),
             None => read_plain(stream, input),

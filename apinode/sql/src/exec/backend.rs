@@ -15,7 +15,7 @@ use twofold_proto::{
     message::{Optimistic, WhenLocked},
     metadata_lock::Intent,
     operation::Operation,
-    schema::Schema,
+    schema::{Index, Schema},
     stored_program::TriggerEvent,
 };
 
@@ -169,6 +169,12 @@ pub trait Backend {
     /// Records how many rows of a batch of LOAD DATA a CHECK constraint has rejected.
     #[doc(hidden)]
     fn note_rejected(&mut self, _rows: u64) {}
+
+    /// The table of a unique index's entries. Building it costs as much as reading an entry, so a backend should keep it.
+    #[doc(hidden)]
+    fn entry_table(&self, index: &Index) -> Result<Rc<Schema>, twofold_proto::error::Error> {
+        super::entry_table(index).map(Rc::new)
+    }
 
     /// Whether the query has yet to hold its tables. Until it does, it may read only by key and in an optimistic snapshot, because
     /// those reads notice a table lock or a schema change.

@@ -35,10 +35,18 @@ impl<'r> StoredRows<'r> {
     pub fn new(scan: &'r Scan, reply: &'r Results) -> Result<StoredRows<'r>, Halt> {
         let (mut values, mut len) = (Vec::with_capacity(reply.len() * scan.read.len()), 0);
         for result in reply.iter() {
-            let parsed = ResultRef::parse(&mut Reader::new(result?, "row")).map_err(Error::from)?;
-            let Some(stored) = parsed.before else { continue };
-            let mut reader =
-                Reader::new(if let ReturnedRow::Values(bytes) = stored { bytes } else { &[] }, "row");
+            let result = result?;
+            let bytes = match ResultRef::plain_values(result) {
+                Some(bytes) => bytes,
+                None => {
+                    match ResultRef::parse(&mut Reader::new(result, "row")).map_err(Error::from)?.before {
+                        Some(ReturnedRow::Values(bytes)) => bytes,
+                        Some(ReturnedRow::Whole { .. }) => &[],
+                        None => continue,
+                    }
+                }
+            };
+            let mut reader = Reader::new(bytes, "row");
             for _ in &scan.read {
                 values.push(ValueRef::parse(&mut reader).map_err(Error::from)?);
             }

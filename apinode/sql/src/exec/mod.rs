@@ -71,7 +71,6 @@ use twofold_proto::{error::Error, failure::Failure};
 
 #[doc(hidden)]
 pub use self::backend::LockUse;
-pub(crate) use self::rebuild::uncovered_rows;
 #[doc(hidden)]
 pub use self::sample::current as table_statistics;
 pub use self::{
@@ -89,6 +88,7 @@ pub use self::{
     written::Written,
 };
 use self::{client::Client, lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
+pub(crate) use self::{rebuild::uncovered_rows, unique::entry_table};
 use crate::{
     bind::Order,
     error::SqlError,

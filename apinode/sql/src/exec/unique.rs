@@ -59,7 +59,11 @@ pub(super) enum Placement<'i> {
 
 /// The table of an index's entries.
 pub(super) fn entries_of(table: &BoundTable, index: usize) -> Result<Schema, Error> {
-    let entries = entries_table(&table.schema.indexes[index]).map(Schema::new);
+    entry_table(&table.schema.indexes[index])
+}
+
+pub(crate) fn entry_table(index: &Index) -> Result<Schema, Error> {
+    let entries = entries_table(index).map(Schema::new);
     let none = || Error::new(ErrorCode::Internal, "the index is not unique");
     entries.ok_or_else(none)?.map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))
 }
@@ -111,7 +115,7 @@ impl Env<'_> {
         all.extend(&table.schema.indexes[index].columns);
         all.sort_unstable();
         all.dedup();
-        let schema = entries_of(table, index)?;
+        let schema = self.backend.entry_table(&table.schema.indexes[index])?;
         let mut found = Vec::with_capacity(entries.len());
         for _ in 0..LOOKUPS_MAX {
             let (mut keys, rows) = match self.look_up_at_once(table, &schema, &entries, &all, mode).await? {
@@ -200,7 +204,8 @@ impl Env<'_> {
         index: usize,
         entry: Vec<u8>,
     ) -> Result<Option<Vec<u8>>, SqlError> {
-        let read = entry_read(&entries_of(table, index)?, &entry, LockMode::None)?;
+        let read =
+            entry_read(&*self.backend.entry_table(&table.schema.indexes[index])?, &entry, LockMode::None)?;
         named(self.backend.execute(&[read], Route::Independent).await?.get(0)?)
     }
 

@@ -57,6 +57,8 @@ mod statement;
 mod tables;
 #[doc(hidden)]
 pub mod template;
+#[doc(hidden)]
+pub mod template_cache;
 pub mod text;
 pub mod view;
 mod write;

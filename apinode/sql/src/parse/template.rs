@@ -39,19 +39,25 @@ struct Builder<'t> {
     /// The length of the source that the template covers.
     copied: usize,
     template: Template,
+    /// The offsets of the placeholders in the template's text.
+    places: Vec<usize>,
 }
 
 impl Template {
     /// `None` if the statement has placeholders, or no literal to replace.
     pub fn of(source: &str) -> Option<Template> {
+        Template::with_places(source).map(|(template, _)| template)
+    }
+
+    /// Also returns the offsets of the placeholders in the text, unless it is an INSERT.
+    pub(super) fn with_places(source: &str) -> Option<(Template, Vec<usize>)> {
         let scanner = Scanner::of(source);
         if scanner.is_any(&["SELECT", "UPDATE", "DELETE"]) {
-            return Builder { source, scanner, copied: 0, template: Template::default() }
-                .finish(Clause::Other);
+            return Builder::new(source, scanner).finish(Clause::Other);
         }
         let (text, values) = take_literals(source)?;
         let row = Template { text, values, compared: Vec::new() };
-        Some(row.with_upsert_literals().unwrap_or(row))
+        Some((row.with_upsert_literals().unwrap_or(row), Vec::new()))
     }
 
     /// An INSERT with the literals of its ON DUPLICATE KEY UPDATE replaced too, if it has any.
@@ -62,24 +68,27 @@ impl Template {
         while scanner.start < last || !scanner.take("ON DUPLICATE KEY UPDATE") {
             (!scanner.is_at_end()).then(|| scanner.advance())?;
         }
-        let mut upsert = Builder { source: &self.text, scanner, copied: 0, template: Template::default() }
-            .finish(Clause::Assignments)?;
+        let (mut upsert, _) = Builder::new(&self.text, scanner).finish(Clause::Assignments)?;
         upsert.values.splice(..0, self.values.iter().cloned());
         upsert.compared.iter_mut().for_each(|at| *at += self.values.len());
         Some(upsert)
     }
 }
 
-impl Builder<'_> {
+impl<'t> Builder<'t> {
+    fn new(source: &'t str, scanner: Scanner<'t>) -> Builder<'t> {
+        Builder { source, scanner, copied: 0, template: Template::default(), places: Vec::new() }
+    }
+
     /// Replaces the literals from the next token on, which is in this clause.
-    fn finish(mut self, clause: Clause) -> Option<Template> {
+    fn finish(mut self, clause: Clause) -> Option<(Template, Vec<usize>)> {
         self.statement(clause)?;
-        let Builder { source, mut template, copied, .. } = self;
+        let Builder { source, mut template, copied, places, .. } = self;
         if template.values.is_empty() || template.text.len() + source.len() - copied > TEXT_MAX {
             return None;
         }
         template.text.push_str(&source[copied..]);
-        Some(template)
+        Some((template, places))
     }
 
     fn statement(&mut self, mut clause: Clause) -> Option<()> {
@@ -173,6 +182,7 @@ impl Builder<'_> {
             return false;
         }
         self.template.text.extend([&self.source[self.copied..self.scanner.start], "?"]);
+        self.places.push(self.template.text.len() - 1);
         self.template.values.push(value);
         (self.copied, self.scanner) = (ahead.passed, ahead);
         true
@@ -239,7 +249,7 @@ impl Builder<'_> {
 }
 
 /// Whether a value is an exact number or an ASCII string, which every character set has.
-fn is_plain(value: &Datum) -> bool {
+pub(super) fn is_plain(value: &Datum) -> bool {
     match value {
         Datum::Text(text) => text.is_ascii(),
         other => matches!(other, Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_)),

@@ -102,6 +102,9 @@ impl<'q> Script<'q> {
 
 /// The statements of a query, each with the number of the query's bytes after it.
 fn cut_with(query: &[u8], quoting: Quoting) -> Result<Vec<(Vec<u8>, usize)>, SqlError> {
+    if quoting == Quoting::default() && is_one_plain_statement(query) {
+        return Ok(vec![(query.trim_ascii().to_vec(), 0)]);
+    }
     let (mut statements, mut current) = (Vec::new(), Vec::with_capacity(query.len()));
     let mut finish = |current: &mut Vec<u8>, left: usize| {
         let statement = current.trim_ascii();
@@ -142,6 +145,31 @@ fn cut_with(query: &[u8], quoting: Quoting) -> Result<Vec<(Vec<u8>, usize)>, Sql
     }
     finish(&mut current, 0);
     Ok(statements)
+}
+
+/// Whether a short SELECT, INSERT, UPDATE or DELETE certainly has no comment, semicolon or unclosed quote.
+fn is_one_plain_statement(query: &[u8]) -> bool {
+    const IS_SPECIAL: [bool; 256] = {
+        let (mut table, mut bytes) = ([false; 256], b"'\"`\\;#-/".as_slice());
+        while let [byte, rest @ ..] = bytes {
+            (table[*byte as usize], bytes) = (true, rest);
+        }
+        table
+    };
+    if query.len() > super::template::TEXT_MAX
+        || !query.first().is_some_and(|first| b"SIUD".contains(&first.to_ascii_uppercase()))
+    {
+        return false;
+    }
+    let mut quote = None;
+    for &byte in query.iter().filter(|byte| IS_SPECIAL[usize::from(**byte)]) {
+        quote = match quote {
+            None if is_quote(byte) => Some(byte),
+            Some(open) if byte != b'\\' => Some(open).filter(|open| *open != byte),
+            _ => return false,
+        };
+    }
+    quote.is_none()
 }
 
 /// Converts one statement from the client's character set to UTF-8.

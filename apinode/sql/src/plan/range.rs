@@ -112,7 +112,16 @@ pub(super) fn best_ranges(
     let fixed = fixed_among(table, leading, filter, context)?;
     let order = wish.order.iter().filter(|(column, _)| !fixed.contains(column)).copied().collect();
     let wish = &Wish { order, ..*wish };
-    for index in (0..table.schema.indexes.len()).filter(|index| choice.allows(table, *index)) {
+    let may_serve = |index: &usize| {
+        columns_of(table, &table.schema.indexes[*index]).next().is_some_and(|first| {
+            table.columns[first].is_generated()
+                || wish.order.iter().any(|(column, _)| *column == first)
+                || filter.is_some_and(|filter| super::conditions::reads_column(filter, first))
+        })
+    };
+    for index in
+        (0..table.schema.indexes.len()).filter(may_serve).filter(|index| choice.allows(table, *index))
+    {
         let found = of_index(table, index, filter, wish, choice, context)?;
         let worth = |ranges: &Ranges| (choice.preference == Preference::Index(ranges.index), ranges.columns);
         let kept = if found.ordered { &mut ordered } else { &mut best };

@@ -13,7 +13,7 @@ use twofold_proto::{
     metadata_lock::Binding,
     operation::{LARGE_OPERATION_BODY_MAX, Operation},
     range_write,
-    schema::Schema,
+    schema::{Index, Schema},
 };
 
 use super::{
@@ -166,6 +166,10 @@ impl Backend for Runner {
 
     fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
         Box::pin(async move { Ok(Rc::new(self.open_optimistic_snapshot(tables).await?) as Rc<dyn Snapshot>) })
+    }
+
+    fn entry_table(&self, index: &Index) -> Result<Rc<Schema>, Error> {
+        self.thread.entry_table(index)
     }
 
     fn has_deferred_hold(&self) -> bool {

@@ -138,7 +138,7 @@ impl Runner {
         let (version, in_transaction) = (self.version(), self.transaction.is_open());
         let mut attempt = Attempt::new(version, in_transaction, self.programs.side_effects);
         let template = match &source {
-            Source::Text(text) if parameters.is_empty() => Template::of(text),
+            Source::Text(text) if parameters.is_empty() => self.thread.templates.borrow_mut().template(text),
             _ => None,
         };
         loop {

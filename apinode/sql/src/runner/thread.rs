@@ -9,13 +9,18 @@ use std::{
 };
 
 use twofold_cluster_client::request::CatalogVersion;
-use twofold_proto::time::Time;
+use twofold_proto::{
+    error::Error,
+    ids::IndexId,
+    schema::{Index, Schema},
+    time::Time,
+};
 
 use super::{Digest, Host, ddl::hidden::sweep_hidden_tables, handle::Handle, programs};
 use crate::{
     bind::PlaceholderTypes,
     exec::{Compiled, Pending},
-    parse::template,
+    parse::{template, template_cache::TemplateCache},
     plan::query::Query,
     session::{BindScope, ClusterSettings, ReplicationRole},
     value::Datum,
@@ -57,8 +62,11 @@ pub(super) struct Plan {
 pub struct Thread {
     pub(super) handle: Handle,
     pub(super) node: NodeSettings,
-    /// By their [`PlanKey`].
-    plans: RefCell<BTreeMap<(BindScope, bool, String), Plan>>,
+    /// By their [`PlanKey`], with the parts first that are cheap to compare.
+    plans: RefCell<BTreeMap<(usize, String, bool, BindScope), Plan>>,
+    pub(super) templates: RefCell<TemplateCache>,
+    /// The entry tables of unique indexes.
+    entry_tables: RefCell<BTreeMap<IndexId, (Index, Rc<Schema>)>>,
     /// Plans that were made with statistics, in the order in which they expire.
     pub(super) retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
     /// The cluster settings, and when they were read.
@@ -75,6 +83,8 @@ impl Thread {
             handle: Handle::new(host),
             node,
             plans: RefCell::default(),
+            templates: RefCell::default(),
+            entry_tables: RefCell::default(),
             retained_plans: RefCell::default(),
             settings: Cell::new(None),
             programs: programs::ProgramCache::default(),
@@ -99,7 +109,7 @@ impl Thread {
         (scope, is_template, text): PlanKey<'_>,
         version: CatalogVersion,
     ) -> Option<Plan> {
-        let key = (scope, is_template, text.to_owned());
+        let key = (text.len(), text.to_owned(), is_template, scope);
         let plans = self.plans.borrow();
         plans.get(&key).filter(|plan| plan.version == version).cloned()
     }
@@ -113,6 +123,20 @@ impl Thread {
             // Who has so many different texts gains nothing from keeping them.
             plans.clear();
         }
-        plans.insert((scope, is_template, text.to_owned()), plan);
+        plans.insert((text.len(), text.to_owned(), is_template, scope), plan);
+    }
+
+    /// See [`Backend::entry_table`](crate::exec::Backend::entry_table).
+    pub(super) fn entry_table(&self, index: &Index) -> Result<Rc<Schema>, Error> {
+        let mut known = self.entry_tables.borrow_mut();
+        if let Some((_, table)) = known.get(&index.id).filter(|(of, _)| of == index) {
+            return Ok(table.clone());
+        }
+        if known.len() >= PLANS_MAX {
+            known.clear();
+        }
+        let table = Rc::new(crate::exec::entry_table(index)?);
+        known.insert(index.id, (index.clone(), table.clone()));
+        Ok(table)
     }
 }

@@ -14,7 +14,7 @@ use twofold_apinode::sql::{
     error::SqlError,
     exec::{self, Execution, Halt, Pending, ResultWriter},
     expression::{Context, Expr},
-    parse::{Parsed, parse, template::Template, text},
+    parse::{Parsed, parse, template::Template, template_cache::TemplateCache, text},
     session::{Identity, PACKET_MAX, Session},
     value::Datum,
     wire::{
@@ -83,10 +83,15 @@ impl Database {
     pub fn run(&mut self, query: &[u8]) -> Result {
         let mut session = Session::new(1, Identity::root());
         session.database = Some("d".into());
+        let mut templates = TemplateCache::default();
         for statement in text::cut(query)? {
             let text = text::decode(&statement, session.charsets.client)?;
             // The server first tries the statement with its literals replaced by placeholders.
-            if let Some(template) = Template::of(&text) {
+            let template = Template::of(&text);
+            // With other digits, it is likely to leave a pattern that this statement matches.
+            templates.template(&text.replace(['0', '2', '9'], "1"));
+            assert_eq!(format!("{:?}", templates.template(&text)), format!("{template:?}"));
+            if let Some(template) = template {
                 _ = self.statement(&template.text, &template.values, &mut session);
             }
             let values =
