@@ -592,6 +592,10 @@ impl Scenario {
                     // A seal has to reach one group late, and no replica or shared client may carry the epoch there first.
                     (self.config, self.workers) = (config(1, 4, 1, 12, 12), vec![1; 4]);
                 }
+                if mutation == Mutation::KeepEpochFromNode {
+                    // Likewise for one worker of a node.
+                    (self.config, self.workers) = (config(1, 1, 1, 12, 12), vec![4]);
+                }
                 if mutation == Mutation::AnswerWithoutPin {
                     self.config.snapshot_memory = 2 << 10;
                 }
@@ -1017,7 +1021,10 @@ impl Scenario {
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
             Mix::Snapshots => {
                 let is_mutated = self.mutation == Some(Mutation::OptimisticReadsOpenEpoch) && !self.control;
-                let races_seals = self.mutation == Some(Mutation::CommitWithoutWitnesses);
+                let races_seals = matches!(
+                    self.mutation,
+                    Some(Mutation::CommitWithoutWitnesses | Mutation::KeepEpochFromNode)
+                );
                 let snapshots =
                     Snapshots::new(&self.config).reading_open_epoch(is_mutated).racing_seals(races_seals);
                 Box::new(Users::new(users, None, snapshots))
