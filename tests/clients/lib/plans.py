@@ -208,6 +208,29 @@ def test_a_range_write_waits_for_a_row_without_holding_later_ones() -> None:
         writes.execute("ROLLBACK")
 
 
+def test_a_declined_range_write_keeps_the_level_of_set_transaction() -> None:
+    [(last,)] = sql("SELECT MAX(id) FROM posts WHERE author = 87")
+    with connect() as holder, connect() as writer, connect() as inserter:
+        holder.begin()
+        holder.query(f"SELECT * FROM plans.posts WHERE id = {last} FOR UPDATE")
+        writer.query("SET innodb_lock_wait_timeout = 60")
+        writer.query("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        update = "UPDATE plans.posts SET views = views + 1 WHERE author = 87"
+        waiting = threading.Thread(target=writer.query, args=(update,))
+        waiting.start()
+        while waiting.is_alive() and not sql("SELECT * FROM sys.innodb_lock_waits"):
+            time.sleep(0.01)
+        inserter.query("SET innodb_lock_wait_timeout = 1")
+        code = None
+        try:
+            inserter.query("INSERT INTO plans.posts (id, author) VALUES (-1, 87)")
+        except pymysql.OperationalError as error:
+            code = error.args[0]
+        holder.commit()
+        waiting.join()
+        assert code == 1205, code
+
+
 def test_a_range_write_that_waits_for_its_table_disturbs_no_other_transaction() -> None:
     with connect() as locker, locker.cursor() as locks:
         locks.execute("LOCK TABLES plans.posts WRITE")

@@ -301,6 +301,7 @@ impl Runner {
         self.programs.tables = outer_tables;
         (self.metadata.binding, self.metadata.holder) = (outer_binding, None);
         self.metadata.deferred.clear();
+        self.transaction.statement_level = None;
         self.settle_temporary(&mut result);
         if result.is_ok() && uses_tables(statement) {
             // It was, or began, the transaction that SET TRANSACTION described.

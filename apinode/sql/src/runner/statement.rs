@@ -24,6 +24,7 @@ use crate::{
     error::{SqlError, codes},
     exec::{Compiled, Pending},
     parse::{Parsed, named::is_named, parse, parse_in, template::Template},
+    session::Isolation,
     value::Datum,
 };
 
@@ -66,12 +67,16 @@ pub(super) struct Attempt {
     in_transaction: bool,
     /// The session's count of them before the statement.
     side_effects: u64,
+    /// The isolation level and access mode from SET TRANSACTION, which each attempt uses up.
+    next_transaction: (Option<Isolation>, Option<bool>),
 }
 
 impl Attempt {
     /// The first one.
-    pub fn new(version: CatalogVersion, in_transaction: bool, side_effects: u64) -> Attempt {
-        Attempt { left: BIND_ATTEMPTS, waits: 0, version, in_transaction, side_effects }
+    pub fn new(version: CatalogVersion, in_transaction: bool, runner: &Runner) -> Attempt {
+        let side_effects = runner.programs.side_effects;
+        let next_transaction = (runner.session.next_isolation, runner.session.next_read_only);
+        Attempt { left: BIND_ATTEMPTS, waits: 0, version, in_transaction, side_effects, next_transaction }
     }
 
     /// The pause after a change of primary. It grows, so that a slow takeover does not use up the attempts.
@@ -136,7 +141,7 @@ impl Runner {
             Box::pin(self.read_gtids(true)).await?;
         }
         let (version, in_transaction) = (self.version(), self.transaction.is_open());
-        let mut attempt = Attempt::new(version, in_transaction, self.programs.side_effects);
+        let mut attempt = Attempt::new(version, in_transaction, self);
         let template = match &source {
             Source::Text(text) if parameters.is_empty() => self.thread.templates.borrow_mut().template(text),
             _ => None,
@@ -380,6 +385,20 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> bool {
         let Err(Stop::Failed(error)) = result else { return false };
+        let repeats = self.prepare_retry(attempt, statement, error, output).await;
+        if repeats && !self.transaction.is_open() {
+            (self.session.next_isolation, self.session.next_read_only) = attempt.next_transaction;
+        }
+        repeats
+    }
+
+    async fn prepare_retry(
+        &mut self,
+        attempt: &mut Attempt,
+        statement: &Compiled,
+        error: &SqlError,
+        output: &mut Output<'_>,
+    ) -> bool {
         let has_changed = [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code)
             && !is_of_program(statement, error);
         let is_over = attempt.in_transaction && !self.transaction.is_open();

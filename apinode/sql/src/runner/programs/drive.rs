@@ -367,7 +367,7 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         let (in_transaction, mut output) = (self.transaction.is_open(), Output::new(writer));
         let (mut attempt, mut statement): (_, Rc<Compiled>) =
-            (Attempt::new(binding.version, in_transaction, self.programs.side_effects), binding.statement);
+            (Attempt::new(binding.version, in_transaction, self), binding.statement);
         self.count_statement(invocation.loaded.program.statements[number].kind);
         self.user_locks.check()?;
         loop {

@@ -150,7 +150,8 @@ impl Runner {
     }
 
     fn open_transaction(&mut self, read_only: bool) {
-        let level = self.session.next_isolation.take().unwrap_or(self.session.isolation);
+        let level = self.next_isolation();
+        self.session.next_isolation = None;
         let reads_snapshot = level == Isolation::RepeatableRead
             && self.has_snapshots()
             && (read_only || self.session.is_repeatable_read_snapshot());
@@ -202,6 +203,8 @@ impl Runner {
         match &self.transaction.open {
             Some(open) => Entered { own: false, from: open.position() },
             None => {
+                self.transaction.statement_level =
+                    self.session.next_isolation.or(self.transaction.statement_level);
                 self.open_transaction(self.is_read_only());
                 if self.transaction.lost_age.is_some() {
                     self.transaction.open = self

@@ -12,7 +12,10 @@ use twofold_cluster_client::request::{Begin, Durability, Failure};
 
 pub(super) use self::open::{Open, Savepoint};
 use super::handle::Handle;
-use crate::exec::{self, Locked};
+use crate::{
+    exec::{self, Locked},
+    session::Isolation,
+};
 
 /// The open transaction, and what one transaction passes on to the next.
 #[derive(Default)]
@@ -21,6 +24,8 @@ pub(crate) struct TransactionState {
     /// The age of the last autocommit statement that lost a deadlock. The next one takes it over, so that a client that retries
     /// cannot lose forever.
     lost_age: Option<u64>,
+    /// The level that SET TRANSACTION chose for the running autocommit statement, which may roll back and begin again.
+    pub statement_level: Option<Isolation>,
     /// See [`Runner::revisit_own_writes`](super::Runner::revisit_own_writes).
     #[cfg(feature = "mutations")]
     revisits_writes: bool,

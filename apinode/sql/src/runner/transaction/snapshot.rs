@@ -66,7 +66,7 @@ impl Runner {
 
     /// The level of the next transaction.
     pub(crate) fn next_isolation(&self) -> Isolation {
-        self.session.next_isolation.unwrap_or(self.session.isolation)
+        self.session.next_isolation.or(self.transaction.statement_level).unwrap_or(self.session.isolation)
     }
 
     pub(crate) fn read_consistency(&self) -> Consistency {
