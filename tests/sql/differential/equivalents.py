@@ -187,8 +187,8 @@ def spellings(family, case):
     if case.views:
         rewrite("mysql-defect", lambda sql: [f"WITH {', '.join(case.views)} {sql}"])
     if family in RELATIONAL:
-        # With DISTINCT, GROUP BY and a column that is selected twice, the rows can come in the wrong direction.
-        ordered = r"^(SELECT DISTINCT .*) (ORDER BY (o?\d( DESC)?(, )?)+( LIMIT [\w ,]+)?)$"
+        # With both DISTINCT and GROUP BY, the rows can come in the wrong direction.
+        ordered = r"^(SELECT DISTINCT .*) (ORDER BY (o?\d( DESC)?(, )?)+( LIMIT [\w ,?{}]+)?)$"
         rewrite("mysql-defect", lambda sql: [re.sub(ordered, r"SELECT * FROM (\1) unsorted \2", sql)])
         # An average keeps more digits than its type in a nested UNION, but not in a derived one.
         rewrite("mysql-plan", lambda sql: [derived_operands(sql)])
