@@ -130,6 +130,25 @@ def test_chains_of_joins_agree_with_separate_operators():
         assert len(results[0]) >= 40 and results.count(results[0]) == 3
 
 
+def test_a_chain_beyond_its_memory_takes_no_more_round_trips_per_subquery():
+    def round_trips():
+        cursor.execute("SHOW SESSION STATUS LIKE 'Twofold_round_trips'")
+        return int(cursor.fetchone()[1])
+
+    cursor.execute("CREATE TABLE w (id INT PRIMARY KEY, u INT)")
+    cursor.executemany("INSERT INTO w VALUES (%s, %s)", [(at, at) for at in range(400)])
+    shape = repeated("(SELECT MAX(id + #) FROM w WHERE u = o.u)", ", ", "SELECT {} FROM w o")
+    cursor.execute(f"SET query_memory = {4 << 20}")
+    counts = []
+    for count in (100, 400):
+        before = round_trips()
+        cursor.execute(shape(count))
+        assert sorted(cursor.fetchall()) == [tuple(range(at, at + count)) for at in range(400)]
+        counts.append(round_trips() - before)
+    cursor.execute("SET query_memory = DEFAULT")
+    assert counts[1] <= 5 * counts[0], counts
+
+
 def test_long_chains():
     check(50_000, 70_000, [
         repeated("id = #", " OR ", COUNT),

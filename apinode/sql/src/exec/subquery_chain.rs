@@ -2,8 +2,13 @@
 //!
 //! Separate joins would each copy the values of all earlier subqueries. Here a chunk of rows stays in place. Each step gets only
 //! the columns that it reads, and then adds columns or discards rows.
+//!
+//! A step may read its whole table for each chunk. A longer chain therefore keeps the size of its chunks, and spills finished columns.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Range,
+};
 
 use twofold_expr::{batch::Batch, key::Fold};
 
@@ -13,10 +18,11 @@ use super::{
     finished,
     join::ChunkJoiner,
     rows::all_hold,
-    spill::reserve,
+    spill::{Block, SpillFile, block_bytes, reserve},
 };
 use crate::{
     budget::Kept,
+    error::SqlError,
     expression::Expr,
     plan::{
         sequence::uses_variables,
@@ -29,6 +35,10 @@ use crate::{
 const JOINS_MIN: usize = 32;
 /// The least and the most memory of a chunk.
 const CHUNK_BYTES: [usize; 2] = [2 * BATCH_BYTES, 32 << 20];
+/// A chunk has room for the columns of so many steps.
+const RESIDENT_STEPS: usize = 32;
+/// The number of spills in one chunk for which blocks are sized.
+const SPILLS: usize = 256;
 
 /// The number of steps in the chain that ends with `plan`, if it is long enough. EXPLAIN needs separate operators to count their rows.
 pub(super) fn length(plan: &Plan, env: &Env<'_>) -> Option<usize> {
@@ -81,6 +91,11 @@ pub(super) async fn open<'e>(
         steps.push(Step::new(source, input, env));
         (source, width) = (input, width.max(input.columns.len()));
     }
+    let mut needed: BTreeSet<ColumnId> = source.columns.iter().copied().collect();
+    for step in &mut steps {
+        let used = step.read.iter().map(|(_, id)| id).chain(&step.added);
+        step.finished = used.copied().filter(|id| needed.insert(*id)).collect();
+    }
     steps.reverse();
     let wanted = demand.rows.and_then(|rows| usize::try_from(rows.max(1)).ok());
     let input = super::open(source, env, Demand { pushes: false, ..demand }).await?;
@@ -89,9 +104,12 @@ pub(super) async fn open<'e>(
         let memory = env.context.keep();
         let bytes_max = (memory.free() / 4).clamp(CHUNK_BYTES[0], CHUNK_BYTES[1]);
         let added: usize = steps.iter().map(|step| step.added.len()).sum();
-        let rows_max = (bytes_max / (2 * size_of::<Datum>() * (source.columns.len() + added + 1))).max(1);
+        let widest = steps.iter().map(|step| step.added.len()).max().unwrap_or(0);
+        let resident = source.columns.len() + added.min(RESIDENT_STEPS * widest) + 1;
+        let rows_max = (bytes_max / (2 * size_of::<Datum>() * resident)).max(1);
+        let (row, returned) = (vec![Datum::Null; width], top.columns.iter().copied().collect());
         let mut chain =
-            Chain { top, source, steps, row: vec![Datum::Null; width], memory, bytes_max, rows_max };
+            Chain { top, source, steps, row, returned, added, memory, bytes_max, rows_max, can_spill: true };
         let (mut rows, mut bytes, mut wanted) =
             (Batch::new(source.columns.len()), 0, wanted.unwrap_or(usize::MAX));
         input
@@ -121,9 +139,14 @@ struct Chain<'e> {
     steps: Vec<Step<'e>>,
     /// The input row of a step, of which only the columns that it reads are filled in.
     row: Vec<Datum>,
+    returned: BTreeSet<ColumnId>,
+    /// The number of columns that all steps add.
+    added: usize,
     memory: Kept,
     bytes_max: usize,
     rows_max: usize,
+    /// False once a spill has failed. Smaller chunks then do without.
+    can_spill: bool,
 }
 
 struct Step<'e> {
@@ -131,6 +154,8 @@ struct Step<'e> {
     /// The columns that it reads, with their positions in its input.
     read: Vec<(usize, ColumnId)>,
     added: Vec<ColumnId>,
+    /// The added columns, its own or earlier ones, that it is the last step to use.
+    finished: Vec<ColumnId>,
 }
 
 enum Work<'e> {
@@ -147,6 +172,99 @@ struct Chunk {
     len: usize,
     /// The bytes that steps may still add.
     free: usize,
+    spilled: Vec<SpilledColumns>,
+}
+
+/// Columns of a chunk, stored by row in a file.
+struct SpilledColumns {
+    ids: Vec<ColumnId>,
+    blocks: VecDeque<Block>,
+    /// The block that is being read, and the number of its first row.
+    current: Batch,
+    first: usize,
+}
+
+impl SpilledColumns {
+    /// Reads on to the block that has this row.
+    async fn seek(&mut self, number: usize) -> Result<(), SqlError> {
+        while number >= self.first + self.current.len()
+            && let Some(block) = self.blocks.pop_front()
+        {
+            self.first += self.current.len();
+            self.current = block.into_batch().await?;
+        }
+        Ok(())
+    }
+}
+
+/// Where a chunk has a column.
+enum Place<'c> {
+    Memory(&'c [Datum]),
+    Spilled { spill: usize, position: usize },
+}
+
+impl Chunk {
+    fn remove(&mut self, id: ColumnId) -> Vec<Datum> {
+        let column = self.columns.remove(&id).expect("a column is finished only once");
+        self.free = self.free.saturating_add(column.iter().map(Datum::bytes).sum());
+        column
+    }
+
+    /// Moves columns to a file. The memory that is needed to read them back stays charged.
+    async fn spill(
+        &mut self,
+        ids: Vec<ColumnId>,
+        file: &SpillFile,
+        env: &mut Env<'_>,
+    ) -> Result<(), SqlError> {
+        let mut columns: Vec<_> = ids.iter().map(|id| self.remove(*id)).collect();
+        let (mut blocks, mut output, mut largest) = (VecDeque::new(), Output::new(ids.len()), 0);
+        let block_bytes = block_bytes(env, SPILLS);
+        for number in 0..self.len {
+            let is_full = output.push(columns.iter_mut().map(|column| std::mem::take(&mut column[number])));
+            if is_full || output.bytes >= block_bytes || number + 1 == self.len {
+                largest = largest.max(output.bytes);
+                blocks.push_back(file.write(env, &output.take()).await?);
+            }
+        }
+        self.free = self.free.saturating_sub(largest);
+        self.spilled.push(SpilledColumns { ids, blocks, current: output.take(), first: 0 });
+        Ok(())
+    }
+
+    /// Passes on these columns of the live rows.
+    async fn emit<'e>(
+        mut self,
+        ids: &[ColumnId],
+        output: &mut Output,
+        env: &mut Env<'e>,
+        sink: &mut dyn Sink<'e>,
+    ) -> Flow {
+        let mut places: BTreeMap<_, _> =
+            self.columns.iter().map(|(id, column)| (*id, Place::Memory(column))).collect();
+        for (spill, columns) in self.spilled.iter().enumerate() {
+            places.extend(
+                columns.ids.iter().zip(0..).map(|(id, position)| (*id, Place::Spilled { spill, position })),
+            );
+        }
+        let places: Vec<&Place<'_>> = ids.iter().map(|id| &places[id]).collect();
+        for &number in &self.live {
+            for columns in &mut self.spilled {
+                columns.seek(number).await?;
+            }
+            let row = places.iter().map(|place| match **place {
+                Place::Memory(column) => &column[number],
+                Place::Spilled { spill, position } => {
+                    let SpilledColumns { current, first, .. } = &self.spilled[spill];
+                    &current.row(number - first)[position]
+                }
+            });
+            if output.push(row.cloned()) {
+                output.flush(env, sink).await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl<'e> Chain<'e> {
@@ -161,12 +279,7 @@ impl<'e> Chain<'e> {
                 self.rows_max = (end - start) / 2;
                 continue;
             };
-            let columns: Vec<&[Datum]> = self.top.columns.iter().map(|id| &chunk.columns[id][..]).collect();
-            for &number in &chunk.live {
-                if output.push(columns.iter().map(|column| column[number].clone())) {
-                    output.flush(env, sink).await?;
-                }
-            }
+            chunk.emit(&self.top.columns, &mut output, env, sink).await?;
             (start, self.memory) = (end, self.memory.another());
         }
         output.flush(env, sink).await
@@ -183,16 +296,31 @@ impl<'e> Chain<'e> {
             (range.len(), |at: usize| range.clone().map(|row| rows.row(row)[at].clone()).collect());
         let columns = self.source.columns.iter().zip(0..).map(|(id, at)| (*id, column(at))).collect();
         let allowed = if len == 1 { usize::MAX } else { self.bytes_max };
-        let mut chunk = Chunk { columns, live: (0..len).collect(), len, free: allowed };
+        let mut chunk = Chunk { columns, live: (0..len).collect(), len, free: allowed, spilled: Vec::new() };
+        // The steps' hash tables would otherwise take it first.
+        reserve(&mut self.memory, self.bytes_max.min(size_of::<Datum>() * self.added * len));
+        let (file, mut spillable) = (SpillFile::default(), Vec::new());
         for step in &mut self.steps {
             finished(step.run(&mut chunk, &mut self.row, env).await, chunk.free == 0)?;
-            let bytes = allowed - chunk.free;
+            let bytes = allowed.saturating_sub(chunk.free);
             if chunk.free == 0 || !reserve(&mut self.memory, bytes) && bytes > CHUNK_BYTES[0] {
                 if len > 1 {
                     return Ok(None);
                 }
                 self.memory.allow_for(bytes);
                 self.memory.more(bytes.saturating_sub(self.memory.bytes()))?;
+            }
+            for &id in &step.finished {
+                match self.returned.contains(&id) {
+                    true => spillable.push(id),
+                    false => drop(chunk.remove(id)),
+                }
+            }
+            if chunk.free < allowed / 4 && self.can_spill && !spillable.is_empty() {
+                self.can_spill = chunk.spill(std::mem::take(&mut spillable), &file, env).await.is_ok();
+                if !self.can_spill {
+                    return Ok(None);
+                }
             }
             env.pause().await?;
         }
@@ -232,7 +360,12 @@ impl<'e> Step<'e> {
             }
             _ => unreachable!("no other node is a step"),
         };
-        Step { work, read: positions.into_iter().map(|at| (at, input.columns[at])).collect(), added }
+        Step {
+            work,
+            read: positions.into_iter().map(|at| (at, input.columns[at])).collect(),
+            added,
+            finished: Vec::new(),
+        }
     }
 
     /// Stops with [`Halt::Enough`] when the chunk is full.
@@ -288,6 +421,8 @@ impl<'e> Step<'e> {
                 }
             }
         }
+        let unused = (chunk.len - kept.len()) * self.added.len();
+        chunk.free = chunk.free.saturating_sub(unused * Datum::Null.bytes());
         kept.sort_unstable();
         chunk.live = kept;
         chunk.columns.extend(self.added.iter().copied().zip(added));
