@@ -36,6 +36,8 @@ pub(in crate::worker) struct CommitOrder {
     opening: Vec<Opening>,
     /// Every `up` node of the other groups has reached this epoch.
     reached: Epoch,
+    /// The latest epoch that another worker of the node entered first.
+    pub adopted: Epoch,
 }
 
 impl CommitOrder {
@@ -73,8 +75,10 @@ impl Context {
     /// Must precede the handling of every input.
     #[inline]
     pub fn adopt_node_epoch(&mut self) {
-        if let Some(node) = &self.commit_order.node {
-            self.epoch = self.epoch.max(node.get());
+        if let Some(epoch) = self.commit_order.node.as_ref().map(|node| node.get())
+            && epoch > self.epoch
+        {
+            (self.epoch, self.commit_order.adopted) = (epoch, epoch);
         }
     }
 

@@ -74,7 +74,8 @@ impl Worker {
         let (cx, view) = (&self.cx, self.cx.membership.view());
         self.idleness.requests > READS_MAX
             || cx.version < ClusterVersion::V17
-            || cx.epoch > self.idleness.ordered.0
+            // The president's order for an adopted epoch is on its way, or else the worker that began it is not idle.
+            || cx.epoch > self.idleness.ordered.0.max(cx.commit_order.adopted)
             || self.open_requests() > 0
             || !self.write_sets.is_empty()
             || !self.redo.is_settled(cx)
