@@ -43,6 +43,11 @@ pub struct Admission {
 /// The places of operations that were admitted, until they are answered.
 pub type Places = Option<OwnedSemaphorePermit>;
 
+/// A request that is larger than the whole has it alone.
+fn permits(operations: usize) -> u32 {
+    operations.min(PLACES) as u32
+}
+
 /// Whether these places are enough for so many operations.
 pub fn covers(places: &Places, operations: usize) -> bool {
     places.as_ref().is_none_or(|places| places.num_permits() >= operations.min(PLACES))
@@ -89,16 +94,25 @@ impl Admission {
     /// # Errors
     /// [`ErrorCode::Overloaded`] if there is none for too long.
     pub async fn admit(&self, operations: usize) -> Result<Places, Error> {
-        if operations == 0 {
-            return Ok(None);
+        match self.try_admit(operations) {
+            Some(places) => Ok(places),
+            // Boxed, because it is rare, and would enlarge every request's future.
+            None => Box::pin(self.wait_for(operations)).await,
         }
-        // A request that is larger than the whole has it alone.
-        let wanted = operations.min(PLACES) as u32;
-        if let Ok(places) = self.places.clone().try_acquire_many_owned(wanted) {
-            return Ok(Some(places));
+    }
+
+    /// Admits so many operations if there is room for them now.
+    #[inline]
+    pub(crate) fn try_admit(&self, operations: usize) -> Option<Places> {
+        match operations {
+            0 => Some(None),
+            _ => self.places.clone().try_acquire_many_owned(permits(operations)).ok().map(Some),
         }
+    }
+
+    async fn wait_for(&self, operations: usize) -> Result<Places, Error> {
         self.counted.waited.fetch_add(1, Ordering::Relaxed);
-        match timeout(self.wait, self.places.clone().acquire_many_owned(wanted)).await {
+        match timeout(self.wait, self.places.clone().acquire_many_owned(permits(operations))).await {
             Ok(places) => Ok(Some(places.expect("the semaphore is not closed"))),
             Err(_) => {
                 Err(self.refuse(format!("{PLACES} operations are in flight in this thread of the API node")))

@@ -2,43 +2,31 @@
 
 use std::{
     cell::RefCell,
-    collections::{BTreeMap, HashMap},
-    rc::Rc,
+    collections::BTreeMap,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicU16, Ordering},
     },
 };
 
-use tokio::{
-    sync::{mpsc, watch},
-    task::spawn_local,
-};
+use tokio::{sync::watch, task::spawn_local};
 use twofold_cluster_client::{
     client::{Bounds, Client, Effect, Evaluator, Input, Origin, Setup},
-    request::{self, Request, ResultDemand},
+    request::{self, ResultDemand},
 };
 use twofold_proto::{
     catalog::Definitions,
     config::ClusterConfig,
     ids::{Endpoint, TransactionId},
 };
-use twofold_runtime::{
-    Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics, panics,
-};
+use twofold_runtime::{Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics};
 
 use crate::{
     clock::SharedClock,
     find::setup,
-    handle::{HandedOut, Handle, Holder, Reply, SharedTables, Submission},
+    handle::{HandedOut, Handle, Holder, Reply, SharedTables},
+    submitter::{Begun, Submitter, Waiting},
 };
-
-type ThreadClient = Local<Client, ClientOwner>;
-type Waiting = Rc<RefCell<HashMap<u64, Reply>>>;
-
-/// The accounts that have begun interactive transactions, by handle. Ended transactions are removed when the map has doubled.
-type Begun = Rc<RefCell<HashMap<u64, Weak<dyn Holder>>>>;
-const BEGUN_MIN: usize = 64;
 
 thread_local! {
     /// The requests of this thread's client, if it has accounts. A [`Client`] must be `Send`, so it cannot refer to them.
@@ -228,9 +216,10 @@ pub fn connect_evaluating(
     handed_out.holder = holder;
     client.count_handed_out(Box::new(Accounted(handed_out.clone())));
     let (handle, submissions) = Handle::new(tables.clone(), handed_out);
+    let begun = Begun::default();
     let owner = ClientOwner {
         waiting: waiting.clone(),
-        begun: Begun::default(),
+        begun: begun.clone(),
         mailbox: mailbox.clone(),
         directory: directory.clone(),
         tables,
@@ -244,43 +233,8 @@ pub fn connect_evaluating(
         partitions: config.partitions,
     };
     let driver = Driver::new(client, owner, mailbox, directory, metrics);
-    spawn_local(submit(driver.local(), submissions, waiting));
+    spawn_local(Submitter::new(driver.local(), &handle, waiting, begun).serve(submissions));
     (driver, handle)
-}
-
-/// Hands requests to the client.
-async fn submit(client: ThreadClient, mut submissions: mpsc::Receiver<Submission>, waiting: Waiting) {
-    let (mut token, begun, mut begun_max) = (0, client.owner().begun.clone(), BEGUN_MIN);
-    while let Some(submission) = submissions.recv().await {
-        match submission {
-            Submission::Request(request, reply) => {
-                panics::provoke("panic-in-client", &request);
-                token += 1;
-                if let Some(holder) = &reply.handed_out.holder
-                    && let Some(handle) = begins(&request)
-                {
-                    let mut begun = begun.borrow_mut();
-                    if begun.len() >= begun_max {
-                        begun.retain(|handle, _| client.machine().has_transaction(*handle));
-                        begun_max = BEGUN_MIN.max(2 * begun.len());
-                    }
-                    begun.insert(handle, Arc::downgrade(holder));
-                }
-                waiting.borrow_mut().insert(token, reply);
-                client.step(Input::Submit { token, request });
-            }
-            Submission::Abandon(handle) => client.step(Input::Abandon { handle }),
-        }
-    }
-}
-
-/// The handle of the interactive transaction that a request begins.
-fn begins(request: &Request) -> Option<u64> {
-    match request {
-        Request::Statement(statement) => statement.begin.map(|_| statement.handle),
-        Request::Within(_, request) => begins(request),
-        _ => None,
-    }
 }
 
 /// The open transactions of a thread's client, each with the [account](Handle::charged_to) of its requests.

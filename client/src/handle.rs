@@ -3,6 +3,7 @@
 use std::{
     future::poll_fn,
     pin::Pin,
+    rc::Rc,
     sync::{
         Arc,
         atomic::{AtomicU16, AtomicU64, Ordering},
@@ -33,6 +34,7 @@ pub use crate::tables::SharedTables;
 use crate::{
     admission::{self, Admission, Places},
     clock::SharedClock,
+    submitter::Submitter,
 };
 
 /// Requests that wait for the client's thread to take them; past these their senders wait.
@@ -74,7 +76,7 @@ impl Reply {
 pub struct Handle {
     submissions: mpsc::Sender<Submission>,
     tables: SharedTables,
-    transactions: Arc<AtomicU64>,
+    pub(crate) transactions: Arc<AtomicU64>,
     handed_out: HandedOut,
     serving: watch::Sender<bool>,
     admission: Option<Admission>,
@@ -237,21 +239,65 @@ impl Handle {
 
     /// Hands over a request that has been admitted, or has not.
     pub async fn begin_admitted(&self, request: Request, places: Result<Places, Error>) -> Pending {
+        let places = match places {
+            Ok(places) => places,
+            Err(error) => {
+                let (reply, pending) = self.reply(None);
+                reply.send(Answer::Failed(error.into()));
+                return pending;
+            }
+        };
+        let (request, (reply, pending)) = (self.scoped(request), self.reply(places));
+        if let Some(submitter) = self.direct() {
+            submitter.submit(request, reply);
+            return pending;
+        }
+        // If the client is gone, so is the sender of the answer.
+        if let Ok(slot) = self.submissions.reserve().await {
+            slot.send(Submission::Request(request, reply));
+        }
+        pending
+    }
+
+    /// Like [`Handle::begin`], if the client runs on this thread and the request need not wait. One that `is_admitted` takes no places.
+    ///
+    /// # Errors
+    /// Returns the request otherwise.
+    #[doc(hidden)]
+    #[inline]
+    #[expect(clippy::result_large_err, reason = "the caller passes the request on")]
+    pub fn try_begin(&self, request: Request, is_admitted: bool) -> Result<Pending, Request> {
+        let places = || match self.admission.as_ref().filter(|_| !is_admitted) {
+            Some(admission) => admission.try_admit(admission::operations(&request)),
+            None => Some(None),
+        };
+        let Some((submitter, places)) = self.direct().and_then(|direct| Some((direct, places()?))) else {
+            return Err(request);
+        };
+        let (request, (reply, pending)) = (self.scoped(request), self.reply(places));
+        submitter.submit(request, reply);
+        Ok(pending)
+    }
+
+    /// The way past the channel, which must be empty so that no submission is overtaken.
+    #[inline]
+    fn direct(&self) -> Option<Rc<Submitter>> {
+        Submitter::of(self).filter(|_| self.submissions.capacity() == WAITING_MAX)
+    }
+
+    #[inline]
+    fn scoped(&self, request: Request) -> Request {
         panics::provoke("panic-in-request", &request);
-        let request = match self.scope {
+        match self.scope {
             Some(scope) => Request::Within(scope, Box::new(request)),
             None => request,
-        };
-        let (answer, receiver) = oneshot::channel();
-        let reply = |_places| Reply { answer, handed_out: self.handed_out.clone(), _places };
-        match places {
-            Ok(places) => {
-                // If the client is gone, so is the sender of the answer.
-                let _ = self.submissions.send(Submission::Request(request, reply(places))).await;
-            }
-            Err(error) => reply(None).send(Answer::Failed(error.into())),
         }
-        Pending(receiver)
+    }
+
+    #[inline]
+    fn reply(&self, places: Places) -> (Reply, Pending) {
+        let (answer, receiver) = oneshot::channel();
+        (Reply { answer, handed_out: self.handed_out.clone(), _places: places }, Pending(receiver))
     }
 
     /// Hands a request over and waits for its answer. For those who have done with its results at once.
@@ -345,7 +391,10 @@ impl Pending {
         poll_fn(|context| self.poll_delivery(context)).await
     }
 
-    pub(crate) fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<(Answer, Option<Held>)> {
+    /// Polls for the result of [`Pending::delivery`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<(Answer, Option<Held>)> {
         Pin::new(&mut self.0).poll(context).map(|delivered| match delivered {
             Ok((answer, held)) => (answer, Some(held)),
             Err(_) => (Answer::Failed(stopping()), None),

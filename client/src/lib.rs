@@ -82,6 +82,7 @@ mod row;
 pub mod scan;
 mod snapshot;
 mod stream_host;
+mod submitter;
 mod tables;
 #[cfg(test)]
 mod tests;

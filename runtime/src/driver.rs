@@ -5,17 +5,13 @@ use std::{
     fmt,
     future::poll_fn,
     io, mem,
-    pin::Pin,
     rc::Rc,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
-use tokio::{
-    task::{coop::unconstrained, spawn_local},
-    time::{Instant, Sleep, sleep},
-};
+use tokio::task::{coop::unconstrained, spawn_local};
 use twofold_proto::{
     access::Grant,
     ids::{Endpoint, WorkerId},
@@ -26,6 +22,7 @@ use twofold_proto::{
 };
 
 use crate::{
+    alarm::Alarm,
     clock::Clock,
     connection::{READ_BYTES, Received, Token, first_frame},
     dial::{Dialed, Directory},
@@ -247,39 +244,64 @@ struct Core<M: Linked, O: Owner<M>> {
 
 impl<M: Linked, O: Owner<M>> Core<M, O> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // The driver is one task, whose waker never changes.
         let waker = context.waker();
-        if !self.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
+        if self.waker.is_none() {
             self.waker = Some(waker.clone());
         }
-        let has_looked = mem::take(&mut self.is_looking);
+        let (has_looked, mut now) = (mem::take(&mut self.is_looking), self.clock.now());
         if self.open && !has_looked {
-            ready!(self.poll_end_turn(context));
+            ready!(self.poll_end_turn(now, context));
         }
-        self.take_broken();
-        self.take_deliveries(self.clock.now(), waker);
-        self.take_attempts(waker);
-        self.take_frames(waker);
-        self.take_broken();
-        self.take_timer();
+        if self.take_inputs(now, waker) {
+            now = self.clock.now();
+        }
         self.open |= self.network.has_to_write();
+        let mut timeout = self.take_timer(&mut now);
         if self.open && !self.has_locals {
-            ready!(self.poll_end_turn(context));
+            ready!(self.poll_end_turn(now, context));
+            timeout = self.machine.next_timeout();
         }
-        if self.open || self.network.has_broken() || self.network.has_to_write() {
-            // The tasks that were woken meanwhile run first.
+        if self.open {
+            // The tasks that were woken meanwhile run first. The poll that ends the turn sets the timer.
+            waker.wake_by_ref();
+            return Poll::Pending;
+        }
+        if self.network.has_broken() || self.network.has_to_write() {
             waker.wake_by_ref();
         } else if let Some(deadline) = self.stopping
-            && (self.clock.now() >= deadline || !self.network.has_unwritten(self.machine.links()))
+            && (now >= deadline || !self.network.has_unwritten(self.machine.links()))
         {
             self.mailbox.queue().close();
             return Poll::Ready(());
         }
-        if !self.open && self.sizes_due.is_some() {
-            self.tell_sizes(self.clock.now());
-        }
-        let due = [self.machine.next_timeout(), self.stopping, self.sizes_due, self.watch_due];
-        self.timer.arm(due.into_iter().flatten().min(), self.clock, context);
+        self.tell_sizes(now);
+        let due = [timeout, self.stopping, self.sizes_due, self.watch_due];
+        self.timer.arm(due.into_iter().flatten().min(), now, context);
         Poll::Pending
+    }
+
+    /// Steps the machine with all that has arrived. Returns false if there was certainly nothing.
+    #[inline]
+    fn take_inputs(&mut self, now: Time, waker: &Waker) -> bool {
+        let has_deliveries = !self.mailbox.queue().is_drained();
+        let has_attempts = self.network.may_have_attempts();
+        self.delivered_at = now;
+        if !(has_deliveries || has_attempts || self.network.may_have_ready() || self.network.has_broken()) {
+            return false;
+        }
+        self.take_broken();
+        if has_deliveries {
+            self.take_deliveries(now, waker);
+        }
+        if has_attempts {
+            self.take_attempts(waker);
+        }
+        if self.network.may_have_ready() {
+            self.take_frames(waker);
+        }
+        self.take_broken();
+        true
     }
 
     fn step(&mut self, now: Time, record: Input, input: M::Input<'_>) {
@@ -310,8 +332,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     }
 
     /// Ends the turn, unless it is to look for more input first.
-    fn poll_end_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let now = self.clock.now();
+    fn poll_end_turn(&mut self, now: Time, context: &mut Context<'_>) -> Poll<()> {
         if self.sending.holds(now, self.network.tally.bytes_in) {
             self.is_looking = true;
             wake_after_sockets(context);
@@ -343,6 +364,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     }
 
     /// Once a second where there are turns; and once more after the last one.
+    #[inline]
     fn tell_sizes(&mut self, now: Time) {
         if self.sizes_due.is_some_and(|due| due <= now) {
             (self.sizes_due, self.sizes_told) = (None, now);
@@ -354,6 +376,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.machine.links().get(link).map(|link| link.peer()).unwrap_or_default()
     }
 
+    #[inline]
     fn take_broken(&mut self) {
         while let Some(link) = self.network.next_broken() {
             let record = Input::Disconnected { peer: self.peer(link) };
@@ -559,14 +582,17 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.step(now, record, M::link_input(LinkInput::Frame { link, header, payload }));
     }
 
-    fn take_timer(&mut self) {
-        let now = self.clock.now();
-        if self.machine.next_timeout().is_some_and(|due| due <= now) {
-            self.step(now, Input::Timer, O::timer());
+    /// Runs the timers that are due. Returns the machine's next timeout, which is outdated if the turn is open afterwards.
+    fn take_timer(&mut self, now: &mut Time) -> Option<Time> {
+        let timeout = self.machine.next_timeout();
+        if timeout.is_some_and(|due| due <= *now) {
+            self.step(*now, Input::Timer, O::timer());
+            *now = self.clock.now();
         }
-        if self.watch_due.take_if(|due| *due <= now).is_some() {
-            self.open |= self.network.watch(now, self.machine.links());
+        if self.watch_due.take_if(|due| due <= now).is_some() {
+            self.open |= self.network.watch(*now, self.machine.links());
         }
+        timeout
     }
 }
 
@@ -575,41 +601,29 @@ fn wake_after_sockets(context: &mut Context<'_>) {
     let _ = std::pin::pin!(tokio::task::yield_now()).poll(context);
 }
 
-/// One sleep that is moved only to an earlier time: most deadlines move away before they are reached.
+/// The timer of the driver's task.
 #[derive(Default)]
 struct Timer {
-    sleep: Option<Pin<Box<Sleep>>>,
-    armed: Option<Time>,
+    alarm: Alarm,
     /// The thread does not yield its core before this time.
     next_yield: Time,
 }
 
 impl Timer {
     /// Wakes the task at `due`, or earlier.
-    fn arm(&mut self, due: Option<Time>, clock: Clock, context: &mut Context<'_>) {
-        let Some(due) = due else { return };
-        loop {
-            let now = clock.now();
-            if due <= now {
-                // A machine that works through a queue by asking for the timer must still see new requests.
-                wake_after_sockets(context);
-                // Where threads outnumber cores, one that has just woken would otherwise wait for this one's time slice.
-                if now >= self.next_yield {
-                    std::thread::yield_now();
-                    let lost = clock.now().since(now);
-                    self.next_yield = if lost > YIELD_MAX { now + lost * YIELD_PAUSE } else { now };
-                }
-                return;
-            }
-            let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep(Duration::MAX)));
-            if self.armed.is_none_or(|armed| due < armed) {
-                sleep.as_mut().reset(Instant::now() + due.since(now));
-                self.armed = Some(due);
-            }
-            if sleep.as_mut().poll(context).is_pending() {
-                return;
-            }
-            self.armed = None;
+    #[inline]
+    fn arm(&mut self, due: Option<Time>, now: Time, context: &mut Context<'_>) {
+        if due.is_none_or(|due| due > now && self.alarm.poll_until(due, context).is_pending()) {
+            return;
+        }
+        // A machine that works through a queue by asking for the timer must still see new requests.
+        wake_after_sockets(context);
+        // Where threads outnumber cores, one that has just woken would otherwise wait for this one's time slice.
+        let now = Clock.now();
+        if now >= self.next_yield {
+            std::thread::yield_now();
+            let lost = Clock.now().since(now);
+            self.next_yield = if lost > YIELD_MAX { now + lost * YIELD_PAUSE } else { now };
         }
     }
 }

@@ -10,6 +10,8 @@
 //! with the mailbox and the timer, ends the turn, and writes once to each link that was touched. So there is no
 //! waiting when idle, and batches form by themselves under load.
 
+#[doc(hidden)]
+pub mod alarm;
 pub mod angel;
 #[doc(hidden)]
 pub mod audit;

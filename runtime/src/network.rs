@@ -141,6 +141,18 @@ impl Network {
         }
     }
 
+    /// Whether [`Network::take_ready`] has to be called.
+    #[inline]
+    pub fn may_have_ready(&self) -> bool {
+        !self.ready.is_drained()
+    }
+
+    /// Whether [`Network::take_attempts`] has to be called.
+    #[inline]
+    pub fn may_have_attempts(&self) -> bool {
+        !self.attempts.is_drained()
+    }
+
     /// The connections whose sockets are ready.
     pub fn take_ready(&self, into: &mut Vec<Token>, waker: &Waker) {
         self.ready.take(into, waker);
@@ -423,6 +435,9 @@ impl Network {
         dirty.retain(|&id| {
             links.get(id).is_some_and(|link| link.has_unwritten() || link.acknowledged() < link.position())
         });
+        if dirty.is_empty() && !self.has_to_write() {
+            return;
+        }
         let covered = if fans_out { fan_out::covered_nodes(links, dirty) } else { Vec::new() };
         dirty.append(&mut self.unwritten);
         for &id in &*dirty {

@@ -78,6 +78,16 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panicked> {
     result.map_err(|_| Panicked)
 }
 
+/// Runs work on state that all requests share. A panic in it aborts the process, even within [`contain`] or [`catch`].
+#[doc(hidden)]
+#[inline]
+pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
+    let was_containing = IS_CONTAINING.replace(false);
+    let result = work();
+    IS_CONTAINING.set(was_containing);
+    result
+}
+
 /// Like [`catch`], for a future. Tasks that it spawns are not covered.
 ///
 /// The future is pinned by the caller, because an `async fn` would hold it twice.

@@ -2,7 +2,10 @@
 
 use std::{
     fmt, mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     task::Waker,
 };
 
@@ -10,6 +13,8 @@ use std::{
 pub(crate) struct Queue<T> {
     inner: Mutex<Inner<T>>,
     bound: usize,
+    /// See [`Queue::is_drained`]. It changes only under the lock.
+    is_drained: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -62,7 +67,8 @@ impl<T: Send + 'static> Queue<T> {
 impl<T> Queue<T> {
     /// Holds at most `bound` items.
     pub fn new(bound: usize) -> Queue<T> {
-        Queue { inner: Mutex::new(Inner { items: Vec::new(), waker: None, closed: false, holds: 0 }), bound }
+        let inner = Mutex::new(Inner { items: Vec::new(), waker: None, closed: false, holds: 0 });
+        Queue { inner, bound, is_drained: AtomicBool::new(false) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
@@ -92,6 +98,7 @@ impl<T> Queue<T> {
                 return Err(item);
             }
             inner.items.push(item);
+            self.is_drained.store(false, Ordering::Release);
             let wakes = wakes(inner.holds);
             inner.waker.take_if(|_| wakes)
         };
@@ -106,9 +113,17 @@ impl<T> Queue<T> {
         debug_assert!(into.is_empty(), "the batch before was not finished");
         let mut inner = self.lock();
         mem::swap(&mut inner.items, into);
+        self.is_drained.store(true, Ordering::Release);
         if !inner.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
             inner.waker = Some(waker.clone());
         }
+    }
+
+    /// Whether nothing was pushed since the last [`Queue::take`]. That call's waker is then still registered, so a consumer whose
+    /// waker never changes can omit the next call, and its lock.
+    #[inline]
+    pub fn is_drained(&self) -> bool {
+        self.is_drained.load(Ordering::Acquire)
     }
 
     pub fn is_held(&self) -> bool {
@@ -168,6 +183,18 @@ mod tests {
         assert_eq!(count.0.load(Ordering::Relaxed), 2);
         queue.close();
         assert_eq!((queue.push(6), queue.len()), (Err(6), 0));
+    }
+
+    #[test]
+    fn a_queue_is_drained_only_while_a_waker_awaits_its_next_item() {
+        let (queue, mut batch) = (Queue::new(3), Vec::new());
+        assert!(!queue.is_drained(), "no waker is registered yet");
+        queue.take(&mut batch, Waker::noop());
+        assert!(queue.is_drained());
+        queue.push_lazily(1).unwrap();
+        assert!(!queue.is_drained());
+        queue.take(&mut batch, Waker::noop());
+        assert_eq!((queue.is_drained(), batch), (true, vec![1]));
     }
 
     #[test]

@@ -2,16 +2,10 @@
 
 mod replica;
 
-use std::{
-    io,
-    net::SocketAddr,
-    pin::{Pin, pin},
-    rc::Rc,
-    sync::Arc,
-};
+use std::{future::poll_fn, io, net::SocketAddr, pin::pin, rc::Rc, sync::Arc};
 
 use tokio::{
-    io::AsyncWriteExt,
+    io::{AsyncWriteExt, ReadBuf},
     net::TcpStream,
     time::{self, Duration},
 };
@@ -39,8 +33,8 @@ use twofold_apinode::sql::{
     },
 };
 use twofold_proto::error::Error;
-use twofold_runtime::audit;
 use twofold_runtime::panics::{Panicked, contain};
+use twofold_runtime::{Clock, alarm::Alarm, audit};
 
 use super::{
     Presence, Thread,
@@ -92,8 +86,8 @@ struct Connection {
     partial: PartialRequest,
     /// Whether there may be such values.
     has_long_data: bool,
-    /// Ends the wait for a command. Postponing a timer costs much less than registering a new one.
-    read_timer: Pin<Box<time::Sleep>>,
+    /// Ends the wait for a command.
+    read_timer: Alarm,
 }
 
 /// Serves a connection until it ends.
@@ -126,7 +120,7 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         memory,
         partial: PartialRequest::default(),
         has_long_data: false,
-        read_timer: Box::pin(time::sleep(Duration::ZERO)),
+        read_timer: Alarm::default(),
     };
     // Dropped before the socket, so a client that sees it close no longer finds the connection in the process list.
     let listed = place;
@@ -198,13 +192,11 @@ impl Connection {
             let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
             let read = tls::read(&self.stream, &mut self.tls, self.packets.input());
             let read = self.partial.receive(&self.memory, self.share.account().await_command(read));
-            self.read_timer
-                .as_mut()
-                .reset(time::Instant::now() + if is_idle { timeouts.idle } else { timeouts.read });
+            let due = Clock.now() + if is_idle { timeouts.idle } else { timeouts.read };
             let read = tokio::select! {
                 biased;
                 bytes = read => Some(bytes?),
-                () = &mut self.read_timer => None,
+                () = poll_fn(|task| self.read_timer.poll_until(due, task)) => None,
             };
             match read {
                 Some(0) => return Ok(None),
@@ -748,9 +740,9 @@ async fn gone(stream: &TcpStream) -> io::Error {
     /// How often it is looked at, then.
     const LOOK: Duration = Duration::from_millis(500);
     loop {
-        match stream.peek(&mut [0]).await {
+        match poll_fn(|task| stream.poll_peek(task, &mut ReadBuf::new(&mut [0]))).await {
             Ok(0) => return io::ErrorKind::ConnectionAborted.into(),
-            Ok(_) => time::sleep(LOOK).await,
+            Ok(_) => Box::pin(time::sleep(LOOK)).await,
             Err(error) => return error,
         }
     }

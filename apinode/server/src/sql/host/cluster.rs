@@ -2,7 +2,6 @@
 
 use std::{
     cell::RefCell,
-    pin::Pin,
     rc::Rc,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -17,7 +16,11 @@ use twofold_apinode::{
         value::Datum,
     },
 };
-use twofold_client::{handle::Handle, query::QueryScan, scan::Steps};
+use twofold_client::{
+    handle::{self, Handle},
+    query::QueryScan,
+    scan::Steps,
+};
 use twofold_proto::{
     error::Error,
     error::ErrorCode,
@@ -29,7 +32,14 @@ use twofold_proto::{
 use super::ThreadHost;
 use crate::monitor;
 
-pub(super) async fn answer(handle: Rc<Handle>, request: Request, admission: Admission) -> Answer {
+/// A request in flight.
+enum InFlight {
+    Sent(handle::Pending),
+    /// It could not go to the client at once.
+    Queued(Pending<'static, Answer>),
+}
+
+async fn answer(handle: Rc<Handle>, request: Request, admission: Admission) -> Answer {
     match admission {
         Admission::Wait => handle.begin(request).await,
         Admission::Bypass => handle.begin_admitted(request, Ok(None)).await,
@@ -38,21 +48,15 @@ pub(super) async fn answer(handle: Rc<Handle>, request: Request, admission: Admi
     .await
 }
 
-/// The futures of the requests in flight. Their boxes are reused, so a request allocates none.
-pub(super) struct Requests<F> {
-    make: fn(Rc<Handle>, Request, Admission) -> F,
+/// The requests in flight.
+#[derive(Default)]
+pub(super) struct Requests {
     /// By ticket.
-    slots: RefCell<Vec<Pin<Box<Option<F>>>>>,
+    slots: RefCell<Vec<Option<InFlight>>>,
     free: RefCell<Vec<Ticket>>,
 }
 
-impl<F> Requests<F> {
-    pub fn new(make: fn(Rc<Handle>, Request, Admission) -> F) -> Requests<F> {
-        Requests { make, slots: RefCell::default(), free: RefCell::default() }
-    }
-}
-
-impl<F> ThreadHost<F> {
+impl ThreadHost {
     fn in_snapshot<T>(&self, snapshot: Option<&Name>, start: impl FnOnce(&Handle) -> T) -> T {
         match snapshot {
             Some(name) => start(&self.handle.within(Scope::Snapshot(name.handle()))),
@@ -61,28 +65,34 @@ impl<F> ThreadHost<F> {
     }
 }
 
-impl<F: Future<Output = Answer>> Cluster for ThreadHost<F> {
+impl Cluster for ThreadHost {
     fn start(&self, request: Request, admission: Admission) -> Ticket {
+        let in_flight = match self.handle.try_begin(request, admission == Admission::Bypass) {
+            Ok(pending) => InFlight::Sent(pending),
+            Err(request) => InFlight::Queued(Box::pin(answer(self.handle.clone(), request, admission))),
+        };
         let mut slots = self.requests.slots.borrow_mut();
         let ticket = self.requests.free.borrow_mut().pop().unwrap_or_else(|| {
-            slots.push(Box::pin(None));
+            slots.push(None);
             Ticket(slots.len() as u64 - 1)
         });
-        slots[ticket.0 as usize].set(Some((self.requests.make)(self.handle.clone(), request, admission)));
+        slots[ticket.0 as usize] = Some(in_flight);
         ticket
     }
 
     fn poll(&self, ticket: Ticket, task: &mut Context<'_>) -> Poll<Answer> {
         let mut slots = self.requests.slots.borrow_mut();
-        let future = slots[ticket.0 as usize].as_mut().as_pin_mut().expect("the ticket has not ended");
-        let answer = ready!(future.poll(task));
+        let answer = match slots[ticket.0 as usize].as_mut().expect("the ticket has not ended") {
+            InFlight::Sent(pending) => ready!(pending.poll_delivery(task)).0,
+            InFlight::Queued(future) => ready!(future.as_mut().poll(task)),
+        };
         drop(slots);
         self.forget(ticket);
         Poll::Ready(answer)
     }
 
     fn forget(&self, ticket: Ticket) {
-        self.requests.slots.borrow_mut()[ticket.0 as usize].set(None);
+        self.requests.slots.borrow_mut()[ticket.0 as usize] = None;
         self.requests.free.borrow_mut().push(ticket);
     }
 

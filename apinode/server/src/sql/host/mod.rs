@@ -43,25 +43,25 @@ pub(crate) use self::process::{Process, now};
 use super::Server;
 use crate::auth::{limits::Share, lock, users::read_users};
 
-/// The host of one thread, or of one of its sessions. `F` is the future of a request, whose type has no name.
-struct ThreadHost<F> {
+/// The host of one thread, or of one of its sessions.
+struct ThreadHost {
     server: Arc<Server>,
     handle: Rc<Handle>,
-    requests: Requests<F>,
+    requests: Requests,
 }
 
 /// A host whose requests go through `handle`.
 pub(super) fn new(server: Arc<Server>, handle: Handle) -> Rc<dyn runner::Host> {
-    Rc::new(ThreadHost { server, handle: Rc::new(handle), requests: Requests::new(cluster::answer) })
+    Rc::new(ThreadHost { server, handle: Rc::new(handle), requests: Requests::default() })
 }
 
-impl<F> fmt::Debug for ThreadHost<F> {
+impl fmt::Debug for ThreadHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ThreadHost").finish_non_exhaustive()
     }
 }
 
-impl<F> function::Host for ThreadHost<F> {
+impl function::Host for ThreadHost {
     fn entropy(&self) -> u64 {
         Process.entropy()
     }
@@ -79,7 +79,7 @@ impl<F> function::Host for ThreadHost<F> {
     }
 }
 
-impl<F> Scheduler for ThreadHost<F> {
+impl Scheduler for ThreadHost {
     fn now(&self) -> Time {
         Clock.now()
     }
@@ -106,7 +106,7 @@ impl<F> Scheduler for ThreadHost<F> {
     }
 }
 
-impl<F> Node for ThreadHost<F> {
+impl Node for ThreadHost {
     fn uptime(&self) -> Duration {
         self.server.statistics.clock()
     }
@@ -194,7 +194,7 @@ impl<F> Node for ThreadHost<F> {
     }
 }
 
-impl<F> Accounts for ThreadHost<F> {
+impl Accounts for ThreadHost {
     fn read_user<'a>(&'a self, account: &'a Account) -> Pending<'a, Result<Option<User>, SqlError>> {
         Box::pin(async move {
             let mut users = read_users(&self.handle, std::slice::from_ref(account)).await?;
