@@ -134,12 +134,16 @@ fn encode_columns(
     for (position, (&index, value)) in columns.iter().zip(values).enumerate() {
         let column = &schema.columns[usize::from(index)];
         let raw = last_is_raw && position + 1 == columns.len();
-        match column.fit_key(value.borrowed()) {
-            Ok(value) => encode_value(column, &value, raw, out),
-            Err(code) => {
-                out.truncate(start);
-                return Err(Refusal { code, column: Some(index) });
-            }
+        let encoded = match (column.column_type.family(), value.as_integer()) {
+            (Family::Int | Family::UInt, Some(integer)) => column
+                .column_type
+                .fit_integer(integer)
+                .map(|_| encode_integer(column.column_type, integer as u64, out)),
+            _ => column.fit_key(value.borrowed()).map(|value| encode_value(column, &value, raw, out)),
+        };
+        if let Err(code) = encoded {
+            out.truncate(start);
+            return Err(Refusal { code, column: Some(index) });
         }
         if out.len() - start > KEY_BYTES_MAX {
             out.truncate(start);
@@ -153,6 +157,9 @@ fn encode_columns(
 /// is its sort key.
 pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out: &mut Vec<u8>) {
     let column_type = column.column_type;
+    if let (Family::Int | Family::UInt, Some(integer)) = (column_type.family(), value.as_integer()) {
+        return encode_integer(column_type, integer as u64, out);
+    }
     let Some(width) = column_type.width() else {
         let folded;
         let bytes = match value {
@@ -182,7 +189,6 @@ pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out
     column_type.write_fixed(value, &mut out[start..]);
     out[start..].reverse();
     match column_type.family() {
-        Family::Int => out[start] ^= 0x80,
         // The smaller of two negative floats has the larger bits.
         Family::F32 | Family::F64 if matches!(value, ValueRef::Float(float) if *float < 0.0) => {
             out[start..].iter_mut().for_each(|byte| *byte = !*byte);
@@ -190,6 +196,16 @@ pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out
         Family::F32 | Family::F64 => out[start] |= 0x80,
         _ => {}
     }
+}
+
+/// Appends an integer that fits its type: big-endian, with the sign bit flipped if it has one.
+#[inline]
+fn encode_integer(column_type: ColumnType, bits: u64, out: &mut Vec<u8>) {
+    let (start, width) = (out.len(), column_type.width().unwrap_or(size_of::<u64>()));
+    let sign = u64::from(column_type.family() == Family::Int) << 63;
+    // A copy of constant length needs no call.
+    out.extend_from_slice(&(bits << (64 - 8 * width) ^ sign).to_be_bytes());
+    out.truncate(start + width);
 }
 
 /// Reads the values of a key, in the primary key's order. Ends after the first error.

@@ -62,6 +62,11 @@ impl PartitionSet {
 
     /// The lowest partition that `other` lacks.
     pub fn first_outside(&self, other: &PartitionSet) -> Option<PartitionId> {
+        // The usual answer comes from a loop without branches.
+        let outside = self.words.iter().zip(&other.words).fold(0, |bits, (own, other)| bits | own & !other);
+        if outside == 0 && self.words.len() <= other.words.len() {
+            return None;
+        }
         let others = other.words.iter().chain(std::iter::repeat(&0));
         members(self.words.iter().zip(others).map(|(own, other)| own & !other)).next()
     }
@@ -75,7 +80,7 @@ impl PartitionSet {
     /// Appends the set.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u16(self.words.len() as u16);
-        self.words.iter().for_each(|&word| out.put_u64(word));
+        out.extend(self.words.iter().flat_map(|word| word.to_le_bytes()));
     }
 
     /// Reads a set.

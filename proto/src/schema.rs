@@ -216,6 +216,7 @@ impl ColumnType {
         }
     }
 
+    #[inline]
     pub(crate) fn fit_integer(self, value: i128) -> Result<Value, ResultCode> {
         let bits = self.width().map_or(0, |width| width as u32 * 8);
         match self.family() {

@@ -194,30 +194,64 @@ impl<'a> ValueRef<'a> {
 
     /// Reads what [`ValueRef::encode`] wrote.
     pub fn parse(reader: &mut Reader<'a>) -> Result<ValueRef<'a>, Malformed> {
+        RawValue::parse(reader)?.validate()
+    }
+}
+
+/// A [`ValueRef`] whose text has not been validated. Text is validated when it is written, so a reader that only passes on a stored
+/// value need not do that again.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum RawValue<'a> {
+    Null,
+    Bool(bool),
+    Int(i64),
+    UInt(u64),
+    Float(f64),
+    Text(&'a [u8]),
+    Binary(&'a [u8]),
+}
+
+impl<'a> RawValue<'a> {
+    /// Reads what [`ValueRef::encode`] wrote.
+    #[inline(always)]
+    pub fn parse(reader: &mut Reader<'a>) -> Result<RawValue<'a>, Malformed> {
         Ok(match reader.u8()? {
-            TAG_NULL => ValueRef::Null,
-            TAG_FALSE => ValueRef::Bool(false),
-            TAG_TRUE => ValueRef::Bool(true),
-            TAG_INT => ValueRef::Int(reader.i64()?),
-            TAG_UINT => ValueRef::UInt(reader.u64()?),
+            TAG_NULL => RawValue::Null,
+            TAG_FALSE => RawValue::Bool(false),
+            TAG_TRUE => RawValue::Bool(true),
+            TAG_INT => RawValue::Int(reader.i64()?),
+            TAG_UINT => RawValue::UInt(reader.u64()?),
             TAG_FLOAT => {
                 let value = f64::from_bits(reader.u64()?);
                 if !value.is_finite() {
                     return Err(Malformed("float: not finite"));
                 }
-                ValueRef::Float(value)
+                RawValue::Float(value)
             }
-            TAG_TEXT => {
+            tag @ (TAG_TEXT | TAG_BINARY) => {
                 let length = reader.varint()?;
                 let bytes = reader.bytes(length as usize)?;
+                if tag == TAG_TEXT { RawValue::Text(bytes) } else { RawValue::Binary(bytes) }
+            }
+            _ => return Err(Malformed("value: unknown tag")),
+        })
+    }
+
+    /// Fails only for text that is not UTF-8.
+    #[inline(always)]
+    pub fn validate(self) -> Result<ValueRef<'a>, Malformed> {
+        Ok(match self {
+            RawValue::Null => ValueRef::Null,
+            RawValue::Bool(value) => ValueRef::Bool(value),
+            RawValue::Int(value) => ValueRef::Int(value),
+            RawValue::UInt(value) => ValueRef::UInt(value),
+            RawValue::Float(value) => ValueRef::Float(value),
+            RawValue::Text(bytes) => {
                 let text = std::str::from_utf8(bytes).map_err(|_| Malformed("text: not UTF-8"))?;
                 ValueRef::Text(Cow::Borrowed(text))
             }
-            TAG_BINARY => {
-                let length = reader.varint()?;
-                ValueRef::Binary(Cow::Borrowed(reader.bytes(length as usize)?))
-            }
-            _ => return Err(Malformed("value: unknown tag")),
+            RawValue::Binary(bytes) => ValueRef::Binary(Cow::Borrowed(bytes)),
         })
     }
 }

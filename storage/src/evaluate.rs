@@ -1,8 +1,13 @@
 //! The evaluation of operations, which clients share for [large values](twofold_proto::large).
 
 pub use twofold_proto::evaluate::*;
-use twofold_proto::operation::{
-    OperationKind, OperationRef, ResultCode, ResultHead, ReturnedRow, WHOLE_ROW_BODY,
+use twofold_proto::{
+    operation::{
+        BodyRef, OperationKind, OperationRef, Projection, ResultCode, ResultHead, ResultRef, ReturnedRow,
+        WHOLE_ROW_BODY,
+    },
+    row::{Accessor, RowRef},
+    schema::Schema,
 };
 
 use crate::arena::StoredRow;
@@ -24,6 +29,51 @@ pub fn append_whole_row(
         ReturnedRow::encode_whole(current.schema_version, current.row.body(), result);
     }
     is_plain
+}
+
+/// Likewise if the operation only reads some columns of a stored row, whose text is not validated again.
+#[doc(hidden)]
+#[inline]
+pub fn append_columns(operation: &OperationRef<'_>, current: &CurrentRow<'_>, result: &mut Vec<u8>) -> bool {
+    let schema = current.row.schema();
+    let is_plain = |body: &BodyRef<'_>| {
+        body.conditions.is_empty() && body.aggregates.is_none() && lists_distinct_columns(schema, body)
+    };
+    if operation.kind == OperationKind::Read
+        && (operation.table, operation.schema_version) == (schema.id, schema.version)
+        && current.expiry.0 == 0
+        && let Some(body) = operation.parse_body().ok().filter(is_plain)
+    {
+        let columns = body.before.columns().map(|column| (column, Accessor::new(schema, column)));
+        return append_values(&current.row, columns, result);
+    }
+    false
+}
+
+/// Whether a body returns only a list of columns without repetitions, so that its result is bounded by the size of the row.
+#[inline]
+pub(crate) fn lists_distinct_columns(schema: &Schema, body: &BodyRef<'_>) -> bool {
+    matches!(body.before, Projection::Columns(_))
+        && !body.version
+        && body.before.columns().is_sorted_by(|a, b| a < b)
+        && body.before.columns().all(|column| usize::from(column) < schema.columns.len())
+}
+
+/// Appends a result with these columns of a stored row. Returns false if it has appended nothing.
+#[inline]
+pub(crate) fn append_values(
+    row: &RowRef<'_>,
+    mut columns: impl Iterator<Item = (u16, Accessor)>,
+    out: &mut Vec<u8>,
+) -> bool {
+    let start = out.len();
+    let appended = ResultRef::encode_plain_values(out, |out| {
+        columns.try_for_each(|(column, accessor)| match accessor.encode(row, out) {
+            Some(()) => Ok(()),
+            None => row.value(column).map(|value| value.encode(out)),
+        })
+    });
+    appended.inspect_err(|_| out.truncate(start)).is_ok()
 }
 
 impl<'a> From<StoredRow<'a>> for RawRow<'a> {

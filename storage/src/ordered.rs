@@ -54,10 +54,15 @@ impl Keys {
         });
     }
 
+    #[inline]
     fn encode_stored(&self, row: &StoredRow<'_>, out: &mut Vec<u8>) {
         if self.index.columns.is_empty() {
             return out.extend_from_slice(row.key());
         }
+        self.encode_columns(row, out);
+    }
+
+    fn encode_columns(&self, row: &StoredRow<'_>, out: &mut Vec<u8>) {
         self.encode(row.schema_version(), row.key(), row.indexed(&mut Vec::new()).body(), out);
     }
 
@@ -135,6 +140,7 @@ impl OrderedIndex {
     }
 
     /// The key of a row that is stored.
+    #[inline]
     pub fn key(&self, entry: &Entry, arena: &Arena, out: &mut Vec<u8>) {
         self.keys.encode_stored(&arena.row(entry.row), out);
     }

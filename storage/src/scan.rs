@@ -122,6 +122,14 @@ impl<'a, 'o> Taken<'a, 'o> {
         self.visited += 1;
     }
 
+    /// Likewise, unless the step is full. Returns whether it did.
+    #[inline]
+    pub(crate) fn try_pass(&mut self) -> bool {
+        let has_room = !self.is_full();
+        self.visited += u32::from(has_room);
+        has_room
+    }
+
     /// Looks at a row. What `before` appends comes before its result, if it is given out by itself.
     ///
     /// # Errors
@@ -139,7 +147,7 @@ impl<'a, 'o> Taken<'a, 'o> {
         if !current.is_live(now) {
             return Ok(());
         }
-        if std::mem::replace(&mut self.has_looked, true) && self.compiled.is_none() {
+        if self.compiled.is_none() && std::mem::replace(&mut self.has_looked, true) {
             self.compiled = Some(Compiled::new(current.row.schema(), &self.body));
         }
         let compiled = self.compiled.as_ref();

@@ -806,6 +806,13 @@ impl Store {
         found
     }
 
+    /// Whether any row has an expiry time.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_expiring_rows(&self) -> bool {
+        self.expiring > 0
+    }
+
     /// Some rows of a table in a partition, from a tag on, and where to go on. Those of one tag come together, so there may be some more.
     pub fn rows_from(
         &self,

@@ -441,15 +441,9 @@ impl Results {
         Results { bytes: Vec::new(), slots: vec![Slot::Missing; operations] }
     }
 
-    /// These results, in their order.
-    pub(crate) fn of<'r>(results: impl ExactSizeIterator<Item = &'r [u8]> + Clone) -> Results {
-        let mut bytes = Vec::with_capacity(results.clone().map(<[u8]>::len).sum());
-        let append = |result: &[u8]| {
-            bytes.extend_from_slice(result);
-            Slot::Done { start: bytes.len() - result.len(), length: result.len() }
-        };
-        let slots = results.map(append).collect();
-        Results { bytes, slots }
+    /// No results yet, and room for so many, of so many bytes in all.
+    pub(crate) fn with_capacity(results: usize, bytes: usize) -> Results {
+        Results { bytes: Vec::with_capacity(bytes), slots: Vec::with_capacity(results) }
     }
 
     /// This failure, of so many operations.
@@ -482,9 +476,10 @@ impl Results {
     }
 
     /// Appends a result behind the last one.
+    #[inline]
     pub fn push(&mut self, result: &[u8]) {
-        self.slots.push(Slot::Missing);
-        self.set(self.slots.len() - 1, result);
+        self.slots.push(Slot::Done { start: self.bytes.len(), length: result.len() });
+        self.bytes.extend_from_slice(result);
     }
 
     /// The results of all operations but the first `count`.

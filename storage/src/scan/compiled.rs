@@ -8,11 +8,13 @@ use std::borrow::Cow;
 use twofold_proto::{
     collation::Collator,
     filter::{Comparison, Condition, Filter},
-    operation::{BodyRef, Projection, Refusal, ResultRef},
+    operation::BodyRef,
     row::{Accessor, RowRef},
     schema::{ColumnType, Schema},
     value::ValueRef,
 };
+
+use crate::evaluate::{append_values, lists_distinct_columns};
 
 /// Longer filters are left to the evaluator, so that a step's memory stays small.
 const TESTS_MAX: usize = 16;
@@ -40,11 +42,7 @@ impl<'a> Compiled<'a> {
     pub fn new(schema: &Schema, body: &BodyRef<'a>) -> Compiled<'a> {
         let mut tests = Vec::new();
         let tests = add_tests(schema, body.conditions, 1, &mut tests).map(|()| tests);
-        // Without repetitions, a result is bounded by the size of its row.
-        let is_plain = matches!(body.before, Projection::Columns(_))
-            && !body.version
-            && body.before.columns().is_sorted_by(|a, b| a < b)
-            && body.before.columns().all(|column| usize::from(column) < schema.columns.len());
+        let is_plain = lists_distinct_columns(schema, body);
         let columns =
             || body.before.columns().map(|column| (column, Accessor::new(schema, column))).collect();
         Compiled { tests, columns: is_plain.then(columns) }
@@ -53,7 +51,12 @@ impl<'a> Compiled<'a> {
     /// Whether the filter holds, if that is simple to decide.
     #[inline]
     pub fn holds(&self, row: &RowRef<'_>) -> Option<bool> {
-        for Test { column, comparison, operand } in self.tests.as_ref()? {
+        let tests = self.tests.as_ref()?;
+        if tests.is_empty() { Some(true) } else { Compiled::all_hold(tests, row) }
+    }
+
+    fn all_hold(tests: &[Test<'_>], row: &RowRef<'_>) -> Option<bool> {
+        for Test { column, comparison, operand } in tests {
             let order = match operand {
                 Operand::Signed(value) => column.integer(row)?.cmp(value),
                 Operand::Unsigned(value) => (column.integer(row)? as u64).cmp(value),
@@ -71,16 +74,7 @@ impl<'a> Compiled<'a> {
     /// Appends a row's result. Returns false if it has appended nothing.
     #[inline]
     pub fn append(&self, row: &RowRef<'_>, out: &mut Vec<u8>) -> bool {
-        let (Some(columns), start) = (&self.columns, out.len()) else { return false };
-        let appended = ResultRef::encode_plain_values(out, |out| {
-            for (column, accessor) in columns {
-                if accessor.encode(row, out).is_none() {
-                    row.value(*column)?.encode(out);
-                }
-            }
-            Ok::<_, Refusal>(())
-        });
-        appended.inspect_err(|_| out.truncate(start)).is_ok()
+        self.columns.as_ref().is_some_and(|columns| append_values(row, columns.iter().copied(), out))
     }
 }
 
@@ -113,8 +107,10 @@ mod tests {
     use proptest::{prelude::*, sample::select};
     use twofold_proto::{
         collation::Collation,
-        evaluate::{CurrentRow, RawRow, append_scanned, holds},
+        evaluate::{CurrentRow, RawRow, append_scanned, evaluate, holds},
         filter::FilterBuilder,
+        operation::{LockMode, OperationKind, OperationRef, Projection},
+        placement::KeyHash,
         row::encode_row,
         schema::{Column, Table},
         time::ClusterTime,
@@ -181,6 +177,16 @@ mod tests {
             let (mut direct, mut expected) = (Vec::new(), Vec::new());
             prop_assert!(compiled.append(&current.row, &mut direct));
             append_scanned(&current, 2, &program, &mut expected).unwrap();
+            prop_assert_eq!(direct, expected);
+
+            let (mut direct, mut expected, mut encoded) = (Vec::new(), Vec::new(), Vec::new());
+            program.encode(&mut encoded);
+            let (kind, lock, hash) = (OperationKind::Read, LockMode::None, KeyHash::of(&key));
+            let read = OperationRef { kind, lock, table: schema.id, schema_version: 2, hash, key: &key, body: &encoded };
+            prop_assert_eq!(crate::evaluate::append_columns(&read, &current, &mut direct), conditions.is_empty());
+            if conditions.is_empty() {
+                evaluate(&schema, &read, Some(&current), ClusterTime(0), &mut Vec::new(), &mut expected).unwrap();
+            }
             prop_assert_eq!(direct, expected);
         }
     }

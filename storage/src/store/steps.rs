@@ -14,6 +14,7 @@ use twofold_proto::{
 use super::{RangeStep, ScanStep, Store};
 use crate::{
     arena::StoredRow,
+    ordered::Entry,
     scan::Taken,
     versions::{AsOf, OldEntry, fragment_position},
 };
@@ -118,7 +119,9 @@ impl Store {
         let mut taken = Taken::new(program, schema_version, limit, out)?;
         let (mut entries, mut key) = (index.entries(range, as_of, &self.arena), Vec::new());
         loop {
-            let entry = if descending { entries.next_back() } else { entries.next() };
+            // Backup rows are passed in the iterator's own loop, unless old versions may lie between them.
+            let stops = |entry: &&Entry| serves(entry.partition) || as_of.has_versions() || !taken.try_pass();
+            let entry = if descending { entries.rfind(stops) } else { entries.find(stops) };
             if let Some(entry) = entry.filter(|_| as_of.has_versions()) {
                 key.clear();
                 index.key(entry, &self.arena, &mut key);

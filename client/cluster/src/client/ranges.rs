@@ -7,7 +7,10 @@
 //! Groups (`twofold_proto::aggregate`) have no place in that order, and nothing can be taken from them again. So they are answered when all
 //! workers have told of the same entries: who has gone further than another is asked again, for less.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BinaryHeap, binary_heap::PeekMut},
+};
 
 use twofold_proto::{
     collation::bytes_prefix,
@@ -361,27 +364,27 @@ fn merge(step: &RangeStep, pieces: &[Piece]) -> Answer {
     };
     let certain =
         |entry: &[u8]| from.is_none_or(|from| entry >= &from[..]) && to.is_none_or(|to| entry < &to[..]);
-    // Each row has the prefix of its entry, which decides most comparisons, its entry and its result.
-    let mut rows: Vec<(u64, &[u8], &[u8])> =
-        Vec::with_capacity(pieces.iter().map(|piece| piece.count as usize).sum());
-    for piece in pieces {
-        let mut reader = Reader::new(&piece.rows, "rows");
-        while let (Ok(entry), Ok(row)) = (reader.block(), reader.block()) {
-            if !certain(entry) {
-                break;
-            }
-            rows.push((bytes_prefix(entry), entry, row));
+    let most = if step.rows == 0 { usize::MAX } else { step.rows as usize };
+    let (count, bytes) = pieces
+        .iter()
+        .fold((0, 0), |(count, bytes), piece| (count + piece.count as usize, bytes + piece.rows.len()));
+    let mut rows = Results::with_capacity(count.min(most), bytes / count.max(1) * count.min(most));
+    let heads = pieces.iter().filter_map(|piece| Head::of(&piece.rows, step.descending));
+    let (mut heads, mut last, mut beyond) = (BinaryHeap::from_iter(heads), &[][..], false);
+    while let Some(mut head) = heads.peek_mut().filter(|head| certain(head.entry)) {
+        beyond = rows.len() == most;
+        if beyond {
+            break;
+        }
+        rows.push(head.row);
+        last = head.entry;
+        match Head::of(head.rest, step.descending) {
+            Some(next) => *head = next,
+            None => drop(PeekMut::pop(head)),
         }
     }
-    // Each worker's are in order: the sort only merges.
-    match step.descending {
-        true => rows.sort_by_key(|&(prefix, entry, _)| Reverse((prefix, entry))),
-        false => rows.sort_by_key(|&(prefix, entry, _)| (prefix, entry)),
-    }
-    let beyond = step.rows != 0 && rows.len() > step.rows as usize;
     let rest = if beyond {
-        rows.truncate(step.rows as usize);
-        rows.last().map(|(_, entry, _)| step.range.after(entry, step.descending))
+        Some(step.range.after(last, step.descending))
     } else {
         let EntryRange { from: first, to: last } = &step.range;
         match (from, to) {
@@ -391,5 +394,44 @@ fn merge(step: &RangeStep, pieces: &[Piece]) -> Answer {
             }
         }
     };
-    Answer::Range { rest, rows: Results::of(rows.iter().map(|(_, _, row)| *row)) }
+    Answer::Range { rest, rows }
+}
+
+/// The next row of a piece. The greatest one comes first in the scan.
+#[derive(PartialEq, Eq)]
+struct Head<'p> {
+    /// Derived from the entry's first bytes, which decide most comparisons.
+    priority: u64,
+    entry: &'p [u8],
+    row: &'p [u8],
+    /// The piece's further rows.
+    rest: &'p [u8],
+    descending: bool,
+}
+
+impl<'p> Head<'p> {
+    #[inline]
+    fn of(rows: &'p [u8], descending: bool) -> Option<Head<'p>> {
+        let mut reader = Reader::new(rows, "rows");
+        let (entry, row) = (reader.block().ok()?, reader.block().ok()?);
+        let priority = if descending { bytes_prefix(entry) } else { !bytes_prefix(entry) };
+        Some(Head { priority, entry, row, rest: reader.rest(), descending })
+    }
+}
+
+impl Ord for Head<'_> {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.priority.cmp(&other.priority).then_with(|| match self.descending {
+            true => self.entry.cmp(other.entry),
+            false => other.entry.cmp(self.entry),
+        })
+    }
+}
+
+impl PartialOrd for Head<'_> {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }

@@ -7,11 +7,12 @@ use twofold_proto::{
     metadata_lock::Binding,
     operation::{LockMode, OperationKind, OperationRef},
     schema::Schema,
+    time::ClusterTime,
     wire::{Malformed, Reader, Writer},
 };
 use twofold_redis::operation::is_command;
 use twofold_storage::{
-    evaluate::{CurrentRow, append_whole_row, evaluate},
+    evaluate::{CurrentRow, append_columns, append_whole_row, evaluate},
     fragment::row_tag,
     lock::LockKey,
     store::Place,
@@ -117,10 +118,25 @@ impl Worker {
         let (time, scratch) = (self.cx.time, &mut self.cx.scratch);
         link.send(Kind::OperationConf as u8, 0, |out| {
             out.put_u32(request);
-            if !current.as_ref().is_some_and(|current| append_whole_row(operation, current, out)) {
-                // A refusal is in the result.
-                let _ = evaluate(schema, operation, current.as_ref(), time, scratch, out);
-            }
+            append_read(schema, operation, current.as_ref(), time, scratch, out);
         });
+    }
+}
+
+/// Appends the result of a read of a stored row.
+#[inline]
+pub(super) fn append_read(
+    schema: &Schema,
+    operation: &OperationRef<'_>,
+    current: Option<&CurrentRow<'_>>,
+    time: ClusterTime,
+    scratch: &mut Vec<u8>,
+    out: &mut Vec<u8>,
+) {
+    if !current
+        .is_some_and(|row| append_whole_row(operation, row, out) || append_columns(operation, row, out))
+    {
+        // A refusal is in the result.
+        let _ = evaluate(schema, operation, current, time, scratch, out);
     }
 }

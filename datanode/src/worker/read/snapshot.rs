@@ -23,7 +23,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 use twofold_storage::{
-    evaluate::{CurrentRow, evaluate},
+    evaluate::CurrentRow,
     fragment::row_tag,
     store::Store,
     versions::{AsOf, PinId},
@@ -584,8 +584,7 @@ impl Worker {
         if let Some(link) = self.cx.links.get_mut(client) {
             link.send(Kind::OperationConf as u8, 0, |out| {
                 out.put_u32(number);
-                // A refusal is in the result.
-                let _ = evaluate(&schema, operation, row.as_ref(), moment.time, scratch, out);
+                super::key::append_read(&schema, operation, row.as_ref(), moment.time, scratch, out);
             });
         }
         Ok(())

@@ -26,7 +26,10 @@ pub(in crate::worker) struct Purge {
 impl Worker {
     /// Frees some expired rows, by ordinary transactions.
     pub(super) fn purge_expired(&mut self) {
-        if !self.cx.has_lease() || self.redo.check_writes(&mut self.cx).is_err() {
+        if !self.cx.store.has_expiring_rows()
+            || !self.cx.has_lease()
+            || self.redo.check_writes(&mut self.cx).is_err()
+        {
             return;
         }
         let (mut others, mut wanted) = (LOOKED_AT_ROWS, PURGED_ROWS);
