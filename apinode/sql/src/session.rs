@@ -573,10 +573,22 @@ impl Session {
     /// See [`BindScope`].
     #[doc(hidden)]
     pub fn bind_scope(&self) -> BindScope {
-        (
-            self.plan_scope(),
-            BindSettings { strength: self.collator().strength(), duty: self.duty, functions: self.functions },
-        )
+        (self.plan_scope(), self.bind_settings())
+    }
+
+    fn bind_settings(&self) -> BindSettings {
+        BindSettings { strength: self.collator().strength(), duty: self.duty, functions: self.functions }
+    }
+
+    /// Whether this equals [`Session::bind_scope`], which allocates.
+    pub(crate) fn has_bind_scope(&self, scope: &BindScope) -> bool {
+        if self.locale.is_some() {
+            return *scope == self.bind_scope();
+        }
+        let (((database, collation, grants), time_zone, sql_mode, names), settings) = scope;
+        (database, grants, time_zone, names)
+            == (&self.database, &self.identity.grants, &self.time_zone, &self.temporary_tables)
+            && (*collation, *sql_mode, *settings) == (self.collation(), self.sql_mode, self.bind_settings())
     }
 
     /// The time that `SET timestamp` has given all statements, in microseconds since 1970.

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::{net::TcpStream, time};
 use twofold_apinode::sql::{
-    exec::Pending,
+    exec::{Pending, StoredRow},
     runner::{Counter, Cursor, Writer},
     value::Datum,
     wire::{
@@ -122,6 +122,14 @@ impl Writer for PacketWriter<'_> {
             false => put_text_row(self.packets, columns, row),
         }
         self.packets.output().len() >= WRITE_BYTES
+    }
+
+    fn stored_row(&mut self, columns: &[ResultColumn], row: &StoredRow<'_>) -> Option<bool> {
+        if self.cursor.is_some() {
+            return None;
+        }
+        row.put(self.packets, columns, self.binary)?;
+        Some(self.packets.output().len() >= WRITE_BYTES)
     }
 
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {

@@ -423,6 +423,12 @@ pub trait ResultWriter {
     /// Adds a row. Returns whether [`ResultWriter::send`] must be called before the next.
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
 
+    /// Like `row`, without converting the values first. `None` if the writer needs them converted.
+    #[doc(hidden)]
+    fn stored_row(&mut self, _columns: &[ResultColumn], _row: &super::StoredRow<'_>) -> Option<bool> {
+        None
+    }
+
     /// Takes back the result. Returns false if it cannot.
     #[doc(hidden)]
     fn rewind(&mut self) -> bool {

@@ -161,6 +161,7 @@ fn sorting_plan(scan: &Scan, order: &[Order], [columns, returned]: [&[u16]; 2], 
 async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>) -> Result<Spool, Halt> {
     let mut inner = Env {
         short_range: Default::default(),
+        known_index: None,
         context: env.context.within(env.context.given.clone())?,
         backend: &mut *env.backend,
         previous: BTreeMap::new(),

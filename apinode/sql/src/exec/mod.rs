@@ -52,6 +52,7 @@ mod sort;
 mod spill;
 mod statement;
 mod stored_call;
+mod stored_row;
 mod subquery_chain;
 mod trace;
 mod transaction;
@@ -94,12 +95,13 @@ use crate::{
     error::SqlError,
     expression::Context,
     plan::{
+        exact_range::KnownIndex,
         query::Footprint,
         tree::{Node, Plan},
     },
 };
 #[doc(hidden)]
-pub use statement::Origin;
+pub use {statement::Origin, stored_row::StoredRow};
 
 /// The rows at which an operator passes a batch on.
 const BATCH_ROWS: usize = 1024;
@@ -180,6 +182,8 @@ struct Env<'e> {
     /// Set while an UPDATE or DELETE lets its scan write the rows that it finds.
     range_write: Option<Box<range_write::RangeWrite<'e>>>,
     short_range: short_range::Shortcut<'e>,
+    /// Set while a query with one scan may take shortcuts.
+    known_index: Option<&'e KnownIndex>,
     extras: crate::bind::Extras,
     collators: &'e crate::plan::query::Collators,
 }

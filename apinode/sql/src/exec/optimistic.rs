@@ -126,6 +126,15 @@ impl<'w> Withheld<'w> {
     fn open_attempt(&self) -> Option<&'w Attempt> {
         self.attempt.filter(|attempt| attempt.opened_at.get().is_some())
     }
+
+    /// Whether to send after a row of so many bytes that has found the writer full.
+    fn must_send(&mut self, bytes: impl FnOnce() -> usize) -> bool {
+        if self.open_attempt().is_none() {
+            return true;
+        }
+        self.bytes += bytes();
+        self.bytes > WITHHELD_BYTES_MAX
+    }
 }
 
 impl ResultWriter for Withheld<'_> {
@@ -139,11 +148,11 @@ impl ResultWriter for Withheld<'_> {
 
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
         let is_full = self.writer.row(columns, row);
-        if !is_full || self.open_attempt().is_none() {
-            return is_full;
-        }
-        self.bytes += row.iter().map(Datum::bytes).sum::<usize>();
-        self.bytes > WITHHELD_BYTES_MAX
+        is_full && self.must_send(|| row.iter().map(Datum::bytes).sum())
+    }
+
+    fn stored_row(&mut self, columns: &[ResultColumn], row: &super::StoredRow<'_>) -> Option<bool> {
+        Some(self.writer.stored_row(columns, row)? && self.must_send(|| row.bytes()))
     }
 
     fn send(&mut self) -> Pending<'_, io::Result<()>> {

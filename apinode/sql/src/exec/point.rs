@@ -1,5 +1,7 @@
 //! Runs a SELECT of one row by its primary key, without opening operators.
 
+use std::borrow::Cow;
+
 use twofold_expr::batch::Batch;
 use twofold_proto::operation::LockMode;
 
@@ -9,10 +11,12 @@ use super::{
     read::decode,
     rows::{all_hold, evaluate_into, pick, window_of},
     statement::write_row,
+    stored_row::StoredRows,
 };
 use crate::{
     expression::Expr,
     plan::{
+        conditions::column,
         point::Point,
         tree::{ColumnId, Node, Plan, Scan},
     },
@@ -57,6 +61,19 @@ impl<'e> PointRead<'e> {
         let mark = (mode.lock == LockMode::Shared).then(|| env.lock_mark()).flatten();
         let keys = [key];
         let results = env.read_keys(&scan.table.schema, &keys, &scan.read, &mode).await?;
+        let stored = |exprs: &[(ColumnId, Expr)]| -> Option<Vec<usize>> {
+            exprs.iter().map(|(_, expr)| Some(scan.output[column(expr)?])).collect()
+        };
+        if is_exact
+            && !scan.returns_key()
+            && let Some(output) = projection
+                .map_or(Some(Cow::Borrowed(&scan.output[..])), |exprs| stored(exprs).map(Cow::Owned))
+        {
+            let rows = StoredRows::new(scan, &results)?;
+            if rows.len() > 0 {
+                return client.write_stored(&rows, 0..1, &output).await;
+            }
+        }
         let Client { writer, columns, .. } = client;
         let mut batch = Batch::with_capacity(scan.read.len(), 1);
         if !decode(&scan.table, [&scan.read, &scan.read], results.get(0)?, None, &mut batch)? {

@@ -31,6 +31,7 @@ use crate::{
         access::{Choice, choose},
         conditions::{contains, fold},
         estimate::{REQUEST, SHIP_ROW},
+        exact_range::KnownIndex,
         index_choice::workers_skip,
         push,
         range::{Ranges, columns_of, is_contradiction},
@@ -57,6 +58,8 @@ struct Way {
     is_lookup: bool,
     /// Whether a global index serves it.
     is_global: bool,
+    /// Whether the path has only rows that satisfy the filter.
+    is_exact: bool,
     /// The columns that the path restricts.
     columns: usize,
     key_filters: Vec<KeyFilter>,
@@ -91,7 +94,9 @@ pub(super) fn open<'e>(
     let merges = has_written && wants_order && demand.rows.is_some() && !may_walk;
     let own = merges.then(|| OwnRows::for_scan(scan, env)).flatten();
     let can_sort = wants_order && (!has_written || own.is_some() || may_walk);
-    let mut way = find_way(scan, env, &demand, can_query, can_sort, locks)?;
+    let is_plain_read = !locks && !locks_ranges && !has_written && demand.keys.is_empty();
+    let known_index = env.known_index.filter(|_| is_plain_read);
+    let mut way = find_way(scan, env, &demand, (can_query, can_sort, locks), known_index)?;
     if !scan.table.schema.search_indexes().is_empty() {
         way.prefer_search(scan, &env.context)?;
     }
@@ -123,6 +128,7 @@ pub(super) fn open<'e>(
     let mut conditions = FilterBuilder::new();
     let pushed = match way.path {
         Path::Keys(_) | Path::Unique(_) => Pushed::Nothing,
+        _ if way.is_exact => Pushed::All,
         _ => push(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)?,
     };
     let is_query = can_query
@@ -167,7 +173,7 @@ pub(super) fn open<'e>(
     if is_query {
         return Ok(query(plan, scan, way, &demand, env));
     }
-    let Way { path, sorted, key_filters, is_lookup, is_global, columns, search } = way;
+    let Way { path, sorted, key_filters, is_lookup, is_global, columns, search, .. } = way;
     let own =
         match has_written && search.is_none() && !sorted && !locks && walked.is_none() && !scan.returns_key()
         {
@@ -297,13 +303,15 @@ fn find_way(
     scan: &Scan,
     env: &Env<'_>,
     demand: &Demand,
-    can_query: bool,
-    can_sort: bool,
-    locks: bool,
+    (can_query, can_sort, locks): (bool, bool, bool),
+    known_index: Option<&KnownIndex>,
 ) -> Result<Way, SqlError> {
     let (table, filter, context) = (&scan.table, scan.filter.as_ref(), &env.context);
     let choice =
         Choice { ignored: &scan.hints.ignored, preference: scan.preference, batches_ranges: can_query };
+    if let Some(found) = known_index.and_then(|known| known.range(scan, choice, context)) {
+        return Ok(Way { is_exact: true, ..Way::of_ranges(found, env) });
+    }
     let no_wish = Wish::default();
     let mut access = choose(table, filter, if can_sort { &scan.wish } else { &no_wish }, choice, context)?;
     if let Access::Ranges(ranges) = &mut access
@@ -335,7 +343,6 @@ fn find_way(
             access = all;
         }
     }
-    let partitions = env.backend.cluster().partitions;
     let mut way = match access {
         Access::Keys(keys) => Way::of(Path::Keys(keys), table.schema.primary_key.len()),
         Access::Unique(unique) => {
@@ -344,10 +351,8 @@ fn find_way(
         }
         Access::Scan => Way::of(Path::Table, 0),
         Access::Ranges(found) => {
-            let partition = found.hash.map(|hash| hash.partition(partitions));
-            let ranges = found.ranges.into_iter().map(|range| (range, partition)).collect();
-            let path = Path::Ranges { index: found.index, ranges, descending: found.descending };
-            Way { sorted: found.ordered, ..Way::of(path, found.columns) }
+            let is_exact = known_index.is_some_and(|known| known.learn(scan, &found, choice, context));
+            Way { is_exact, ..Way::of_ranges(found, env) }
         }
     };
     if demand.keys.is_empty() {
@@ -393,10 +398,18 @@ impl Way {
             sorted: false,
             is_lookup: false,
             is_global: false,
+            is_exact: false,
             columns,
             key_filters: Vec::new(),
             search: None,
         }
+    }
+
+    fn of_ranges(found: Ranges, env: &Env<'_>) -> Way {
+        let partition = found.hash.map(|hash| hash.partition(env.backend.cluster().partitions));
+        let ranges = found.ranges.into_iter().map(|range| (range, partition)).collect();
+        let path = Path::Ranges { index: found.index, ranges, descending: found.descending };
+        Way { sorted: found.ordered, ..Way::of(path, found.columns) }
     }
 
     /// Changes to a search index, unless the way reads only a few rows.
@@ -473,7 +486,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
     };
     let (mut residual, version) = (Vec::new(), env.backend.cluster().version);
     let is_utc = context.time_zone.is_utc();
-    for condition in &scan.conditions {
+    for condition in scan.conditions.iter().filter(|_| !way.is_exact) {
         match for_workers(condition, context) {
             folded
                 if is_pushable_at(&folded, version)

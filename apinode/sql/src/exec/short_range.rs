@@ -12,12 +12,13 @@ use twofold_expr::{
 };
 use twofold_proto::{
     collation::{Collator, bytes_prefix},
-    value::ValueRef,
+    error::Error,
+    value::{RawValue, ValueRef},
 };
 
 use super::{
-    Backend, Client, Env, Flow, client::StoredRows, read::Reader, rows::window_of, scan::may_read_parts,
-    sort::RUN_ROWS,
+    Backend, Client, Env, Flow, read::Reader, rows::window_of, scan::may_read_parts, sort::RUN_ROWS,
+    stored_row::StoredRows,
 };
 use crate::{
     expression::{Context, Expr},
@@ -149,16 +150,19 @@ impl Key {
 
     /// A number that orders the values of the key's column, unless it is the same for both.
     #[inline]
-    fn prefix(&self, value: &ValueRef<'_>, scratch: &mut Vec<u8>) -> u64 {
+    fn prefix(&self, value: RawValue<'_>, scratch: &mut Vec<u8>) -> Result<u64, Error> {
         let ascending = match value {
-            ValueRef::Int(value) => *value as u64 ^ 1 << 63,
-            ValueRef::UInt(value) => *value,
-            ValueRef::Text(text) => self.collator.sort_key_prefix(text, scratch),
-            // A long DECIMAL is stored as bytes that have its order.
-            ValueRef::Binary(bytes) => bytes_prefix(bytes),
-            ValueRef::Null | ValueRef::Bool(_) | ValueRef::Float(_) => 0,
+            RawValue::Text(text) if let Some(prefix) = self.collator.quick_prefix(text) => prefix,
+            other => match other.validate()? {
+                ValueRef::Int(value) => value as u64 ^ 1 << 63,
+                ValueRef::UInt(value) => value,
+                ValueRef::Text(text) => self.collator.sort_key_prefix(&text, scratch),
+                // A long DECIMAL is stored as bytes that have its order.
+                ValueRef::Binary(bytes) => bytes_prefix(&bytes),
+                ValueRef::Null | ValueRef::Bool(_) | ValueRef::Float(_) => 0,
+            },
         };
-        if self.descending { !ascending } else { ascending }
+        Ok(if self.descending { !ascending } else { ascending })
     }
 }
 
@@ -170,11 +174,11 @@ impl ShortRange<'_> {
         for stage in &self.stages {
             let places = match stage {
                 Stage::Distinct(keys) => {
-                    let mut firsts = sort(&rows, &chosen, keys, true);
+                    let mut firsts = sort(&rows, &chosen, keys, true)?;
                     firsts.sort_unstable();
                     firsts
                 }
-                Stage::Sort { keys, is_distinct } => sort(&rows, &chosen, keys, *is_distinct),
+                Stage::Sort { keys, is_distinct } => sort(&rows, &chosen, keys, *is_distinct)?,
                 Stage::Limit { skip, last } => {
                     backend.note_skipped(chosen.len().min(*skip) as u64);
                     (*skip..chosen.len().min(*last)).collect()
@@ -188,11 +192,17 @@ impl ShortRange<'_> {
 
 /// The positions in `chosen` in a stable order by `keys`; if `is_distinct`, only the first of each key. Whole sort keys are built
 /// only for rows whose first keys have equal prefixes.
-fn sort(rows: &StoredRows<'_>, chosen: &[usize], keys: &[Key], is_distinct: bool) -> Vec<usize> {
-    let mut scratch = Vec::new();
-    let mut prefix =
-        |row: usize| keys.first().map_or(0, |key| key.prefix(rows.value(row, key.at), &mut scratch));
-    let mut entries: Vec<(u64, usize)> = chosen.iter().map(|row| prefix(*row)).zip(0..).collect();
+fn sort(
+    rows: &StoredRows<'_>,
+    chosen: &[usize],
+    keys: &[Key],
+    is_distinct: bool,
+) -> Result<Vec<usize>, Error> {
+    let (mut scratch, mut entries) = (Vec::new(), Vec::with_capacity(chosen.len()));
+    for (place, row) in chosen.iter().enumerate() {
+        let prefix = keys.first().map(|key| key.prefix(rows.value(*row, key.at), &mut scratch));
+        entries.push((prefix.transpose()?.unwrap_or(0), place));
+    }
     entries.sort_by_key(|(prefix, _)| *prefix);
     let order = Vec::from_iter(
         keys.iter().zip(0..).map(|(key, column)| SortKey { column, descending: key.descending }),
@@ -205,10 +215,10 @@ fn sort(rows: &StoredRows<'_>, chosen: &[usize], keys: &[Key], is_distinct: bool
         }
         let mut whole = Batch::with_capacity(keys.len(), run.len());
         for (_, place) in run {
-            whole.push(keys.iter().map(|key| match rows.value(chosen[*place], key.at) {
-                ValueRef::Text(text) => Datum::Binary(key.collator.sort_key(text)),
+            whole.try_push(keys.iter().map(|key| match rows.value(chosen[*place], key.at).validate()? {
+                ValueRef::Text(text) => Ok(Datum::Binary(key.collator.sort_key(&text))),
                 _ => rows.datum(chosen[*place], key.at),
-            }));
+            }))?;
         }
         let compare = |a: &usize, b: &usize| compare_rows(whole.row(*a), whole.row(*b), &order);
         let mut tied: Vec<usize> = (0..run.len()).collect();
@@ -218,5 +228,5 @@ fn sort(rows: &StoredRows<'_>, chosen: &[usize], keys: &[Key], is_distinct: bool
         }
         places.extend(tied.into_iter().map(|index| run[index].1));
     }
-    places
+    Ok(places)
 }

@@ -28,7 +28,7 @@ use crate::{
     counter::Counter,
     error::{SqlError, codes},
     expression::{Context, GivenValue},
-    plan::{optimize::Facts, query::Query, tree::Subquery},
+    plan::{exact_range::KnownIndex, optimize::Facts, query::Query, tree::Subquery},
     sql_mode::SqlMode,
     types::SqlType,
     value::Datum,
@@ -57,6 +57,7 @@ pub struct Compiled {
     pub extras: crate::bind::Extras,
     origin: Option<Origin>,
     backoff: Backoff,
+    known_index: KnownIndex,
     /// Whether its placeholders stand for the literals of a text, which expects a plan that suits their values.
     pub(crate) replaces_literals: Cell<bool>,
     /// The time of `NOW()`, in a statement that is bound for one execution. Defaults and triggers must use it too.
@@ -112,6 +113,7 @@ impl From<Statement> for Compiled {
             extras: Default::default(),
             origin: None,
             backoff: Backoff::default(),
+            known_index: KnownIndex::default(),
             replaces_literals: Cell::new(false),
             bound_at: None,
         }
@@ -214,6 +216,7 @@ pub async fn execute(
             attempt: attempt.as_ref(),
             range_write: None,
             short_range: Shortcut::None,
+            known_index: None,
             extras: compiled.extras.clone(),
             collators: &query.collators,
         };
@@ -343,7 +346,7 @@ async fn plan(
 }
 
 async fn run<'e>(
-    compiled: &Compiled,
+    compiled: &'e Compiled,
     statement: &'e Statement,
     query: &'e Query,
     execution: Execution,
@@ -368,7 +371,9 @@ async fn run<'e>(
                 (&computed, None)
             };
             let limit = execution.select_limit.filter(|_| select.limit.is_none());
-            send_rows(query, limit, env, Client { writer, columns, cache }).await.map(|()| None)
+            send_rows((query, &compiled.known_index), limit, env, Client { writer, columns, cache })
+                .await
+                .map(|()| None)
         }
         Statement::Insert(bound) => Box::pin(insert::insert(bound, query, execution, env)).await.map(Some),
         _ => Box::pin(write::change(statement, query, execution, env)).await.map(Some),
@@ -376,7 +381,7 @@ async fn run<'e>(
 }
 
 async fn send_rows<'e>(
-    query: &'e Query,
+    (query, known_index): (&'e Query, &'e KnownIndex),
     limit: Option<u64>,
     env: &mut Env<'e>,
     mut client: Client<'_>,
@@ -388,6 +393,7 @@ async fn send_rows<'e>(
     {
         return read.run(env, client).await;
     }
+    env.known_index = Some(known_index).filter(|_| takes_shortcuts && query.is_single_scan);
     if takes_shortcuts && limit.is_none() {
         env.short_range = Shortcut::Possible(&query.root);
     }

@@ -15,6 +15,7 @@ mod deciding_values;
 mod derived;
 mod early_stop;
 pub(crate) mod estimate;
+pub(crate) mod exact_range;
 pub mod filter;
 mod first_match;
 pub(crate) mod index_choice;

@@ -41,7 +41,7 @@ impl Point {
             let Held::Value(value) = held(table, column, &datum) else { return None };
             values.push(value);
         }
-        let mut key = Vec::new();
+        let mut key = Vec::with_capacity(columns.len() * size_of::<u64>());
         encode_key(&table.schema, &values, &mut key).ok()?;
         Some(Point { key, is_exact })
     }
@@ -61,7 +61,7 @@ pub(crate) fn equated(condition: &Expr, column: usize, is_value: fn(&Expr) -> bo
 }
 
 /// Whether an expression is a literal, a placeholder or a variable of a stored program.
-fn is_value(expr: &Expr) -> bool {
+pub(super) fn is_value(expr: &Expr) -> bool {
     match expr {
         Expr::Constant(..) | Expr::Parameter(_) => true,
         Expr::Collated(inner, _) | Expr::Convert(inner, Conversion::Declare(_)) => is_value(inner.unmarked()),

@@ -4,7 +4,7 @@ use std::{io, pin::Pin};
 
 use super::Stop;
 use crate::{
-    exec::{Pending, ResultWriter},
+    exec::{Pending, ResultWriter, StoredRow},
     value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
@@ -22,6 +22,11 @@ pub trait Writer {
     }
     /// A row of it. Whether so much waits now that it is to be sent.
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
+    /// Like `row`, without converting the values first. `None` if the writer needs them converted.
+    #[doc(hidden)]
+    fn stored_row(&mut self, _columns: &[ResultColumn], _row: &StoredRow<'_>) -> Option<bool> {
+        None
+    }
     /// Sends what waits, once there is room for it.
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>>;
     /// Prepares for the result sets of a stored procedure, after each of which more follows. Returns `false` if the client cannot read that.
@@ -109,6 +114,10 @@ impl ResultWriter for Output<'_> {
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
         self.rows += 1;
         self.writer.row(columns, row)
+    }
+
+    fn stored_row(&mut self, columns: &[ResultColumn], row: &StoredRow<'_>) -> Option<bool> {
+        self.writer.stored_row(columns, row).inspect(|_| self.rows += 1)
     }
 
     fn send(&mut self) -> Pending<'_, io::Result<()>> {

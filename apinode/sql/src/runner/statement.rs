@@ -288,10 +288,9 @@ impl Runner {
         version: CatalogVersion,
         digest: &mut Option<Rc<Digest>>,
     ) -> Result<Rc<Compiled>, SqlError> {
-        let scope = self.session.bind_scope();
         match source {
             Source::Text(text) => {
-                if let Some(plan) = self.thread.plan((scope, false, text), version)
+                if let Some(plan) = self.thread.plan((self.session.bind_scope(), false, text), version)
                     && plan.types.hold_for(values)
                     && self.may_share(text, values)
                     && let Some(statement) = plan.statement
@@ -320,10 +319,9 @@ impl Runner {
             }
             Source::Prepared(prepared) => {
                 *digest = Some(prepared.digest.clone());
-                let known = prepared
-                    .bound
-                    .as_ref()
-                    .filter(|(of, at, types, _)| *of == scope && *at == version && types.hold_for(values));
+                let known = prepared.bound.as_ref().filter(|(of, at, types, _)| {
+                    self.session.has_bind_scope(of) && *at == version && types.hold_for(values)
+                });
                 if let Some((.., statement)) = known.filter(|_| self.may_share(&prepared.text, values)) {
                     return Ok(statement.clone());
                 }

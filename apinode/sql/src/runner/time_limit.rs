@@ -101,6 +101,10 @@ impl Writer for Watched<'_> {
         self.writer.row(columns, row)
     }
 
+    fn stored_row(&mut self, columns: &[ResultColumn], row: &crate::exec::StoredRow<'_>) -> Option<bool> {
+        self.writer.stored_row(columns, row)
+    }
+
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
         Box::pin(async {
             self.is_sending.set(true);

@@ -323,7 +323,7 @@ pub fn put_text_row(packets: &mut Packets, columns: &[ResultColumn], row: &[Datu
     });
 }
 
-fn put_text(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
+pub(crate) fn put_text(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
     let (sql_type, is_plain) = (column.sql_type, !column.details.format.zerofill);
     // A utf8mb3 client gets its own literals back as it sent them.
     let is_literal = charset == Charset::Utf8mb3 && column.details.collation.is_none();
@@ -364,23 +364,34 @@ pub fn put_binary_row(packets: &mut Packets, columns: &[ResultColumn], row: &[Da
 
 /// Appends the payload of such a row.
 pub fn binary_row(out: &mut Vec<u8>, columns: &[ResultColumn], row: &[Datum], charset: Charset) {
-    let nulls = out.len() + 1;
-    // The header, and the null bitmap, whose first two bits are unused.
-    out.extend_from_slice(&[0, 0]);
-    if columns.len() > 6 {
-        out.resize(nulls + (columns.len() + 2).div_ceil(8), 0);
-    }
+    let nulls = begin_binary_row(out, columns.len());
     for (index, (column, datum)) in columns.iter().zip(row).enumerate() {
         if datum.is_null() {
-            out[nulls + (index + 2) / 8] |= 1 << ((index + 2) % 8);
+            set_binary_null(out, nulls, index);
         } else {
             put_binary(out, column, datum, charset);
         }
     }
 }
 
+/// Appends the header and the null bitmap, whose first two bits are unused. Returns the offset of the bitmap.
+#[inline]
+pub(crate) fn begin_binary_row(out: &mut Vec<u8>, columns: usize) -> usize {
+    let nulls = out.len() + 1;
+    out.extend_from_slice(&[0, 0]);
+    if columns > 6 {
+        out.resize(nulls + (columns + 2).div_ceil(8), 0);
+    }
+    nulls
+}
+
+#[inline]
+pub(crate) fn set_binary_null(out: &mut [u8], nulls: usize, column: usize) {
+    out[nulls + (column + 2) / 8] |= 1 << ((column + 2) % 8);
+}
+
 /// What the column's type says, whatever the value is.
-fn put_binary(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
+pub(crate) fn put_binary(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
     let integer = || datum.to_i128().unwrap_or(0) as u64;
     match column.sql_type.kind() {
         Kind::Tiny => out.push(integer() as u8),
