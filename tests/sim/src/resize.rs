@@ -132,8 +132,11 @@ impl Resizer {
             return true;
         }
         let (config, groups) = (world.config().clone(), topology.groups.len());
+        // Without a management leader, the nodes of an earlier attempt are still up. Stopping their buddies would stop whole groups.
         let runs = |node: NodeId| {
-            world.data_place(node).is_some_and(|place| world.processes()[place].state == State::Running)
+            let stays =
+                |place: usize| world.processes()[place].state == State::Running && !world.is_to_end(place);
+            world.data_place(node).is_some_and(stays)
         };
         let is_whole = newest_view(world).up_members().filter(|member| runs(member.node)).count()
             == config.data_nodes.len();
