@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU16, Ordering},
+        atomic::{AtomicU16, AtomicU64, Ordering},
     },
 };
 
@@ -74,6 +74,7 @@ pub struct ClientOwner {
     clock: SharedClock,
     version: Arc<AtomicU16>,
     restart: Arc<AtomicU16>,
+    view: Arc<AtomicU64>,
     partitions: u16,
 }
 
@@ -135,6 +136,7 @@ impl Owner<Client> for ClientOwner {
     #[inline]
     fn stepped(&mut self, client: &mut Client) {
         self.restart.store(client.view().restart, Ordering::Relaxed);
+        self.view.store(client.view().number.0, Ordering::Relaxed);
         if let Some(catalog) = client.take_catalog() {
             self.publish_catalog(catalog);
         }
@@ -230,6 +232,7 @@ pub fn connect_evaluating(
         clock: handle.clock.clone(),
         version: handle.version.clone(),
         restart: handle.restart.clone(),
+        view: handle.view.clone(),
         partitions: config.partitions,
     };
     let driver = Driver::new(client, owner, mailbox, directory, metrics);

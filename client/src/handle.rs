@@ -24,7 +24,7 @@ pub use twofold_cluster_client::tables::{TOKEN_KEY_TABLE, Tables};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::{Epoch, TableSet},
+    ids::{Epoch, TableSet, ViewNumber},
     time::ClusterTime,
 };
 use twofold_runtime::{clock::Clock, panics};
@@ -83,6 +83,7 @@ pub struct Handle {
     pub(crate) clock: SharedClock,
     pub(crate) version: Arc<AtomicU16>,
     pub(crate) restart: Arc<AtomicU16>,
+    pub(crate) view: Arc<AtomicU64>,
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle has it.
     _snapshot: Option<Arc<Transaction>>,
@@ -108,6 +109,7 @@ impl Handle {
                 clock,
                 version,
                 restart: Arc::default(),
+                view: Arc::default(),
                 scope: None,
                 _snapshot: None,
             },
@@ -124,6 +126,12 @@ impl Handle {
     #[doc(hidden)]
     pub fn system_restart(&self) -> u16 {
         self.restart.load(Ordering::Relaxed)
+    }
+
+    /// The number of the latest membership view that the thread's client knows.
+    #[doc(hidden)]
+    pub fn view_number(&self) -> ViewNumber {
+        ViewNumber(self.view.load(Ordering::Relaxed))
     }
 
     /// Records the cluster version, for programs that drive the client themselves.

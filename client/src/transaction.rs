@@ -80,6 +80,9 @@ impl Transaction {
     /// Locks the rows that a scan goes through, and those that may come among them: until the transaction ends nobody else writes there, so
     /// that the scan, run after this, says what the transaction can rely on. It does not see what the transaction has written itself.
     ///
+    /// A failover can end the transaction while the scan runs, and the scan does not notice that. Its rows are therefore certain only
+    /// once the commit has succeeded.
+    ///
     /// # Errors
     /// As [`Transaction::run`]; or if the scan names columns or values that the table does not have.
     pub async fn lock(&mut self, scan: &Scan) -> Result<(), Error> {

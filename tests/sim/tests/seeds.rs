@@ -7,6 +7,7 @@
 )]
 
 mod availability;
+mod lost_locks;
 
 use std::{
     cell::RefCell,
@@ -108,6 +109,7 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::AskUnbuiltIndex, 2),
     (Mutation::WriteRangeUnlocked, 2),
     (Mutation::OptimisticPassesGates, 1),
+    (Mutation::SwapWithoutLock, 2),
 ];
 
 /// Rare paths: the fixed set has to take each of them.

@@ -76,7 +76,18 @@ impl Runner {
         };
         let (in_transaction, mut delays) = (self.transaction.is_open(), RETRY_DELAYS.into_iter());
         let result = loop {
-            let result = exec::execute(statement, execution, context, self, output).await;
+            let scans = self.transaction.scans();
+            let mut result = exec::execute(statement, execution, context, self, output).await;
+            // Wrong rows can also cause an error, such as that of a subquery with several rows.
+            if self.transaction.scans() != scans
+                && match &result {
+                    Err(Halt::Failed(error)) => error.failure.is_none(),
+                    result => result.is_ok(),
+                }
+                && let Err(failure) = Box::pin(self.transaction.confirm_scans(&self.handle)).await
+            {
+                result = Err(Halt::Failed(failure.into()));
+            }
             let is_repeatable =
                 matches!(&result, Err(Halt::Failed(error)) if self.can_repeat(error, in_transaction));
             let Some(delay) = delays.next().filter(|_| is_repeatable && output.rewind()) else {
@@ -253,6 +264,7 @@ impl Backend for Runner {
     }
 
     fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        self.transaction.note_scan(&self.handle);
         self.handle().query(query)
     }
 

@@ -16,7 +16,7 @@ use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::{NodeId, TableId},
+    ids::{NodeId, TableId, ViewNumber},
     mysql_replication::{LogPoint, LogStatus},
     time::{ClusterTime, Time},
 };
@@ -88,6 +88,12 @@ pub trait Cluster {
 
     /// The number of the latest system restart that the client knows of; 0 before the cluster's first start.
     fn system_restart(&self) -> u16;
+
+    /// The number of the latest membership view that the client knows. It is at least that of every reply so far.
+    #[doc(hidden)]
+    fn view_number(&self) -> ViewNumber {
+        ViewNumber::default()
+    }
 
     /// The time by which rows expire.
     fn cluster_time(&self) -> ClusterTime;

@@ -35,7 +35,7 @@ use twofold_expr::program::Program;
 use twofold_proto::{
     error::Error,
     format::ClusterVersion,
-    ids::{Epoch, NodeId, TableId},
+    ids::{Epoch, NodeId, TableId, ViewNumber},
     message::Catalog,
     message::{CatalogChange, Outcome, Status, TransactionState},
     random::Random,
@@ -87,6 +87,7 @@ pub struct Port {
     wall_clock: Cell<i64>,
     cluster_time: Cell<ClusterTime>,
     restart: Cell<u16>,
+    view: Cell<ViewNumber>,
     version: Cell<ClusterVersion>,
     tables: RefCell<Arc<Tables>>,
     catalog_waiters: RefCell<Vec<Waker>>,
@@ -121,6 +122,7 @@ impl Port {
             wall_clock: Cell::default(),
             cluster_time: Cell::default(),
             restart: Cell::default(),
+            view: Cell::default(),
             version: Cell::default(),
             tables: RefCell::new(Arc::new(
                 Tables::new(0, &Catalog::default(), partitions).expect("it is empty"),
@@ -147,6 +149,7 @@ impl Port {
     pub fn read_catalog(&self, process: &Process) {
         let Some(client) = process.client_machine() else { return };
         self.version.set(client.cluster_version());
+        self.view.set(client.view().number);
         let version =
             CatalogVersion { begun: client.view().number.begun(), number: client.catalog().version };
         if version > self.tables.borrow().version {
@@ -330,6 +333,10 @@ impl Cluster for Port {
 
     fn system_restart(&self) -> u16 {
         self.restart.get()
+    }
+
+    fn view_number(&self) -> ViewNumber {
+        self.view.get()
     }
 
     fn cluster_time(&self) -> ClusterTime {

@@ -8,7 +8,9 @@
 //! | `online_copy` | Replace a table by a copy that triggers keep up to date |
 //! | `teams` | Look rows up in a global index, which is dropped and built again |
 //! | `searches` | Compare full-text, multi-valued and vector searches with table scans |
+//! | [`console`] | Run the statements of a single test |
 
+pub mod console;
 mod host;
 mod node;
 mod online_copy;

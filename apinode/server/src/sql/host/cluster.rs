@@ -25,6 +25,7 @@ use twofold_proto::{
     error::Error,
     error::ErrorCode,
     format::ClusterVersion,
+    ids::ViewNumber,
     mysql_replication::{LogPoint, LogStatus},
     time::ClusterTime,
 };
@@ -129,6 +130,10 @@ impl Cluster for ThreadHost {
 
     fn system_restart(&self) -> u16 {
         self.handle.system_restart()
+    }
+
+    fn view_number(&self) -> ViewNumber {
+        self.handle.view_number()
     }
 
     fn cluster_time(&self) -> ClusterTime {

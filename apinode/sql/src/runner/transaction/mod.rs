@@ -26,6 +26,8 @@ pub(crate) struct TransactionState {
     lost_age: Option<u64>,
     /// The level that SET TRANSACTION chose for the running autocommit statement, which may roll back and begin again.
     pub statement_level: Option<Isolation>,
+    /// How many scans of the latest rows the session's transactions have begun. It wraps around.
+    scans: u32,
     /// See [`Runner::revisit_own_writes`](super::Runner::revisit_own_writes).
     #[cfg(feature = "mutations")]
     revisits_writes: bool,
@@ -98,8 +100,21 @@ impl TransactionState {
 
     /// Records that the open transaction, if any, begins a scan of the latest rows.
     pub fn note_scan(&mut self, handle: &super::handle::Handle) {
-        if let Some(open) = self.open.as_mut().filter(|open| open.scan_restart.is_none()) {
-            open.scan_restart = std::num::NonZero::new(handle.system_restart());
+        let Some(open) = &mut self.open else { return };
+        open.scan_restart = open.scan_restart.or(std::num::NonZero::new(handle.system_restart()));
+        self.scans = self.scans.wrapping_add(1);
+    }
+
+    /// A number that changes with each [`TransactionState::note_scan`] in a transaction.
+    pub fn scans(&self) -> u32 {
+        self.scans
+    }
+
+    /// See [`Open::confirm_scans`].
+    pub async fn confirm_scans(&mut self, handle: &Handle) -> Result<(), Failure> {
+        match &mut self.open {
+            Some(open) => open.confirm_scans(handle).await,
+            None => Ok(()),
         }
     }
 

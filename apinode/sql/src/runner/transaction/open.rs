@@ -8,7 +8,7 @@ use twofold_cluster_client::request::{
 use twofold_expr::program::routine::{Ending, Outcome};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::TableId,
+    ids::{TableId, ViewNumber},
     message::TransactionState,
     metadata_lock::MetadataRequest,
     operation::{LockMode, Operation},
@@ -76,6 +76,8 @@ pub(crate) struct Open {
     pub(super) scan_restart: Option<std::num::NonZeroU16>,
     /// When its last statement was answered.
     heard: Time,
+    /// When its last statement was sent, and the client's membership view then. See [`Open::confirm_scans`].
+    sent: (Time, ViewNumber),
     /// When its commit is answered.
     pub(super) durability: Durability,
     deadline: Option<Time>,
@@ -147,6 +149,7 @@ impl Open {
             snapshot_catalog: None,
             scan_restart: None,
             heard: handle.now(),
+            sent: (handle.now(), handle.view_number()),
             durability,
             deadline,
         }
@@ -471,6 +474,19 @@ impl Open {
         self.renew(handle).await
     }
 
+    /// Fails if it may have lost its locks or its uncommitted rows before the scans so far ended. Scans do not notice that.
+    ///
+    /// A worker announces a view before its replies. A transaction that a change of primary has ended therefore shows as a newer
+    /// view, and one that was idle as elapsed time. Only then is the coordinator asked.
+    pub async fn confirm_scans(&mut self, handle: &Handle) -> Result<(), Failure> {
+        let (time, view) = self.sent;
+        let is_recent = view == handle.view_number() && handle.elapsed(time) < STAY_EVERY;
+        if is_recent || !self.has_work || self.begin.is_some() || self.has_ended() {
+            return Ok(());
+        }
+        self.renew(handle).await
+    }
+
     /// Restarts its idle time, and fails if it has ended.
     pub async fn renew(&mut self, handle: &Handle) -> Result<(), Failure> {
         match self.send(handle, Operations::default(), End::Stay, None).await {
@@ -525,6 +541,7 @@ impl Open {
             end,
             options: handle.options(self.durability, self.deadline),
         };
+        self.sent = (handle.now(), handle.view_number());
         let answer = handle.submit(Request::Statement(statement)).await;
         self.heard = handle.now();
         match answer {
