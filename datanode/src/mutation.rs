@@ -201,6 +201,8 @@ pub enum Mutation {
     WriteRangeUnlocked,
     /// A read in an optimistic snapshot ignores the gates that stop readers.
     OptimisticPassesGates,
+    /// The children of a unique key are searched before its entry is locked.
+    SearchBeforeEntryLock,
 }
 
 impl Mutation {
@@ -303,5 +305,6 @@ impl Mutation {
         Mutation::CommitWithoutWitnesses,
         Mutation::WriteRangeUnlocked,
         Mutation::OptimisticPassesGates,
+        Mutation::SearchBeforeEntryLock,
     ];
 }

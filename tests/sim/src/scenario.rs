@@ -618,7 +618,10 @@ impl Scenario {
                 }
                 self.config.redo_bytes = 2 << 20;
             }
-            Mutation::SkipParentLock | Mutation::SearchPastWriters | Mutation::ForgetOwnChildren => {
+            Mutation::SkipParentLock
+            | Mutation::SearchPastWriters
+            | Mutation::ForgetOwnChildren
+            | Mutation::SearchBeforeEntryLock => {
                 self.mix = vec![(Mix::Families, 16)];
             }
             Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::SwapWithoutLock => {
@@ -734,7 +737,10 @@ impl Scenario {
             | Mutation::KeepHolders
             | Mutation::WriteRangePastPrepared
             | Mutation::WriteRangeUnlocked => Profile::Slow,
-            Mutation::SkipParentLock | Mutation::ForgetOwnChildren | Mutation::StampByClock => Profile::Calm,
+            Mutation::SkipParentLock
+            | Mutation::ForgetOwnChildren
+            | Mutation::SearchBeforeEntryLock
+            | Mutation::StampByClock => Profile::Calm,
             Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,
             Mutation::CopyUnapplied | Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks => {

@@ -8,6 +8,7 @@
 
 mod availability;
 mod lost_locks;
+mod rounds;
 
 use std::{
     cell::RefCell,
@@ -110,6 +111,8 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::WriteRangeUnlocked, 2),
     (Mutation::OptimisticPassesGates, 1),
     (Mutation::SwapWithoutLock, 2),
+    (Mutation::SearchPastWriters, 2),
+    (Mutation::SearchBeforeEntryLock, 5),
 ];
 
 /// Rare paths: the fixed set has to take each of them.

@@ -28,6 +28,8 @@ use crate::worker::{context::Context, participant::is_search, upkeep::Tables, wr
 /// What workers are asked to change at once, about: bytes, and entries or copies.
 const ROUND_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 const ROUND_OPERATIONS: usize = REQUEST_OPERATIONS_MAX;
+/// The most removals of entries that share a round with the searches of foreign keys.
+const JOINED_MAX: usize = 256;
 
 /// An entry that comes or goes, or a copy, which all other groups have: as [`EntryChange`] has it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -88,7 +90,7 @@ pub(super) struct Entries {
     pub fault: Option<IndexId>,
     /// The binding of the statement's operations, which the checks of foreign keys inherit.
     pub binding: Option<Binding>,
-    /// The work that foreign keys add. It starts when no entry is left to change.
+    /// The work that foreign keys add. It starts when no entry is left to change, or together with the last removals.
     pub foreign_keys: Option<Box<ForeignKeys>>,
 }
 
@@ -117,6 +119,19 @@ impl Entries {
         self.changes.values().any(|(count, _)| *count != 0)
     }
 
+    /// Whether that is only to remove a few index entries, which cannot be duplicates, while foreign keys have work too.
+    pub fn could_join_searches(&self) -> bool {
+        self.foreign_keys.is_some()
+            && self.changes.len() <= JOINED_MAX
+            && self.changes.iter().all(|(entry, &(times, _))| times == 0 || times < 0 && entry.version == 0)
+    }
+
+    /// Whether the operation at this position of the current round belongs to the foreign key work.
+    pub fn is_of_foreign_keys(&self, position: u16) -> bool {
+        usize::from(position) >= self.asked.len()
+            && self.foreign_keys.as_ref().is_some_and(|work| work.is_under_way())
+    }
+
     /// Whether workers have been asked to do it.
     pub fn under_way(&self) -> bool {
         !self.asked.is_empty()
@@ -134,7 +149,7 @@ impl Entries {
 
     /// The next operations that do it, and how many: entries go before others come, so that a statement may give values from row to
     /// row.
-    fn operations(&mut self, tables: &Tables, groups: &Groups) -> Result<(u16, Vec<u8>), Error> {
+    pub fn operations(&mut self, tables: &Tables, groups: &Groups) -> Result<(u16, Vec<u8>), Error> {
         self.asked.clear();
         // Those of an index that was dropped have gone with it.
         self.changes.retain(|entry, (times, _)| {
@@ -256,7 +271,9 @@ impl Entries {
 
     /// Words the failure of a change as one of the operation on account of which it was to be.
     pub fn explain(&mut self, failure: &mut ExecuteRef, tables: &Tables) {
-        if let Some(work) = self.foreign_key_round() {
+        if failure.operation.is_none_or(|position| self.is_of_foreign_keys(position))
+            && let Some(work) = self.foreign_key_round()
+        {
             if failure.error.code == ErrorCode::RowIsReferenced
                 && let Some(violation) = failure.operation.and_then(|position| work.violation(position))
             {

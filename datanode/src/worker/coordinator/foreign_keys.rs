@@ -3,6 +3,10 @@
 //! Primaries report [changed keys](crate::worker::write::KEY_CHANGE). A new child value needs a shared lock on its parent. A removed parent key needs
 //! a [search](crate::worker::participant::search) at every worker, and then one operation on each row that it finds, which may report further changes.
 //! The queue works depth first in rounds of bounded size, so its memory does not depend on the size of a cascade.
+//!
+//! Two shortcuts save rounds. Searches can share theirs with the removal of index entries. In a statement that is a whole transaction,
+//! they are *delegated*: each carries its operation, and the workers write the rows that they find. Unless all of them succeed, they yield
+//! those locks, and the rows are written from here.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -17,9 +21,10 @@ use twofold_proto::{
     ids::{PartitionId, TableId},
     index::EntryRange,
     key::encode_key,
-    limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    limits::{KEY_BYTES_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     metadata_lock::{Binding, Intent},
     operation::{Change, Columns, LockMode, Operation, OperationKind, Refusal, ResultCode, ResultRef},
+    range_write::template,
     row::encode_row,
     schema::Schema,
     time::ClusterTime,
@@ -40,11 +45,13 @@ const ROUND_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 /// The rows that a search visits. One that only has to find any child starts small, because each candidate is locked.
 const SEARCH_ROWS_MIN: u16 = 8;
 const SEARCH_ROWS_MAX: u16 = 2048;
+/// The most removed keys whose searches are delegated in one round. More would rarely fit the limits of the workers.
+const DELEGATED_MAX: usize = 64;
 /// The bytes of the [`CascadedRow`]s of one statement. With its results, they fit a message.
 const CASCADED_BYTES_MAX: usize = 6 << 20;
 
 /// An error, and the position of the statement's operation that has caused it.
-type Failed = (u16, Error);
+pub(super) type Failed = (u16, Error);
 
 /// A change that a primary has reported.
 #[derive(Debug)]
@@ -92,6 +99,21 @@ impl Removal {
             .any(|(column, (old, new))| old != new && child.primary_key.contains(column))
     }
 
+    /// Whether the parent's own lock keeps new children out. Those of a unique key lock its entry instead.
+    fn is_under_row_lock(&self) -> bool {
+        let parent = self.relation.parent.as_ref();
+        parent.is_some_and(|parent| parent.index.as_ref().is_none_or(|index| index.entries.is_none()))
+    }
+
+    /// Whether workers can write its children as they find them. A new key could put them into the range of another search, and
+    /// copies of rows are too large.
+    fn can_delegate(&self, tables: &Tables) -> bool {
+        let child = tables.get(self.relation.child);
+        self.writes()
+            && self.new.is_empty()
+            && child.is_some_and(|child| child.copies.is_none() && !child.is_on_disk())
+    }
+
     fn violation(&self) -> Error {
         self.relation.violation(ErrorCode::RowIsReferenced)
     }
@@ -112,6 +134,12 @@ struct Level {
     searches: VecDeque<Search>,
     /// The keys that searches have found.
     rows: VecDeque<(Arc<Removal>, Vec<u8>)>,
+}
+
+impl Level {
+    fn is_empty(&self) -> bool {
+        self.searches.is_empty() && self.rows.is_empty()
+    }
 }
 
 /// An operation of the current round.
@@ -146,6 +174,12 @@ pub(super) struct ForeignKeys {
     reinserts: VecDeque<(Arc<Removal>, Operation)>,
     /// The current round. An operation that yields to a lock wait runs again, so results count only when the round is over.
     steps: Vec<(Step, Vec<u8>)>,
+    /// The position of the first step in its request. Removals of entries precede it.
+    first: u16,
+    /// Whether the steps are delegated searches.
+    is_delegated: bool,
+    /// Whether workers have left rows of such a round unwritten. No later round is delegated.
+    has_declined: bool,
     /// By origin, the encoded [`CascadedRow`]s.
     cascaded: BTreeMap<u16, Vec<u8>>,
     cascaded_bytes: usize,
@@ -154,6 +188,8 @@ pub(super) struct ForeignKeys {
     pub has_searched: bool,
     #[cfg(feature = "mutations")]
     pub skips_parent_locks: bool,
+    #[cfg(feature = "mutations")]
+    pub searches_before_entries: bool,
 }
 
 impl ForeignKeys {
@@ -166,6 +202,11 @@ impl ForeignKeys {
         matches!(self.steps.first(), Some((Step::LockParent { .. }, _)))
     }
 
+    /// Whether the current round consists of delegated searches. It must then be tentative.
+    pub fn is_delegated(&self) -> bool {
+        self.is_delegated
+    }
+
     /// The statement's operation behind the one at this position of the current request.
     pub fn origin(&self, position: u16) -> u16 {
         self.cause(position).0
@@ -173,14 +214,18 @@ impl ForeignKeys {
 
     /// The error if the read at this position has found a child.
     pub fn violation(&self, position: u16) -> Option<Error> {
-        match self.steps.get(usize::from(position))? {
-            (Step::Act(removal, _), _) => Some(removal.violation()),
+        match self.step(position)? {
+            Step::Act(removal, _) => Some(removal.violation()),
             _ => None,
         }
     }
 
+    fn step(&self, position: u16) -> Option<&Step> {
+        Some(&self.steps.get(usize::from(position.checked_sub(self.first)?))?.0)
+    }
+
     fn cause(&self, position: u16) -> (u16, usize) {
-        self.steps.get(usize::from(position)).map_or((position, 0), |(step, _)| step.cause())
+        self.step(position).map_or((position, 0), Step::cause)
     }
 
     pub fn note(&mut self, change: &EntryChange<'_>) {
@@ -192,10 +237,33 @@ impl ForeignKeys {
 
     pub fn record(&mut self, results: Results) {
         for (position, result) in results {
-            if let Some((_, recorded)) = self.steps.get_mut(usize::from(position)) {
+            let place = position.checked_sub(self.first);
+            if let Some((_, recorded)) = place.and_then(|place| self.steps.get_mut(usize::from(place))) {
                 *recorded = result;
             }
         }
+    }
+
+    /// The partition of each operation that a worker has added to delegated searches with these results.
+    pub fn added_operations(&self, results: &Results) -> Result<Vec<PartitionId>, Malformed> {
+        let mut partitions = Vec::new();
+        for (_, result) in results.iter().filter(|(position, _)| self.is_delegated && *position >= self.first)
+        {
+            partitions.extend(Found::parse(result)?.tried);
+        }
+        Ok(partitions)
+    }
+
+    /// Takes a finished round of delegated searches back, unless the workers have done all its work. Returns the position from which
+    /// they must then yield, if they have tried any write.
+    pub fn take_back_if_declined(&mut self) -> Option<u16> {
+        let results = self.steps.iter().filter(|_| self.is_delegated);
+        let found: Vec<Found> = results.filter_map(|(_, result)| Found::parse(result).ok()).collect();
+        if !found.iter().any(Found::leaves_work) {
+            return None;
+        }
+        (self.is_delegated, self.has_declined) = (false, true);
+        found.iter().any(|found| !found.tried.is_empty()).then_some(self.first)
     }
 
     /// Acts on the results of the current round, if there is one. Of several errors, that of the earliest origin counts.
@@ -217,24 +285,57 @@ impl ForeignKeys {
         if let Some(level) = searched.and_then(|priority| self.levels.get_mut(&priority)) {
             level.rows.make_contiguous().sort_by(|a, b| (a.0.origin, &a.1).cmp(&(b.0.origin, &b.1)));
         }
+        self.is_delegated = false;
         first.map_or(Ok(()), Err)
     }
 
-    /// Starts the next round, and returns its operations. `workers` has a partition of each.
+    /// Turns the changes that primaries have reported into work.
+    pub fn enqueue_reported(&mut self, tables: &Tables) -> Result<(), Failed> {
+        self.reported.sort_by_key(|change| change.origin);
+        for change in std::mem::take(&mut self.reported) {
+            self.enqueue(&change, tables).map_err(|error| (change.origin, error))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the next round consists of searches, and all that wait with them pass this test.
+    fn next_searches_are(&self, test: impl FnMut(&Search) -> bool) -> bool {
+        self.reinserts.is_empty()
+            && self.parents.len() < ROUND_OPERATIONS
+            && self.next_level().is_some_and(|level| level.rows.is_empty() && level.searches.iter().all(test))
+    }
+
+    fn next_level(&self) -> Option<&Level> {
+        self.levels.values().rfind(|level| !level.is_empty())
+    }
+
+    /// Whether the next round may begin before the entries of the removed keys are locked.
+    pub fn can_join_entries(&self) -> bool {
+        #[cfg(feature = "mutations")]
+        if self.searches_before_entries {
+            return self.next_searches_are(|_| true);
+        }
+        self.next_searches_are(|search| search.removal.is_under_row_lock())
+    }
+
+    /// Starts the next round, appends its operations to so many others, and returns them all. `workers` has a partition of each.
     pub fn next_round(
         &mut self,
         tables: &Tables,
         workers: &[PartitionId],
         binding: Option<Binding>,
+        may_delegate: bool,
+        (first, mut bytes): (u16, Vec<u8>),
     ) -> Result<Option<(u16, Vec<u8>)>, Failed> {
-        self.reported.sort_by_key(|change| change.origin);
-        for change in std::mem::take(&mut self.reported) {
-            self.enqueue(&change, tables).map_err(|error| (change.origin, error))?;
-        }
-        let (mut bytes, mut returned) = (Vec::new(), 0);
+        self.first = first;
+        self.is_delegated = may_delegate
+            && !self.has_declined
+            && self.next_level().is_some_and(|level| level.searches.len() <= DELEGATED_MAX)
+            && self.next_searches_are(|search| search.removal.can_delegate(tables));
+        let (bytes_max, mut returned) = (bytes.len() + ROUND_BYTES, 0);
         while self.steps.len() < ROUND_OPERATIONS
-            && bytes.len() + returned < ROUND_BYTES
-            && let Some((step, operation)) = self.next_step(tables, workers)?
+            && bytes.len() + returned < bytes_max
+            && let Some((step, operation)) = self.next_step(tables, workers, binding)?
         {
             // Moved rows and their copies pass through the coordinator.
             if let (Step::Act(..), Some(schema)) = (&step, tables.get(operation.table))
@@ -249,13 +350,10 @@ impl ForeignKeys {
                 Step::Act(removal, _) if !removal.action().writes() => Intent::Reference,
                 _ => Intent::Any,
             };
-            match binding.filter(|_| operation.kind == OperationKind::Read || intent == Intent::Cascade) {
-                Some(binding) => Binding { intent, ..binding }.encode(&operation, &mut bytes),
-                None => operation.encode(&mut bytes),
-            }
+            encode(&operation, binding, intent, &mut bytes);
             self.steps.push((step, Vec::new()));
         }
-        Ok(self.is_under_way().then_some((self.steps.len() as u16, bytes)))
+        Ok(self.is_under_way().then_some((first + self.steps.len() as u16, bytes)))
     }
 
     /// Appends the rows that each operation has cascaded to, to its result.
@@ -312,8 +410,9 @@ impl ForeignKeys {
         &mut self,
         tables: &Tables,
         workers: &[PartitionId],
+        binding: Option<Binding>,
     ) -> Result<Option<(Step, Operation)>, Failed> {
-        self.levels.retain(|_, level| !level.searches.is_empty() || !level.rows.is_empty());
+        self.levels.retain(|_, level| !level.is_empty());
         let (current, is_idle) = (self.steps.first().map(|(step, _)| step), self.levels.is_empty());
         let reinserts = !self.reinserts.is_empty();
         // Parents are locked last, when the children have their final values, unless too many have accumulated.
@@ -336,7 +435,8 @@ impl ForeignKeys {
             return Ok(None);
         };
         if let Some((removal, key)) = level.rows.pop_front() {
-            let operation = action(&removal, key.clone(), tables).map_err(|error| (removal.origin, error))?;
+            let operation =
+                action(&removal, Some(key.clone()), tables).map_err(|error| (removal.origin, error))?;
             return Ok(Some((Step::Act(removal, key), operation)));
         }
         let Some(mut next) = level.searches.pop_front_if(|_| !matches!(current, Some(Step::Act(..)))) else {
@@ -358,7 +458,13 @@ impl ForeignKeys {
         }
         let (child, index) = tables.get(relation.child).zip(relation.index).ok_or_else(is_stale)?;
         self.has_searched = true;
-        let operation = search(child, index, next.range.clone(), partition, next.limit);
+        let mut write = Vec::new();
+        if self.is_delegated {
+            let operation = action(&next.removal, None, tables).map_err(|error| (*origin, error))?;
+            encode(&operation, binding, Intent::Cascade, &mut write);
+        }
+        let write = if write.len() + size_of::<u16>() <= KEY_BYTES_MAX { &write[..] } else { &[] };
+        let operation = search(child, index, next.range.clone(), partition, next.limit, write);
         Ok(Some((Step::Search(next), operation)))
     }
 
@@ -371,8 +477,10 @@ impl ForeignKeys {
             }
             (Step::LockParent { .. }, ResultCode::Ok) => {}
             (Step::LockParent { relation, .. }, _) => return Err(relation.violation(ErrorCode::NoParentRow)),
+            // The workers have written the rows.
+            (Step::Search(_), _) if self.is_delegated => _ = Found::parse(bytes)?,
             (Step::Search(search), _) => {
-                let (Found { keys, next }, level) = (Found::parse(bytes)?, self.level(&search.removal));
+                let (Found { keys, next, .. }, level) = (Found::parse(bytes)?, self.level(&search.removal));
                 level.rows.extend(keys.into_iter().map(|key| (search.removal.clone(), key)));
                 if let Some(next) = next {
                     let (range, limit) =
@@ -426,6 +534,14 @@ impl ForeignKeys {
     }
 }
 
+/// Appends an operation. Reads and cascades inherit the binding of their statement.
+fn encode(operation: &Operation, binding: Option<Binding>, intent: Intent, out: &mut Vec<u8>) {
+    match binding.filter(|_| operation.kind == OperationKind::Read || intent == Intent::Cascade) {
+        Some(binding) => Binding { intent, ..binding }.encode(operation, out),
+        None => operation.encode(out),
+    }
+}
+
 fn stale(table: TableId) -> Error {
     Error::new(ErrorCode::StaleSchema, format!("the foreign keys of table number {table} are being changed"))
 }
@@ -454,8 +570,9 @@ fn parent_read(relation: &Relation, values: &[Value], tables: &Tables) -> Result
     Ok(read)
 }
 
-/// The operation on a row that a search has found. It has no effect unless the row still refers to the removed key.
-fn action(removal: &Removal, key: Vec<u8>, tables: &Tables) -> Result<Operation, Error> {
+/// The operation on a row that a search has found, or the write for any such row. It has no effect unless the row still refers to the
+/// removed key.
+fn action(removal: &Removal, key: Option<Vec<u8>>, tables: &Tables) -> Result<Operation, Error> {
     let (child, columns) = (schema(tables, removal.relation.child)?, &removal.relation.columns);
     let moves = removal.moves(child);
     let kind = match removal.action() {
@@ -463,7 +580,10 @@ fn action(removal: &Removal, key: Vec<u8>, tables: &Tables) -> Result<Operation,
         ReferentialAction::Cascade if removal.new.is_empty() || moves => OperationKind::Delete,
         _ => OperationKind::Update,
     };
-    let mut operation = Operation::new(kind, child, key)?;
+    let mut operation = match key {
+        Some(key) => Operation::new(kind, child, key)?,
+        None => template(kind, child),
+    };
     operation.lock = operation.lock.max(LockMode::Shared);
     for (at, (&column, old)) in columns.iter().zip(&removal.old).enumerate() {
         operation.conditions.compare(column, Comparison::Equal, old);

@@ -36,7 +36,7 @@ use std::{
 
 use twofold_expr::program::routine::RoutineCache;
 use twofold_proto::{
-    error::Error,
+    error::{Error, ErrorCode},
     ids::{Endpoint, Epoch, PartitionId, TransactionId},
     links::LinkId,
     message::{
@@ -200,6 +200,25 @@ impl Coordinated {
     fn count_operation(&mut self, partition: PartitionId, primary: Endpoint) {
         let fresh = Part { operations: 0, endpoint: primary, stamp: None, knows: false };
         self.parts.entry(partition).or_insert(fresh).operations += 1;
+    }
+
+    /// Counts the writes of rows that a worker has found itself, given their partitions. The error ends the transaction.
+    fn count_added(
+        &mut self,
+        cx: &Context,
+        sender: Endpoint,
+        partitions: Vec<PartitionId>,
+    ) -> Result<(), Error> {
+        for partition in partitions {
+            // A view that came before this result has not found the partition among the participants.
+            if cx.membership.map().primary(partition) != Some(sender) {
+                let text = format!("node {} has handed over partition {partition}", sender.node);
+                return Err(Error::new(ErrorCode::PrimaryChanged, text));
+            }
+            self.count_operation(partition, sender);
+            self.wrote = true;
+        }
+        Ok(())
     }
 
     /// Whether a switch of the `moving` partitions would abort it, and it began by `since` or holds table locks.

@@ -81,16 +81,7 @@ impl Coordinated {
         if all.partitions.is_empty() && !statement.commit {
             all.partitions.extend(step.partitions.first());
         }
-        for partition in step.partitions {
-            // A view that came before this result has not found the partition among the participants.
-            if cx.membership.map().primary(partition) != Some(sender) {
-                let text = format!("node {} has handed over partition {partition}", sender.node);
-                return Err(Error::new(ErrorCode::PrimaryChanged, text));
-            }
-            self.count_operation(partition, sender);
-            self.wrote = true;
-        }
-        Ok(())
+        self.count_added(cx, sender, step.partitions)
     }
 }
 

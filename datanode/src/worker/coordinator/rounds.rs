@@ -60,46 +60,46 @@ impl CoordinatorState {
         mut statement: Statement,
     ) -> Option<Statement> {
         let Some(round) = statement.round.take() else { return Some(statement) };
+        let work =
+            statement.entries.foreign_key_round().filter(|_| round.blocked.is_none() && round.next.is_none());
+        let declined = work.and_then(|work| work.take_back_if_declined());
+        let yielded = round.blocked.map(|(index, _)| index).or(declined);
         let mut reader = Reader::new(&round.entries, "entries");
         while !reader.is_empty() {
             let rest = reader.rest();
             let change = EntryChange::parse(&mut reader).expect("a worker encoded it");
             let bytes = &rest[..rest.len() - reader.rest().len()];
-            match round.blocked.is_none_or(|(blocked, _)| change.operation < blocked) {
+            match yielded.is_none_or(|first| change.operation < first) {
                 true => statement.entries.note(bytes).expect("just parsed"),
                 false if statement.entries.foreign_key_round().is_some() => {}
                 false => statement.result_bytes -= bytes.len(),
             }
         }
-        let selection = match (round.blocked, round.next) {
-            (Some((index, blocker)), _) => {
-                cx.counters.ordered_waits += 1;
-                for &worker in &round.workers {
-                    // A deadlock probe could overtake the order, and find the transaction waiting with a lock that it has given up.
-                    let confirm = (worker != blocker && worker != cx.own).then_some(statement.number);
-                    statement.waits.extend(confirm.map(|_| worker));
-                    // An operation that locks a range everywhere takes the workers in ascending order. One that is about to
-                    // fail keeps nothing.
-                    let keeps = worker < blocker && statement.options.when_locked == WhenLocked::Wait;
-                    let order = YieldOrd { transaction: id, from: index + u16::from(keeps), confirm };
-                    tell_worker(
-                        cx,
-                        worker,
-                        Kind::YieldOrd,
-                        &order,
-                        Task::Yield(cx.coordinator_here(), order),
-                    );
-                }
-                let next = Some(Selection::Only(index, blocker));
-                statement.round =
-                    Some(Box::new(Round { next, blocked: None, entries: Vec::new(), ..*round }));
-                cx.memory.hold_for_statement(statement.held());
-                self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
-                self.statement_answered(cx, id);
-                return None;
+        if let Some(index) = yielded {
+            let blocker = round.blocked.map(|(_, blocker)| blocker);
+            cx.counters.ordered_waits += u64::from(blocker.is_some());
+            for &worker in &round.workers {
+                // A deadlock probe could overtake the order, and find the transaction waiting with a lock that it has given up.
+                let confirm = (Some(worker) != blocker && worker != cx.own).then_some(statement.number);
+                statement.waits.extend(confirm.map(|_| worker));
+                // An operation that locks a range everywhere takes the workers in ascending order. One that is about to
+                // fail keeps nothing.
+                let keeps = Some(worker) < blocker && statement.options.when_locked == WhenLocked::Wait;
+                let order = YieldOrd { transaction: id, from: index + u16::from(keeps), confirm };
+                tell_worker(cx, worker, Kind::YieldOrd, &order, Task::Yield(cx.coordinator_here(), order));
             }
-            (None, Some(next)) if next != Selection::From(round.count) => next,
-            (None, _) => return Some(statement),
+            // Declined searches are not repeated: their results have the keys.
+            statement.round = blocker.map(|blocker| {
+                let next = Some(Selection::Only(index, blocker));
+                Box::new(Round { next, blocked: None, entries: Vec::new(), ..*round })
+            });
+            cx.memory.hold_for_statement(statement.held());
+            self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
+            self.statement_answered(cx, id);
+            return None;
+        }
+        let Some(selection) = round.next.filter(|&next| next != Selection::From(round.count)) else {
+            return Some(statement);
         };
         self.send_round(cx, id, statement, round.count, &round.operations, selection)
             .expect("they were parsed before");

@@ -8,15 +8,16 @@ use std::collections::VecDeque;
 
 use twofold_proto::{
     error::Error,
+    format::ClusterVersion,
     ids::{TableId, TransactionId},
-    message::{ExecuteRef, Kind},
+    message::{ExecuteRef, Kind, WhenLocked},
     operation::{OperationKind, OperationRef},
     range_lock::LockedRange,
     time::Duration,
     wire::Reader,
 };
 
-use super::{CoordinatorState, Statement};
+use super::{CoordinatorState, Statement, foreign_keys::Failed};
 use crate::worker::{
     context::{Context, ROW_WORK},
     upkeep::Tables,
@@ -101,7 +102,50 @@ impl Segments {
     }
 }
 
+/// What a statement sends next for its foreign keys.
+enum Next {
+    Nothing,
+    /// The changes of entries, which that work must wait for.
+    Entries,
+    /// So many operations.
+    Round(u16, Vec<u8>),
+}
+
 impl CoordinatorState {
+    fn next_foreign_key_round(
+        &self,
+        cx: &Context,
+        statement: &mut Statement,
+    ) -> Result<Next, (Option<u16>, Error)> {
+        let of_operation = |(operation, error): Failed| (Some(operation), error);
+        let (has_changes, entries) = (statement.entries.are_to_be_changed(), &mut statement.entries);
+        let Some(work) = &mut entries.foreign_keys else { return Ok(Next::Nothing) };
+        #[cfg(feature = "mutations")]
+        {
+            use crate::mutation::Mutation;
+            work.skips_parent_locks = cx.mutation == Some(Mutation::SkipParentLock);
+            work.searches_before_entries = cx.mutation == Some(Mutation::SearchBeforeEntryLock);
+        }
+        work.enqueue_reported(&cx.tables).map_err(of_operation)?;
+        let removals = match has_changes {
+            true if !work.can_join_entries() => return Ok(Next::Entries),
+            true => entries.operations(&cx.tables, cx.membership.groups()).map_err(|error| (None, error))?,
+            false => (0, Vec::new()),
+        };
+        // A worker that fails does not report the operations that it has added, so a failure must end the transaction.
+        let may_delegate = statement.begins
+            && statement.commit
+            && statement.options.when_locked == WhenLocked::Wait
+            && self.orders_locks
+            && cx.version >= ClusterVersion::V23;
+        let work = entries.foreign_keys.as_mut().expect("it was just seen");
+        let round =
+            work.next_round(&cx.tables, cx.membership.spread(), entries.binding, may_delegate, removals);
+        Ok(round
+            .map_err(of_operation)?
+            .map_or(Next::Nothing, |(count, operations)| Next::Round(count, operations)))
+    }
+
     /// Acts on the results of a round of foreign key work. Returns the statement unless that has failed it.
     pub(super) fn end_foreign_key_round(
         &mut self,
@@ -127,22 +171,21 @@ impl CoordinatorState {
             return Some(statement);
         }
         statement.entries.end_round();
+        let round = match self.next_foreign_key_round(cx, &mut statement) {
+            Ok(Next::Nothing) => None,
+            Ok(Next::Round(count, operations)) => Some((0, count, operations)),
+            Ok(Next::Entries) => {
+                self.change_entries(cx, id, statement);
+                return None;
+            }
+            Err((operation, error)) => {
+                self.fail_statement(cx, id, statement, operation, error);
+                return None;
+            }
+        };
         let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
-        let mut round = None;
-        if let Some(work) = &mut statement.entries.foreign_keys {
-            #[cfg(feature = "mutations")]
-            {
-                work.skips_parent_locks = cx.mutation == Some(crate::mutation::Mutation::SkipParentLock);
-            }
-            match work.next_round(&cx.tables, cx.membership.spread(), statement.entries.binding) {
-                Ok(next) => round = next.map(|(count, operations)| (0, count, operations)),
-                Err((operation, error)) => {
-                    self.fail_statement(cx, id, statement, Some(operation), error);
-                    return None;
-                }
-            }
-            coordinated.everywhere |= work.has_searched;
-        }
+        coordinated.everywhere |=
+            statement.entries.foreign_keys.as_ref().is_some_and(|work| work.has_searched);
         let Some((first, end, operations)) = round.or_else(|| statement.segments.as_mut()?.next()) else {
             if let Some(work) = statement.entries.foreign_keys.take().filter(|_| !statement.commit) {
                 work.list_cascaded(&mut statement.results);

@@ -141,7 +141,9 @@ impl CoordinatorState {
         {
             options.when_locked = WhenLocked::Skip;
         }
-        let is_tentative = locks_at_several
+        let is_delegated = matches!(selection, Selection::From(_))
+            && statement.entries.foreign_key_round().is_some_and(|work| work.is_delegated());
+        let is_tentative = (locks_at_several || is_delegated)
             && match options.when_locked {
                 WhenLocked::Wait => self.orders_locks,
                 WhenLocked::Fail => cx.version >= ClusterVersion::V14,
@@ -213,17 +215,24 @@ impl CoordinatorState {
         cx: &mut Context,
         sender: Endpoint,
         (id, number): (TransactionId, u32),
-        results: Results,
+        mut results: Results,
         entries: &[u8],
         blocked: Option<u16>,
     ) -> Result<(), Malformed> {
         let Some(coordinated) = self.coordinated.get_mut(&id) else { return Ok(()) };
-        if coordinated.statement.as_ref().is_none_or(|statement| statement.number != number) {
+        let Some(statement) = coordinated.statement.as_mut().filter(|statement| statement.number == number)
+        else {
             return Ok(());
-        }
-        if let Some((_, result)) = results.first()
-            && let Err(error) = coordinated.collect(cx, sender, result)
-        {
+        };
+        let counted = match (statement.entries.foreign_key_round(), results.first()) {
+            (Some(work), _) => {
+                let added = work.added_operations(&results)?;
+                coordinated.count_added(cx, sender, added)
+            }
+            (None, Some((_, result))) => coordinated.collect(cx, sender, result),
+            (None, None) => Ok(()),
+        };
+        if let Err(error) = counted {
             self.fail_coordinated(cx, id, error);
             return Ok(());
         }
@@ -234,19 +243,23 @@ impl CoordinatorState {
         }
         if statement.entries.under_way() {
             let entries = &mut statement.entries;
+            let searches = results.extract_if(.., |(place, _)| entries.is_of_foreign_keys(*place)).collect();
             let changed = |(place, result): (u16, Vec<u8>)| {
                 entries.changed(place, &result, &cx.tables, cx.membership.copy_state())
             };
-            if let Err((operation, error)) = results.into_iter().try_for_each(changed)
+            if let Err((operation, error)) =
+                std::mem::replace(&mut results, searches).into_iter().try_for_each(changed)
                 && statement.failure.is_none()
             {
                 let (operation, open) = (Some(operation), true);
                 let failure = ExecuteRef { transaction: id, statement: number, operation, open, error };
                 cx.memory.release_from_statement(statement.fail(failure));
             }
-            statement.waits.remove(&sender);
-            self.statement_answered(cx, id);
-            return Ok(());
+            if statement.entries.foreign_key_round().is_none() {
+                statement.waits.remove(&sender);
+                self.statement_answered(cx, id);
+                return Ok(());
+            }
         }
         if statement.failure.is_none() {
             match &mut statement.round {
@@ -353,7 +366,7 @@ impl CoordinatorState {
             self.abandon(cx, id);
             return cx.answer_operation(client, statement.request, result);
         }
-        if statement.entries.are_to_be_changed() {
+        if statement.entries.are_to_be_changed() && !statement.entries.could_join_searches() {
             return self.change_entries(cx, id, statement);
         }
         let Some(mut statement) = self.continue_statement(cx, id, statement) else { return };

@@ -6,6 +6,8 @@
 //! A search first waits for other transactions that have put a row into the range. The lock on the parent should keep them out, but
 //! shared locks do not survive the failure of the parent's primary. An open transaction that wrote in the current view has lost no
 //! lock, and may be waiting for the parent, so the search passes it. No range stays locked: any later writer waits for the parent.
+//!
+//! A search can also carry the write of each child. The worker then tries it on all the candidates, without waiting for a lock.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -13,7 +15,9 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{IndexId, PartitionId},
     index::{EntryRange, encode_entry},
+    key::distribution_hash,
     message::Image,
+    metadata_lock::Binding,
     operation::{LockMode, Operation, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef},
     placement::KeyHash,
     range_lock::LockedRange,
@@ -27,9 +31,10 @@ use super::{
     ParticipantState,
     local::{Local, Wait},
     lock_wait::Blocker,
-    statement::Progress,
+    statement::{Progress, RESULT_FRAME},
 };
 use crate::worker::{
+    Worker,
     context::{Context, LOCK_WORK, ROW_WORK},
     replica::WriteSets,
 };
@@ -38,18 +43,23 @@ use crate::worker::{
 const REQUEST_BYTES: usize = 64 << 10;
 /// Prepared write sets are waited for, instead of examined, once a search has examined so many images.
 const IMAGES_EXAMINED_MAX: u32 = 8192;
+/// The locks that a request may have when a search has written its rows. They may have to be yielded in one step.
+const WRITTEN_LOCKS_MAX: usize = 256;
 
-/// A search at the primary of `partition` that visits at most `limit` rows. It is a LockRange whose key is that limit.
+/// A search at the primary of `partition` that visits at most `limit` rows. It is a LockRange whose key is that limit, followed by
+/// `write`: nothing, or from cluster version 23 an encoded operation without a key.
 pub(in crate::worker) fn search(
     child: &Schema,
     index: IndexId,
     range: EntryRange,
     partition: PartitionId,
     limit: u16,
+    write: &[u8],
 ) -> Operation {
     let range = LockedRange { everywhere: false, of_index: Some((index, range)) };
     let mut operation = Operation::lock_range(child, KeyHash::in_partition(partition), &range);
     operation.key.put_u16(limit);
+    operation.key.put(write);
     operation
 }
 
@@ -66,24 +76,51 @@ pub(in crate::worker) struct Found {
     pub keys: Vec<Vec<u8>>,
     /// The index entry at which to continue.
     pub next: Option<Vec<u8>>,
+    /// The partition of each row on which the worker has tried the search's write. Each counts as an operation.
+    pub tried: Vec<PartitionId>,
+    /// Whether that has left nothing to do for any of the keys.
+    pub is_written: bool,
 }
 
+/// The flags of an encoded [`Found`].
+const HAS_NEXT: u8 = 1;
+const HAS_TRIED: u8 = 1 << 1;
+const IS_WRITTEN: u8 = 1 << 2;
+
 impl Found {
+    /// Whether the coordinator has to write rows, or to search on.
+    pub fn leaves_work(&self) -> bool {
+        self.next.is_some() || !(self.is_written || self.keys.is_empty())
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         ResultHead::new(ResultCode::Ok).encode(out);
-        out.put_u8(self.next.is_some().into());
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let has_tried = !self.tried.is_empty();
+        out.put_u8(
+            flag(self.next.is_some(), HAS_NEXT)
+                | flag(has_tried, HAS_TRIED)
+                | flag(self.is_written, IS_WRITTEN),
+        );
+        if has_tried {
+            out.put_u16(self.tried.len() as u16);
+            self.tried.iter().for_each(|partition| out.put_u16(partition.0));
+        }
         self.next.iter().chain(&self.keys).for_each(|bytes| out.put_block(bytes));
     }
 
     pub fn parse(result: &[u8]) -> Result<Found, Malformed> {
         let mut reader = Reader::new(result, "children");
         ResultRef::parse(&mut reader)?;
-        let next = (reader.u8()? != 0).then(|| reader.block()).transpose()?.map(<[u8]>::to_vec);
+        let flags = reader.u8()?;
+        let count = if flags & HAS_TRIED != 0 { reader.u16()? } else { 0 };
+        let tried = (0..count).map(|_| reader.u16().map(PartitionId)).collect::<Result<_, _>>()?;
+        let next = (flags & HAS_NEXT != 0).then(|| reader.block()).transpose()?.map(<[u8]>::to_vec);
         let mut keys = Vec::new();
         while !reader.is_empty() {
             keys.push(reader.block()?.to_vec());
         }
-        Ok(Found { keys, next })
+        Ok(Found { keys, next, tried, is_written: flags & IS_WRITTEN != 0 })
     }
 }
 
@@ -153,22 +190,105 @@ impl Local {
     }
 }
 
-impl ParticipantState {
+impl Worker {
     /// Runs a search, which has this position in its request. The error says whether the transaction can go on.
-    pub fn search_children(
+    #[inline(never)]
+    pub(in crate::worker) fn search_children(
         &mut self,
-        cx: &mut Context,
-        write_sets: &mut WriteSets,
-        slot: u32,
-        position: u16,
+        (slot, position): (u32, u16),
         schema: &Schema,
         operation: &OperationRef<'_>,
     ) -> Result<Progress, (bool, Error)> {
         let parse = || {
             let range = LockedRange::of(operation)?.of_index.ok_or(Malformed("search: no index"))?;
-            Ok::<_, Malformed>((range, Reader::new(operation.key, "search").u16()?))
+            let mut reader = Reader::new(operation.key, "search");
+            let limit = reader.u16()?;
+            let write = (!reader.is_empty()).then(|| OperationRef::parse(&mut reader)).transpose()?;
+            if write.is_some_and(|write| write.table != schema.id || !write.writes()) {
+                return Err(Malformed("search: invalid write"));
+            }
+            Ok((range, limit, write))
         };
-        let ((id, range), limit) = parse().map_err(|malformed| (true, malformed.into()))?;
+        let (range, limit, write) = parse().map_err(|malformed| (true, malformed.into()))?;
+        let found =
+            self.participant.find_children(&mut self.cx, &mut self.write_sets, slot, schema, range, limit)?;
+        let mut found = match found {
+            Ok(found) => found,
+            Err(wait) => return Ok(Progress::Waits(wait)),
+        };
+        if let Some(write) = write {
+            found.is_written = self
+                .write_children((slot, position), schema, write, &mut found)
+                .map_err(|error| (false, error))?;
+        }
+        let results = self.participant.results_mut(slot);
+        results.put_u16(position);
+        put_block_with(results, |out| found.encode(out));
+        Ok(Progress::Done)
+    }
+
+    /// Tries a write on each candidate, and returns whether all have succeeded or are no children. It stops at a lock or a failure,
+    /// which the coordinator then meets in the order of the keys. An error ends the transaction.
+    fn write_children(
+        &mut self,
+        (slot, position): (u32, u16),
+        schema: &Schema,
+        mut write: OperationRef<'_>,
+        found: &mut Found,
+    ) -> Result<bool, Error> {
+        let local = self.participant.locals.get(slot).expect("it runs");
+        let locks = local.extra.as_ref().map_or(0, |extra| extra.steps.len());
+        if found.next.is_some()
+            || locks + found.keys.len() > WRITTEN_LOCKS_MAX
+            || !local.statement.as_ref().expect("it runs").tentative
+            || !self.participant.locks.is_in_arrival_order()
+            || self.cx.store.is_disk_table(schema.id)
+        {
+            return Ok(false);
+        }
+        let (binding, start) = (Binding::take(&mut write), self.cx.pacing.start());
+        for key in &found.keys {
+            if self.cx.pacing.is_over(start) {
+                return Ok(false);
+            }
+            self.cx.pacing.charge(ROW_WORK);
+            let hash = distribution_hash(schema, key)?;
+            let partition = hash.partition(self.cx.config.partitions);
+            self.participant.locals.get_mut(slot).expect("it runs").count_operation(partition);
+            found.tried.push(partition);
+            let frame = self.participant.results_mut(slot).len();
+            let progress = self.run_operation(slot, position, &OperationRef { hash, key, ..write }, binding);
+            let local = self.participant.locals.get_mut(slot).expect("it runs");
+            let statement = local.statement.as_mut().expect("it runs");
+            let result = statement.results.get(frame + RESULT_FRAME..).unwrap_or_default();
+            let code = ResultRef::parse(&mut Reader::new(result, "result")).map(|result| result.head.code);
+            statement.results.truncate(frame);
+            statement.has_new_lock = false;
+            match (progress, code) {
+                (
+                    Ok(Progress::Done),
+                    Ok(ResultCode::Ok | ResultCode::NotFound | ResultCode::ConditionFalse),
+                ) => {}
+                (Ok(Progress::Waits(wait)), _) => unreachable!("a tentative write waits for {wait:?}"),
+                (Err((false, error)), _) => return Err(error),
+                _ => return Ok(false),
+            }
+        }
+        Ok(!found.keys.is_empty())
+    }
+}
+
+impl ParticipantState {
+    /// The candidates in a range of an index, or what their search has to wait for.
+    fn find_children(
+        &mut self,
+        cx: &mut Context,
+        write_sets: &mut WriteSets,
+        slot: u32,
+        schema: &Schema,
+        (id, range): (IndexId, EntryRange),
+        limit: u16,
+    ) -> Result<Result<Found, Wait>, (bool, Error)> {
         if !cx.partitions.serves_all(cx.own) {
             let text = format!("node {} is taking over partitions", cx.own.node);
             return Err((false, Error::new(ErrorCode::NotServing, text)));
@@ -186,7 +306,7 @@ impl ParticipantState {
         let writers: Vec<u32> = self.locals.iter().filter(is_writer).map(|(slot, _)| slot).collect();
         let start = cx.pacing.start();
         if !writers.iter().all(|&writer| self.index_pending(cx, writer, schema, index, start)) {
-            return Ok(Progress::Waits(Wait::Turn));
+            return Ok(Err(Wait::Turn));
         }
         cx.pacing.charge((self.locals.len() + write_sets.len()) as u64);
         let blockers = self.putting_into(
@@ -201,14 +321,9 @@ impl ParticipantState {
         let blockers =
             if cx.mutated(crate::mutation::Mutation::SearchPastWriters) { Vec::new() } else { blockers };
         if !blockers.is_empty() {
-            return Ok(Progress::Waits(self.await_end(cx, write_sets, slot, blockers)));
+            return Ok(Err(self.await_end(cx, write_sets, slot, blockers)));
         }
-        let found = self.candidates(cx, slot, schema, id, range, limit.into());
-        let results =
-            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
-        results.put_u16(position);
-        put_block_with(results, |out| found.encode(out));
-        Ok(Progress::Done)
+        Ok(Ok(self.candidates(cx, slot, schema, id, range, limit.into())))
     }
 
     /// Brings a transaction's [`PendingIndex`] up to date. Returns false if the slice that began at `start` ends first.

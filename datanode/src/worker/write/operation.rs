@@ -159,7 +159,7 @@ impl Worker {
         self.cx.check_serving(partition).map_err(|error| (is_range_write(operation), error))?;
         let plan = self.cx.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
         let schema = &*plan.schema;
-        if !operation.key.is_empty() {
+        if !operation.key.is_empty() && !is_search(operation) {
             self.cx.sampler.note(self.cx.now, schema.id, partition, operation.key);
         }
         if plan.is_closed {
@@ -180,14 +180,7 @@ impl Worker {
                 return self.write_range((slot, index), schema, operation, binding);
             }
             return match is_search(operation) {
-                true => self.participant.search_children(
-                    &mut self.cx,
-                    &mut self.write_sets,
-                    slot,
-                    index,
-                    schema,
-                    operation,
-                ),
+                true => self.search_children((slot, index), schema, operation),
                 false => self.lock_range(slot, index, schema, operation, binding),
             };
         }

@@ -354,6 +354,11 @@ impl World {
         self.schedule(at, Event::Wake(name));
     }
 
+    /// Makes everything take this long from one host to another.
+    pub fn fix_latency(&mut self, latency: Duration) {
+        self.network.fixed_latency = Some(latency);
+    }
+
     /// Heals these directions after a while.
     pub fn unblock_after(&mut self, span: Duration, directions: BTreeSet<(usize, usize)>) {
         self.schedule(self.now + span, Event::Unblock(directions));

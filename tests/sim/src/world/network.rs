@@ -83,11 +83,16 @@ pub struct Network {
     /// How many times slower than usual it is from one host to another.
     slow: BTreeMap<(usize, usize), u64>,
     latencies: BTreeMap<(usize, usize), u64>,
+    /// The delay of everything, instead of a random one.
+    pub fixed_latency: Option<Duration>,
 }
 
 impl Network {
     /// The delay of something from one host to another.
     pub fn latency(&mut self, random: &mut Random, from: usize, to: usize) -> Duration {
+        if let Some(latency) = self.fixed_latency {
+            return latency;
+        }
         let pair = (from.min(to), from.max(to));
         let base = *self.latencies.entry(pair).or_insert_with(|| random.between(10_000, 200_000));
         let mut nanos = base + random.below(base);
