@@ -14,6 +14,8 @@ pub enum Rule {
     AwaitPrepared,
     /// A search waits for child rows that are not prepared yet, if the view has changed since they were written.
     AwaitOpen,
+    /// The search begins when the delete has the lock that inserts take: that of the parent, or of its entry in a unique index.
+    LockFirst,
 }
 
 /// The model, with at most one rule left out, and with or without the failure.
@@ -50,6 +52,8 @@ enum Delete {
     #[default]
     NotBegun,
     Locked,
+    /// It has searched, and has yet to get its lock.
+    SearchedEarly,
     Searched,
     Committed,
     Aborted,
@@ -88,6 +92,8 @@ pub enum Step {
     TellParent,
     /// The delete locks the parent, searches for children, or commits. A child restricts it.
     Delete,
+    /// It searches before it has its lock.
+    SearchEarly,
     /// The parent's primary fails. Its successor has no shared locks.
     Fail,
 }
@@ -100,6 +106,7 @@ impl ForeignKey {
     fn delete(self, state: State) -> Option<Delete> {
         Some(match (state.delete, state.child) {
             (Delete::NotBegun, _) if !state.has_shared_lock => Delete::Locked,
+            (Delete::SearchedEarly, _) if !state.has_shared_lock => Delete::Searched,
             (Delete::Locked, Child::Open) if state.spans_views && self.obeys(Rule::AwaitOpen) => return None,
             (Delete::Locked, Child::Prepared) if self.obeys(Rule::AwaitPrepared) => return None,
             (Delete::Locked, Child::Committed) => Delete::Aborted,
@@ -131,6 +138,7 @@ impl Model for ForeignKey {
             Delete,
         ]);
         actions.extend(self.fails.then_some(Fail));
+        actions.extend((!self.obeys(Rule::LockFirst)).then_some(SearchEarly));
     }
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
@@ -155,6 +163,10 @@ impl Model for ForeignKey {
             Step::TellChild => next.child = if state.outcome? { Child::Committed } else { Child::Absent },
             Step::TellParent if !is_open => next.has_shared_lock = false,
             Step::Delete => next.delete = self.delete(*state)?,
+            Step::SearchEarly if state.delete == Delete::NotBegun => {
+                let searched = self.delete(State { delete: Delete::Locked, ..*state })?;
+                next.delete = if searched == Delete::Searched { Delete::SearchedEarly } else { searched };
+            }
             Step::Fail if !state.has_failed => {
                 (next.has_failed, next.has_shared_lock) = (true, false);
                 next.spans_views = is_written;

@@ -351,6 +351,7 @@ fn a_foreign_key_leaves_no_orphan_and_needs_every_rule() {
     };
     check(None, true).assert_properties();
     assert!(has_orphan(Rule::LockParent, false) && has_orphan(Rule::AwaitPrepared, false));
+    assert!(has_orphan(Rule::LockFirst, false));
     // Only the loss of the shared lock lets a delete meet a child that is checked but not prepared.
     assert!(has_orphan(Rule::AwaitOpen, true) && !has_orphan(Rule::AwaitOpen, false));
 }
