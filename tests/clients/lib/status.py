@@ -22,7 +22,7 @@ OFFSET = PORT - 3306
 SCRATCH = os.environ["SCRATCH"]
 PATIENCE = 60
 # These change by themselves, or with the text of each statement.
-UNSTEADY = {"Uptime", "Bytes_sent", "Bytes_received", "Slow_queries", "Threads_running"}
+UNSTEADY = {"Uptime", "Uptime_since_flush_status", "Bytes_sent", "Bytes_received", "Slow_queries", "Threads_running"}
 # The tests of these are in plans.py.
 UNSTEADY |= {"Twofold_round_trips", "Twofold_plan_cache_misses"}
 
