@@ -203,6 +203,10 @@ pub enum Mutation {
     OptimisticPassesGates,
     /// The children of a unique key are searched before its entry is locked.
     SearchBeforeEntryLock,
+    /// A TC that has locked an entry of a unique index reads its row without a lock.
+    ReadNamedRowUnlocked,
+    /// An early hold succeeds although a gate has stopped readers since its query began.
+    EarlyHoldIgnoresGates,
 }
 
 impl Mutation {
@@ -306,5 +310,7 @@ impl Mutation {
         Mutation::WriteRangeUnlocked,
         Mutation::OptimisticPassesGates,
         Mutation::SearchBeforeEntryLock,
+        Mutation::ReadNamedRowUnlocked,
+        Mutation::EarlyHoldIgnoresGates,
     ];
 }

@@ -63,13 +63,17 @@ pub enum Intent {
     Child = 5,
     /// The action of a foreign key on a child. As for any SQL write, a key without a row gets only a shared lock.
     Cascade = 6,
-    /// The read of a unique index entry, after which the TC reads the row. See [`crate::unique::lookups_in`].
+    /// The read of a unique index entry, after which the TC reads the row. See [`crate::unique::Lookups`]. If it takes a lock and
+    /// [waits to read](Binding::waits_to_read), it also holds the index's table.
     Entry = 7,
     /// The client has tested the row against the CHECK constraints of the binding's catalog, because it has values in parts.
     /// Requires cluster version 23.
     Checked = 8,
     /// A [range write](crate::range_write) that also locks its ranges. Requires cluster version 23.
     Ranges = 9,
+    /// The first operation of an [upsert](crate::unique::Lookups::Upsert). The read of an entry also holds the index's table.
+    /// Requires cluster version 23.
+    Upsert = 10,
 }
 
 impl Binding {
@@ -107,6 +111,7 @@ impl Binding {
                     7 => Intent::Entry,
                     8 => Intent::Checked,
                     9 => Intent::Ranges,
+                    10 => Intent::Upsert,
                     _ => Intent::Any,
                 };
                 let rest = match flags & HAS_SNAPSHOT {
@@ -146,6 +151,9 @@ impl Binding {
 
     /// Likewise. With a snapshot, the operation must be a statement's read without a lock. It then fails if its row has changed
     /// since. Requires cluster version 16.
+    ///
+    /// From cluster version 23, it can also be a reader's [`MetadataRequest::Hold`]. That never waits, and fails if a gate has stopped
+    /// the table's readers at any time since.
     pub fn encode_in(self, snapshot: Option<Optimistic>, operation: &Operation, out: &mut Vec<u8>) {
         let Some(snapshot) = snapshot else { return self.encode(operation, out) };
         let mut prefix = self.to_bytes().to_vec();

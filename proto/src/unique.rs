@@ -11,7 +11,7 @@
 
 use crate::{
     error::{Error, ErrorCode},
-    ids::TableId,
+    ids::{PartitionId, TableId},
     index::encode_column,
     key::split_value,
     limits::KEY_BYTES_MAX,
@@ -116,46 +116,86 @@ pub fn named_row(read: &ResultRef<'_>) -> Result<Option<Vec<u8>>, Malformed> {
     Ok(value.and_then(|value| value.as_bytes().map(<[u8]>::to_vec)))
 }
 
-/// A statement that reads rows by their entries, without locks. Requires cluster version 16.
-///
-/// Its first half are reads of entries, with [`Intent::Entry`]. Its second half are copies of one read without a key, which the TC
-/// runs on each row that an entry names. The results of those rows follow the entries' without gaps, and the rest are empty.
+/// A statement in which the TC finds rows by their entries.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-pub struct Lookups<'a> {
-    /// The number of entries.
-    pub count: u16,
-    /// Their encoded reads.
-    pub entries: &'a [u8],
-    /// The encoded read of a row.
-    pub row: &'a [u8],
+pub enum Lookups<'a> {
+    /// Reads rows. Requires cluster version 16.
+    ///
+    /// Its first half are reads of entries, with [`Intent::Entry`]. Its second half are copies of one read without a key, which the TC
+    /// runs on each row that an entry names. The results of those rows follow the entries' without gaps, and the rest are empty.
+    Rows {
+        /// The number of entries.
+        count: u16,
+        /// Their encoded reads.
+        entries: &'a [u8],
+        /// The encoded read of a row.
+        row: &'a [u8],
+        /// Whether the reads take locks, which those of a single entry can from cluster version 23.
+        locks: bool,
+    },
+    /// Updates the first duplicate of a new row, or else inserts that row. Requires cluster version 23.
+    ///
+    /// It consists of pairs of a locking read and an update, followed by the insert. The first operation has [`Intent::Upsert`]. Each
+    /// read is of the new row's primary key or of one of its entries. The TC runs the reads in order until one finds a row, and then
+    /// gives that row's key to the update after it. The insert never waits. All results are `NotFound`, except that of the write.
+    ///
+    /// The updates have the hash of the first read, so that the client knows a participant.
+    Upsert {
+        /// The encoded operations.
+        operations: &'a [u8],
+        /// The participant that the client would ask for the outcome.
+        partition: PartitionId,
+    },
 }
 
 /// The lookups of a statement that consists of them.
 #[doc(hidden)]
 #[inline]
 pub fn lookups_in(count: u16, operations: &[u8]) -> Result<Option<Lookups<'_>>, Malformed> {
-    let mut reader = Reader::new(operations, "operations");
-    let is_entry =
-        |read: OperationRef<'_>| Binding::split(read.body).0.is_some_and(|own| own.intent == Intent::Entry);
-    if count < 2 || !OperationRef::parse(&mut Reader::new(operations, "operations")).is_ok_and(is_entry) {
-        return Ok(None);
+    let Ok(first) = OperationRef::parse(&mut Reader::new(operations, "operations")) else { return Ok(None) };
+    match Binding::split(first.body).0.map(|binding| binding.intent) {
+        Some(Intent::Entry) if count >= 2 => parse_rows(count, operations, first.lock).map(Some),
+        Some(Intent::Upsert) => parse_upsert(count, operations).map(Some),
+        _ => Ok(None),
     }
+}
+
+fn parse_rows(count: u16, operations: &[u8], lock: LockMode) -> Result<Lookups<'_>, Malformed> {
+    let (mut reader, locks) = (Reader::new(operations, "operations"), lock != LockMode::None);
     let invalid = Malformed("lookups: expected reads of entries, and as many of rows");
-    if !count.is_multiple_of(2) || usize::from(count / 2) > LOOKUPS_AT_ONCE {
+    if !count.is_multiple_of(2) || usize::from(count / 2) > if locks { 1 } else { LOOKUPS_AT_ONCE } {
         return Err(invalid);
     }
     let mut reads = |number: u16| {
         let start = reader.rest();
         for _ in 0..number {
             let read = OperationRef::parse(&mut reader)?;
-            if read.kind != OperationKind::Read || read.lock != LockMode::None {
+            if read.kind != OperationKind::Read || read.lock != lock {
                 return Err(invalid);
             }
         }
         Ok(&start[..start.len() - reader.rest().len()])
     };
-    Ok(Some(Lookups { count: count / 2, entries: reads(count / 2)?, row: reads(1)? }))
+    Ok(Lookups::Rows { count: count / 2, entries: reads(count / 2)?, row: reads(1)?, locks })
+}
+
+fn parse_upsert(count: u16, operations: &[u8]) -> Result<Lookups<'_>, Malformed> {
+    let mut reader = Reader::new(operations, "operations");
+    let invalid = Malformed("upsert: expected pairs of a locking read and an update, and an insert");
+    if count.is_multiple_of(2) || usize::from(count / 2) > LOOKUPS_AT_ONCE {
+        return Err(invalid);
+    }
+    let pairs = (0..count / 2).flat_map(|_| [OperationKind::Read, OperationKind::Update]);
+    for kind in pairs.chain([OperationKind::Insert]) {
+        let operation = OperationRef::parse(&mut reader)?;
+        if operation.kind != kind || operation.lock != LockMode::Exclusive {
+            return Err(invalid);
+        }
+    }
+    let operations = &operations[..operations.len() - reader.rest().len()];
+    let partition = PartitionId(reader.u16()?);
+    reader.finish().map(|()| Lookups::Upsert { operations, partition })
 }
 
 /// The values of an entry for people, in brackets.

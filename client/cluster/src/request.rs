@@ -264,7 +264,8 @@ pub enum Request {
     /// Opens a snapshot that contains every commit acknowledged so far. [`Answer::Snapshot`] or [`Answer::Failed`]. It stays open
     /// until [`Input::Abandon`](crate::client::Input::Abandon). Requires cluster version 6.
     OpenSnapshot {
-        /// The frontend's name for it, which no open transaction or snapshot has.
+        /// The frontend's name for it, which no open transaction has. An exact request can name an open snapshot, and then waits
+        /// until that is exact.
         handle: u64,
         /// The tables that it will read, with those of their unique indexes.
         tables: TableSet,
@@ -297,7 +298,8 @@ impl Request {
     }
 
     /// Asks for the optimistic snapshot that shows the same moment as an open one. It takes no round trip, and is answered with
-    /// [`Answer::Operations`], whose only result is that snapshot's encoding.
+    /// [`Answer::Operations`], whose first result is that snapshot's encoding. The second is one byte: the round trips that opening
+    /// has taken.
     #[doc(hidden)]
     pub fn snapshot_moment(handle: u64) -> Request {
         Request::Within(Scope::Snapshot(handle), Box::new(Request::Schema))

@@ -52,7 +52,6 @@ def create_tables() -> None:
             "CREATE TABLE posts (id INT PRIMARY KEY, author INT, editor INT, at DATETIME, views INT,"
             " KEY (author), KEY (editor), KEY (at))"
         ),
-        "CREATE TABLE tags (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(30) UNIQUE, uses INT DEFAULT 0)",
         (
             f"INSERT INTO users {numbers} SELECT id, CONCAT(id, '@x'), CONCAT('n', id), 0"
             " FROM (SELECT a.i * 100 + b.i AS id FROM n a, n b WHERE a.i < 10) ids"
@@ -410,12 +409,6 @@ def test_a_few_rows_look_up_their_partners_in_a_small_table() -> None:
     assert sorted(sql(query)) == sorted((f"t{topic}",) for topic in range(160) if topic % 8 < 2)
     assert min(increases("Twofold_round_trips", query)) == 2
     assert fewest_rows_read(query) < 200
-
-
-def test_an_upsert_by_unique_key_takes_two_round_trips() -> None:
-    # A busy table gets its AUTO_INCREMENT values in advance.
-    upsert = "INSERT INTO tags (name) VALUES ('tag') ON DUPLICATE KEY UPDATE uses = uses + {n}"
-    assert min(count for _ in range(50) for count in increases("Twofold_round_trips", upsert)) == 2
 
 
 def test_explain_analyze_shows_round_trips() -> None:

@@ -341,6 +341,18 @@ fn a_schema_change_is_ordered_with_a_writer_and_needs_every_rule() {
 }
 
 #[test]
+fn an_early_hold_is_like_one_before_its_query_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::early_hold::{EarlyHold, Rule::*};
+
+    let check = |without| EarlyHold { without }.checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [FailAtGate, CheckLifted, UseEndedEpoch] {
+        check(Some(rule)).assert_any_discovery("a query sees the table as its hold finds it");
+    }
+}
+
+#[test]
 fn a_foreign_key_leaves_no_orphan_and_needs_every_rule() {
     use stateright::{Checker, Model};
     use twofold_model::foreign_key::{ForeignKey, Rule};

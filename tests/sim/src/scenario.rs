@@ -647,10 +647,11 @@ impl Scenario {
             }
             Mutation::UndoWholeRoutine
             | Mutation::WriteRangePastPrepared
+            | Mutation::ReadNamedRowUnlocked
             | Mutation::StatementIgnoresSnapshot => self.use_sql(sql::Style::Schedules),
-            Mutation::WriteRangeUnlocked | Mutation::OptimisticPassesGates => {
-                self.use_sql(sql::Style::Shelves)
-            }
+            Mutation::WriteRangeUnlocked
+            | Mutation::OptimisticPassesGates
+            | Mutation::EarlyHoldIgnoresGates => self.use_sql(sql::Style::Shelves),
             Mutation::RevisitOwnWrites => {
                 (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
             }
@@ -732,7 +733,7 @@ impl Scenario {
                 Profile::Calm
             }
             Mutation::KeepBatchesAtView => Profile::Deaths,
-            Mutation::OptimisticPassesGates => Profile::Calm,
+            Mutation::OptimisticPassesGates | Mutation::EarlyHoldIgnoresGates => Profile::Calm,
             Mutation::AcceptStaleBindings
             | Mutation::KeepHolders
             | Mutation::WriteRangePastPrepared

@@ -398,6 +398,7 @@ fn the_fixed_set_of_seeds_with_sql_schedules() {
         "two queues were exchanged",
         "a range was updated and deleted",
         "coordinators read a transaction's snapshot",
+        "upserts were counted",
         "an SQL statement waited for a metadata lock",
         "an SQL statement lost its connection",
     ];

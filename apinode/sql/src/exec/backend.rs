@@ -89,14 +89,25 @@ pub trait Backend {
         self.snapshot(tables)
     }
 
-    /// Runs [lookups](twofold_proto::unique::lookups_in) outside the open transaction. `None` means that the caller must read the
-    /// entries and the rows itself.
+    /// Runs [lookups](twofold_proto::unique::Lookups::Rows): in the open transaction if they lock, and otherwise outside it. `None`
+    /// means that the caller must take any deferred hold, and read the entries and the rows itself.
     #[doc(hidden)]
     fn look_up<'a>(
         &'a mut self,
         _entries: &'a [Operation],
         _row: &'a Operation,
         _snapshot: Option<&'a dyn Snapshot>,
+        _when_locked: WhenLocked,
+    ) -> Pending<'a, Result<Option<Results>, Failure>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Commits an [upsert](twofold_proto::unique::Lookups::Upsert) as a transaction of its own. `None` means that it has had no effect.
+    #[doc(hidden)]
+    fn upsert<'a>(
+        &'a mut self,
+        _operations: &'a [Operation],
+        _when_locked: WhenLocked,
     ) -> Pending<'a, Result<Option<Results>, Failure>> {
         Box::pin(std::future::ready(Ok(None)))
     }

@@ -28,7 +28,7 @@ use super::{
     trigger::Assignment,
     unique::Placement,
     update::RowUpdate,
-    upsert::put,
+    upsert::{OnDuplicate, put},
     write::{changed, skip_conflict},
 };
 use crate::{
@@ -533,8 +533,14 @@ impl<'i, 'c> Inserter<'i, 'c> {
             && self.env.orders_inserts(table)
             && table.schema.indexes.iter().all(|index| index.is_public())
             && table.triggers.is_empty()
+            // An exhausted counter repeats the largest id, which must fail as a duplicate.
+            && !matches!((row.id, self.id_column), (RowId::Generated(id), Some((_, max))) if id == max)
             && !self.reads_conflicts();
-        let Some(changes) = is_possible.then(|| self.changes(row)).flatten() else { return Ok(None) };
+        let (Conflict::Update(assignments), true) = (&self.insert.conflict, is_possible) else {
+            return Ok(None);
+        };
+        let changes = OnDuplicate::of(table, assignments, &row.datums(self.insert), self.now, self.env);
+        let Some(changes) = changes else { return Ok(None) };
         self.env.upsert_at_once(table, (row.values, row.id, row.key_is_generated), &changes).await
     }
 

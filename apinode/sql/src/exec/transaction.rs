@@ -145,6 +145,12 @@ impl Env<'_> {
         self.on_locked_rows(&table.schema, writes).await
     }
 
+    /// Whether the transaction keeps copies of so many rows that are read in this mode.
+    pub(super) fn keeps_copies(&mut self, table: &Schema, rows: usize, mode: &ReadMode) -> bool {
+        mode.lock == LockMode::Exclusive
+            && self.backend.locked().is_some_and(|locked| locked.rows.wants(table, rows))
+    }
+
     /// Reads rows with an exclusive lock, and keeps copies of them.
     async fn lock_and_keep(
         &mut self,
@@ -282,9 +288,7 @@ impl Env<'_> {
         let results = match &mode.snapshot {
             Some(snapshot) => Box::pin(self.read_snapshot(&**snapshot, table, reads)).await?,
             None if let Some(results) = self.on_locked_rows(table, &reads).await? => results,
-            None if mode.lock == LockMode::Exclusive
-                && self.backend.locked().is_some_and(|locked| locked.rows.wants(table, reads.len())) =>
-            {
+            None if self.keeps_copies(table, reads.len(), mode) => {
                 Box::pin(self.lock_and_keep(table, &mut reads, mode)).await?
             }
             None => self.look_up(table, &mut reads, mode, written).await?,

@@ -1,6 +1,6 @@
 //! Unique indexes: rows by their entries, and what an INSERT does that meets other rows.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use twofold_cluster_client::request::{End, Failure, Results};
 use twofold_proto::{
@@ -23,7 +23,7 @@ use super::{
     duplicate_entry::duplicate_entry,
     insert_order::has_row,
     isolation::ReadMode,
-    transaction::{duplicate, failed},
+    transaction::{duplicate, failed, lock_failed},
 };
 use crate::{
     bind::{BoundTable, Conflict, Insert, index_rank},
@@ -167,26 +167,44 @@ impl Env<'_> {
         columns: &[u16],
         mode: &ReadMode,
     ) -> Result<Option<(NamedKeys, KeyedRows)>, SqlError> {
-        if mode.lock != LockMode::None
-            || entries.len() > LOOKUPS_AT_ONCE
-            || self.may_have_written(table.schema.id)
-        {
+        let is_possible = match mode.lock {
+            LockMode::None => entries.len() <= LOOKUPS_AT_ONCE && !self.may_have_written(table.schema.id),
+            // The read of an entry cannot have a further intent.
+            _ => {
+                entries.len() == 1
+                    && mode.intent == Intent::Any
+                    && mode.snapshot.is_none()
+                    && self.in_transaction()
+            }
+        };
+        if !is_possible {
             return Ok(None);
         }
-        let reads = entries.iter().map(|entry| entry_read(schema, entry, LockMode::None));
+        let reads = entries.iter().map(|entry| entry_read(schema, entry, mode.lock));
         let reads = reads.collect::<Result<Vec<_>, _>>()?;
         let Some(mut row) = reads.first().cloned() else { return Ok(None) };
         (row.table, row.schema_version) = (table.schema.id, table.schema.version);
         (row.key, row.before) = (Vec::new(), Columns::List(columns.to_vec()));
-        let Some(results) = self.backend.look_up(&reads, &row, mode.snapshot.as_deref()).await? else {
+        let keeps = self.keeps_copies(&table.schema, 1, mode);
+        if keeps {
+            (row.before, row.version) = (Columns::All, true);
+        }
+        let results = self.backend.look_up(&reads, &row, mode.snapshot.as_deref(), mode.when_locked).await;
+        let Some(results) = results.map_err(|failure| lock_failed(failure, mode.when_locked))? else {
             return Ok(None);
         };
         self.allow_for(&results);
         let (mut keys, mut found) = (NamedKeys::new(), KeyedRows::new());
         for (position, entry) in entries.iter().enumerate() {
             if let Some(key) = named(results.get(position)?)? {
-                let row = rows::row(table, columns, results.get(entries.len() + keys.len())?)?;
-                found.extend(row.map(|row| (key.clone(), row)));
+                let mut result = Cow::Borrowed(results.get(entries.len() + keys.len())?);
+                if let Some(locked) = self.backend.locked().filter(|_| keeps) {
+                    let mut read = Operation::new(OperationKind::Read, &table.schema, key.clone())
+                        .map_err(Error::from)?;
+                    read.before = Columns::List(columns.to_vec());
+                    result = locked.rows.keep(&table.schema, &read, &result)?.into();
+                }
+                found.extend(rows::row(table, columns, &result)?.map(|row| (key.clone(), row)));
                 keys.push((key, entry.clone()));
             }
         }

@@ -10,8 +10,9 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{TableId, TableSet},
     limits::LARGE_ROW_BYTES_MAX,
+    message::WhenLocked,
     metadata_lock::Binding,
-    operation::{LARGE_OPERATION_BODY_MAX, Operation},
+    operation::{LARGE_OPERATION_BODY_MAX, LockMode, Operation},
     range_write,
     schema::{Index, Schema},
 };
@@ -54,16 +55,22 @@ impl Runner {
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
+        let mut ahead = None;
         if uses_tables(statement) {
             self.check_cluster_writable(statement)?;
             self.check_table_locks(statement)?;
             self.touch(!matches!(**statement, Statement::Select(_)))?;
             self.check_names(statement)?;
             self.check_snapshot_of(statement)?;
-            if self.must_hold_tables(statement, context) {
+            let must_hold = self.must_hold_tables(statement, context);
+            let tables = if must_hold { self.tables_to_hold(statement) } else { Vec::new() };
+            if self.may_run_ahead(statement, &tables) && output.rewind() {
+                ahead = Some(tables);
+            } else if !tables.is_empty() {
                 match self.may_defer_hold(statement) {
-                    true => self.metadata.deferred = self.tables_to_hold(statement),
-                    false => Box::pin(self.hold_tables(statement)).await?,
+                    true => self.metadata.deferred = tables,
+                    false if self.holds_by_entry(statement, context) => self.metadata.holds_by_entry = true,
+                    false => Box::pin(self.hold_for_statement(tables)).await?,
                 }
             }
         }
@@ -77,14 +84,20 @@ impl Runner {
         let (in_transaction, mut delays) = (self.transaction.is_open(), RETRY_DELAYS.into_iter());
         let result = loop {
             let scans = self.transaction.scans();
-            let mut result = exec::execute(statement, execution, context, self, output).await;
+            let mut result = match ahead.take() {
+                Some(tables) => {
+                    Box::pin(self.run_ahead(tables, (statement, execution), context, output)).await?
+                }
+                None => exec::execute(statement, execution, context, self, output).await,
+            };
             // Wrong rows can also cause an error, such as that of a subquery with several rows.
             if self.transaction.scans() != scans
                 && match &result {
                     Err(Halt::Failed(error)) => error.failure.is_none(),
                     result => result.is_ok(),
                 }
-                && let Err(failure) = Box::pin(self.transaction.confirm_scans(&self.handle)).await
+                && let Some(open) = self.transaction.in_doubt(&self.handle)
+                && let Err(failure) = Box::pin(open.renew(&self.handle)).await
             {
                 result = Err(Halt::Failed(failure.into()));
             }
@@ -97,6 +110,10 @@ impl Runner {
             context.restart();
             self.handle().sleep(delay).await;
         };
+        // The query may not have needed its row.
+        if std::mem::take(&mut self.metadata.holds_by_entry) && result.is_ok() {
+            Box::pin(self.hold_tables(statement)).await?;
+        }
         match result {
             Ok(done) => Ok(done.map_or(Outcome::Rows, Outcome::Done)),
             Err(Halt::Failed(error)) => Err(Stop::Failed(self.wait_failed(error))),
@@ -197,8 +214,20 @@ impl Backend for Runner {
         entries: &'a [Operation],
         row: &'a Operation,
         snapshot: Option<&'a dyn Snapshot>,
+        when_locked: WhenLocked,
     ) -> Pending<'a, Result<Option<Results>, Failure>> {
-        Box::pin(self.send_lookups(entries, row, snapshot))
+        match entries {
+            [entry] if row.lock != LockMode::None => Box::pin(self.lock_by_entry(entry, row, when_locked)),
+            _ => Box::pin(self.send_lookups(entries, row, snapshot)),
+        }
+    }
+
+    fn upsert<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        when_locked: WhenLocked,
+    ) -> Pending<'a, Result<Option<Results>, Failure>> {
+        Box::pin(self.send_upsert(operations, when_locked))
     }
 
     fn enter(&mut self) -> Entered {

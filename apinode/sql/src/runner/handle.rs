@@ -1,8 +1,9 @@
 //! Requests and timers on top of a [`Host`].
 
 use std::{
-    cell::Cell,
+    cell::{Cell, OnceCell},
     fmt,
+    future::poll_fn,
     ops::Deref,
     pin::{Pin, pin},
     rc::Rc,
@@ -122,7 +123,33 @@ impl Handle {
     pub async fn open_snapshot(&self, tables: TableSet, is_exact: bool) -> Result<(Handle, Epoch), Failure> {
         let name = self.new_transaction();
         let answer = self.submit(Request::OpenSnapshot { handle: name.handle, tables, is_exact }).await;
-        self.in_snapshot(name, answer)
+        let (handle, epoch) = self.in_snapshot(name, answer)?;
+        if is_exact
+            && let Some(Ok(&[round_trips])) = handle.describe_snapshot().await.as_ref().map(|all| all.get(1))
+        {
+            self.round_trips.update(|count| count + u64::from(round_trips).saturating_sub(1));
+        }
+        Ok((handle, epoch))
+    }
+
+    /// Asks for the confirmation that its snapshot is exact.
+    pub async fn confirm_snapshot(&self) -> Option<Early> {
+        let handle = self.snapshot.as_ref()?.handle;
+        Some(self.send_early(Request::OpenSnapshot { handle, tables: TableSet::EMPTY, is_exact: true }).await)
+    }
+
+    /// Sends a request, outside the scope, that shares its round trip with the next one.
+    pub async fn send_early(&self, request: Request) -> Early {
+        let early = Early {
+            host: self.host(),
+            ticket: self.host.start(request, Admission::Bypass),
+            answer: OnceCell::new(),
+            round_trips: self.round_trips.clone(),
+            sent_after: self.round_trips(),
+        };
+        // The request need not leave before it is polled.
+        _ = poll_fn(|task| Poll::Ready(early.poll(task))).await;
+        early
     }
 
     /// Likewise for a [`Request::optimistic_snapshot`], which the cluster client answers itself.
@@ -168,8 +195,8 @@ impl Handle {
         results(count, self.send(Request::Independent { operations, options }, Admission::Bypass).await)
     }
 
-    /// Runs reads without locks as one transaction. One that `is_admitted` does not wait for admission.
-    pub async fn read_together(
+    /// Runs operations as one transaction. One that `is_admitted` does not wait for admission.
+    pub async fn run_together(
         &self,
         operations: Operations,
         options: Options,
@@ -188,10 +215,14 @@ impl Handle {
 
     /// See [`Request::snapshot_moment`]. `None` if it has no open snapshot.
     pub async fn moment(&self) -> Option<Optimistic> {
+        Some(Optimistic::split(self.describe_snapshot().await?.get(0).ok()?).ok()?.0)
+    }
+
+    async fn describe_snapshot(&self) -> Option<Results> {
         let request = Request::snapshot_moment(self.snapshot.as_ref()?.handle);
         let answer =
             InFlight { host: &*self.host, ticket: Some(self.host.start(request, Admission::Bypass)) };
-        Some(Optimistic::split(results(1, answer.await).get(0).ok()?).ok()?.0)
+        Some(results(2, answer.await))
     }
 
     fn send(&self, request: Request, admission: Admission) -> InFlight<'_> {
@@ -271,6 +302,39 @@ fn results(count: u16, answer: Answer) -> Results {
         Answer::Operations(results) => results,
         Answer::Failed(failure) => Results::failed(count.into(), &failure),
         other => panic!("unexpected response to independent operations: {other:?}"),
+    }
+}
+
+/// See [`Handle::send_early`].
+pub(crate) struct Early {
+    host: Rc<dyn Host>,
+    ticket: Ticket,
+    answer: OnceCell<Answer>,
+    round_trips: Rc<Cell<u64>>,
+    /// The round trips before it.
+    sent_after: u64,
+}
+
+impl Early {
+    fn poll(&self, task: &mut Context<'_>) -> Poll<&Answer> {
+        if let Some(answer) = self.answer.get() {
+            return Poll::Ready(answer);
+        }
+        self.host.poll(self.ticket, task).map(|answer| self.answer.get_or_init(|| answer))
+    }
+
+    /// Waits for its answer, unless that has arrived.
+    pub async fn answer(&self) -> &Answer {
+        self.round_trips.update(|count| count.max(self.sent_after + 1));
+        poll_fn(|task| self.poll(task)).await
+    }
+}
+
+impl Drop for Early {
+    fn drop(&mut self) {
+        if self.answer.get().is_none() {
+            self.host.forget(self.ticket);
+        }
     }
 }
 

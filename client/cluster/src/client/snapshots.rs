@@ -55,6 +55,10 @@ struct Snapshot {
     deadline: Time,
     /// The requests that wait for it to open: their tokens and handles.
     waiting: Vec<(u64, u64)>,
+    /// The tokens of the requests that wait for its seals, although it is open.
+    confirming: Vec<u64>,
+    /// Whether it has opened only after a seal was confirmed.
+    has_awaited_seals: bool,
     /// The handles that refer to it.
     users: usize,
     /// The workers that were asked for the pin.
@@ -76,7 +80,7 @@ struct Snapshot {
 pub(super) struct Snapshots {
     by_number: BTreeMap<u64, Snapshot>,
     by_handle: BTreeMap<u64, u64>,
-    /// The numbers of those that are not open yet.
+    /// The numbers of those for which requests wait.
     opening: BTreeSet<u64>,
     /// The one that was requested in this iteration.
     fresh: Option<u64>,
@@ -169,6 +173,9 @@ impl Client {
             return self.answer_error(token, error);
         }
         let snapshots = &mut self.snapshots;
+        if let Some(&number) = snapshots.by_handle.get(&handle).filter(|_| is_exact) {
+            return self.confirm_seals(token, number);
+        }
         if snapshots.by_handle.len() >= self.setup.bounds.transactions
             || snapshots.by_handle.contains_key(&handle)
         {
@@ -186,6 +193,8 @@ impl Client {
             is_exact,
             deadline: self.now + DEFAULT_DEADLINE,
             waiting: Vec::new(),
+            confirming: Vec::new(),
+            has_awaited_seals: false,
             users: 0,
             links: BTreeSet::new(),
             missing: BTreeSet::new(),
@@ -206,6 +215,31 @@ impl Client {
         snapshots.fresh = Some(number);
     }
 
+    /// Answers a request once an open snapshot is exact.
+    fn confirm_seals(&mut self, token: u64, number: u64) {
+        if let Err(error) = self.snapshots.reading(number) {
+            return self.answer_error(token, error);
+        }
+        let snapshot = self.snapshots.by_number.get_mut(&number).expect("it is open");
+        snapshot.confirming.push(token);
+        snapshot.deadline = self.now + DEFAULT_DEADLINE;
+        self.snapshots.opening.insert(number);
+        self.try_open(number);
+    }
+
+    /// Answers the requests that wait for the seals of an open snapshot.
+    fn end_confirming(&mut self, number: u64, result: Result<(), &Error>) {
+        let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { return };
+        let epoch = snapshot.moment.map(|moment| moment.epoch).unwrap_or_default();
+        for token in std::mem::take(&mut snapshot.confirming) {
+            self.snapshots.opening.remove(&number);
+            match result {
+                Ok(()) => self.answer(token, Answer::Snapshot(epoch)),
+                Err(error) => self.answer_error(token, error.clone()),
+            }
+        }
+    }
+
     /// Answers a [`Request::snapshot_moment`](crate::request::Request::snapshot_moment).
     pub(super) fn report_moment(&mut self, token: u64, handle: u64) {
         let number =
@@ -213,8 +247,11 @@ impl Client {
         match number {
             Ok(number) => {
                 let (mut results, mut bytes) = (Results::new(0), Vec::new());
-                self.snapshots.by_number[&number].moment.expect("it is open").encode(&mut bytes);
+                let snapshot = &self.snapshots.by_number[&number];
+                snapshot.moment.expect("it is open").encode(&mut bytes);
                 results.push(&bytes);
+                let is_pinned = matches!(snapshot.stage, Stage::Open);
+                results.push(&[u8::from(is_pinned) + u8::from(snapshot.has_awaited_seals)]);
                 self.answer(token, Answer::Operations(results));
             }
             Err(error) => self.answer_error(token, error),
@@ -321,14 +358,20 @@ impl Client {
     }
 
     pub(super) fn on_seal_conf(&mut self, link: LinkId, pin: u64) {
-        if self.answered_snapshot(link, pin).is_some() {
+        if let Some(snapshot) = self.answered_snapshot(link, pin) {
+            snapshot.has_awaited_seals |= matches!(snapshot.stage, Stage::Sealing(_));
             self.try_open(pin >> ATTEMPT_BITS);
         }
     }
 
     fn try_open(&mut self, number: u64) {
         let snapshot = self.snapshots.by_number.get_mut(&number).expect("it was answered");
-        let Stage::Sealing(epoch) = snapshot.stage else { return };
+        let Stage::Sealing(epoch) = snapshot.stage else {
+            if snapshot.missing.is_empty() {
+                self.end_confirming(number, Ok(()));
+            }
+            return;
+        };
         if snapshot.is_exact && !snapshot.missing.is_empty() {
             return;
         }
@@ -342,6 +385,7 @@ impl Client {
     }
 
     fn fail_snapshot(&mut self, number: u64, error: Error) {
+        self.end_confirming(number, Err(&error));
         self.unpin(number);
         self.snapshots.opening.remove(&number);
         let snapshot = self.snapshots.by_number.get_mut(&number).expect("it fails");
@@ -368,7 +412,11 @@ impl Client {
     /// Ends a handle's use of its snapshot, if it has one.
     pub(super) fn close_snapshot(&mut self, handle: u64) {
         let Some(number) = self.snapshots.by_handle.remove(&handle) else { return };
-        self.snapshots.by_number.get_mut(&number).expect("a handle keeps it").users -= 1;
+        let snapshot = self.snapshots.by_number.get_mut(&number).expect("a handle keeps it");
+        snapshot.users -= 1;
+        if snapshot.users == 0 && !snapshot.confirming.is_empty() {
+            self.end_confirming(number, Err(&too_old("it was closed")));
+        }
         self.forget_if_unused(number);
     }
 
@@ -407,6 +455,10 @@ impl Client {
     /// The view has changed, or a worker has `dropped` this client's link together with its pins.
     pub(super) fn reroute_snapshots(&mut self, dropped: Option<LinkId>) {
         let mut last: Option<(ViewNumber, BTreeSet<LinkId>, Arc<Routes>)> = None;
+        // A confirmation may never come.
+        for number in self.snapshots.opening.clone() {
+            self.end_confirming(number, Err(&too_old("the cluster changed while it was being opened")));
+        }
         for number in self.snapshots.by_number.keys().copied().collect::<Vec<_>>() {
             let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { continue };
             match (&snapshot.stage, dropped) {

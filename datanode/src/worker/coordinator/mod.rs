@@ -7,7 +7,7 @@
 //! | `requests`, `answers` | what clients ask, and are told |
 //! | `statement`, `rounds`, `segments` | sending operations, in one round or several |
 //! | `entries`, `foreign_keys` | the follow-ups that primaries report |
-//! | `lookups` | reads of rows by their entries in a unique index |
+//! | `lookups` | reads and upserts of rows by their entries in a unique index |
 //! | `range_write` | a write whose rows the workers find |
 //! | `routines` | the statements of a stored procedure that one request runs |
 //! | `blind` | writes that are sent together with their Prepare |

@@ -155,11 +155,7 @@ impl Worker {
             );
         }
         if let Some(lookups) = unique::lookups_in(request.operations, operations)? {
-            if request.flags != BEGIN | COMMIT {
-                return Err(Malformed("TransactionReq: lookups need a transaction of their own"));
-            }
-            let statement = Statement::new(&request, options);
-            return self.coordinator.begin_lookups(&mut self.cx, id, statement, &lookups);
+            return self.coordinator.begin_lookups(&mut self.cx, id, (&request, options), lookups);
         }
         self.coordinator.begin_statement(&mut self.cx, id, &request, operations, false, options)
     }

@@ -24,7 +24,6 @@ use super::{
     Committing, CoordinatorState, Statement,
     answers::{answer_transaction, refuse_statement_of},
     entries::nearest,
-    lookups::declined,
     rounds::{Round, Selection},
     tell_worker,
 };
@@ -324,8 +323,8 @@ impl CoordinatorState {
         cx.memory.release_from_statement(statement.held());
         let client = coordinated.client;
         if let Some(mut failure) = statement.failure.take() {
-            if statement.lookups.is_some() {
-                failure.error = declined(&failure.error);
+            if let Some(lookups) = &statement.lookups {
+                lookups.decline(&mut failure, statement.options);
             }
             if !failure.open || (statement.begins && statement.commit) {
                 self.cannot_enter(cx, id, statement.entries.fault, &failure.error);
@@ -352,7 +351,7 @@ impl CoordinatorState {
             };
         }
         let Some(statement) = self.end_range_steps(cx, id, statement) else { return };
-        let Some(statement) = self.read_named_rows(cx, id, statement) else { return };
+        let Some(statement) = self.continue_lookups(cx, id, statement) else { return };
         let Some(statement) = self.after_round(cx, id, statement) else { return };
         let Some(statement) = self.end_foreign_key_round(cx, id, statement) else { return };
         if statement.alone

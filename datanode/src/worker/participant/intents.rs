@@ -72,7 +72,8 @@ impl Worker {
             | Intent::Child
             | Intent::Cascade
             | Intent::Checked
-            | Intent::Ranges => {}
+            | Intent::Ranges
+            | Intent::Upsert => {}
         }
         Some(mode)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::TableId,
+    ids::{Epoch, TableId},
     message::WhenLocked,
     metadata_lock::{Barred, Binding, Intent, MetadataRequest},
     operation::{OperationKind, OperationRef, ResultCode},
@@ -51,6 +51,8 @@ impl Newcomer {
 pub(in crate::worker) struct MetadataLocks {
     /// In order of arrival.
     gates: BTreeMap<TableId, Vec<Gate>>,
+    /// By table, the worker's epoch when a gate last ceased to stop readers.
+    lifted: BTreeMap<TableId, Epoch>,
     /// By slot, the tickets of the statements that wait for the end of its transaction.
     observers: BTreeMap<u32, BTreeSet<u64>>,
     /// The transactions that were waiting, or had a gate, when another table took the name of a table.
@@ -91,6 +93,15 @@ impl MetadataLocks {
         }
     }
 
+    /// Fails an early hold unless the table's readers have passed ever since the worker left this epoch.
+    pub fn check_ungated_since(&self, table: TableId, epoch: Epoch) -> Result<(), Error> {
+        let is_gated = self.gates_of(table).iter().any(|gate| gate.barred.has_readers());
+        match is_gated || self.lifted.get(&table).is_some_and(|lifted| *lifted > epoch) {
+            true => Err(Error::new(ErrorCode::SnapshotTooOld, "the table has been locked against readers")),
+            false => Ok(()),
+        }
+    }
+
     fn check_gates(&self, schema: &Schema, newcomer: Newcomer) -> Result<(), Error> {
         if self.stopping(schema.id, newcomer).next().is_none() {
             return Ok(());
@@ -122,10 +133,11 @@ impl MetadataLocks {
         self.gates_of(table).iter().filter(stops).map(|gate| gate.owner)
     }
 
-    fn set_gate(&mut self, table: TableId, gate: Gate, woken: &mut Woken) {
+    fn set_gate(&mut self, table: TableId, gate: Gate, epoch: Epoch, woken: &mut Woken) {
         let gates = self.gates.entry(table).or_default();
         match gates.iter_mut().find(|earlier| earlier.owner == gate.owner) {
             Some(earlier) => {
+                self.lifted.extend(earlier.barred.has_readers().then_some((table, epoch)));
                 *earlier = gate;
                 // It may stop fewer statements now.
                 woken.observers.extend(self.observers.remove(&gate.owner).unwrap_or_default());
@@ -136,6 +148,7 @@ impl MetadataLocks {
 
     /// Moves the gates of a table that is gone to its replacement, if it has one.
     pub fn pass_on(&mut self, table: TableId, successor: Option<TableId>) {
+        self.lifted.remove(&table);
         if let Some((gates, successor)) = self.gates.remove(&table).zip(successor) {
             self.gates.insert(successor, gates);
         }
@@ -151,13 +164,15 @@ impl MetadataLocks {
 
     /// A transaction has ended.
     #[inline]
-    pub fn release(&mut self, slot: u32, woken: &mut Woken) {
+    pub fn release(&mut self, slot: u32, epoch: Epoch, woken: &mut Woken) {
         if self.gates.is_empty() && self.observers.is_empty() && self.overtaken.is_empty() {
             return;
         }
         self.overtaken.retain(|(other, _)| *other != slot);
-        self.gates.retain(|_, gates| {
-            gates.retain(|gate| gate.owner != slot);
+        self.gates.retain(|table, gates| {
+            for gate in gates.extract_if(.., |gate| gate.owner == slot) {
+                self.lifted.extend(gate.barred.has_readers().then_some((*table, epoch)));
+            }
             !gates.is_empty()
         });
         woken.observers.extend(self.observers.remove(&slot).unwrap_or_default());
@@ -185,6 +200,22 @@ fn locked(schema: &Schema) -> Error {
 #[inline]
 fn is_of_foreign_key(statement: &Statement, operation: &OperationRef<'_>, binding: Binding) -> bool {
     statement.alone && (!operation.writes() || binding.intent == Intent::Cascade)
+}
+
+/// The table whose unique index has these entries, or else the table itself.
+fn owner_of<'c>(cx: &'c Context, schema: &'c Schema) -> &'c Schema {
+    let owner = cx.tables.catalog().owner_of(schema.id).and_then(|owner| cx.tables.get(owner.id));
+    owner.map_or(schema, |owner| owner)
+}
+
+/// Whether a locking read of an entry with this binding stands for a hold request on the index's table.
+#[inline]
+fn holds_owner(binding: Binding) -> bool {
+    match binding.intent {
+        Intent::Entry => binding.waits_to_read && !binding.holds_table,
+        Intent::Upsert => !binding.holds_table,
+        _ => false,
+    }
 }
 
 impl ParticipantState {
@@ -215,6 +246,9 @@ impl ParticipantState {
         let mode = lock_mode(operation, statement.serializable);
         let is_unbound = binding.is_none();
         let binding = binding.filter(|binding| !is_of_foreign_key(statement, operation, *binding));
+        if let Some((binding, mode)) = binding.zip(mode).filter(|(binding, _)| holds_owner(*binding)) {
+            self.hold_owner(cx, slot, schema, operation, (binding, mode))?;
+        }
         if !self.metadata.is_clear(cx.tables.changes(), binding) {
             if is_unbound && operation.writes() && operation.kind != OperationKind::LockRange {
                 self.metadata.check_not_overtaken(slot, schema).map_err(|error| (true, error))?;
@@ -231,6 +265,23 @@ impl ParticipantState {
             local.hold_table(HeldTable { table: schema.id, is_bound: binding.is_some(), writes });
         }
         Ok(None)
+    }
+
+    /// Checks and holds the table that owns an operation's table, as if the operation locked one of its rows.
+    #[cold]
+    fn hold_owner(
+        &mut self,
+        cx: &Context,
+        slot: u32,
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+        (binding, mode): (Binding, Mode),
+    ) -> Result<(), (bool, Error)> {
+        let owner = owner_of(cx, schema);
+        self.check_operation(cx, slot, owner, operation, (Some(binding), Some(mode)))?;
+        let held = HeldTable { table: owner.id, is_bound: true, writes: mode == Mode::Exclusive };
+        self.locals.get_mut(slot).expect("it runs").hold_table(held);
+        Ok(())
     }
 
     /// Another table has taken the name of this one.
@@ -276,8 +327,8 @@ impl ParticipantState {
             return Ok(());
         }
         // An entry may be missing, and then no row of its table is read.
-        let owner = cx.tables.catalog().owner_of(schema.id).filter(|_| binding.intent == Intent::Entry);
-        let schema = owner.and_then(|owner| cx.tables.get(owner.id)).map_or(schema, |owner| owner);
+        let schema =
+            if binding.intent == Intent::Entry && mode.is_none() { owner_of(cx, schema) } else { schema };
         cx.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
         if mode.is_some() || binding.waits_to_read {
             self.metadata.check_gates(schema, self.newcomer(slot, writes)).map_err(|error| (true, error))?;
@@ -305,7 +356,12 @@ impl ParticipantState {
                 self.metadata.stopping(table, self.newcomer(slot, writes)).collect()
             }
             MetadataRequest::Gate { barred, admits_before } => {
-                self.metadata.set_gate(table, Gate { owner: slot, barred, admits_before }, &mut self.woken);
+                self.metadata.set_gate(
+                    table,
+                    Gate { owner: slot, barred, admits_before },
+                    cx.epoch,
+                    &mut self.woken,
+                );
                 self.wake(cx);
                 Vec::new()
             }

@@ -40,7 +40,7 @@ impl ParticipantState {
             self.release(cx, slot, here);
         }
         self.ranges.release(slot, None, &mut self.woken);
-        self.metadata.release(slot, &mut self.woken);
+        self.metadata.release(slot, cx.epoch, &mut self.woken);
         self.free_if_released(slot);
         self.wake(cx);
     }

@@ -14,7 +14,7 @@ use twofold_proto::{
     message::{
         Kind, Optimistic, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through,
     },
-    metadata_lock::Binding,
+    metadata_lock::{Binding, MetadataRequest},
     operation::{LockMode, OperationKind, OperationRef},
     partition_set::PartitionSet,
     schema::Schema,
@@ -400,8 +400,25 @@ impl Worker {
         Binding::snapshot(read.body)?.map_or(Ok(()), |snapshot| self.check_row_unchanged(read, snapshot))
     }
 
+    /// Checks a hold request whose query has begun without waiting for it, after this worker had left the snapshot's epoch.
+    fn check_early_hold(&self, table: TableId, snapshot: Optimistic) -> Result<(), Error> {
+        // A new primary does not know the gates of its predecessor.
+        if snapshot.view != self.cx.membership.view().number {
+            let text = format!("node {} has another membership view than the query", self.cx.own.node);
+            return Err(Error::new(ErrorCode::SnapshotTooOld, text));
+        }
+        #[cfg(feature = "mutations")]
+        if self.cx.mutated(crate::mutation::Mutation::EarlyHoldIgnoresGates) {
+            return Ok(());
+        }
+        self.participant.metadata().check_ungated_since(table, snapshot.epoch)
+    }
+
     /// The read itself waits for later write sets that may be committed, and is then checked again.
     fn check_row_unchanged(&mut self, read: &OperationRef<'_>, snapshot: Optimistic) -> Result<(), Error> {
+        if MetadataRequest::of(read) == Some(MetadataRequest::Hold { writes: false }) {
+            return self.check_early_hold(read.table, snapshot);
+        }
         if read.kind != OperationKind::Read
             || read.lock != LockMode::None
             || snapshot.epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD

@@ -71,7 +71,7 @@ pub enum Style {
     Teams,
     /// Searches through inverted indexes.
     Searches,
-    /// The part of [`Style::Schedules`] that has only autocommit statements.
+    /// The part of [`Style::Schedules`] that has LOCK TABLES and autocommit range writes.
     Shelves,
 }
 

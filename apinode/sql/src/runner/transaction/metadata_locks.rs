@@ -1,20 +1,23 @@
 //! The metadata locks of statements that read or write rows. See `docs/internals/locking.md`.
 
-use std::{rc::Rc, time::Duration};
+use std::{
+    rc::{Rc, Weak},
+    time::Duration,
+};
 
 use twofold_cluster_client::request::{End, Failure, Locking, Operations};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::TableId,
-    message::WhenLocked,
-    metadata_lock::{Binding, MetadataRequest},
+    message::{Optimistic, WhenLocked},
+    metadata_lock::{Binding, Intent, MetadataRequest},
     operation::{LockMode, Operation},
     schema::Schema,
     time::Time,
 };
 
-use super::open::Open;
+use super::{ahead::Ahead, open::Open};
 use crate::{
     bind::{BoundTable, Lock, NewRows, Rows, Statement},
     error::SqlError,
@@ -44,12 +47,16 @@ pub(crate) struct Metadata {
     pub holder: Option<Open>,
     /// See [`Backend::has_deferred_hold`](crate::exec::Backend::has_deferred_hold).
     pub deferred: Vec<WantedTable>,
+    /// Whether the statement has yet to hold its table, because it [expects a lookup to do so](Runner::holds_by_entry).
+    pub holds_by_entry: bool,
+    /// Set while a query [runs ahead](Runner::run_ahead).
+    pub(super) ahead: Weak<Ahead>,
     /// Whether a data node has found the binding out of date.
     pub is_stale: bool,
 }
 
 /// A table to hold, with its schema version and whether it is to be written.
-type WantedTable = (TableId, u32, bool);
+pub(crate) type WantedTable = (TableId, u32, bool);
 
 /// Encodes the operations of a statement.
 #[derive(Clone, Copy, Default)]
@@ -71,6 +78,31 @@ impl Encoder<'_> {
             encoded.count += 1;
         }
         encoded
+    }
+
+    /// Encodes the reads of entries, each with a copy of the read of a row. See [`twofold_proto::unique::Lookups::Rows`].
+    pub fn encode_lookups(
+        self,
+        (entries, row): (&[Operation], &Operation),
+        binding: Binding,
+        moment: Option<Optimistic>,
+        held: &[TableId],
+    ) -> Operations {
+        let holds_table = held.contains(&row.table) || self.holds(row.table);
+        let mut reads = Operations { count: 2 * entries.len() as u16, bytes: Vec::new() };
+        for entry in entries {
+            Binding { intent: Intent::Entry, holds_table, ..binding }.encode_in(
+                moment,
+                entry,
+                &mut reads.bytes,
+            );
+        }
+        // The lock on the entry holds the table by the time that the row is read.
+        let holds_table = holds_table || row.lock != LockMode::None && binding.waits_to_read;
+        for _ in entries {
+            Binding { holds_table, ..binding }.encode_in(moment, row, &mut reads.bytes);
+        }
+        reads
     }
 
     pub fn holds(self, table: TableId) -> bool {
@@ -263,6 +295,27 @@ impl Runner {
         self.transaction.open.is_none()
             && !self.next_isolation().is_read_committed()
             && self.session.takes_shortcuts()
+    }
+
+    /// Whether a statement is a query in a transaction that only locks the row of one unique value. [That request](Runner::lock_by_entry)
+    /// holds the table.
+    pub(crate) fn holds_by_entry(&self, statement: &Compiled, context: &Context<'_>) -> bool {
+        let Statement::Select(select) = &**statement else { return false };
+        let [source] = &select.from.sources[..] else { return false };
+        let is_one_value = |table: &BoundTable| {
+            let way = || access(table, select.filter.as_ref(), &Wish::default(), context);
+            table.schema.has_unique()
+                && matches!(without_effects(context, way), Ok(Access::Unique(unique)) if unique.entries.len() == 1)
+        };
+        source.lock != Lock::None
+            && self.transaction.is_alive()
+            && select.given.is_empty()
+            && select.applied.is_empty()
+            && source.hints.ignored.is_empty()
+            && statement.program_tables.is_none()
+            && self.time_limit.is_none()
+            && self.follows_entries()
+            && source.table().is_some_and(is_one_value)
     }
 
     /// Whether a statement can try to do without holding its tables.

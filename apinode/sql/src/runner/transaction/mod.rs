@@ -1,5 +1,6 @@
 //! A session's transaction. Only this module sees its state.
 
+mod ahead;
 mod control;
 pub(super) mod metadata_locks;
 mod open;
@@ -110,12 +111,9 @@ impl TransactionState {
         self.scans
     }
 
-    /// See [`Open::confirm_scans`].
-    pub async fn confirm_scans(&mut self, handle: &Handle) -> Result<(), Failure> {
-        match &mut self.open {
-            Some(open) => open.confirm_scans(handle).await,
-            None => Ok(()),
-        }
+    /// The transaction, if it [may have lost its locks](Open::may_have_lost_locks).
+    pub fn in_doubt(&mut self, handle: &Handle) -> Option<&mut Open> {
+        self.open.as_mut().filter(|open| open.may_have_lost_locks(handle))
     }
 
     /// See [`exec::Backend::transaction_handle`].

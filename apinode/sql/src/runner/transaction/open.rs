@@ -1,6 +1,11 @@
 //! A connection's transaction.
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::OnceCell,
+    rc::{Rc, Weak},
+    sync::Arc,
+    time::Duration,
+};
 
 use twofold_cluster_client::request::{
     Answer, Begin, Durability, End, Failure, Isolation, Operations, Request, Results, Statement,
@@ -9,8 +14,8 @@ use twofold_expr::program::routine::{Ending, Outcome};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{TableId, ViewNumber},
-    message::TransactionState,
-    metadata_lock::MetadataRequest,
+    message::{Optimistic, TransactionState},
+    metadata_lock::{Binding, MetadataRequest},
     operation::{LockMode, Operation},
     placement::KeyHash,
     range_write::{self, RangeResult},
@@ -19,11 +24,14 @@ use twofold_proto::{
     time::Time,
 };
 
-use super::{metadata_locks::Encoder, snapshot::OpenSnapshot};
+use super::{
+    metadata_locks::{Encoder, WantedTable},
+    snapshot::OpenSnapshot,
+};
 use crate::{
     error::{SqlError, codes},
     exec::{Locked, LockedRows, Position, Refused, Written},
-    runner::handle::{Handle, Name},
+    runner::handle::{Early, Handle, Name},
     session,
 };
 
@@ -40,6 +48,16 @@ pub(crate) struct Savepoint {
     named: usize,
     /// Whether it had neither used a table nor opened a snapshot.
     is_first: bool,
+}
+
+/// A hold request that its query has not waited for.
+pub(super) struct EarlyHold {
+    pub request: Early,
+    tables: Vec<TableId>,
+    /// Whether it is the transaction's first request.
+    begins: bool,
+    /// Set once the transaction has taken the answer.
+    outcome: OnceCell<Result<(), Failure>>,
 }
 
 /// An open transaction. To drop it rolls it back.
@@ -64,6 +82,8 @@ pub(crate) struct Open {
     locked: LockedRows,
     /// The tables whose schema changes wait for it.
     held: Vec<TableId>,
+    /// While this is set, its requests wait for that answer, and fail with it.
+    early_hold: Weak<EarlyHold>,
     /// The tables that its statements have named.
     named: Vec<Arc<Schema>>,
     /// Whether it began WITH CONSISTENT SNAPSHOT, even at a level that ignores this.
@@ -76,7 +96,7 @@ pub(crate) struct Open {
     pub(super) scan_restart: Option<std::num::NonZeroU16>,
     /// When its last statement was answered.
     heard: Time,
-    /// When its last statement was sent, and the client's membership view then. See [`Open::confirm_scans`].
+    /// When its last statement was sent, and the client's membership view then. See [`Open::may_have_lost_locks`].
     sent: (Time, ViewNumber),
     /// When its commit is answered.
     pub(super) durability: Durability,
@@ -143,6 +163,7 @@ impl Open {
             written: Written::default(),
             locked: LockedRows::default(),
             held: Vec::new(),
+            early_hold: Weak::new(),
             named: Vec::new(),
             began_eagerly: false,
             has_work: false,
@@ -237,9 +258,48 @@ impl Open {
         }
     }
 
-    /// Whether a routine can be its next request. Deferred updates need another one to carry them.
+    /// Whether its next request must carry deferred updates, which routines and lookups cannot.
+    pub(super) fn has_deferred_updates(&self) -> bool {
+        self.locked.has_unsent()
+    }
+
+    /// See [`Runner::lock_by_entry`](crate::runner::Runner::lock_by_entry).
+    pub(super) async fn lock_by_entry(
+        &mut self,
+        handle: &Handle,
+        (entry, row): (&Operation, &Operation),
+        binding: Binding,
+        encoder: Encoder<'_>,
+    ) -> Result<Results, Failure> {
+        loop {
+            let (had_tables, had_work) = (!self.held.is_empty(), std::mem::replace(&mut self.has_work, true));
+            let reads = encoder.encode_lookups((std::slice::from_ref(entry), row), binding, None, &self.held);
+            let answer = self.send(handle, reads, End::Stay, None).await;
+            let holds_table = match &answer {
+                Ok(results) => binding.waits_to_read || !results.get(1).is_ok_and(<[u8]>::is_empty),
+                Err(failure) if self.has_ended() => {
+                    self.has_work = had_work;
+                    if had_tables && self.survives(handle, failure) {
+                        continue;
+                    }
+                    false
+                }
+                Err(failure) => match failure.operation {
+                    Some(0) => binding.waits_to_read && has_used_table(entry, failure),
+                    Some(_) => binding.waits_to_read || has_used_table(row, failure),
+                    None => false,
+                },
+            };
+            if holds_table && !self.held.contains(&row.table) {
+                self.held.push(row.table);
+            }
+            return answer;
+        }
+    }
+
+    /// Whether a routine can be its next request.
     pub(super) fn can_call_routine(&self) -> bool {
-        !self.has_ended() && !self.read_only && !self.locked.has_unsent()
+        !self.has_ended() && !self.read_only && !self.has_deferred_updates()
     }
 
     /// See [`Runner::call_routine`](crate::runner::Runner::call_routine).
@@ -466,6 +526,49 @@ impl Open {
         MetadataRequest::Hold { writes }.operation(table, schema_version, hash)
     }
 
+    /// Sends the hold request of a query that begins after this moment, and does not wait for the answer.
+    pub(super) async fn hold_early(
+        &mut self,
+        handle: &Handle,
+        tables: &[WantedTable],
+        (binding, moment): (Binding, Optimistic),
+    ) -> Option<Rc<EarlyHold>> {
+        let mut holds = Operations { count: tables.len() as u16, bytes: Vec::new() };
+        for &(table, version, _) in tables {
+            binding.encode_in(Some(moment), &self.hold_request(table, version, false), &mut holds.bytes);
+        }
+        let begins = self.begin.is_some();
+        let request = handle.send_early(self.request(handle, holds, End::Stay, None).ok()?).await;
+        let tables = tables.iter().map(|(table, ..)| *table).collect();
+        let hold = Rc::new(EarlyHold { request, tables, begins, outcome: OnceCell::new() });
+        (self.early_hold, self.heard) = (Rc::downgrade(&hold), handle.now());
+        Some(hold)
+    }
+
+    /// Waits for the answer to an early hold.
+    async fn await_hold(&mut self, handle: &Handle, hold: &EarlyHold) -> Result<(), Failure> {
+        let answer = hold.request.answer().await;
+        let take = || {
+            self.receive(handle, answer.clone(), hold.begins)?;
+            self.held.extend(&hold.tables);
+            Ok(())
+        };
+        hold.outcome.get_or_init(take).clone()
+    }
+
+    /// Lets its requests pass again after a query with an early hold. Fails if that hold has found the transaction ended.
+    pub(super) async fn end_early_hold(&mut self, handle: &Handle) -> Result<(), Failure> {
+        let Some(hold) = std::mem::take(&mut self.early_hold).upgrade() else { return Ok(()) };
+        match self.await_hold(handle, &hold).await {
+            Err(failure)
+                if self.has_ended() && (self.held.is_empty() || !self.survives(handle, &failure)) =>
+            {
+                Err(failure)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Keeps it from being taken for idle while it is in use without a statement of its own: scans are none.
     pub async fn stay(&mut self, handle: &Handle) -> Result<(), Failure> {
         if self.begin.is_some() || self.has_ended() || handle.elapsed(self.heard) < STAY_EVERY {
@@ -474,17 +577,15 @@ impl Open {
         self.renew(handle).await
     }
 
-    /// Fails if it may have lost its locks or its uncommitted rows before the scans so far ended. Scans do not notice that.
+    /// Whether it may have lost its locks or its uncommitted rows before the scans so far ended. Scans do not notice that, so the
+    /// caller must then [renew](Open::renew) it.
     ///
     /// A worker announces a view before its replies. A transaction that a change of primary has ended therefore shows as a newer
-    /// view, and one that was idle as elapsed time. Only then is the coordinator asked.
-    pub async fn confirm_scans(&mut self, handle: &Handle) -> Result<(), Failure> {
+    /// view, and one that was idle as elapsed time.
+    pub fn may_have_lost_locks(&self, handle: &Handle) -> bool {
         let (time, view) = self.sent;
-        let is_recent = view == handle.view_number() && handle.elapsed(time) < STAY_EVERY;
-        if is_recent || !self.has_work || self.begin.is_some() || self.has_ended() {
-            return Ok(());
-        }
-        self.renew(handle).await
+        let is_recent = || view == handle.view_number() && handle.elapsed(time) < STAY_EVERY;
+        self.has_work && self.begin.is_none() && !self.has_ended() && !is_recent()
     }
 
     /// Restarts its idle time, and fails if it has ended.
@@ -523,6 +624,23 @@ impl Open {
         end: End,
         undo: Option<u32>,
     ) -> Result<Results, Failure> {
+        if let Some(hold) = self.early_hold.upgrade() {
+            Box::pin(self.await_hold(handle, &hold)).await?;
+        }
+        let begins = self.begin.is_some();
+        let answer = handle.submit(self.request(handle, operations, end, undo)?).await;
+        self.receive(handle, answer, begins)
+    }
+
+    /// Its next request, which must be sent.
+    #[inline]
+    fn request(
+        &mut self,
+        handle: &Handle,
+        operations: Operations,
+        end: End,
+        undo: Option<u32>,
+    ) -> Result<Request, Failure> {
         if end != End::Rollback {
             self.check_scans(handle)?;
         }
@@ -531,8 +649,8 @@ impl Open {
         };
         let number = undo.unwrap_or(self.number);
         self.number = number + 1;
-        let ended = if self.begin.is_some() { ended } else { ended_midway };
-        let statement = Statement {
+        self.sent = (handle.now(), handle.view_number());
+        Ok(Request::Statement(Statement {
             handle: name.handle(),
             begin: self.begin.take(),
             number,
@@ -540,9 +658,13 @@ impl Open {
             operations,
             end,
             options: handle.options(self.durability, self.deadline),
-        };
-        self.sent = (handle.now(), handle.view_number());
-        let answer = handle.submit(Request::Statement(statement)).await;
+        }))
+    }
+
+    /// Takes the answer to its last request, which `begins` it or not.
+    #[inline]
+    fn receive(&mut self, handle: &Handle, answer: Answer, begins: bool) -> Result<Results, Failure> {
+        let ended = if begins { ended } else { ended_midway };
         self.heard = handle.now();
         match answer {
             Answer::Statement { state, results, .. } => {

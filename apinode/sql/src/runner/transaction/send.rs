@@ -11,9 +11,10 @@ use twofold_cluster_client::request::{Answer, End, Failure, Operations, Request,
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
     format::ClusterVersion,
+    limits::ROW_BYTES_MAX,
     message::WhenLocked,
     metadata_lock::{Binding, Intent},
-    operation::{Operation, OperationKind},
+    operation::{LockMode, Operation, OperationKind},
     schema::Schema,
 };
 
@@ -128,23 +129,77 @@ impl Runner {
             open.stay(&self.handle).await?;
         }
         let (holder, table_locks) = (self.metadata.holder.as_ref(), self.table_locks.as_ref());
-        let holds_table = Encoder { binding: None, holder, table_locks }.holds(row.table)
-            || self.transaction.open.as_ref().is_some_and(|open| open.held().contains(&row.table));
-        let mut reads = Operations { count: 2 * entries.len() as u16, bytes: Vec::new() };
-        for entry in entries {
-            Binding { intent: Intent::Entry, holds_table, ..binding }.encode_in(
-                moment,
-                entry,
-                &mut reads.bytes,
-            );
-        }
-        for _ in entries {
-            Binding { holds_table, ..binding }.encode_in(moment, row, &mut reads.bytes);
-        }
-        match self.handle.read_together(reads, self.options(), self.transaction.is_open()).await {
+        let held = self.transaction.open.as_ref().map_or(&[][..], Open::held);
+        let reads = Encoder { binding: None, holder, table_locks }.encode_lookups(
+            (entries, row),
+            binding,
+            moment,
+            held,
+        );
+        match self.handle.run_together(reads, self.options(), self.transaction.is_open()).await {
             Ok(results) => Ok(Some(results)),
             Err(failure) if failure.error.code == ErrorCode::Timeout => Err(failure),
             Err(_) => Ok(None),
+        }
+    }
+
+    /// Whether coordinators may lock and write rows by their entries for this session.
+    pub(super) fn follows_entries(&self) -> bool {
+        self.session.takes_shortcuts() && self.handle.cluster_version() >= ClusterVersion::V23
+    }
+
+    /// Like [`Runner::send_lookups`], for one entry and its row, which the open transaction locks.
+    pub(crate) async fn lock_by_entry(
+        &mut self,
+        entry: &Operation,
+        row: &Operation,
+        when_locked: WhenLocked,
+    ) -> Result<Option<Results>, Failure> {
+        let (is_allowed, scoped) = (self.follows_entries(), self.handle_for(&[], when_locked));
+        let (Some(binding), Some(open)) = (self.metadata.binding, &mut self.transaction.open) else {
+            return Ok(None);
+        };
+        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.table_locks.as_ref());
+        let encoder = Encoder { binding: None, holder, table_locks };
+        if is_allowed && !open.has_deferred_updates() {
+            let handle = scoped.as_ref().unwrap_or(&self.handle);
+            match open.lock_by_entry(handle, (entry, row), binding, encoder).await {
+                // The general path deals with gates, large values and changed tables.
+                Err(failure)
+                    if !open.has_ended()
+                        && !matches!(failure.error.code, ErrorCode::LockWaitTimeout | ErrorCode::Timeout) => {
+                }
+                result => return result.map(Some),
+            }
+        }
+        if std::mem::take(&mut self.metadata.holds_by_entry) && !open.held().contains(&row.table) {
+            self.metadata.deferred = vec![(row.table, row.schema_version, row.lock == LockMode::Exclusive)];
+        }
+        Ok(None)
+    }
+
+    /// See [`Backend::upsert`](crate::exec::Backend::upsert).
+    pub(crate) async fn send_upsert(
+        &mut self,
+        operations: &[Operation],
+        when_locked: WhenLocked,
+    ) -> Result<Option<Results>, Failure> {
+        let fits = operations.iter().map(Operation::body_bytes).sum::<usize>() <= ROW_BYTES_MAX;
+        let Some((binding, insert)) = self.metadata.binding.zip(operations.last()) else { return Ok(None) };
+        if !fits || !self.follows_entries() {
+            return Ok(None);
+        }
+        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.table_locks.as_ref());
+        let holds_table = Encoder { binding: None, holder, table_locks }.holds(insert.table);
+        let mut encoded = Operations { count: operations.len() as u16, bytes: Vec::new() };
+        for (position, operation) in operations.iter().enumerate() {
+            let intent = if position == 0 { Intent::Upsert } else { Intent::Any };
+            Binding { holds_table, intent, ..binding }.encode(operation, &mut encoded.bytes);
+        }
+        let scoped = self.handle_for(operations, when_locked);
+        match scoped.as_ref().unwrap_or(&self.handle).run_together(encoded, self.options(), false).await {
+            Err(failure) if failure.error.code == ErrorCode::ConditionFalse => Ok(None),
+            result => result.map(Some),
         }
     }
 }

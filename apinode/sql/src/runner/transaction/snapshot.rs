@@ -154,8 +154,13 @@ impl Runner {
         let consistency = self.read_consistency();
         let tables = if consistency == Consistency::Transaction { TableSet::ALL } else { tables };
         let catalog = self.handle().tables();
-        let (handle, epoch) =
-            self.handle().open_snapshot(tables, consistency != Consistency::Statement).await?;
+        let ahead = self.metadata.ahead.upgrade();
+        let ahead = ahead.filter(|ahead| consistency == Consistency::Transaction && ahead.is_repeatable());
+        let is_exact = consistency != Consistency::Statement && ahead.is_none();
+        let (handle, epoch) = self.handle().open_snapshot(tables, is_exact).await?;
+        if let Some(ahead) = ahead {
+            ahead.expect_seals(&handle).await;
+        }
         let snapshot = Rc::new(OpenSnapshot { epoch: Some(epoch), ..self.snapshot_of(handle) });
         if let Some(open) = self.transaction.open.as_mut().filter(|open| open.reads_snapshot) {
             open.snapshot_catalog = Some(catalog);

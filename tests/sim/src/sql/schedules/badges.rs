@@ -1,4 +1,4 @@
-//! Rows swap their unique badges and pass on points, while coordinators read them by badge or in a procedure. Each badge always has
+//! Rows swap their unique badges and pass on points, while coordinators read or lock them by badge or in a procedure. Each badge always has
 //! one row, and the points in a snapshot add up to 0.
 
 use twofold_apinode::sql::exec::Pending;
@@ -43,6 +43,19 @@ async fn swap(session: &mut Session) -> Outcome {
     session.commit().await
 }
 
+/// Stores a value that it has computed from a row which it has locked by its badge.
+async fn give(session: &mut Session) -> Outcome {
+    let (badge, receiver) = (session.random.below(ROWS), session.random.below(ROWS));
+    session.begin_any().await?;
+    let text = format!("SELECT id, points FROM badges WHERE badge = {badge} FOR UPDATE");
+    if let [giver] = &session.run(&text).await?[..] {
+        session.pause(5).await;
+        session.run(&format!("UPDATE badges SET points = {} WHERE id = {}", giver[1] - 1, giver[0])).await?;
+        session.run(&format!("UPDATE badges SET points = points + 1 WHERE id = {receiver}")).await?;
+    }
+    session.commit().await
+}
+
 async fn audit(session: &mut Session) -> Outcome {
     if session.value("SELECT COUNT(*) FROM badges").await? == 0 {
         return Ok(());
@@ -76,7 +89,11 @@ impl Work for Badges {
             if session.random.one_in(3 * CHANGE_ODDS) {
                 return session.define("ALTER TABLE badges FORCE", &[]).await.map(drop);
             }
-            if session.random.one_in(3) { audit(session).await } else { swap(session).await }
+            match session.random.below(6) {
+                0..2 => audit(session).await,
+                2..4 => give(session).await,
+                _ => swap(session).await,
+            }
         })
     }
 

@@ -6,6 +6,7 @@ mod families;
 mod jobs;
 mod piles;
 pub(super) mod shelves;
+mod tallies;
 mod totals;
 mod triggers;
 
@@ -18,7 +19,7 @@ use crate::history::SystemRestart;
 const CHANGE_ODDS: u64 = 10;
 
 /// The workload.
-pub struct Schedules([Box<dyn Work>; 8]);
+pub struct Schedules([Box<dyn Work>; 9]);
 
 impl Default for Schedules {
     fn default() -> Schedules {
@@ -31,6 +32,7 @@ impl Default for Schedules {
             Box::<piles::Piles>::default(),
             Box::new(badges::Badges),
             Box::<shelves::Shelves>::default(),
+            Box::<tallies::Tallies>::default(),
         ])
     }
 }

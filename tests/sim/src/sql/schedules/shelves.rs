@@ -14,12 +14,15 @@ use crate::{
 };
 
 const BOX_ROWS: i64 = 4;
+const PASSED: &str = "a query passed LOCK TABLES";
 const COUNT: &str = "SELECT COUNT(*) FROM shelves WHERE shelf = 0";
 
 #[derive(Default)]
 pub struct Shelves {
     /// The box of the session that has locked the table.
     hidden: Cell<Option<i64>>,
+    /// The latest such box that has got both of its labels, which are rows on another shelf.
+    labeled: Cell<Option<i64>>,
 }
 
 async fn add_box(number: i64, session: &mut Session) -> Outcome {
@@ -40,8 +43,20 @@ impl Shelves {
         session.run("LOCK TABLES shelves WRITE").await?;
         // A fault can release the lock.
         self.hidden.set(Some(number).filter(|_| shared.is_calm && shared.has_innodb_profile));
-        let added = add_box(number, session).await;
-        session.pause(60).await;
+        let is_watched = self.hidden.get().is_some();
+        let added = async {
+            add_box(number, session).await?;
+            // Each label is a commit of its own.
+            for _ in (0..2).filter(|_| is_watched) {
+                let id = BOX_ROWS * session.fresh() as i64;
+                session.run(&format!("INSERT INTO shelves VALUES ({id}, {number}, 2, 0)")).await?;
+                session.pause(30).await;
+            }
+            self.labeled.set(Some(number));
+            Ok(())
+        }
+        .await;
+        session.pause(30).await;
         self.hidden.set(None);
         session.run("UNLOCK TABLES").await.and(added)
     }
@@ -49,9 +64,22 @@ impl Shelves {
     async fn look_for_hidden(&self, session: &mut Session) -> Outcome {
         let Some(number) = self.hidden.get() else { return Ok(()) };
         let text = "SELECT COUNT(*) FROM shelves WHERE shelf = 1";
+        let has_transaction = session.random.one_in(2);
+        if has_transaction {
+            session.begin_any().await?;
+        }
         session.value(text).await?;
-        match self.hidden.get() == Some(number) {
-            true => Err(Problem::wrong("a query passed LOCK TABLES", format!("`{text}` did not wait"))),
+        let is_hidden = self.hidden.get() == Some(number);
+        if has_transaction {
+            // The query has waited for its table, so its snapshot must have all that was written under the lock.
+            let text = format!("SELECT COUNT(*) FROM shelves WHERE shelf = 2 AND box = {number}");
+            if self.labeled.get() == Some(number) {
+                expect(PASSED, &text, &session.run(&text).await?, &[vec![2]])?;
+            }
+            session.commit().await?;
+        }
+        match is_hidden {
+            true => Err(Problem::wrong(PASSED, format!("`{text}` did not wait"))),
             false => Ok(()),
         }
     }
