@@ -207,6 +207,8 @@ pub enum Mutation {
     ReadNamedRowUnlocked,
     /// An early hold succeeds although a gate has stopped readers since its query began.
     EarlyHoldIgnoresGates,
+    /// A worker accepts requests that were built before a column was dropped.
+    AcceptOldColumnNumbers,
 }
 
 impl Mutation {
@@ -312,5 +314,6 @@ impl Mutation {
         Mutation::SearchBeforeEntryLock,
         Mutation::ReadNamedRowUnlocked,
         Mutation::EarlyHoldIgnoresGates,
+        Mutation::AcceptOldColumnNumbers,
     ];
 }

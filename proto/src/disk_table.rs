@@ -64,13 +64,21 @@ impl Table {
             || self.indexed_columns().any(|at| at == column)
     }
 
+    /// Like [`Table::can_index`], for a column of a later definition.
+    #[doc(hidden)]
+    pub fn can_index_later(&self, new: &Table, column: u16) -> bool {
+        let own = || new.positions_in(self).get(usize::from(column)).copied().flatten();
+        !self.is_on_disk() || own().is_some_and(|own| self.can_index(own))
+    }
+
     fn indexed_columns(&self) -> impl Iterator<Item = u16> {
         self.indexes.iter().filter(|index| !index.state.is_going()).flat_map(|index| &index.columns).copied()
     }
 
     /// A column that `new`, a later definition of this table, indexes although its values may be on disk.
     pub fn nonresident_indexed<'a>(&self, new: &'a Table) -> Option<&'a Column> {
-        new.columns.get(usize::from(new.indexed_columns().find(|&column| !self.can_index(column))?))
+        new.columns
+            .get(usize::from(new.indexed_columns().find(|&column| !self.can_index_later(new, column))?))
     }
 }
 

@@ -300,7 +300,7 @@ fn build(
     let row = check_row(schema, operation.schema_version, operation.key, row)?;
     let later = row.later_columns();
     new_body.clear();
-    if later.is_empty() {
+    if row.has_newest_layout() {
         new_body.extend_from_slice(row.body());
     } else {
         let value_of = |column: u16| {

@@ -149,6 +149,9 @@ impl ClusterVersion {
         if self < ClusterVersion::V23 && table.options().pending_index.is_some() {
             return Some(("an unfinished ADD FOREIGN KEY", ClusterVersion::V23));
         }
+        if self < ClusterVersion::V23 && table.oldest_version() > 1 {
+            return Some(("a column that was dropped without a rebuild", ClusterVersion::V23));
+        }
         let has_strength = |column: &Column| column.collator().strength() > Strength::Primary;
         if self < ClusterVersion::V22 && table.columns.iter().any(has_strength) {
             return Some(("an accent-sensitive collation", ClusterVersion::V22));

@@ -14,6 +14,8 @@ pub mod config;
 pub mod constraint;
 pub mod copies;
 pub mod disk_table;
+#[doc(hidden)]
+pub mod dropped_columns;
 pub mod error;
 pub mod evaluate;
 pub mod eviction;

@@ -1,7 +1,7 @@
 //! Changes of a table's definition that leave its stored rows valid. See `docs/reference/sql-alter.md`.
 //!
 //! The table keeps its ID and the layout of its rows. Nodes and clients that still have the old definition therefore read
-//! and write its rows correctly.
+//! and write its rows correctly, unless it drops columns. Their requests are then refused.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub struct Redefinition {
     /// The definition that the catalog must still have.
     #[n(0)]
     pub old: Table,
-    /// Its replacement. Each old column keeps its position, and must satisfy [`keeps_values`]. Further columns form the
+    /// Its replacement. The old columns that stay keep their order, and must satisfy [`keeps_values`]. Further columns form the
     /// table's next version. Indexes are identified by their IDs: missing ones are dropped, and those with ID 0 are built.
     #[n(1)]
     pub new: Table,
@@ -45,9 +45,15 @@ impl Redefinition {
         Redefinition { old: old.clone(), new: Table { name, ..old.clone() }, constraints: None }
     }
 
+    /// The old definition without the columns that the change drops; `None` if they cannot be dropped in place.
+    #[doc(hidden)]
+    pub fn narrowed(&self) -> Option<Table> {
+        self.old.without_columns(&self.old.columns_dropped_by(&self.new))
+    }
+
     /// Whether the rows and index entries of the old table are valid for the new one.
     pub fn keeps_rows(&self) -> bool {
-        let Redefinition { old, new, .. } = self;
+        let (Some(old), new) = (&self.narrowed(), &self.new) else { return false };
         let keeps_index = |index: &Index| {
             let before = old.indexes.iter().find(|before| before.id == index.id);
             index.id.0 == 0
@@ -65,10 +71,11 @@ impl Redefinition {
         };
         (old.id, old.version, old.copies) == (new.id, new.version, new.copies)
             && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
+            && old.dropped_columns() == new.dropped_columns()
             && old.reads_backups() == new.reads_backups()
             && old.columns.len() <= new.columns.len()
             && old.columns.iter().zip(&new.columns).all(|(old, new)| keeps_values(old, new))
-            && new.columns[old.columns.len()..].iter().all(|column| column.since == old.version + 1)
+            && new.columns[old.columns.len()..].iter().all(|column| column.since == self.old.version + 1)
             && new.indexes.iter().all(keeps_index)
     }
 

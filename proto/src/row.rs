@@ -10,7 +10,8 @@
 //! ```
 //!
 //! A row has exactly one encoding, so equal rows have equal bytes. One that was written under an older version of
-//! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::schema::Column::initial_value).
+//! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::schema::Column::initial_value). It
+//! keeps the values of the columns dropped since, which are skipped.
 
 mod accessor;
 mod references;
@@ -158,7 +159,8 @@ impl<'a> RowRef<'a> {
             Some(&Place::Fixed { bit, offset, width }) if !is_null(self.body, bit) => {
                 column_type.read_fixed(&self.body[offset..offset + width])
             }
-            Some(&Place::Variable { bit, .. }) => {
+            Some(&Place::Variable { bit, skipped, .. }) => {
+                skip_values(variable, skipped)?;
                 let length = variable.varint()?;
                 let bytes = variable.bytes(length as usize)?;
                 if is_null(self.body, bit) { self.get(index) } else { variable_value(column_type, bytes) }
@@ -172,12 +174,19 @@ impl<'a> RowRef<'a> {
         self.layout.places.len() as u16..self.schema.columns.len() as u16
     }
 
+    /// Whether it is laid out as new rows are.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_newest_layout(&self) -> bool {
+        std::ptr::eq(self.layout, self.schema.newest_layout())
+    }
+
     /// Whether the other row, of the same table, has equal values.
     ///
     /// # Errors
     /// As [`RowRef::get`].
     pub fn has_values_of(&self, other: &RowRef<'_>) -> Result<bool, Malformed> {
-        if self.layout.places.len() == other.layout.places.len() {
+        if self.layout.since == other.layout.since && !self.layout.has_dropped {
             return Ok(self.body == other.body);
         }
         // A row in an older layout is rewritten with its references, so the same value has the same reference.
@@ -220,7 +229,8 @@ impl<'a> RowRef<'a> {
     /// # Errors
     /// If there is no such version, or the row is malformed.
     pub fn encode_as_of(&self, version: u32, out: &mut Vec<u8>) -> Result<(), Refusal> {
-        let layout = self.schema.layout(version).ok_or(Malformed("row: unknown version of the schema"))?;
+        let layout = self.schema.layout(version).filter(|layout| !layout.has_dropped);
+        let layout = layout.ok_or(Malformed("row: unknown version of the schema"))?;
         encode_layout(self.schema, layout, 0..layout.places.len() as u16, |column| self.value(column), out)
     }
 
@@ -262,6 +272,17 @@ fn set_null(body: &mut [u8], bit: usize, null: bool) {
     } else {
         body[bit / 8] &= !mask;
     }
+}
+
+/// Passes the variable-width values of so many dropped columns.
+#[inline(always)]
+fn skip_values(variable: &mut Reader<'_>, count: u16) -> Result<(), Malformed> {
+    #[cold]
+    fn skip(variable: &mut Reader<'_>) -> Result<(), Malformed> {
+        let length = variable.varint()?;
+        variable.bytes(length as usize).map(drop)
+    }
+    (0..count).try_for_each(|_| skip(variable))
 }
 
 /// Where a variable-width value is.
@@ -337,6 +358,7 @@ fn check_body(schema: &Schema, layout: &Layout, key_length: usize, body: &[u8]) 
             check_column(schema, layout, column, fixed, &mut variable)?;
         }
     }
+    skip_values(&mut variable, layout.trailing)?;
     variable.finish().map_err(Refusal::from)
 }
 
@@ -362,7 +384,8 @@ fn check_column(
             column.column_type.read_fixed(bytes).map_err(|_| refuse(ResultCode::Malformed))?;
             null
         }
-        Place::Variable { bit, is_large, .. } => {
+        Place::Variable { bit, skipped, is_large, .. } => {
+            skip_values(variable, skipped)?;
             let before = variable.rest().len();
             let length = variable.varint()? as usize;
             let canonical = before - variable.rest().len() == varint_length(length);
@@ -521,7 +544,7 @@ impl<'a> RowEditor<'a> {
     /// If the row is malformed.
     pub fn new(row: &RowRef<'a>, body: &'a mut Vec<u8>) -> Result<RowEditor<'a>, Refusal> {
         body.clear();
-        if row.later_columns().is_empty() {
+        if row.has_newest_layout() {
             body.extend_from_slice(row.body);
         } else {
             encode_body_with(row.schema, |column| row.value(column), body)?;

@@ -12,6 +12,7 @@ use crate::{
     catalog::{Purpose, TableAttributes},
     collation::{Collation, Repertoire},
     constraint::TableConstraints,
+    dropped_columns::{DroppedColumn, StoredColumn},
     ids::{IndexId, TableId},
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     replication::Role,
@@ -445,8 +446,8 @@ pub struct Table {
     /// writes rows need not know of them.
     #[n(2)]
     pub version: u32,
-    /// Its columns. Later versions add to the end alone. Those of the next version stand here before it comes, so that data nodes
-    /// can read its rows before anybody writes one; a [`Schema`] has them apart.
+    /// Its columns. Later versions append columns or drop some. Those of the next version stand here before it comes, so that data
+    /// nodes can read its rows before anybody writes one; a [`Schema`] has them apart.
     #[n(3)]
     pub columns: Vec<Column>,
     /// The columns of the primary key, by index, in the key's order.
@@ -639,6 +640,9 @@ impl Table {
                 return fail(format!("column `{}`: {what}", column.name));
             }
         }
+        if !self.has_valid_drops() {
+            return fail("its record of dropped columns does not fit its columns and version".to_owned());
+        }
         let later = self.columns.iter().filter(|column| column.since > 1);
         let initial: usize =
             later.map(|column| column.initial_value().as_bytes().map_or(0, <[u8]>::len)).sum();
@@ -778,15 +782,16 @@ pub(crate) enum Place {
     Key(usize),
     /// In the body, at this offset, with this width; NULL if this bit of the bitmap is set.
     Fixed { bit: usize, offset: usize, width: usize },
-    /// In the body, behind so many other variable-width columns. `is_large` is [`ColumnType::is_large`].
-    Variable { bit: usize, rank: usize, is_large: bool },
+    /// In the body, behind so many other variable-width values. The last `skipped` of those are of dropped columns. `is_large` is
+    /// [`ColumnType::is_large`].
+    Variable { bit: usize, rank: usize, skipped: u16, is_large: bool },
 }
 
 /// How rows of one or more versions of the schema are laid out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Layout {
     /// The first version of the schema that has it.
-    since: u32,
+    pub since: u32,
     /// Of each column; later versions may have more.
     pub places: Vec<Place>,
     /// Bytes of the null bitmap.
@@ -801,14 +806,18 @@ pub(crate) struct Layout {
     pub restricted: Vec<u16>,
     /// The columns that can hold references.
     pub large: Vec<u16>,
+    /// Whether its rows have values of columns that were dropped later.
+    pub has_dropped: bool,
+    /// How many of those follow the last variable-width value of another column.
+    pub trailing: u16,
 }
 
 impl Layout {
-    fn new(table: &Table, since: u32) -> Layout {
-        let columns = table.columns.iter().take_while(|column| column.since <= since);
+    fn new(table: &Table, dropped: &[DroppedColumn], since: u32) -> Layout {
+        let columns: Vec<StoredColumn<'_>> =
+            table.stored_columns(dropped).filter(|column| column.is_in(since)).collect();
         let in_key = |column: u16| table.columns[usize::from(column)].collation.is_binary();
-        let bits =
-            columns.clone().count() - table.primary_key.iter().filter(|&&column| in_key(column)).count();
+        let bits = columns.len() - table.primary_key.iter().filter(|&&column| in_key(column)).count();
         let bitmap = bits.div_ceil(8);
         let mut layout = Layout {
             since,
@@ -819,33 +828,54 @@ impl Layout {
             variables: 0,
             restricted: vec![],
             large: vec![],
+            has_dropped: false,
+            trailing: 0,
         };
         let mut bit = 0;
-        for (index, column) in columns.enumerate() {
-            let position = table.primary_key.iter().position(|&key| usize::from(key) == index);
-            if let Some(position) = position.filter(|_| column.collation.is_binary()) {
-                layout.places.push(Place::Key(position));
-                continue;
-            }
-            if !matches!(column.column_type.family(), Family::Int | Family::UInt) {
-                layout.restricted.push(index as u16);
-            }
-            layout.places.push(match column.column_type.width() {
-                Some(width) => {
-                    let offset = layout.variable_start;
-                    layout.variable_start += width;
-                    Place::Fixed { bit, offset, width }
+        for column in columns {
+            let index = layout.places.len() as u16;
+            let position = table.primary_key.iter().position(|&key| key == index && in_key(key));
+            match (column, position) {
+                (StoredColumn::Dropped(column), _) => layout.skip(column),
+                (StoredColumn::Present(column), None) => layout.push(column.column_type, bit),
+                (StoredColumn::Present(_), Some(position)) => {
+                    layout.places.push(Place::Key(position));
+                    continue;
                 }
-                None => {
-                    layout.variables += 1;
-                    let is_large = column.column_type.is_large();
-                    layout.large.extend(is_large.then_some(index as u16));
-                    Place::Variable { bit, rank: layout.variables - 1, is_large }
-                }
-            });
+            }
             bit += 1;
         }
         layout
+    }
+
+    /// Appends a column to the body.
+    fn push(&mut self, column_type: ColumnType, bit: usize) {
+        let index = self.places.len() as u16;
+        if !matches!(column_type.family(), Family::Int | Family::UInt) {
+            self.restricted.push(index);
+        }
+        self.places.push(match column_type.width() {
+            Some(width) => {
+                let offset = self.variable_start;
+                self.variable_start += width;
+                Place::Fixed { bit, offset, width }
+            }
+            None => {
+                self.variables += 1;
+                let (skipped, is_large) = (std::mem::take(&mut self.trailing), column_type.is_large());
+                self.large.extend(is_large.then_some(index));
+                Place::Variable { bit, rank: self.variables - 1, skipped, is_large }
+            }
+        });
+    }
+
+    /// Leaves the space of a dropped column.
+    fn skip(&mut self, column: DroppedColumn) {
+        self.has_dropped = true;
+        match column.width {
+            Some(width) => self.variable_start += usize::from(width),
+            None => (self.variables, self.trailing) = (self.variables + 1, self.trailing + 1),
+        }
     }
 }
 
@@ -869,6 +899,7 @@ pub struct Schema {
     next: Option<Arc<Schema>>,
     /// By ascending `since`.
     layouts: Vec<Layout>,
+    oldest_version: u32,
     has_unique: bool,
     global_indexes: Vec<IndexId>,
     search_indexes: Vec<SearchIndex>,
@@ -905,8 +936,10 @@ impl Schema {
             false => None,
         };
         table.columns.retain(|column| column.since <= table.version);
-        let versions: BTreeSet<u32> = table.columns.iter().map(|column| column.since.max(1)).collect();
-        let layouts = versions.into_iter().map(|version| Layout::new(&table, version)).collect();
+        let (dropped, oldest_version) = (table.dropped_columns(), table.oldest_version());
+        let mut versions: BTreeSet<u32> = table.columns.iter().map(|column| column.since.max(1)).collect();
+        versions.extend(dropped.iter().flat_map(|column| [column.since, column.until]));
+        let layouts = versions.into_iter().map(|version| Layout::new(&table, &dropped, version)).collect();
         let distribution = distribution(&table);
         let has_unique = table.indexes.iter().any(Index::is_unique);
         let global_indexes =
@@ -933,6 +966,7 @@ impl Schema {
             attributes,
             next,
             layouts,
+            oldest_version,
             has_unique,
             global_indexes,
             search_indexes,
@@ -1159,6 +1193,20 @@ impl Schema {
         if self.newest_layout().large.is_empty() { ROW_BYTES_MAX } else { LARGE_ROW_BYTES_MAX }
     }
 
+    /// [`Table::oldest_version`], which is decoded once.
+    #[doc(hidden)]
+    #[inline]
+    pub fn oldest_version(&self) -> u32 {
+        self.oldest_version
+    }
+
+    /// The error for a request that was built before [`Schema::oldest_version`].
+    #[doc(hidden)]
+    pub fn outdated(&self) -> crate::error::Error {
+        let text = format!("a column of table `{}` was dropped; open the table again", self.name);
+        crate::error::Error::new(crate::error::ErrorCode::NoSuchTable, text)
+    }
+
     /// The next version, if it is to come: once one row is written by it all are.
     pub fn next(&self) -> Option<&Arc<Schema>> {
         self.next.as_ref()
@@ -1217,6 +1265,7 @@ impl Schema {
     }
 
     /// The layout of rows that are written now.
+    #[inline]
     pub(crate) fn newest_layout(&self) -> &Layout {
         self.layouts.last().expect("a schema has a layout")
     }

@@ -1,9 +1,16 @@
 //! The workloads. Those of another program are counted as the difference between a short and a long run, which removes the
 //! cost of connecting and preparing.
 
-use std::{fs, process::Command, time::Duration};
+use std::{
+    fs,
+    io::{self, BufRead, BufReader, Write},
+    net::{Ipv4Addr, TcpStream},
+    process::Command,
+    time::Duration,
+};
 
 use serde::Deserialize;
+use twofold_proto::random::Random;
 
 use super::{
     Arguments,
@@ -27,6 +34,10 @@ const SYSBENCH: [(&str, &str, u32); 5] = [
 ];
 /// The seconds of the short and the long run of this program's own workloads.
 const SECONDS: [f64; 2] = [0.5, 3.0];
+/// The members of the sorted set, the commands of a pipeline, and the pipelines that are counted.
+const MEMBERS: u64 = 100_000;
+const PIPELINE: u64 = 16;
+const PIPELINES: u64 = 300;
 
 /// Prints the count of each selected workload, and returns their number.
 pub fn count_all(arguments: &Arguments) -> Result<usize, Failure> {
@@ -39,7 +50,37 @@ pub fn count_all(arguments: &Arguments) -> Result<usize, Failure> {
         count_sql(arguments, profile, &mut report)?;
     }
     count_key_operations(arguments, &mut report)?;
+    count_zadd(arguments, &mut report)?;
     Ok(counted)
+}
+
+/// Changes the scores of random members of a large sorted set, as `redis-benchmark -t zadd -P 16 -r 100000` does.
+fn count_zadd(arguments: &Arguments, report: &mut dyn FnMut(&str, f64)) -> Result<(), Failure> {
+    const NAME: &str = "redis/pipelined_zadd";
+    if !arguments.selects(NAME) {
+        return Ok(());
+    }
+    let mut cluster = Cluster::start(arguments, "twofold")?;
+    let failed = |error: io::Error| Failure::from(format!("{NAME}: {error}"));
+    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, cluster.port(REDIS_PORT))).map_err(failed)?;
+    let (mut connection, mut scores, mut members) = (BufReader::new(stream), Random::new(1), Random::new(2));
+    let mut add = |members: Vec<u64>| {
+        let command = |member| format!("ZADD set {} element:{member:012}\r\n", scores.below(MEMBERS));
+        connection.get_mut().write_all(members.iter().map(command).collect::<String>().as_bytes())?;
+        (&mut connection).lines().take(members.len()).try_for_each(|reply| match reply? {
+            count if count.starts_with(':') => Ok(()),
+            error => Err(io::Error::other(error)),
+        })
+    };
+    (0..MEMBERS).step_by(200).try_for_each(|first| add((first..first + 200).collect())).map_err(failed)?;
+    cluster.instrument()?;
+    let mut run = |pipelines: u64| {
+        let pipeline = |_| add((0..PIPELINE).map(|_| members.below(MEMBERS)).collect());
+        (0..pipelines).try_for_each(pipeline).map_err(failed)
+    };
+    run(PIPELINES / 10)?;
+    report(NAME, cluster.count(NAME, || run(PIPELINES))? / (PIPELINES * PIPELINE) as f64);
+    Ok(())
 }
 
 fn count_sql(arguments: &Arguments, profile: &str, report: &mut dyn FnMut(&str, f64)) -> Result<(), Failure> {

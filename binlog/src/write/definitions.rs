@@ -34,8 +34,8 @@ pub enum TableChange {
         old: Box<TableEntry>,
         /// The present one.
         new: Box<TableEntry>,
-        /// For each column of `new` that `old` had, its position there; `None` if all have kept their positions.
-        sources: Option<BTreeMap<u16, u16>>,
+        /// For each column of `new` that `old` had, its position there.
+        sources: BTreeMap<u16, u16>,
     },
 }
 
@@ -119,11 +119,8 @@ fn missing<'a>(lines: &'a [String], others: &'a [String]) -> impl Iterator<Item 
 }
 
 /// The statements that change the columns, keys and options of a table that has its new name.
-fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: Option<&BTreeMap<u16, u16>>) -> Vec<Statement> {
-    let source = |at: u16| {
-        let source = sources.map_or(Some(at), |sources| sources.get(&at).copied());
-        old.columns.iter().find(|(old, ..)| Some(*old) == source)
-    };
+fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: &BTreeMap<u16, u16>) -> Vec<Statement> {
+    let source = |at: u16| old.columns.iter().find(|(old, ..)| Some(old) == sources.get(&at));
     let kept: Vec<u16> = new.columns.iter().filter_map(|(at, ..)| Some(source(*at)?.0)).collect();
     let drop_key = |key: &String| match key.starts_with("PRIMARY") {
         true => "DROP PRIMARY KEY".to_owned(),
@@ -223,7 +220,7 @@ pub fn of_tables(changes: &[TableChange], is_known: &dyn Fn(&str) -> bool) -> Ve
                         &missing(&old.constraints, &new.constraints).map(drop).collect::<Vec<_>>(),
                     ),
                 );
-                middle.extend(alterations(&old, &new, sources.as_ref()));
+                middle.extend(alterations(&old, &new, sources));
                 let added = missing(&new.constraints, &old.constraints).map(|line| format!("ADD {line}"));
                 last.extend(new.alteration(&added.collect::<Vec<_>>()));
                 if old.name != new.name {

@@ -248,6 +248,7 @@ impl Tables {
         let first = self.definitions.table_by_id(present.id)?.first_id?;
         let fits = || {
             (&old.primary_key, &old.distribution_key) == (&present.primary_key, &present.distribution_key)
+                && old.version >= present.oldest_version()
                 && old.columns.len() <= present.columns.len()
                 && old.columns.iter().zip(&present.columns).all(|(old, new)| keeps_values(old, new))
         };
@@ -270,14 +271,16 @@ impl Tables {
     }
 
     /// Makes a data node's refusal of an old table ID a temporary error, unless one of the tables that the request
-    /// `used` is known to have been dropped.
+    /// `used` is known to have been dropped, or to have lost a column.
     pub fn explain<'s>(&self, failure: Failure, used: impl IntoIterator<Item = &'s Arc<Schema>>) -> Failure {
         if failure.error.code == ErrorCode::TableChanged {
             let retired = used.into_iter().find_map(|old| self.check_not_retired(old).err());
             return Failure { error: retired.unwrap_or(failure.error), ..failure };
         }
         let exists = |old: &Arc<Schema>| {
-            self.successor(old).is_some() || self.table(&old.name).is_ok_and(|present| present.id == old.id)
+            let is_same =
+                |present: &Arc<Schema>| present.id == old.id && present.oldest_version() <= old.version;
+            self.successor(old).is_some() || self.table(&old.name).is_ok_and(is_same)
         };
         if failure.error.code != ErrorCode::NoSuchTable || !used.into_iter().all(exists) {
             return failure;

@@ -86,6 +86,9 @@ impl Steps {
             // The row can have a later version of the schema than the scan.
             let newest = self.handle.tables().newest();
             let stored = newest.table(&self.schema.name).ok().filter(|table| table.id == self.schema.id);
+            if let Some(table) = stored.filter(|table| self.schema.version < table.oldest_version()) {
+                return Err(table.outdated().into());
+            }
             let read = read(
                 (&self.schema, stored.unwrap_or(&self.schema)),
                 &self.program,

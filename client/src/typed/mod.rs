@@ -168,7 +168,7 @@ impl<R: Record> TypedTable<R> {
 
     #[inline]
     fn decode_whole(&self, row: RowRef<'_>) -> Result<R, Error> {
-        let has_layout = std::ptr::eq(row.schema(), self.schema()) && row.later_columns().is_empty();
+        let has_layout = std::ptr::eq(row.schema(), self.schema()) && row.has_newest_layout();
         self.decode_values(
             if has_layout { row.body() } else { &[] },
             Values::Whole(row, &self.mapping.columns),

@@ -24,6 +24,7 @@ pub use crate::mirror::everything;
 use crate::{
     Event, Position,
     copy::TableCopy,
+    erasure::Eraser,
     host::{
         self, Host, Retries, ask, ask_stream, await_durable, failure, insist, stream_result, topology,
         unexpected,
@@ -61,6 +62,8 @@ pub struct Feed<H> {
     /// Whether changes keep their before-images, which they have while the binary log is enabled, and their keyspace events.
     #[doc(hidden)]
     pub has_before_images: bool,
+    /// Whether a table that drops a column is copied again.
+    pub(crate) copies_after_drops: bool,
     /// The view at the start, and the number of partitions.
     view: ViewNumber,
     partitions: u16,
@@ -69,6 +72,7 @@ pub struct Feed<H> {
     time: ClusterTime,
     catalog: Arc<Catalog>,
     tables: BTreeSet<TableId>,
+    eraser: Eraser,
     ready: VecDeque<Event>,
     /// The next epoch, if it is passed on unsorted.
     oversized: Option<LogReader>,
@@ -108,10 +112,12 @@ impl<H: Host> Feed<H> {
             selection,
             window_bytes: WINDOW_BYTES,
             has_before_images: false,
+            copies_after_drops: false,
             view: cluster.view.number,
             partitions,
             position,
             time,
+            eraser: Eraser::new(&catalog, &tables)?,
             catalog,
             tables,
             ready: [Event::Schema { epoch: position.epoch, time, delta }].into(),
@@ -162,7 +168,7 @@ impl<H: Host> Feed<H> {
                 let (epoch, time) = (self.position.epoch.next(), self.time);
                 match reader.next_changes(&self.host).await? {
                     Some(rows) if rows.is_empty() => {}
-                    Some(rows) => return Ok(Event::Changes { epoch, time, rows }),
+                    Some(rows) => return Ok(Event::Changes { epoch, time, rows: self.eraser.erase(rows)? }),
                     None => {
                         self.oversized = None;
                         self.advance(epoch);
@@ -186,7 +192,7 @@ impl<H: Host> Feed<H> {
                 return Err(host::restarted());
             }
             self.consistent_from = self.consistent_from.max(epoch);
-            self.ready.extend((!rows.is_empty()).then_some(Event::Copy(rows)));
+            self.ready.extend((!rows.is_empty()).then_some(Event::Copy(self.eraser.erase(rows)?)));
         }
         self.copies.retain(|copy| !copy.is_done());
         if self.copies.is_empty() {
@@ -218,18 +224,19 @@ impl<H: Host> Feed<H> {
         }
         for (epoch, commits) in std::mem::take(&mut window.epochs) {
             self.time = self.time.max(window.time(epoch)?);
-            let time = self.time;
-            self.ready.extend(commits.into_pieces().into_iter().map(|rows| Event::Changes {
-                epoch,
-                time,
-                rows,
-            }));
+            for rows in commits.into_pieces() {
+                self.ready.push_back(Event::Changes {
+                    epoch,
+                    time: self.time,
+                    rows: self.eraser.erase(rows)?,
+                });
+            }
             self.advance(epoch);
         }
         let Some(boundary) = window.boundary else { return Ok(()) };
         self.time = self.time.max(window.time(window.through)?);
         match boundary {
-            Boundary::Schema(version) => self.adopt(catalog_at(&self.host, version).await?),
+            Boundary::Schema(version) => self.adopt(catalog_at(&self.host, version).await?)?,
             Boundary::Oversized => {
                 self.oversized = Some(LogReader::new(window.last(), window.through, self.tables.clone()))
             }
@@ -261,17 +268,26 @@ impl<H: Host> Feed<H> {
     }
 
     /// Makes a catalog take effect after the current position.
-    fn adopt(&mut self, catalog: Arc<Catalog>) {
+    fn adopt(&mut self, catalog: Arc<Catalog>) -> Result<(), Error> {
         self.schema_epoch = Some(self.position.epoch.next());
         let tables = (self.selection)(&catalog);
+        let delta = Box::new(CatalogDelta::between(&self.catalog, &catalog));
+        for new in delta.tables.iter().map(|entry| &entry.table).filter(|_| self.copies_after_drops) {
+            if self.catalog.table_by_id(new.id).is_some_and(|old| old.version < new.oldest_version()) {
+                self.tables.remove(&new.id);
+            }
+        }
         let existing = self.catalog.stored().map(|table| table.id);
         let joining = existing.filter(|id| tables.contains(id) && !self.tables.contains(id)).collect();
-        self.copies.iter_mut().for_each(|copy| copy.tables.retain(|id| tables.contains(id)));
+        for copy in &mut self.copies {
+            copy.tables.retain(|id| tables.contains(id) && self.tables.contains(id));
+        }
         self.copies.push_back(TableCopy::new(joining, self.position.epoch, self.partitions));
         self.copies.retain(|copy| !copy.is_done());
-        let delta = Box::new(CatalogDelta::between(&self.catalog, &catalog));
+        self.eraser = Eraser::new(&catalog, &tables)?;
         self.ready.push_back(Event::Schema { epoch: self.position.epoch.next(), time: self.time, delta });
         (self.position.catalog, self.catalog, self.tables) = (catalog.version, catalog, tables);
+        Ok(())
     }
 }
 

@@ -13,6 +13,7 @@
 
 pub mod backups;
 mod copy;
+mod erasure;
 mod event;
 pub mod feed;
 pub mod host;

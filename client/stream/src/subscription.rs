@@ -185,6 +185,7 @@ impl<H: Host> Subscription<H> {
             Origin::After(token) => Start::After(token.position),
         };
         let mut feed = Feed::open(host.clone(), start, selection(is_chosen.clone())).await?;
+        feed.copies_after_drops = true;
         let position = feed.position();
         let Event::Schema { epoch, time, delta } = feed.next().await? else { return Err(unexpected()) };
         let (catalog, tables, digest, ready, unresolved) = Default::default();

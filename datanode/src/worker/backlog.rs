@@ -11,6 +11,7 @@ impl Worker {
     pub(super) fn has_backlog(&self) -> bool {
         self.cx.pacing.has_work()
             || self.ticker.has_work()
+            || self.coordinator.entering().is_due()
             || self.access.has_work(&self.cx)
             || self.reclaim.reclaims_eagerly(&self.cx, &self.moves)
             || self.eviction.has_work()
@@ -38,6 +39,7 @@ impl Worker {
         self.apply_slice();
         self.participant.release_slice(&mut self.cx);
         self.maintain();
+        self.continue_backfill();
         if self.eviction.has_work() {
             self.evict();
         }

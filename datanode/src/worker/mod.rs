@@ -304,6 +304,9 @@ impl Worker {
             ToWorker::Lease(until) => self.cx.membership.set_lease(until),
             ToWorker::Fenced(life) => self.on_fenced(life),
             ToWorker::Epoch { epoch, complete, durable, wanted, congested, time } => {
+                if durable > self.redo.durable() {
+                    self.coordinator.note_durable();
+                }
                 self.redo.written(&mut self.cx, durable, wanted, congested);
                 self.on_epoch(epoch, complete, time);
                 self.report_step();

@@ -54,12 +54,15 @@ impl Register {
     }
 
     fn redefine_table(&mut self, change: Redefinition) -> Result<(), Error> {
-        if !change.keeps_rows() {
+        let Some(mut old) = change.narrowed().filter(|_| change.keeps_rows()) else {
             let text =
                 format!("table `{}`: the new definition does not fit the stored rows", change.old.name);
             return Err(Error::new(ErrorCode::BadTable, text));
+        };
+        if old.version > change.old.version {
+            self.close_for_drop(&change)?;
         }
-        let Redefinition { mut old, mut new, constraints } = change;
+        let Redefinition { mut new, constraints, .. } = change;
         let wanted = std::mem::take(&mut new.indexes);
         let kept = |id| wanted.iter().find(|index| index.id == id);
         for at in (0..old.indexes.len()).rev() {
@@ -93,6 +96,26 @@ impl Register {
             entry.first_id = entry.first_id.filter(|_| table.name == old.name);
             entry.table = table;
         });
+        Ok(())
+    }
+
+    /// Closes a table that drops columns, so that no row lacks them before all data nodes know that.
+    fn close_for_drop(&mut self, Redefinition { old, new, constraints }: &Redefinition) -> Result<(), Error> {
+        if constraints.is_none() {
+            let text = format!("table `{}`: dropping a column must revise its constraints", old.name);
+            return Err(Error::new(ErrorCode::BadTable, text));
+        }
+        // The parts of a large value would lose their owner.
+        let has_parts = self.catalog.table_by_id(old.id).is_some_and(|table| table.parts.is_some());
+        let is_large = |at: &u16| old.columns[usize::from(*at)].column_type.is_large();
+        if has_parts && old.columns_dropped_by(new).iter().any(is_large)
+            || self.catalog.closed.insert(old.id, None).flatten().is_some()
+        {
+            return Err(Error::new(
+                ErrorCode::TableChanged,
+                format!("`{}` was changed concurrently", old.name),
+            ));
+        }
         Ok(())
     }
 }
@@ -197,6 +220,32 @@ mod tests {
             assert_eq!(refused.unwrap_err().code, ErrorCode::BadTable, "change {number}");
         }
         assert_eq!(register, before);
+    }
+
+    #[test]
+    fn a_table_that_drops_a_column_opens_once_all_nodes_know_that() {
+        let mut register = Register { version: ClusterVersion::V23, ..Register::default() };
+        let large = Column::new("large", ColumnType::Binary { max_bytes: 1 << 24 });
+        let columns = vec![large, Column::new("small", ColumnType::I8), Column::new("id", ColumnType::I64)];
+        register.create(Table::new("t", columns, vec![2])).unwrap();
+        let id = register.catalog().tables[0].id;
+        register.add_parts(id).unwrap();
+        let without = |at| {
+            let change = edit(&register, "t", |table| *table = table.without_columns(&[at]).unwrap());
+            let tables = vec![Redefinition { constraints: Some(Default::default()), ..change }];
+            CatalogChange::Redefine { tables, views: Vec::new() }
+        };
+        let (large, small) = (without(0), without(1));
+        assert!(ClusterVersion::V22.objection(&small).is_some());
+        assert_eq!(register.try_change(large).unwrap_err().code, ErrorCode::TableChanged);
+        let version = register.try_change(small).unwrap();
+        assert_eq!(register.catalog().closed, [(id, None)].into());
+        register.advance(register.view().number, version).unwrap();
+        assert!(register.catalog().closed.is_empty());
+        assert_eq!(
+            (register.catalog().tables[0].version, &register.catalog().tables[0].primary_key),
+            (2, &vec![1])
+        );
     }
 
     #[test]

@@ -104,7 +104,7 @@ pub(super) fn check_active(
             Some(new) if adds_time(new) => Some("a column with DEFAULT CURRENT_TIMESTAMP is added"),
             Some(new) if keeps_names(new) => after.obstacle_to_convergence(new),
             Some(_) => Some("it or one of its columns is renamed"),
-            None => Some("it is truncated, rebuilt or replaced"),
+            None => Some("it is truncated, rebuilt or replaced, or loses a column"),
         };
         if let Some(obstacle) = obstacle {
             let text = format!("active-active table `{}` cannot converge if {obstacle}", old.name);

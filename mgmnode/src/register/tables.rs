@@ -27,6 +27,8 @@ impl Register {
     pub(super) fn create(&mut self, table: Table) -> Result<u64, Error> {
         let id = TableId(self.catalog.next_table.max(first_table(self.view().number)));
         let mut table = Table { id, version: 1, ..table };
+        // The definition may be a copy of another table's.
+        table.set_dropped_columns(&[]);
         let next = number_parts(&mut table);
         check(&table, self.version)?;
         if self.catalog.table(&table.name).is_some() {

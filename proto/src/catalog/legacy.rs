@@ -15,6 +15,7 @@ use crate::{
     annotation::{SPREAD, STORED, VIRTUAL},
     collation::{Collation, Collator, Strength},
     disk_table::Storage,
+    dropped_columns::DroppedColumn,
     eviction::EVICT_LRU,
     hidden::hidden_owner,
     key_part::KeyPart,
@@ -37,6 +38,8 @@ const PURGE_CHECK: &str = "purge_check";
 /// It has no value.
 const PURGE_SKIPS_FOREIGN_KEYS: &str = "purge_skips_foreign_keys";
 const PENDING_INDEX: &str = "pending_index";
+/// `ordinal,width,since,until` for each, separated by spaces. A variable width is empty.
+const DROPPED_COLUMNS: &str = "dropped_columns";
 /// The generation follows.
 const CENTROIDS: &str = "centroids";
 
@@ -172,6 +175,35 @@ impl Table {
     #[doc(hidden)]
     pub fn set_centroids(&mut self, generation: u32, text: Option<&str>) {
         self.set_section(&format!("{CENTROIDS}{generation}"), text);
+    }
+
+    /// The columns that it has dropped since it was created or rebuilt, by ascending ordinal.
+    #[doc(hidden)]
+    pub fn dropped_columns(&self) -> Vec<DroppedColumn> {
+        let parse = |text: &str| {
+            let mut fields = text.split(',').map(str::parse::<u16>);
+            let (ordinal, width) = (fields.next()?.ok()?, fields.next()?.ok().map(|width| width as u8));
+            Some(DroppedColumn {
+                ordinal,
+                width,
+                since: fields.next()?.ok()?.into(),
+                until: fields.next()?.ok()?.into(),
+            })
+        };
+        // `Table::check` refuses this one.
+        let invalid = DroppedColumn { ordinal: 0, width: None, since: 0, until: 0 };
+        let all = self.section(DROPPED_COLUMNS).into_iter().flat_map(|text| text.split(' '));
+        all.map(|text| parse(text).unwrap_or(invalid)).collect()
+    }
+
+    /// Replaces them.
+    #[doc(hidden)]
+    pub fn set_dropped_columns(&mut self, columns: &[DroppedColumn]) {
+        let text = |&DroppedColumn { ordinal, width, since, until }| {
+            format!("{ordinal},{},{since},{until}", width.map(|width| width.to_string()).unwrap_or_default())
+        };
+        let all = columns.iter().map(text).collect::<Vec<_>>().join(" ");
+        self.set_section(DROPPED_COLUMNS, Some(&*all).filter(|all| !all.is_empty()));
     }
 
     /// [`TableOptions::comment`], without a copy.

@@ -86,21 +86,28 @@ impl Definitions {
     /// # Errors
     /// Those of [`Table::check`].
     pub fn stored_schemas(&self, table: &TableDef) -> Result<Vec<Schema>, InvalidTable> {
+        // Like the table, its copies must have no row without a dropped column until all data nodes can read one.
+        let is_closed = self.closed.get(&table.id) == Some(&None);
         let internal = self.internal_tables(table).into_iter().map(|internal| {
             let (id, schema) = (Some(internal.id), Schema::new(internal)?);
             Ok(match table.entry_table_ids().any(|entries| entries == schema.id) {
                 true => schema.with_purpose(Purpose::IndexEntries),
-                false if table.copies == id => schema.of_copies(),
+                false if table.copies == id => schema.of_copies().with_closed(is_closed),
                 false => schema,
             })
         });
         std::iter::once(self.schema(table)).chain(internal).collect()
     }
 
-    /// Whether the table with this ID, which may be an internal one, exists in at least this schema version.
+    /// Whether the table with this ID, which may be an internal one, accepts requests of this schema version.
     pub fn has_version(&self, id: TableId, version: u32) -> bool {
         self.owner_of(id).is_some_and(|owner| {
-            version <= if owner.id == id || owner.copies == Some(id) { owner.version } else { 1 }
+            let has_columns = owner.id == id || owner.copies == Some(id);
+            if has_columns {
+                (owner.oldest_version()..=owner.version).contains(&version)
+            } else {
+                version <= 1
+            }
         })
     }
 

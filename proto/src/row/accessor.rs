@@ -2,7 +2,7 @@
 
 use super::RowRef;
 use crate::{
-    schema::{Family, Place, Schema},
+    schema::{Family, Layout, Place, Schema},
     value::{TAG_BINARY, TAG_INT, TAG_TEXT, TAG_UINT},
     wire::Writer,
 };
@@ -13,8 +13,8 @@ use crate::{
 /// rows. The caller then uses [`RowRef::get`].
 #[derive(Clone, Copy, Debug)]
 pub struct Accessor {
-    /// The number of columns, which identifies a layout among those of a table.
-    columns: usize,
+    /// The first schema version with that layout.
+    since: u32,
     /// The byte of the null bitmap that has the column's bit, and the mask of that bit.
     null: (u32, u8),
     position: Position,
@@ -36,7 +36,7 @@ enum Position {
 impl Accessor {
     /// For a column of this schema's table.
     pub fn new(schema: &Schema, column: u16) -> Accessor {
-        let places = &schema.newest_layout().places;
+        let Layout { places, since, .. } = schema.newest_layout();
         let type_of = |column: u16| schema.columns[usize::from(column)].column_type;
         let position = places.get(usize::from(column)).and_then(|place| {
             let family = type_of(column).family();
@@ -74,15 +74,14 @@ impl Accessor {
             Some(Family::Text) => TAG_TEXT,
             _ => TAG_BINARY,
         };
-        Accessor { columns: places.len(), null, position: position.unwrap_or(Position::Other), tag }
+        Accessor { since: *since, null, position: position.unwrap_or(Position::Other), tag }
     }
 
     /// The row's body, if it has the expected layout and the column is not NULL.
     #[inline(always)]
     fn body<'a>(&self, row: &RowRef<'a>) -> Option<&'a [u8]> {
         let (byte, mask) = self.null;
-        (row.layout.places.len() == self.columns && row.body.get(byte as usize)? & mask == 0)
-            .then_some(row.body)
+        (row.layout.since == self.since && row.body.get(byte as usize)? & mask == 0).then_some(row.body)
     }
 
     /// The value of an integer, date or time column. An unsigned value is cast to `i64`.

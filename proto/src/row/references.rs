@@ -42,10 +42,15 @@ impl<'a> RowRef<'a> {
     /// If the row is malformed.
     pub fn with_references(&self, references: &[(u16, Reference)]) -> Result<Vec<u8>, Malformed> {
         let mut body = self.body[..self.layout.variable_start].to_vec();
-        for (column, place) in self.layout.places.iter().enumerate() {
-            let Place::Variable { bit, rank, .. } = *place else { continue };
-            match references.iter().find(|(replaced, _)| usize::from(*replaced) == column) {
-                Some((_, reference)) => {
+        for rank in 0..self.layout.variables {
+            let replaced = references.iter().find_map(|(column, reference)| {
+                match *self.layout.places.get(usize::from(*column))? {
+                    Place::Variable { bit, rank: own, .. } if own == rank => Some((bit, reference)),
+                    _ => None,
+                }
+            });
+            match replaced {
+                Some((bit, reference)) => {
                     let bytes = reference.to_bytes();
                     set_null(&mut body, bit, true);
                     body.put_varint(bytes.len() as u32);
@@ -80,7 +85,8 @@ impl<'a> RowRef<'a> {
 
     /// The stored bytes and the null bit of a column that can hold a reference.
     fn large_column(&self, column: u16) -> Option<(&'a [u8], bool)> {
-        let Place::Variable { bit, rank, is_large: true } = *self.layout.places.get(usize::from(column))?
+        let Place::Variable { bit, rank, is_large: true, .. } =
+            *self.layout.places.get(usize::from(column))?
         else {
             return None;
         };

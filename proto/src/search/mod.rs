@@ -117,6 +117,11 @@ pub struct SearchIndex {
 }
 
 impl SearchIndex {
+    /// Whether this definition of an index gives each row the terms that an earlier one did. Its columns may have been renumbered.
+    pub fn continues(&self, earlier: &SearchIndex) -> bool {
+        (self.id, self.method, &self.terms) == (earlier.id, earlier.method, &earlier.terms)
+    }
+
     /// Returns `None` for an ordered index. The index's columns must exist.
     ///
     /// # Errors

@@ -77,7 +77,7 @@ impl Indexes {
         let mut known = self.inverted.remove(&schema.id).unwrap_or_default();
         let define = |(number, index): (usize, &twofold_proto::search::SearchIndex)| match known
             .iter()
-            .position(|known| known.definition() == index)
+            .position(|known| index.continues(known.definition()))
         {
             Some(at) => known.swap_remove(at).redefined(schema, number),
             None => InvertedIndex::new(schema, number, has_rows, self.latest_write),

@@ -175,7 +175,7 @@ def test_a_global_index_follows_schema_changes_and_a_restore():
 
 def test_a_rebuild_with_a_unique_index_commits_many_rows_together():
     sql("CREATE TABLE accounts (id INT PRIMARY KEY, email INT UNIQUE, extra INT) SELECT id, id AS email, l AS extra FROM t")
-    assert each_execution("ALTER TABLE accounts DROP COLUMN extra", "commits", times=1) < ROWS / 4
+    assert each_execution("ALTER TABLE accounts DROP COLUMN extra, FORCE", "commits", times=1) < ROWS / 4
     assert sql("SELECT COUNT(*) FROM accounts WHERE email = id") == sql("SELECT COUNT(*) FROM t")
 
 

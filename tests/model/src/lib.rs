@@ -18,6 +18,7 @@ pub mod commit_order;
 pub mod config;
 mod coordinator;
 pub mod deadlock;
+pub mod dropped_column;
 pub mod early_hold;
 pub mod foreign_key;
 pub mod large_value;

@@ -341,6 +341,19 @@ fn a_schema_change_is_ordered_with_a_writer_and_needs_every_rule() {
 }
 
 #[test]
+fn a_column_is_dropped_in_place_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::dropped_column::{DroppedColumn, Rule::*};
+
+    let check = |without| DroppedColumn { without }.checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [Close, OpenWhenKnown] {
+        check(Some(rule)).assert_any_discovery("a replica can read its rows");
+    }
+    check(Some(RefuseOlder)).assert_any_discovery("a write changes the column that it means");
+}
+
+#[test]
 fn an_early_hold_is_like_one_before_its_query_and_needs_every_rule() {
     use stateright::{Checker, Model};
     use twofold_model::early_hold::{EarlyHold, Rule::*};

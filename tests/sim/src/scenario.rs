@@ -652,6 +652,7 @@ impl Scenario {
             Mutation::WriteRangeUnlocked
             | Mutation::OptimisticPassesGates
             | Mutation::EarlyHoldIgnoresGates => self.use_sql(sql::Style::Shelves),
+            Mutation::AcceptOldColumnNumbers => self.use_sql(sql::Style::Columns),
             Mutation::RevisitOwnWrites => {
                 (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
             }
@@ -736,6 +737,7 @@ impl Scenario {
             Mutation::OptimisticPassesGates | Mutation::EarlyHoldIgnoresGates => Profile::Calm,
             Mutation::AcceptStaleBindings
             | Mutation::KeepHolders
+            | Mutation::AcceptOldColumnNumbers
             | Mutation::WriteRangePastPrepared
             | Mutation::WriteRangeUnlocked => Profile::Slow,
             Mutation::SkipParentLock

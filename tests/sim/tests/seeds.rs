@@ -399,6 +399,7 @@ fn the_fixed_set_of_seeds_with_sql_schedules() {
         "a range was updated and deleted",
         "coordinators read a transaction's snapshot",
         "upserts were counted",
+        "a column was dropped in place",
         "an SQL statement waited for a metadata lock",
         "an SQL statement lost its connection",
     ];

@@ -72,6 +72,8 @@ pub struct Alteration {
     pub(super) only_adds_keys: bool,
     /// Whether the statement asks for a rebuild.
     pub(super) forces_rebuild: bool,
+    /// Whether the cluster's version can drop columns without one.
+    pub(super) drops_in_place: bool,
     pub(super) algorithm: Algorithm,
     pub(super) lock: Lock,
 }
@@ -273,6 +275,7 @@ impl Binder<'_> {
             toggles_keys: clauses.contains(&Clause::Keys),
             only_adds_keys: !clauses.iter().any(changes_more),
             forces_rebuild: options.forces_rebuild,
+            drops_in_place: self.session.cluster_version >= ClusterVersion::V23,
             algorithm: options.algorithm,
             lock: options.lock,
             old: old.schema.clone(),

@@ -249,7 +249,8 @@ impl<'c> DraftColumns<'c> {
         let mut hidden: Vec<usize> = (self.list.len()..origins.len()).collect();
         hidden.sort_by_key(|&at| origins[at].unwrap_or(u16::MAX));
         for at in hidden {
-            order.insert(order.len().min(origins[at].unwrap_or(u16::MAX).into()), at);
+            let kept_before = |own: u16| origins.iter().flatten().filter(|&&other| other < own).count();
+            order.insert(order.len().min(origins[at].map_or(usize::MAX, kept_before)), at);
         }
         let mut moved = vec![0; order.len()];
         (0..).zip(&order).for_each(|(to, &from)| moved[from] = to);

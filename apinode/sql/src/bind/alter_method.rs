@@ -62,15 +62,25 @@ pub(super) fn keeps_meaning(old: &Column, new: &Column) -> bool {
 impl Alteration {
     /// The new definition with the old table's IDs and versions; `None` if stored rows would not fit it.
     pub(super) fn in_place(&self) -> Option<Table> {
-        let Alteration { old, new, origins, .. } = self;
-        let count = old.columns.len();
-        let keeps_layout = origins.iter().take(count).copied().eq((0..count as u16).map(Some))
+        let Alteration { new, origins, .. } = self;
+        let (kept, dropped): (Vec<u16>, Vec<u16>) =
+            (0..self.old.columns.len() as u16).partition(|&at| origins.contains(&Some(at)));
+        // The parts of a large value can be found only through its column.
+        let has_parts = |at: &u16| {
+            self.old.parts().is_some() && self.old.columns[usize::from(*at)].column_type.is_large()
+        };
+        if !dropped.is_empty() && !self.drops_in_place || dropped.iter().any(has_parts) {
+            return None;
+        }
+        let (old, count) = (&self.old.without_columns(&dropped)?, kept.len());
+        let keeps_layout = origins.iter().take(count).copied().eq(kept.into_iter().map(Some))
             && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
             && old.copies.is_some() == new.copies.is_some();
         if !keeps_layout || self.unless_empty.is_some() {
             return None;
         }
         let mut table = Table { id: old.id, version: old.version, copies: old.copies, ..new.clone() };
+        table.set_dropped_columns(&old.dropped_columns());
         for (old, new) in old.columns.iter().zip(&mut table.columns) {
             // Rows that predate a column read its default, unless it has an initial value.
             let pinned =
@@ -79,7 +89,7 @@ impl Alteration {
             keeps_meaning(old, new).then_some(())?;
         }
         for column in &mut table.columns[count..] {
-            column.since = old.version + 1;
+            column.since = self.old.version + 1;
             (!is_derived(column)).then_some(())?;
         }
         let stays = |index: &Index| match self.kept_indexes.get(&index.name) {
@@ -102,7 +112,7 @@ impl Alteration {
         if old.is_on_disk() && (!table.is_on_disk() || old.nonresident_indexed(&table).is_some()) {
             return None;
         }
-        let change = Redefinition { old: old.table().clone(), new: table, constraints: None };
+        let change = Redefinition { old: self.old.table().clone(), new: table, constraints: None };
         change.keeps_rows().then_some(change.new)
     }
 

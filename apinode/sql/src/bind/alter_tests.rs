@@ -22,6 +22,7 @@ fn the_cheapest_atomic_method_is_chosen() {
         "ALTER TABLE t ALTER c DROP DEFAULT, RENAME COLUMN a TO z, CHARSET latin1",
         "ALTER TABLE q DROP INDEX a, DROP INDEX k, RENAME INDEX bc TO k, ALGORITHM=INSTANT",
         "ALTER TABLE t ADD UNIQUE (c), LOCK=NONE",
+        "ALTER TABLE t DROP n, DROP f, ADD n TEXT, ALGORITHM=INSTANT",
     ] {
         assert!(is_in_place(query), "{query}");
     }
@@ -30,7 +31,8 @@ fn the_cheapest_atomic_method_is_chosen() {
         "ALTER TABLE t ADD x DATE NOT NULL",
         "ALTER TABLE t ADD x INT AS (a + 1)",
         "ALTER TABLE t ADD x INT UNIQUE",
-        "ALTER TABLE t DROP n",
+        "ALTER TABLE t DROP n, FORCE",
+        "ALTER TABLE q DROP c",
         "ALTER TABLE t MODIFY b VARCHAR(9)",
         "ALTER TABLE t MODIFY b CHAR(10)",
         "ALTER TABLE t MODIFY b VARCHAR(10) COLLATE utf8mb4_bin",

@@ -6,6 +6,7 @@ use twofold_expr::batch::Batch;
 use super::{Env, Flow, Halt, Pending, ResultWriter, Sink, statement::write_row, stored_row::StoredRows};
 use crate::{
     plan::tree::Scan,
+    value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
 
@@ -43,9 +44,9 @@ impl Client<'_> {
             let is_full = match self.writer.stored_row(self.columns, &rows.row(index, output)) {
                 Some(is_full) => is_full,
                 None => {
-                    row.clear();
-                    for &at in output {
-                        row.push(rows.datum(index, at)?);
+                    row.resize(output.len(), Datum::Null);
+                    for (datum, &at) in row.iter_mut().zip(output) {
+                        rows.assign(datum, index, at)?;
                     }
                     self.writer.row(self.columns, &row)
                 }

@@ -4,7 +4,7 @@ use twofold_cluster_client::request::Results;
 use twofold_proto::{
     error::Error,
     operation::{ResultRef, ReturnedRow},
-    value::RawValue,
+    value::{RawValue, ValueRef},
     wire::Reader,
 };
 
@@ -67,6 +67,18 @@ impl<'r> StoredRows<'r> {
         datum(self.scan, at, self.value(row, at))
     }
 
+    /// Likewise, into the buffer that `datum` has from an earlier row.
+    pub fn assign(&self, datum: &mut Datum, row: usize, at: usize) -> Result<(), Error> {
+        match (&mut *datum, self.value(row, at).validate()?) {
+            (Datum::Text(buffer), ValueRef::Text(text)) => {
+                buffer.clear();
+                buffer.push_str(&text);
+            }
+            (_, value) => *datum = converted(self.scan, at, value),
+        }
+        Ok(())
+    }
+
     /// A row of a result, which has the values at these positions.
     #[inline]
     pub fn row<'a>(&'a self, row: usize, output: &'a [usize]) -> StoredRow<'a> {
@@ -76,12 +88,13 @@ impl<'r> StoredRows<'r> {
 
 #[inline]
 fn datum(scan: &Scan, at: usize, value: RawValue<'_>) -> Result<Datum, Error> {
+    Ok(converted(scan, at, value.validate()?))
+}
+
+#[inline]
+fn converted(scan: &Scan, at: usize, value: ValueRef<'_>) -> Datum {
     let (table, column) = (&scan.table, usize::from(scan.read[at]));
-    Ok(Datum::from_column(
-        value.validate()?,
-        table.schema.columns[column].column_type,
-        table.sql_type(column),
-    ))
+    Datum::from_column(value, table.schema.columns[column].column_type, table.sql_type(column))
 }
 
 /// A row of a result whose columns are all stored ones.

@@ -79,7 +79,7 @@ impl Client {
     /// Whether the client's catalog has the target, so that a worker that lacks it is merely behind.
     pub(super) fn knows_target(&self, target: QueryTarget) -> bool {
         self.catalog.table_by_id(target.table).is_some_and(|table| {
-            table.version >= target.schema_version
+            (table.oldest_version()..=table.version).contains(&target.schema_version)
                 && target.index.is_none_or(|id| table.indexes.iter().any(|index| index.id == id))
         })
     }

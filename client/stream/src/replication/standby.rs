@@ -142,7 +142,9 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
     for entry in &mut entries {
         let existing = local.table_by_id(entry.table.id);
         // If an index could not be built here, a disk table may since have moved its columns out of memory.
-        let can_index = |column: &u16| existing.is_none_or(|table| table.can_index(*column));
+        let reflected = entry.table.clone();
+        let can_index =
+            |column: &u16| existing.is_none_or(|table| table.can_index_later(&reflected, *column));
         let with_entries =
             entry.table.indexes.iter().filter(|index| entry.table.entry_table_id(index).is_some());
         let streamed: Vec<_> = with_entries.map(|index| index.id).collect();

@@ -103,7 +103,7 @@ pub enum Action {
     Renamed(String),
     /// The table has lost all rows.
     Truncated,
-    /// Another table has taken this one's place, as in a rebuild. The old rows are gone, and the new ones follow.
+    /// Another table has taken this one's place, as in a rebuild, or it has dropped a column. The old rows are gone, and the new ones follow.
     Replaced,
     /// The object was dropped, or was renamed out of the subscription.
     Dropped,
@@ -129,12 +129,17 @@ pub struct SchemaChange {
 pub(super) fn table_changes(old: &Tables, new: &Tables) -> Difference {
     let step =
         |action, table: &Arc<StreamTable>| (action, table.name().to_owned(), Object::Table(table.clone()));
-    let gone = old.iter().filter(|(id, _)| !new.contains_key(id));
+    // `Altered` promises that columns keep their positions, so a table that drops one counts as another table.
+    let stays = |id: &TableId| {
+        let both = old.get(id).zip(new.get(id));
+        both.is_some_and(|(old, new)| old.schema.version >= new.schema.oldest_version())
+    };
+    let gone = old.iter().filter(|(id, _)| !stays(id));
     let mut gone: BTreeMap<_, _> = gone.map(|(_, table)| (table.name(), table)).collect();
     let (mut renamed, mut others) = (BTreeMap::new(), Vec::new());
     for (id, table) in new {
         let looks_like = |before| Arc::ptr_eq(before, table) || before.appearance() == table.appearance();
-        match old.get(id) {
+        match old.get(id).filter(|_| stays(id)) {
             Some(before) if before.name() != table.name() => {
                 _ = renamed.insert(before.name().to_owned(), table)
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
+    format::ClusterVersion,
     ids::{Epoch, IndexId, PartitionId, TableId, TransactionId, ViewNumber},
     links::LinkId,
     message::{IndependentWrite, Outcome},
@@ -52,6 +53,8 @@ pub(in crate::worker) struct Entering {
     again: Vec<Row>,
     /// The epoch in which all was found to be done.
     done: Option<Epoch>,
+    /// Whether the next step need not wait for a tick.
+    is_due: bool,
     unbuildable: BTreeMap<IndexId, Error>,
     /// What the node was told.
     told: (ViewNumber, u64),
@@ -66,7 +69,19 @@ impl Entering {
 
     /// The row needs no more. Returns whether the transaction was about one.
     pub fn end(&mut self, id: TransactionId) -> bool {
-        self.under_way.remove(&id).is_some()
+        self.take(id).is_some()
+    }
+
+    fn take(&mut self, id: TransactionId) -> Option<Row> {
+        let row = self.under_way.remove(&id)?;
+        self.is_due |= self.under_way.is_empty();
+        Some(row)
+    }
+
+    /// Whether [`Worker::continue_backfill`] has something to do.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.is_due
     }
 
     /// [`Entering::end`] for a transaction that changed no entry. The deletion of a copy changes none, and must commit.
@@ -88,7 +103,7 @@ impl Entering {
 
     /// A transaction has ended. If it was about a row, this is tried again where it has failed. Returns whether a row has got its entries.
     pub fn decided(&mut self, id: TransactionId, outcome: Outcome) -> bool {
-        let Some(row) = self.under_way.remove(&id) else { return false };
+        let Some(row) = self.take(id) else { return false };
         let is_entered = outcome != Outcome::Aborted;
         self.again.extend(Some(row).filter(|_| !is_entered));
         is_entered
@@ -144,8 +159,13 @@ impl CoordinatorState {
                 entering.begin(table, served);
             }
         }
-        entering.indexes = indexes;
+        (entering.is_due, entering.indexes) = (!indexes.is_empty(), indexes);
         self.tell_unbuildable(cx);
+    }
+
+    /// More epochs are durable.
+    pub fn note_durable(&mut self) {
+        self.entering.is_due |= self.entering.done.is_some() && !self.entering.indexes.is_empty();
     }
 
     fn are_earlier_open(&mut self, participant: &ParticipantState) -> bool {
@@ -279,6 +299,9 @@ impl CoordinatorState {
             entering.done = None;
             return;
         }
+        if entering.done.is_none() && cx.version >= ClusterVersion::V23 {
+            cx.tell_node(Word::Expedite(cx.epoch));
+        }
         let done = *entering.done.get_or_insert(cx.epoch);
         let told = (cx.membership.view().number, cx.tables.catalog_version());
         if redo.durable() >= done && std::mem::replace(&mut entering.told, told) != told {
@@ -288,6 +311,19 @@ impl CoordinatorState {
 }
 
 impl Worker {
+    /// Takes the next step of building an index between ticks. Ticks still pace the copies, rows that have met a lock, and the
+    /// later rows of a busy worker.
+    pub(in crate::worker) fn continue_backfill(&mut self) {
+        let entering = &mut self.coordinator.entering;
+        if !std::mem::take(&mut entering.is_due) || !entering.copies.is_empty() || !entering.again.is_empty()
+        {
+            return;
+        }
+        if entering.earlier.is_none() || entering.left.is_empty() || !self.moves.is_busy(self.cx.now) {
+            self.enter_rows();
+        }
+    }
+
     /// Goes on with the rows that unique indexes lack.
     pub(in crate::worker) fn enter_rows(&mut self) {
         let entering = &self.coordinator.entering;

@@ -72,6 +72,8 @@ struct Removal {
     /// That of its children; see [`Reported::depth`].
     depth: usize,
     relation: Arc<Relation>,
+    /// The child's schema version, by which the relation numbers its columns.
+    child_version: u32,
     old: Vec<Value>,
     /// Empty if the parent was deleted.
     new: Vec<Value>,
@@ -80,6 +82,12 @@ struct Removal {
 impl Removal {
     fn action(&self) -> ReferentialAction {
         self.relation.action(self.new.is_empty())
+    }
+
+    /// The child table, unless it has dropped a column meanwhile.
+    fn child<'t>(&self, tables: &'t Tables) -> Result<&'t Schema, Error> {
+        let child = schema(tables, self.relation.child)?;
+        if self.child_version < child.oldest_version() { Err(stale(child.id)) } else { Ok(child) }
     }
 
     /// Deeper work comes first. At each depth cascades come first, because they may remove rows that would restrict.
@@ -394,8 +402,9 @@ impl ForeignKeys {
         let Ok(range) = EntryRange::new(child, index, &values, Bound::Unbounded, Bound::Unbounded) else {
             return Ok(());
         };
+        let (origin, depth) = (change.origin, change.depth + 1);
         let removal =
-            Arc::new(Removal { origin: change.origin, depth: change.depth + 1, relation, old: values, new });
+            Arc::new(Removal { origin, depth, relation, child_version: child.version, old: values, new });
         let limit = if removal.writes() { SEARCH_ROWS_MAX } else { SEARCH_ROWS_MIN };
         self.level(&removal).searches.push_back(Search { removal, partition: None, range, limit });
         Ok(())
@@ -516,7 +525,7 @@ impl ForeignKeys {
             }
             (Step::Act(removal, key) | Step::Reinsert(removal, key), code) => {
                 let refusal = Refusal { code, column: result.head.column };
-                return Err(refusal.error(schema(tables, removal.relation.child)?, Some(&key)));
+                return Err(refusal.error(removal.child(tables)?, Some(&key)));
             }
         }
         Ok(())
@@ -573,7 +582,7 @@ fn parent_read(relation: &Relation, values: &[Value], tables: &Tables) -> Result
 /// The operation on a row that a search has found, or the write for any such row. It has no effect unless the row still refers to the
 /// removed key.
 fn action(removal: &Removal, key: Option<Vec<u8>>, tables: &Tables) -> Result<Operation, Error> {
-    let (child, columns) = (schema(tables, removal.relation.child)?, &removal.relation.columns);
+    let (child, columns) = (removal.child(tables)?, &removal.relation.columns);
     let moves = removal.moves(child);
     let kind = match removal.action() {
         _ if !removal.writes() => OperationKind::Read,
@@ -609,7 +618,7 @@ fn action(removal: &Removal, key: Option<Vec<u8>>, tables: &Tables) -> Result<Op
 
 /// The insert of a deleted child row under its new primary key.
 fn reinsertion(removal: &Removal, deleted: &ResultRef<'_>, tables: &Tables) -> Result<Operation, Error> {
-    let child = schema(tables, removal.relation.child)?;
+    let child = removal.child(tables)?;
     let row = deleted.before.ok_or(Malformed("foreign key: no row"))?;
     let mut values = row.values().collect::<Result<Vec<_>, _>>()?;
     if values.len() != child.columns.len() {

@@ -9,6 +9,8 @@
 //! The table's [`WritePlan`] says which checks and follow-ups apply. Steps 2 and 3 change nothing, so an operation that has to wait
 //! runs again from its start. A write that needs none of this but its evaluation can take the shortcut of [`super::batch`].
 
+use std::rc::Rc;
+
 use smallvec::SmallVec;
 use twofold_proto::{
     change::{Notes, RowChange},
@@ -16,7 +18,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::PartitionId,
     limits::{LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    message::Image,
+    message::{Image, LockOptions},
     metadata_lock::{Binding, Intent},
     operation::{OperationKind, OperationRef, Refusal},
     range_write::is_range_write,
@@ -105,6 +107,15 @@ struct Evaluated<'a> {
     former_key: Vec<u8>,
 }
 
+/// Whether an operation stores its row as it is, in the layout of its own schema version.
+#[inline]
+fn is_verbatim_write(options: LockOptions, operation: &OperationRef<'_>) -> bool {
+    options.is_verbatim
+        && !options.is_of_link()
+        && operation.writes()
+        && operation.kind != OperationKind::Update
+}
+
 impl<'a> RowOperation<'a> {
     #[inline]
     fn new(
@@ -119,7 +130,7 @@ impl<'a> RowOperation<'a> {
         let (mut role, mut version) = (plan.role, plan.version);
         if options.is_of_link() {
             role = if plan.schema.admits_only_link() { Role::Ordinary } else { role };
-        } else if options.is_verbatim && operation.writes() && operation.kind != OperationKind::Update {
+        } else if is_verbatim_write(options, operation) {
             (is_verbatim, role, version) = (true, Role::Ordinary, operation.schema_version);
         }
         let tag = row_tag(&plan.schema, &operation.hash, operation.key);
@@ -157,7 +168,10 @@ impl Worker {
         let partition = operation.hash.partition(self.cx.config.partitions);
         // The partition of a range write only selects the worker.
         self.cx.check_serving(partition).map_err(|error| (is_range_write(operation), error))?;
-        let plan = self.cx.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
+        let plan = match self.cx.plan(operation.table, operation.schema_version) {
+            Ok(plan) => plan,
+            Err(error) => self.plan_for_old_row(slot, operation).ok_or((true, error))?,
+        };
         let schema = &*plan.schema;
         if !operation.key.is_empty() && !is_search(operation) {
             self.cx.sampler.note(self.cx.now, schema.id, partition, operation.key);
@@ -193,6 +207,16 @@ impl Worker {
             return Err((true, refusal));
         }
         self.run_on_row(&op).map_err(|error| (true, error))
+    }
+
+    /// The plan for a write of a whole row that still has dropped columns: one from a change stream, or the copy of a stored row.
+    /// Unlike other requests of that version, it names no column.
+    #[cold]
+    fn plan_for_old_row(&self, slot: u32, operation: &OperationRef<'_>) -> Option<Rc<WritePlan>> {
+        let (plan, options) =
+            (self.cx.tables.plan(operation.table)?, self.participant.locals().get(slot)?.options());
+        let is_whole = is_verbatim_write(options, operation) || plan.is_internal && operation.writes();
+        (is_whole && (1..plan.oldest_version).contains(&operation.schema_version)).then(|| plan.clone())
     }
 
     #[inline]
@@ -698,7 +722,7 @@ impl Worker {
         }
         Err(Error::new(
             ErrorCode::StaleSchema,
-            format!("table `{}` is being replaced by ALTER TABLE", schema.name),
+            format!("table `{}` is being changed by ALTER TABLE", schema.name),
         ))
     }
 }

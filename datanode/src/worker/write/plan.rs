@@ -25,9 +25,11 @@ pub(in crate::worker) struct WritePlan {
     pub schema: Arc<Schema>,
     /// The schema version by which new rows are laid out.
     pub version: u32,
+    /// The oldest one by which a request may number columns.
+    pub oldest_version: u32,
     /// Whether the table holds the entries, copies, large values or stamps of another.
     pub is_internal: bool,
-    /// Whether it refuses locks and writes, because ALTER TABLE is replacing it.
+    /// Whether it refuses locks and writes, because ALTER TABLE is replacing it or dropping a column.
     pub is_closed: bool,
     /// Whether it is read-only, or its writes are [stamped](super::stamps).
     pub role: Role,
@@ -98,6 +100,7 @@ impl WritePlan {
         };
         WritePlan {
             version: schema.version,
+            oldest_version: schema.oldest_version(),
             is_internal,
             is_closed,
             role,
@@ -147,7 +150,7 @@ impl WritePlan {
     /// Whether a client that knows this schema version can use the table.
     #[inline]
     pub fn accepts(&self, version: u32) -> bool {
-        (1..=self.version).contains(&version)
+        (self.oldest_version..=self.version).contains(&version)
     }
 
     #[inline]

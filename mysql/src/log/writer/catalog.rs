@@ -164,14 +164,15 @@ impl Tables {
             };
             let first_id = |entry: &TableEntry| entry.first_id.unwrap_or(entry.table.id);
             if let Some(before) = old.get(&id).filter(|before| is_visible(&before.table.name)) {
-                changes.push(altered(before, None));
+                let sources = (0..).zip(new.table.positions_in(&before.table));
+                changes.push(altered(before, sources.filter_map(|(at, old)| Some((at, old?))).collect()));
             } else if !published.contains_key(&id)
                 && let Some(sources) = rebuilt_from(handle, id).await?
                 && let Some(replaced) =
                     closed.iter().find(|(_, shadow)| **shadow == Some(id)).map(|(old, _)| *old).or(namesake)
                 && let Some(before) = gone.remove(&replaced)
             {
-                changes.push(altered(before, Some(sources)));
+                changes.push(altered(before, sources));
             } else if old.contains_key(&id) && !published.contains_key(&id) {
                 output
                     .incident(&format!("table `{name}` was filled before the binary log was enabled"))

@@ -73,6 +73,8 @@ pub enum Style {
     Searches,
     /// The part of [`Style::Schedules`] that has LOCK TABLES and autocommit range writes.
     Shelves,
+    /// The part of it that drops columns.
+    Columns,
 }
 
 /// A deliberate mistake in a workload's SQL, which one of its checks must find.
@@ -193,6 +195,7 @@ impl Sql {
                 Style::Rebuilds => Rc::new(Rebuilds::default()),
                 Style::Schedules => Rc::new(Schedules::default()),
                 Style::OnlineCopy => Rc::new(OnlineCopy::default()),
+                Style::Columns => Rc::new(schedules::columns::Columns),
                 Style::Shelves => Rc::new(schedules::shelves::Shelves::default()),
                 Style::Teams => Rc::new(teams::Teams),
                 Style::Searches => Rc::new(searches::Searches),

@@ -184,8 +184,9 @@ pub fn result(schema: &Schema, bytes: &[u8]) -> Read {
     let values = |row: Option<ReturnedRow<'_>>| {
         let ReturnedRow::Whole { schema_version, body } = row? else { panic!("whole rows were asked for") };
         let row = RowRef::new(schema, schema_version, &[], body).expect("the version is known");
-        let value = |column| row.get(column).expect("the column is there").into_owned();
-        Some((value(1), (2..schema.columns.len() as u16).map(value).collect()))
+        let columns = (0..schema.columns.len() as u16).filter(|column| !schema.primary_key.contains(column));
+        let mut values = columns.map(|column| row.get(column).expect("the column is there").into_owned());
+        Some((values.next().expect("tables have a value"), values.collect()))
     };
     let (before, later) = values(result.before).unzip();
     let number = result.head.key.map(|key| {

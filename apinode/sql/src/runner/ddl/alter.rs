@@ -175,7 +175,9 @@ impl Runner {
         let renamed = Schema::new(Table { name: new.name.clone(), ..old.table().clone() })
             .map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
         // The change has been made, so it is too late to fail, unless an index cannot be built.
-        if let Some(column) = column
+        if new.version > old.version {
+            _ = self.await_open(new.id).await;
+        } else if let Some(column) = column
             && let Ok(Ok(table)) =
                 self.patiently(handle.wait_until(&renamed, Awaited::Column(&column.name))).await
         {

@@ -265,8 +265,7 @@ impl Runner {
 
 /// Whether the other clauses of a statement fit into the catalog change that starts a purge.
 fn is_one_step(alteration: &Alteration) -> Result<bool, SqlError> {
-    let is_instant =
-        matches!(alteration.method()?, Method::InPlace(new) if added_indexes(&new).next().is_none());
+    let is_instant = matches!(alteration.method()?, Method::InPlace(new) if added_indexes(&new).next().is_none() && new.version == alteration.old.version);
     Ok(is_instant && !alteration.adds_constraints() && alteration.new_name == alteration.name)
 }
 

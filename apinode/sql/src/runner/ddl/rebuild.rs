@@ -160,8 +160,8 @@ impl Runner {
             .await
     }
 
-    /// Waits until all data nodes accept writes to a table that has just been swapped in.
-    async fn await_open(&mut self, table: TableId) -> Result<(), SqlError> {
+    /// Waits until all data nodes accept writes to a table that has just been swapped in, or has dropped a column.
+    pub(super) async fn await_open(&mut self, table: TableId) -> Result<(), SqlError> {
         let handle = self.handle().clone();
         loop {
             let tables = handle.tables();

@@ -275,6 +275,9 @@ impl Job {
         }
         let (mut body, mut result) = (Vec::new(), Vec::new());
         let action = loop {
+            if operation.schema_version < schema.oldest_version() {
+                return Err(schema.outdated().into());
+            }
             result.clear();
             let current = stored.as_ref().map(|stored| stored.current(&schema, key)).transpose()?;
             // The data node has found the row unexpired, and any row is so at time 0.
@@ -344,7 +347,9 @@ impl Job {
         let Some(evaluator) = self.evaluator else { return Ok(None) };
         let (catalog, version) =
             self.port.with(|client| (client.catalog.clone(), client.cluster_version)).await;
-        let checks = catalog.table_by_id(schema.id).map_or(&[][..], |table| &table.constraints.checks);
+        // After a dropped column, they number columns differently, and the write is refused.
+        let table = catalog.table_by_id(schema.id).filter(|table| table.oldest_version() <= schema.version);
+        let checks = table.map_or(&[][..], |table| &table.constraints.checks);
         if checks.is_empty() || version < ClusterVersion::V23 {
             return Ok(None);
         }

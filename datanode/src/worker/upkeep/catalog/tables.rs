@@ -101,6 +101,7 @@ impl Tables {
     /// The error for a table, or a version of it, that is not installed.
     pub fn mismatch(&self, table: TableId, version: u32) -> Error {
         match self.get(table) {
+            Some(schema) if (1..schema.oldest_version()).contains(&version) => schema.outdated(),
             Some(schema) => {
                 let text = format!("table {} has version {}, not {version}", schema.name, schema.version);
                 Error::new(ErrorCode::StaleSchema, text)
@@ -296,7 +297,13 @@ impl Context {
         if schema.is_on_disk() {
             define_disk_table(self, &schema);
         }
-        self.tables.insert(WritePlan::compile(schema, is_internal, had_cold_rows));
+        let plan = WritePlan::compile(schema, is_internal, had_cold_rows);
+        #[cfg(feature = "mutations")]
+        let plan = match self.mutated(crate::mutation::Mutation::AcceptOldColumnNumbers) {
+            true => WritePlan { oldest_version: 1, ..plan },
+            false => plan,
+        };
+        self.tables.insert(plan);
     }
 
     /// Somebody uses the next version of a table, so all data nodes know what it is, and the catalog that brings it is on its way. From

@@ -2,6 +2,7 @@
 
 mod badges;
 mod books;
+pub(super) mod columns;
 mod families;
 mod jobs;
 mod piles;
@@ -19,7 +20,7 @@ use crate::history::SystemRestart;
 const CHANGE_ODDS: u64 = 10;
 
 /// The workload.
-pub struct Schedules([Box<dyn Work>; 9]);
+pub struct Schedules([Box<dyn Work>; 10]);
 
 impl Default for Schedules {
     fn default() -> Schedules {
@@ -33,6 +34,7 @@ impl Default for Schedules {
             Box::new(badges::Badges),
             Box::<shelves::Shelves>::default(),
             Box::<tallies::Tallies>::default(),
+            Box::new(columns::Columns),
         ])
     }
 }
