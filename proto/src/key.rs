@@ -5,7 +5,7 @@
 //! (crate::collation), which is the text itself where it compares by code points.
 //! Both zeros of a float are encoded as +0. NULL occurs only in entries of indexes (crate::index).
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
 use crate::{
     limits::KEY_BYTES_MAX,
@@ -201,11 +201,66 @@ pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out
 /// Appends an integer that fits its type: big-endian, with the sign bit flipped if it has one.
 #[inline]
 fn encode_integer(column_type: ColumnType, bits: u64, out: &mut Vec<u8>) {
-    let (start, width) = (out.len(), column_type.width().unwrap_or(size_of::<u64>()));
-    let sign = u64::from(column_type.family() == Family::Int) << 63;
-    // A copy of constant length needs no call.
-    out.extend_from_slice(&(bits << (64 - 8 * width) ^ sign).to_be_bytes());
-    out.truncate(start + width);
+    IntegerPart::of(column_type).put(bits, out);
+}
+
+/// An integer column of a key.
+#[derive(Clone, Copy, Debug)]
+struct IntegerPart {
+    width: usize,
+    /// The highest bit if it is signed.
+    sign: u64,
+}
+
+impl IntegerPart {
+    #[inline]
+    fn of(column_type: ColumnType) -> IntegerPart {
+        let sign = u64::from(column_type.family() == Family::Int) << 63;
+        IntegerPart { width: column_type.width().unwrap_or(size_of::<u64>()), sign }
+    }
+
+    #[inline(always)]
+    fn put(self, bits: u64, out: &mut Vec<u8>) {
+        let start = out.len();
+        // A copy of constant length needs no call.
+        out.extend_from_slice(&(bits << (64 - 8 * self.width) ^ self.sign).to_be_bytes());
+        out.truncate(start + self.width);
+    }
+}
+
+/// An encoder for many keys that consist of integers. All of them have the same length.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct IntegerKey(Vec<(IntegerPart, Range<i128>)>);
+
+impl IntegerKey {
+    /// That of a table, if its primary key has no other columns.
+    pub fn of(schema: &Schema) -> Option<IntegerKey> {
+        let part = |&column: &u16| {
+            let column_type = schema.columns[usize::from(column)].column_type;
+            let (part, family) = (IntegerPart::of(column_type), column_type.family());
+            let values = 1i128 << (8 * part.width);
+            let least = if family == Family::Int { -values / 2 } else { 0 };
+            matches!(family, Family::Int | Family::UInt).then_some((part, least..least + values))
+        };
+        schema.primary_key.iter().map(part).collect::<Option<_>>().map(IntegerKey)
+    }
+
+    /// Appends what [`encode_key`] would. Returns false if that would fail, and has then appended nothing.
+    #[inline(always)]
+    pub fn encode(&self, values: &[ValueRef<'_>], out: &mut Vec<u8>) -> bool {
+        let start = out.len();
+        for ((part, range), value) in self.0.iter().zip(values) {
+            match value.as_integer().filter(|value| range.contains(value) && values.len() == self.0.len()) {
+                Some(value) => part.put(value as u64, out),
+                None => {
+                    out.truncate(start);
+                    return false;
+                }
+            }
+        }
+        !values.is_empty()
+    }
 }
 
 /// Reads the values of a key, in the primary key's order. Ends after the first error.

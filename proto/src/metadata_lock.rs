@@ -149,7 +149,13 @@ impl Binding {
         operation.encode_with_prefix(&self.to_bytes(), out);
     }
 
-    /// Likewise. With a snapshot, the operation must be a statement's read without a lock. It then fails if its row has changed
+    /// Likewise for an operation whose body is encoded already.
+    #[inline]
+    pub fn encode_ref(self, operation: &OperationRef<'_>, out: &mut Vec<u8>) {
+        operation.encode_with_prefix(&self.to_bytes(), out);
+    }
+
+    /// Like [`Binding::encode`]. With a snapshot, the operation must be a statement's read without a lock. It then fails if its row has changed
     /// since. Requires cluster version 16.
     ///
     /// From cluster version 23, it can also be a reader's [`MetadataRequest::Hold`]. That never waits, and fails if a gate has stopped

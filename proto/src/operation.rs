@@ -181,9 +181,15 @@ impl<'a> OperationRef<'a> {
     /// # Panics
     /// Panics if key or body exceed their limits.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.reserve(OPERATION_HEADER + self.key.len() + self.body.len());
-        let body_length = self.body.len();
-        self.encode_head(body_length, out);
+        self.encode_with_prefix(&[], out);
+    }
+
+    /// Likewise, with further bytes at the start of its body.
+    #[inline]
+    pub(crate) fn encode_with_prefix<const N: usize>(&self, prefix: &[u8; N], out: &mut Vec<u8>) {
+        out.reserve(OPERATION_HEADER + self.key.len() + N + self.body.len());
+        self.encode_head(N + self.body.len(), out);
+        out.put(prefix);
         out.put(self.body);
     }
 

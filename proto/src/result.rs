@@ -365,9 +365,17 @@ impl<'a> ResultRef<'a> {
         Reader::new(result.strip_prefix(&PLAIN_VALUES)?, "row").block().ok()
     }
 
-    /// Appends such a result. After an error, the caller must remove what was appended.
+    /// The schema version and the body in a result that has only a whole row.
     #[doc(hidden)]
-    #[inline]
+    #[inline(always)]
+    pub fn plain_row(result: &'a [u8]) -> Option<(u32, &'a [u8])> {
+        let mut reader = Reader::new(result.strip_prefix(&[ResultCode::Ok as u8, EXISTED | BEFORE])?, "row");
+        Some((reader.u16().ok().filter(|&version| version != 0)?.into(), reader.block().ok()?))
+    }
+
+    /// Appends a result like those of [`ResultRef::plain_values`]. After an error, the caller must remove what was appended.
+    #[doc(hidden)]
+    #[inline(always)]
     pub fn encode_plain_values<E>(
         out: &mut Vec<u8>,
         append: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,

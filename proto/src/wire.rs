@@ -127,6 +127,7 @@ impl<'a> Reader<'a> {
 ///
 /// # Panics
 /// Panics past 4 GiB, which every limit excludes.
+#[inline(always)]
 pub fn put_block_with<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     out.put_u32(0);
     let start = out.len();

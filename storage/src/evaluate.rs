@@ -1,5 +1,7 @@
 //! The evaluation of operations, which clients share for [large values](twofold_proto::large).
 
+use std::borrow::Borrow;
+
 pub use twofold_proto::evaluate::*;
 use twofold_proto::{
     operation::{
@@ -60,20 +62,26 @@ pub(crate) fn lists_distinct_columns(schema: &Schema, body: &BodyRef<'_>) -> boo
 }
 
 /// Appends a result with these columns of a stored row. Returns false if it has appended nothing.
-#[inline]
+#[inline(always)]
 pub(crate) fn append_values(
     row: &RowRef<'_>,
-    mut columns: impl Iterator<Item = (u16, Accessor)>,
+    columns: impl Iterator<Item = (u16, impl Borrow<Accessor>)>,
     out: &mut Vec<u8>,
 ) -> bool {
+    #[inline(never)]
+    fn append_value(row: &RowRef<'_>, column: u16, out: &mut Vec<u8>) -> Option<()> {
+        row.value(column).ok().map(|value| value.encode(out))
+    }
     let start = out.len();
     let appended = ResultRef::encode_plain_values(out, |out| {
-        columns.try_for_each(|(column, accessor)| match accessor.encode(row, out) {
-            Some(()) => Ok(()),
-            None => row.value(column).map(|value| value.encode(out)),
-        })
+        for (column, accessor) in columns {
+            if accessor.borrow().encode(row, out).is_none() {
+                append_value(row, column, out).ok_or(())?;
+            }
+        }
+        Ok(())
     });
-    appended.inspect_err(|_| out.truncate(start)).is_ok()
+    appended.inspect_err(|()| out.truncate(start)).is_ok()
 }
 
 impl<'a> From<StoredRow<'a>> for RawRow<'a> {

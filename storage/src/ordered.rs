@@ -145,6 +145,12 @@ impl OrderedIndex {
         self.keys.encode_stored(&arena.row(entry.row), out);
     }
 
+    /// Likewise for an entry's row.
+    #[inline(always)]
+    pub fn key_of_row(&self, row: &StoredRow<'_>, out: &mut Vec<u8>) {
+        self.keys.encode_stored(row, out);
+    }
+
     fn count(bound: &Separator, leaf: &Leaf) -> usize {
         LEAF_OVERHEAD + bound.len() + leaf.bytes()
     }
@@ -246,6 +252,16 @@ impl OrderedIndex {
         as_of: AsOf<'a>,
         arena: &'a Arena,
     ) -> impl DoubleEndedIterator<Item = &'a Entry> {
+        self.leaves_of(range, as_of, arena).flatten()
+    }
+
+    /// Likewise, with those of each leaf together.
+    pub fn leaves_of<'a>(
+        &'a self,
+        range: &'a EntryRange,
+        as_of: AsOf<'a>,
+        arena: &'a Arena,
+    ) -> impl DoubleEndedIterator<Item = &'a [Entry]> {
         as_of.pass_removal(self.emptied);
         let from = &range.from[..];
         let to = range.to.as_deref();
@@ -256,11 +272,11 @@ impl OrderedIndex {
         let leaves = first.map(|first| self.leaves.range((Bound::Included(first), end)));
         let last = leaves.clone().and_then(|mut leaves| leaves.next_back()).map(|(bound, _)| bound);
         let place = |leaf: &Leaf, key: &[u8]| leaf.count_below(key, &self.keys, arena, &mut Vec::new());
-        leaves.into_iter().flatten().flat_map(move |(bound, leaf)| {
+        leaves.into_iter().flatten().map(move |(bound, leaf)| {
             as_of.pass_removal(leaf.removal);
             let start = if Some(bound) == first { place(leaf, from) } else { 0 };
             let stop = to.filter(|_| Some(bound) == last).map_or(leaf.len(), |to| place(leaf, to));
-            leaf[start..stop].iter()
+            &leaf[start..stop]
         })
     }
 

@@ -67,7 +67,7 @@ impl<'a, 'o> Taken<'a, 'o> {
         let groups = aggregates.map(|aggregates| Groups::new(body.before, aggregates));
         let effort = 1 + (program.len() / PROGRAM_UNIT) as u32;
         let start = out.len();
-        Ok(Taken {
+        let mut taken = Taken {
             body,
             schema_version,
             limit,
@@ -80,7 +80,9 @@ impl<'a, 'o> Taken<'a, 'o> {
             stubs_suffice: None,
             compiled: None,
             has_looked: false,
-        })
+        };
+        taken.end_if_full();
+        Ok(taken)
     }
 
     fn bytes(&self) -> usize {
@@ -88,13 +90,54 @@ impl<'a, 'o> Taken<'a, 'o> {
     }
 
     /// Whether the step ends before the next row.
+    #[inline]
     pub fn is_full(&self) -> bool {
+        self.visited >= self.limit.visited
+    }
+
+    /// Must follow each change of the results.
+    #[inline]
+    fn end_if_full(&mut self) {
         let results = self.groups.as_ref().map_or(self.rows, |groups| groups.known.len() as u32);
-        results >= self.limit.rows || self.visited >= self.limit.visited || self.bytes() >= self.limit.bytes
+        if results >= self.limit.rows || self.bytes() >= self.limit.bytes {
+            self.limit.visited = 0;
+        }
+    }
+
+    /// Does what [`Taken::look_stored`] would, if the program is compiled and the row is in memory and never expires. Returns false if
+    /// it has done nothing. `entry` appends the row's index entry.
+    #[inline(always)]
+    pub(crate) fn look_quickly(
+        &mut self,
+        schema: &Schema,
+        stored: StoredRow<'_>,
+        entry: impl FnOnce(&mut Vec<u8>),
+    ) -> bool {
+        let Some(compiled) = self.compiled.as_ref().filter(|_| self.groups.is_none()) else { return false };
+        if stored.is_stub_or_idle() || stored.expiry().0 != 0 {
+            return false;
+        }
+        let Ok(row) = RowRef::new(schema, stored.schema_version(), stored.key(), stored.body()) else {
+            return false;
+        };
+        let Some(holds) = compiled.holds(&row) else { return false };
+        if holds {
+            let start = self.out.len();
+            put_block_with(self.out, entry);
+            if !put_block_with(self.out, |out| compiled.append(&row, out)) {
+                self.out.truncate(start);
+                return false;
+            }
+            self.rows += 1;
+            if self.rows >= self.limit.rows || self.out.len() - self.start >= self.limit.bytes {
+                self.limit.visited = 0;
+            }
+        }
+        self.visited += self.effort * (1 + row.body().len() / ROW_UNIT) as u32;
+        true
     }
 
     /// Looks at a stored row, unless it must be fetched first. Ends the step once it has met enough cold rows.
-    #[inline]
     pub(crate) fn look_stored(
         &mut self,
         (store, schema, partition): (&Store, &Schema, PartitionId),
@@ -118,16 +161,9 @@ impl<'a, 'o> Taken<'a, 'o> {
     }
 
     /// Goes past what is not to be looked at.
+    #[inline]
     pub fn pass(&mut self) {
         self.visited += 1;
-    }
-
-    /// Likewise, unless the step is full. Returns whether it did.
-    #[inline]
-    pub(crate) fn try_pass(&mut self) -> bool {
-        let has_room = !self.is_full();
-        self.visited += u32::from(has_room);
-        has_room
     }
 
     /// Looks at a row. What `before` appends comes before its result, if it is given out by itself.
@@ -159,7 +195,7 @@ impl<'a, 'o> Taken<'a, 'o> {
             return Ok(());
         }
         if let Some(groups) = &mut self.groups {
-            return holds.and_then(|_| groups.add(&current.row));
+            return holds.and_then(|_| groups.add(&current.row)).map(|()| self.end_if_full());
         }
         before(self.out);
         put_block_with(self.out, |out| {
@@ -175,6 +211,7 @@ impl<'a, 'o> Taken<'a, 'o> {
             }
         })?;
         self.rows += 1;
+        self.end_if_full();
         Ok(())
     }
 

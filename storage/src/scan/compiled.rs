@@ -72,9 +72,10 @@ impl<'a> Compiled<'a> {
     }
 
     /// Appends a row's result. Returns false if it has appended nothing.
-    #[inline]
+    #[inline(always)]
     pub fn append(&self, row: &RowRef<'_>, out: &mut Vec<u8>) -> bool {
-        self.columns.as_ref().is_some_and(|columns| append_values(row, columns.iter().copied(), out))
+        let Some(columns) = &self.columns else { return false };
+        append_values(row, columns.iter().map(|(column, accessor)| (*column, accessor)), out)
     }
 }
 

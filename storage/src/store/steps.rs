@@ -112,6 +112,9 @@ impl Store {
         out: &mut Vec<u8>,
     ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
         let &RangeStep { schema_version, index, range, descending, program, limit } = step;
+        if !as_of.has_versions() {
+            return self.scan_current_range(as_of, schema, step, |partition, _| serves(partition), now, out);
+        }
         let mut old = as_of.by_index(index, &range.from, range.to.as_deref());
         let mut merger =
             as_of.merger(std::iter::from_fn(move || if descending { old.next_back() } else { old.next() }));
@@ -119,10 +122,8 @@ impl Store {
         let mut taken = Taken::new(program, schema_version, limit, out)?;
         let (mut entries, mut key) = (index.entries(range, as_of, &self.arena), Vec::new());
         loop {
-            // Backup rows are passed in the iterator's own loop, unless old versions may lie between them.
-            let stops = |entry: &&Entry| serves(entry.partition) || as_of.has_versions() || !taken.try_pass();
-            let entry = if descending { entries.rfind(stops) } else { entries.find(stops) };
-            if let Some(entry) = entry.filter(|_| as_of.has_versions()) {
+            let entry = if descending { entries.next_back() } else { entries.next() };
+            if let Some(entry) = entry {
                 key.clear();
                 index.key(entry, &self.arena, &mut key);
             }
@@ -144,8 +145,6 @@ impl Store {
             }
             let Some(entry) = entry else { return Ok((None, taken.end(true))) };
             if taken.is_full() {
-                key.clear();
-                index.key(entry, &self.arena, &mut key);
                 return Ok((Some(range.rest(key, descending)), taken.end(true)));
             }
             taken.pass();
@@ -153,9 +152,7 @@ impl Store {
                 && let Some(row) = merger.resolve(self.arena.row(entry.row), order)
             {
                 index.count_read();
-                taken.look_stored((self, schema, entry.partition), row, now, |out| {
-                    put_block_with(out, |out| index.key(entry, &self.arena, out))
-                })?;
+                taken.look_stored((self, schema, entry.partition), row, now, |out| out.put_block(&key))?;
             }
         }
     }
@@ -173,22 +170,42 @@ impl Store {
         now: ClusterTime,
         out: &mut Vec<u8>,
     ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
+        let is_read = |partition, entry: &Entry| is_read(partition, self.arena.row(entry.row));
+        self.scan_current_range(AsOf::LATEST, schema, step, is_read, now, out)
+    }
+
+    /// A step of a scan that has no retained versions to merge.
+    fn scan_current_range(
+        &self,
+        as_of: AsOf<'_>,
+        schema: &Schema,
+        step: &RangeStep<'_>,
+        mut is_read: impl FnMut(PartitionId, &Entry) -> bool,
+        now: ClusterTime,
+        out: &mut Vec<u8>,
+    ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
         let index = self.indexes.get_built(schema.id, step.index).ok_or(None)?;
         let mut taken = Taken::new(step.program, step.schema_version, step.limit, out)?;
-        let mut entries = index.entries(step.range, AsOf::LATEST, &self.arena);
-        while let Some(entry) = if step.descending { entries.next_back() } else { entries.next() } {
-            if taken.is_full() {
-                let mut key = Vec::new();
-                index.key(entry, &self.arena, &mut key);
-                return Ok((Some(step.range.rest(key, step.descending)), taken.end(true)));
-            }
-            taken.pass();
-            let row = self.arena.row(entry.row);
-            if is_read(entry.partition, row) {
+        let mut leaves = index.leaves_of(step.range, as_of, &self.arena);
+        while let Some(leaf) = if step.descending { leaves.next_back() } else { leaves.next() } {
+            let mut entries = leaf.iter();
+            while let Some(entry) = if step.descending { entries.next_back() } else { entries.next() } {
+                if taken.is_full() {
+                    let mut key = Vec::new();
+                    index.key(entry, &self.arena, &mut key);
+                    return Ok((Some(step.range.rest(key, step.descending)), taken.end(true)));
+                }
+                taken.pass();
+                if !is_read(entry.partition, entry) {
+                    continue;
+                }
+                let Some(row) = as_of.current(self.arena.row(entry.row)) else { continue };
                 index.count_read();
-                taken.look_stored((self, schema, entry.partition), row, now, |out| {
-                    put_block_with(out, |out| index.key(entry, &self.arena, out))
-                })?;
+                if !taken.look_quickly(schema, row, |out| index.key_of_row(&row, out)) {
+                    taken.look_stored((self, schema, entry.partition), row, now, |out| {
+                        put_block_with(out, |out| index.key_of_row(&row, out))
+                    })?;
+                }
             }
         }
         Ok((None, taken.end(true)))

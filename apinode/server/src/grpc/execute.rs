@@ -143,9 +143,13 @@ impl Executed {
     }
 }
 
-/// Independent operations are repeated together, and therefore only if none of them was applied.
-fn is_stale(outcome: &Result<Executed, Failure>) -> bool {
-    let stale = |failure: &Failure| failure.error.code == ErrorCode::StaleSchema;
+/// Independent operations are repeated together, and therefore only if none of them was applied. A table can seem to be
+/// missing because ALTER TABLE has changed it, but only if there is a newer catalog.
+fn is_stale(outcome: &Result<Executed, Failure>, has_newer_catalog: impl Fn() -> bool) -> bool {
+    let stale = |failure: &Failure| match failure.error.code {
+        ErrorCode::NoSuchTable => has_newer_catalog(),
+        code => code == ErrorCode::StaleSchema,
+    };
     outcome.as_ref().map_or_else(stale, |executed| {
         (0..executed.count()).all(|index| executed.result(index).as_ref().is_err_and(stale))
     })
@@ -159,11 +163,11 @@ impl Twofold {
         user: &Principal,
     ) -> Result<Executed, Failure> {
         user.share.take(batch.operations.len()).await?;
-        let mut tries = 1;
+        let (mut tries, catalog) = (1, || self.handle.tables().newest().version);
         loop {
-            let identity = user.current_identity()?;
+            let (identity, known) = (user.current_identity()?, catalog());
             let outcome = self.run_once(batch, &identity).await;
-            if tries == STALE_TRIES || !is_stale(&outcome) {
+            if tries == STALE_TRIES || !is_stale(&outcome, || catalog() != known) {
                 return outcome;
             }
             tries += 1;

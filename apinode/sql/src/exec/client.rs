@@ -3,9 +3,12 @@
 use twofold_cluster_client::request::Results;
 use twofold_expr::batch::Batch;
 
-use super::{Env, Flow, Halt, Pending, ResultWriter, Sink, statement::write_row, stored_row::StoredRows};
+use super::{
+    Env, Flow, Halt, Pending, ResultWriter, Sink,
+    statement::write_row,
+    stored_row::{Sent, StoredRows},
+};
 use crate::{
-    plan::tree::Scan,
     value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
@@ -26,10 +29,10 @@ impl Client<'_> {
         }
     }
 
-    /// Writes a reply that has a scan's own columns, without building a batch.
-    pub async fn write_reply(self, scan: &Scan, reply: &Results) -> Flow {
-        let rows = StoredRows::new(scan, reply)?;
-        self.write_stored(&rows, 0..rows.len(), &scan.output).await
+    /// Writes the values at the positions `output` of each row of a reply, without building a batch.
+    pub async fn write_reply(self, sent: Sent<'_>, reply: &Results, output: &[usize]) -> Flow {
+        let rows = StoredRows::new(sent, reply)?;
+        self.write_stored(&rows, 0..rows.len(), output).await
     }
 
     /// Writes the `chosen` rows, with the values at the positions `output`.

@@ -211,6 +211,11 @@ impl LockedRows {
         self.rows.get(&table.id)?.get(&operation.key).filter(|row| row.known == table.version)
     }
 
+    /// Whether there may be copies of rows of this table.
+    pub(crate) fn has_table(&self, table: TableId) -> bool {
+        self.rows.contains_key(&table)
+    }
+
     /// Whether there are copies of all rows of these operations.
     pub(super) fn has_rows(&self, table: &Schema, operations: &[Operation]) -> bool {
         (1..=ROWS_AT_ONCE).contains(&operations.len())

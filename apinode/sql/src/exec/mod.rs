@@ -25,6 +25,7 @@ mod insert;
 mod insert_order;
 mod isolation;
 mod join;
+mod key_read;
 mod latest_plan;
 mod local_join;
 mod locked_rows;
@@ -70,8 +71,9 @@ use std::{collections::BTreeMap, io, pin::Pin, rc::Rc};
 use twofold_expr::batch::Batch;
 use twofold_proto::{error::Error, failure::Failure};
 
-#[doc(hidden)]
 pub use self::backend::LockUse;
+#[doc(hidden)]
+pub(crate) use self::key_read::KeyRead;
 #[doc(hidden)]
 pub use self::sample::current as table_statistics;
 pub use self::{

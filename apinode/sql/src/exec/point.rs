@@ -11,7 +11,7 @@ use super::{
     read::decode,
     rows::{all_hold, evaluate_into, pick, window_of},
     statement::write_row,
-    stored_row::StoredRows,
+    stored_row::{Sent, StoredRows},
 };
 use crate::{
     expression::Expr,
@@ -69,7 +69,7 @@ impl<'e> PointRead<'e> {
             && let Some(output) = projection
                 .map_or(Some(Cow::Borrowed(&scan.output[..])), |exprs| stored(exprs).map(Cow::Owned))
         {
-            let rows = StoredRows::new(scan, &results)?;
+            let rows = StoredRows::new(Sent { table: &scan.table, columns: &scan.read }, &results)?;
             if rows.len() > 0 {
                 return client.write_stored(&rows, 0..1, &output).await;
             }

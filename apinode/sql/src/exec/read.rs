@@ -26,6 +26,7 @@ use super::{
     range_locks::RangeLocks,
     rows::{all_hold, pick},
     scan::may_read_parts,
+    stored_row::Sent,
     transaction::LARGE_REQUEST_ROWS,
     unique::entry_of,
 };
@@ -145,7 +146,8 @@ pub(super) fn entry_start(schema: &Schema, index: &Index, columns: &[u16], resul
     Some(EntryRange::new(schema, index, &equal, Bound::Unbounded, Bound::Unbounded).ok()?.from)
 }
 
-/// Appends the `wanted` values of a result that has `columns`, followed by `extra`. Returns false if there is no row.
+/// Appends the `wanted` values of a result that has `columns`, followed by `extra`. Both lists ascend, and a value that the result
+/// lacks is NULL. Returns false if there is no row.
 pub(super) fn decode(
     table: &BoundTable,
     [columns, wanted]: [&[u16]; 2],
@@ -157,14 +159,17 @@ pub(super) fn decode(
     let Some(row) = ResultRef::parse(&mut Bytes::new(result, "row")).map_err(|_| broken())?.before else {
         return Ok(false);
     };
-    let mut values = row.values();
-    let all = columns.iter().map(|column| (column, values.next()));
-    let datums = all.filter(|(column, _)| columns.len() == wanted.len() || wanted.contains(column)).map(
-        |(column, value)| {
-            let (index, value) = (usize::from(*column), value.and_then(Result::ok).ok_or_else(broken)?);
-            Ok(Datum::from_column(value, table.schema.columns[index].column_type, table.sql_type(index)))
-        },
-    );
+    let (mut values, mut columns) = (row.values(), columns.iter().peekable());
+    let datums = wanted.iter().map(|column| {
+        while columns.next_if(|own| *own < column).is_some() {
+            values.next();
+        }
+        if columns.next_if_eq(&column).is_none() {
+            return Ok(Datum::Null);
+        }
+        let (index, value) = (usize::from(*column), values.next().and_then(Result::ok).ok_or_else(broken)?);
+        Ok(Datum::from_column(value, table.schema.columns[index].column_type, table.sql_type(index)))
+    });
     batch.try_push(datums.chain(extra.map(Ok))).map(|()| true)
 }
 
@@ -548,6 +553,20 @@ impl<'e> Reader<'e> {
         Ok(())
     }
 
+    /// The columns to fetch if no row is tested here: those that only the filter reads stay at the data nodes.
+    fn output_columns(&self, env: &Env<'_>) -> Option<Vec<u16>> {
+        let Scan { read, output, .. } = self.scan;
+        // `satisfies_limit` looks for NULLs in all columns of an aggregate.
+        if output.is_empty()
+            || self.scan.returns_key()
+            || env.footprint.has_aggregate
+            || !env.backend.takes_shortcuts()
+        {
+            return None;
+        }
+        Some((0..read.len()).filter(|at| output.contains(at)).map(|at| read[at]).collect())
+    }
+
     /// With `is_trial`, the scan starts without a snapshot, and restarts in one unless the first reply completes it.
     async fn by_scan(
         &mut self,
@@ -576,7 +595,12 @@ impl<'e> Reader<'e> {
             _ => &[],
         };
         let placing = self.tidy_index().map_or(&[][..], |index| &index.columns);
-        let columns = union_of(&[read, key, moving, placing]);
+        let is_plain =
+            self.is_whole_scan && !self.locks && mark.is_none() && self.own.is_none() && self.is_exact();
+        let columns = match is_plain.then(|| self.output_columns(env)).flatten() {
+            Some(columns) => columns,
+            None => union_of(&[read, key, moving, placing]),
+        };
         let mut moves =
             Moves { columns: union_of(&[moving]), keys: BTreeSet::new(), memory: env.context.keep() };
         let program = scan::program(&columns, &self.conditions, None);
@@ -588,8 +612,7 @@ impl<'e> Reader<'e> {
                 Some(snapshot) => snapshot.scan(scan),
                 None => env.backend.scan(scan),
             };
-            let mut is_first =
-                self.is_whole_scan && !self.locks && mark.is_none() && self.own.is_none() && self.is_exact();
+            let mut is_first = is_plain;
             if mark.is_none() && self.skips_offset(sink) {
                 is_first = false;
                 Box::pin(self.skip_offset(&mut *replies, &program, env, sink)).await?;
@@ -601,7 +624,7 @@ impl<'e> Reader<'e> {
                 let Some(mut results) = replies.next(step as u32).await? else { break };
                 env.allow_for(&results);
                 if std::mem::take(&mut is_first)
-                    && env.take_short_range(self, &mut results, replies.is_finished())
+                    && env.take_short_range(self, &columns, &mut results, replies.is_finished())
                 {
                     return Ok(env.pause().await?);
                 }
@@ -610,7 +633,8 @@ impl<'e> Reader<'e> {
                     && (repeat.is_none() || replies.is_finished())
                     && let Some(client) = sink.client()
                 {
-                    client.write_reply(self.scan, &results).await?;
+                    let sent = Sent { table, columns: &columns };
+                    client.write_reply(sent, &results, &sent.positions(self.scan)).await?;
                     env.pause().await?;
                     continue;
                 }

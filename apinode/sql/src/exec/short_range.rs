@@ -17,14 +17,19 @@ use twofold_proto::{
 };
 
 use super::{
-    Backend, Client, Env, Flow, read::Reader, rows::window_of, scan::may_read_parts, sort::RUN_ROWS,
-    stored_row::StoredRows,
+    Backend, Client, Env, Flow,
+    read::Reader,
+    rows::window_of,
+    scan::may_read_parts,
+    sort::RUN_ROWS,
+    stored_row::{Sent, StoredRows},
 };
 use crate::{
+    bind::BoundTable,
     expression::{Context, Expr},
     plan::{
         conditions::column,
-        tree::{Node, Plan, Scan},
+        tree::{Node, Plan},
     },
     value::Datum,
 };
@@ -41,10 +46,12 @@ pub(super) enum Shortcut<'e> {
 
 /// A reply, and the work that the operators above its scan would do.
 pub(super) struct ShortRange<'e> {
-    scan: &'e Scan,
+    table: &'e BoundTable,
+    /// The columns that the reply has.
+    columns: Vec<u16>,
     reply: Results,
     stages: Vec<Stage>,
-    /// The result's columns, by positions in [`Scan::read`].
+    /// The result's columns, by positions among those.
     output: Vec<usize>,
 }
 
@@ -59,7 +66,7 @@ enum Stage {
 
 #[derive(Clone, Copy)]
 struct Key {
-    /// The position in [`Scan::read`].
+    /// The position in [`ShortRange::columns`].
     at: usize,
     collator: Collator,
     descending: bool,
@@ -70,49 +77,53 @@ impl<'e> Env<'e> {
     pub(super) fn take_short_range(
         &mut self,
         reader: &Reader<'e>,
+        columns: &[u16],
         reply: &mut Results,
         is_finished: bool,
     ) -> bool {
         let Shortcut::Possible(root) = std::mem::take(&mut self.short_range) else { return false };
-        let mut stages = Vec::new();
-        let Some(output) = add_stages(root, reader, &self.context, &mut stages) else { return false };
+        let (mut stages, table) = (Vec::new(), &reader.scan.table);
+        let Some(output) = add_stages(root, (reader, Sent { table, columns }), &self.context, &mut stages)
+        else {
+            return false;
+        };
         // A row with a large value is read again, and may be gone by then.
         let reaches = |last| last <= reply.len() && !may_read_parts(reader.scan);
         let suffices = is_finished || matches!(stages[..], [Stage::Limit { last, .. }, ..] if reaches(last));
         if !suffices || reply.len() > RUN_ROWS {
             return false;
         }
-        let reply = std::mem::take(reply);
-        self.short_range = Shortcut::Taken(Box::new(ShortRange { scan: reader.scan, reply, stages, output }));
+        let (reply, columns) = (std::mem::take(reply), columns.to_vec());
+        self.short_range = Shortcut::Taken(Box::new(ShortRange { table, columns, reply, stages, output }));
         true
     }
 }
 
-/// Appends the stages from the reader's scan up to `plan`, and returns the positions of the plan's columns in [`Scan::read`].
+/// Appends the stages from the reader's scan up to `plan`, and returns the positions of the plan's columns in the reply.
 /// Fails if the plan has another source, or computes anything.
 fn add_stages(
     plan: &Plan,
-    reader: &Reader<'_>,
+    source @ (reader, sent): (&Reader<'_>, Sent<'_>),
     context: &Context<'_>,
     stages: &mut Vec<Stage>,
 ) -> Option<Vec<usize>> {
     match &plan.node {
         Node::Scan(scan) => {
-            (std::ptr::eq(&**scan, reader.scan) && !scan.returns_key()).then(|| scan.output.clone())
+            (std::ptr::eq(&**scan, reader.scan) && !scan.returns_key()).then(|| sent.positions(scan))
         }
         Node::Project { input, exprs } => {
-            let columns = add_stages(input, reader, context, stages)?;
+            let columns = add_stages(input, source, context, stages)?;
             exprs.iter().map(|(_, expr)| Some(columns[column(expr)?])).collect()
         }
         Node::Limit { input, bounds } => {
-            let columns = add_stages(input, reader, context, stages)?;
+            let columns = add_stages(input, source, context, stages)?;
             let (skip, last) = window_of(bounds, context).ok()?;
             let count = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
             stages.push(Stage::Limit { skip: count(skip), last: last.map_or(usize::MAX, count) });
             Some(columns)
         }
         Node::Distinct { input, keys } => {
-            let columns = add_stages(input, reader, context, stages)?;
+            let columns = add_stages(input, source, context, stages)?;
             let key = |key| match Fold::split(key) {
                 (expr, Fold::None) => Key::of((expr, Collator::BINARY), false, &columns),
                 (expr, Fold::Text(collator)) => Key::of((expr, collator), false, &columns),
@@ -122,7 +133,7 @@ fn add_stages(
             Some(columns)
         }
         Node::Sort(sort) => {
-            let columns = add_stages(&sort.input, reader, context, stages)?;
+            let columns = add_stages(&sort.input, source, context, stages)?;
             if sort.requested && reader.sorted && stages.is_empty() {
                 return Some(columns);
             }
@@ -169,7 +180,7 @@ impl Key {
 impl ShortRange<'_> {
     /// Writes the result.
     pub async fn write(self: Box<Self>, backend: &mut dyn Backend, client: Client<'_>) -> Flow {
-        let rows = StoredRows::new(self.scan, &self.reply)?;
+        let rows = StoredRows::new(Sent { table: self.table, columns: &self.columns }, &self.reply)?;
         let mut chosen: Vec<usize> = (0..rows.len()).collect();
         for stage in &self.stages {
             let places = match stage {

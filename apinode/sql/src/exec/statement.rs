@@ -12,6 +12,7 @@ use twofold_proto::{collation::Collation, operation::LockMode};
 use super::{
     Backend, Client, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert,
     isolation::needs_transaction,
+    key_read::KeyRead,
     latest_plan::{LatestPlan, deciding_parameters, remote_tables},
     open,
     optimistic::{Attempt, Backoff, Withheld},
@@ -47,6 +48,8 @@ pub struct Compiled {
     latest: RefCell<LatestPlan>,
     /// Set if the result's columns do not depend on values.
     columns: OnceCell<(Vec<ResultColumn>, DefinitionCache)>,
+    /// Set once both are.
+    key_read: OnceCell<Option<Box<KeyRead>>>,
     /// If it can call stored functions or fire triggers: the catalog names of its tables, which those must not write.
     pub program_tables: Option<Rc<[String]>>,
     /// The rules of a LOAD DATA.
@@ -93,6 +96,20 @@ impl Compiled {
         self.origin.as_ref()
     }
 
+    /// Its compiled form, once an execution has shown it to be a read by key.
+    #[inline]
+    pub(crate) fn key_read(&self) -> Option<&KeyRead> {
+        let ((columns, _), query) = (self.columns.get()?, self.query.get()?);
+        let is_plain = || {
+            matches!(self.statement, Statement::Select(_))
+                && self.program_tables.is_none()
+                && self.extras.variable_copies.is_none()
+        };
+        self.key_read
+            .get_or_init(|| KeyRead::of(query, columns).filter(|_| is_plain()).map(Box::new))
+            .as_deref()
+    }
+
     /// Sets [`Compiled::program_tables`].
     #[must_use]
     pub fn with_program_tables(self, program_tables: Option<Rc<[String]>>) -> Compiled {
@@ -108,6 +125,7 @@ impl From<Statement> for Compiled {
             query: OnceCell::new(),
             latest: RefCell::default(),
             columns: OnceCell::new(),
+            key_read: OnceCell::new(),
             program_tables: None,
             loader: None,
             extras: Default::default(),

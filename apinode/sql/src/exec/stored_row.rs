@@ -10,6 +10,7 @@ use twofold_proto::{
 
 use super::Halt;
 use crate::{
+    bind::BoundTable,
     charset::Charset,
     plan::tree::Scan,
     value::Datum,
@@ -19,17 +20,30 @@ use crate::{
     },
 };
 
+/// The columns of a table that a reply has, ascending.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sent<'r> {
+    pub table: &'r BoundTable,
+    pub columns: &'r [u16],
+}
+
+impl Sent<'_> {
+    /// The positions among them of a scan's output.
+    pub fn positions(self, scan: &Scan) -> Vec<usize> {
+        scan.output.iter().map(|&at| self.columns.partition_point(|&column| column < scan.read[at])).collect()
+    }
+}
+
 /// The rows of a reply, whose values borrow its bytes.
 pub(super) struct StoredRows<'r> {
-    scan: &'r Scan,
+    sent: Sent<'r>,
     values: Vec<RawValue<'r>>,
     len: usize,
 }
 
 impl<'r> StoredRows<'r> {
-    /// Reads a reply that has the columns of [`Scan::read`].
-    pub fn new(scan: &'r Scan, reply: &'r Results) -> Result<StoredRows<'r>, Halt> {
-        let (mut values, mut len) = (Vec::with_capacity(reply.len() * scan.read.len()), 0);
+    pub fn new(sent: Sent<'r>, reply: &'r Results) -> Result<StoredRows<'r>, Halt> {
+        let (mut values, mut len) = (Vec::with_capacity(reply.len() * sent.columns.len()), 0);
         for result in reply.iter() {
             let result = result?;
             let bytes = match ResultRef::plain_values(result) {
@@ -43,28 +57,28 @@ impl<'r> StoredRows<'r> {
                 }
             };
             let mut reader = Reader::new(bytes, "row");
-            for _ in &scan.read {
+            for _ in sent.columns {
                 values.push(RawValue::parse(&mut reader).map_err(Error::from)?);
             }
             reader.finish().map_err(Error::from)?;
             len += 1;
         }
-        Ok(StoredRows { scan, values, len })
+        Ok(StoredRows { sent, values, len })
     }
 
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// A value, by its position in [`Scan::read`].
+    /// A value, by its position in [`Sent::columns`].
     #[inline]
     pub fn value(&self, row: usize, at: usize) -> RawValue<'r> {
-        self.values[row * self.scan.read.len() + at]
+        self.values[row * self.sent.columns.len() + at]
     }
 
     /// Likewise as an SQL value.
     pub fn datum(&self, row: usize, at: usize) -> Result<Datum, Error> {
-        datum(self.scan, at, self.value(row, at))
+        datum(self.sent, at, self.value(row, at))
     }
 
     /// Likewise, into the buffer that `datum` has from an earlier row.
@@ -74,7 +88,7 @@ impl<'r> StoredRows<'r> {
                 buffer.clear();
                 buffer.push_str(&text);
             }
-            (_, value) => *datum = converted(self.scan, at, value),
+            (_, value) => *datum = converted(self.sent, at, value),
         }
         Ok(())
     }
@@ -82,18 +96,18 @@ impl<'r> StoredRows<'r> {
     /// A row of a result, which has the values at these positions.
     #[inline]
     pub fn row<'a>(&'a self, row: usize, output: &'a [usize]) -> StoredRow<'a> {
-        StoredRow { scan: self.scan, values: &self.values[row * self.scan.read.len()..], output }
+        StoredRow { sent: &self.sent, values: &self.values[row * self.sent.columns.len()..], output }
     }
 }
 
 #[inline]
-fn datum(scan: &Scan, at: usize, value: RawValue<'_>) -> Result<Datum, Error> {
-    Ok(converted(scan, at, value.validate()?))
+fn datum(sent: Sent<'_>, at: usize, value: RawValue<'_>) -> Result<Datum, Error> {
+    Ok(converted(sent, at, value.validate()?))
 }
 
 #[inline]
-fn converted(scan: &Scan, at: usize, value: ValueRef<'_>) -> Datum {
-    let (table, column) = (&scan.table, usize::from(scan.read[at]));
+fn converted(sent: Sent<'_>, at: usize, value: ValueRef<'_>) -> Datum {
+    let (table, column) = (sent.table, usize::from(sent.columns[at]));
     Datum::from_column(value, table.schema.columns[column].column_type, table.sql_type(column))
 }
 
@@ -101,7 +115,7 @@ fn converted(scan: &Scan, at: usize, value: ValueRef<'_>) -> Datum {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct StoredRow<'r> {
-    scan: &'r Scan,
+    sent: &'r Sent<'r>,
     values: &'r [RawValue<'r>],
     /// The position in `values` of each column of the result.
     output: &'r [usize],
@@ -116,21 +130,31 @@ impl StoredRow<'_> {
             .then(|| packets.put(|out| self.encode(out, columns, is_binary)))
     }
 
+    #[inline(always)]
     fn encode(&self, out: &mut Vec<u8>, columns: &[ResultColumn], is_binary: bool) {
         let nulls = is_binary.then(|| begin_binary_row(out, columns.len()));
-        for (index, (column, &at)) in columns.iter().zip(self.output).enumerate() {
-            let datum = match self.values[at] {
-                RawValue::Text(text) => {
-                    out.put_string(text);
-                    continue;
-                }
-                other => datum(self.scan, at, other).expect("only text is validated"),
-            };
-            match nulls {
-                Some(nulls) if datum.is_null() => set_binary_null(out, nulls, index),
-                Some(_) => put_binary(out, column, &datum, Charset::Utf8mb4),
-                None => put_text(out, column, &datum, Charset::Utf8mb4),
+        for (index, &at) in self.output.iter().enumerate() {
+            match self.values[at] {
+                RawValue::Text(text) => out.put_string(text),
+                _ => self.encode_converted(out, (index, &columns[index]), at, nulls),
             }
+        }
+    }
+
+    /// `nulls` is the start of the bitmap in a binary row.
+    #[inline(never)]
+    fn encode_converted(
+        &self,
+        out: &mut Vec<u8>,
+        (index, column): (usize, &ResultColumn),
+        at: usize,
+        nulls: Option<usize>,
+    ) {
+        let datum = datum(*self.sent, at, self.values[at]).expect("only text is validated");
+        match nulls {
+            Some(nulls) if datum.is_null() => set_binary_null(out, nulls, index),
+            Some(_) => put_binary(out, column, &datum, Charset::Utf8mb4),
+            None => put_text(out, column, &datum, Charset::Utf8mb4),
         }
     }
 

@@ -144,7 +144,7 @@ impl Written {
     }
 
     /// Whether the row of this key, or any row of the table, may have been written.
-    pub(super) fn may_include(&self, table: TableId, key: Option<&[u8]>) -> bool {
+    pub(crate) fn may_include(&self, table: TableId, key: Option<&[u8]>) -> bool {
         self.incomplete.contains_key(&table)
             || self
                 .keys

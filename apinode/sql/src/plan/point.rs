@@ -1,5 +1,6 @@
 //! Recognizes a filter that names one row by its primary key, as most statements of an application do.
 
+use smallvec::SmallVec;
 use twofold_proto::key::encode_key;
 
 use super::access::{Held, as_own, held};
@@ -45,6 +46,31 @@ impl Point {
         encode_key(&table.schema, &values, &mut key).ok()?;
         Some(Point { key, is_exact })
     }
+}
+
+/// The value of each column of the primary key, if all are integers and a filter does nothing but equate them.
+pub(crate) fn integer_operands(table: &BoundTable, filter: &Expr) -> Option<Vec<Expr>> {
+    let (conditions, columns) = (filter.conjuncts(), &table.schema.primary_key);
+    let operand = |column: &u16| {
+        let column = Some(usize::from(*column)).filter(|&column| table.sql_type(column).is_integer())?;
+        conditions.iter().find_map(|condition| equated(as_own(table, condition), column, is_value)).cloned()
+    };
+    columns.iter().map(operand).collect::<Option<_>>().filter(|_| conditions.len() == columns.len())
+}
+
+/// The key of the exact [`Point`] with these operands, if they are integers that fit.
+#[inline]
+pub(crate) fn integer_key(table: &BoundTable, operands: &[Expr], context: &Context<'_>) -> Option<Vec<u8>> {
+    let mut values = SmallVec::<[_; 4]>::new();
+    for (operand, &column) in operands.iter().zip(&table.schema.primary_key) {
+        let Ok(datum @ (Datum::Int(_) | Datum::UInt(_))) = operand.evaluate(&[], context) else {
+            return None;
+        };
+        let Held::Value(value) = held(table, column.into(), &datum) else { return None };
+        values.push(value);
+    }
+    let mut key = Vec::with_capacity(values.len() * size_of::<u64>());
+    encode_key(&table.schema, &values, &mut key).ok().map(|()| key)
 }
 
 /// The value that a condition equates a column with.

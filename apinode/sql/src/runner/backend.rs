@@ -37,6 +37,7 @@ use crate::{
     },
     plan::{query::Query as Plan, statistics::TableStatistics, tree::SystemSource},
     value::Datum,
+    wire::result::Done,
 };
 
 /// How long a statement runs before it lets the other connections of its thread have a turn.
@@ -73,6 +74,11 @@ impl Runner {
                     false => Box::pin(self.hold_for_statement(tables)).await?,
                 }
             }
+        }
+        if let Some(read) = statement.key_read().filter(|_| ahead.is_none() && select_limit != Some(0))
+            && let Some(reply) = self.read_key(read, context).await
+        {
+            return self.outcome_of(read.write(&reply, output).await.map(|()| None));
         }
         let execution = Execution {
             now: self.time_of(statement),
@@ -114,6 +120,11 @@ impl Runner {
         if std::mem::take(&mut self.metadata.holds_by_entry) && result.is_ok() {
             Box::pin(self.hold_tables(statement)).await?;
         }
+        self.outcome_of(result)
+    }
+
+    #[inline]
+    fn outcome_of(&self, result: Result<Option<Done>, Halt>) -> Result<Outcome, Stop> {
         match result {
             Ok(done) => Ok(done.map_or(Outcome::Rows, Outcome::Done)),
             Err(Halt::Failed(error)) => Err(Stop::Failed(self.wait_failed(error))),

@@ -247,7 +247,10 @@ impl Put for Vec<u8> {
 
     #[inline]
     fn put_string(&mut self, bytes: &[u8]) {
-        self.put_number(bytes.len() as u64);
+        match bytes.len() {
+            length @ ..0xfb => self.push(length as u8),
+            length => self.put_number(length as u64),
+        }
         self.extend_from_slice(bytes);
     }
 }

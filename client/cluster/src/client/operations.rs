@@ -6,6 +6,7 @@
 
 use hashbrown::HashTable;
 use twofold_proto::{
+    collation::bytes_prefix,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
@@ -166,6 +167,9 @@ fn size(operation: &OperationRef<'_>) -> usize {
     twofold_proto::operation::OPERATION_HEADER + operation.key.len() + operation.body.len()
 }
 
+/// The reads of a larger batch rarely meet equal ones, and do not look for them.
+const SHARING_BATCH_MAX: usize = 64;
+
 /// Results up to this many bytes are always kept.
 pub(super) const SMALL_RESULT: usize = 64;
 
@@ -218,7 +222,7 @@ impl Client {
     /// Starts a read, or joins one that is the same and has not been sent.
     fn read(&mut self, owner: Owner, terms: Terms, operation: &OperationRef<'_>) -> Result<(), Error> {
         // Rows with one distribution key have the same hash, and usually differ in the last bytes of their keys.
-        let tail = operation.key.iter().rev().take(8).fold(0u64, |tail, byte| tail << 8 | u64::from(*byte));
+        let tail = bytes_prefix(&operation.key[operation.key.len().saturating_sub(8)..]).swap_bytes();
         let hash = operation.hash.index_seed() ^ tail.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let deadline = terms.deadline;
         let same = |&(_, slot): &(u64, u32)| {
@@ -281,7 +285,7 @@ impl Client {
                 self.defer(batch, index, before[..size(&operation)].to_vec());
                 continue;
             }
-            let begun = match operation.writes() {
+            let begun = match operation.writes() || usize::from(operations.count) > SHARING_BATCH_MAX {
                 true => self.operate(owner, terms, options.durability, &operation).map(drop),
                 false => self.read(owner, terms, &operation),
             };

@@ -7,10 +7,7 @@
 //! Groups (`twofold_proto::aggregate`) have no place in that order, and nothing can be taken from them again. So they are answered when all
 //! workers have told of the same entries: who has gone further than another is asked again, for less.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BinaryHeap, binary_heap::PeekMut},
-};
+use std::collections::BTreeMap;
 
 use twofold_proto::{
     collation::bytes_prefix,
@@ -369,20 +366,10 @@ fn merge(step: &RangeStep, pieces: &[Piece]) -> Answer {
         .iter()
         .fold((0, 0), |(count, bytes), piece| (count + piece.count as usize, bytes + piece.rows.len()));
     let mut rows = Results::with_capacity(count.min(most), bytes / count.max(1) * count.min(most));
-    let heads = pieces.iter().filter_map(|piece| Head::of(&piece.rows, step.descending));
-    let (mut heads, mut last, mut beyond) = (BinaryHeap::from_iter(heads), &[][..], false);
-    while let Some(mut head) = heads.peek_mut().filter(|head| certain(head.entry)) {
-        beyond = rows.len() == most;
-        if beyond {
-            break;
-        }
-        rows.push(head.row);
-        last = head.entry;
-        match Head::of(head.rest, step.descending) {
-            Some(next) => *head = next,
-            None => drop(PeekMut::pop(head)),
-        }
-    }
+    let (last, beyond) = match step.descending {
+        true => take_in_order::<true>(pieces, certain, most, &mut rows),
+        false => take_in_order::<false>(pieces, certain, most, &mut rows),
+    };
     let rest = if beyond {
         Some(step.range.after(last, step.descending))
     } else {
@@ -397,41 +384,68 @@ fn merge(step: &RangeStep, pieces: &[Piece]) -> Answer {
     Answer::Range { rest, rows }
 }
 
-/// The next row of a piece. The greatest one comes first in the scan.
-#[derive(PartialEq, Eq)]
-struct Head<'p> {
-    /// Derived from the entry's first bytes, which decide most comparisons.
-    priority: u64,
-    entry: &'p [u8],
-    row: &'p [u8],
-    /// The piece's further rows.
-    rest: &'p [u8],
-    descending: bool,
+/// Appends up to `most` rows whose entries are `certain`. Returns the last entry, and whether more such rows follow.
+fn take_in_order<'p, const DESCENDING: bool>(
+    pieces: &'p [Piece],
+    certain: impl Fn(&[u8]) -> bool,
+    most: usize,
+    rows: &mut Results,
+) -> (&'p [u8], bool) {
+    let mut heap: Vec<Head<'_, DESCENDING>> =
+        pieces.iter().filter_map(|piece| Head::of(&piece.rows)).collect();
+    (0..heap.len() / 2).rev().for_each(|parent| sift_down(&mut heap, parent));
+    let mut last = &[][..];
+    while let Some(head) = heap.first_mut() {
+        let mut reader = Reader::new(head.rows, "rows");
+        let (Ok(entry), Ok(row)) = (reader.block(), reader.block()) else { break };
+        if !certain(entry) {
+            break;
+        } else if rows.len() == most {
+            return (last, true);
+        }
+        rows.push(row);
+        last = entry;
+        match Head::of(reader.rest()) {
+            Some(next) => *head = next,
+            None => _ = heap.swap_remove(0),
+        }
+        sift_down(&mut heap, 0);
+    }
+    (last, false)
 }
 
-impl<'p> Head<'p> {
-    #[inline]
-    fn of(rows: &'p [u8], descending: bool) -> Option<Head<'p>> {
-        let mut reader = Reader::new(rows, "rows");
-        let (entry, row) = (reader.block().ok()?, reader.block().ok()?);
-        let priority = if descending { bytes_prefix(entry) } else { !bytes_prefix(entry) };
-        Some(Head { priority, entry, row, rest: reader.rest(), descending })
+/// Restores the order of a binary heap below `parent`. With a few pieces, this takes half the instructions of `BinaryHeap`.
+#[inline(always)]
+fn sift_down<const DESCENDING: bool>(heap: &mut [Head<'_, DESCENDING>], mut parent: usize) {
+    while let Some(left) = heap.get(2 * parent + 1) {
+        let child =
+            2 * parent + 1 + usize::from(heap.get(2 * parent + 2).is_some_and(|right| right.precedes(left)));
+        if !heap[child].precedes(&heap[parent]) {
+            return;
+        }
+        heap.swap(parent, child);
+        parent = child;
     }
 }
 
-impl Ord for Head<'_> {
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.priority.cmp(&other.priority).then_with(|| match self.descending {
-            true => self.entry.cmp(other.entry),
-            false => other.entry.cmp(self.entry),
-        })
-    }
+/// The rows that a piece has left.
+struct Head<'p, const DESCENDING: bool> {
+    /// The first bytes of the next entry, which decide most comparisons.
+    prefix: u64,
+    rows: &'p [u8],
 }
 
-impl PartialOrd for Head<'_> {
-    #[inline]
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
+impl<'p, const DESCENDING: bool> Head<'p, DESCENDING> {
+    #[inline(always)]
+    fn of(rows: &'p [u8]) -> Option<Self> {
+        Some(Head { prefix: bytes_prefix(Reader::new(rows, "rows").block().ok()?), rows })
+    }
+
+    #[inline(always)]
+    fn precedes(&self, other: &Self) -> bool {
+        let entry = |head: &Self| Reader::new(head.rows, "rows").block().unwrap_or_default();
+        let is_less =
+            if self.prefix == other.prefix { entry(self) < entry(other) } else { self.prefix < other.prefix };
+        is_less != DESCENDING
     }
 }

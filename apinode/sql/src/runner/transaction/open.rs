@@ -571,10 +571,17 @@ impl Open {
 
     /// Keeps it from being taken for idle while it is in use without a statement of its own: scans are none.
     pub async fn stay(&mut self, handle: &Handle) -> Result<(), Failure> {
-        if self.begin.is_some() || self.has_ended() || handle.elapsed(self.heard) < STAY_EVERY {
-            return Ok(());
-        }
-        self.renew(handle).await
+        if self.has_ended() || self.is_fresh(handle) { Ok(()) } else { self.renew(handle).await }
+    }
+
+    /// Whether it is open, and [`Open::stay`] has nothing to do.
+    pub(super) fn is_fresh(&self, handle: &Handle) -> bool {
+        !self.has_ended() && (self.begin.is_some() || handle.elapsed(self.heard) < STAY_EVERY)
+    }
+
+    /// Whether it may have written rows of a table, or has copies of some.
+    pub(super) fn has_used_rows_of(&self, table: TableId) -> bool {
+        self.written.may_include(table, None) || self.locked.has_table(table)
     }
 
     /// Whether it may have lost its locks or its uncommitted rows before the scans so far ended. Scans do not notice that, so the

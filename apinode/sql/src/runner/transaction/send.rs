@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use super::{metadata_locks::Encoder, open::Open};
 use crate::{
-    exec::{LockUse, Route, Snapshot},
+    exec::{Backend, KeyRead, LockUse, Route, Snapshot},
+    expression::Context,
     runner::Runner,
 };
-use twofold_cluster_client::request::{Answer, End, Failure, Operations, Request, Results};
+use twofold_cluster_client::request::{Answer, End, Failure, Isolation, Operations, Request, Results};
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
     format::ClusterVersion,
@@ -21,6 +22,11 @@ use twofold_proto::{
 /// A worker refuses a blind transaction that does not fit in one slice of its work.
 const BLIND_ROWS_MAX: usize = 128;
 const BLIND_BYTES_MAX: usize = 64 << 10;
+
+/// Whether the general path would report this failure of a read, instead of waiting for the table or repeating the query.
+fn is_final(failure: &Failure) -> bool {
+    !matches!(failure.error.code, ErrorCode::TableChanged | ErrorCode::SnapshotTooOld)
+}
 
 impl Runner {
     /// Sends operations of the executor once.
@@ -66,6 +72,41 @@ impl Runner {
             open.written.put_first(open.position().request - 1);
         }
         Ok(results)
+    }
+
+    /// Fetches the row of a compiled read, if one request can do so in the present state. Returns `None` if the general path must run
+    /// the query, also after a failure that is not [final](is_final).
+    pub(crate) async fn read_key(&mut self, read: &KeyRead, context: &Context<'_>) -> Option<Results> {
+        let table = read.schema().id;
+        if !self.session.takes_shortcuts()
+            || Backend::runs_programs(self)
+            || self.table_locks.is_some()
+            || self.metadata.holder.is_some()
+            || !self.metadata.deferred.is_empty()
+        {
+            return None;
+        }
+        let (mut binding, mut snapshot) = (self.metadata.binding, None);
+        if let Some(open) = &self.transaction.open {
+            if open.isolation != Isolation::ReadCommitted
+                || open.has_used_rows_of(table)
+                || !open.is_fresh(&self.handle)
+            {
+                return None;
+            }
+            binding = binding.map(|binding| Binding { holds_table: open.held().contains(&table), ..binding });
+            if open.reads_snapshot {
+                (binding, snapshot) = (None, Some(&open.snapshot.as_ref()?.handle));
+            }
+        }
+        let (request, options) = (read.request(binding, context)?, self.options());
+        let scoped = snapshot.is_none().then(|| self.locking_handle(WhenLocked::Wait)).flatten();
+        let handle = snapshot.or(scoped.as_ref()).unwrap_or(&self.handle);
+        let reply = match self.transaction.is_open() {
+            true => handle.execute_admitted(request, options).await,
+            false => handle.execute(request, options).await,
+        };
+        reply.get(0).err().is_none_or(is_final).then_some(reply)
     }
 
     /// Whether these operations are a whole transaction of a few inserts, which need neither follow-ups nor lock options.
