@@ -15,6 +15,12 @@ use crate::Row;
 /// The offset of a field that is not direct. No body is this long.
 pub(crate) const INDIRECT: u32 = u32::MAX;
 
+/// The offsets at which a [`Window`] can have a value. It is a power of two.
+pub(crate) const WINDOW_OFFSETS: usize = 1024;
+
+/// A copy of a row's integers. Its size is constant, so reading one needs no bounds check.
+pub type Window = [u8; WINDOW_OFFSETS + size_of::<u64>()];
+
 /// A struct whose fields are columns of a table. Implement it with `#[derive(Record)]`, and use it with a
 /// [`TypedTable`](crate::TypedTable).
 ///
@@ -35,6 +41,10 @@ pub trait Record: Sized {
 
     #[doc(hidden)]
     fn decode(source: &mut Source<'_, '_>) -> Option<Self>;
+
+    /// Like `decode`, but reads every integer field at its offset in the window.
+    #[doc(hidden)]
+    fn decode_window(window: &Window, offsets: &[u16], source: &mut Source<'_, '_>) -> Option<Self>;
 
     #[doc(hidden)]
     fn value(&self, position: usize) -> ValueRef<'_>;
@@ -76,6 +86,13 @@ pub trait Field: Sized {
     #[doc(hidden)]
     #[inline(always)]
     fn read_at(_body: &[u8], _offset: u32) -> Option<Self> {
+        None
+    }
+
+    /// Reads an integer field. Returns `None` for any other type.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn read_window(_window: &Window, _offset: u16) -> Option<Self> {
         None
     }
 
@@ -123,6 +140,11 @@ macro_rules! integer_fields {
             fn read_at(body: &[u8], offset: u32) -> Option<Self> {
                 let bytes = body.get(offset as usize..(offset as usize).wrapping_add(size_of::<Self>()))?;
                 bytes.try_into().ok().map(Self::from_le_bytes)
+            }
+
+            #[inline(always)]
+            fn read_window(window: &Window, offset: u16) -> Option<Self> {
+                window[usize::from(offset) % WINDOW_OFFSETS..].first_chunk().copied().map(Self::from_le_bytes)
             }
 
             #[inline(always)]

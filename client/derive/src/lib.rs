@@ -41,6 +41,21 @@ fn expand(input: &DeriveInput) -> Result<TokenStream, Error> {
                 })
             }
 
+            #[inline(always)]
+            fn decode_window(
+                window: &::twofold_client::record::Window,
+                offsets: &[u16],
+                source: &mut ::twofold_client::record::Source<'_, '_>,
+            ) -> ::core::option::Option<Self> {
+                let offsets = offsets.first_chunk::<#count>()?;
+                ::core::option::Option::Some(Self {
+                    #(#names: match ::twofold_client::Field::read_window(window, offsets[#positions]) {
+                        ::core::option::Option::Some(value) => value,
+                        ::core::option::Option::None => source.field(#positions)?,
+                    }),*
+                })
+            }
+
             fn value(&self, position: usize) -> ::twofold_client::ValueRef<'_> {
                 match position {
                     #(#positions => ::twofold_client::Field::to_value(&self.#names),)*

@@ -10,11 +10,11 @@ use twofold_proto::{
     error::{self, ErrorCode},
     ids::TableId,
     key::distribution_hash,
-    limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     metadata_lock::NameCheck,
     operation::{
-        BodyRef, LockMode, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef,
-        ReturnedRow,
+        BodyRef, LockMode, OPERATION_HEADER, OperationKind, OperationRef, Projection, Refusal, ResultCode,
+        ResultRef, ReturnedRow,
     },
     placement::KeyHash,
     row::RowRef,
@@ -26,10 +26,10 @@ use twofold_proto::{
 use super::TypedTable;
 use crate::{
     Cluster, Error, Record, Table,
-    assemble::{self, TYPICAL_OPERATION_BYTES, check_bytes, check_count, failure_of},
+    assemble::{TYPICAL_OPERATION_BYTES, check_bytes, check_count, failure_of},
     handle::{Handle, Held},
     hashing::{self, Unhashed},
-    record::Values,
+    record::{Source, Values, Window},
     row::malformed_row,
 };
 
@@ -46,11 +46,7 @@ impl Cluster {
         let handle = self.handle();
         let (request, keys) = table.reads(handle, keys.into_iter())?;
         let (results, _held) = self.run_encoded(handle, &table.table, request).await;
-        let record = |(result, key): (Result<&[u8], &Failure>, &[u8])| match result {
-            Ok(bytes) => table.decode_result(key, bytes),
-            Err(failure) => Err(explained(failure, handle, &table.table)),
-        };
-        Ok((0..results.len()).map(|position| record((results.get(position), keys.get(position)))).collect())
+        Ok(table.decode_results(&results, &keys, handle))
     }
 
     /// Inserts these rows in one request, each as a transaction of its own, like [`Cluster::batch`].
@@ -153,9 +149,11 @@ impl<R: Record> TypedTable<R> {
             values.clear();
             key.into_iter().for_each(|value| values.push(value.into()));
             let start = keys.bytes.len();
-            assemble::append_key(schema, &values, &mut keys.bytes)
-                .and_then(|()| request.push(&keys.bytes[start..], &body))
-                .map_err(|error| failure_of(position, error))?;
+            self.append_key(&values, &mut keys.bytes).map_err(|error| failure_of(position, error))?;
+            let key = &keys.bytes[start..];
+            if !(self.mapping.integer_key.is_some() && request.repeat_with(key)) {
+                request.push(key, &body).map_err(|error| failure_of(position, error))?;
+            }
             keys.bounds.push(keys.bytes.len());
         }
         Ok((request.finish(), keys))
@@ -184,7 +182,43 @@ impl<R: Record> TypedTable<R> {
         Ok(request.finish())
     }
 
-    #[inline]
+    fn decode_results(
+        &self,
+        results: &Results,
+        keys: &Keys,
+        handle: &Handle,
+    ) -> Vec<Result<Option<R>, Error>> {
+        let (mut records, mut window) = (Vec::with_capacity(results.len()), [0; size_of::<Window>()]);
+        for (position, result) in results.iter().enumerate() {
+            let key = keys.get(position);
+            match result.ok().and_then(|bytes| self.decode_through(&mut window, key, bytes)) {
+                Some(record) => records.push(Ok(Some(record))),
+                None => records.push(match result {
+                    Ok(bytes) => self.decode_result(key, bytes),
+                    Err(failure) => Err(explained(failure, handle, &self.table)),
+                }),
+            }
+        }
+        records
+    }
+
+    /// Decodes a whole row of the newest layout. Every other result, and every error, is left to [`TypedTable::decode_result`].
+    #[inline(always)]
+    fn decode_through(&self, window: &mut Window, key: &[u8], bytes: &[u8]) -> Option<R> {
+        let (schema, layout) = (self.schema(), self.mapping.window.as_ref()?);
+        let (version, body) =
+            ResultRef::plain_row(bytes).filter(|(version, _)| *version <= schema.version)?;
+        let row = RowRef::new(schema, version, key, body).ok().filter(RowRef::has_newest_layout)?;
+        layout.fill(&row, window)?;
+        let values = Values::Whole(row, &self.mapping.columns);
+        R::decode_window(
+            window,
+            &layout.offsets,
+            &mut Source { body: &[], offsets: &[], values, refused: None },
+        )
+    }
+
+    #[inline(never)]
     fn decode_result(&self, key: &[u8], bytes: &[u8]) -> Result<Option<R>, Error> {
         let ResultRef { head, before, .. } =
             ResultRef::parse(&mut Reader::new(bytes, "result")).map_err(error::Error::from)?;
@@ -224,6 +258,8 @@ struct Request<'s> {
     operations: Operations,
     /// `None` if each key is hashed at once.
     unhashed: Option<Unhashed>,
+    /// The size of the first operation.
+    first_bytes: usize,
     bytes_max: usize,
 }
 
@@ -252,6 +288,7 @@ impl<'s> Request<'s> {
             name_check,
             operations,
             unhashed,
+            first_bytes: 0,
             bytes_max: TRANSACTION_BYTES_MAX,
         })
     }
@@ -271,10 +308,33 @@ impl<'s> Request<'s> {
         OperationRef { kind, lock, table, schema_version: schema.version, hash, key, body }
             .encode(&mut self.operations.bytes);
         self.operations.count += 1;
+        if self.operations.count == 1 {
+            self.first_bytes = self.operations.bytes.len();
+        }
         if body.len() > ROW_BYTES_MAX && schema.owns_parts() {
             self.bytes_max = LARGE_REQUEST_BYTES_MAX;
         }
         check_bytes(&self.operations, self.bytes_max)
+    }
+
+    /// Appends a copy of the first operation with another key of the same length. Returns false if [`Request::push`] must do that.
+    #[inline(always)]
+    fn repeat_with(&mut self, key: &[u8]) -> bool {
+        let Operations { bytes, count } = &mut self.operations;
+        let Some(unhashed) =
+            self.unhashed.as_mut().filter(|_| (1..REQUEST_OPERATIONS_MAX).contains(&usize::from(*count)))
+        else {
+            return false;
+        };
+        let start = bytes.len();
+        if start + self.first_bytes > self.bytes_max {
+            return false;
+        }
+        bytes.extend_from_within(..self.first_bytes);
+        bytes[start + OPERATION_HEADER..][..key.len()].copy_from_slice(key);
+        unhashed.push(start, key);
+        *count += 1;
+        true
     }
 
     fn finish(mut self) -> Operations {

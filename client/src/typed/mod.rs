@@ -3,18 +3,21 @@
 mod batch;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::{any::type_name, fmt, marker::PhantomData, sync::Arc};
 
 use smallvec::SmallVec;
 use twofold_proto::{
     error::{self, ErrorCode},
+    key::IntegerKey,
     operation::{OperationKind, Refusal, ResultCode},
     row::{RowRef, encode_columns_with, integer_offset},
     schema::Schema,
     value::ValueRef,
 };
 
+use self::window::WindowLayout;
 use crate::{
     Error, Operation, Record, Row, Table,
     assemble::{self, Assembly},
@@ -58,6 +61,8 @@ struct Mapping {
     columns: Vec<u16>,
     /// The offset of each field in a body of the newest layout, or [`INDIRECT`].
     offsets: Vec<u32>,
+    window: Option<WindowLayout>,
+    integer_key: Option<IntegerKey>,
     /// The field of each column.
     fields: Vec<Option<usize>>,
     /// The columns that have no direct field, ascending.
@@ -95,7 +100,18 @@ impl Table {
         let indirect = all().filter(|(_, field)| is_indirect(*field)).map(|(index, _)| index).collect();
         let reads_whole = missing().all(|index| schema.primary_key.contains(&index));
         let incomplete = missing().find_map(|index| assemble::default_value(schema, index).err());
-        let mapping = Arc::new(Mapping { columns, offsets, fields, indirect, reads_whole, incomplete });
+        let (window, integer_key) =
+            (WindowLayout::new(schema, R::FIELDS, &columns, &offsets), IntegerKey::of(schema));
+        let mapping = Arc::new(Mapping {
+            columns,
+            offsets,
+            window,
+            integer_key,
+            fields,
+            indirect,
+            reads_whole,
+            incomplete,
+        });
         Ok(TypedTable { table: self.clone(), mapping, record: PhantomData })
     }
 }
@@ -204,6 +220,14 @@ impl<R: Record> TypedTable<R> {
         self.schema().primary_key.iter().map(|&column| self.value_of(record, column)).collect()
     }
 
+    #[inline(always)]
+    fn append_key(&self, values: &[ValueRef<'_>], out: &mut Vec<u8>) -> Result<(), error::Error> {
+        match &self.mapping.integer_key {
+            Some(key) if key.encode(values, out) => Ok(()),
+            _ => assemble::append_key(self.schema(), values, out),
+        }
+    }
+
     /// Replaces the contents of the buffers by the key and the body of a record's row.
     #[inline]
     fn encode(&self, record: &R, key: &mut Vec<u8>, body: &mut Vec<u8>) -> Result<(), error::Error> {
@@ -213,7 +237,7 @@ impl<R: Record> TypedTable<R> {
         }
         key.clear();
         body.clear();
-        assemble::append_key(schema, &self.key_of(record), key)?;
+        self.append_key(&self.key_of(record), key)?;
         let value_of = |column| Ok(self.value_of(record, column));
         encode_columns_with(schema, mapping.indirect.iter().copied(), value_of, body).map_err(|refusal| {
             match refusal.column {

@@ -246,3 +246,58 @@ fn fields_and_values_that_do_not_fit_are_refused() {
         });
     }
 }
+
+#[test]
+fn a_batch_of_integer_keys_is_like_its_single_reads() {
+    #[derive(Record, PartialEq, Debug)]
+    struct Numbers {
+        last: u64,
+        region: i8,
+        widened: i64,
+        id: u64,
+        text: String,
+    }
+    use ColumnType::*;
+    let columns =
+        [("region", I8), ("text", Text { max_chars: 5 }), ("id", U32), ("widened", I16), ("last", U64)];
+    let table =
+        schema::Table::new("t", columns.map(|(name, kind)| Column::new(name, kind)).into(), vec![0, 2]);
+    let table = Table(Arc::new(Schema::new(schema::Table { id: TableId(1), ..table }).unwrap()));
+    let typed = table.typed::<Numbers>().unwrap();
+    let record = |(region, id, widened): (i8, u64, i64)| Numbers {
+        last: !id,
+        region,
+        widened,
+        id,
+        text: region.to_string(),
+    };
+    let records = [(-128, 0, -32_768), (127, u32::MAX.into(), 32_767), (-1, 256, -1), (0, 1, 0)].map(record);
+    let keys = records.each_ref().map(|record| [Value::from(record.region), record.id.into()]);
+    test(9, async |cluster, _, mut submissions| {
+        let (results, ()) = tokio::join!(cluster.read_batch(&typed, keys.clone()), async {
+            let (operations, reply) = next_batch(&mut submissions).await;
+            let expected = assembled(keys.clone().map(|key| table.read(key))).unwrap();
+            assert_eq!(operations.bytes, expected.operations.bytes);
+            let mut results = Results::default();
+            for record in &records {
+                let (_, body) = encode_row(&table.0, &[1, 4, 3, 2, 0].map(|at| record.value(at))).unwrap();
+                let mut result = Vec::new();
+                ResultHead { existed: true, before: true, ..ResultHead::new(ResultCode::Ok) }
+                    .encode(&mut result);
+                ReturnedRow::encode_whole(1, &body, &mut result);
+                results.push(&result);
+            }
+            reply.send(Answer::Operations(results));
+        });
+        let found: Vec<Numbers> = results.unwrap().into_iter().map(|row| row.unwrap().unwrap()).collect();
+        assert_eq!(found, records);
+
+        let wrong: [&[Value]; 4] =
+            [&[128.into(), 0.into()], &[0.into(), (-1).into()], &[0.into()], &[0.into(), "1".into()]];
+        for wrong in wrong {
+            let batch = [keys[0].to_vec(), wrong.to_vec()];
+            let expected = assembled(batch.clone().map(|key| table.read(key))).unwrap_err();
+            assert_eq!(cluster.read_batch(&typed, batch).await.unwrap_err(), expected);
+        }
+    });
+}
