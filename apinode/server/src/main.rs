@@ -14,7 +14,6 @@ use tokio::{
     task::spawn_local,
     time,
 };
-use tonic::transport::Server;
 use twofold_apinode::{client::Bounds, sql::wire::password::StoredPassword};
 use twofold_apinode_server::{
     access::Access,
@@ -61,14 +60,6 @@ const BACKLOG: u32 = 1024;
 const OTHER_DESCRIPTORS: u64 = 2048;
 /// How long a node that was asked to stop waits for its answers.
 const STOP_TIME: Duration = Duration::from_secs(10);
-/// How often a gRPC client is asked whether it is still there, and how long it may take to say so.
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// What a gRPC client may send ahead, in bytes: on a stream that is not read from, and on all of a connection. A connection
-/// with many small frames that are not read is closed for abuse once they take half of the latter, each counted as some
-/// hundred bytes; so that a session which is not read from just has to wait, its stream is full long before.
-const STREAM_WINDOW: u32 = 64 << 10;
-const CONNECTION_WINDOW: u32 = 8 << 20;
 
 /// Why the process cannot go on.
 #[derive(Debug)]
@@ -457,17 +448,12 @@ async fn serve(
             spawn_local(servers.http.serve(place, requests, handle.clone(), sql, access.clone()));
         }
         let calls: TcpListener = sockets.grpc.listen(BACKLOG)?;
-        let services = grpc::services(handle.clone(), servers.sql, access.clone()).await?;
+        let server = grpc::Server::new(handle.clone(), servers.sql, access)?;
         servers.web.add_thread(handle.clone());
         // The process that does not listen any more is about to end.
         let _ = report.send(Report::Serves);
-        // A client whose host is gone must not keep its transactions open.
-        let mut server = Server::builder()
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .http2_keepalive_interval(Some(KEEPALIVE_EVERY))
-            .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
-        Ok(server.add_routes(services).serve_with_incoming(grpc::watched(calls, access)).await?)
+        server.serve(calls).await;
+        Ok(())
     };
     tokio::select! {
         () = driver.run() => Ok(()),

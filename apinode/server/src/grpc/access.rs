@@ -9,25 +9,18 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
-    sync::mpsc,
-    task::spawn_local,
-    time::timeout,
-};
-use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
+use tokio::{net::TcpListener, sync::mpsc, task::spawn_local, time::timeout};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     body::Body,
     codegen::{
         BoxFuture, Service,
         http::{
-            self, HeaderValue,
+            self, HeaderMap, HeaderValue,
             header::{AUTHORIZATION, CONTENT_TYPE},
         },
     },
     server::NamedService,
-    transport::server::Connected,
 };
 use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 use twofold_proto::error::{Error, ErrorCode};
@@ -41,13 +34,13 @@ use super::{
 };
 use crate::{
     access::{Access, Login, Principal, Way},
-    memory::{self, Watched},
+    memory,
 };
 
 /// How long a login is reused while its account is unchanged. A more specific account may have been created since.
 const KNOWN_TIME: Duration = Duration::from_secs(5);
 /// How long a client may take to say how it speaks.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+pub(super) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 /// Connections that the server has not taken yet.
 const ARRIVALS: usize = 64;
 /// Wait where accepting fails, for want of descriptors.
@@ -137,17 +130,9 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
     ReceiverStream::new(receiver)
 }
 
-/// Like [`incoming`], but a connection is closed if its client stalls and others need its memory.
-#[doc(hidden)]
-pub fn watched(
-    listener: TcpListener,
-    access: Access,
-) -> impl Stream<Item = io::Result<impl AsyncRead + AsyncWrite + Connected + Unpin + Send>> {
-    incoming(listener, access).map(|accepted| {
-        let accepted = accepted?;
-        let connection = accepted.connect_info().memory;
-        Ok(Watched(accepted, connection))
-    })
+/// Whether a request's content type is that of gRPC.
+pub(super) fn has_grpc_content(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|value| is_grpc(value.as_bytes()))
 }
 
 /// A name and a password, as HTTP says them.
@@ -195,7 +180,7 @@ where
             let error = Error::new(ErrorCode::Internal, "the call has no connection information");
             return Box::pin(async { Ok(error_status(error).into_http()) });
         };
-        if !request.headers().get(CONTENT_TYPE).is_some_and(|said| is_grpc(said.as_bytes())) {
+        if !has_grpc_content(request.headers()) {
             let error = Error::new(ErrorCode::Malformed, "this port accepts only gRPC requests");
             return Box::pin(async { Ok(error_status(error).into_http()) });
         }

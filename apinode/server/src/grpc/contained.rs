@@ -9,7 +9,7 @@ use twofold_runtime::panics::{Panicked, contain};
 
 use super::{status::error_status, unwritten::Item};
 
-fn status(panicked: Panicked) -> Status {
+pub(super) fn status(panicked: Panicked) -> Status {
     error_status(Error::from(panicked))
 }
 

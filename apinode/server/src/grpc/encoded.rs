@@ -26,6 +26,8 @@ use super::{
     intake::{Metered, Received},
 };
 
+pub(super) const EXECUTE: &str = "/twofold.v1.Twofold/Execute";
+
 /// A request or response in protobuf's encoding.
 #[derive(Debug)]
 pub(super) struct Encoded(pub Bytes);
@@ -118,7 +120,7 @@ impl Service<http::Request<Metered>> for Router {
     fn call(&mut self, request: http::Request<Metered>) -> Self::Future {
         let service = self.service.clone();
         match request.uri().path() {
-            "/twofold.v1.Twofold/Execute" => Box::pin(async move {
+            EXECUTE => Box::pin(async move {
                 let handler = service_fn(move |request: Request<Encoded>| {
                     let service = service.clone();
                     Box::pin(async move { service.execute_encoded(request).await })

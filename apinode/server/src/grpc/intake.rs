@@ -4,6 +4,7 @@
 //! keeps the reservation until it ends. In a stream, each message has its own.
 
 use std::{
+    ops::RangeFrom,
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll, ready},
@@ -91,6 +92,19 @@ fn length([_, length @ ..]: [u8; HEADER]) -> usize {
 /// Whether a message is charged. Tonic refuses a compressed or oversized one at its header.
 fn is_large(header: [u8; HEADER]) -> bool {
     header[0] == 0 && (SMALL_REQUEST + 1..=REQUEST_BYTES_MAX).contains(&length(header))
+}
+
+/// Where the message is, if these bytes are exactly one that is neither compressed nor charged.
+pub(super) fn small_message(bytes: &[u8]) -> Option<RangeFrom<usize>> {
+    let (&header, message) = bytes.split_first_chunk()?;
+    (header[0] == 0 && length(header) == message.len() && !is_large(header)).then_some(HEADER..)
+}
+
+/// A message with its prefix.
+pub(super) fn framed(message: &[u8]) -> Result<Bytes, Status> {
+    let length =
+        u32::try_from(message.len()).map_err(|_| Status::resource_exhausted("the response exceeds 4 GiB"))?;
+    Ok([&[0][..], &length.to_be_bytes(), message].concat().into())
 }
 
 /// A place among the messages of a connection that wait for memory.

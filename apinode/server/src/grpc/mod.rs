@@ -18,9 +18,11 @@ mod requests;
 pub(crate) mod resolver;
 pub(crate) mod results;
 pub(crate) mod scan;
+mod server;
 mod session;
 mod snapshot;
 pub mod status;
+mod streams;
 pub(crate) mod unwritten;
 
 use std::{
@@ -61,7 +63,7 @@ use crate::{
     sql,
 };
 use access::Guarded;
-pub use access::{Caller, incoming, watched};
+pub use access::{Caller, incoming};
 use encoded::{Encoded, Router, not_routed};
 use execute::{Assemble, Batch, Executed};
 use intake::{Intake, Messages};
@@ -69,8 +71,10 @@ use query::{Call, Queries, Requests, Script};
 use replies::{EXECUTE_RESULTS, Writer};
 #[doc(hidden)]
 pub use requests::compare_with_prost;
+#[doc(hidden)]
+pub use server::Server;
 use status::{error_status, status};
-use twofold_client::handle::Handle;
+use twofold_client::handle::{Handle, Held};
 use twofold_runtime::audit;
 use unwritten::{Calls, Counted, Unwritten};
 
@@ -101,10 +105,13 @@ pub async fn services(
     statements: Arc<sql::Server>,
     access: Access,
 ) -> Result<Routes, tonic_reflection::server::Error> {
+    routes(Twofold::new(handle, statements), access)
+}
+
+fn routes(service: Twofold, access: Access) -> Result<Routes, tonic_reflection::server::Error> {
+    let (handle, calls) = (service.handle.clone(), service.calls.clone());
     let (health, health_service) = tonic_health::server::health_reporter();
     spawn(health::report(health, handle.serving().subscribe()));
-    let service = Twofold::new(handle.clone(), statements);
-    let calls = service.calls.clone();
     let service = Router::new(service);
     let reflection = || {
         tonic_reflection::server::Builder::configure()
@@ -126,13 +133,19 @@ pub async fn services(
 
 /// How long a call may take here: the deadline that it came with, less what its answer needs to be in time.
 fn call_deadline(metadata: &MetadataMap) -> Option<Duration> {
-    let whole = timeout(metadata)?;
-    Some(whole - RETURN_TIME.min(whole / 4))
+    timeout(metadata).map(within)
+}
+
+fn within(timeout: Duration) -> Duration {
+    timeout - RETURN_TIME.min(timeout / 4)
 }
 
 /// The deadline that the call itself came with.
 fn timeout(metadata: &MetadataMap) -> Option<Duration> {
-    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
+    parse_timeout(metadata.get("grpc-timeout")?.to_str().ok()?)
+}
+
+fn parse_timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = number.parse().ok()?;
     let timeout = match unit {
@@ -151,6 +164,13 @@ fn timeout(metadata: &MetadataMap) -> Option<Duration> {
 /// From where a call comes.
 fn peer<T>(request: &Request<T>) -> Option<SocketAddr> {
     request.extensions().get::<Caller>().map(|caller| caller.way.peer)
+}
+
+/// The caller of `Execute`, and the time that its operations may take.
+struct Origin<'a> {
+    user: &'a Principal,
+    peer: Option<SocketAddr>,
+    deadline: Option<Duration>,
 }
 
 /// Logs a schema change when it is dropped, which it also is if the call is cancelled.
@@ -312,34 +332,41 @@ impl Twofold {
 /// The methods that `Router` calls.
 impl Twofold {
     async fn execute_encoded(&self, request: Request<Encoded>) -> Reply<Encoded> {
-        let (call, Encoded(encoded)) = {
-            let (metadata, extensions, message) = request.into_parts();
-            (Request::from_parts(metadata, extensions, ()), message)
-        };
-        if let Some((request, operations)) = requests::decode(&encoded) {
-            return self.execute_decoded(&call, &request, &operations, |operation| operation.table).await;
+        let (user, deadline) = (known(&request), call_deadline(request.metadata()));
+        let origin = Origin { user: &user, peer: peer(&request), deadline };
+        let (response, held) = self.execute_message(&origin, &request.get_ref().0).await?;
+        Ok(unwritten::response(response, held))
+    }
+
+    /// Runs an encoded `ExecuteRequest`. Its results count as held until the response is written.
+    async fn execute_message(
+        &self,
+        origin: &Origin<'_>,
+        encoded: &Bytes,
+    ) -> Result<(Encoded, Option<Held>), Status> {
+        if let Some((request, operations)) = requests::decode(encoded) {
+            return self.execute_decoded(origin, &request, &operations, |operation| operation.table).await;
         }
-        let request: pb::ExecuteRequest = codec::decode(encoded)?;
-        Box::pin(self.execute_decoded(&call, &request, &request.operations, |operation| &operation.table))
+        let request: pb::ExecuteRequest = codec::decode(encoded.clone())?;
+        Box::pin(self.execute_decoded(origin, &request, &request.operations, |operation| &operation.table))
             .await
     }
 
     /// Runs `operations` as `request` specifies. `table` names an operation's table for the slow log.
     async fn execute_decoded<T: Assemble>(
         &self,
-        call: &Request<()>,
+        &Origin { user: known, peer, deadline }: &Origin<'_>,
         request: &pb::ExecuteRequest,
         operations: &[T],
         table: fn(&T) -> &str,
-    ) -> Reply<Encoded> {
+    ) -> Result<(Encoded, Option<Held>), Status> {
         let began = Instant::now();
-        let (deadline, peer, known) = (call_deadline(call.metadata()), peer(call), known(call));
         let mode = pb::Mode::try_from(request.mode).map_err(|_| {
             error_status(Error::new(ErrorCode::Malformed, format!("unknown mode {}", request.mode)))
         })?;
         let batch =
             Batch { handle: &known.handle, operations, mode, options: request.options.as_ref(), deadline };
-        let executed = self.run(&batch, &known).await;
+        let executed = self.run(&batch, known).await;
         durations::GRPC.ended(began, || {
             let failure = match &executed {
                 Ok(executed) => (0..executed.count()).find_map(|index| executed.result(index).err()),
@@ -355,8 +382,8 @@ impl Twofold {
             token: token_bytes(executed.token),
         };
         known.signer.sign(&mut response.token);
-        let results = self.encode(&executed, EXECUTE_RESULTS, &known);
-        Ok(unwritten::response(Encoded::new(&response, results), executed.held))
+        let results = self.encode(&executed, EXECUTE_RESULTS, known);
+        Ok((Encoded::new(&response, results), executed.held))
     }
 
     /// The results of a batch, as the field of a response that has this number.

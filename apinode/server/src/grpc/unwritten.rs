@@ -64,13 +64,13 @@ impl<T> Stream for Unwritten<T> {
 struct OnItsWay(Arc<Held>);
 
 /// Bytes of a body, which the connection drops when they are written; the body itself is gone long before.
-struct Owned {
+struct Owned<H> {
     bytes: Bytes,
-    _held: Option<Arc<Held>>,
+    _held: Option<H>,
     _unread: UnreadResponse,
 }
 
-impl AsRef<[u8]> for Owned {
+impl<H> AsRef<[u8]> for Owned<H> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -83,6 +83,11 @@ pub(super) fn response<T>(message: T, held: Option<Held>) -> Response<T> {
         response.extensions_mut().insert(OnItsWay(Arc::new(held)));
     }
     response
+}
+
+/// The only message of a response, tied to what is held for it and to its connection's wait.
+pub(super) fn message(bytes: Bytes, held: Option<Held>, connection: &Arc<Connection>) -> Bytes {
+    Bytes::from_owner(Owned { bytes, _held: held, _unread: connection.unread_response() })
 }
 
 /// Ties what is held for a response, and its connection's wait, to the bytes of its body.
@@ -115,6 +120,15 @@ impl Calls {
         self.waiting.0.load(Ordering::Relaxed)
     }
 
+    /// Counts a call until the result is dropped.
+    ///
+    /// # Errors
+    /// `TF-3003`: too many others wait.
+    pub fn open(&self, handle: &Handle) -> Result<Counts, Error> {
+        let call = self.open.add(1);
+        handle.check_calls(call.before, self.waiting()).map(|()| call)
+    }
+
     /// Waits until so many operations of a call are admitted.
     ///
     /// # Errors
@@ -130,7 +144,7 @@ impl Calls {
 struct Counter(Arc<AtomicUsize>);
 
 /// Something counts until this is dropped.
-struct Counts {
+pub(super) struct Counts {
     counter: Counter,
     count: usize,
     /// What counted before.
@@ -175,11 +189,10 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        let open_call = self.calls.open.add(1);
-        let waiting = self.calls.waiting();
-        if let Err(error) = self.handle.check_calls(open_call.before, waiting) {
-            return Box::pin(async { Ok(error_status(error).into_http()) });
-        }
+        let open_call = match self.calls.open(&self.handle) {
+            Ok(call) => call,
+            Err(error) => return Box::pin(async { Ok(error_status(error).into_http()) }),
+        };
         let response = self.service.call(request);
         Box::pin(async {
             let _open_call = open_call;

@@ -10,7 +10,6 @@ use std::{
 };
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::transport::server::Connected;
 
 use super::{Account, AwaitedRequest, Connection, Purpose};
 
@@ -133,13 +132,5 @@ impl<S: AsyncWrite + Unpin, C: Deref<Target = Connection> + Unpin> AsyncWrite fo
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().0).poll_shutdown(context)
-    }
-}
-
-impl<S: Connected, C> Connected for Watched<S, C> {
-    type ConnectInfo = S::ConnectInfo;
-
-    fn connect_info(&self) -> S::ConnectInfo {
-        self.0.connect_info()
     }
 }

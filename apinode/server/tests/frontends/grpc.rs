@@ -1,6 +1,7 @@
 //! The gRPC interface, as a client sees it.
 
 mod query;
+mod transport;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +10,7 @@ use tokio::{net::TcpListener, sync::mpsc};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{
     Code, Status,
-    transport::{Channel, Endpoint, Server},
+    transport::{Channel, Endpoint},
 };
 use tonic_types::StatusExt;
 use twofold_apinode::request::{Answer, End, HandedOut as _, Request, Results, Statement};
@@ -32,11 +33,7 @@ pub(crate) async fn serve(handle: Handle) -> Channel {
     let address = listener.local_addr().unwrap();
     let statements = sql::Server::new(1, 10, sql::Settings::default());
     let access = access(&handle);
-    let services = grpc::services(handle, statements, access.clone()).await.unwrap();
-    let incoming = grpc::incoming(listener, access);
-    tokio::spawn(async move {
-        Server::builder().add_routes(services).serve_with_incoming(incoming).await.unwrap();
-    });
+    tokio::task::spawn_local(grpc::Server::new(handle, statements, access).unwrap().serve(listener));
     Endpoint::try_from(format!("http://{address}")).unwrap().connect().await.unwrap()
 }
 

@@ -21,7 +21,7 @@ use tokio::{
 };
 use tonic::{
     Code,
-    transport::{Channel, Endpoint, Server},
+    transport::{Channel, Endpoint},
 };
 use twofold_apinode::request::Request;
 use twofold_apinode_server::{grpc, memcached, sql};
@@ -177,9 +177,7 @@ fn calls_beyond_what_can_be_done_are_refused() {
         let (listener, address) = listen().await;
         let access = access(&handle);
         let statements = sql::Server::new(1, 1, sql::Settings::default());
-        let services = grpc::services(handle, statements, access.clone()).await.unwrap();
-        let incoming = grpc::incoming(listener, access);
-        tokio::spawn(Server::builder().add_routes(services).serve_with_incoming(incoming));
+        spawn_local(grpc::Server::new(handle, statements, access).unwrap().serve(listener));
         let mut clients = Vec::new();
         for _ in 0..10 {
             let channel = Endpoint::try_from(format!("http://{address}")).unwrap().connect().await.unwrap();
