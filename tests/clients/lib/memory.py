@@ -41,11 +41,13 @@ def accounts(columns, condition):
     return sql(f"SELECT {columns} FROM twofold.api_memory WHERE {condition}")
 
 
-def closed():
+def metric(name):
     with urllib.request.urlopen(f"http://127.0.0.1:{port('SQL') - 3306 + 9464}/metrics") as page:
-        return int(
-            re.search(r"^twofold_api_stalled_connections_closed_total (\d+)", page.read().decode(), re.MULTILINE)[1]
-        )
+        return int(re.search(rf"^twofold_{name}(?:{{.*}})? (\d+)", page.read().decode(), re.MULTILINE)[1])
+
+
+def closed():
+    return metric("api_stalled_connections_closed_total")
 
 
 def held(protocol):
@@ -60,14 +62,19 @@ def check(protocol, stall, count, healthy, least_held=0):
     One such client can evict another after most of its own requests were refused, which leaves the budget free. Further ones
     are therefore added until they hold `least_held` bytes.
     """
+
+    def is_settled():
+        # A result that is still on its way would take the memory that an eviction frees.
+        return metric("client_calls") == 0 and {state for _, state in held(protocol)} == {"stalled"}
+
     with contextlib.ExitStack() as stack:
         for _ in range(count):
             stack.callback(stall())
-        until(lambda: {state for _, state in held(protocol)} == {"stalled"})
+        until(is_settled)
         while sum(size for size, _ in held(protocol)) < least_held:
             stack.callback(stall())
             count += 1
-            until(lambda: {state for _, state in held(protocol)} == {"stalled"})
+            until(is_settled)
         before = closed()
         assert [healthy() for _ in range(ATTEMPTS)] == [ROWS] * ATTEMPTS
         assert 0 < closed() - before <= count
