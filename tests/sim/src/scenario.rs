@@ -645,13 +645,14 @@ impl Scenario {
                 self.mix = vec![(Mix::Seals, 4), (Mix::Registers(1000), 8)];
                 self.config.epoch_ms = 50;
             }
-            Mutation::UndoWholeRoutine
-            | Mutation::WriteRangePastPrepared
-            | Mutation::ReadNamedRowUnlocked
-            | Mutation::StatementIgnoresSnapshot => self.use_sql(sql::Style::Schedules),
+            Mutation::WriteRangePastPrepared => self.use_sql(sql::Style::Schedules),
+            Mutation::UndoWholeRoutine => self.use_sql(sql::Style::Totals),
             Mutation::WriteRangeUnlocked
             | Mutation::OptimisticPassesGates
             | Mutation::EarlyHoldIgnoresGates => self.use_sql(sql::Style::Shelves),
+            Mutation::ReadNamedRowUnlocked | Mutation::StatementIgnoresSnapshot => {
+                self.use_sql(sql::Style::Badges)
+            }
             Mutation::AcceptOldColumnNumbers => self.use_sql(sql::Style::Columns),
             Mutation::RevisitOwnWrites => {
                 (self.sql, self.mix) = (vec![(sql::Style::Transfers, 4)], vec![(Mix::Registers(1000), 24)])
@@ -734,7 +735,9 @@ impl Scenario {
                 Profile::Calm
             }
             Mutation::KeepBatchesAtView => Profile::Deaths,
-            Mutation::OptimisticPassesGates | Mutation::EarlyHoldIgnoresGates => Profile::Calm,
+            Mutation::OptimisticPassesGates
+            | Mutation::EarlyHoldIgnoresGates
+            | Mutation::ReadNamedRowUnlocked => Profile::Calm,
             Mutation::AcceptStaleBindings
             | Mutation::KeepHolders
             | Mutation::AcceptOldColumnNumbers

@@ -65,8 +65,9 @@ const FRESH_CANDIDATES: u64 = 10_000;
 const MUTATION_SEEDS: u64 = 100;
 /// The seed that finds each deliberate fault, unless that is seed 1. The others are tried only if it no longer does.
 const RECORDED_SEEDS: &[(Mutation, u64)] = &[
-    (Mutation::ServeBeforeReconciling, 12),
+    (Mutation::ServeBeforeReconciling, 11),
     (Mutation::SkipFence, 30),
+    (Mutation::UndoWholeRoutine, 3),
     (Mutation::SkipOperationCount, 10),
     (Mutation::CommitUnheardOf, 4),
     (Mutation::CommitOnFirstConfirmation, 15),
@@ -93,26 +94,24 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::KeepCatalogMarks, 4),
     (Mutation::StreamCopiedEpochs, 2),
     (Mutation::SkipMoveBarrier, 4),
-    (Mutation::SkipPartitionReset, 2),
+    (Mutation::SkipPartitionReset, 20),
     (Mutation::SkipRowFileFlush, 2),
     (Mutation::DeleteRowFilesEarly, 2),
     (Mutation::ReleaseUnderReads, 3),
     (Mutation::DropLostRows, 3),
     (Mutation::KeepHolders, 3),
-    (Mutation::UndoWholeRoutine, 18),
     (Mutation::WriteRangePastPrepared, 2),
-    (Mutation::StatementIgnoresSnapshot, 6),
-    (Mutation::ReadUnfilledCopies, 24),
+    (Mutation::ReadUnfilledCopies, 2),
     (Mutation::KeepEpochFromNode, 7),
     (Mutation::CommitWithoutWitnesses, 5),
     (Mutation::OptimisticReadsOpenEpoch, 2),
     (Mutation::KeepBatchesAtView, 30),
     (Mutation::AskUnbuiltIndex, 2),
     (Mutation::WriteRangeUnlocked, 2),
-    (Mutation::OptimisticPassesGates, 1),
-    (Mutation::SwapWithoutLock, 2),
+    (Mutation::OptimisticPassesGates, 2),
     (Mutation::SearchPastWriters, 2),
     (Mutation::SearchBeforeEntryLock, 5),
+    (Mutation::EarlyHoldIgnoresGates, 11),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
@@ -311,6 +310,13 @@ fn selected_part<T>(items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
 #[test]
 fn kept_seeds() {
     run_all(kept().into_iter()).assert_passed_through(&[]);
+}
+
+#[test]
+fn the_first_query_of_an_api_node_waits_for_lock_tables() {
+    let mut scenario = Scenario::for_mutation(26, Mutation::EarlyHoldIgnoresGates);
+    scenario.control = true;
+    assert_eq!(try_run(&scenario, None).err(), None);
 }
 
 #[test]

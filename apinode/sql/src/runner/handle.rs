@@ -124,9 +124,8 @@ impl Handle {
         let name = self.new_transaction();
         let answer = self.submit(Request::OpenSnapshot { handle: name.handle, tables, is_exact }).await;
         let (handle, epoch) = self.in_snapshot(name, answer)?;
-        if is_exact
-            && let Some(Ok(&[round_trips])) = handle.describe_snapshot().await.as_ref().map(|all| all.get(1))
-        {
+        if is_exact {
+            let round_trips = handle.opening_round_trips().await;
             self.round_trips.update(|count| count + u64::from(round_trips).saturating_sub(1));
         }
         Ok((handle, epoch))
@@ -216,6 +215,14 @@ impl Handle {
     /// See [`Request::snapshot_moment`]. `None` if it has no open snapshot.
     pub async fn moment(&self) -> Option<Optimistic> {
         Some(Optimistic::split(self.describe_snapshot().await?.get(0).ok()?).ok()?.0)
+    }
+
+    /// The round trips that opening its snapshot has taken. Only an optimistic one takes none.
+    pub(super) async fn opening_round_trips(&self) -> u8 {
+        match self.describe_snapshot().await.as_ref().map(|all| all.get(1)) {
+            Some(Ok(&[round_trips])) => round_trips,
+            _ => 1,
+        }
     }
 
     async fn describe_snapshot(&self) -> Option<Results> {

@@ -75,6 +75,10 @@ pub enum Style {
     Shelves,
     /// The part of it that drops columns.
     Columns,
+    /// The part of it that locks rows by a unique value.
+    Badges,
+    /// The part of it that transfers amounts.
+    Totals,
 }
 
 /// A deliberate mistake in a workload's SQL, which one of its checks must find.
@@ -195,6 +199,8 @@ impl Sql {
                 Style::Rebuilds => Rc::new(Rebuilds::default()),
                 Style::Schedules => Rc::new(Schedules::default()),
                 Style::OnlineCopy => Rc::new(OnlineCopy::default()),
+                Style::Badges => Rc::new(schedules::badges::Badges),
+                Style::Totals => Rc::new(schedules::totals::Totals),
                 Style::Columns => Rc::new(schedules::columns::Columns),
                 Style::Shelves => Rc::new(schedules::shelves::Shelves::default()),
                 Style::Teams => Rc::new(teams::Teams),

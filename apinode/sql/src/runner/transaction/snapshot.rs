@@ -7,6 +7,7 @@ use twofold_cluster_client::{
     request::{Durability, Failure, Operations, Results},
 };
 use twofold_proto::{
+    error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{Epoch, TableSet},
     message::Optimistic,
@@ -131,7 +132,12 @@ impl Runner {
     ) -> Result<OpenSnapshot, Failure> {
         self.transaction.stay(&self.handle).await?;
         let is_exact = self.read_consistency() != Consistency::Statement;
-        Ok(self.snapshot_of(self.handle().open_optimistic_snapshot(tables, is_exact).await?))
+        let handle = self.handle().open_optimistic_snapshot(tables, is_exact).await?;
+        // A client that has not heard from every worker pins the snapshot instead, whose reads would pass a table lock.
+        if !self.metadata.deferred.is_empty() && handle.opening_round_trips().await > 0 {
+            return Err(Error::new(ErrorCode::SnapshotTooOld, "the query must first hold its tables").into());
+        }
+        Ok(self.snapshot_of(handle))
     }
 
     fn snapshot_of(&self, handle: Handle) -> OpenSnapshot {

@@ -1,6 +1,6 @@
 //! Concurrent transactions beside schema changes. Each module has its own tables and invariant.
 
-mod badges;
+pub(super) mod badges;
 mod books;
 pub(super) mod columns;
 mod families;
@@ -8,7 +8,7 @@ mod jobs;
 mod piles;
 pub(super) mod shelves;
 mod tallies;
-mod totals;
+pub(super) mod totals;
 mod triggers;
 
 use twofold_apinode::sql::exec::Pending;
