@@ -161,27 +161,20 @@ pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out
         return encode_integer(column_type, integer as u64, out);
     }
     let Some(width) = column_type.width() else {
-        let folded;
-        let bytes = match value {
+        let start = out.len();
+        match value {
             ValueRef::Text(text) if !column.collation.is_binary() => {
-                folded = column.collator().sort_key(text);
-                &folded
+                column.collator().put_sort_key(text, out)
             }
-            _ => value
-                .as_bytes()
-                .unwrap_or_else(|| panic!("{value:?} is no value of a {column_type:?} column")),
-        };
-        if raw {
-            out.extend_from_slice(bytes);
-            return;
+            _ => out.extend_from_slice(
+                value
+                    .as_bytes()
+                    .unwrap_or_else(|| panic!("{value:?} is no value of a {column_type:?} column")),
+            ),
         }
-        for &byte in bytes {
-            out.push(byte);
-            if byte == 0 {
-                out.push(0xff);
-            }
+        if !raw {
+            terminate(out, start);
         }
-        out.extend_from_slice(&[0, 0]);
         return;
     };
     let start = out.len();
@@ -196,6 +189,20 @@ pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out
         Family::F32 | Family::F64 => out[start] |= 0x80,
         _ => {}
     }
+}
+
+/// Escapes the bytes from `start` on, and appends their end mark.
+#[inline]
+fn terminate(out: &mut Vec<u8>, start: usize) {
+    if out[start..].contains(&0) {
+        for byte in out.split_off(start) {
+            out.push(byte);
+            if byte == 0 {
+                out.push(0xff);
+            }
+        }
+    }
+    out.extend_from_slice(&[0, 0]);
 }
 
 /// Appends an integer that fits its type: big-endian, with the sign bit flipped if it has one.

@@ -212,7 +212,24 @@ impl<'a> RowRef<'a> {
     /// Whether it has the same values in the columns of an index as another version of the row. This costs less than their entries.
     #[doc(hidden)]
     pub fn has_entry_of(&self, other: &RowRef<'_>, columns: &[u16]) -> bool {
-        columns.iter().all(|column| self.has_value_of(other, *column) == Ok(true))
+        columns.iter().all(|&column| match (self.content(column), other.content(column)) {
+            (Some(own), Some(others)) if own == others => true,
+            _ => self.has_value_of(other, column) == Ok(true),
+        })
+    }
+
+    /// The unvalidated bytes of a column, if the body has a value for it.
+    #[inline]
+    fn content(&self, column: u16) -> Option<&'a [u8]> {
+        match *self.layout.places.get(usize::from(column))? {
+            Place::Fixed { bit, offset, width } if !is_null(self.body, bit) => {
+                self.body.get(offset..offset + width)
+            }
+            Place::Variable { bit, rank, .. } if !is_null(self.body, bit) => {
+                self.body.get(variable_range(self.layout, self.body, rank).ok()?.content)
+            }
+            _ => None,
+        }
     }
 
     /// Like [`RowRef::get`]. A reference is refused as [`ResultCode::RowTooBig`], which tells the client to fetch the value.
@@ -417,7 +434,13 @@ fn check_column(
 /// The column that does not take its value; [`ResultCode::WrongType`] for another number of values,
 /// [`ResultCode::RowTooBig`].
 pub fn encode_row(schema: &Schema, values: &[ValueRef<'_>]) -> Result<(Vec<u8>, Vec<u8>), Refusal> {
-    let (mut key, mut body) = (Vec::new(), Vec::new());
+    let estimate = |value: &ValueRef<'_>| match value {
+        ValueRef::Text(text) => text.len() + size_of::<u32>(),
+        ValueRef::Binary(bytes) => bytes.len() + size_of::<u32>(),
+        _ => size_of::<u64>(),
+    };
+    let (mut key, mut body) =
+        (Vec::with_capacity(size_of::<u64>()), Vec::with_capacity(values.iter().map(estimate).sum()));
     encode_body(schema, values, &mut body)?;
     let columns = schema.primary_key.iter();
     let key_values: Vec<ValueRef<'_>> = columns.map(|&index| values[usize::from(index)].borrowed()).collect();

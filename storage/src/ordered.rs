@@ -38,6 +38,8 @@ use separator::Separator;
 const LEAF_MIN: usize = LEAF_MAX / 4;
 /// What a leaf takes in the tree above beyond the bytes of its bound, about: a half full node's share.
 const LEAF_OVERHEAD: usize = 128;
+/// Most entries fit a buffer of this size.
+const USUAL_ENTRY_BYTES: usize = 64;
 
 /// What makes keys of rows.
 #[derive(Clone, Debug)]
@@ -63,6 +65,7 @@ impl Keys {
     }
 
     fn encode_columns(&self, row: &StoredRow<'_>, out: &mut Vec<u8>) {
+        out.reserve(USUAL_ENTRY_BYTES);
         self.encode(row.schema_version(), row.key(), row.indexed(&mut Vec::new()).body(), out);
     }
 
@@ -78,6 +81,7 @@ impl Keys {
     }
 
     /// Whether a write leaves the indexed values of a row as they are.
+    #[inline]
     fn are_kept(&self, old: StoredRow<'_>, new: &NewRow<'_>) -> bool {
         if self.index.columns.is_empty() {
             return true;
@@ -169,6 +173,23 @@ impl OrderedIndex {
         self.put(&key, row, partition, arena);
     }
 
+    /// Points the entry with this key at its row's new place. An index that is being built may lack the entry, and gets it.
+    fn relocate(
+        &mut self,
+        key: &[u8],
+        (old, new): (RowId, RowId),
+        partition: PartitionId,
+        arena: &mut Arena,
+    ) {
+        if !self.leaves.is_empty()
+            && let (_, leaf) = leaf_of(&mut self.leaves, key)
+            && let Some(at) = leaf.position(key, old)
+        {
+            return leaf.set_row(at, new);
+        }
+        self.put(key, new, partition, arena);
+    }
+
     /// Enters a row, or enters it anew in the place of the one with this key.
     fn put(&mut self, key: &[u8], row: RowId, partition: PartitionId, arena: &mut Arena) {
         if self.leaves.is_empty() {
@@ -196,13 +217,13 @@ impl OrderedIndex {
         self.account(taken, given, arena);
     }
 
-    /// Takes a key out for a commit of this epoch. Returns whether it was there.
-    fn remove(&mut self, key: &[u8], epoch: Epoch, arena: &mut Arena) -> bool {
+    /// Takes the key of a row out for a commit of this epoch. Returns whether it was there.
+    fn remove(&mut self, key: &[u8], row: RowId, epoch: Epoch, arena: &mut Arena) -> bool {
         if self.leaves.is_empty() {
             return false;
         }
         let (bound, leaf) = leaf_of(&mut self.leaves, key);
-        let Ok(at) = leaf.search(key, &self.keys, arena) else { return false };
+        let Some(at) = leaf.position(key, row) else { return false };
         leaf.remove(at, epoch);
         if leaf.len() < LEAF_MIN {
             let bound = bound.clone();

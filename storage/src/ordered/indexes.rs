@@ -260,7 +260,7 @@ impl Indexes {
             }
             index.keys.encode_stored(&arena.row(old), &mut change.old);
             if new.is_none() || change.old != change.new {
-                let was_there = index.remove(&change.old, epoch, arena) || index.building.is_some();
+                let was_there = index.remove(&change.old, old, epoch, arena) || index.building.is_some();
                 assert!(was_there, "index {} lacks {:?}", index.keys.index.name, change.old);
             }
         }
@@ -279,10 +279,15 @@ impl Indexes {
         if self.tables.is_empty() {
             return;
         }
-        for (index, change) in self.tables.get_mut(&table).into_iter().flatten().zip(&self.changes) {
+        for (index, change) in self.tables.get_mut(&table).into_iter().flatten().zip(&mut self.changes) {
             match (change.is_kept, old == Some(row)) {
                 (true, true) => {}
-                (true, false) => index.enter(row, partition, arena),
+                (true, false) => {
+                    change.new.clear();
+                    index.keys.encode_stored(&arena.row(row), &mut change.new);
+                    let old = old.expect("only an existing row keeps its entry");
+                    index.relocate(&change.new, (old, row), partition, arena);
+                }
                 (false, true) if change.old == change.new => {}
                 (false, _) => index.put(&change.new, row, partition, arena),
             }

@@ -137,6 +137,12 @@ impl Leaf {
         }
     }
 
+    /// The position of the entry of a row that has this key. No row is read.
+    pub fn position(&self, key: &[u8], row: RowId) -> Option<usize> {
+        let (start, ties) = self.ties(slot_of(key.strip_prefix(&*self.prefix)?));
+        ties.iter().position(|entry| entry.row == row).map(|at| start + at)
+    }
+
     pub fn set_row(&mut self, at: usize, row: RowId) {
         self.entries[at].row = row;
     }

@@ -475,6 +475,7 @@ impl<'a> Source<'a> for Ranges<'a, '_> {
                 self.partitions.contains(entry.partition)
                     && range.partition.is_none_or(|partition| partition == entry.partition)
             });
+            batch.reserve(run.len());
             batch.extend(wanted.map(|entry| Candidate {
                 item,
                 partition: entry.partition,
