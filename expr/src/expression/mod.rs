@@ -513,6 +513,12 @@ impl Expr {
 
     /// Calls with all expressions right within this one.
     pub fn each_child<'e>(&'e self, call: &mut dyn FnMut(&'e Expr)) {
+        self.visit_children(call);
+    }
+
+    /// Like [`Expr::each_child`] without an indirect call, for the walks that every execution makes.
+    #[inline]
+    pub(crate) fn visit_children<'e>(&'e self, mut call: impl FnMut(&'e Expr)) {
         match self {
             Expr::Constant(..) | Expr::Parameter(_) | Expr::Column(..) | Expr::Given(..) => {}
             Expr::Among(quantified, _) => call(&quantified.of),
@@ -601,11 +607,17 @@ impl Expr {
     }
 
     /// Calls with the columns of the input that it reads.
+    #[inline]
     pub fn each_column(&self, call: &mut dyn FnMut(usize)) {
-        if let Expr::Column(index, _) = self {
-            call(*index);
+        #[inline(never)]
+        fn of_operands(expr: &Expr, call: &mut dyn FnMut(usize)) {
+            expr.visit_children(|child| child.each_column(call));
         }
-        self.each_child(&mut |child| child.each_column(call));
+        match self {
+            Expr::Column(index, _) => call(*index),
+            Expr::Constant(..) | Expr::Parameter(_) => {}
+            _ => of_operands(self, call),
+        }
     }
 
     /// The same of a row that has other columns: each is replaced by what `place` makes of it.
@@ -636,10 +648,11 @@ impl Expr {
     pub fn is_constant(&self) -> bool {
         let mut constant = match self {
             Expr::Column(..) => return false,
+            Expr::Constant(..) | Expr::Parameter(_) => return true,
             Expr::Call(function, _) => !function.is_volatile() || self.as_named().is_some(),
             _ => true,
         };
-        self.each_child(&mut |child| constant = constant && child.is_constant());
+        self.visit_children(|child| constant = constant && child.is_constant());
         constant
     }
 

@@ -125,6 +125,7 @@ impl Checker {
 
     fn add_columns(&mut self, columns: &[(u16, SqlType)]) -> Result<(), Malformed> {
         require(self.strings.len() + columns.len() <= WIDTH_MAX, "program: too many columns")?;
+        self.strings.reserve(columns.len());
         for &(_, sql_type) in columns {
             require(is_valid(sql_type), "program: invalid type")?;
             self.strings.push(sql_type.is_string());
@@ -185,12 +186,11 @@ impl Checker {
     /// Copies of columns are counted by their actual length as they are made. The bound for the longest string would refuse a
     /// wide table that has one long value.
     fn values(&mut self, values: &[Expr]) -> Result<Linear, Malformed> {
-        let (columns, computed): (Vec<&Expr>, Vec<&Expr>) =
-            values.iter().partition(|value| matches!(value, Expr::Column(..)));
+        let is_column = |value: &&Expr| matches!(value, Expr::Column(..));
         let per_byte = self.meter.cost.per_byte;
-        let size = self.measure(columns)?;
+        let size = self.measure(values.iter().filter(is_column))?;
         self.meter.cost.per_byte = per_byte;
-        Ok(size + self.measure(computed)?)
+        Ok(size + self.measure(values.iter().filter(|value| !is_column(value)))?)
     }
 
     fn grouping(&mut self, grouping: &Grouping) -> Result<Linear, Malformed> {

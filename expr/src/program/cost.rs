@@ -6,6 +6,7 @@
 
 use std::ops::{Add, AddAssign, Mul};
 
+use smallvec::SmallVec;
 use twofold_proto::{format::ClusterVersion, limits::ROW_BYTES_MAX};
 
 use crate::{
@@ -156,29 +157,33 @@ impl Meter {
         self.nested(expr, columns, DEPTH_MAX)
     }
 
+    #[inline]
     fn nested(&mut self, expr: &Expr, columns: Columns<'_>, levels: usize) -> Option<Linear> {
-        if levels == 0 {
-            return None;
-        }
-        let mut operands = Some(Vec::new());
-        expr.each_child(&mut |child| {
-            operands = operands.take().and_then(|mut sizes| {
-                sizes.push(self.nested(child, columns, levels - 1)?);
-                Some(sizes)
-            });
+        let size = match expr {
+            _ if levels == 0 => return None,
+            Expr::Constant(value, sql_type) if is_valid(*sql_type) => Linear::fixed(UNIT + length(value)),
+            Expr::Column(index, sql_type) if is_valid(*sql_type) => match columns(*index, *sql_type)? {
+                true => Linear::STRING,
+                false => Linear::fixed(UNIT),
+            },
+            _ => self.operator(expr, columns, levels)?,
+        };
+        self.cost += size;
+        Some(size)
+    }
+
+    /// Adds the cost of an expression that has operands, apart from the size of its value, which it returns.
+    #[inline(never)]
+    fn operator(&mut self, expr: &Expr, columns: Columns<'_>, levels: usize) -> Option<Linear> {
+        let (mut operands, mut is_pushable) = (SmallVec::<[Linear; 4]>::new(), true);
+        expr.visit_children(|child| match is_pushable.then(|| self.nested(child, columns, levels - 1)) {
+            Some(Some(size)) => operands.push(size),
+            _ => is_pushable = false,
         });
-        let operands = operands?;
+        let operands = is_pushable.then_some(&operands[..])?;
         self.operators += u64::from(!operands.is_empty());
         let scalar = Linear::fixed(UNIT);
-        let size = match expr {
-            Expr::Constant(value, sql_type) if is_valid(*sql_type) => Linear::fixed(UNIT + length(value)),
-            Expr::Column(index, sql_type) if is_valid(*sql_type) => {
-                if columns(*index, *sql_type)? {
-                    Linear::STRING
-                } else {
-                    scalar
-                }
-            }
+        Some(match expr {
             Expr::Binary(operator, ..) if operator.is_bitwise() => operands[0],
             Expr::Unary(..) | Expr::Collated(..) => operands[0],
             Expr::Binary(..) | Expr::All(_) | Expr::Any(_) | Expr::Between(..) => scalar,
@@ -231,12 +236,10 @@ impl Meter {
                     let Expr::Constant(needle, _) = &arguments[needle] else { return None };
                     self.cost += operands.iter().copied().fold(scalar, Linear::max) * length(needle);
                 }
-                called(size, arguments, &operands)?
+                called(size, arguments, operands)?
             }
             _ => return None,
-        };
-        self.cost += size;
-        Some(size)
+        })
     }
 }
 

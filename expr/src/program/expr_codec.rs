@@ -63,12 +63,18 @@ pub(super) fn put_list<T>(items: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut 
     items.iter().for_each(|item| put(item, out));
 }
 
-/// The list grows as items are read, so a false length allocates nothing.
+/// A long list grows as items are read, so a false length allocates little.
 pub(super) fn read_list<'a, T>(
     reader: &mut Reader<'a>,
     read: impl Fn(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<Vec<T>, Malformed> {
-    (0..reader.varint()?).map(|_| read(reader)).collect()
+    const RESERVED_ITEMS_MAX: u32 = 32;
+    let length = reader.varint()?;
+    let mut items = Vec::with_capacity(length.min(RESERVED_ITEMS_MAX) as usize);
+    for _ in 0..length {
+        items.push(read(reader)?);
+    }
+    Ok(items)
 }
 
 pub(super) fn put_option<T>(item: Option<T>, out: &mut Vec<u8>, put: impl Fn(T, &mut Vec<u8>)) {

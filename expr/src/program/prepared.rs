@@ -26,6 +26,8 @@ use crate::{
 
 /// The memory of the keys of one [`Inner::Rows`].
 const JOIN_TABLE_BYTES_MAX: usize = 64 << 20;
+/// Most stages load at most so many columns.
+const USUAL_LOADS: usize = 12;
 
 /// A program that was checked against the schemas and compiled. It is immutable, so a worker can keep it between steps.
 ///
@@ -187,6 +189,9 @@ impl Compiler {
             expr.each_column(&mut |column| {
                 if let Some(is_loaded @ false) = self.is_loaded.get_mut(column) {
                     *is_loaded = true;
+                    if loads.is_empty() {
+                        loads.reserve(self.sources.len().min(USUAL_LOADS));
+                    }
                     loads.push(self.sources[column].clone());
                 }
             });

@@ -278,6 +278,10 @@ impl<'p> Runner<'p> {
     ) -> Result<(), Stop> {
         if level < self.prepared.joins.len() {
             self.join(level, stored, partners)
+        } else if let Sink::Count(rows) = &mut self.sink {
+            *rows += 1;
+            self.usage.cost += UNIT;
+            Ok(())
         } else {
             self.output(stored)
         }

@@ -4,6 +4,7 @@ use std::{cmp::Ordering, mem::take};
 
 use super::Output;
 use crate::{
+    aggregate::{Aggregate, AggregateKind},
     batch::Batch,
     codec::{put_batch, put_datum, put_length},
     error::{SqlError, codes},
@@ -17,6 +18,8 @@ use crate::{
 pub(super) const ROW_BYTES_MAX: usize = 16 << 20;
 /// Counted for each encoded value and row, because they take much more memory once they are decoded.
 const OVERHEAD: usize = 8;
+/// The first size of the buffer for encoded rows.
+const FIRST_BYTES: usize = 1000;
 /// A step stops grouping if so many rows have made nearly as many groups. Hashing would cost more than it saves.
 const TRIAL_ROWS: usize = 256;
 const TRIAL_GROUPS_MAX: usize = TRIAL_ROWS - TRIAL_ROWS / 32;
@@ -36,12 +39,22 @@ pub(super) enum Sink<'p> {
         added: usize,
     },
     Ungrouped(Ungrouped<'p>),
+    /// The rows for a lone `COUNT(*)`.
+    Count(i64),
+}
+
+fn is_lone_count(grouping: &Grouping) -> bool {
+    grouping.keys.is_empty()
+        && matches!(
+            grouping.aggregates[..],
+            [Aggregate { kind: AggregateKind::Count, argument: None, distinct: false, .. }]
+        )
 }
 
 impl<'p> Sink<'p> {
     pub fn new(output: &'p Output) -> Sink<'p> {
         match output {
-            Output::Rows(values) => Sink::Rows { values, encoded: Vec::new(), len: 0 },
+            Output::Rows(values) => Sink::Rows { values, encoded: Vec::with_capacity(FIRST_BYTES), len: 0 },
             Output::Top { values, order, count } => Sink::Top(Top {
                 values,
                 order,
@@ -55,6 +68,7 @@ impl<'p> Sink<'p> {
                     is_key
                 }),
             }),
+            Output::Groups(grouping) if is_lone_count(grouping) => Sink::Count(0),
             Output::Groups(grouping) => Sink::Groups { grouping, groups: Groups::new(grouping), added: 0 },
         }
     }
@@ -84,6 +98,10 @@ impl<'p> Sink<'p> {
                 Ok(copied)
             }
             Sink::Ungrouped(ungrouped) => ungrouped.push(row, context),
+            Sink::Count(rows) => {
+                *rows += 1;
+                Ok(0)
+            }
         }
     }
 
@@ -93,6 +111,7 @@ impl<'p> Sink<'p> {
             Sink::Top(top) => top.rows.len(),
             Sink::Groups { groups, .. } => groups.len(),
             Sink::Ungrouped(ungrouped) => ungrouped.len,
+            Sink::Count(rows) => usize::from(*rows > 0),
         }
     }
 
@@ -101,6 +120,7 @@ impl<'p> Sink<'p> {
         match self {
             Sink::Rows { values, encoded, len } => encoded.len() + len * (values.len() + 1) * OVERHEAD,
             Sink::Top(top) => top.bytes,
+            Sink::Count(rows) => usize::from(*rows > 0) * size_of::<Datum>(),
             Sink::Groups { groups, .. } => groups.bytes(),
             Sink::Ungrouped(Ungrouped { width, encoded, len, .. }) => {
                 encoded.len() + len * (width + 1) * OVERHEAD
@@ -113,6 +133,8 @@ impl<'p> Sink<'p> {
         match self {
             Sink::Rows { values, encoded, len } => put_encoded(values.len(), len, &encoded, out),
             Sink::Ungrouped(Ungrouped { width, encoded, len, .. }) => put_encoded(width, len, &encoded, out),
+            Sink::Count(0) => put_batch(&Batch::new(1), out),
+            Sink::Count(rows) => put_batch(&Batch::from_values(1, 1, vec![Datum::Int(rows)]), out),
             Sink::Top(mut top) => {
                 top.prune();
                 put_batch(&top.rows, out);

@@ -40,10 +40,11 @@ pub(super) enum Form {
 impl Source {
     /// The sources of these columns, whose values go to the row from position `start` on.
     pub fn all(schema: &Schema, columns: &[(u16, SqlType)], start: usize) -> Result<Vec<Source>, Malformed> {
-        (start..)
-            .zip(columns)
-            .map(|(target, &(column, sql_type))| Source::new(schema, column, sql_type, target))
-            .collect()
+        let mut sources = Vec::with_capacity(columns.len());
+        for (target, &(column, sql_type)) in (start..).zip(columns) {
+            sources.push(Source::new(schema, column, sql_type, target)?);
+        }
+        Ok(sources)
     }
 
     fn new(schema: &Schema, column: u16, sql_type: SqlType, target: usize) -> Result<Source, Malformed> {

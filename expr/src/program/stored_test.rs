@@ -21,6 +21,10 @@ pub(super) enum StoredTest {
     Pair { left: Accessor, right: Accessor, operator: Binary },
     /// The condition holds if the test's result is `wanted`.
     Text { column: Accessor, test: TextTest, wanted: bool },
+    /// The condition holds if the column's being in the list is `wanted`.
+    Numbers { column: Accessor, sorted: Vec<i64>, wanted: bool },
+    /// The first part whose result is `until` decides.
+    Logic { parts: Vec<StoredTest>, until: bool },
 }
 
 impl StoredTest {
@@ -34,12 +38,23 @@ impl StoredTest {
             (Expr::Unary(Unary::Not, expr), Condition::Not(condition)) => {
                 StoredTest::of(expr, condition, sources, !wanted)
             }
+            (Expr::All(exprs) | Expr::Any(exprs), Condition::Logic { parts, until }) => {
+                let parts =
+                    exprs.iter().zip(parts).map(|(expr, part)| StoredTest::of(expr, part, sources, wanted));
+                // A negation exchanges AND and OR.
+                Some(StoredTest::Logic { parts: parts.collect::<Option<_>>()?, until: *until == wanted })
+            }
             (_, Condition::Leaf { direct: Some((column, test)), .. }) => {
                 let Source { accessor: column, form, .. } = *sources.get(*column)?;
                 match *test {
                     Test::Range { domain, low, high, inside } => {
                         let (low, high) = stored_bounds(form, domain, low, high)?;
                         Some(StoredTest::Range { column, low, high, inside: inside == wanted })
+                    }
+                    Test::Numbers { domain: Domain::Exact(0), ref sorted, otherwise: Some(false) }
+                        if form == Form::Int =>
+                    {
+                        Some(StoredTest::Numbers { column, sorted: sorted.clone(), wanted })
                     }
                     Test::Text(ref test) if form == Form::Text => {
                         Some(StoredTest::Text { column, test: test.clone(), wanted })
@@ -79,7 +94,22 @@ impl StoredTest {
             StoredTest::Text { column, test, wanted } => {
                 Some(test.holds(column.bytes(row)?, usage)? == *wanted)
             }
+            StoredTest::Numbers { column, sorted, wanted } => {
+                usage.cost += 4 * UNIT;
+                Some(sorted.binary_search(&column.integer(row)?).is_ok() == *wanted)
+            }
+            StoredTest::Logic { parts, until } => StoredTest::combine(parts, *until, row, usage),
         }
+    }
+
+    #[inline(never)]
+    fn combine(parts: &[StoredTest], until: bool, row: &RowRef<'_>, usage: &mut Usage) -> Option<bool> {
+        for part in parts {
+            if part.holds(row, usage)? == until {
+                return Some(until);
+            }
+        }
+        Some(!until)
     }
 }
 

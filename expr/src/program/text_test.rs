@@ -72,10 +72,16 @@ impl TextTest {
         let mut literals = self.literals.iter().map(Vec::as_slice);
         match self.kind {
             Kind::Like => text.is_ascii().then(|| has_literals(text, literals, self.exact)),
-            Kind::OneOf { ignores_padding } => is_printable(text).then(|| {
-                let text = if ignores_padding { text.trim_ascii_end() } else { text };
-                literals.any(|word| if self.exact { word == text } else { word.eq_ignore_ascii_case(text) })
-            }),
+            Kind::OneOf { ignores_padding } => {
+                let mut text = text;
+                while let ([start @ .., b' '], true) = (text, ignores_padding) {
+                    text = start;
+                }
+                // A text that equals a word is printable too.
+                let is_found =
+                    literals.any(|word| word == text || !self.exact && word.eq_ignore_ascii_case(text));
+                (is_found || is_printable(text)).then_some(is_found)
+            }
         }
     }
 }
