@@ -285,6 +285,31 @@ def test_workers_seek_past_duplicates() -> None:
     assert sql(query)[-1] == ("MAIL",)
 
 
+def test_workers_seek_past_the_duplicates_of_a_small_table() -> None:
+    sql("CREATE TABLE tasks (id INT PRIMARY KEY, state VARCHAR(20), KEY (state))")
+    sql("INSERT INTO tasks SELECT id, ELT(1 + id % 3, 'open', 'Done', 'failed') FROM numbers WHERE id < 1000")
+    sql("ANALYZE TABLE tasks")
+    query = "SELECT DISTINCT state FROM tasks"
+    assert sql(query) == [("Done",), ("failed",), ("open",)]
+    assert fewest_rows_read(query) < 300
+    sql("INSERT INTO tasks VALUES (-1, 'OPEN')")
+    assert sql(query)[-1] == ("OPEN",)
+
+
+def test_an_or_of_unique_keys_does_not_scan_a_thousand_rows() -> None:
+    query = "SELECT id FROM users WHERE id = 500 OR email = '400@x'"
+    assert sql(query) == [(400,), (500,)]
+    assert fewest_rows_read(query) < 10
+
+
+def test_the_plan_of_a_first_page_suits_a_later_one() -> None:
+    query = "SELECT n.id FROM numbers n JOIN users u ON u.id = n.id % 1000 WHERE n.id < {} ORDER BY n.id DESC LIMIT 20"
+    for _ in range(EXECUTIONS):
+        assert sql(query.format(2)) == [(1,), (0,)]
+    assert rows_read(query.format(9000)) < 3000
+    assert sql(query.format(9000)) == [(number,) for number in range(8999, 8979, -1)]
+
+
 def test_workers_seek_past_duplicates_of_many_values() -> None:
     sql("CREATE TABLE people (id INT PRIMARY KEY, age INT, KEY (age))")
     sql("INSERT INTO people SELECT id, id % 100 FROM numbers")

@@ -15,9 +15,10 @@ use super::{
 use crate::{
     expression::{Expr, datum_type},
     plan::{
-        estimate::average_share,
+        conditions::all_columns,
+        estimate::{average_share, is_range},
         query::Query,
-        tree::{Node, Preference},
+        tree::{Node, Plan, Preference, Scan},
     },
     types::SqlType,
     value::Datum,
@@ -64,10 +65,11 @@ impl LatestPlan {
         (parameters, fixed): (&[Datum], &[usize]),
         backend: &mut dyn Backend,
     ) {
+        let is_page = is_page(&query.root);
+        let magnitude = |scan: &Scan| if is_page { 0 } else { (scan.examined as u64 | 1).ilog(16) };
         let scans = query.scans().into_iter();
-        let shape: Vec<_> = scans
-            .map(|scan| (scan.table.schema.id, scan.preference, (scan.examined as u64 | 1).ilog(16)))
-            .collect();
+        let shape: Vec<_> =
+            scans.map(|scan| (scan.table.schema.id, scan.preference, magnitude(scan))).collect();
         // The first execution retains nothing, because most texts never come again.
         let is_repeated = self.alike > 0;
         let values: Vec<_> =
@@ -91,8 +93,17 @@ pub(super) fn deciding_parameters(query: &Query) -> Vec<usize> {
         }
         expr.each_child(&mut |child| collect(child, found));
     }
+    fn collect_offset(plan: &Plan, found: &mut Vec<usize>) {
+        if let Node::Limit { bounds, .. } = &plan.node {
+            bounds.offset.iter().for_each(|offset| collect(offset, found));
+        }
+    }
     let mut found = Vec::new();
     for plan in query.plans() {
+        if is_page(plan) {
+            plan.each_node(&mut |plan| collect_offset(plan, &mut found));
+            continue;
+        }
         plan.each_node(&mut |plan| match &plan.node {
             Node::Scan(scan) => {
                 let is_known = |part: &Expr| {
@@ -101,11 +112,40 @@ pub(super) fn deciding_parameters(query: &Query) -> Vec<usize> {
                 let conjuncts = scan.filter.iter().flat_map(Expr::conjuncts);
                 conjuncts.filter(|part| !is_known(part)).for_each(|part| collect(part, &mut found));
             }
-            Node::Limit { bounds, .. } => bounds.offset.iter().for_each(|offset| collect(offset, &mut found)),
-            _ => {}
+            _ => collect_offset(plan, &mut found),
         });
     }
     found
+}
+
+/// Whether a plan reads a page in the order of a column, and has no conditions but bounds of that column. It then costs the same
+/// wherever the page begins.
+fn is_page(plan: &Plan) -> bool {
+    let Some(paged) = paged_scan(plan, false) else { return false };
+    let is_bound = |part: &Expr| is_range(part) && all_columns(part, |at| at == paged.wish.order[0].0);
+    let mut is_page = true;
+    plan.each_node(&mut |plan| match &plan.node {
+        Node::Scan(scan) if let Some(filter) = &scan.filter => {
+            is_page &= std::ptr::eq(&**scan, paged) && filter.conjuncts().iter().all(is_bound);
+        }
+        _ => {}
+    });
+    is_page
+}
+
+/// The scan that is read in a wanted order until a LIMIT is reached.
+fn paged_scan(plan: &Plan, is_limited: bool) -> Option<&Scan> {
+    match &plan.node {
+        Node::Scan(scan) => Some(&**scan).filter(|scan| is_limited && !scan.wish.order.is_empty()),
+        Node::Limit { input, bounds } => paged_scan(input, is_limited || bounds.limit.is_some()),
+        Node::Sort(sort) if sort.requested => {
+            paged_scan(&sort.input, is_limited || sort.bounds.limit.is_some())
+        }
+        Node::Project { input, .. } => paged_scan(input, is_limited),
+        Node::Apply(apply) => paged_scan(&apply.input, is_limited),
+        Node::Join(join) if join.keeps_order || !is_limited => paged_scan(&join.inputs[0], is_limited),
+        _ => None,
+    }
 }
 
 /// A value's type without its length.

@@ -14,8 +14,10 @@ use crate::{
 pub(super) struct Runs {
     /// The positions of the ordered columns in a row, and how they compare.
     columns: Vec<(usize, Fold)>,
-    /// Their folded values in the last row.
-    last: Option<Vec<Datum>>,
+    /// Their folded values in the last row; empty before the first.
+    last: Vec<Datum>,
+    /// A buffer for those of the next row.
+    next: Vec<Datum>,
 }
 
 /// The scan whose order a plan's rows keep, provided that its operators report them as sorted.
@@ -42,28 +44,39 @@ impl Runs {
             let folding = Fold::of(scan.table.sql_type(column), scan.table.schema.columns[column].collator());
             Some((plan.columns.iter().position(|id| *id == scan.first + column)?, folding))
         };
-        Some(Runs { columns: scan.wish.order.iter().map(place).collect::<Option<_>>()?, last: None })
+        Some(Runs {
+            columns: scan.wish.order.iter().map(place).collect::<Option<_>>()?,
+            last: Vec::new(),
+            next: Vec::new(),
+        })
     }
 
     /// Whether the next row ends the previous row's run.
     pub fn is_boundary(&mut self, row: &[Datum]) -> bool {
-        let values: Vec<Datum> = self.columns.iter().map(|(at, folding)| folding.apply(&row[*at])).collect();
-        let differs = self.last.as_ref().is_some_and(|last| !key::equal(last, &values));
-        self.last = Some(values);
+        self.next.resize(self.columns.len(), Datum::Null);
+        for ((at, folding), value) in self.columns.iter().zip(&mut self.next) {
+            folding.apply_into(&row[*at], value);
+        }
+        let differs = !self.last.is_empty() && !key::equal(&self.last, &self.next);
+        std::mem::swap(&mut self.last, &mut self.next);
         differs
     }
 
     /// The next rows in parts that lie in one run, each with whether it ends the previous run.
     pub fn split(&mut self, mut batch: Batch) -> Vec<(bool, Batch)> {
-        let mut parts: Vec<(bool, Batch)> = Vec::new();
-        for index in 0..batch.len() {
-            let is_boundary = self.is_boundary(batch.row(index));
-            if is_boundary || parts.is_empty() {
-                parts.push((is_boundary, Batch::new(batch.width())));
+        let mut runs: Vec<(bool, usize)> = Vec::new();
+        for (index, row) in batch.rows().enumerate() {
+            let is_boundary = self.is_boundary(row);
+            if is_boundary || index == 0 {
+                runs.push((is_boundary, index));
             }
-            let (_, part) = parts.last_mut().expect("the first row begins a part");
-            part.push(batch.row_mut(index).iter_mut().map(std::mem::take));
         }
+        let mut parts: Vec<_> = runs
+            .into_iter()
+            .rev()
+            .map(|(is_boundary, start)| (is_boundary, batch.split_off(start)))
+            .collect();
+        parts.reverse();
         parts
     }
 }

@@ -40,7 +40,7 @@ use crate::{
         access::{Choice, choose, has_collator},
         conditions::{all_columns, column},
         estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, matching_rows},
-        index_choice::{skipped_index, workers_skip},
+        index_choice::{WORKER_SKIP, skipped_index, workers_skip},
         intervals::Derivation,
         push,
         range::{RANGES_MAX, columns_of, direction, fixed_among},
@@ -52,6 +52,8 @@ use crate::{
 const SKIPPED_RANGES_MAX: usize = 1024;
 /// The rows of a group from which a worker's seek costs less than reading them.
 const SEEK_ROWS_MIN: f64 = 32.0;
+/// The groups of a loose index scan that are priced as workers' seeks. Each takes requests if their spellings differ.
+const WORKER_GROUPS_MAX: f64 = 64.0;
 
 /// A search for the first matching row among the entries with one value of the leading columns.
 #[derive(Clone, Copy, PartialEq)]
@@ -121,6 +123,11 @@ pub(super) fn skip_scan<'e>(
             }
         }
     }))
+}
+
+/// Whether the workers can seek past the duplicates of a DISTINCT by themselves.
+fn workers_find_groups(scan: &Scan, env: &Env<'_>) -> bool {
+    scan::can_query(scan, env) && env.backend.cluster().version >= ClusterVersion::V15
 }
 
 fn report(plan: &Plan, scan: &Scan, index: usize, note: &str, env: &mut Env<'_>) {
@@ -269,7 +276,10 @@ impl<'e> Seek<'e> {
             // A selective filter usually keeps fewer groups too.
             let rows = matching_rows(scan, &statistics, &env.context);
             let groups = statistics.distinct(&leading) * (2.0 * rows / statistics.rows).min(1.0);
-            if groups.max(1.0) * requests * REQUEST < rows * (FETCH_ROW + HANDLE_ROW) {
+            let is_at_workers =
+                probes.is_empty() && groups <= WORKER_GROUPS_MAX && workers_find_groups(scan, env);
+            let per_group = if is_at_workers { WORKER_SKIP } else { requests * REQUEST };
+            if groups.max(1.0) * per_group < rows * (FETCH_ROW + HANDLE_ROW) {
                 let probes = if probes.is_empty() { vec![Probe::first(place)] } else { probes };
                 return Ok(Some(Seek { scan, depth, probes }));
             }
@@ -296,10 +306,7 @@ impl<'e> Seek<'e> {
     /// The distinct rows in the order of the index, from one query scan in which the workers seek past duplicates.
     async fn groups_at_workers(&self, plan: &'e Plan, env: &mut Env<'e>) -> Result<Option<Batch>, Halt> {
         let (scan, probe, schema) = (self.scan, self.probes[0], &self.scan.table.schema);
-        if probe.not_null.is_some()
-            || !scan::can_query(scan, env)
-            || env.backend.cluster().version < ClusterVersion::V15
-        {
+        if probe.not_null.is_some() || !workers_find_groups(scan, env) {
             return Ok(None);
         }
         let ranges = derivation(scan, probe, env).of(scan.filter.as_ref())?.ranges;

@@ -1,7 +1,7 @@
 //! Recognizes a statement that differs from an earlier one only in its replaced literals, without splitting it into tokens.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     mem::{Discriminant, discriminant},
     ops::Bound,
 };
@@ -16,10 +16,17 @@ use crate::value::Datum;
 const BEGINNINGS_MAX: usize = 256;
 /// The most patterns with one beginning.
 const PATTERNS_MAX: usize = 4;
+/// The longest statement without a template that is remembered.
+const PLAIN_BYTES_MAX: usize = 1024;
 
-/// Patterns by their text up to the first placeholder.
+/// What is known of recent statements.
 #[derive(Default)]
-pub struct TemplateCache(BTreeMap<String, Vec<Pattern>>);
+pub struct TemplateCache {
+    /// By their text up to the first placeholder.
+    patterns: BTreeMap<String, Vec<Pattern>>,
+    /// Recent statements that have no template.
+    plain: BTreeSet<String>,
+}
 
 /// A template without its values.
 struct Pattern {
@@ -35,17 +42,34 @@ impl TemplateCache {
         if source.len() > TEXT_MAX {
             return Template::of(source);
         }
-        let nearest = self.0.range::<str, _>((Bound::Unbounded, Bound::Included(source))).next_back();
+        let nearest = self.patterns.range::<str, _>((Bound::Unbounded, Bound::Included(source))).next_back();
         if let Some(known) =
             nearest.and_then(|(_, patterns)| patterns.iter().find_map(|pattern| pattern.apply(source)))
         {
             return Some(known);
         }
-        let (template, places) = Template::with_places(source)?;
+        if self.plain.contains(source) {
+            return None;
+        }
+        let Some((template, places)) = Template::with_places(source) else {
+            self.remember_plain(source);
+            return None;
+        };
         if !places.is_empty() {
             self.remember(source, &template, places);
         }
         Some(template)
+    }
+
+    /// Only queries are kept. Other statements are rejected by their first word, or seldom come again.
+    fn remember_plain(&mut self, source: &str) {
+        if source.len() > PLAIN_BYTES_MAX || !Scanner::of(source).is("SELECT") {
+            return;
+        }
+        if self.plain.len() == BEGINNINGS_MAX {
+            self.plain.clear();
+        }
+        self.plain.insert(source.to_owned());
     }
 
     fn remember(&mut self, source: &str, template: &Template, places: Vec<usize>) {
@@ -55,10 +79,10 @@ impl TemplateCache {
         if pattern.apply(source).is_none() {
             return;
         }
-        if self.0.len() == BEGINNINGS_MAX {
-            self.0.clear();
+        if self.patterns.len() == BEGINNINGS_MAX {
+            self.patterns.clear();
         }
-        let patterns = self.0.entry(beginning).or_default();
+        let patterns = self.patterns.entry(beginning).or_default();
         patterns.truncate(PATTERNS_MAX - 1);
         patterns.insert(0, pattern);
     }
@@ -106,7 +130,7 @@ mod tests {
         cache.template("SELECT a FROM t WHERE a = 1 AND b = 'x'");
         let template = cache.template("SELECT a FROM t WHERE a = 234 AND b = 'it''s'").unwrap();
         assert_eq!(template.values, [Datum::Int(234), "it's".into()]);
-        assert_eq!(cache.0.values().flatten().count(), 1);
+        assert_eq!(cache.patterns.values().flatten().count(), 1);
     }
 
     proptest! {

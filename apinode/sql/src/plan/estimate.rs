@@ -84,7 +84,8 @@ pub fn average_share(statistics: &TableStatistics, condition: &Expr) -> Option<f
     }
 }
 
-fn is_range(condition: &Expr) -> bool {
+/// Whether a condition bounds a value from one side or both.
+pub(crate) fn is_range(condition: &Expr) -> bool {
     use Binary::{Greater, GreaterOrEqual, Less, LessOrEqual};
     matches!(
         condition.split_collated().0,

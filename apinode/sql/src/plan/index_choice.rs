@@ -25,8 +25,11 @@ use crate::expression::{Binary, Context, Expr};
 /// Matching rows are often spread unevenly along an index, so a scan in its order is assumed to read this many times more.
 const UNEVENNESS: f64 = 4.0;
 
+/// An OR makes a table scan at most so many times slower, because fetching a row costs more than another test.
+const TESTED_BRANCHES_MAX: usize = 2;
+
 /// The cost for all workers of skipping through one value of an index's leading columns.
-const WORKER_SKIP: f64 = 16.0 * SEEK;
+pub(crate) const WORKER_SKIP: f64 = 16.0 * SEEK;
 
 /// What a scan is expected to do.
 pub struct ScanEstimate {
@@ -112,6 +115,12 @@ pub(super) fn estimate_with(
     let in_order =
         ordering.zip(limit).map(|(index, limit)| analysis.in_order(statistics, &index, limit, matching));
     best = in_order.filter(|in_order| beats(in_order, best.cost)).unwrap_or(best);
+    // A table scan tests most rows against every branch of an OR.
+    if best.preference == Preference::Table
+        && let Some(Expr::Any(branches)) = disjunction.map(|position| &analysis.conjuncts()[position])
+    {
+        best.cost *= branches.len().min(TESTED_BRANCHES_MAX) as f64;
+    }
     // The paths below cannot stop early.
     let to_beat = match limit.filter(|_| scan.wish.order.is_empty()) {
         Some(limit) => best.cost * (limit / matching).min(1.0),
