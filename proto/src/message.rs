@@ -142,6 +142,7 @@ kinds! {
     DecideConf = 40;
 
     /// Primary to replica: a [`WriteSetHeader`], its images, then the [reply](crate::reply) if the partition keeps it.
+    /// From cluster version 23, the flag 1 makes it a `PrepareConf` as well, for a TC that is the only other replica.
     WriteSetReq = 41;
     /// Primary to replica: a [`DecideOrd`].
     DecideOrd = 42;

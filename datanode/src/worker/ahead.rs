@@ -33,6 +33,8 @@ const APPEND_DISTANCE: usize = 1024;
 pub(super) const IMAGE_BYTES_MAX: usize = 1024;
 /// Decisions or tasks whose write sets are prefetched together.
 pub(super) const GROUP: usize = 8;
+/// Fewer tasks, partitions or decisions have too few cache misses to overlap.
+pub(super) const OVERLAPPED_MIN: usize = 4;
 /// Operations of a statement, or partitions of a commit, that are prefetched together.
 pub(super) const WIDE_GROUP: usize = 16;
 
@@ -83,7 +85,7 @@ impl Worker {
 
     /// Prefetches what a Prepare or a decision needs for the first of these partitions.
     pub(super) fn prefetch_participants(&self, id: TransactionId, partitions: &[PartitionId]) {
-        if partitions.len() == 1 {
+        if partitions.len() < OVERLAPPED_MIN {
             return;
         }
         let group = || partitions.iter().copied().take(WIDE_GROUP);
@@ -104,6 +106,11 @@ impl Worker {
 
     /// Prefetches for the group of `DecideOrd` messages at the start of `messages`. Returns their number.
     pub(super) fn prefetch_decisions(&self, mut messages: Messages<'_>) -> usize {
+        let decisions =
+            messages.clone().flatten().take_while(|message| message.kind == Kind::DecideOrd as u8);
+        if let few @ ..OVERLAPPED_MIN = decisions.take(OVERLAPPED_MIN).count() {
+            return few;
+        }
         let next = || {
             messages.next_if(|message| {
                 let order =

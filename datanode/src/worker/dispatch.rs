@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TransactionId},
-    link::{FrameHeader, Hello, HelloReply, Messages, Received},
+    link::{FrameHeader, Hello, HelloReply, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
     message::{self, Coordinator, Kind, LockOptions},
     time::Duration,
@@ -176,6 +176,7 @@ impl Worker {
         prefetched: &mut usize,
     ) -> Result<(), Malformed> {
         match kind {
+            Kind::LockingReq if is_client && is_of_transaction(messages.clone()) => {}
             Kind::ReadReq | Kind::WriteReq | Kind::LockingReq if is_client => {
                 let before = messages.bytes_left();
                 self.on_key_requests(id, messages)?;
@@ -194,8 +195,12 @@ impl Worker {
             }
             _ => {}
         }
-        let body = messages.next().expect("it was just seen")?.body;
-        if is_client { self.on_client_message(id, kind, body) } else { self.on_data_message(id, kind, body) }
+        let message = messages.next().expect("it was just seen")?;
+        if is_client {
+            self.on_client_message(id, kind, message.body)
+        } else {
+            self.on_data_message(id, kind, message)
+        }
     }
 
     fn on_malformed(&mut self, id: LinkId, malformed: Malformed) {
@@ -206,9 +211,9 @@ impl Worker {
         }
     }
 
-    fn on_data_message(&mut self, id: LinkId, kind: Kind, body: &[u8]) -> Result<(), Malformed> {
+    fn on_data_message(&mut self, id: LinkId, kind: Kind, message: Message<'_>) -> Result<(), Malformed> {
         let Some(Peer::Data(peer)) = self.cx.peers.get(id) else { return Ok(()) };
-        let (sender, life, said_under) = (peer.endpoint, peer.life, peer.view);
+        let (sender, life, said_under, body) = (peer.endpoint, peer.life, peer.view, message.body);
         let coordinator = Coordinator { endpoint: sender, incarnation: life.incarnation };
         match kind {
             Kind::ViewOrd => {
@@ -254,7 +259,10 @@ impl Worker {
                 self.coordinator.on_decide_conf(&mut self.cx, Some(sender), message::control(body)?)
             }
             Kind::WriteSetReq => {
-                self.write_sets.on_write_set(&mut self.cx, Said { sender, under: said_under }, body)?
+                let said = Said { sender, under: said_under };
+                if let Some(conf) = self.write_sets.on_write_set(&mut self.cx, said, message)? {
+                    self.coordinator.on_prepare_conf(&mut self.cx, Some(sender), conf);
+                }
             }
             Kind::DecideOrd => self.on_decide_ord(Said { sender, under: said_under }, body)?,
             Kind::OutcomeReq => {
@@ -399,7 +407,15 @@ impl Worker {
 }
 
 /// The options of a `LockingReq`, and the request within it.
+#[inline]
 pub(super) fn parse_locking(body: &[u8]) -> Result<(LockOptions, Kind, &[u8]), Malformed> {
     let mut reader = Reader::new(body, "LockingReq");
     Ok((LockOptions::parse(&mut reader)?, Kind::from_number(reader.u8()?)?, reader.rest()))
+}
+
+/// Whether the next message, a `LockingReq`, wraps a statement of a transaction.
+#[inline]
+fn is_of_transaction(mut messages: Messages<'_>) -> bool {
+    let wrapped = messages.next().and_then(|message| parse_locking(message.ok()?.body).ok());
+    matches!(wrapped, Some((_, Kind::TransactionReq, _)))
 }

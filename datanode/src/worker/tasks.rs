@@ -9,7 +9,7 @@ use twofold_storage::lock::LockId;
 
 use super::{
     Worker,
-    ahead::GROUP,
+    ahead::{GROUP, OVERLAPPED_MIN},
     context::Action,
     participant::{BlindPart, Results, Wait, decided_everywhere},
     read::Observer,
@@ -69,10 +69,17 @@ pub(super) enum Task {
 
 impl Worker {
     /// Does what handlers left to do, until nothing is left.
+    #[inline]
     pub(super) fn run_tasks(&mut self) {
+        if !self.cx.tasks.is_empty() {
+            self.drain_tasks();
+        }
+    }
+
+    fn drain_tasks(&mut self) {
         let (own, mut done) = (self.cx.own, 0);
         while !self.cx.tasks.is_empty() {
-            if done % GROUP == 0 {
+            if done % GROUP == 0 && self.cx.tasks.len() >= OVERLAPPED_MIN {
                 self.look_ahead_in_tasks(done == 0);
             }
             done += 1;

@@ -24,7 +24,14 @@ impl Blind {
         let (from, view) = (self.model.coordinator, state.view_number(self.model.coordinator));
         state.coordinator = Coordinator::Preparing(0);
         let primaries = [0, 1].map(|partition| self.model.primary(state.view(from), partition));
-        let frames = primaries.map(|to| Frame { from, to, view, message: Message::PrepareReq, reply: true });
+        let frames = primaries.map(|to| Frame {
+            from,
+            to,
+            view,
+            message: Message::PrepareReq,
+            reply: true,
+            confirms: false,
+        });
         frames.into_iter().filter(|frame| frame.to != from).for_each(|frame| state.push(frame));
         for frame in frames.into_iter().filter(|frame| frame.to == from) {
             self.execute(state, frame, has_conflict);

@@ -64,6 +64,8 @@ pub enum Mutation {
     RefuseWhileReconciling,
     /// A write set counts as confirmed without the buddies.
     ConfirmWithoutBuddy,
+    /// A TC that is one of several backups takes a write set for confirmed as soon as it has it.
+    ConfirmAtFirstReplica,
     /// A primary in doubt decides before its own write set is confirmed.
     DecideUnconfirmed,
     /// A node becomes `up` without its buddies' word that they count it.
@@ -96,7 +98,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All of them.
-    pub const ALL: [Mutation; 26] = [
+    pub const ALL: [Mutation; 27] = [
         Mutation::ForgetBeforeMark,
         Mutation::ForgetBeforeComplete,
         Mutation::NotFoundIsAborted,
@@ -109,6 +111,7 @@ impl Mutation {
         Mutation::RefuseBeforeDropAcknowledged,
         Mutation::RefuseWhileReconciling,
         Mutation::ConfirmWithoutBuddy,
+        Mutation::ConfirmAtFirstReplica,
         Mutation::DecideUnconfirmed,
         Mutation::UpWithoutCounts,
         Mutation::KeepReadyAtDrop,
@@ -205,6 +208,11 @@ impl Config {
         Config::new("tc-apart", &[0, 1], &[1, 0], 2, &[Up; 3], 3, 2)
     }
 
+    /// The TC is the backup of p, and q is elsewhere. One node of each group may be dropped.
+    pub fn at_backup() -> Config {
+        Config::new("tc-at-backup", &[0, 1], &[2, 3], 1, &[Up; 4], 3, 2)
+    }
+
     /// p is handed over from node 1 to node 0, the TC; then one of them may be dropped. q is elsewhere.
     pub fn hand_over() -> Config {
         Config::new("hand-over", &[0, 1], &[2], 0, &[Ready, Up, Up], 3, 1)
@@ -289,6 +297,7 @@ impl Config {
             Config::one_group(),
             Config::two_groups(),
             Config::apart(),
+            Config::at_backup(),
             Config::hand_over(),
             Config::hand_over_there(),
             Config::hand_over_apart(),

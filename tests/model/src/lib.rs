@@ -320,6 +320,7 @@ impl Model {
                     view,
                     message: Message::Acknowledge(number),
                     reply: false,
+                    confirms: false,
                 });
             }
             return;

@@ -185,6 +185,8 @@ pub struct Frame {
     pub message: Message,
     /// Whether the reply to the client travels with this write set or copy.
     pub reply: bool,
+    /// Whether this write set also answers the Prepare of its receiver.
+    pub confirms: bool,
 }
 
 /// Everything.
@@ -251,7 +253,14 @@ impl State {
             if config.member(&config.first, party) == Member::Syncing {
                 let partition = config.partition(party).expect("only replicas start as syncing");
                 let to = config.primary(&config.first, partition);
-                state.push(Frame { from: party, to, view: 0, message: Message::CopyReq, reply: false });
+                state.push(Frame {
+                    from: party,
+                    to,
+                    view: 0,
+                    message: Message::CopyReq,
+                    reply: false,
+                    confirms: false,
+                });
             }
         }
         state

@@ -26,13 +26,26 @@ impl Model {
             Message::Copy(..) => state.at(from).reply && !self.breaks(Mutation::CopyWithoutReply),
             _ => false,
         };
-        let frame = Frame { from, to, view, message, reply };
+        let confirms = matches!(message, Message::Stream(Record::Prepared, _))
+            && to == self.coordinator
+            && state.at(from).prepare
+            && self.is_only_backup(state, from, to);
+        let frame = Frame { from, to, view, message, reply, confirms };
         if from == to { self.handle(state, frame) } else { state.push(frame) }
+    }
+
+    /// Whether the primary's view counts this replica, and has no other.
+    fn is_only_backup(&self, state: &State, primary: Party, backup: Party) -> bool {
+        let (view, partition) = (state.view(primary), self.partition(primary).expect("a primary"));
+        let mut others = self.replicas(partition).filter(|replica| ![primary, backup].contains(replica));
+        self.member(view, backup) >= Member::Ready
+            && (others.all(|other| self.member(view, other) == Member::Out)
+                || self.breaks(Mutation::ConfirmAtFirstReplica))
     }
 
     /// Handles a frame whose view has been adopted and whose sender is in it.
     pub(crate) fn handle(&self, state: &mut State, frame: Frame) {
-        let Frame { from, to, view, message, reply } = frame;
+        let Frame { from, to, view, message, reply, confirms } = frame;
         let is_primary = state.workers.get(usize::from(to)).is_some_and(|worker| worker.role != Role::Backup);
         match message {
             Message::PrepareConf(partition) => self.prepare_conf(state, frame, partition),
@@ -42,6 +55,11 @@ impl Model {
             Message::Stream(record, number) => {
                 if self.takes_stream(state, frame) {
                     self.take_record(state, to, record, reply);
+                    if confirms {
+                        let partition = self.partition(to).expect("a replica");
+                        state.promised[usize::from(partition)] = true;
+                        self.prepare_conf(state, frame, partition);
+                    }
                 }
                 self.send(state, to, from, Message::Acknowledge(number));
             }

@@ -37,6 +37,11 @@ fn two_groups_lose_a_node_each() {
 }
 
 #[test]
+fn the_coordinator_is_the_only_backup() {
+    holds(Config::at_backup(), &TAKEN_OVER);
+}
+
+#[test]
 fn a_client_may_ask_early() {
     holds(Config::one_group().impatient(), &TAKEN_OVER);
 }
@@ -169,6 +174,7 @@ mutations! {
     refuses_before_the_drop_is_acknowledged: RefuseBeforeDropAcknowledged in Config::hand_over() => "one outcome";
     refuses_while_it_reconciles: RefuseWhileReconciling in Config::one_group() => "a refusal is binding";
     confirms_without_the_buddy: ConfirmWithoutBuddy in Config::one_group() => "one outcome";
+    confirms_at_the_first_replica: ConfirmAtFirstReplica in Config::three() => "prepared is binding";
     decides_unconfirmed: DecideUnconfirmed in Config::apart() => "a commit is on every replica that is up";
     up_without_counts: UpWithoutCounts in Config::rejoin() => "a commit is on every replica that is up";
     keeps_ready_at_a_drop: KeepReadyAtDrop in Config::three_rejoin() => "prepared is binding";

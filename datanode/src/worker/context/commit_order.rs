@@ -66,7 +66,7 @@ impl CommitOrder {
     }
 
     #[inline]
-    fn needs_witnesses(&self, stamp: Epoch, tables: TableSet) -> bool {
+    pub fn needs_witnesses(&self, stamp: Epoch, tables: TableSet) -> bool {
         stamp > self.reached && self.opening.iter().any(|opening| opening.tables.intersects(tables))
     }
 }

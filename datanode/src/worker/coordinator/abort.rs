@@ -39,7 +39,7 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         (client, id): (LinkId, TransactionId),
-        mut statement: Statement,
+        mut statement: Box<Statement>,
         operation: Option<u16>,
         error: Error,
     ) {
@@ -55,16 +55,17 @@ impl CoordinatorState {
     }
 
     /// Ends a transaction that is not in Prepare; the statement that it was in.
-    pub(super) fn abandon(&mut self, cx: &mut Context, id: TransactionId) -> Option<Statement> {
+    pub(super) fn abandon(&mut self, cx: &mut Context, id: TransactionId) -> Option<Box<Statement>> {
         if self.coordinated.get(&id)?.stage != Stage::Executing {
             return None;
         }
         cx.counters.aborts += 1;
         self.entering.decided(id, Outcome::Aborted);
         let coordinated = self.coordinated.remove(&id).expect("just seen");
-        cx.memory.release_from_statement(coordinated.statement.as_ref().map_or(0, Statement::held));
+        cx.memory
+            .release_from_statement(coordinated.statement.as_ref().map_or(0, |statement| statement.held()));
         cx.peers.ended(coordinated.client, 1);
-        for worker in coordinated.workers {
+        for worker in coordinated.workers.workers() {
             tell_worker(cx, worker, Kind::EndOrd, &id, Task::End(cx.coordinator_here(), id));
         }
         coordinated.statement
@@ -108,8 +109,8 @@ impl CoordinatorState {
             match coordinated.stage {
                 Stage::Executing => {
                     let statement = coordinated.statement.as_ref();
-                    let waits = statement.is_some_and(|statement| !statement.waits.is_disjoint(gone));
-                    let used = coordinated.workers.intersection(gone).next().is_some();
+                    let waits = statement.is_some_and(|statement| statement.waits.has_any(gone));
+                    let used = coordinated.workers.has_any(gone);
                     // What was locked everywhere was so under one view.
                     let unlocked = coordinated.everywhere && holds_on && !changed.is_empty();
                     if !moved.is_empty() || waits || used || unlocked {

@@ -1,6 +1,6 @@
 //! The two phases of a commit: Prepare, then the decision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use twofold_proto::{
     ids::{Endpoint, PartitionId, TransactionId},
@@ -15,6 +15,7 @@ use twofold_proto::{
 use super::{
     Committing, Coordinated, CoordinatorState, Part, Stage,
     answers::{Reply, answer_transaction, refuse_transaction},
+    by_worker::{ByWorker, Workers},
 };
 use crate::worker::{context::Context, participant::Origin, tasks::Task};
 
@@ -55,10 +56,10 @@ impl Coordinated {
     }
 
     /// The selected participants by their primary.
-    fn by_worker(&self, selects: impl Fn(PartitionId) -> bool) -> BTreeMap<Endpoint, Vec<PartitionId>> {
-        let mut workers: BTreeMap<Endpoint, Vec<PartitionId>> = BTreeMap::new();
+    fn by_worker(&self, selects: impl Fn(PartitionId) -> bool) -> ByWorker<Vec<PartitionId>> {
+        let mut workers = ByWorker::default();
         for (&partition, part) in self.parts.iter().filter(|(partition, _)| selects(**partition)) {
-            workers.entry(part.endpoint).or_default().push(partition);
+            workers.get_or_insert_with(part.endpoint, || Vec::with_capacity(4)).push(partition);
         }
         workers
     }
@@ -91,7 +92,7 @@ impl CoordinatorState {
             stage: Stage::Preparing,
             parts: BTreeMap::from([(header.partition, part)]),
             unconfirmed: 1,
-            workers: BTreeSet::new(),
+            workers: Workers::default(),
             statement: None,
             wrote: true,
             is_unchecked: false,

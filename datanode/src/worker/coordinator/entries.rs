@@ -346,7 +346,12 @@ pub(super) fn nearest<'a>(
 
 impl CoordinatorState {
     /// Has the entries and copies changed that a statement concerns, whose operations have run.
-    pub(super) fn change_entries(&mut self, cx: &mut Context, id: TransactionId, mut statement: Statement) {
+    pub(super) fn change_entries(
+        &mut self,
+        cx: &mut Context,
+        id: TransactionId,
+        mut statement: Box<Statement>,
+    ) {
         match statement.entries.operations(&cx.tables, cx.membership.groups()) {
             Ok((count, operations)) => {
                 if statement.entries.asked.iter().any(|asked| asked.entry.is_copy()) {

@@ -136,7 +136,7 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
+        mut statement: Box<Statement>,
         operations: &[u8],
     ) -> Result<(), Malformed> {
         let mut reader = Reader::new(operations, "upsert");
@@ -164,8 +164,8 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
-    ) -> Option<Statement> {
+        mut statement: Box<Statement>,
+    ) -> Option<Box<Statement>> {
         let Some(lookups) = statement.lookups.as_mut().filter(|lookups| !lookups.rest.is_empty()) else {
             return Some(statement);
         };

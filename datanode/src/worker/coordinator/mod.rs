@@ -12,12 +12,14 @@
 //! | `routines` | the statements of a stored procedure that one request runs |
 //! | `blind` | writes that are sent together with their Prepare |
 //! | `commit`, `abort` | the end of a transaction |
+//! | `by_worker` | small maps and sets of workers |
 //! | `backfill` | the worker's own transactions that give existing rows their entries and copies |
 
 mod abort;
 mod answers;
 mod backfill;
 mod blind;
+mod by_worker;
 mod commit;
 mod entries;
 mod foreign_keys;
@@ -29,10 +31,7 @@ mod routines;
 mod segments;
 mod statement;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Bound,
-};
+use std::{collections::BTreeMap, ops::Bound};
 
 use twofold_expr::program::routine::RoutineCache;
 use twofold_proto::{
@@ -48,8 +47,8 @@ use twofold_proto::{
 };
 
 use self::{
-    answers::Reply, backfill::Entering, entries::Entries, lookups::Lookups, range_write::Collected,
-    rounds::Round, routines::Running, segments::Segments,
+    answers::Reply, backfill::Entering, by_worker::Workers, entries::Entries, lookups::Lookups,
+    range_write::Collected, rounds::Round, routines::Running, segments::Segments,
 };
 use super::{context::Context, tasks::Task};
 
@@ -85,7 +84,7 @@ struct Statement {
     commit: bool,
     begins: bool,
     /// Workers that have not answered.
-    waits: BTreeSet<Endpoint>,
+    waits: Workers,
     /// By operation; none once it has failed.
     results: Vec<Option<Vec<u8>>>,
     result_bytes: usize,
@@ -105,14 +104,15 @@ struct Statement {
 }
 
 impl Statement {
-    fn new(request: &TransactionReq, options: LockOptions) -> Statement {
-        Statement {
+    /// It is boxed, because each step of the coordinator takes it and passes it on.
+    fn new(request: &TransactionReq, options: LockOptions) -> Box<Statement> {
+        Box::new(Statement {
             request: request.request,
             number: request.statement,
             commit: request.has(COMMIT),
             begins: request.has(BEGIN),
-            waits: BTreeSet::new(),
-            results: vec![None; usize::from(request.operations)],
+            waits: Workers::default(),
+            results: (0..request.operations).map(|_| None).collect(),
             result_bytes: 0,
             failure: None,
             alone: false,
@@ -124,7 +124,7 @@ impl Statement {
             routine: None,
             range_write: None,
             lookups: None,
-        }
+        })
     }
 
     /// Bytes that are held for it.
@@ -176,8 +176,8 @@ struct Coordinated {
     /// How many of them have yet to confirm Prepare, or the decision.
     unconfirmed: usize,
     /// Workers that ran something for it, locks or not.
-    workers: BTreeSet<Endpoint>,
-    statement: Option<Statement>,
+    workers: Workers,
+    statement: Option<Box<Statement>>,
     wrote: bool,
     /// It has only asked for locks on tables, so nothing has checked yet whether the cluster accepts writes.
     is_unchecked: bool,
@@ -312,7 +312,7 @@ impl CoordinatorState {
                 Some(Committing::Transaction { held, .. }) => *held,
                 _ => 0,
             };
-            coordinated.statement.as_ref().map_or(0, Statement::held)
+            coordinated.statement.as_ref().map_or(0, |statement| statement.held())
                 + committing
                 + coordinated.reply.bytes.len()
         };

@@ -2,8 +2,6 @@
 //!
 //! The workers report the partitions in which they have run operations. From then on the statement is like any other.
 
-use std::collections::BTreeMap;
-
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, TransactionId},
@@ -17,7 +15,7 @@ use twofold_proto::{
     wire::{Malformed, Writer},
 };
 
-use super::{Coordinated, CoordinatorState, Statement, answers::answer_transaction};
+use super::{Coordinated, CoordinatorState, Statement, answers::answer_transaction, by_worker::ByWorker};
 use crate::worker::context::Context;
 
 /// A request is declined if its keys or its cursors exceed this size.
@@ -91,7 +89,7 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
+        mut statement: Box<Statement>,
         operation: &OperationRef<'_>,
     ) -> Result<(), Malformed> {
         let mut request = RangeWrite::of(operation)?;
@@ -113,13 +111,13 @@ impl CoordinatorState {
             let others = if request.is_everywhere { cx.membership.spread() } else { &[] };
             cursors.extend([own].iter().chain(others).map(|&partition| (partition, Vec::new())));
         }
-        let (binding, mut parts) = (Binding::split(operation.body).0, BTreeMap::new());
+        let (binding, mut parts) = (Binding::split(operation.body).0, ByWorker::default());
         for (partition, entry) in cursors {
             let Some(primary) = map.primary(partition) else {
                 is_declined = true;
                 break;
             };
-            parts.entry(primary).or_insert_with(|| {
+            parts.get_or_insert_with(primary, || {
                 request.rest.cursors = vec![(partition, entry)];
                 let step = request.operation(
                     operation,
@@ -160,8 +158,8 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
-    ) -> Option<Statement> {
+        mut statement: Box<Statement>,
+    ) -> Option<Box<Statement>> {
         let Some(collected) = statement.range_write.as_mut().filter(|collected| collected.is_collecting)
         else {
             return Some(statement);

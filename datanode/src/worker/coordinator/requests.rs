@@ -1,6 +1,6 @@
 //! Admits clients' requests, and begins transactions and statements for them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -21,6 +21,7 @@ use twofold_proto::{
 use super::{
     Coordinated, CoordinatorState, Stage, Statement,
     answers::{Reply, answer_transaction, refuse_transaction},
+    by_worker::Workers,
     segments::Segments,
     tell_worker,
 };
@@ -125,9 +126,8 @@ impl Worker {
             return Ok(());
         }
         if request.has(UNDO) {
-            let workers = self.coordinator.coordinated[&id].workers.clone();
             let undo = UndoOrd { transaction: id, statement: request.statement };
-            for worker in workers {
+            for worker in self.coordinator.coordinated[&id].workers.workers() {
                 let task = Task::Undo(self.cx.coordinator_here(), undo);
                 tell_worker(&mut self.cx, worker, Kind::UndoOrd, &undo, task);
             }
@@ -203,7 +203,7 @@ impl CoordinatorState {
             stage: Stage::Executing,
             parts: BTreeMap::new(),
             unconfirmed: 0,
-            workers: BTreeSet::new(),
+            workers: Workers::default(),
             statement: None,
             wrote: false,
             is_unchecked: false,
@@ -264,11 +264,8 @@ impl CoordinatorState {
         }
         let may_split = cx.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
         let split = || Segments::split(operations, request.operations, request.has(COMMIT), &cx.tables);
-        let statement = Statement {
-            alone,
-            segments: may_split.then(split).flatten(),
-            ..Statement::new(request, options)
-        };
+        let mut statement = Statement::new(request, options);
+        (statement.alone, statement.segments) = (alone, may_split.then(split).flatten());
         if statement.segments.is_some() {
             self.continue_statement(cx, id, statement);
             return Ok(());

@@ -57,8 +57,8 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
-    ) -> Option<Statement> {
+        mut statement: Box<Statement>,
+    ) -> Option<Box<Statement>> {
         let Some(round) = statement.round.take() else { return Some(statement) };
         let work =
             statement.entries.foreign_key_round().filter(|_| round.blocked.is_none() && round.next.is_none());
@@ -81,7 +81,9 @@ impl CoordinatorState {
             for &worker in &round.workers {
                 // A deadlock probe could overtake the order, and find the transaction waiting with a lock that it has given up.
                 let confirm = (Some(worker) != blocker && worker != cx.own).then_some(statement.number);
-                statement.waits.extend(confirm.map(|_| worker));
+                if confirm.is_some() {
+                    statement.waits.insert(worker);
+                }
                 // An operation that locks a range everywhere takes the workers in ascending order. One that is about to
                 // fail keeps nothing.
                 let keeps = Some(worker) < blocker && statement.options.when_locked == WhenLocked::Wait;
@@ -109,6 +111,6 @@ impl CoordinatorState {
     /// The workers that a transaction's statement waits for.
     pub fn workers_of_statement(&self, id: TransactionId) -> Vec<Endpoint> {
         let statement = self.coordinated.get(&id).and_then(|coordinated| coordinated.statement.as_ref());
-        statement.map(|statement| statement.waits.iter().copied().collect()).unwrap_or_default()
+        statement.map(|statement| statement.waits.workers().collect()).unwrap_or_default()
     }
 }

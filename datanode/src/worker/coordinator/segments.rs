@@ -151,8 +151,8 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
-    ) -> Option<Statement> {
+        mut statement: Box<Statement>,
+    ) -> Option<Box<Statement>> {
         match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&cx.tables)) {
             Ok(()) => return Some(statement),
             Err((operation, error)) => self.fail_statement(cx, id, statement, Some(operation), error),
@@ -165,8 +165,8 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
-    ) -> Option<Statement> {
+        mut statement: Box<Statement>,
+    ) -> Option<Box<Statement>> {
         if !statement.is_stepwise() {
             return Some(statement);
         }
@@ -208,7 +208,7 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
+        mut statement: Box<Statement>,
         operation: Option<u16>,
         error: Error,
     ) {

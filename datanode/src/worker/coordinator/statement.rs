@@ -1,7 +1,5 @@
 //! Sends a statement's operations to the primaries, and collects their results.
 
-use std::collections::BTreeMap;
-
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -23,6 +21,7 @@ use twofold_proto::{
 use super::{
     Committing, CoordinatorState, Statement,
     answers::{answer_transaction, refuse_statement_of},
+    by_worker::ByWorker,
     entries::nearest,
     rounds::{Round, Selection},
     tell_worker,
@@ -39,7 +38,7 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        statement: Statement,
+        statement: Box<Statement>,
         count: u16,
         operations: &[u8],
     ) -> Result<(), Malformed> {
@@ -50,14 +49,14 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
+        mut statement: Box<Statement>,
         count: u16,
         operations: &[u8],
         selection: Selection,
     ) -> Result<(), Malformed> {
         // The first worker that is to take a lock, and whether another one is too.
         let (mut locking, mut locks_at_several, mut next) = (None, false, None);
-        let mut parts: BTreeMap<Endpoint, (u16, Vec<u8>)> = BTreeMap::new();
+        let mut parts = ByWorker::<(u16, Vec<u8>)>::default();
         let mut reader = Reader::new(operations, "operations");
         let reads_copies = cx.membership.copy_state() == CopyState::Readable;
         #[cfg(feature = "mutations")]
@@ -100,7 +99,8 @@ impl CoordinatorState {
                 if !selection.has_worker(primary) {
                     continue;
                 }
-                let (count, buffer) = parts.entry(primary).or_default();
+                let (count, buffer) = parts
+                    .get_or_insert_with(primary, || (0, Vec::with_capacity(size_of::<u16>() + bytes.len())));
                 *count += 1;
                 buffer.put_u16(index);
                 match everywhere {
@@ -149,7 +149,7 @@ impl CoordinatorState {
                 WhenLocked::Skip => false,
             };
         if is_tentative || next.is_some() {
-            let (operations, workers) = (operations.to_vec(), parts.keys().copied().collect());
+            let (operations, workers) = (operations.to_vec(), parts.workers().collect());
             statement.round = Some(Box::new(Round { operations, count, workers, next, ..Round::default() }));
         }
         let flags = flag(coordinated.serializable, SERIALIZABLE)
@@ -165,13 +165,16 @@ impl CoordinatorState {
         &mut self,
         cx: &mut Context,
         id: TransactionId,
-        mut statement: Statement,
-        parts: BTreeMap<Endpoint, (u16, Vec<u8>)>,
+        mut statement: Box<Statement>,
+        parts: ByWorker<(u16, Vec<u8>)>,
         (flags, options): (u8, LockOptions),
     ) {
         let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
-        coordinated.workers.extend(parts.keys());
-        statement.waits = parts.keys().copied().collect();
+        statement.waits.clear();
+        for worker in parts.workers() {
+            coordinated.workers.insert(worker);
+            statement.waits.insert(worker);
+        }
         let (timestamp, number) = (coordinated.timestamp, statement.number);
         let paced = if statement.is_stepwise() || statement.routine.is_some() { PACED } else { 0 };
         cx.memory.hold_for_statement(statement.held());
@@ -205,7 +208,10 @@ impl CoordinatorState {
         let mut reader = Reader::new(body, "ExecuteConf");
         let blocked = (kind == Kind::BlockedConf).then(|| reader.u16()).transpose()?;
         let conf = ExecuteConf::parse(&mut reader)?;
-        let results = (0..conf.results).map(|_| parse_result(&mut reader)).collect::<Result<_, _>>()?;
+        let mut results = Results::with_capacity(conf.results.into());
+        for _ in 0..conf.results {
+            results.push(parse_result(&mut reader)?);
+        }
         self.on_executed(cx, sender, (conf.transaction, conf.statement), results, reader.rest(), blocked)
     }
 
@@ -242,12 +248,13 @@ impl CoordinatorState {
         }
         if statement.entries.under_way() {
             let entries = &mut statement.entries;
-            let searches = results.extract_if(.., |(place, _)| entries.is_of_foreign_keys(*place)).collect();
+            let (searches, others): (Results, Results) =
+                results.into_iter().partition(|(place, _)| entries.is_of_foreign_keys(*place));
+            results = searches;
             let changed = |(place, result): (u16, Vec<u8>)| {
                 entries.changed(place, &result, &cx.tables, cx.membership.copy_state())
             };
-            if let Err((operation, error)) =
-                std::mem::replace(&mut results, searches).into_iter().try_for_each(changed)
+            if let Err((operation, error)) = others.into_iter().try_for_each(changed)
                 && statement.failure.is_none()
             {
                 let (operation, open) = (Some(operation), true);
@@ -255,7 +262,7 @@ impl CoordinatorState {
                 cx.memory.release_from_statement(statement.fail(failure));
             }
             if statement.entries.foreign_key_round().is_none() {
-                statement.waits.remove(&sender);
+                statement.waits.remove(sender);
                 self.statement_answered(cx, id);
                 return Ok(());
             }
@@ -267,7 +274,7 @@ impl CoordinatorState {
             }
             if let Some(work) = statement.entries.foreign_key_round() {
                 work.record(results);
-                statement.waits.remove(&sender);
+                statement.waits.remove(sender);
                 self.statement_answered(cx, id);
                 return Ok(());
             }
@@ -292,7 +299,7 @@ impl CoordinatorState {
                 cx.memory.release_from_statement(statement.fail(failure));
             }
         }
-        statement.waits.remove(&sender);
+        statement.waits.remove(sender);
         self.statement_answered(cx, id);
         Ok(())
     }
@@ -309,7 +316,7 @@ impl CoordinatorState {
         if statement.failure.as_ref().is_none_or(|other| other.open && !failure.open) {
             cx.memory.release_from_statement(statement.fail(failure));
         }
-        statement.waits.remove(&sender);
+        statement.waits.remove(sender);
         self.statement_answered(cx, id);
     }
 
@@ -332,7 +339,7 @@ impl CoordinatorState {
                 return self.answer_aborted(cx, (client, id), statement, failure.operation, failure.error);
             }
             let undo = UndoOrd { transaction: id, statement: statement.number };
-            for worker in coordinated.workers.clone() {
+            for worker in coordinated.workers.workers() {
                 tell_worker(cx, worker, Kind::UndoOrd, &undo, Task::Undo(cx.coordinator_here(), undo));
             }
             if let Some(collected) = statement.range_write {
@@ -384,7 +391,7 @@ impl CoordinatorState {
             return;
         }
         if statement.commit {
-            let Statement { request, mut results, alone, .. } = statement;
+            let Statement { request, mut results, alone, .. } = *statement;
             coordinated.committing = Some(match alone {
                 false => {
                     cx.memory.hold_for_statement(held);

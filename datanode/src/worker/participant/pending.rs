@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     change::{Notes, RowChange},
-    ids::TableId,
+    ids::{PartitionId, TableId},
     message::Image,
     reply::PLAIN_RESULT_BYTES,
     time::ClusterTime,
@@ -10,7 +10,7 @@ use twofold_proto::{
 use twofold_storage::lock::LockId;
 
 use super::{ParticipantState, local::PendingWrite, reservation};
-use crate::worker::context::Context;
+use crate::worker::{context::Context, slab::SpareBuffers};
 
 impl ParticipantState {
     /// The buffer of a running statement's results.
@@ -46,6 +46,12 @@ impl ParticipantState {
             .get_or_insert(deadline);
     }
 
+    /// Makes room for pending versions of so many bytes in a partition in which a transaction has a lock.
+    pub fn reserve_images(&mut self, slot: u32, partition: PartitionId, bytes: usize) {
+        let here = self.locals.get_mut(slot).and_then(|local| local.partitions.get_mut(partition));
+        reserve(&mut here.expect("it has a lock").images, &mut self.spare_images, bytes);
+    }
+
     /// Appends a pending version of about `bytes` bytes, which [`crate::worker::Worker::pend`] has admitted. `index_units` is
     /// `None` if the row needs no more memory than the one that it replaces.
     #[inline]
@@ -61,14 +67,7 @@ impl ParticipantState {
         let key = self.locks.key(lock);
         let local = self.locals.get_mut(slot).expect("it runs");
         let here = local.partitions.get_mut(key.partition).expect("it has the lock");
-        if here.images.capacity() == 0 {
-            here.images = self.spare_images.take();
-        }
-        // The reply is appended to this buffer at Prepare, which should not copy a large row again. Growing by a quarter
-        // keeps the real memory of a large transaction close to what is counted.
-        if here.images.capacity() - here.images.len() < bytes + PLAIN_RESULT_BYTES {
-            here.images.reserve_exact(bytes + PLAIN_RESULT_BYTES + here.images.len() / 4);
-        }
+        reserve(&mut here.images, &mut self.spare_images, bytes);
         let from = here.images.len() as u32;
         let image = Image { table: key.table, schema_version, tag: key.tag, key: key.key, row };
         RowChange { image, notes }.encode(&mut here.images);
@@ -86,5 +85,17 @@ impl ParticipantState {
             index_units,
         });
         self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
+    }
+}
+
+#[inline]
+fn reserve(images: &mut Vec<u8>, spare: &mut SpareBuffers, bytes: usize) {
+    if images.capacity() == 0 {
+        *images = spare.take();
+    }
+    // The reply is appended to this buffer at Prepare, which should not copy a large row again. Growing by a quarter
+    // keeps the real memory of a large transaction close to what is counted.
+    if images.capacity() - images.len() < bytes + PLAIN_RESULT_BYTES {
+        images.reserve_exact(bytes + PLAIN_RESULT_BYTES + images.len() / 4);
     }
 }

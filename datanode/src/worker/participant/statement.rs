@@ -1,5 +1,6 @@
 //! Runs the operations of a statement in order, and reports their results to the coordinator.
 
+use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{TransactionId, ViewNumber},
@@ -294,7 +295,7 @@ impl Worker {
         let (id, origin) = (local.id, local.origin);
         match origin {
             Origin::Coordinated(coordinator) if coordinator.endpoint == self.cx.own => {
-                let results = split_results(&statement.results);
+                let results = split_results(statement.results, statement.done);
                 let entries = statement.entries.unwrap_or_default().0;
                 self.participant.forget_if_unlocked(&mut self.cx, &mut self.write_sets, slot);
                 self.cx.tasks.push_back(Task::Executed {
@@ -418,14 +419,19 @@ pub(in crate::worker) fn results_too_large() -> Error {
 }
 
 /// Results by index.
-pub(in crate::worker) type Results = Vec<(u16, Vec<u8>)>;
+pub(in crate::worker) type Results = SmallVec<[(u16, Vec<u8>); 1]>;
 
-/// From u16 index, u32 length, result.
-fn split_results(bytes: &[u8]) -> Results {
-    let mut reader = Reader::new(bytes, "results");
-    let mut results = Vec::new();
-    while !reader.is_empty() {
-        results.push(parse_result(&mut reader).expect("written here"));
+/// Separates about `count` results, each after its [`RESULT_FRAME`]. A single one keeps the buffer.
+fn split_results(mut bytes: Vec<u8>, count: u16) -> Results {
+    let (mut reader, mut results) = (Reader::new(&bytes, "results"), Results::with_capacity(count.into()));
+    while let Ok(index) = reader.u16() {
+        let result = reader.block().expect("written here");
+        if RESULT_FRAME + result.len() == bytes.len() {
+            bytes.drain(..RESULT_FRAME);
+            results.push((index, bytes));
+            break;
+        }
+        results.push((index, result.to_vec()));
     }
     results
 }

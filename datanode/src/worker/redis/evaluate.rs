@@ -48,6 +48,8 @@ const READ_AHEAD_MAX: usize = 256;
 const READ_AHEAD_BYTES: usize = 1 << 20;
 /// The pages of the largest hash, set or sorted set that is read ahead.
 const READ_AHEAD_VALUE_PAGES: u64 = 32_768;
+/// The pages that an operation remembers having found.
+const FOUND_PAGES: usize = 64;
 
 /// The rows of a partition as a transaction sees them.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +87,9 @@ impl<'w> Rows<'w> {
     }
 }
 
+/// The generation and the number of a page, and its data.
+type FoundPage<'w> = ((u64, u64), &'w [u8]);
+
 #[derive(Debug)]
 struct StoredPages<'w> {
     rows: Rows<'w>,
@@ -92,6 +97,8 @@ struct StoredPages<'w> {
     head: &'w LockKey<'w>,
     /// The key's hash and a buffer for page keys. Most values have no pages and never need them.
     lookup: RefCell<Option<(KeyHash, Vec<u8>)>>,
+    /// Direct-mapped by page number. A change looks its pages up again, and the commands of a pipeline share the upper ones.
+    found: RefCell<Vec<Option<FoundPage<'w>>>>,
     /// The numbers of the cold pages that were asked for, and of the first one that has not been fetched.
     cold: RefCell<(BTreeSet<u64>, Option<u64>)>,
 }
@@ -99,7 +106,14 @@ struct StoredPages<'w> {
 impl<'w> StoredPages<'w> {
     #[inline]
     fn new(rows: Rows<'w>, table: &'w Schema, head: &'w LockKey<'w>) -> StoredPages<'w> {
-        StoredPages { rows, table, head, lookup: RefCell::new(None), cold: RefCell::default() }
+        StoredPages {
+            rows,
+            table,
+            head,
+            lookup: RefCell::new(None),
+            found: RefCell::default(),
+            cold: RefCell::default(),
+        }
     }
 
     #[inline]
@@ -136,7 +150,14 @@ impl<'w> StoredPages<'w> {
 
 impl PageSource for StoredPages<'_> {
     fn page(&self, generation: u64, number: u64) -> Option<&[u8]> {
-        let store = self.rows.store;
+        let (store, mut found) = (self.rows.store, self.found.borrow_mut());
+        if found.is_empty() {
+            found.resize(FOUND_PAGES, None);
+        }
+        let found = &mut found[number as usize % FOUND_PAGES];
+        if let Some((_, data)) = found.filter(|(known, _)| *known == (generation, number)) {
+            return Some(data);
+        }
         let body = self.with_key(generation, number, |page| {
             if let Some(pending) = self.rows.pending(page) {
                 return pending.map(|(_, body)| body);
@@ -152,7 +173,9 @@ impl PageSource for StoredPages<'_> {
             }
             (!row.is_stub()).then(|| row.body())
         });
-        layout::parse_page_body(body?).ok()
+        let data = layout::parse_page_body(body?).ok()?;
+        *found = Some(((generation, number), data));
+        Some(data)
     }
 }
 

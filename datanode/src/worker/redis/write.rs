@@ -4,6 +4,7 @@ use smallvec::SmallVec;
 use twofold_proto::{
     change::Notes,
     error::{Error, ErrorCode},
+    message::Image,
     operation::OperationRef,
     row::RowRef,
     schema::Schema,
@@ -175,6 +176,9 @@ impl Worker {
         let replaced = replaced.map(|(bytes, expiry)| (bytes + old_bytes, expiry));
         let grows = head.is_some_and(|(expiry, _)| may_grow((new_bytes, expiry), replaced));
         self.cx.pacing.charge(locks.len() as u64 * ROW_WORK + (new_bytes / BYTES_PER_UNIT) as u64);
+        let headers =
+            locks.len() * (Image::HEADER_BYTES + page_key.len()) + Image::HEADER_BYTES + key.key.len();
+        self.participant.reserve_images(slot, key.partition, headers + new_bytes + changes.note.len());
         self.pend(slot, lock, 1, head, Notes { key_values: &changes.note, ..Notes::default() }, grows)?;
         for (lock, data) in locks.into_iter().zip(changes.pages.values()) {
             let row = page_row(data.as_deref(), &mut page_body).map(|body| (ClusterTime(0), body));

@@ -2,13 +2,13 @@
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    link::Messages,
-    message::{DecideOrd, Image, Kind, Outcome, Participant, WriteSetHeader},
+    link::{Message, Messages},
+    message::{DecideOrd, Image, Kind, Outcome, Participant, PrepareConf, WriteSetHeader},
     wire::{Malformed, Reader},
 };
 use twofold_storage::store::Place;
 
-use super::write_sets::WriteSets;
+use super::{replication::CONFIRMS, write_sets::WriteSets};
 use crate::worker::{
     Worker,
     ahead::RUN,
@@ -47,20 +47,27 @@ impl<'a> CommitOrd<'a> {
 }
 
 impl WriteSets {
-    /// At a replica: a write set of the primary (`WriteSetReq`).
-    pub fn on_write_set(&mut self, cx: &mut Context, said: Said, body: &[u8]) -> Result<(), Malformed> {
+    /// At a replica: a write set of the primary (`WriteSetReq`). Returns the confirmation that it carries, if it is accepted.
+    pub fn on_write_set(
+        &mut self,
+        cx: &mut Context,
+        said: Said,
+        message: Message<'_>,
+    ) -> Result<Option<PrepareConf>, Malformed> {
         let mut write_set = self.recycled();
-        write_set.read(body)?;
+        write_set.read(message.body)?;
         let header = write_set.header;
         let listed = || self.find_numbered(cx, header.partition, header.number);
         if !cx.is_word_of_primary(header.partition, said) || listed().is_some() {
             self.slab.recycle(write_set);
-            return Ok(());
+            return Ok(None);
         }
         cx.counters.replicated += 1;
         cx.partitions.raise_number(header.partition, header.number);
         self.open_write_set(cx, write_set);
-        Ok(())
+        let WriteSetHeader { transaction, partition, stamp, coordinator, .. } = header;
+        let confirms = message.flags & CONFIRMS != 0 && coordinator == cx.coordinator_here();
+        Ok(confirms.then_some(PrepareConf { transaction, partition, stamp }))
     }
 }
 

@@ -1,8 +1,9 @@
 //! Sends write sets and decisions from the primary to the other replicas.
 
 use twofold_proto::{
+    format::ClusterVersion,
     ids::{PartitionId, ViewNumber},
-    message::{DecideOrd, Kind, Outcome},
+    message::{Coordinator, DecideOrd, Kind, Outcome},
 };
 
 use super::{
@@ -16,12 +17,16 @@ use crate::worker::{
     tasks::Task,
 };
 
+/// The flag of a `WriteSetReq` that also answers the Prepare of its receiver.
+pub(super) const CONFIRMS: u8 = 1;
+
 impl WriteSets {
     /// Sends a new write set to every replica that gets it, and waits for those that count.
     ///
     /// With a single participant and a single other replica it is committed as soon as it is there, whoever lives on: so that
     /// replica is told at once.
     pub fn replicate(&mut self, cx: &mut Context, slot: u32) {
+        let flags = if self.is_confirmed_by_coordinator(cx, slot) { CONFIRMS } else { 0 };
         let write_set = self.slab.get_mut(slot).expect("it was just opened");
         let header = write_set.header;
         cx.epochs.open(header.prepared);
@@ -47,13 +52,31 @@ impl WriteSets {
         }
         for &(link, part) in replicas {
             let Some(link) = cx.links.get_mut(link).filter(|_| part >= Part::Gets) else { continue };
-            link.send(kind as u8, 0, |out| write_set.encode(out));
+            link.send(kind as u8, flags, |out| write_set.encode(out));
             if part == Part::Counts {
                 link.want_acknowledgement();
             }
         }
         cx.counters.write_sets += 1;
         self.await_confirmation(cx, slot);
+    }
+
+    /// Whether a write set waits only for its arrival at its TC, which then need not wait for the acknowledgement to come back.
+    fn is_confirmed_by_coordinator(&self, cx: &Context, slot: u32) -> bool {
+        let WriteSet { header, answer_coordinator, tables, .. } = self.get(slot).expect("it is open");
+        let replicas = &cx.partitions[header.partition].replicas[..];
+        let (&[(link, Part::Counts)], Coordinator { endpoint, incarnation }) = (replicas, header.coordinator)
+        else {
+            return false;
+        };
+        *answer_coordinator
+            && cx
+                .links
+                .get(link)
+                .is_some_and(|link| (link.peer(), link.incarnation()) == (endpoint, incarnation))
+            && cx.version >= ClusterVersion::V23
+            && !self.holds_commits(cx)
+            && !cx.commit_order.needs_witnesses(header.stamp, *tables)
     }
 
     /// The write set is confirmed when all replicas that count have what was sent to them so far.

@@ -11,9 +11,9 @@ const HOP: Duration = Duration::from_millis(10);
 /// Each statement runs on so many keys, so that every step leaves the coordinator's node for some of them.
 const KEYS: u64 = 8;
 
-/// Two node groups with the tables of a blog.
-fn blog(has_innodb_profile: bool) -> (Console, Terminal) {
-    let mut console = Console::new(config(2, 4, 1, 1, 24), has_innodb_profile);
+/// Node groups of two replicas with the tables of a blog.
+fn blog(groups: u16, has_innodb_profile: bool) -> (Console, Terminal) {
+    let mut console = Console::new(config(2, 2 * groups, 1, 1, 24), has_innodb_profile);
     let session = console.connect(0);
     for table in [
         "users (id INT PRIMARY KEY, email INT UNIQUE)",
@@ -47,8 +47,8 @@ fn messages(console: &mut Console, session: &Terminal, text: impl Fn(u64) -> Str
 
 #[test]
 fn inserts_and_cascades_take_few_sequential_messages() {
-    for has_innodb_profile in [false, true] {
-        let (mut console, session) = blog(has_innodb_profile);
+    for (groups, has_innodb_profile) in [(2, false), (2, true), (1, false), (1, true)] {
+        let (mut console, session) = blog(groups, has_innodb_profile);
         // Each user has written four posts with four tags each, and has edited two of the last user's posts.
         let (users, posts) = (KEYS + 1, 4 * KEYS);
         console.run(&session, &insert("users", 0..users, |id| format!("{id}, {id}")));
@@ -63,8 +63,8 @@ fn inserts_and_cascades_take_few_sequential_messages() {
             messages(&mut console, &session, |key| format!("DELETE FROM posts WHERE id = {}", 4 * key)),
             messages(&mut console, &session, |key| format!("DELETE FROM users WHERE id = {key}")),
         ];
-        // A commit takes six messages, and each level of a cascade two more.
-        assert_eq!(counts, [6, 8, 10]);
+        // A commit takes six messages, or four if the coordinator is the backup. Each level of a cascade takes two more.
+        assert_eq!(counts, if groups == 1 { [4, 6, 8] } else { [6, 8, 10] });
         let left = "SELECT COUNT(*), COUNT(editor), (SELECT COUNT(*) FROM tags) FROM posts";
         assert_eq!(console.run(&session, left), [[2 * KEYS as i64, 0, 0]]);
         // The entries of the deleted rows have gone with them.
@@ -77,8 +77,18 @@ fn inserts_and_cascades_take_few_sequential_messages() {
 }
 
 #[test]
+fn a_coordinator_that_is_one_of_two_backups_waits_for_the_other() {
+    let mut console = Console::new(config(3, 3, 1, 1, 24), false);
+    let session = console.connect(0);
+    console.run(&session, "CREATE TABLE jobs (id INT PRIMARY KEY)");
+    console.world.fix_latency(HOP);
+    let text = |key: u64| insert("jobs", 8 * key..8 * key + 8, |id| id.to_string());
+    assert_eq!(messages(&mut console, &session, text), 6);
+}
+
+#[test]
 fn a_cascade_that_waits_holds_only_the_rows_before_the_awaited_one() {
-    let (mut console, session) = blog(false);
+    let (mut console, session) = blog(2, false);
     let holder = console.connect(0);
     console.run(&session, "INSERT INTO posts VALUES (1, 1, NULL, NULL)");
     console.run(&session, &insert("tags", 0..20, |id| format!("{id}, 1")));
@@ -99,7 +109,7 @@ fn a_cascade_that_waits_holds_only_the_rows_before_the_awaited_one() {
 
 #[test]
 fn a_cascade_that_is_too_large_for_the_workers_deletes_all_its_rows() {
-    let (mut console, session) = blog(false);
+    let (mut console, session) = blog(2, false);
     console.run(&session, "INSERT INTO users VALUES (1, 1)");
     // The workers write the few edited posts, and then have to take that back.
     let post = |id| if id < 20 { format!("{id}, {id}, NULL, 1") } else { format!("{id}, {id}, 1, NULL") };
