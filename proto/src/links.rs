@@ -402,6 +402,13 @@ impl Links {
         }
     }
 
+    /// Whether [`Links::seal`] would give some link something to write, even if it need not seal all of them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn wants_seal(&self) -> bool {
+        self.dirty.iter().any(|&id| self.get(id).is_some_and(Link::wants_seal))
+    }
+
     /// The links that may have something to write; the driver asks once a turn.
     pub fn take_dirty(&mut self, into: &mut Vec<LinkId>) {
         into.clear();

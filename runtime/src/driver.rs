@@ -91,8 +91,8 @@ pub struct Driver<M: Linked, O: Owner<M>>(Rc<RefCell<Core<M, O>>>);
 /// A hand on a machine for the tasks of its driver's thread.
 ///
 /// The steps of all tasks that run before the driver's next turn are one turn: what they send leaves in one frame
-/// and one write per link. Tasks that an answer wakes run before the turn that brought the answer ends, so what they
-/// ask next leaves with it.
+/// and one write per link. Tasks that an answer wakes run before the frames of the answer's turn are written, so what they
+/// ask next leaves with those.
 pub struct Local<M: Linked, O: Owner<M>>(Rc<RefCell<Core<M, O>>>);
 
 impl<M: Linked, O: Owner<M>> Clone for Local<M, O> {
@@ -258,7 +258,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         }
         self.open |= self.network.has_to_write();
         let mut timeout = self.take_timer(&mut now);
-        if self.open && !self.has_locals {
+        if self.open && (!self.has_locals || self.has_nothing_to_share()) {
             ready!(self.poll_end_turn(now, context));
             timeout = self.machine.next_timeout();
         }
@@ -276,9 +276,17 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
             return Poll::Ready(());
         }
         self.tell_sizes(now);
-        let due = [timeout, self.stopping, self.sizes_due, self.watch_due];
-        self.timer.arm(due.into_iter().flatten().min(), now, context);
+        let due = earlier(earlier(timeout, self.stopping), earlier(self.sizes_due, self.watch_due));
+        self.timer.arm(due, now, context);
         Poll::Pending
+    }
+
+    /// Whether the turn can end before the tasks that it has woken have run, which spares a lone caller one poll of the driver.
+    #[inline]
+    fn has_nothing_to_share(&mut self) -> bool {
+        self.sending.is_lone(self.network.tally.bytes_in)
+            && !self.network.has_to_write()
+            && !self.machine.links().wants_seal()
     }
 
     /// Steps the machine with all that has arrived. Returns false if there was certainly nothing.
@@ -593,6 +601,14 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
             self.open |= self.network.watch(*now, self.machine.links());
         }
         timeout
+    }
+}
+
+#[inline]
+fn earlier(a: Option<Time>, b: Option<Time>) -> Option<Time> {
+    match (a, b) {
+        (Some(a), Some(b)) => Some(a.min(b)),
+        _ => a.or(b),
     }
 }
 

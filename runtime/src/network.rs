@@ -439,7 +439,9 @@ impl Network {
             return;
         }
         let covered = if fans_out { fan_out::covered_nodes(links, dirty) } else { Vec::new() };
-        dirty.append(&mut self.unwritten);
+        if !self.unwritten.is_empty() {
+            dirty.append(&mut self.unwritten);
+        }
         for &id in &*dirty {
             let (Some(peer), Some(link)) = (self.peers.get_mut(&id), links.writing(id)) else { continue };
             let Some(token) = peer.outlet(&self.connections, link, &covered) else { continue };

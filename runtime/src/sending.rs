@@ -32,6 +32,12 @@ impl AdaptiveSending {
         self.inputs = self.inputs.saturating_add(1);
     }
 
+    /// Whether a turn that has read so many bytes has had one small input. Ending it early then changes no later decision.
+    #[inline]
+    pub fn is_lone(&self, read_bytes: u64) -> bool {
+        self.inputs <= 1 && self.held.is_none() && read_bytes <= SMALL_TURN_BYTES
+    }
+
     /// Called when a turn that has read so many bytes could end. Returns whether to look for input instead, and then to ask again.
     pub fn holds(&mut self, now: Time, read_bytes: u64) -> bool {
         let inputs = mem::take(&mut self.inputs);
