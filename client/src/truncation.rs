@@ -63,7 +63,7 @@ impl Handle {
         schema_of: impl Fn(usize, TableId) -> Option<&'s Arc<Schema>>,
     ) -> (Results, Option<Held>) {
         let first = self.execute_admitted(operations.clone(), options, places).await;
-        if first.0.iter().any(|result| result.is_err_and(is_stale)) {
+        if first.0.failures().any(is_stale) {
             return Box::pin(self.repeat_stale(&operations, options, first, schema_of)).await;
         }
         first

@@ -149,7 +149,7 @@ impl<'a> OperationRef<'a> {
         OperationRef::parse_up_to(reader, LARGE_OPERATION_BODY_MAX)
     }
 
-    #[inline]
+    #[inline(always)]
     fn parse_up_to(reader: &mut Reader<'a>, body_max: usize) -> Result<OperationRef<'a>, Malformed> {
         let mut fields = reader.fixed::<OPERATION_HEADER>()?;
         let kind = OperationKind::from_wire(fields.u8()?).ok_or(Malformed("operation: unknown kind"))?;
@@ -572,7 +572,10 @@ impl Operation {
     /// Adds an assignment. A Write that has one puts its row only where there is none.
     pub fn assign(&mut self, column: u16, change: Change<'_>) -> &mut Operation {
         // Most updates set a few short values, which would make an empty vector grow three times.
-        Assignment { column, change }.encode(self.assignments.get_or_insert_with(|| Vec::with_capacity(64)));
+        let length =
+            if let Change::Set(value) = &change { value.as_bytes().map_or(0, <[u8]>::len) } else { 0 };
+        let assignments = self.assignments.get_or_insert_with(|| Vec::with_capacity(64 + length));
+        Assignment { column, change }.encode(assignments);
         self
     }
 

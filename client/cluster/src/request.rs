@@ -435,29 +435,36 @@ enum Slot {
 pub struct Results {
     bytes: Vec<u8>,
     slots: Vec<Slot>,
+    /// Whether a slot is [`Slot::Failed`].
+    has_failure: bool,
 }
 
 impl Results {
     /// Nothing yet, of so many operations.
     pub fn new(operations: usize) -> Results {
-        Results { bytes: Vec::new(), slots: vec![Slot::Missing; operations] }
+        Results {
+            bytes: Vec::new(),
+            slots: (0..operations).map(|_| Slot::Missing).collect(),
+            has_failure: false,
+        }
     }
 
     /// No results yet, and room for so many, of so many bytes in all.
     pub(crate) fn with_capacity(results: usize, bytes: usize) -> Results {
-        Results { bytes: Vec::with_capacity(bytes), slots: Vec::with_capacity(results) }
+        Results { bytes: Vec::with_capacity(bytes), slots: Vec::with_capacity(results), has_failure: false }
     }
 
     /// This failure, of so many operations.
     pub fn failed(operations: usize, failure: &Failure) -> Results {
         let slots = vec![Slot::Failed(Box::new(failure.clone())); operations];
-        Results { bytes: Vec::new(), slots }
+        Results { bytes: Vec::new(), slots, has_failure: operations > 0 }
     }
 
     /// The operation answered this (`proto::result`).
     ///
     /// # Panics
     /// Panics if there is no such operation, or it was answered before.
+    #[inline(always)]
     pub fn set(&mut self, operation: usize, result: &[u8]) {
         /// The results of a request tend to have the size of the first, but a large one is no reason to reserve more than this.
         const RESERVED_BYTES_MAX: usize = 32 << 10;
@@ -474,7 +481,15 @@ impl Results {
     /// # Panics
     /// As [`Results::set`].
     pub fn fail(&mut self, operation: usize, failure: Failure) {
+        self.has_failure = true;
         self.fill(operation, Slot::Failed(Box::new(failure)));
+    }
+
+    /// The failures among the results. This takes constant time if there are none.
+    #[doc(hidden)]
+    pub fn failures(&self) -> impl Iterator<Item = &Failure> {
+        let slots = if self.has_failure { &self.slots[..] } else { &[] };
+        slots.iter().filter_map(|slot| if let Slot::Failed(failure) = slot { Some(&**failure) } else { None })
     }
 
     /// Appends a result behind the last one.
@@ -489,6 +504,8 @@ impl Results {
     #[must_use]
     pub fn without_first(mut self, count: usize) -> Results {
         self.slots.drain(..count);
+        let has_failure = self.failures().next().is_some();
+        self.has_failure = has_failure;
         self
     }
 
@@ -525,10 +542,10 @@ impl Results {
         (0..self.slots.len()).map(|operation| self.get(operation))
     }
 
-    #[inline]
+    #[inline(always)]
     fn fill(&mut self, operation: usize, slot: Slot) {
         let place = &mut self.slots[operation];
-        assert!(matches!(place, Slot::Missing), "operation {operation} is answered twice: now {slot:?}");
+        assert!(matches!(place, Slot::Missing), "operation {operation} is answered twice");
         *place = slot;
     }
 }
@@ -559,6 +576,8 @@ mod tests {
         results.push(b"three");
         let all: Vec<_> = results.iter().collect();
         assert_eq!(all, [Ok(&b""[..]), Err(&failure), Ok(b"two"), Ok(b"three")]);
+        assert_eq!(Vec::from_iter(results.failures()), [&failure]);
+        assert_eq!(results.without_first(2).failures().count(), 0);
     }
 
     #[test]

@@ -146,10 +146,16 @@ impl<R: Record> TypedTable<R> {
         };
         keys.bounds.push(0);
         for (position, key) in given.enumerate() {
-            values.clear();
-            key.into_iter().for_each(|value| values.push(value.into()));
-            let start = keys.bytes.len();
-            self.append_key(&values, &mut keys.bytes).map_err(|error| failure_of(position, error))?;
+            let (start, mut key) = (keys.bytes.len(), key.into_iter().map(Into::into).fuse());
+            let appended = match (key.next(), key.next()) {
+                (Some(only), None) => self.append_key(&[only], &mut keys.bytes),
+                (first, second) => {
+                    values.clear();
+                    values.extend(first.into_iter().chain(second).chain(key));
+                    self.append_key(&values, &mut keys.bytes)
+                }
+            };
+            appended.map_err(|error| failure_of(position, error))?;
             let key = &keys.bytes[start..];
             if !(self.mapping.integer_key.is_some() && request.repeat_with(key)) {
                 request.push(key, &body).map_err(|error| failure_of(position, error))?;
@@ -331,7 +337,13 @@ impl<'s> Request<'s> {
             return false;
         }
         bytes.extend_from_within(..self.first_bytes);
-        bytes[start + OPERATION_HEADER..][..key.len()].copy_from_slice(key);
+        let place = &mut bytes[start + OPERATION_HEADER..];
+        // A copy of constant length needs no call.
+        match key.len() {
+            4 => place[..4].copy_from_slice(key),
+            8 => place[..8].copy_from_slice(key),
+            length => place[..length].copy_from_slice(key),
+        }
         unhashed.push(start, key);
         *count += 1;
         true

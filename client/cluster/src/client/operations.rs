@@ -93,6 +93,7 @@ impl Batches {
         self.count_down(slot)
     }
 
+    #[inline]
     fn get_mut(&mut self, slot: u32) -> &mut Batch {
         self.slots[slot as usize].as_mut().expect("a batch stays until its last operation is answered")
     }
@@ -152,10 +153,11 @@ pub(super) fn check_operations(operations: &Operations) -> Result<(), Error> {
         );
         return Err(Error::new(ErrorCode::TooLarge, text));
     }
-    let mut read = 0;
-    for operation in read_operations(operations) {
-        read += operation.map(|operation| size(&operation))?;
+    let mut reader = Reader::new(&operations.bytes, "operations");
+    for _ in 0..count {
+        OperationRef::parse(&mut reader)?;
     }
+    let read = bytes - reader.rest().len();
     if read != bytes {
         let text = format!("{count} operations occupy {read} bytes; expected {bytes}");
         return Err(Error::new(ErrorCode::Malformed, text));
@@ -280,7 +282,7 @@ impl Client {
         let mut reader = Reader::new(&operations.bytes, "operations");
         for index in 0..operations.count {
             let (owner, before) = (Owner::Part { batch, operation: index }, reader.rest());
-            let operation = OperationRef::parse_large(&mut reader).expect("checked above");
+            let Ok(operation) = OperationRef::parse_large(&mut reader) else { unreachable!("checked above") };
             if operation.body.len() > OPERATION_BODY_MAX && !matches!(within, Within::Snapshot(_)) {
                 self.defer(batch, index, before[..size(&operation)].to_vec());
                 continue;
@@ -351,9 +353,29 @@ impl Client {
             self.tell_done(request, owner, result);
         }
         self.calls.put_back(request, sharers);
-        self.tell_done(request, owner, result);
+        if !self.collect(owner, result) {
+            self.tell_done(request, owner, result);
+        }
         self.release(request);
         Ok(())
+    }
+
+    /// Does what [`Client::tell_done`] would for an ordinary result that leaves its batch unfinished. Returns false for any other.
+    #[inline(always)]
+    fn collect(&mut self, owner: Owner, result: &[u8]) -> bool {
+        let Owner::Part { batch, operation } = owner else { return false };
+        let has_room = self.result_bytes() + result.len() <= self.setup.bounds.result_bytes / 2;
+        let batch = self.batches.get_mut(batch);
+        let is_ordinary = has_room
+            && batch.left > 1
+            && batch.results.bytes() + result.len() <= batch.bytes_max
+            && result.first() != Some(&(ResultCode::RowTooBig as u8));
+        if is_ordinary {
+            batch.results.set(operation.into(), result);
+            batch.left -= 1;
+            self.batches.bytes += result.len();
+        }
+        is_ordinary
     }
 
     /// The write was done, and is committed (`WriteConf`).

@@ -583,7 +583,10 @@ impl Client {
         if conf.state != expected || conf.results != statement.operations {
             return Err(Malformed("TransactionConf: does not match the request"));
         }
-        let results = (0..conf.results).map(|_| reader.block().map(Some)).collect::<Result<Vec<_>, _>>()?;
+        let results = match conf.results {
+            1 => &[Some(reader.block()?)][..],
+            count => &(0..count).map(|_| reader.block().map(Some)).collect::<Result<Vec<_>, _>>()?,
+        };
         reader.finish()?;
         if call.owner != Owner::Nobody {
             if let [Some(result)] = results[..]
@@ -598,7 +601,7 @@ impl Client {
             } else if conf.state == TransactionState::Open && statement.writes {
                 self.keep_tables(slot);
             }
-            self.deliver_statement(slot, conf.state, conf.epoch, &results);
+            self.deliver_statement(slot, conf.state, conf.epoch, results);
             return Ok(());
         }
         match conf.state {
@@ -710,8 +713,13 @@ impl Client {
         received: &[Option<&[u8]>],
     ) {
         let call = self.calls.get(slot);
-        let room =
-            self.room_for_results(call.owner, received.iter().flatten().map(|result| result.len()).sum());
+        let bytes = received.iter().flatten().map(|result| result.len()).sum();
+        let room = self.room_for_results(call.owner, bytes);
+        if room.is_ok() && received.iter().all(Option::is_some) {
+            let mut results = Results::with_capacity(received.len(), bytes);
+            received.iter().flatten().for_each(|result| results.push(result));
+            return self.tell_statement(slot, state, epoch, results);
+        }
         let mut repeatable = Vec::new();
         if room.is_err() {
             let mut reader = Reader::new(&call.body, "operations");
