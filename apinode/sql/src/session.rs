@@ -473,7 +473,13 @@ impl Session {
     }
 
     /// The value to which an integer variable was set.
+    #[inline]
     fn number(&self, name: &str) -> Option<u64> {
+        if self.variables.is_empty() { None } else { self.look_up_number(name) }
+    }
+
+    #[inline(never)]
+    fn look_up_number(&self, name: &str) -> Option<u64> {
         self.variables.get(name)?.to_i128()?.try_into().ok()
     }
 

@@ -110,7 +110,13 @@ impl Server {
         let accept = async {
             while let Some((request, respond)) = connection.accept().await.transpose()? {
                 heard.renew();
-                spawn_local(self.clone().serve_call(caller.clone(), heard.clone(), request, respond));
+                // Tokio would copy an unboxed future eight times.
+                spawn_local(Box::pin(self.clone().serve_call(
+                    caller.clone(),
+                    heard.clone(),
+                    request,
+                    respond,
+                )));
             }
             Ok(())
         };

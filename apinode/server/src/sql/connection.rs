@@ -190,8 +190,10 @@ impl Connection {
             let charged = self.partial.resize(self.share.account(), held).await;
             charged.map_err(|refusal| SqlError::from(Error::from(refusal)))?;
             let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
-            let read = tls::read(&self.stream, &mut self.tls, self.packets.input());
-            let read = self.partial.receive(&self.memory, self.share.account().await_command(read));
+            // Pinning spares each layer a copy of the future below it.
+            let read = pin!(tls::read(&self.stream, &mut self.tls, self.packets.input()));
+            let read = pin!(self.share.account().await_command(read));
+            let read = self.partial.receive(&self.memory, read);
             let due = Clock.now() + if is_idle { timeouts.idle } else { timeouts.read };
             let read = tokio::select! {
                 biased;

@@ -2,11 +2,14 @@
 
 use std::{
     collections::BTreeMap,
+    future::poll_fn,
     net::SocketAddr,
+    pin::pin,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
+    task::{Poll, Waker},
 };
 
 use tokio::sync::Notify;
@@ -283,6 +286,18 @@ impl Presence {
 
     /// Waits until the connection is killed.
     pub async fn ended(&self) {
-        self.ended.notified().await;
+        // The connection's task polls this at each of its wake-ups, and `Notified` would take a lock each time.
+        let (mut notified, mut registered) = (pin!(self.ended.notified()), None::<Waker>);
+        poll_fn(|task| {
+            if self.is_ended.load(Ordering::Acquire) {
+                return Poll::Ready(());
+            }
+            if registered.as_ref().is_some_and(|waker| waker.will_wake(task.waker())) {
+                return Poll::Pending;
+            }
+            registered = Some(task.waker().clone());
+            notified.as_mut().poll(task)
+        })
+        .await
     }
 }

@@ -64,7 +64,9 @@ impl RowChanges {
             return None;
         }
         // Errors and side effects of the values apply only if the row exists, which is not known yet.
-        let (earlier, id, row) = (context.warnings.take(), context.assigned_id(), unknown_row(table, new));
+        let (earlier, id) = (context.warnings.take(), context.assigned_id());
+        // Only the columns of a new row are read here.
+        let row = if new.is_some() { unknown_row(table, new) } else { Vec::new() };
         let change = |(column, expr): &(usize, Option<Expr>)| {
             let expr = expr.as_ref()?;
             let value = match simple_change(table, *column, expr, &row, context).ok()? {

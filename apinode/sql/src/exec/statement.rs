@@ -394,7 +394,7 @@ async fn run<'e>(
                 .map(|()| None)
         }
         Statement::Insert(bound) => Box::pin(insert::insert(bound, query, execution, env)).await.map(Some),
-        _ => Box::pin(write::change(statement, query, execution, env)).await.map(Some),
+        _ => write::change(statement, query, execution, env).await.map(Some),
     }
 }
 

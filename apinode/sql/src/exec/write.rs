@@ -72,13 +72,49 @@ pub(super) async fn change<'e>(
     if let Statement::Delete(delete) = statement {
         counts.limit = row_count(limit_after_cascades(delete), &env.context)?;
     }
-    let (plain, now, mut method) = (PlainWrite::of(statement, env), execution.now, Some(Method::OneRequest));
+    let (plain, now) = (PlainWrite::of(statement, env), execution.now);
     let mut direct = plain.as_ref().map(|write| write.direct(now, env)).transpose()?.flatten();
     let single = direct.take_if(|write| !matches!(write.address, Address::Keys(_)));
-    let mut is_done = match single {
+    let is_done = match single {
         Some(write) => change_directly(&query.targets[0].table, write, &mut counts, env).await?,
         None => false,
     };
+    if !is_done {
+        Box::pin(find_and_change((statement, query), (plain, direct), now, &mut counts, env)).await?;
+    }
+    let (Counts { found, changed, .. }, warnings) = (counts, env.context.warnings.borrow().count);
+    env.backend.count_rows(if is_delete { Counter::RowsDeleted } else { Counter::RowsUpdated }, changed);
+    if is_delete {
+        return Ok(Done { affected: changed, ..Done::default() });
+    }
+    Ok(Done {
+        affected: if execution.found_rows { found } else { changed },
+        info: update_info(found, changed, warnings),
+        insert_id: env.context.assigned_id().unwrap_or(0),
+    })
+}
+
+/// The text that follows the result of an UPDATE. `format!` would take a twentieth of an UPDATE by key.
+fn update_info(found: u64, changed: u64, warnings: usize) -> String {
+    let (mut text, mut digits) = (String::with_capacity(64), itoa::Buffer::new());
+    for (label, number) in
+        [("Rows matched: ", found), ("  Changed: ", changed), ("  Warnings: ", warnings as u64)]
+    {
+        text.push_str(label);
+        text.push_str(digits.format(number));
+    }
+    text
+}
+
+/// Changes the rows that the plan finds, or those of a direct write of several keys.
+async fn find_and_change<'e>(
+    (statement, query): (&'e Statement, &'e Query),
+    (plain, mut direct): (Option<PlainWrite<'e>>, Option<DirectWrite>),
+    now: i64,
+    counts: &mut Counts,
+    env: &mut Env<'e>,
+) -> Flow {
+    let (mut is_done, mut method) = (false, Some(Method::OneRequest));
     while !is_done {
         let entered = env.backend.enter();
         let is_streamed = is_streamed(statement, query, env);
@@ -91,7 +127,7 @@ pub(super) async fn change<'e>(
             {
                 return Ok(());
             }
-            change_all(query, (now, is_streamed), &mut counts, env).await
+            change_all(query, (now, is_streamed), counts, env).await
         })
         .await;
         counts.add_written(env);
@@ -103,16 +139,7 @@ pub(super) async fn change<'e>(
         env.backend.leave(entered, is_done && (result.is_ok() || ending.is_some())).await?;
         finished(result, ending.is_some())?;
     }
-    let (Counts { found, changed, .. }, warnings) = (counts, env.context.warnings.borrow().count);
-    env.backend.count_rows(if is_delete { Counter::RowsDeleted } else { Counter::RowsUpdated }, changed);
-    if is_delete {
-        return Ok(Done { affected: changed, ..Done::default() });
-    }
-    Ok(Done {
-        affected: if execution.found_rows { found } else { changed },
-        info: format!("Rows matched: {found}  Changed: {changed}  Warnings: {warnings}"),
-        insert_id: env.context.assigned_id().unwrap_or(0),
-    })
+    Ok(())
 }
 
 /// Runs a statement as one operation. Returns false if that has changed nothing, and the general path must decide.

@@ -1,14 +1,23 @@
 //! The keys that a transaction has written. Scans and snapshots see only committed rows, so these rows are read by key instead.
 
-use std::{collections::BTreeMap, ops::Bound, rc::Rc};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    ops::Bound,
+    rc::Rc,
+};
 
 use twofold_cluster_client::request::Results;
 use twofold_proto::{
-    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, range_write::RangeResult,
-    routine::RoutineResult, schema::Schema,
+    constraint::CascadedRow,
+    ids::TableId,
+    index::EntryRange,
+    operation::{Operation, ResultRef},
+    range_write::RangeResult,
+    routine::RoutineResult,
+    schema::Schema,
+    wire::Reader,
 };
 
-use super::transaction::head;
 use crate::error::{SqlError, codes};
 
 /// The memory of one transaction's keys.
@@ -47,10 +56,17 @@ impl Written {
     /// Records the rows that a successful request has changed. Requests are numbered in ascending order.
     pub fn record(&mut self, request: u32, operations: &[Operation], results: &Results) {
         for (operation, result) in operations.iter().zip(results.iter()) {
-            let is_unchanged = || result.is_ok_and(|result| matches!(head(result), Ok((_, _, false))));
-            if operation.kind.writes() && !is_unchanged() {
-                self.insert(request, operation.table, &operation.key);
-                result.into_iter().for_each(|result| self.record_cascaded(request, result));
+            if !operation.kind.writes() {
+                continue;
+            }
+            let result = result.unwrap_or_default();
+            let mut reader = Reader::new(result, "result");
+            if ResultRef::parse(&mut reader).is_ok_and(|parsed| !parsed.head.changed) {
+                continue;
+            }
+            self.insert(request, operation.table, &operation.key);
+            if !reader.is_empty() {
+                self.record_cascaded(request, result);
             }
         }
     }
@@ -89,17 +105,17 @@ impl Written {
     }
 
     pub(super) fn insert(&mut self, request: u32, table: TableId, key: &[u8]) {
-        if self.contains(table, key) {
-            return;
-        }
         let Some(free_bytes) = self.free_bytes.checked_sub(key.len() + KEY_OVERHEAD) else {
-            self.incomplete.entry(table).or_insert(request);
+            if !self.contains(table, key) {
+                self.incomplete.entry(table).or_insert(request);
+            }
             return;
         };
-        self.free_bytes = free_bytes;
-        let key: Rc<[u8]> = key.into();
-        self.keys.entry(table).or_default().insert(key.clone(), self.log.len());
-        self.log.push((request, table, key));
+        if let Entry::Vacant(entry) = self.keys.entry(table).or_default().entry(key.into()) {
+            self.free_bytes = free_bytes;
+            self.log.push((request, table, entry.key().clone()));
+            entry.insert(self.log.len() - 1);
+        }
     }
 
     /// Forgets the writes of this request and all later ones.

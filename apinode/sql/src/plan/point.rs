@@ -24,8 +24,7 @@ impl Point {
     /// finds a subset of what [`super::access`] finds.
     pub fn of(table: &BoundTable, filter: Option<&Expr>, context: &Context<'_>) -> Option<Point> {
         let (conditions, columns) = (filter?.conjuncts(), &table.schema.primary_key);
-        let (mut values, mut is_exact) =
-            (Vec::with_capacity(columns.len()), conditions.len() == columns.len());
+        let (mut values, mut is_exact) = (SmallVec::<[_; 4]>::new(), conditions.len() == columns.len());
         for column in columns.iter().map(|column| usize::from(*column)) {
             let operand = conditions
                 .iter()

@@ -249,6 +249,10 @@ impl Backend for Runner {
     }
 
     fn leave(&mut self, entered: Entered, succeeded: bool) -> Pending<'_, Result<(), SqlError>> {
+        // The future that can commit or undo is large.
+        if succeeded && !entered.own && self.transaction.is_alive() {
+            return Box::pin(std::future::ready(Ok(())));
+        }
         Box::pin(self.end_statement(entered, succeeded))
     }
 

@@ -286,7 +286,7 @@ impl Runner {
         if lock_calls.pending().is_some() {
             result = Box::pin(self.answer_lock_calls(&lock_calls, result, statement, &context, output)).await;
         }
-        for (name, value) in variables.take() {
+        while let Some((name, value)) = variables.borrow_mut().pop_first() {
             result = result.and_then(|outcome| Ok(self.set_user(&name, value).map(|()| outcome)?));
         }
         if let Some(entered) = entered {
@@ -351,7 +351,7 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         // An earlier attempt may have assigned some.
-        context.variables.map(RefCell::take);
+        context.variables.filter(|assigned| !assigned.borrow().is_empty()).map(RefCell::take);
         match &**statement {
             Statement::Select(select) if select.delivery != Delivery::Send => {
                 Box::pin(self.deliver(select, statement, context, output)).await

@@ -183,7 +183,10 @@ impl Parameters {
     /// As [`Parameters::read`].
     pub fn read_in(&mut self, values: &[u8], charset: Charset) -> Result<Vec<Datum>, SqlError> {
         let count = self.long.len();
-        let long = std::mem::replace(&mut self.long, vec![None; count]);
+        let mut long = match self.long.iter().any(Option::is_some) {
+            true => std::mem::replace(&mut self.long, vec![None; count]),
+            false => Vec::new(),
+        };
         self.long_bytes = 0;
         if count == 0 {
             return Ok(Vec::new());
@@ -192,17 +195,18 @@ impl Parameters {
         let nulls = payload.bytes(count.div_ceil(8))?;
         if payload.u8()? == 1 {
             let types = payload.bytes(2 * count)?;
-            self.types =
-                types.as_chunks::<2>().0.iter().map(|&[kind, flags]| (kind, flags & 0x80 != 0)).collect();
+            self.types.clear();
+            self.types
+                .extend(types.as_chunks::<2>().0.iter().map(|&[kind, flags]| (kind, flags & 0x80 != 0)));
         }
         if self.types.len() != count {
             let text = "Incorrect arguments to mysqld_stmt_execute: types have never been sent";
             return Err(SqlError::new(codes::WRONG_ARGUMENTS, text));
         }
         let mut datums = Vec::with_capacity(count);
-        for (index, (&(kind, unsigned), long)) in self.types.iter().zip(long).enumerate() {
+        for (index, &(kind, unsigned)) in self.types.iter().enumerate() {
             let null = nulls[index / 8] & 1 << (index % 8) != 0;
-            datums.push(match long {
+            datums.push(match long.get_mut(index).and_then(Option::take) {
                 Some(bytes) => string(kind, &bytes, charset)?,
                 None if null => Datum::Null,
                 None => value(kind, unsigned, &mut payload, charset)?,

@@ -98,7 +98,10 @@ impl Packets {
             }
             let Some(payload) = rest.get(HEADER..HEADER + length) else { break };
             self.sequence = self.sequence.wrapping_add(1);
-            self.parts.extend_from_slice(payload);
+            match self.parts.is_empty() {
+                true => self.parts = payload.to_vec(),
+                false => self.parts.extend_from_slice(payload),
+            }
             self.start += HEADER + length;
             if length < PART_MAX {
                 self.tidy();
@@ -111,7 +114,11 @@ impl Packets {
 
     /// Forgets what has been taken.
     fn tidy(&mut self) {
-        self.input.drain(..self.start);
+        if self.start == self.input.len() {
+            self.input.clear();
+        } else {
+            self.input.drain(..self.start);
+        }
         self.start = 0;
         if self.input.is_empty() && self.input.capacity() > KEPT {
             self.input = Vec::new();
