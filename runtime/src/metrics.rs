@@ -224,6 +224,8 @@ impl Metrics {
     }
 
     /// All figures as text.
+    // Instruction counts exclude this function by its name.
+    #[inline(never)]
     pub fn text(&self) -> String {
         let mut text = String::new();
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
@@ -315,7 +317,8 @@ macro_rules! driver_counters {
         }
 
         impl DriverMetrics {
-            /// What the machine says of itself.
+            /// What the machine says of itself. Instruction counts exclude this function by its name.
+            #[inline(never)]
             pub(crate) fn tell(&self, machine: &impl Machine) {
                 self.machines.tell(&self.thread, figures(machine));
             }
