@@ -133,13 +133,19 @@ impl Resizer {
         }
         let (config, groups) = (world.config().clone(), topology.groups.len());
         // Without a management leader, the nodes of an earlier attempt are still up. Stopping their buddies would stop whole groups.
+        // So would stopping the buddy of a node that has restarted, and whose earlier life is still in the view.
+        let view = newest_view(world);
         let runs = |node: NodeId| {
-            let stays =
-                |place: usize| world.processes()[place].state == State::Running && !world.is_to_end(place);
+            let stays = |place: usize| {
+                let process = &world.processes()[place];
+                process.state == State::Running
+                    && view.contains(node, process.incarnation)
+                    && !world.is_to_end(place)
+            };
             world.data_place(node).is_some_and(stays)
         };
-        let is_whole = newest_view(world).up_members().filter(|member| runs(member.node)).count()
-            == config.data_nodes.len();
+        let is_whole =
+            view.up_members().filter(|member| runs(member.node)).count() == config.data_nodes.len();
         match self.random.below(5) {
             0 | 1 if config.data_nodes.len() + groups <= NODES_MAX => {
                 world.change_replicas(ReplicaChange::Add(new_nodes(world, groups)))
