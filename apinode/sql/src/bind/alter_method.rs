@@ -196,6 +196,7 @@ impl Alteration {
         let (old, behind) = (self.old.table(), self.old.columns.len());
         let keeps_rest = |new: &Table| {
             (&new.name, new.sql_comment()) == (&old.name, old.sql_comment())
+                && (0..behind as u16).all(|at| self.origins.contains(&Some(at)))
                 && new.columns[..behind] == old.columns
                 && is_binary_table(new) == is_binary_table(old)
                 && default_collation(old)

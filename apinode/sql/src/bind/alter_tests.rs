@@ -78,6 +78,8 @@ fn older_clusters_take_steps() {
         ("ALTER TABLE t ADD x INT, ADD y TEXT AFTER X, ADD KEY (x), ADD z DATE", Some("7+3 +x[7]")),
         ("ALTER TABLE q ADD KEY K (c), DROP KEY k", Some("-k +K[3]")),
         ("ALTER TABLE t ADD KEY (b(3))", None),
+        ("ALTER TABLE t DROP n", None),
+        ("ALTER TABLE t DROP n, ADD n TEXT", None),
         ("ALTER TABLE t RENAME COLUMN a TO z", None),
         ("ALTER TABLE q RENAME INDEX k TO z", None),
         ("ALTER TABLE t COMMENT 'z'", None),
