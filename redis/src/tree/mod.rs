@@ -1,8 +1,11 @@
 //! A B+tree with subtree counts, whose root is in the head row and whose other pages are rows of their own.
 //!
-//! An entry is found by its key or by its rank. Lists use only ranks, and their keys are empty.
+//! An entry is found by its key or by its rank. Lists use only ranks, and their keys are empty. A tree with buffers has
+//! no `Position`s: it is changed by `Tree::apply`, and read by `Tree::rank` and `Tree::each`.
 
 mod balance;
+#[doc(hidden)]
+pub mod buffer;
 pub mod page;
 mod pages;
 
@@ -186,19 +189,6 @@ impl<'a> Tree<'a> {
         if !overwrites {
             self.count(pages, &at.path, 1)?;
         }
-        self.write_entry(pages, at, (key, value), overwrites, root_bytes)
-    }
-
-    /// [`Tree::put`], apart from the counts.
-    #[inline]
-    fn write_entry(
-        &mut self,
-        pages: &mut Pages<'_>,
-        at: Position,
-        (key, value): (&[u8], &[u8]),
-        overwrites: bool,
-        root_bytes: usize,
-    ) -> Result<()> {
         let mut encoded = Scratch::default();
         page::put_entry(key, value, &mut encoded);
         let bytes = self.edit(pages, at.leaf, |page| {
@@ -221,35 +211,6 @@ impl<'a> Tree<'a> {
         })?;
         self.count(pages, &at.path, -(removed as i32))?;
         self.merge(pages, at).map(|()| removed)
-    }
-
-    /// Changes the key of an entry without a value. The ancestors that its old and new leaves share are not written.
-    pub fn change_key(
-        &mut self,
-        pages: &mut Pages<'_>,
-        old: &[u8],
-        new: &[u8],
-        root_bytes: usize,
-    ) -> Result<()> {
-        let (mut from, Some(_)) = self.seek_key(pages, old)? else { return Err(Fault::Corrupt) };
-        let (bytes, end) = self
-            .page(pages, from.leaf)
-            .and_then(|page| Ok((page.len(), Entry::at(page, from.offset)?.end)))?;
-        if bytes - (end - from.offset) < balance::SPARSE_BYTES {
-            self.remove(pages, from, 1)?;
-            let (to, _) = self.seek_key(pages, new)?;
-            return self.put(pages, to, (new, &[]), false, root_bytes);
-        }
-        let (mut to, _) = self.seek_key(pages, new)?;
-        self.edit(pages, from.leaf, |page| page::replace(page, from.offset..end, &[]))?;
-        if to.leaf == from.leaf && to.offset > from.offset {
-            to.offset -= end - from.offset;
-        }
-        let shared = from.path.iter().zip(&to.path).take_while(|(own, other)| own == other).count();
-        from.path.drain(..shared);
-        self.count(pages, &from.path, -1)?;
-        self.count(pages, &to.path[shared..], 1)?;
-        self.write_entry(pages, to, (new, &[]), false, root_bytes)
     }
 
     pub fn remove_ranks(&mut self, pages: &mut Pages<'_>, ranks: Range<u64>) -> Result<()> {
@@ -346,8 +307,8 @@ fn walk(
             pages.charge(ENTRY_WORK + pages.limits.page_work / 16 + entry.key.len() + entry.value.len())?;
             visit(entry.key, entry.value)?
         } else {
-            let below = descend(pages, entry.child()?, height)?;
-            walk(pages, below, first..first + entry.weight(height)?, wanted, reverse, visit)?
+            let below = buffer::with_buffer(descend(pages, entry.child()?, height)?, entry.buffer())?;
+            walk(pages, &below, first..first + entry.weight(height)?, wanted, reverse, visit)?
         };
         if !goes_on {
             return Ok(false);

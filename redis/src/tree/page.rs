@@ -4,7 +4,7 @@
 //! page         u8 height (0: a leaf), entries
 //! entry        LEB128 bytes of the key, LEB128 bytes of the value, key, value
 //! inner entry  key: a lower bound of the child's keys, which is ignored in the first entry
-//!              value: u48 page number, u32 entries in the child's leaves
+//!              value: u48 page number, u32 entries below; in a sorted set's main tree, then a buffer (`buffer.rs`)
 //! ```
 
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub(crate) const NUMBERS: u64 = 1 << 48;
 pub struct Entry<'p> {
     /// Empty in a list.
     pub key: &'p [u8],
-    /// In an inner page, an encoded [`Child`].
+    /// In an inner page, an encoded [`Child`]. In the main tree of a sorted set, buffered changes can follow.
     pub value: &'p [u8],
     pub(crate) start: usize,
     pub(crate) end: usize,
@@ -59,6 +59,9 @@ impl<'p> Entry<'p> {
             Some([key, value, rest @ ..]) if key | value < 0x80 => {
                 (usize::from(*key), usize::from(*value), rest)
             }
+            Some([key, low, high, rest @ ..]) if key | high < 0x80 => {
+                (usize::from(*key), usize::from(low & 0x7f) | usize::from(*high) << 7, rest)
+            }
             rest => {
                 let mut reader = Reader::new(rest.unwrap_or_default(), "page");
                 (reader.varint()? as usize, reader.varint()? as usize, reader.rest())
@@ -74,11 +77,24 @@ impl<'p> Entry<'p> {
     /// The value of an inner entry.
     #[inline(always)]
     pub fn child(&self) -> Result<Child> {
-        let &[a, b, c, d, e, f, g, h, i, j] = self.value else { return Err(Fault::Corrupt) };
+        let &[a, b, c, d, e, f, g, h, i, j, ..] = self.value else { return Err(Fault::Corrupt) };
         Ok(Child {
             page: u64::from_le_bytes([a, b, c, d, e, f, 0, 0]),
             count: u32::from_le_bytes([g, h, i, j]),
         })
+    }
+
+    /// The changes that wait in an inner entry.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn buffer(&self) -> &'p [u8] {
+        self.value.get(Child::BYTES..).unwrap_or_default()
+    }
+
+    /// Its size without a buffer, in a page of this height.
+    #[inline(always)]
+    pub(crate) fn unbuffered_bytes(&self, height: u8) -> usize {
+        self.end - self.start - if height == 0 { 0 } else { self.buffer().len() }
     }
 
     /// The number of leaf entries that it stands for, in a page of this height.
@@ -108,6 +124,14 @@ pub fn entries(page: &[u8]) -> impl Iterator<Item = Result<Entry<'_>>> {
 /// The pages that a page refers to; none for a leaf.
 pub fn children(page: &[u8]) -> Result<Vec<Child>> {
     if height(page)? == 0 { Ok(Vec::new()) } else { entries(page).map(|entry| entry?.child()).collect() }
+}
+
+/// The size of a page without its buffers, which decides whether it is split or merged.
+pub(crate) fn unbuffered_bytes(page: &[u8]) -> Result<usize> {
+    match height(page)? {
+        0 => Ok(page.len()),
+        height => entries(page).try_fold(FIRST, |bytes, entry| Ok(bytes + entry?.unbuffered_bytes(height))),
+    }
 }
 
 pub(crate) fn put_entry(key: &[u8], value: &[u8], out: &mut impl Writer) {

@@ -19,7 +19,7 @@ mod tests;
 
 use std::{borrow::Cow, cell::Cell};
 
-use twofold_proto::random::Random;
+use twofold_proto::{format::ClusterVersion, random::Random};
 
 #[doc(hidden)]
 pub use self::head::KeyType;
@@ -31,7 +31,7 @@ use crate::{
     layout::{DATA_BYTES_MAX, ELEMENT_BYTES_MAX, STRING_BYTES_MAX, parse_head_body},
     resp::Output,
     spec::Command,
-    tree::{PageSource, Pages, Tree},
+    tree::{PageSource, Pages, Tree, buffer::BUFFER_BYTES},
 };
 
 /// A collection stays in its head row up to this size.
@@ -74,6 +74,8 @@ pub struct Value<'a> {
     /// Empty except in a stream, and in a hash with expiring fields.
     state: Cow<'a, [u8]>,
     pages: Pages<'a>,
+    /// The capacity of the buffers in a sorted set's main tree.
+    buffer_bytes: usize,
     expiry: Option<u64>,
     now: u64,
     seed: Cell<u64>,
@@ -138,6 +140,7 @@ impl<'a> Value<'a> {
             members: Tree::EMPTY,
             state: Cow::Borrowed(&[]),
             pages: Pages::new(None, 0, 0, limits),
+            buffer_bytes: 0,
             expiry: None,
             now,
             seed: Cell::new(seed),
@@ -195,6 +198,13 @@ impl<'a> Value<'a> {
             before.complete(command.spec.name, after, self.events.get_or_insert_default());
         }
         result.inspect_err(|_| out.bytes.truncate(start))
+    }
+
+    /// Lets further changes use the formats of a cluster version. Otherwise they use only those that every version can read.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_version(&mut self, version: ClusterVersion) {
+        self.buffer_bytes = if version >= ClusterVersion::V23 { BUFFER_BYTES } else { 0 };
     }
 
     /// Records the keyspace events of further commands.

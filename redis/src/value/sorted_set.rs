@@ -10,10 +10,11 @@ use super::{
 use crate::{
     fault::{Fault, Result, check_size},
     layout::MEMBER_BYTES_MAX,
-    tree::{Pages, Scratch, Tree, page},
+    tree::{Scratch, Tree, buffer::Changes, page},
 };
 
-/// A value as a sorted set. The main tree is ordered by score and member. A large set has a second tree to find members.
+/// A value as a sorted set. The main tree is ordered by score and member, and buffers its changes. A large set has a second tree
+/// to find members.
 #[derive(Debug)]
 pub struct SortedSet<'v, 'a>(pub(super) &'v mut Value<'a>);
 
@@ -23,12 +24,6 @@ fn scored(score: f64, member: &[u8]) -> Scratch {
 
 fn score_in(bytes: Option<&[u8]>) -> Result<Option<f64>> {
     bytes.map(|bytes| Ok(split_scored(bytes)?.0)).transpose()
-}
-
-/// Removes a key that the other tree says is there.
-fn remove_known(tree: &mut Tree<'_>, pages: &mut Pages<'_>, key: &Scratch) -> Result<()> {
-    let (at, Some(_)) = tree.seek_key(pages, &key.0)? else { return Err(Fault::Corrupt) };
-    tree.remove(pages, at, 1).map(drop)
 }
 
 impl SortedSet<'_, '_> {
@@ -58,15 +53,20 @@ impl SortedSet<'_, '_> {
         if old == Some(score) {
             return Ok(old);
         }
-        let Value { main, pages, is_indexed, changes, .. } = self.0;
-        *changes += 1;
-        let (key, root_bytes) = (scored(score, member), if *is_indexed { ROOT_BYTES } else { usize::MAX });
-        if let Some(old) = old {
-            main.change_key(pages, &scored(old, member).0, &key.0, root_bytes)?;
-        } else {
-            let (at, _) = main.seek_key(pages, &key.0)?;
-            main.put(pages, at, (&key.0, &[]), false, root_bytes)?;
+        let (mut changes, key) = (Changes::default(), scored(score, member));
+        match old.map(|old| scored(old, member)) {
+            None => changes.insert(&key.0),
+            Some(old) if old.0 < key.0 => {
+                changes.remove(&old.0);
+                changes.insert(&key.0);
+            }
+            Some(old) => {
+                changes.insert(&key.0);
+                changes.remove(&old.0);
+            }
         }
+        self.reorder(&changes)?;
+        let Value { main, is_indexed, .. } = self.0;
         if !*is_indexed && main.root.len() > SMALL_BYTES {
             *is_indexed = true;
             let small = std::mem::replace(main, Tree::EMPTY);
@@ -76,6 +76,21 @@ impl SortedSet<'_, '_> {
             }
         }
         Ok(old)
+    }
+
+    /// Changes the main tree.
+    fn reorder(&mut self, changes: &Changes) -> Result<()> {
+        let value = &mut *self.0;
+        value.changes += 1;
+        let root_bytes = if value.is_indexed { ROOT_BYTES } else { usize::MAX };
+        value.main.apply(&mut value.pages, changes, value.buffer_bytes, root_bytes)
+    }
+
+    /// Removes a member from the member tree, which must have it.
+    fn unindex(&mut self, key: &Scratch) -> Result<()> {
+        let Value { members, pages, .. } = self.0;
+        let (at, Some(_)) = members.seek_key(pages, &key.0)? else { return Err(Fault::Corrupt) };
+        members.remove(pages, at, 1).map(drop)
     }
 
     /// Sets a score in the member tree, and returns the previous one.
@@ -93,35 +108,40 @@ impl SortedSet<'_, '_> {
     /// Removes a member. Returns whether it existed.
     pub fn remove(&mut self, member: &[u8]) -> Result<bool> {
         let Some(score) = self.score(member)? else { return Ok(false) };
-        let Value { main, members, pages, is_indexed, changes, .. } = self.0;
-        *changes += 1;
-        if *is_indexed {
-            remove_known(members, pages, &hashed(member))?;
+        if self.0.is_indexed {
+            self.unindex(&hashed(member))?;
         }
-        remove_known(main, pages, &scored(score, member)).map(|()| true)
+        let mut changes = Changes::default();
+        changes.remove(&scored(score, member).0);
+        self.reorder(&changes).map(|()| true)
     }
 
     /// The number of entries that are less than this score and member.
     pub fn rank(&self, score: f64, member: &[u8]) -> Result<u64> {
-        Ok(self.0.main.seek_key(&self.0.pages, &scored(score, member).0)?.0.rank)
+        self.0.main.rank(&self.0.pages, &scored(score, member).0)
     }
 
     /// Removes a range of ranks.
     pub fn remove_ranks(&mut self, ranks: Range<u64>) -> Result<()> {
         const BATCH: u64 = 256;
-        self.0.changes += u64::from(ranks.start < ranks.end.min(self.len()));
-        if ranks.start == 0 && ranks.end >= self.len() {
+        let mut left = ranks.end.min(self.len()).saturating_sub(ranks.start);
+        if left == self.len() {
+            self.0.changes += u64::from(left > 0);
             self.0.reset(self.0.kind);
+            return Ok(());
         }
-        let (end, mut keys) = (if self.0.is_indexed { ranks.end.min(self.len()) } else { 0 }, Vec::new());
-        for first in (ranks.start..end).step_by(BATCH as usize) {
-            self.each(first..end.min(first + BATCH), false, |member, _| {
-                keys.push(hashed(member));
+        while left > 0 {
+            let (count, mut changes, mut indexed) = (left.min(BATCH), Changes::default(), Vec::new());
+            self.0.main.each(&self.0.pages, ranks.start..ranks.start + count, false, &mut |key, _| {
+                changes.remove(key);
+                indexed.extend(self.0.is_indexed.then_some(split_scored(key)?.1).map(hashed));
                 Ok(true)
             })?;
-            keys.drain(..).try_for_each(|key| remove_known(&mut self.0.members, &mut self.0.pages, &key))?;
+            indexed.iter().try_for_each(|key| self.unindex(key))?;
+            self.reorder(&changes)?;
+            left -= count;
         }
-        self.0.main.remove_ranks(&mut self.0.pages, ranks)
+        Ok(())
     }
 
     /// Accounts for formatting a score, which costs far more than reading its entry.

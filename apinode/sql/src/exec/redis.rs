@@ -11,7 +11,7 @@ use twofold_proto::{
 };
 use twofold_redis::{
     layout::put_page_key,
-    tree::page,
+    tree::{buffer::with_buffer, page},
     value::{
         Type,
         head::{CHUNK_BYTES, Head, split_hashed, split_scored},
@@ -223,7 +223,13 @@ impl<'e> Decoder<'e, '_> {
     }
 
     /// Emits the elements under a page, in order. The page must be lower than `ceiling`.
-    async fn subtree(&mut self, key: &mut Key<'_>, page: &[u8], ceiling: u8, env: &mut Env<'e>) -> Flow {
+    async fn subtree<'p>(
+        &mut self,
+        key: &mut Key<'_>,
+        page: &'p [u8],
+        ceiling: u8,
+        env: &mut Env<'e>,
+    ) -> Flow {
         let height = page::height(page).ok().filter(|height| *height < ceiling && key.rows <= key.head.len);
         let height = height.ok_or_else(|| damaged(key.name))?;
         if height == 0 {
@@ -236,17 +242,19 @@ impl<'e> Decoder<'e, '_> {
             }
             return Ok(());
         }
-        let children = page::children(page).map_err(|_| damaged(key.name))?;
-        let mut rest = &children[..];
+        let child = |entry: page::Entry<'p>| Ok((entry.child()?.page, entry.buffer()));
+        let children: Result<Vec<_>, _> = page::entries(page).map(|entry| entry.and_then(child)).collect();
+        let mut rest = &children.map_err(|_| damaged(key.name))?[..];
         while !rest.is_empty() {
             let (results, _memory) =
-                self.pages.some(rest.iter().map(|child| key.page_key(child.page)), env).await?;
-            rest = &rest[results.len()..];
-            for result in results.iter() {
+                self.pages.some(rest.iter().map(|&(number, _)| key.page_key(number)), env).await?;
+            for (result, (_, buffer)) in results.iter().zip(rest) {
                 let (_, values) = parse(result?)?;
                 let [ValueRef::Binary(child)] = &values[..] else { return Err(damaged(key.name).into()) };
-                Box::pin(self.subtree(key, child, height, env)).await?;
+                let child = with_buffer(child, buffer).map_err(|_| damaged(key.name))?;
+                Box::pin(self.subtree(key, &child, height, env)).await?;
             }
+            rest = &rest[results.len()..];
         }
         Ok(())
     }

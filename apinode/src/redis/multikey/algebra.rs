@@ -9,7 +9,7 @@ use twofold_redis::{
     number,
     resp::Output,
     spec::{Args, Command},
-    value::{Type, Value},
+    value::Type,
 };
 
 use super::{
@@ -326,7 +326,7 @@ async fn store(
     result: Vec<Entry>,
     out: &mut Output,
 ) -> Result<(), Stop> {
-    let (mut value, len) = (Value::empty(tx.now()), result.len());
+    let (mut value, len) = (tx.new_value(), result.len());
     for (step, (member, score)) in result.into_iter().enumerate() {
         if kind == Type::Set {
             value.set()?.insert(&member, b"")?;

@@ -313,7 +313,15 @@ impl Transaction<'_> {
             _ => (Value::empty(self.now), None),
         };
         value.reseed(self.engine.random());
+        value.set_version(self.engine.cluster().version());
         (value, head.filter(|head| head.generation != 0))
+    }
+
+    /// An absent key, in which a command can build a value.
+    pub(in crate::redis) fn new_value(&self) -> OwnedValue {
+        let mut value = Value::empty(self.now);
+        value.set_version(self.engine.cluster().version());
+        value
     }
 
     /// Writes the changes of a partial value, and reads its [head row](head_row).

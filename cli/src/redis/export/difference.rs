@@ -33,7 +33,7 @@ pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<
         return new.write_chunks(&changed, out);
     }
     let (Some(old_pages), Some(new_pages)) =
-        (load(old, old.head.root, &changed)?, load(new, new.head.root, &changed)?)
+        (load(old, old.element_root(), &changed)?, load(new, new.element_root(), &changed)?)
     else {
         return new.copy(out);
     };
@@ -44,7 +44,7 @@ pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<
         Type::List | Type::String => return list::update(old, new, &changed, out),
     };
     // An entry that a split or merge has moved is in a changed page on both sides.
-    let (before, after) = (entries(new.head.kind, &old_pages)?, entries(new.head.kind, &new_pages)?);
+    let (before, after) = (elements(old, &old_pages)?, elements(new, &new_pages)?);
     let mut removed =
         before.difference(&after).map(|(key, _)| old.member(key)).collect::<Result<BTreeSet<_>>>()?;
     for (key, _) in after.difference(&before) {
@@ -66,12 +66,8 @@ pub fn load(value: &Value<'_>, root: &[u8], numbers: &[u64]) -> Result<Option<Ve
     Ok(Some(pages))
 }
 
-/// The entries of the main tree. In a sorted set, only the entries of the member tree have values.
-fn entries(kind: Type, pages: &[Vec<u8>]) -> Result<BTreeSet<(&[u8], &[u8])>> {
+/// The elements of a value that are in these pages.
+fn elements<'p>(value: &Value<'_>, pages: &'p [Vec<u8>]) -> Result<BTreeSet<(&'p [u8], &'p [u8])>> {
     let leaves = pages.iter().map(|page| leaf_entries(page)).collect::<Result<Vec<_>>>()?;
-    Ok(leaves
-        .into_iter()
-        .flatten()
-        .filter(|(_, value)| kind != Type::SortedSet || value.is_empty())
-        .collect())
+    Ok(leaves.into_iter().flatten().filter(|(_, content)| value.is_element(content)).collect())
 }

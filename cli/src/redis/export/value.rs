@@ -89,16 +89,31 @@ impl Value<'_> {
         self.leaves_under(root)?.iter().try_for_each(|leaf| visit_page(&self.tree_page(leaf.page, 0)?))
     }
 
-    /// The member or field in the key of an entry of the main tree.
+    /// The root of the tree whose leaves hold all elements. The main tree of a large sorted set buffers its changes, so that
+    /// is its member tree.
+    pub fn element_root(&self) -> &[u8] {
+        if self.is_large_sorted_set() { self.head.member_root } else { self.head.root }
+    }
+
+    fn is_large_sorted_set(&self) -> bool {
+        self.head.kind == Type::SortedSet && self.head.is_indexed
+    }
+
+    /// Whether a leaf entry with this value is under [`Value::element_root`]. A sorted set's main tree has no values.
+    pub fn is_element(&self, value: &[u8]) -> bool {
+        !(self.is_large_sorted_set() && value.is_empty())
+    }
+
+    /// The member or field in the key of an element.
     pub fn member<'k>(&self, key: &'k [u8]) -> Result<&'k [u8]> {
         Ok(match self.head.kind {
+            Type::Set | Type::Hash | Type::SortedSet if self.head.is_indexed => split_hashed(key)?.1,
             Type::SortedSet => split_scored(key)?.1,
-            Type::Set | Type::Hash if self.head.is_indexed => split_hashed(key)?.1,
             _ => key,
         })
     }
 
-    /// Adds entries of the main tree to the collection.
+    /// Adds elements to the collection.
     pub fn add<'e>(
         &self,
         entries: impl IntoIterator<Item = (&'e [u8], &'e [u8])>,
@@ -109,7 +124,10 @@ impl Value<'_> {
             let member = self.member(key)?.to_vec();
             match self.head.kind {
                 Type::Set => args.push(member),
-                Type::SortedSet => args.extend([score_text(split_scored(key)?.0), member]),
+                Type::SortedSet => {
+                    let (score, _) = split_scored(if self.head.is_indexed { value } else { key })?;
+                    args.extend([score_text(score), member]);
+                }
                 Type::Hash => args.extend([member, value.into()]),
                 Type::List | Type::String => args.push(value.into()),
             }
@@ -146,8 +164,8 @@ impl Value<'_> {
         if self.head.key_type() == KeyType::Stream {
             return stream::copy(self, out);
         }
-        self.add(leaf_entries(self.head.root)?, out)?;
-        self.leaves()?
+        self.add(leaf_entries(self.element_root())?, out)?;
+        self.leaves_under(self.element_root())?
             .iter()
             .try_for_each(|leaf| self.add(leaf_entries(&self.tree_page(leaf.page, 0)?)?, out))?;
         self.each_entry(if self.state.is_empty() { &[] } else { self.head.member_root }, |key, value| {

@@ -266,6 +266,7 @@ impl Worker {
             (StoredPages::new(rows, &database.pages, key), Options::split(program.commands)?);
         let stored = self.cx.store.read(key.table, key.partition, key.tag, key.key);
         let mut value = Value::absent(now, seed, Limits::WORKER);
+        value.set_version(self.cx.version);
         let head = rows
             .pending(key)
             .unwrap_or(stored.map(|row| (row.expiry(), self.cx.store.or_fetched(row).body())));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_redis::{
     layout,
-    tree::page,
+    tree::{buffer::with_buffer, page},
     value::{Type, head::Head},
 };
 
@@ -43,16 +43,15 @@ pub fn garbage(world: &World, db: u8) -> usize {
             let below = children.iter().map(|child| u64::from(child.count)).sum();
             let found = if children.is_empty() { page::entries(&data).count() as u64 } else { below };
             assert_eq!(found, expected.unwrap_or(found), "a count in key {name} of database {db} is wrong");
-            for child in children {
+            for (child, entry) in children.into_iter().zip(page::entries(&data).flatten()) {
                 let mut page_key = Vec::new();
                 layout::put_page_key(&key, head.generation, child.page, &mut page_key);
                 let body = pages
                     .remove(&page_key)
                     .unwrap_or_else(|| panic!("key {name} of database {db} has lost {child:?}"));
-                open.push((
-                    layout::parse_page_body(&body).expect("pages are intact").to_vec(),
-                    Some(child.count.into()),
-                ));
+                let below = layout::parse_page_body(&body).expect("pages are intact");
+                let below = with_buffer(below, entry.buffer()).expect("buffers match their pages");
+                open.push((below.into_owned(), Some(child.count.into())));
             }
         }
     }
