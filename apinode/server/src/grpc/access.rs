@@ -40,7 +40,7 @@ use crate::{
 /// How long a login is reused while its account is unchanged. A more specific account may have been created since.
 const KNOWN_TIME: Duration = Duration::from_secs(5);
 /// How long a client may take to say how it speaks.
-pub(super) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 /// Connections that the server has not taken yet.
 const ARRIVALS: usize = 64;
 /// Wait where accepting fails, for want of descriptors.
@@ -70,11 +70,13 @@ impl Caller {
     }
 
     /// The user of the connection's last login, if that had these credentials and is still valid.
-    pub(crate) fn recent_user(&self, credentials: Option<&HeaderValue>) -> Option<Arc<Principal>> {
+    pub(crate) fn recent_user(&self, credentials: Option<&[u8]>) -> Option<Arc<Principal>> {
         let checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
         let Checked { said, until, known } = checked.as_ref()?;
-        (*until > Instant::now() && said.as_ref() == credentials && known.watch.is_current())
-            .then(|| known.clone())
+        (*until > Instant::now()
+            && said.as_ref().map(HeaderValue::as_bytes) == credentials
+            && known.watch.is_current())
+        .then(|| known.clone())
     }
 
     /// Authenticates the value of an `authorization` header.
@@ -131,7 +133,7 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
 }
 
 /// Whether a request's content type is that of gRPC.
-pub(super) fn has_grpc_content(headers: &HeaderMap) -> bool {
+fn has_grpc_content(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|value| is_grpc(value.as_bytes()))
 }
 
@@ -185,7 +187,7 @@ where
             return Box::pin(async { Ok(error_status(error).into_http()) });
         }
         let said = request.headers().get(AUTHORIZATION).cloned();
-        if let Some(known) = caller.recent_user(said.as_ref()) {
+        if let Some(known) = caller.recent_user(said.as_ref().map(HeaderValue::as_bytes)) {
             let (request, intake) = intake::meter(request, known);
             let response = self.service.call(request);
             return Box::pin(contained::call(async {

@@ -9,6 +9,8 @@ pub mod convert;
 mod encoded;
 pub(crate) mod execute;
 mod health;
+#[doc(hidden)]
+pub mod http2;
 mod ids;
 mod intake;
 pub(crate) mod operation;
@@ -21,6 +23,7 @@ pub(crate) mod scan;
 mod server;
 mod session;
 mod snapshot;
+mod socket;
 pub mod status;
 mod streams;
 pub(crate) mod unwritten;

@@ -1,77 +1,60 @@
-//! Reads requests from HTTP/2 streams, and writes responses to them.
+//! The two halves of a call's HTTP/2 stream.
 
 use std::{
     future::poll_fn,
     pin::Pin,
     sync::{Arc, Mutex},
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
-use h2::{Reason, RecvStream, SendStream, server::SendResponse};
 use hyper::body::{Body as HttpBody, Frame};
-use prost::bytes::Bytes;
-use tokio::time::Instant;
+use prost::bytes::{Buf, Bytes};
 use tonic::{
     Status,
     body::Body,
-    codegen::http::{HeaderMap, HeaderValue, Response, header::CONTENT_TYPE},
+    codegen::http::{HeaderMap, Response},
 };
 
-use super::intake::small_message;
+use super::{
+    http2::{Connection, Reason, put_field},
+    intake::small_message,
+};
 use crate::auth::lock;
 
-/// When a connection's client last sent a call or a part of one.
-#[derive(Clone, Debug)]
-pub(super) struct LastHeard(Arc<Mutex<Instant>>);
+/// The header blocks of a successful call: `:status: 200` and `content-type: application/grpc`, and then `grpc-status: 0`.
+const OK_HEADERS: &[u8] = b"\x88\x0f\x10\x10application/grpc";
+const OK_TRAILERS: &[u8] = b"\0\x0bgrpc-status\x010";
 
-impl LastHeard {
-    pub fn now() -> LastHeard {
-        LastHeard(Arc::new(Mutex::new(Instant::now())))
-    }
-
-    pub fn renew(&self) {
-        *lock(&self.0) = Instant::now();
-    }
-
-    pub fn time(&self) -> Instant {
-        *lock(&self.0)
-    }
+/// The halves of a new stream. All of them stay on the connection's thread, but tonic requires `Send`.
+pub(super) fn open_call(connection: &Arc<Mutex<Connection>>, id: u32) -> (RequestBody, Responder) {
+    let body = RequestBody { connection: connection.clone(), id, unread: Bytes::new() };
+    (body, Responder { connection: connection.clone(), id })
 }
 
-/// The body of a request. Its trailers have no meaning in gRPC, and are dropped.
+/// The body of a request.
 pub(super) struct RequestBody {
-    stream: RecvStream,
+    connection: Arc<Mutex<Connection>>,
+    id: u32,
     /// What [`RequestBody::only_message`] has read and not used.
     unread: Bytes,
-    heard: LastHeard,
 }
 
 impl RequestBody {
-    pub fn new(stream: RecvStream, heard: LastHeard) -> RequestBody {
-        RequestBody { stream, unread: Bytes::new(), heard }
-    }
-
-    fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
-        let data = ready!(self.stream.poll_data(context));
-        if let Some(Ok(data)) = data.as_ref().filter(|data| !matches!(data, Ok(data) if data.is_empty())) {
-            self.stream.flow_control().release_capacity(data.len())?;
-            self.heard.renew();
-        }
-        Poll::Ready(data)
-    }
-
-    /// The message of a body that has a small one in a single frame, and nothing else. Any other body can still be read from its start.
+    /// The message of a body that has a small one, which has arrived at once, and nothing else. Any other body can still be read from
+    /// its start.
     pub async fn only_message(&mut self) -> Option<Bytes> {
-        while let Some(data) = poll_fn(|context| self.poll_data(context)).await {
+        while let Some(data) = poll_fn(|context| lock(&self.connection).poll_data(self.id, context)).await {
             // The stream reports its error again.
             match data.ok()? {
-                data if data.is_empty() => continue,
                 data if self.unread.is_empty() => self.unread = data,
                 data => self.unread = [&self.unread[..], &data].concat().into(),
             }
             small_message(&self.unread)?;
         }
-        Some(self.unread.slice(small_message(&self.unread)?))
+        let start = small_message(&self.unread)?.start;
+        let mut message = std::mem::take(&mut self.unread);
+        message.advance(start);
+        Some(message)
     }
 }
 
@@ -87,55 +70,81 @@ impl HttpBody for RequestBody {
         if !body.unread.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut body.unread)))));
         }
-        body.poll_data(context).map_ok(Frame::data).map_err(Status::from)
+        lock(&body.connection).poll_data(body.id, context).map_ok(Frame::data).map_err(
+            |reason| match reason {
+                Reason::CANCEL => Status::cancelled("the client has cancelled the call"),
+                _ => Status::internal("the call or its connection has ended before the request"),
+            },
+        )
     }
 }
 
-/// Answers a call with one message and the status OK.
-pub(super) fn send_message(respond: &mut SendResponse<Bytes>, message: Bytes) -> Result<(), h2::Error> {
-    let (mut head, mut trailers) = (Response::new(()), HeaderMap::new());
-    head.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-    let mut stream = respond.send_response(head, false)?;
-    stream.send_data(message, false)?;
-    stream.send_trailers(trailers)
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        lock(&self.connection).give_up_request(self.id);
+    }
 }
 
-/// Sends a response as fast as its client reads it.
-pub(super) async fn send_response(
-    respond: &mut SendResponse<Bytes>,
-    response: Response<Body>,
-) -> Result<(), h2::Error> {
-    let (head, mut body) = response.into_parts();
-    let mut stream = respond.send_response(Response::from_parts(head, ()), body.is_end_stream())?;
-    if body.is_end_stream() {
-        return Ok(());
+/// Sends the response of a call. Dropping it earlier cancels the call.
+pub(super) struct Responder {
+    connection: Arc<Mutex<Connection>>,
+    id: u32,
+}
+
+impl Responder {
+    /// Completes once the client has cancelled the call, or is gone.
+    pub fn poll_reset(&self, context: &Context<'_>) -> Poll<()> {
+        lock(&self.connection).poll_reset(self.id, context)
     }
-    loop {
-        let next = poll_fn(|context| match stream.poll_reset(context)? {
-            Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason))),
-            Poll::Pending => Pin::new(&mut body).poll_frame(context).map(Ok),
-        });
-        match next.await?.map(|frame| frame.map(Frame::into_data)) {
-            Some(Ok(Ok(data))) => send_data(&mut stream, data).await?,
-            Some(Ok(Err(frame))) => return stream.send_trailers(frame.into_trailers().unwrap_or_default()),
-            Some(Err(_)) => {
-                stream.send_reset(Reason::INTERNAL_ERROR);
-                return Ok(());
+
+    pub fn reset(self, reason: Reason) {
+        lock(&self.connection).send_reset(self.id, reason);
+    }
+
+    /// Answers with one message and the status OK.
+    pub async fn send_message(self, message: Bytes) {
+        lock(&self.connection).send_headers(self.id, OK_HEADERS, false);
+        self.send_data(message).await;
+        lock(&self.connection).send_headers(self.id, OK_TRAILERS, true);
+    }
+
+    /// Sends a response as fast as its client reads it.
+    pub async fn send_response(self, response: Response<Body>) {
+        let ((head, mut body), mut block) = (response.into_parts(), Vec::with_capacity(128));
+        put_field(b":status", head.status.as_str().as_bytes(), &mut block);
+        self.send_fields(block, &head.headers, body.is_end_stream());
+        if body.is_end_stream() {
+            return;
+        }
+        loop {
+            let next = poll_fn(|context| match self.poll_reset(context) {
+                Poll::Ready(()) => Poll::Ready(None),
+                Poll::Pending => Pin::new(&mut body).poll_frame(context),
+            });
+            match next.await.map(|frame| frame.map(Frame::into_data)) {
+                Some(Ok(Ok(data))) => self.send_data(data).await,
+                Some(Ok(Err(frame))) => {
+                    return self.send_fields(Vec::new(), &frame.into_trailers().unwrap_or_default(), true);
+                }
+                Some(Err(_)) => return self.reset(Reason::INTERNAL_ERROR),
+                None => return lock(&self.connection).send_end(self.id),
             }
-            None => return stream.send_data(Bytes::new(), true),
         }
     }
+
+    fn send_fields(&self, mut block: Vec<u8>, fields: &HeaderMap, ends_stream: bool) {
+        fields.iter().for_each(|(name, value)| put_field(name.as_ref(), value.as_bytes(), &mut block));
+        lock(&self.connection).send_headers(self.id, &block, ends_stream);
+    }
+
+    async fn send_data(&self, data: Bytes) {
+        lock(&self.connection).send_data(self.id, data);
+        poll_fn(|context| lock(&self.connection).poll_sent(self.id, context)).await;
+    }
 }
 
-/// Queues data once the stream has room for some of it. Reserving more would starve the connection's other streams.
-async fn send_data(stream: &mut SendStream<Bytes>, data: Bytes) -> Result<(), h2::Error> {
-    if data.is_empty() {
-        return Ok(());
+impl Drop for Responder {
+    fn drop(&mut self) {
+        lock(&self.connection).give_up_response(self.id);
     }
-    stream.reserve_capacity(1);
-    while stream.capacity() == 0 {
-        poll_fn(|context| stream.poll_capacity(context)).await.ok_or(Reason::CANCEL)??;
-    }
-    stream.send_data(data, false)
 }

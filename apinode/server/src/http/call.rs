@@ -63,7 +63,7 @@ impl FromRequestParts<()> for Call {
         let connection: Arc<Connection> =
             request.extensions.remove().expect("Thread::answer has inserted it");
         let credentials = request.headers.get(AUTHORIZATION);
-        let user = match connection.caller.recent_user(credentials) {
+        let user = match connection.caller.recent_user(credentials.map(|value| value.as_bytes())) {
             Some(user) => user,
             None => connection.caller.log_in(&connection.access, credentials.cloned()).await?,
         };

@@ -93,6 +93,44 @@ fn every_framing_of_a_call_gets_the_reply_of_tonic() {
 }
 
 #[test]
+fn concurrent_calls_complete_through_small_windows() {
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", listen(false).await));
+        let channel =
+            endpoint.unwrap().initial_stream_window_size(700).initial_connection_window_size(65_535);
+        let mut client = TwofoldClient::new(channel.connect().await.unwrap());
+        create(&mut client).await;
+        transaction(&mut client, vec![insert(1, "one")]).await.unwrap();
+        let calls = (1..=40).map(|size| {
+            let (mut client, mode) = (client.clone(), pb::Mode::Independent.into());
+            spawn_local(async move {
+                let request =
+                    pb::ExecuteRequest { operations: vec![read(1); 10 * size], mode, options: None };
+                assert_eq!(client.execute(request).await.unwrap().into_inner().results.len(), 10 * size);
+            })
+        });
+        for call in calls.collect::<Vec<_>>() {
+            call.await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn too_much_metadata_fails_only_its_call() {
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        let mut client = TwofoldClient::connect(format!("http://{}", listen(false).await)).await.unwrap();
+        for (bytes, code) in [(15_000, Code::Ok), (70_000, Code::ResourceExhausted), (10, Code::Ok)] {
+            let mut request = tonic::Request::new(pb::ListTablesRequest::default());
+            request.metadata_mut().insert("trace", "x".repeat(bytes).parse().unwrap());
+            assert_eq!(
+                client.list_tables(request).await.map_or_else(|status| status.code(), |_| Code::Ok),
+                code
+            );
+        }
+    });
+}
+
+#[test]
 fn a_client_that_answers_no_ping_is_disconnected() {
     const PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     const PING_HEADER: &[u8] = b"\0\0\x08\x06\0\0\0\0\0";
