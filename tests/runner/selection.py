@@ -23,7 +23,7 @@ class Selection:
     def rotation(self) -> int | None:
         """None if the options select jobs in another way."""
         it = self.options
-        is_default = not (it.layers or it.quick or it.all or it.soak or it.job or it.record)
+        is_default = not (it.layers or it.quick or it.rotation or it.all or it.soak or it.job or it.record)
         return self.commit_rotation if is_default else it.rotation
 
     @property

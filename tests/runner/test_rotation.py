@@ -83,6 +83,13 @@ def test_any_ten_consecutive_commits_run_each_rotating_job_once():
         assert sorted(name for names in runs[first : first + 10] for name in names) == sorted(ROTATING + [CORE] * 10)
 
 
+def test_a_named_rotation_replaces_that_of_the_commit():
+    with repository():
+        commit()
+        names = [name for rotation in ROTATIONS for name in run(f"--rotation={rotation}")[0]]
+    assert sorted(names) == sorted(ROTATING + [CORE] * 10)
+
+
 def test_a_failed_job_and_an_unrecorded_one_run_every_time():
     with repository():
         assert ROTATING[7] in run("--all", failing=[ROTATING[7], CORE])[1]
