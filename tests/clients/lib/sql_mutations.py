@@ -20,8 +20,10 @@ FILES = int(os.environ.get("MUTATED_FILES", "4"))
 CLIENT_ERRORS = range(2000, 3000)
 
 TOKEN = re.compile(r"'(?:[^'\\]|\\.|'')*'|`[^`]*`|\d+\.?\d*(?:e[-+]?\d+)?\b|[@\w$]+|\s+|.", re.DOTALL)
-# These wait, or affect other sessions.
-SKIPPED = re.compile(r"\?\{|sleep|_lock|\b(kill|user|grant|revoke|global|flush|database|schema|use)\b", re.IGNORECASE)
+# These wait, affect other sessions, or can become a request to disconnect.
+SKIPPED = re.compile(
+    r"(?i)\?\{|sleep|_lock|completion_type|\b(kill|user|grant|revoke|global|flush|database|schema|use|no release)\b"
+)
 TYPE = re.compile(
     r"(?i)(tiny|small|medium|big|long)?(int|text|blob)|(var)?(char|binary)|decimal|double|float|date|json"
 )
