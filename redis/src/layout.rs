@@ -149,6 +149,13 @@ pub fn put_page_body(data: &[u8], out: &mut Vec<u8>) {
     out.put(data);
 }
 
+/// The size of what [`put_page_body`] appends.
+#[doc(hidden)]
+#[inline]
+pub fn page_body_bytes(data: &[u8]) -> usize {
+    2 + data.len().max(1).ilog2() as usize / 7 + data.len()
+}
+
 /// The `data` column of a page row's body.
 #[inline]
 pub fn parse_page_body(body: &[u8]) -> Result<&[u8], Malformed> {
@@ -178,6 +185,7 @@ mod tests {
             );
             put_page_key(key, 5, 6, &mut page_key);
             put_page_body(&data, &mut page);
+            assert_eq!(page_body_bytes(&data), page.len());
             assert_eq!(parse_page_key(&page_key), Ok((key.to_vec(), 5, 6)));
             assert_eq!(distribution_hash(&pages, &page_key), Ok(KeyHash::of(key)));
             let values = [bytes(key), ValueRef::UInt(5), ValueRef::UInt(6), bytes(&data)];

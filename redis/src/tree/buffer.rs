@@ -142,11 +142,13 @@ impl Capacity {
 
     /// The first entry of an inner page whose buffer must move down.
     fn first_overflow(self, page: &[u8]) -> Result<Option<Entry<'_>>> {
-        for entry in page::entries(page) {
-            let entry = entry?;
+        let mut offset = FIRST;
+        while offset < page.len() {
+            let entry = Entry::at(page, offset)?;
             if self.is_exceeded(entry.buffer().len(), entry.child()?.count) {
                 return Ok(Some(entry));
             }
+            offset = entry.end;
         }
         Ok(None)
     }

@@ -128,10 +128,12 @@ pub fn children(page: &[u8]) -> Result<Vec<Child>> {
 
 /// The size of a page without its buffers, which decides whether it is split or merged.
 pub(crate) fn unbuffered_bytes(page: &[u8]) -> Result<usize> {
-    match height(page)? {
-        0 => Ok(page.len()),
-        height => entries(page).try_fold(FIRST, |bytes, entry| Ok(bytes + entry?.unbuffered_bytes(height))),
+    let (mut bytes, mut offset) = (page.len(), if height(page)? == 0 { page.len() } else { FIRST });
+    while offset < page.len() {
+        let entry = Entry::at(page, offset)?;
+        (bytes, offset) = (bytes - entry.buffer().len(), entry.end);
     }
+    Ok(bytes)
 }
 
 pub(crate) fn put_entry(key: &[u8], value: &[u8], out: &mut impl Writer) {

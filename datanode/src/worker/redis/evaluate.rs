@@ -9,6 +9,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::Epoch,
     placement::KeyHash,
+    reply::LONG_RESULTS_BYTES_MAX,
     schema::Schema,
     time::ClusterTime,
     wire::{Malformed, Writer},
@@ -16,7 +17,7 @@ use twofold_proto::{
 use twofold_redis::{
     event::Note,
     layout,
-    operation::{Options, Outcome, Program},
+    operation::{Options, Outcome, Program, RESULT_OVERHEAD},
     tree::PageSource,
     value::{
         Limits, Value, field_expiry,
@@ -187,6 +188,8 @@ pub(super) struct Changes {
     pub pages: BTreeMap<u64, Option<Vec<u8>>>,
     /// The [`Note`] of the keyspace events; empty unless the program asks for it.
     pub note: Vec<u8>,
+    /// The size of the result, which the write set carries after its images.
+    pub result_bytes: usize,
 }
 
 /// Only a key's last pending version is committed, so its note must include the events of the one before, if there are any.
@@ -323,7 +326,9 @@ impl Worker {
                 match exists {
                     Ok(exists) if bytes <= Limits::WORKER.written => {
                         let head = if exists { Action::Put { expiry } } else { Action::Delete };
-                        changes = Some(Changes { head, generation, pages, note });
+                        let result_bytes =
+                            (replies.bytes.len() + RESULT_OVERHEAD).min(LONG_RESULTS_BYTES_MAX);
+                        changes = Some(Changes { head, generation, pages, note, result_bytes });
                         Outcome::Written { bytes: bytes as u32, replies: &replies.bytes }
                     }
                     _ => Outcome::Overflow(0),

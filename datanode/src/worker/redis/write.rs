@@ -153,10 +153,12 @@ impl Worker {
                 Ok(lock) => locks.push(lock),
                 Err(progress) => return Ok(Some(progress)),
             }
-            let row = page_row(data.as_deref(), &mut page_body);
+            // Only range locks need to see the new row, which takes a copy of the page.
+            let row =
+                page_row(data.as_deref().filter(|_| !self.participant.ranges().is_empty()), &mut page_body);
             old_bytes += inspect_write(&self.cx, &self.participant, slot, &pages, &page, row, &mut barring)?
                 .map_or(0, |(bytes, _)| bytes);
-            new_bytes += row.map_or(0, <[u8]>::len);
+            new_bytes += data.as_deref().map_or(0, layout::page_body_bytes);
         }
         if self.participant.has_any_range_locks()
             && let Some(progress) = self.participant.make_way(
@@ -178,7 +180,8 @@ impl Worker {
         self.cx.pacing.charge(locks.len() as u64 * ROW_WORK + (new_bytes / BYTES_PER_UNIT) as u64);
         let headers =
             locks.len() * (Image::HEADER_BYTES + page_key.len()) + Image::HEADER_BYTES + key.key.len();
-        self.participant.reserve_images(slot, key.partition, headers + new_bytes + changes.note.len());
+        let image_bytes = headers + new_bytes + changes.note.len();
+        self.participant.reserve_images(slot, key.partition, image_bytes + changes.result_bytes);
         self.pend(slot, lock, 1, head, Notes { key_values: &changes.note, ..Notes::default() }, grows)?;
         for (lock, data) in locks.into_iter().zip(changes.pages.values()) {
             let row = page_row(data.as_deref(), &mut page_body).map(|body| (ClusterTime(0), body));
