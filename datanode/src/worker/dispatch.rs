@@ -363,7 +363,10 @@ impl Worker {
     /// prepared goes on, and one whose answer is on its way is ended by the client.
     fn on_cancel(&mut self, id: TransactionId) {
         self.resume_transaction(id);
-        let text = format!("the client cancelled the request before node {} completed it", self.cx.own.node);
+        let text = format!(
+            "the request reached its deadline, or was cancelled, before node {} completed it",
+            self.cx.own.node
+        );
         let error = Error::new(ErrorCode::Timeout, text);
         if self.coordinator.is_in_statement(id) {
             self.cx.counters.cancelled += 1;
