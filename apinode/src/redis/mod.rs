@@ -24,7 +24,7 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
-    groups::{Group, Groups},
+    groups::{Group, Groups, OneThread, Sharing},
     habits::Habits,
     hooks::Hooks,
 };

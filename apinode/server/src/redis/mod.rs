@@ -73,6 +73,7 @@ pub struct Server {
     stats: Vec<Arc<Stats>>,
     clients: Clients,
     queues: Queues,
+    scripts: script::Scheduler,
     broker: Broker,
     barrier: pubsub::Barrier,
     thresholds: admin::Thresholds,
@@ -94,6 +95,7 @@ impl Server {
         Arc::new(Server {
             port,
             started: Instant::now(),
+            scripts: Default::default(),
             seats: Seats::new(threads, connections_max),
             stats: (0..threads).map(|_| Arc::default()).collect(),
             clients: Clients::default(),
@@ -153,7 +155,7 @@ impl Server {
         let engine =
             cluster::engine(handle.clone()).with_hooks(Box::new(EngineHooks(self.clone(), stats.clone())));
         let thread =
-            Rc::new(Thread { server: self, stats, engine, handle, access, scripts: Default::default() });
+            Rc::new(Thread { server: self, stats, engine, handle, access, habits: Default::default() });
         if place == 0 {
             spawn_local(thread.clone().run_services());
         }
@@ -184,7 +186,7 @@ struct Thread {
     engine: Engine,
     handle: Handle,
     access: Access,
-    scripts: script::Scheduler,
+    habits: script::KnownHabits,
 }
 
 impl Thread {

@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use twofold_apinode::redis::{Group, Groups, Habits, Stop, Transaction};
+use twofold_apinode::redis::{Group, Groups, Habits, Sharing, Stop, Transaction};
 use twofold_apinode::sql::session::Identity;
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_redis::resp::{Output, Protocol};
@@ -14,7 +14,7 @@ use twofold_redis::spec::{Args, Command};
 
 use super::calls::may_write;
 use super::source::Script;
-use super::{Attempt, Invocation};
+use super::{Attempt, Invocation, lock};
 use crate::redis::memory::{BufferMemory, SMALL_BUFFER};
 use crate::redis::multi::Runner;
 use crate::redis::session::Session;
@@ -27,15 +27,33 @@ const ARGUMENT_BYTES_MAX: usize = 256 << 10;
 /// The scripts whose habits a thread remembers.
 const HABITS_MAX: usize = 1024;
 
-/// The state of one thread.
+/// The scripts of a node that wait for each other. With a queue for each thread, the groups would be smaller, and would take turns at
+/// their keys' locks.
 #[derive(Default)]
 pub(in crate::redis) struct Scheduler {
-    groups: Groups<Job, Outcome>,
-    habits: RefCell<BTreeMap<u64, Rc<RefCell<Habits>>>>,
+    groups: Groups<Job, Outcome, AllThreads>,
     hasher: RandomState,
 }
 
-/// A call of a script, which another connection may run.
+struct AllThreads;
+
+impl Sharing for AllThreads {
+    type Shared<T> = Arc<Mutex<T>>;
+
+    fn share<T>(value: T) -> Arc<Mutex<T>> {
+        Arc::new(Mutex::new(value))
+    }
+
+    fn with<T, U>(shared: &Arc<Mutex<T>>, access: impl FnOnce(&mut T) -> U) -> U {
+        access(&mut lock(shared))
+    }
+}
+
+/// What a thread has learned from the scripts that it has run, by [`Job::habits`].
+#[derive(Default)]
+pub(in crate::redis) struct KnownHabits(RefCell<BTreeMap<u64, Rc<RefCell<Habits>>>>);
+
+/// A call of a script, which a connection of any thread may run.
 struct Job {
     script: Arc<Script>,
     by_digest: bool,
@@ -43,9 +61,10 @@ struct Job {
     words: Vec<Vec<u8>>,
     keys: usize,
     protocol: Protocol,
-    habits: Rc<RefCell<Habits>>,
+    /// Identifies the calls that are likely to behave alike.
+    habits: u64,
     /// The user and the database, which the leader of its group must share.
-    caller: Rc<(Identity, u8)>,
+    caller: Arc<(Identity, u8)>,
 }
 
 #[derive(Clone)]
@@ -58,7 +77,7 @@ enum Outcome {
 
 impl Scheduler {
     /// Libraries use one script for all of their queues, and name the queue in the first key.
-    fn habits_of(&self, db: u8, invocation: &Invocation<'_>) -> Rc<RefCell<Habits>> {
+    fn habits_of(&self, db: u8, invocation: &Invocation<'_>) -> u64 {
         let first: Vec<u8> = invocation
             .keys
             .first()
@@ -66,8 +85,13 @@ impl Scheduler {
             .flat_map(|key| key.iter().copied())
             .filter(|byte| !byte.is_ascii_digit())
             .collect();
-        let (id, mut all) =
-            (self.hasher.hash_one((&invocation.script.sha, db, first)), self.habits.borrow_mut());
+        self.hasher.hash_one((&invocation.script.sha, db, first))
+    }
+}
+
+impl KnownHabits {
+    fn of(&self, job: &Job) -> Rc<RefCell<Habits>> {
+        let (id, mut all) = (job.habits, self.0.borrow_mut());
         if all.len() >= HABITS_MAX && !all.contains_key(&id) {
             all.pop_first();
         }
@@ -77,9 +101,10 @@ impl Scheduler {
 
 impl Job {
     /// Calls `visit` with each key to lock before it runs.
-    fn each_key(&self, mut visit: impl FnMut(&[u8])) {
+    fn each_key(&self, known: &KnownHabits, mut visit: impl FnMut(&[u8])) {
         self.words[..self.keys].iter().for_each(|key| visit(key));
-        self.habits
+        known
+            .of(self)
             .borrow()
             .usual_keys(&self.words[..self.keys])
             .filter(|(db, _)| *db == self.caller.1)
@@ -87,10 +112,10 @@ impl Job {
     }
 }
 
-async fn lock_keys(tx: &mut Transaction<'_>, db: u8, jobs: &[Job]) -> Result<(), Stop> {
+async fn lock_keys(tx: &mut Transaction<'_>, db: u8, jobs: &[Job], known: &KnownHabits) -> Result<(), Stop> {
     let mut keys = BTreeSet::new();
     for job in jobs {
-        job.each_key(|key| {
+        job.each_key(known, |key| {
             if !keys.contains(key) {
                 keys.insert(key.to_vec());
             }
@@ -127,9 +152,9 @@ impl Session {
     }
 
     async fn run_grouped(&self, commands: &[Command<'_>]) -> Result<Vec<Outcome>, Stop> {
-        let (scheduler, user) = (&self.thread.scripts, self.user()?);
+        let (scheduler, user) = (&self.thread.server.scripts, self.user()?);
         let (caller, mut jobs, mut claims) =
-            (Rc::new((user.identity.clone(), self.db)), Vec::new(), Vec::new());
+            (Arc::new((user.identity.clone(), self.db)), Vec::new(), Vec::new());
         // Tracking must know which connection reads and writes a key.
         let can_group = self.tracker.is_none() && may_write(|command| user.permit(self.db, command));
         for command in commands.iter().take(if can_group { PIPELINED_JOBS } else { 0 }) {
@@ -151,7 +176,7 @@ impl Session {
                 script: invocation.script,
                 caller: caller.clone(),
             };
-            job.each_key(|key| {
+            job.each_key(&self.thread.habits, |key| {
                 claims.push(scheduler.hasher.hash_one((&user.identity.account.user, self.db, key)))
             });
             jobs.push(job);
@@ -166,25 +191,25 @@ impl Session {
         Ok(outcomes.ok_or_else(|| Error::new(ErrorCode::OutcomePending, "the script was abandoned"))?)
     }
 
-    async fn execute_group(&self, group: &mut Group<'_, Job, Outcome>) -> Vec<Outcome> {
+    async fn execute_group(&self, group: &mut Group<'_, Job, Outcome, AllThreads>) -> Vec<Outcome> {
         let (attempt, running, has_misjudged) = (Attempt::default(), Cell::new(None), Cell::new(false));
+        let habits = &self.thread.habits;
         let run = async |tx: &mut Transaction<'_>| {
             if tx.has_misjudged() && !has_misjudged.replace(true) {
-                group.jobs().iter().for_each(|job| job.habits.borrow_mut().record_mistake());
+                group.jobs().iter().for_each(|job| habits.of(job).borrow_mut().record_mistake());
             }
             let known = group.jobs().len();
-            lock_keys(tx, self.db, group.jobs()).await?;
-            if group.admit() {
-                lock_keys(tx, self.db, &group.jobs()[known..]).await?;
+            lock_keys(tx, self.db, group.jobs(), habits).await?;
+            // Their keys take another request. Fewer of them had better form the next group, which runs while these clients are busy.
+            if group.waiting() > known && group.admit() {
+                lock_keys(tx, self.db, &group.jobs()[known..], habits).await?;
             }
             let jobs = group.jobs();
             let (mut runner, mut replies, mut memory) =
                 (Runner::new(self, &attempt, true)?, Vec::new(), BufferMemory::default());
             for (index, job) in jobs.iter().enumerate() {
                 running.set(Some(index));
-                tx.expect_runs(
-                    jobs[index + 1..].iter().filter(|next| Rc::ptr_eq(&next.habits, &job.habits)).count(),
-                );
+                tx.expect_runs(jobs[index + 1..].iter().filter(|next| next.habits == job.habits).count());
                 let (words, mut out): (Args<'_>, _) =
                     (job.words.iter().map(Vec::as_slice).collect(), Output::new(job.protocol));
                 let (keys, arguments) = words.split_at(job.keys);
@@ -195,7 +220,7 @@ impl Session {
                     read_only: false,
                     by_digest: job.by_digest,
                 };
-                invocation.run(tx, self.db, &mut runner, Some(&job.habits), &mut out).await?;
+                invocation.run(tx, self.db, &mut runner, Some(&habits.of(job)), &mut out).await?;
                 memory.grow(&self.user()?.share, out.bytes.len().saturating_sub(SMALL_BUFFER))?;
                 replies.push(Outcome::Replied(out.bytes));
             }
@@ -215,5 +240,35 @@ impl Session {
             outcomes[index] = Outcome::Failed(stop);
         }
         outcomes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn the_jobs_of_several_threads_run_in_one_group() {
+        const THREADS: usize = 8;
+        let (groups, executed) = (Groups::<usize, usize, AllThreads>::default(), AtomicUsize::new(0));
+        let execute = async |group: &mut Group<'_, usize, usize, AllThreads>| {
+            while group.jobs().len() < THREADS {
+                group.admit();
+                std::thread::yield_now();
+            }
+            executed.fetch_add(1, Ordering::Relaxed);
+            group.jobs().iter().map(|job| 10 * job).collect()
+        };
+        let call = |job| {
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            assert_eq!(
+                runtime.block_on(groups.run(vec![7], vec![job], |_| true, execute)),
+                Some(vec![10 * job])
+            );
+        };
+        std::thread::scope(|scope| (0..THREADS).for_each(|job| _ = scope.spawn(move || call(job))));
+        assert_eq!(executed.into_inner(), 1);
     }
 }

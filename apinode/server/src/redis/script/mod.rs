@@ -24,7 +24,7 @@ use twofold_redis::spec::Command;
 pub(super) use self::cache::cached_scripts;
 use self::calls::Calls;
 use self::execution::Execution;
-pub(super) use self::group::{Scheduler, is_eval};
+pub(super) use self::group::{KnownHabits, Scheduler, is_eval};
 use self::limits::{Abort, BUFFER_BYTES, HEAP_STEP};
 use self::pool::{Event, Input};
 use self::source::Script;
