@@ -65,7 +65,9 @@ def check(protocol, stall, count, healthy, least_held=0):
 
     def is_settled():
         # A result that is still on its way would take the memory that an eviction frees.
-        return metric("client_calls") == 0 and {state for _, state in held(protocol)} == {"stalled"}
+        # Other checks cannot wait for that, because subscribers and blocked commands always have a call in flight.
+        has_results_in_flight = least_held > 0 and metric("client_calls") > 0
+        return not has_results_in_flight and {state for _, state in held(protocol)} == {"stalled"}
 
     with contextlib.ExitStack() as stack:
         for _ in range(count):
