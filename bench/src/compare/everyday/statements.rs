@@ -266,13 +266,14 @@ pub const STATEMENTS: &[Statement] = &[
         "COMMIT",
         "delete from `jobs` where `id` = $id",
     ]).supplied(jobs).cleaned(EXTRA_JOBS),
+    // Dropped columns count towards MariaDB's row size until the table is rebuilt.
     write("migration", &[&USERS], &[
         "ALTER TABLE `users` ADD `locale` varchar(8) DEFAULT 'en' NOT NULL",
         "CREATE INDEX `index_users_on_locale` ON `users` (`locale`)",
         "SELECT `users`.`locale` FROM `users` WHERE `users`.`id` = {user}",
         "DROP INDEX `index_users_on_locale` ON `users`",
         "ALTER TABLE `users` DROP COLUMN `locale`",
-    ]).exclusive(),
+    ]).exclusive().cleaned("ALTER TABLE `users` FORCE"),
 ];
 
 #[cfg(test)]
@@ -318,7 +319,8 @@ mod tests {
         for statement in STATEMENTS {
             let inserts = text(statement, 0).to_lowercase().contains("insert into");
             let adds_rows = statement.supply.is_some() || (inserts && statement.name != "upsert_existing");
-            assert_eq!(adds_rows, statement.cleanup.is_some(), "{}", statement.name);
+            let drops_column = text(statement, 0).contains("DROP COLUMN");
+            assert_eq!(adds_rows || drops_column, statement.cleanup.is_some(), "{}", statement.name);
             assert!(!Literals::new(SIZE, 0).fill(statement.cleanup.unwrap_or_default()).contains('{'));
         }
     }
