@@ -88,7 +88,9 @@ impl SortedSet<'_, '_> {
 
     /// Removes a member from the member tree, which must have it.
     fn unindex(&mut self, key: &Scratch) -> Result<()> {
-        let Value { members, pages, .. } = self.0;
+        let Value { members, pages, changes, .. } = self.0;
+        // If a later step fails, this tells the caller to discard the value.
+        *changes += 1;
         let (at, Some(_)) = members.seek_key(pages, &key.0)? else { return Err(Fault::Corrupt) };
         members.remove(pages, at, 1).map(drop)
     }

@@ -160,6 +160,17 @@ fn the_stored_format_of_a_buffer_stays_readable() {
 }
 
 #[test]
+fn a_removal_that_fails_halfway_counts_as_a_change() {
+    let (mut value, name) = (Value::empty(1), |number: u32| format!("member{number}").into_bytes());
+    (0..1000).try_for_each(|n| value.sorted_set()?.insert(&name(n), n.into()).map(drop)).unwrap();
+    let (at, _) = value.members.seek_key(&value.pages, &head::hashed(&name(1)).0).unwrap();
+    value.members.remove(&mut value.pages, at, 1).unwrap();
+    let changes = value.changes();
+    assert_eq!(value.sorted_set().unwrap().remove_ranks(0..2), Err(Fault::Corrupt));
+    assert_ne!(value.changes(), changes, "callers would keep the value, which has lost a member");
+}
+
+#[test]
 fn buffered_removals_free_their_pages() {
     let (mut rows, mut random) = (Rows::default(), Random::new(6));
     rows.rescore(0..10_000, &mut random);
