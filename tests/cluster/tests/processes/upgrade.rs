@@ -138,6 +138,8 @@ fn upgrade_release(release: &str, cluster_version: u64) -> Cluster {
     assert_eq!(versions(&cluster), [NEWEST, NEWEST]);
     check(&cluster, release);
     check_parts(&cluster, release, &["views", "transactions", "large", "constraints", "programs", "disk"]);
+    check_redis_values(&cluster);
+    check_rescoring(&cluster);
     cluster
 }
 
@@ -276,11 +278,8 @@ fn redis(cluster: &Cluster, requests: &str) -> String {
     replies.strip_suffix("+OK\r\n").unwrap().to_owned()
 }
 
-/// The fixture has fixed ports, so only this test may open it. `fixtures/redis.lua` wrote the values.
-#[test]
-fn redis_values_of_cluster_version_12_are_kept() {
-    let cluster = open("version-12");
-    assert_eq!(versions(&cluster), [12, NEWEST]);
+/// Reads every element that `fixtures/redis.lua` wrote to a string, list, hash, set or sorted set.
+fn check_redis_values(cluster: &Cluster) {
     let (mut requests, mut expected) =
         (String::from("EXPIRETIME expiring\r\n"), String::from(":40000000000\r\n"));
     let bulk = |text: String| format!("${}\r\n{text}\r\n", text.len());
@@ -298,8 +297,24 @@ fn redis_values_of_cluster_version_12_are_kept() {
         requests += &format!("GETRANGE string{size} {} -1\r\n", 1000 * size - 1);
         expected += &bulk("\0end".into());
     }
-    let replies = redis(&cluster, &requests);
+    let replies = redis(cluster, &requests);
     assert!(replies == expected, "{replies}");
+}
+
+/// Reverses the order of the large sorted set, which adds buffers to pages that were stored without them.
+fn check_rescoring(cluster: &Cluster) {
+    let each = |line: fn(u32) -> String| (1..=3000).map(line).collect::<String>();
+    assert!(redis(cluster, &each(|n| format!("ZADD zset3000 {n} member{n}\r\n"))) == ":0\r\n".repeat(3000));
+    let ranks = redis(cluster, &each(|n| format!("ZRANK zset3000 member{n}\r\n")));
+    assert!(ranks == each(|n| format!(":{}\r\n", n - 1)), "{ranks}");
+}
+
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn redis_values_of_cluster_version_12_are_kept() {
+    let cluster = open("version-12");
+    assert_eq!(versions(&cluster), [12, NEWEST]);
+    check_redis_values(&cluster);
     let refusal = redis(&cluster, "XADD stream * field value\r\n");
     assert!(refusal.contains("requires cluster version 19"), "{refusal}");
     assert!(sql(&cluster, "SHOW CREATE TABLE redis.db0").contains("EVICT_LRU"));
