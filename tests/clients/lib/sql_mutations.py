@@ -22,7 +22,7 @@ CLIENT_ERRORS = range(2000, 3000)
 TOKEN = re.compile(r"'(?:[^'\\]|\\.|'')*'|`[^`]*`|\d+\.?\d*(?:e[-+]?\d+)?\b|[@\w$]+|\s+|.", re.DOTALL)
 # These wait, affect other sessions, or can become a request to disconnect.
 SKIPPED = re.compile(
-    r"(?i)\?\{|sleep|_lock|completion_type|\b(kill|user|grant|revoke|global|flush|database|schema|use|no release)\b"
+    r"(?i)\?\{|sleep|_lock|\b(kill|user|grant|revoke|global|flush|database|schema|use|no release)\b"
 )
 TYPE = re.compile(
     r"(?i)(tiny|small|medium|big|long)?(int|text|blob)|(var)?(char|binary)|decimal|double|float|date|json"
