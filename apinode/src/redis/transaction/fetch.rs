@@ -155,7 +155,7 @@ impl Transaction<'_> {
             && layout::check_key(key).is_ok()
             && self.find(db, key).is_none();
         if can_assume {
-            let (name, local) = (Name::new(db, key), Some(self.copy_of(None).0));
+            let (name, local) = (Name::new(db, key), Some(self.new_value()));
             self.insert(&name, Locked { is_exclusive: true, is_assumed: true, local, ..Locked::default() });
             self.assumed.push(name);
             self.has_assumed = true;

@@ -319,9 +319,7 @@ impl Transaction<'_> {
 
     /// An absent key, in which a command can build a value.
     pub(in crate::redis) fn new_value(&self) -> OwnedValue {
-        let mut value = Value::empty(self.now);
-        value.set_version(self.engine.cluster().version());
-        value
+        self.copy_of(None).0
     }
 
     /// Writes the changes of a partial value, and reads its [head row](head_row).

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use twofold_proto::wire::Writer;
+
 use super::{Violation, huffman};
 
 /// The default size of the dynamic table, which the server does not change.
@@ -181,12 +183,8 @@ pub fn put_field(name: &[u8], value: &[u8], block: &mut Vec<u8>) {
     block.push(0);
     for text in [name, value] {
         block.push(text.len().min(0x7f) as u8);
-        if let Some(mut rest) = text.len().checked_sub(0x7f) {
-            while rest >= 0x80 {
-                block.push(rest as u8 | 0x80);
-                rest >>= 7;
-            }
-            block.push(rest as u8);
+        if let Some(rest) = text.len().checked_sub(0x7f) {
+            block.put_varint(rest as u32);
         }
         block.extend_from_slice(text);
     }
