@@ -166,8 +166,14 @@ impl Builder {
         let tables = SharedTables::new();
         let own = own(&found, 0, &tables);
         let mailbox = own.mailbox.clone();
-        let (driver, handle) =
-            connect_evaluating(own, Bounds::default(), Metrics::new().driver("twofold"), None, evaluator);
+        let (driver, handle) = connect_evaluating(
+            own,
+            Bounds::default(),
+            Metrics::new().driver("twofold"),
+            None,
+            evaluator,
+            None,
+        );
         let (alive, ended) = oneshot::channel();
         let directory = found.directory.clone();
         spawn_local(async move {

@@ -3,10 +3,7 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU16, AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
 };
 
 use tokio::{sync::watch, task::spawn_local};
@@ -17,14 +14,17 @@ use twofold_cluster_client::{
 use twofold_proto::{
     catalog::Definitions,
     config::ClusterConfig,
+    direct::LocalWorkers,
     ids::{Endpoint, TransactionId},
+    message::Life,
+    time::Time,
 };
 use twofold_runtime::{Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics};
 
 use crate::{
     clock::SharedClock,
     find::setup,
-    handle::{HandedOut, Handle, Holder, Reply, SharedTables},
+    handle::{HandedOut, Handle, Holder, Learned, Reply, SharedTables},
     submitter::{Begun, Submitter, Waiting},
 };
 
@@ -56,6 +56,21 @@ pub enum Message {
     Stop,
 }
 
+/// The data node in a client's process.
+#[doc(hidden)]
+pub struct LocalNode {
+    /// Its ID and incarnation.
+    pub life: Life,
+    /// The way to its workers.
+    pub workers: Box<dyn LocalWorkers>,
+}
+
+impl std::fmt::Debug for LocalNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.life.fmt(f)
+    }
+}
+
 /// Carries out what a client wants done.
 #[derive(Debug)]
 pub struct ClientOwner {
@@ -72,10 +87,9 @@ pub struct ClientOwner {
     /// The start time of the cluster, and the client's last catalog.
     catalog: Option<(u32, Definitions)>,
     clock: SharedClock,
-    version: Arc<AtomicU16>,
-    restart: Arc<AtomicU16>,
-    view: Arc<AtomicU64>,
+    learned: Arc<Learned>,
     partitions: u16,
+    local: Option<LocalNode>,
 }
 
 impl ClientOwner {
@@ -125,7 +139,7 @@ impl Owner<Client> for ClientOwner {
                 self.clock.publish(Clock.now(), clock);
                 self.is_serving_stale = true;
             }
-            Effect::Version(version) => self.version.store(version.0, Ordering::Relaxed),
+            Effect::Version(version) => self.learned.version.store(version.0, Ordering::Relaxed),
             Effect::Ended => self.mailbox.stop(),
             Effect::Replies(replies) => unreachable!("no single operations are submitted: {replies:?}"),
             Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
@@ -134,9 +148,25 @@ impl Owner<Client> for ClientOwner {
     }
 
     #[inline]
+    fn complete_step(&mut self, client: &mut Client, now: Time, effects: &mut Vec<Effect>) {
+        if let Some(node) = &mut self.local {
+            client.read_directly(now, &mut *node.workers, effects);
+        }
+    }
+
+    #[inline]
+    fn has_nothing_to_send(client: &Client) -> bool {
+        client.has_nothing_to_send()
+    }
+
+    #[inline]
     fn stepped(&mut self, client: &mut Client) {
-        self.restart.store(client.view().restart, Ordering::Relaxed);
-        self.view.store(client.view().number.0, Ordering::Relaxed);
+        self.learned.restart.store(client.view().restart, Ordering::Relaxed);
+        self.learned.view.store(client.view().number.0, Ordering::Relaxed);
+        self.learned.expired_keys.store(client.expired_keys(), Ordering::Relaxed);
+        if self.local.is_some() {
+            self.learned.is_all_local.store(client.has_only_local_primaries(), Ordering::Relaxed);
+        }
         if let Some(catalog) = client.take_catalog() {
             self.publish_catalog(catalog);
         }
@@ -194,10 +224,10 @@ pub fn connect_accounted(
     metrics: DriverMetrics,
     holder: Option<Arc<dyn Holder>>,
 ) -> (Driver<Client, ClientOwner>, Handle) {
-    connect_evaluating(connect, bounds, metrics, holder, None)
+    connect_evaluating(connect, bounds, metrics, holder, None, None)
 }
 
-/// Like [`connect_accounted`]; see [`Client::set_evaluator`].
+/// Like [`connect_accounted`]; see [`Client::set_evaluator`] and [`Client::set_local_node`].
 #[doc(hidden)]
 pub fn connect_evaluating(
     connect: Connect,
@@ -205,12 +235,14 @@ pub fn connect_evaluating(
     metrics: DriverMetrics,
     holder: Option<Arc<dyn Holder>>,
     evaluator: Option<Evaluator>,
+    local: Option<LocalNode>,
 ) -> (Driver<Client, ClientOwner>, Handle) {
     let Connect { own, config, directory, tables, mailbox } = connect;
     let mut client =
         Client::with_grant(Setup { bounds, ..setup(own, &config) }, directory.credentials().grant());
     client.hand_off_catalogs();
     client.set_evaluator(evaluator);
+    local.iter().for_each(|node| client.set_local_node(node.life));
     let (waiting, mut handed_out) = (Waiting::default(), HandedOut::default());
     if holder.is_some() {
         ACCOUNTED.set(waiting.clone());
@@ -230,10 +262,9 @@ pub fn connect_evaluating(
         is_serving_stale: false,
         catalog: None,
         clock: handle.clock.clone(),
-        version: handle.version.clone(),
-        restart: handle.restart.clone(),
-        view: handle.view.clone(),
+        learned: handle.learned.clone(),
         partitions: config.partitions,
+        local,
     };
     let driver = Driver::new(client, owner, mailbox, directory, metrics);
     spawn_local(Submitter::new(driver.local(), &handle, waiting, begun).serve(submissions));

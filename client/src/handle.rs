@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
     sync::{
         Arc,
-        atomic::{AtomicU16, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering},
     },
     task::{Context, Poll},
     time::{SystemTime, UNIX_EPOCH},
@@ -71,6 +71,16 @@ impl Reply {
     }
 }
 
+/// What a client has learned of the cluster, for its handles on any thread.
+#[derive(Debug, Default)]
+pub(crate) struct Learned {
+    pub version: AtomicU16,
+    pub restart: AtomicU16,
+    pub view: AtomicU64,
+    pub is_all_local: AtomicBool,
+    pub expired_keys: AtomicU64,
+}
+
 /// The way to a thread's cluster client.
 #[derive(Clone, Debug)]
 pub struct Handle {
@@ -81,9 +91,7 @@ pub struct Handle {
     serving: watch::Sender<bool>,
     admission: Option<Admission>,
     pub(crate) clock: SharedClock,
-    pub(crate) version: Arc<AtomicU16>,
-    pub(crate) restart: Arc<AtomicU16>,
-    pub(crate) view: Arc<AtomicU64>,
+    pub(crate) learned: Arc<Learned>,
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle has it.
     _snapshot: Option<Arc<Transaction>>,
@@ -96,7 +104,7 @@ impl Handle {
         let (submissions, receiver) = mpsc::channel(WAITING_MAX);
         let (transactions, serving) = (Arc::default(), watch::Sender::new(false));
         let clock = SharedClock::default();
-        let version = Arc::new(AtomicU16::new(ClusterVersion::OLDEST.0));
+        let learned = Arc::new(Learned { version: ClusterVersion::OLDEST.0.into(), ..Learned::default() });
         let admission = None;
         (
             Handle {
@@ -107,9 +115,7 @@ impl Handle {
                 serving,
                 admission,
                 clock,
-                version,
-                restart: Arc::default(),
-                view: Arc::default(),
+                learned,
                 scope: None,
                 _snapshot: None,
             },
@@ -119,24 +125,36 @@ impl Handle {
 
     /// The cluster version that the thread's client has learned. It never decreases.
     pub fn cluster_version(&self) -> ClusterVersion {
-        ClusterVersion(self.version.load(Ordering::Relaxed))
+        ClusterVersion(self.learned.version.load(Ordering::Relaxed))
     }
 
     /// The number of the latest system restart that the thread's client knows of; 0 before the cluster's first start.
     #[doc(hidden)]
     pub fn system_restart(&self) -> u16 {
-        self.restart.load(Ordering::Relaxed)
+        self.learned.restart.load(Ordering::Relaxed)
     }
 
     /// The number of the latest membership view that the thread's client knows.
     #[doc(hidden)]
     pub fn view_number(&self) -> ViewNumber {
-        ViewNumber(self.view.load(Ordering::Relaxed))
+        ViewNumber(self.learned.view.load(Ordering::Relaxed))
+    }
+
+    /// Whether every primary is in this process, so that most reads take no round trip.
+    #[doc(hidden)]
+    pub fn has_only_local_primaries(&self) -> bool {
+        self.learned.is_all_local.load(Ordering::Relaxed)
+    }
+
+    /// The Redis keys that workers have deleted after their expiry, as of the last inspection of their evictions.
+    #[doc(hidden)]
+    pub fn expired_keys(&self) -> u64 {
+        self.learned.expired_keys.load(Ordering::Relaxed)
     }
 
     /// Records the cluster version, for programs that drive the client themselves.
     pub fn set_cluster_version(&self, version: ClusterVersion) {
-        self.version.fetch_max(version.0, Ordering::Relaxed);
+        self.learned.version.fetch_max(version.0, Ordering::Relaxed);
     }
 
     /// Whether the thread's client reaches all of the cluster; `false` at first.

@@ -209,6 +209,12 @@ pub enum Mutation {
     EarlyHoldIgnoresGates,
     /// A worker accepts requests that were built before a column was dropped.
     AcceptOldColumnNumbers,
+    /// A direct read judges the lease by the time of the worker's last step.
+    DirectReadIgnoresLease,
+    /// A direct scan passes write sets whose commit may have been acknowledged.
+    DirectReadPassesWriteSets,
+    /// A direct read that has overtaken the seal of its snapshot reads the latest rows.
+    ReadBeforeSeal,
 }
 
 impl Mutation {
@@ -315,5 +321,8 @@ impl Mutation {
         Mutation::ReadNamedRowUnlocked,
         Mutation::EarlyHoldIgnoresGates,
         Mutation::AcceptOldColumnNumbers,
+        Mutation::DirectReadIgnoresLease,
+        Mutation::DirectReadPassesWriteSets,
+        Mutation::ReadBeforeSeal,
     ];
 }

@@ -96,9 +96,9 @@ impl Membership {
             let up = |view: &View| -> Vec<Life> {
                 view.group_nodes(config, group).filter_map(|node| life_up(view, node)).collect()
             };
-            // The primaries also depend on the size of the group.
-            let size = |view: &View| view.group_nodes(config, group).count();
-            if up(&self.view) != up(&view) || size(&self.view) != size(&view) {
+            // The primaries also depend on the size of the group, and on its home.
+            let shape = |view: &View| (view.group_nodes(config, group).count(), view.home(group));
+            if up(&self.view) != up(&view) || shape(&self.view) != shape(&view) {
                 self.settled.insert(group, view.number);
             }
         }

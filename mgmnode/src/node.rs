@@ -8,6 +8,7 @@
 mod access;
 mod cutover;
 mod enquiry;
+mod frontends;
 mod guard;
 mod lists;
 mod patience;
@@ -363,7 +364,10 @@ impl ManagementNode {
                 self.connected(link, incarnation, received, effects);
             }
             LinkInput::Refused { link, .. } => self.refused(link, effects),
-            LinkInput::Disconnected { link } => self.disconnected(now, link),
+            LinkInput::Disconnected { link } => {
+                self.disconnected(now, link);
+                self.report_api_exit(link);
+            }
             LinkInput::Frame { link, header, payload } => self.frame(now, link, &header, payload, effects),
         }
     }

@@ -79,6 +79,8 @@ impl ClusterVersion {
     /// Adds atomic drops of partitions and of several objects, named HASH partitions, renaming of events, CHECK constraints on large
     /// values, and the creation times of tables.
     pub const V23: ClusterVersion = ClusterVersion(23);
+    /// Adds home nodes, combined nodes, and the heartbeats of API nodes.
+    pub const V24: ClusterVersion = ClusterVersion(24);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

@@ -13,6 +13,8 @@ pub mod collation;
 pub mod config;
 pub mod constraint;
 pub mod copies;
+#[doc(hidden)]
+pub mod direct;
 pub mod disk_table;
 #[doc(hidden)]
 pub mod dropped_columns;

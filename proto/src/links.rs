@@ -409,6 +409,13 @@ impl Links {
         self.dirty.iter().any(|&id| self.get(id).is_some_and(Link::wants_seal))
     }
 
+    /// Whether any link has been touched since [`Links::take_dirty`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
     /// The links that may have something to write; the driver asks once a turn.
     pub fn take_dirty(&mut self, into: &mut Vec<LinkId>) {
         into.clear();

@@ -190,7 +190,8 @@ kinds! {
     /// The refusal: a [`QueryRef`].
     QueryRef = 56;
 
-    /// Node to node: u64 the sender's time when it sent it.
+    /// Node to node: u64 the sender's time when it sent it. From cluster version 24 also API node to worker: the sessions of its
+    /// threads, in bincode.
     HeartbeatReq = 60;
     /// The answer: that time.
     HeartbeatConf = 61;
@@ -215,7 +216,8 @@ kinds! {
     RaftOrd = 76;
     /// Management leader to a node that may not join, or must stop: a bincode [`StopOrd`].
     StopOrd = 77;
-    /// Management nodes to data nodes: a life that is provably gone, a bincode [`GoneOrd`].
+    /// Management nodes to data nodes: a life that is provably gone, a bincode [`GoneOrd`]. From cluster version 24 also the
+    /// session that sends an API node's heartbeats, when its connection has closed.
     GoneRep = 78;
     /// Management node with an empty directory to another: what is it that I may have promised?
     VoterReq = 79;

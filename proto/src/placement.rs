@@ -4,7 +4,7 @@
 //! its group; with i the partition's rank in its group of R nodes, their order starts at `i % R`, and the worker is
 //! `(i / R) % workers`, whatever the role. The first `up` node in that order is the primary. While a partition
 //! [moves](crate::topology), the nodes of the other group follow, and none of them is `up` for it. If R is changed, the workers
-//! keep following the original R.
+//! keep following the original R. In a group with a home node, the order of every partition starts there.
 
 use std::collections::BTreeMap;
 

@@ -15,6 +15,8 @@ use crate::{
 const NUMBER_BITS: u32 = 44;
 /// See [`Slot::position`].
 const POSITIONS: u16 = 1 << 12;
+/// The ranks from this one on prefer the first node of their group, which is its home. Requires cluster version 24.
+const HOME_RANKS: u16 = 1 << 15;
 /// The batches that a cluster can move in its lifetime.
 pub const SWITCHES_MAX: u32 = (1 << (u64::BITS - NUMBER_BITS)) - 1;
 
@@ -62,7 +64,7 @@ pub struct Group {
     /// Its ID.
     #[n(0)]
     pub id: GroupId,
-    /// By ascending ID.
+    /// In the order of preference: the home node if the group has one, and the others by ascending ID.
     #[n(1)]
     pub nodes: Vec<NodeId>,
     /// Set when its nodes first become `up`. From then on, the cluster needs one of them.
@@ -91,7 +93,7 @@ pub struct Slot {
     #[n(0)]
     pub group: GroupId,
     /// Unique within the group. From cluster version 17, the bits above the twelfth can hold the size that the group had
-    /// before its number of replicas was changed.
+    /// before its number of replicas was changed. From cluster version 24, the upper half of the ranks is for groups with a home.
     #[n(1)]
     pub rank: u16,
 }
@@ -254,7 +256,10 @@ impl Slot {
     /// running node, so this outlasts changes of the group's size.
     #[doc(hidden)]
     pub fn stride(self, nodes: usize) -> usize {
-        if self.rank < POSITIONS { nodes } else { (self.rank / POSITIONS).into() }
+        match self.rank % HOME_RANKS / POSITIONS {
+            0 => nodes,
+            stride => stride.into(),
+        }
     }
 
     /// The slot with the same position and workers after the group has changed its size.
@@ -263,6 +268,16 @@ impl Slot {
     pub fn resized(self, nodes_before: usize, nodes: usize) -> Slot {
         let stride = Some(self.stride(nodes_before)).filter(|stride| *stride != nodes);
         Slot { rank: self.position() + stride.unwrap_or(0) as u16 * POSITIONS, ..self }
+            .with_home(self.has_home())
+    }
+
+    fn has_home(self) -> bool {
+        self.rank >= HOME_RANKS
+    }
+
+    /// The slot with the same position and workers, in a group with or without a home.
+    fn with_home(self, has_home: bool) -> Slot {
+        Slot { rank: self.rank % HOME_RANKS + if has_home { HOME_RANKS } else { 0 }, ..self }
     }
 
     /// Which of so many nodes is its preferred primary.
@@ -270,6 +285,7 @@ impl Slot {
         /// 2¹⁶ divided by the golden ratio. Its multiples are spread evenly even among the positions of one worker.
         const SCATTER: u16 = 40_503;
         match self.stride(nodes) == nodes {
+            _ if self.has_home() => 0,
             true => usize::from(self.position()) % nodes,
             false => (usize::from(self.position().wrapping_mul(SCATTER)) * nodes) >> u16::BITS,
         }
@@ -368,6 +384,24 @@ impl Topology {
     /// The nodes of a group; none if it does not exist.
     pub fn nodes(&self, id: GroupId) -> &[NodeId] {
         self.group(id).map_or(&[], |group| &group.nodes)
+    }
+
+    /// The node that is the primary of all partitions of a group whenever it is `up`. A group without partitions has none.
+    #[doc(hidden)]
+    pub fn home(&self, id: GroupId) -> Option<NodeId> {
+        self.owners.iter().find(|run| run.slot.group == id).filter(|run| run.slot.has_home())?;
+        self.nodes(id).first().copied()
+    }
+
+    /// Gives a group a home, which must be one of its nodes, or none. No partition changes its workers.
+    #[doc(hidden)]
+    pub fn set_home(&mut self, id: GroupId, home: Option<NodeId>) {
+        for group in self.groups.iter_mut().filter(|group| group.id == id) {
+            group.nodes.sort_by_key(|&node| (Some(node) != home, node));
+        }
+        for run in self.owners.iter_mut().chain(&mut self.copy_layout).filter(|run| run.slot.group == id) {
+            run.slot = run.slot.with_home(home.is_some());
+        }
     }
 
     /// Whether some group has this node.

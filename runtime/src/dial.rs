@@ -147,6 +147,13 @@ impl Directory {
         self.own.get_or_init(|| (own, doors));
     }
 
+    /// The same directory for a second node in the process of `other`, which it then reaches through pipes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn beside(self, other: &Directory) -> Directory {
+        Directory { own: other.own.clone(), ..self }
+    }
+
     /// The doors of a node, if it is this process.
     pub(crate) fn doors(&self, node: NodeId) -> Option<Arc<Doors>> {
         self.own.get().filter(|(own, _)| *own == node).map(|(_, doors)| doors.clone())

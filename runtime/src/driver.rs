@@ -27,6 +27,7 @@ use crate::{
     connection::{READ_BYTES, Received, Token, first_frame},
     dial::{Dialed, Directory},
     handshake::{Connected, Failure},
+    latch::{Latch, Lendable},
     mailbox::{Delivery, Mailbox},
     metrics::DriverMetrics,
     network::Network,
@@ -67,6 +68,18 @@ pub trait Owner<M: Linked> {
     #[doc(hidden)]
     fn deliver(message: Self::Message, machine: &mut M, now: Time, effects: &mut Vec<M::Effect>) {
         machine.step(now, Self::input(message), effects);
+    }
+
+    /// Completes a step with work that needs both the machine and the owner, before the effects are carried out.
+    #[doc(hidden)]
+    #[inline]
+    fn complete_step(&mut self, _machine: &mut M, _now: Time, _effects: &mut Vec<M::Effect>) {}
+
+    /// Whether the steps since the last turn have left nothing for the end of a turn to do. `false` is always safe.
+    #[doc(hidden)]
+    #[inline]
+    fn has_nothing_to_send(_machine: &M) -> bool {
+        false
     }
 
     /// The effects of a step have been carried out. The owner can collect output that the effect type cannot express.
@@ -122,14 +135,20 @@ impl<M: Linked, O: Owner<M>> Local<M, O> {
         let mut core = self.0.borrow_mut();
         let (was_open, now) = (core.open, core.clock.now());
         core.step(now, Input::Local, input);
-        if !was_open && let Some(waker) = &core.waker {
+        if was_open {
+            return;
+        }
+        if core.can_sleep_on() {
+            core.open = false;
+            core.sending.forget_input();
+        } else if let Some(waker) = &core.waker {
             waker.wake_by_ref();
         }
     }
 
     /// Looks at the machine.
     pub fn machine(&self) -> Ref<'_, M> {
-        Ref::map(self.0.borrow(), |core| &core.machine)
+        Ref::map(self.0.borrow(), |core| &*core.machine)
     }
 
     /// Looks at the owner.
@@ -149,7 +168,7 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
     ) -> Driver<M, O> {
         machine.links().set_zone(directory.zone());
         Driver(Rc::new(RefCell::new(Core {
-            machine,
+            machine: Lendable::new(machine),
             owner,
             mailbox,
             network: Network::new(directory, metrics),
@@ -183,6 +202,14 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
         self
     }
 
+    /// Lets other threads use the machine between its steps. Such a driver can have no [`Local`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_latch(self, latch: Arc<Latch<M>>) -> Driver<M, O> {
+        self.0.borrow_mut().machine.set_latch(latch);
+        self
+    }
+
     /// A hand on the machine for the thread's own tasks.
     pub fn local(&self) -> Local<M, O> {
         self.0.borrow_mut().has_locals = true;
@@ -206,7 +233,7 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
 }
 
 struct Core<M: Linked, O: Owner<M>> {
-    machine: M,
+    machine: Lendable<M>,
     owner: O,
     mailbox: Mailbox<O::Message>,
     network: Network,
@@ -244,6 +271,14 @@ struct Core<M: Linked, O: Owner<M>> {
 
 impl<M: Linked, O: Owner<M>> Core<M, O> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.machine.reclaim();
+        let polled = self.poll_turn(context);
+        self.machine.lend();
+        polled
+    }
+
+    #[inline]
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // The driver is one task, whose waker never changes.
         let waker = context.waker();
         if self.waker.is_none() {
@@ -277,8 +312,18 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         }
         self.tell_sizes(now);
         let due = earlier(earlier(timeout, self.stopping), earlier(self.sizes_due, self.watch_due));
+        self.machine.lend();
         self.timer.arm(due, now, context);
         Poll::Pending
+    }
+
+    /// Whether a step by another task needs no turn: it has sent nothing, and the timer will wake the driver soon enough.
+    #[inline]
+    fn can_sleep_on(&self) -> bool {
+        O::has_nothing_to_send(&self.machine)
+            && !self.network.has_to_write()
+            && !self.network.has_broken()
+            && earlier(self.machine.next_timeout(), self.timer.due) == self.timer.due
     }
 
     /// Whether the turn can end before the tasks that it has woken have run, which spares a lone caller one poll of the driver.
@@ -322,6 +367,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.open = true;
         self.sending.note_input();
         step(&mut self.machine, &mut self.effects);
+        self.owner.complete_step(&mut self.machine, now, &mut self.effects);
         if !self.effects.is_empty() {
             self.carry_out();
         }
@@ -359,7 +405,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         let mut dirty = mem::take(&mut self.dirty);
         self.machine.links().take_dirty(&mut dirty);
         let fans_out = O::take_fan_out(&mut self.machine);
-        self.network.write(self.machine.links(), &mut dirty, fans_out);
+        self.machine.with_links(|links| self.network.write(links, &mut dirty, fans_out));
         dirty.clear();
         self.dirty = dirty;
         self.network.tally.turns += 1;
@@ -376,7 +422,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     fn tell_sizes(&mut self, now: Time) {
         if self.sizes_due.is_some_and(|due| due <= now) {
             (self.sizes_due, self.sizes_told) = (None, now);
-            self.network.publish_sizes(&mut self.machine, self.mailbox.queue().len());
+            self.network.publish_sizes(&mut *self.machine, self.mailbox.queue().len());
         }
     }
 
@@ -521,7 +567,9 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
                 return 0;
             }
         };
+        self.machine.lend();
         let received = connection.receive(buffer);
+        self.machine.reclaim();
         if let Ok(Received::Nothing) = received {
             connection.await_bytes();
         }
@@ -621,6 +669,8 @@ fn wake_after_sockets(context: &mut Context<'_>) {
 #[derive(Default)]
 struct Timer {
     alarm: Alarm,
+    /// The task is woken at this time or earlier.
+    due: Option<Time>,
     /// The thread does not yield its core before this time.
     next_yield: Time,
 }
@@ -629,6 +679,7 @@ impl Timer {
     /// Wakes the task at `due`, or earlier.
     #[inline]
     fn arm(&mut self, due: Option<Time>, now: Time, context: &mut Context<'_>) {
+        self.due = due;
         if due.is_none_or(|due| due > now && self.alarm.poll_until(due, context).is_pending()) {
             return;
         }

@@ -66,9 +66,9 @@ impl From<Others> for Clients {
 impl Clients {
     async fn next(&mut self) -> io::Result<Client> {
         match self {
-            Clients::Port(port, credentials) => {
-                port.accept().await.map(|(stream, _)| Client::New(stream, credentials.clone()))
-            }
+            Clients::Port(port, credentials) => crate::descriptors::accept_client(port)
+                .await
+                .map(|stream| Client::New(stream, credentials.clone())),
             Clients::Others(others) => others.next().await.map(Client::Known),
         }
     }

@@ -24,6 +24,8 @@ mod dial;
 pub mod driver;
 pub mod handshake;
 pub mod http;
+#[doc(hidden)]
+pub mod latch;
 pub mod listener;
 mod local;
 pub mod logging;

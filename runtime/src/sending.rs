@@ -32,6 +32,12 @@ impl AdaptiveSending {
         self.inputs = self.inputs.saturating_add(1);
     }
 
+    /// The last input needs no turn.
+    #[inline]
+    pub fn forget_input(&mut self) {
+        self.inputs = self.inputs.saturating_sub(1);
+    }
+
     /// Whether a turn that has read so many bytes has had one small input. Ending it early then changes no later decision.
     #[inline]
     pub fn is_lone(&self, read_bytes: u64) -> bool {

@@ -10,7 +10,7 @@ use twofold_runtime::{logging::Format, memory::parse_size};
 /// Twofold API node: serves SQL, gRPC, HTTP, Redis and memcached clients. It is stateless; run as many as you need.
 ///
 /// The node fetches the cluster config, including its listen addresses, from the management nodes. It opens
-/// its ports once the cluster is available.
+/// its ports once the cluster is available. With --data-node, the process is a combined node, which also stores rows.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "twofold-apinode", version, after_help = AFTER_HELP)]
 pub struct Arguments {
@@ -60,6 +60,10 @@ pub struct Arguments {
         default_value = "mymaster"
     )]
     pub redis_sentinel_names: Vec<String>,
+
+    /// The master that this node names as a Sentinel: shared (the same on all nodes, preferably a combined one) or own (itself)
+    #[arg(long, env = "TWOFOLD_REDIS_SENTINEL_MASTER", value_name = "CHOICE", default_value = "shared")]
+    pub redis_sentinel_master: twofold_apinode_server::redis::MasterChoice,
 
     /// Version of Redis that HELLO and INFO report instead of 7.0.15, for libraries that check it
     #[arg(long, env = "TWOFOLD_REDIS_REPORTED_VERSION", value_name = "X.Y.Z", value_parser = redis_version)]
@@ -164,6 +168,9 @@ pub struct Arguments {
     /// Format of the log on stderr: text or json
     #[arg(long, env = "TWOFOLD_LOG_FORMAT", default_value_t)]
     pub log_format: Format,
+
+    #[command(flatten)]
+    pub combined: crate::combined::Combined,
 }
 
 fn host_name(text: &str) -> Result<String, String> {

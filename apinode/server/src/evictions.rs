@@ -9,7 +9,18 @@ pub(crate) async fn count(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> 
     let tables = handle.tables().newest();
     let caches = tables.schemas().filter(|schema| schema.is_cache() && is_wanted(&schema.name));
     let caches: Vec<_> = caches.map(|schema| schema.id).collect();
-    if caches.is_empty() || handle.cluster_version() < ClusterVersion::V12 {
+    if caches.is_empty() { 0 } else { inspect(handle, &caches).await }
+}
+
+/// Like [`count`] for the Redis databases, and the number of their keys that have expired.
+pub(crate) async fn count_keys(handle: &Handle) -> (u64, u64) {
+    let tables = handle.tables().newest();
+    let caches = tables.schemas().filter(|schema| schema.is_cache() && schema.name.starts_with("redis."));
+    (inspect(handle, &caches.map(|schema| schema.id).collect::<Vec<_>>()).await, handle.expired_keys())
+}
+
+async fn inspect(handle: &Handle, caches: &[twofold_proto::ids::TableId]) -> u64 {
+    if handle.cluster_version() < ClusterVersion::V12 {
         return 0;
     }
     let Answer::Inspected(inspected) = handle.submit(Request::Inspect(Some(Subject::Evictions))).await else {

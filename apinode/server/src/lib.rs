@@ -8,6 +8,8 @@ pub mod cluster;
 pub mod durations;
 mod evictions;
 pub mod grpc;
+#[doc(hidden)]
+pub mod heartbeat;
 pub mod http;
 pub mod memcached;
 #[doc(hidden)]

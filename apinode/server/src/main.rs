@@ -1,6 +1,7 @@
 //! The API node's program.
 
 mod arguments;
+mod combined;
 
 use std::{
     io, net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, thread::available_parallelism,
@@ -19,7 +20,7 @@ use twofold_apinode_server::{
     access::Access,
     auth::{self, Authenticator},
     certificate::Certificate,
-    cluster, durations, grpc,
+    cluster, durations, grpc, heartbeat,
     http::Server as HttpServer,
     limits, memcached, memory as accounts,
     monitor::Monitor,
@@ -28,18 +29,19 @@ use twofold_apinode_server::{
 };
 use twofold_client::{
     admission::Admission,
-    connect::{Connect, Message, connect_evaluating},
+    connect::{self, Connect, Message, connect_evaluating},
     handle::SharedTables,
 };
+use twofold_datanode_server::{Failure, Frontends, Host, LocalNode};
 use twofold_proto::{
     config::{ApiNodeConfig, ClusterConfig},
-    ids::{Endpoint, NodeId, WorkerId},
+    ids::{Endpoint, Incarnation, NodeId, WorkerId},
 };
 use twofold_runtime::{
     Credentials, Directory, EXIT_DO_NOT_RESTART, Mailbox, Metrics, bootstrap, descriptors, http, listener,
     logging,
     memory::{
-        self,
+        self, Limit,
         sizing::{API_NODE_MIN, ApiBudgets},
     },
     metrics::DriverMetrics,
@@ -61,21 +63,6 @@ const OTHER_DESCRIPTORS: u64 = 2048;
 /// How long a node that was asked to stop waits for its answers.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
-/// Why the process cannot go on.
-#[derive(Debug)]
-enum Failure {
-    /// A wrong setting, which no restart mends.
-    Setting(String),
-    /// The system did not give what was needed.
-    System(String),
-}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Failure {
-        Failure::System(error.to_string())
-    }
-}
-
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
@@ -84,22 +71,28 @@ fn main() -> ExitCode {
         eprintln!("--log '{}': {error}; {hint}", arguments.log);
         return ExitCode::from(EXIT_DO_NOT_RESTART);
     }
-    match run(&arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Setting(text)) => {
-            tracing::error!("{text}");
-            ExitCode::from(EXIT_DO_NOT_RESTART)
+    recorder::install();
+    panics::install();
+    let Some(data_node) = arguments.combined.data_node else {
+        // The exit codes of an API node do not distinguish a port that is in use.
+        let report = |failure| match failure {
+            Failure::PortTaken(text) => Failure::Setting(text).report(),
+            other => other.report(),
+        };
+        return run(&arguments, None).map_or_else(report, |()| ExitCode::SUCCESS);
+    };
+    match arguments.data_node(data_node) {
+        Ok(data_node) => {
+            let id = NodeId(arguments.id);
+            let frontends = Frontends { id, run: Box::new(move |host| run(&arguments, Some(host))) };
+            twofold_datanode_server::run(&data_node, Some(frontends))
         }
-        Err(Failure::System(text)) => {
-            tracing::error!("{text}");
-            ExitCode::FAILURE
-        }
+        Err(failure) => failure.report(),
     }
 }
 
-fn run(arguments: &Arguments) -> Result<(), Failure> {
-    recorder::install();
-    panics::install();
+/// Runs the API node, alone or beside the data node of a `host`.
+fn run(arguments: &Arguments, host: Option<Host>) -> Result<(), Failure> {
     durations::log_slow(Duration::from_millis(arguments.slow_ms));
     let credentials = Credentials::load(arguments.tls.as_deref())
         .and_then(|credentials| {
@@ -112,9 +105,44 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     // Refuses a bad directory without waiting for the management nodes.
     arguments.spill_dir.clone().map(|dir| arguments.spill_in(dir)).transpose()?;
-    let config = Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials));
+    let config = match &host {
+        Some(host) => host.config.clone(),
+        None => Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials)),
+    };
     let section = arguments.section(&config)?;
-    thread::run(|| live(arguments, &credentials, &config, &section))?
+    thread::run(|| live(arguments, &credentials, &config, &section, host))?
+}
+
+/// Where requests to stop come from.
+enum Stops {
+    Signals(StopRequests),
+    DataNode(mpsc::UnboundedReceiver<()>),
+}
+
+impl Stops {
+    async fn next(&mut self) {
+        match self {
+            Stops::Signals(signals) => signals.next().await,
+            Stops::DataNode(requests) => _ = requests.recv().await,
+        }
+    }
+}
+
+/// What differs in a combined node.
+struct Placement {
+    data_node: Option<LocalNode>,
+    memory: Option<Limit>,
+}
+
+/// A thread's cluster client, before it runs.
+struct ClientSetup {
+    connect: Connect,
+    bounds: Bounds,
+    metrics: DriverMetrics,
+    admission: Admission,
+    data_node: Option<LocalNode>,
+    /// Takes its session, for which heartbeats are then sent.
+    heartbeats: Mailbox<Incarnation>,
 }
 
 /// The sockets of one thread: bound, not listening yet.
@@ -150,9 +178,12 @@ async fn live(
     credentials: &Credentials,
     config: &Arc<ClusterConfig>,
     section: &ApiNodeConfig,
+    host: Option<Host>,
 ) -> Result<(), Failure> {
     let metrics = Metrics::new();
-    let port = listener::bind_when_available(&section.host, section.metrics_port).await.map_err(setting)?;
+    let port = listener::bind_when_available(&section.host, section.metrics_port)
+        .await
+        .map_err(Failure::of_binding)?;
     credentials.allow(port.local_addr()?, arguments.insecure).map_err(Failure::Setting)?;
     spawn_local(credentials.clone().follow());
     // `section.host` may have been replaced by --bind.
@@ -161,9 +192,21 @@ async fn live(
     let pages = web.clone();
     spawn_local(http::serve((port, credentials.clone()), move |request| pages.clone().answer(request)));
     let sockets = bind_frontends(section, arguments.discovery_port(section)?).await?;
-    // Only now, so that a signal ends the wait for a port.
-    let mut stops = StopRequests::catch()?;
-    let (mailboxes, mut reports) = start(arguments, credentials, config, section, sockets, &metrics, web)?;
+    let (placement, mut stops, started) = match host {
+        Some(Host { node, memory, started, stops, .. }) => {
+            (Placement { data_node: Some(node), memory }, Stops::DataNode(stops), Some(started))
+        }
+        None => {
+            let memory = memory::require(API_NODE_MIN).map_err(Failure::Setting)?;
+            memory::exit_before_oom("raise the limit, or lower --max-connections")?;
+            // Only now, so that a signal ends the wait for a port.
+            (Placement { data_node: None, memory }, Stops::Signals(StopRequests::catch()?), None)
+        }
+    };
+    let (mailboxes, mut reports) =
+        start(arguments, credentials, config, section, sockets, (&metrics, web), placement)?;
+    // A data node that has failed meanwhile ends the process.
+    started.into_iter().for_each(|started| _ = started.send(()));
     let threads = mailboxes.len();
     let (mut serving, mut running) = (0, threads);
     let mut deadline = None;
@@ -226,11 +269,11 @@ fn start(
     config: &Arc<ClusterConfig>,
     section: &ApiNodeConfig,
     sockets: Vec<Sockets>,
-    metrics: &Metrics,
-    web: Arc<Web>,
+    (metrics, web): (&Metrics, Arc<Web>),
+    Placement { data_node, memory }: Placement,
 ) -> Result<Started, Failure> {
     let threads = sockets.len() as u16;
-    let bounds = apply_memory_limit(threads)?;
+    let bounds = apply_memory_limit(memory, threads);
     let of = |protocols: u64| protocols * arguments.max_connections as u64 + OTHER_DESCRIPTORS;
     let protocols = 2 + section.optional_ports().count() as u64;
     // The protocols rarely reach their limits together, so enough for one will do where there cannot be more.
@@ -277,9 +320,11 @@ fn start(
             .redis_announce_host
             .clone()
             .unwrap_or_else(|| config.api_node(section.id).unwrap_or(section).host.clone());
-        redis.enable_discovery(
+        redis.enable_discovery_with(
             redis::Member { id: section.id.0, host, port, redis_port },
+            data_node.is_some(),
             arguments.redis_sentinel_names.clone(),
+            arguments.redis_sentinel_master,
         );
     }
     let commands = redis.clone();
@@ -296,17 +341,20 @@ fn start(
     metrics.ask(move |tell| monitor.figures(tell));
     metrics.ask(grpc::changes::figures);
     grpc::changes::limit_subscriptions(arguments.max_subscriptions);
-    let (directory, tables, admission) = (
-        Directory::with_credentials(credentials.clone()).with_zone(arguments.zone.as_deref()),
-        SharedTables::new(),
-        Admission::default(),
-    );
+    let mut directory = Directory::with_credentials(credentials.clone()).with_zone(arguments.zone.as_deref());
+    if let Some(data_node) = &data_node {
+        directory = directory.beside(&data_node.directory);
+    }
+    let (tables, admission) = (SharedTables::new(), Admission::default());
     let door = admission.clone();
     metrics.ask(move |tell| door.figures(tell));
     directory.publish(config);
     let routes = directory.clone();
     metrics.ask(move |tell| routes.figures(tell));
     tables.map_keys(&config.memcached);
+    // It serves no requests, so its metrics would only dilute those of the threads.
+    let heartbeats =
+        heartbeat::start(section.id, config, directory.clone(), Metrics::new().driver("heartbeat"));
     let (report, reports) = mpsc::unbounded_channel();
     let mut mailboxes = Vec::new();
     for (place, sockets) in (0..).zip(sockets) {
@@ -320,10 +368,17 @@ fn start(
             mailbox,
         };
         let name = format!("api{place}");
-        let (metrics, servers, report) = (metrics.driver(&name), servers.clone(), report.clone());
-        let admission = admission.of_another_thread();
+        let client = ClientSetup {
+            connect,
+            bounds,
+            metrics: metrics.driver(&name),
+            admission: admission.of_another_thread(),
+            data_node: data_node.clone(),
+            heartbeats: heartbeats.clone(),
+        };
+        let (servers, report) = (servers.clone(), report.clone());
         thread::spawn(&name, move || async move {
-            let ended = serve(connect, bounds, metrics, sockets, servers, admission, &report).await;
+            let ended = serve(client, sockets, servers, &report).await;
             // The process that does not listen any more is about to end.
             let _ = report.send(Report::Ended(ended.map_err(|error| error.to_string())));
         })?;
@@ -331,23 +386,18 @@ fn start(
     Ok((mailboxes, reports))
 }
 
-fn setting(error: io::Error) -> Failure {
-    Failure::Setting(error.to_string())
-}
-
 /// Sizes the budgets to the memory limit, if there is one. Returns those of each thread's client.
-fn apply_memory_limit(threads: u16) -> Result<Bounds, Failure> {
+fn apply_memory_limit(limit: Option<Limit>, threads: u16) -> Bounds {
     let mut bounds = Bounds::default();
-    if let Some(limit) = memory::require(API_NODE_MIN).map_err(Failure::Setting)? {
+    if let Some(limit) = limit {
         tracing::info!("the memory limit is {limit}");
         let budgets = ApiBudgets::new(limit.bytes, threads);
         limits::limit_statement_memory(budgets.statements);
         accounts::limit_requests(limit.bytes);
         bounds.bytes = bounds.bytes.min(budgets.requests);
         bounds.result_bytes = bounds.result_bytes.min(budgets.results);
-        memory::exit_before_oom("raise the limit, or lower --max-connections")?;
     }
-    Ok(bounds)
+    bounds
 }
 
 /// Binds the sockets of all threads.
@@ -359,8 +409,10 @@ async fn bind_frontends(
     let threads = if section.threads > 0 { section.threads } else { cores() };
     let bind = async |port| -> Result<Vec<TcpSocket>, Failure> {
         // Only a socket that does not share its port notices another API node there. It is closed at once.
-        let address =
-            listener::bind_when_available(&section.host, port).await.map_err(setting)?.local_addr()?;
+        let address = listener::bind_when_available(&section.host, port)
+            .await
+            .map_err(Failure::of_binding)?
+            .local_addr()?;
         Ok((0..threads).map(|_| bind_shared(address)).collect::<io::Result<_>>()?)
     };
     let grpc = bind(section.grpc_port).await?;
@@ -402,12 +454,9 @@ fn bind_shared(address: SocketAddr) -> io::Result<TcpSocket> {
 
 /// What a thread does: its client, and, once the cluster serves, its listeners.
 async fn serve(
-    own: Connect,
-    bounds: Bounds,
-    metrics: DriverMetrics,
+    ClientSetup { connect: own, bounds, metrics, admission, data_node, heartbeats }: ClientSetup,
     sockets: Sockets,
     servers: Servers,
-    admission: Admission,
     report: &mpsc::UnboundedSender<Report>,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let (node, place) = (own.own.node, own.own.worker.0.into());
@@ -418,7 +467,10 @@ async fn serve(
         metrics,
         Some(account),
         Some(|| Box::new(twofold_expr::program::RowExpressions::default())),
+        data_node.map(|node| connect::LocalNode { life: node.life, workers: Box::new(node.latches) }),
     );
+    // Without the main thread, the process is about to end.
+    _ = heartbeats.send(driver.local().machine().session());
     let handle = handle.with_admission(admission);
     spawn_local(servers.sql.clone().watch_transactions(driver.local()));
     let listen = async {

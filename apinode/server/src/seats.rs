@@ -110,8 +110,8 @@ impl Seats {
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
-            match listener.accept().await {
-                Ok((stream, _)) => {
+            match twofold_runtime::descriptors::accept_client(&listener).await {
+                Ok(stream) => {
                     drop(connections.spawn_local(self.clone().admit(place, frontend.clone(), stream)))
                 }
                 Err(error) => {

@@ -16,10 +16,14 @@ use twofold_runtime::Credentials;
 
 use crate::{certs, client::Failure, connect};
 
-use super::process::{self, Activity, Process};
+use super::{
+    placement::Placement,
+    process::{self, Activity, Process},
+};
 
 const CONFIG: &str = "twofold.toml";
 const PROCESSES: &str = "processes.json";
+const PLACEMENT: &str = "placement.json";
 const LOCK: &str = "lock";
 /// The nodes' certificates, if they speak TLS.
 const CERTIFICATES: &str = "certs";
@@ -50,6 +54,7 @@ pub struct Directory {
     is_new: bool,
     /// What was started, by the node's name: for a data node its angel.
     started: BTreeMap<String, Process>,
+    placement: Placement,
     _lock: Option<File>,
 }
 
@@ -93,7 +98,8 @@ impl Directory {
         Directory::expect(path)?;
         let path = path.canonicalize().map_err(failed(path))?;
         let started = read_processes(&path.join(PROCESSES))?;
-        Ok(Directory { path, is_new: false, started, _lock: None })
+        let placement = read_placement(&path.join(PLACEMENT))?;
+        Ok(Directory { path, is_new: false, started, placement, _lock: None })
     }
 
     fn expect(path: &Path) -> Result<(), Failure> {
@@ -108,7 +114,8 @@ impl Directory {
         let path = path.canonicalize().map_err(failed(path))?;
         let lock = lock(&path)?;
         let started = read_processes(&path.join(PROCESSES))?;
-        Ok(Directory { path, is_new: false, started, _lock: Some(lock) })
+        let placement = read_placement(&path.join(PLACEMENT))?;
+        Ok(Directory { path, is_new: false, started, placement, _lock: Some(lock) })
     }
 
     /// Leaves the place as it was before [`Directory::make`], if no cluster has been made there.
@@ -188,6 +195,36 @@ impl Directory {
         Ok(config)
     }
 
+    /// Which nodes share a process, and their zones.
+    pub fn placement(&self) -> &Placement {
+        &self.placement
+    }
+
+    /// Changes that, for all later starts of the nodes.
+    ///
+    /// # Errors
+    /// If `change` fails, or the result cannot be written.
+    pub fn place<T>(
+        &mut self,
+        change: impl FnOnce(&mut Placement) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut placement = self.placement.clone();
+        let result = change(&mut placement)?;
+        if placement != self.placement {
+            self.replace(PLACEMENT, &placement.to_json())?;
+            self.placement = placement;
+        }
+        Ok(result)
+    }
+
+    /// Writes a file whole or not at all.
+    fn replace(&self, name: &str, contents: &Value) -> Result<(), Failure> {
+        let (path, new) = (self.path.join(name), self.path.join(format!("{name}.new")));
+        fs::write(&new, format!("{contents:#}\n"))
+            .and_then(|()| fs::rename(&new, &path))
+            .map_err(failed(&path))
+    }
+
     /// Where a node keeps its files.
     pub fn of_node(&self, name: &str) -> PathBuf {
         self.path.join(name)
@@ -230,10 +267,7 @@ impl Directory {
         self.started.insert(name.into(), process);
         let nodes: Map<String, Value> =
             self.started.iter().map(|(name, process)| (name.clone(), process.to_json())).collect();
-        let text = format!("{:#}\n", json!({ "boot": process::boot(), "nodes": nodes }));
-        // Whole or not at all.
-        let (path, new) = (self.path.join(PROCESSES), self.path.join("processes.json.new"));
-        fs::write(&new, text).and_then(|()| fs::rename(&new, &path)).map_err(failed(&path))
+        self.replace(PROCESSES, &json!({ "boot": process::boot(), "nodes": nodes }))
     }
 
     /// Removes all that `cluster` and the nodes of this config have made.
@@ -252,7 +286,7 @@ impl Directory {
             _ => {}
         }
         // The config last: what is left can be wiped as long as it is there.
-        for file in [PROCESSES, LOCK, CONFIG] {
+        for file in [PROCESSES, PLACEMENT, LOCK, CONFIG] {
             remove(&self.path.join(file))?;
         }
         // Other files are their owner's.
@@ -284,6 +318,19 @@ fn lock(directory: &Path) -> Result<File, Failure> {
             }
             Err(TryLockError::Error(error)) => return Err(failed(&path)(error)),
         }
+    }
+}
+
+fn read_placement(path: &Path) -> Result<Placement, Failure> {
+    match fs::read_to_string(path) {
+        Ok(text) => serde_json::from_str(&text).ok().and_then(Placement::from_json).ok_or_else(|| {
+            Failure(format!(
+                "{} is damaged; without it, all nodes start separately and in no zone",
+                path.display()
+            ))
+        }),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Placement::default()),
+        Err(error) => Err(failed(path)(error)),
     }
 }
 

@@ -31,7 +31,12 @@ fn management(path: &Path) -> Result<Vec<Address>, Failure> {
 }
 
 /// Starts a new group, and rebalances.
-pub async fn add_group(path: &Path, rate: Option<String>, patience: Duration) -> Result<(), Failure> {
+pub async fn add_group(
+    path: &Path,
+    rate: Option<String>,
+    zones: &[String],
+    patience: Duration,
+) -> Result<(), Failure> {
     let (management, rebalance) = (management(path)?, Action::Control(Control::Rebalance.into()));
     // A bad rate or an incomplete group would otherwise be reported only after the group was added.
     let check = ChangeTopologyRequest {
@@ -49,7 +54,7 @@ pub async fn add_group(path: &Path, rate: Option<String>, patience: Duration) ->
     );
     sync::refresh(path).await?;
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
-    start::start_added(path, &ids, patience).await.map_err(|Failure(text)| {
+    start::start_added(path, &ids, zones, patience).await.map_err(|Failure(text)| {
         Failure(format!(
             "{text}\nno data was moved; `cluster remove-group {}` removes the group again",
             group.id
@@ -96,7 +101,7 @@ pub async fn remove_group(path: &Path, group: u32, force: bool, rate: Option<Str
         .start(&management, Action::RemoveGroup(RemoveGroup { group, force }))
         .await?;
     sync::refresh(path).await?;
-    let directory = Directory::open(path)?;
+    let mut directory = Directory::open(path)?;
     let config = directory.config()?;
     for (_, name) in nodes.filter(|(id, _)| config.was_removed(NodeId(*id as u16))) {
         commands::end(
@@ -106,6 +111,9 @@ pub async fn remove_group(path: &Path, group: u32, force: bool, rate: Option<Str
         .await?;
         directory.empty_node(&name)?;
         println!("{name} has stopped, and its data directory was deleted");
+        if let Some(api) = directory.place(|placement| Ok(placement.combined.remove(&name)))? {
+            println!("{api} has stopped with it; `cluster restart {api}` starts it as a separate node");
+        }
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ const MANAGEMENT_NODES_MAX: u16 = 5;
 const DATA_NODES_MAX: u16 = API_ID - DATA_ID;
 
 /// How many nodes of each kind; they are kept with the directory.
-#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[derive(Args, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Shape {
     /// Number of data nodes, a multiple of --replicas [default: 2]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(DATA_NODES_MAX)))]
@@ -46,7 +46,7 @@ pub struct Shape {
     /// Management nodes: 1, 3 or 5 [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(MANAGEMENT_NODES_MAX)))]
     pub mgm_nodes: Option<u16>,
-    /// API nodes [default: 1]
+    /// API nodes [default: 1; with --combined, one more than there are node groups]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(API_NODES_MAX)))]
     pub api_nodes: Option<u16>,
     /// Added to every port, so that several clusters fit on one machine [default: 0]

@@ -7,6 +7,7 @@ mod groups;
 pub mod health;
 mod layout;
 mod memory;
+mod placement;
 pub mod ports;
 pub mod process;
 mod report;
@@ -48,6 +49,13 @@ enum Command {
         /// Defaults for SQL: `innodb` behaves like MySQL. Changes the setting of an existing cluster [default: twofold]
         #[arg(long, value_name = "PROFILE", value_parser = twofold_mgmnode::config::parse_profile)]
         sql_profile: Option<twofold_proto::sql_profile::SqlProfile>,
+        /// Run the first API node inside the first data node of each group, for reads without a network hop. By default, a further
+        /// API node runs separately, for failover
+        #[arg(long)]
+        combined: bool,
+        /// Availability zones, separated by commas, over which the nodes of each group and the API nodes are spread
+        #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = twofold_runtime::zone_name)]
+        zones: Vec<String>,
         /// Enable TLS and generate a certificate for each node
         #[arg(long)]
         with_tls: bool,
@@ -93,6 +101,12 @@ enum Command {
         /// Discard the node's local data and copy it from its buddies
         #[arg(long)]
         initial: bool,
+        /// Make this data node a combined node, with the frontends of an API node [default: the first separate one]
+        #[arg(long, value_name = "API_NODE", num_args = 0..=1, require_equals = true, conflicts_with = "separate")]
+        combined: Option<Option<String>>,
+        /// Split this combined node into a data node and an API node
+        #[arg(long)]
+        separate: bool,
         /// How long to wait for the node, in seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 60)]
         timeout: u64,
@@ -102,6 +116,9 @@ enum Command {
         /// Rate limit: auto (slows down under load), unlimited, or a size per second such as 50MiB [default: auto]
         #[arg(long)]
         rate: Option<String>,
+        /// Availability zones of its nodes, separated by commas [default: those of `cluster start`]
+        #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = twofold_runtime::zone_name)]
+        zones: Vec<String>,
         /// How long to wait for the new nodes to start, in seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 60)]
         timeout: u64,
@@ -140,9 +157,15 @@ pub async fn run(Cluster { dir, command }: Cluster) -> Result<ExitCode, Failure>
     directory::show_certificate(&dir)?;
     sync::refresh(&dir).await?;
     match command {
-        Command::Start { shape, sql_profile, with_tls, initial, timeout } => {
-            let options =
-                start::Options { sql_profile, with_tls, initial, patience: Duration::from_secs(timeout) };
+        Command::Start { shape, sql_profile, combined, zones, with_tls, initial, timeout } => {
+            let options = start::Options {
+                sql_profile,
+                combined,
+                zones,
+                with_tls,
+                initial,
+                patience: Duration::from_secs(timeout),
+            };
             start::start(&dir, &shape, options).await?;
         }
         Command::Status { json } => {
@@ -156,11 +179,13 @@ pub async fn run(Cluster { dir, command }: Cluster) -> Result<ExitCode, Failure>
         Command::Kill { node, host } => commands::kill(&dir, &node, host).await?,
         Command::Pause { node } => commands::pause(&dir, &node)?,
         Command::Resume { node } => commands::resume(&dir, &node)?,
-        Command::Restart { node, initial, timeout } => {
-            start::restart(&dir, &node, initial, Duration::from_secs(timeout)).await?;
+        Command::Restart { node, initial, combined, separate, timeout } => {
+            let layout =
+                combined.map(start::Layout::Combined).or(separate.then_some(start::Layout::Separate));
+            start::restart(&dir, &node, initial, layout, Duration::from_secs(timeout)).await?;
         }
-        Command::AddGroup { rate, timeout } => {
-            groups::add_group(&dir, rate, Duration::from_secs(timeout)).await?
+        Command::AddGroup { rate, zones, timeout } => {
+            groups::add_group(&dir, rate, &zones, Duration::from_secs(timeout)).await?
         }
         Command::RemoveGroup { group, force, rate } => groups::remove_group(&dir, group, force, rate).await?,
         Command::Logs { node, lines, follow } => commands::logs(&dir, &node, lines, follow)?,

@@ -83,8 +83,9 @@ impl Node {
 
 /// The process of a node and its angel, as far as they run. An angel has one child, its node.
 pub fn processes(directory: &Directory, name: &str, kind: NodeKind) -> (Option<Process>, Option<Process>) {
-    let started = directory.process(name);
-    match started.filter(|started| kind == NodeKind::Data || is_angel(started)) {
+    let host = directory.placement().host_of(name);
+    let started = directory.process(host);
+    match started.filter(|started| kind == NodeKind::Data || host != name || is_angel(started)) {
         Some(angel) => (angel.children().first().copied(), Some(angel)),
         None => (started, None),
     }
@@ -97,7 +98,10 @@ pub fn nodes(directory: &Directory, config: &ClusterConfig, shown: Option<&ShowR
         let said = shown.and_then(|shown| shown.nodes.iter().find(|node| node.id == u32::from(id.0)));
         let state = match process.map(|process| process.activity()) {
             // What is said may be of its former life, for as long as the management nodes do not know that this has ended.
-            Some(Activity::Runs) if said.is_some_and(|said| is_of_another_life(said, process.as_ref())) => {
+            Some(Activity::Runs)
+                if kind == NodeKind::Data
+                    && said.is_some_and(|said| is_of_another_life(said, process.as_ref())) =>
+            {
                 "starting"
             }
             Some(Activity::Runs) => said.map_or("unknown", show::state_name),

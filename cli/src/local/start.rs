@@ -20,7 +20,7 @@ use crate::{certs, client::Failure, connect::credentials};
 
 use super::{
     angel,
-    commands::{self, find},
+    commands::{self, find, find_process},
     directory::Directory,
     health,
     layout::Shape,
@@ -32,15 +32,21 @@ use super::{
 
 /// Between two looks at the cluster.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The leader usually sets a home within a few milliseconds.
+const HOME_TIME: Duration = Duration::from_secs(5);
 /// How much of a log is shown when a node fails.
 const LOG_BYTES_SHOWN: u64 = 4096;
 const LOG_LINES_SHOWN: usize = 12;
 
 /// How a cluster is started.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// The `sql_profile` that it must have.
     pub sql_profile: Option<SqlProfile>,
+    /// It has combined nodes.
+    pub combined: bool,
+    /// The zones of its nodes, if they are to change.
+    pub zones: Vec<String>,
     /// Its nodes speak TLS.
     pub with_tls: bool,
     /// Without the rows that it has on disk.
@@ -51,7 +57,7 @@ pub struct Options {
 
 /// Starts a cluster.
 pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), Failure> {
-    let Options { sql_profile, with_tls, initial, patience } = options;
+    let Options { sql_profile, combined, zones, with_tls, initial, patience } = options;
     let mut directory = Directory::make(path)?;
     let config = match directory.existing_config()? {
         Some(config) => {
@@ -65,7 +71,7 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
             }
             config
         }
-        None => match new_config(shape, patience).await {
+        None => match new_config(shape, combined, patience).await {
             Ok(text) => directory.create(&super::sql_profile::add_to_file(text, sql_profile))?,
             Err(failure) => {
                 directory.abandon();
@@ -81,22 +87,38 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
              with `cluster restart NODE`"
         )));
     }
+    directory.place(|placement| {
+        if combined && placement.combined.is_empty() {
+            placement.combine(&config)?;
+        }
+        if !zones.is_empty() {
+            placement.assign_zones(&config, &zones);
+        }
+        Ok(())
+    })?;
     let reserved = reserve_ports(&config, &ids(&config), patience).await?;
     if with_tls || directory.certificate(certs::CLIENT).is_some() {
         directory.certify(&config)?;
     }
     let mut nodes = Vec::new();
     let started = async {
-        for (id, kind, _) in status::nodes(&config) {
+        for (id, kind, name) in status::nodes(&config) {
+            if directory.placement().host_of(&name) != name {
+                continue;
+            }
             let initial = initial && kind == NodeKind::Data;
             nodes.push(launch(&mut directory, &config, id, kind, &reserved, initial)?);
         }
         wait(&directory, &config, &mut nodes, patience).await?;
+        await_homes(&directory, &config, patience).await;
         super::sql_profile::ensure(&config, sql_profile, patience).await
     };
     match started.await {
         Ok(()) => {
             print!("{}", report::table(&current(&directory, &config).await));
+            for (data, api) in &directory.placement().combined {
+                println!("{data} and {api} are one combined node");
+            }
             if let Some((.., console)) = status::web_addresses(&config).next() {
                 println!("\nweb console: {}", credentials().url(&console));
             }
@@ -118,8 +140,13 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
 }
 
 /// The `twofold.toml` of a new cluster, if this machine has the memory and the ports for it.
-async fn new_config(shape: &Shape, patience: Duration) -> Result<String, Failure> {
+async fn new_config(shape: &Shape, combined: bool, patience: Duration) -> Result<String, Failure> {
+    let with_failover = shape.read()?.groups() as u16 + 1;
+    let shape = Shape { api_nodes: shape.api_nodes.or(combined.then_some(with_failover)), ..shape.clone() };
     let (config, mut text) = (shape.read()?, shape.config());
+    if combined {
+        super::placement::Placement::default().combine(&config)?;
+    }
     if let Some(limit) = limit().map_err(Failure)?
         && let Some(bytes) = memory::reduced_data_memory(&limit, &config)?
     {
@@ -134,11 +161,74 @@ async fn new_config(shape: &Shape, patience: Duration) -> Result<String, Failure
     Ok(text)
 }
 
-/// Starts one node anew.
-pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration) -> Result<(), Failure> {
+/// Waits until the group of each combined node has a home, so that no first transaction meets that handover. The leader sets it
+/// unless partitions are moving.
+async fn await_homes(directory: &Directory, config: &ClusterConfig, patience: Duration) {
+    let management: Vec<_> = config.management_nodes.iter().map(|node| node.address.clone()).collect();
+    let until = Instant::now() + patience.min(HOME_TIME);
+    while !directory.placement().combined.is_empty() && Instant::now() < until {
+        let Ok(homes) = crate::topology::home::status(&management).await else { return };
+        if homes.groups.iter().all(|group| group.combined.is_empty() || group.home.is_some()) {
+            return;
+        }
+        sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// What a restart makes of a data node.
+#[derive(Clone, Debug)]
+pub enum Layout {
+    /// A combined node with this API node, or with the first separate one.
+    Combined(Option<String>),
+    /// A data node without frontends.
+    Separate,
+}
+
+/// The API node that the process of a data node is to have.
+fn frontends_for(
+    directory: &Directory,
+    config: &ClusterConfig,
+    nodes: &[Node],
+    name: &str,
+    layout: Layout,
+) -> Result<Option<String>, Failure> {
+    let Layout::Combined(wanted) = layout else { return Ok(None) };
+    let placement = directory.placement();
+    let group = nodes.iter().find(|node| node.name == name).and_then(|node| node.group);
+    let mut buddies =
+        nodes.iter().filter(|node| node.kind == NodeKind::Data && node.group == group && node.name != name);
+    if buddies.all(|buddy| placement.combined.contains_key(&buddy.name)) {
+        return Err(Failure(format!(
+            "{name} cannot be a combined node: its group must keep a replica without frontends, or a request that crashes them \
+             could stop all replicas and lose commits"
+        )));
+    }
+    let wanted = wanted.map(|text| find(config, &text)).transpose()?.map(|(api, _)| api);
+    let wanted = wanted.or_else(|| placement.combined.get(name).cloned());
+    let is_free = |node: &&Node| {
+        node.kind == NodeKind::Api && [name, &node.name].contains(&placement.host_of(&node.name))
+    };
+    let found = nodes.iter().filter(is_free).find(|node| wanted.as_ref().is_none_or(|api| *api == node.name));
+    found.map(|node| Some(node.name.clone())).ok_or_else(|| match wanted {
+        Some(api) => Failure(format!("{api} is not a separate API node")),
+        None => Failure("there is no separate API node; add one with `twofold node add api`".into()),
+    })
+}
+
+/// Restarts one node, or both parts of a combined node.
+pub async fn restart(
+    path: &Path,
+    node: &str,
+    initial: bool,
+    layout: Option<Layout>,
+    patience: Duration,
+) -> Result<(), Failure> {
     let mut directory = Directory::open(path)?;
     let config = directory.config()?;
-    let (name, kind) = find(&config, node)?;
+    let (name, kind) = find_process(&directory, node)?;
+    if layout.is_some() && kind != NodeKind::Data {
+        return Err(Failure(format!("cannot use --combined or --separate: {name} is not a data node")));
+    }
     if initial && kind != NodeKind::Data {
         return Err(Failure(format!("cannot use --initial: {name} is not a data node")));
     }
@@ -153,13 +243,36 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
     if kind == NodeKind::Data && directory.process(&name).is_some() {
         guard_last(&current(&directory, &config).await, &name)?;
     }
-    if let Some(process) = directory.process(&name) {
-        commands::end(&config, &[(name.clone(), process)]).await?;
+    let former = directory.placement().combined.get(&name).cloned();
+    let frontends = match layout {
+        Some(layout) => {
+            frontends_for(&directory, &config, &current(&directory, &config).await, &name, layout)?
+        }
+        None => former.clone(),
+    };
+    for name in frontends.iter().chain([&name]) {
+        let running = directory.process(name).map(|process| (name.clone(), process));
+        commands::end(&config, running.as_slice()).await?;
     }
-    let id = status::find(&config, &name).map_err(|error| Failure(error.text))?;
-    let reserved = reserve_ports(&config, &[id], patience).await?;
-    let launched = launch(&mut directory, &config, id, kind, &reserved, initial)?;
-    wait(&directory, &config, &mut [launched], patience).await?;
+    directory.place(|placement| {
+        placement.combined.remove(&name);
+        placement.combined.extend(frontends.clone().map(|api| (name.clone(), api)));
+        Ok(())
+    })?;
+    let id_of = |name: &String| status::find(&config, name).map_err(|error| Failure(error.text));
+    let (id, freed) = (id_of(&name)?, former.filter(|api| Some(api) != frontends.as_ref()));
+    let starting: Vec<NodeId> =
+        [&name].into_iter().chain(&frontends).chain(&freed).map(id_of).collect::<Result<_, _>>()?;
+    let reserved = reserve_ports(&config, &starting, patience).await?;
+    let mut launched = vec![launch(&mut directory, &config, id, kind, &reserved, initial)?];
+    if let Some(api) = &freed {
+        launched.push(launch(&mut directory, &config, id_of(api)?, NodeKind::Api, &reserved, false)?);
+    }
+    wait(&directory, &config, &mut launched, patience).await?;
+    await_homes(&directory, &config, patience).await;
+    if let Some(api) = freed {
+        println!("{api} is a separate node again; `twofold group home` shows where the primaries are");
+    }
     let nodes = current(&directory, &config).await;
     match nodes.iter().any(|node| node.id == id && awaits_new_buddy(node, &nodes)) {
         true => println!("{name} has been started, and waits for the other nodes of its new group"),
@@ -169,9 +282,18 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
 }
 
 /// Starts the data nodes of a new group.
-pub async fn start_added(path: &Path, ids: &[NodeId], patience: Duration) -> Result<(), Failure> {
+pub async fn start_added(
+    path: &Path,
+    ids: &[NodeId],
+    zones: &[String],
+    patience: Duration,
+) -> Result<(), Failure> {
     let mut directory = Directory::open(path)?;
     let config = directory.config()?;
+    directory.place(|placement| {
+        placement.assign_group(&config, ids, zones);
+        Ok(())
+    })?;
     let reserved = reserve_ports(&config, ids, patience).await?;
     let mut nodes = Vec::new();
     for &id in ids {
@@ -241,6 +363,8 @@ async fn reserve_ports(
 /// A node that was started by this command.
 struct Launched {
     id: NodeId,
+    /// The API node in its process, if it is a combined node.
+    frontends: Option<NodeId>,
     name: String,
     child: Child,
     log: PathBuf,
@@ -278,10 +402,23 @@ fn launch(
     let log_start = output.metadata()?.len();
     let management: Vec<String> =
         config.management_nodes.iter().map(|node| node.address.to_string()).collect();
-    let binary = binary(kind)?;
+    // An API node can have been removed from the cluster meanwhile.
+    let frontends = directory.placement().combined.get(name);
+    let frontends = frontends.and_then(|api| Some((status::find(config, api).ok()?, api.clone())));
+    let binary = binary(if frontends.is_some() { NodeKind::Api } else { kind })?;
     // A data node's program has an angel of its own.
     let mut command = if kind == NodeKind::Data { Command::new(&binary) } else { angel::command(&binary)? };
-    command.arg("--id").arg(id.0.to_string());
+    let (main_id, main_name) = frontends.as_ref().map_or((id, name), |(id, name)| (*id, name));
+    command.arg("--id").arg(main_id.0.to_string());
+    if frontends.is_some() {
+        command.arg("--data-node").arg(id.0.to_string());
+        if let Some(certificate) = directory.certificate(name) {
+            command.arg("--data-node-tls").arg(certificate);
+        }
+    }
+    if let Some(zone) = directory.placement().zones.get(name) {
+        command.arg("--zone").arg(zone);
+    }
     match kind {
         NodeKind::Management => command.arg("--config").arg(directory.config_path()),
         NodeKind::Data | NodeKind::Api => command.arg("--mgm").arg(management.join(",")),
@@ -291,13 +428,13 @@ fn launch(
         fs::create_dir_all(&own).map_err(|error| failed(&own, error))?;
         command.arg("--dir").arg(own);
     }
-    for port in reserved.skipped.iter().filter(|port| port.node == *name) {
+    for port in reserved.skipped.iter().filter(|port| port.node == *main_name) {
         command.arg(ports::option(port.key)).arg("0");
     }
     if initial {
         command.arg("--initial");
     }
-    if let Some(certificate) = directory.certificate(name) {
+    if let Some(certificate) = directory.certificate(main_name) {
         command.arg("--tls").arg(certificate);
     }
     // What was meant for one node by hand is not for all of these.
@@ -305,7 +442,9 @@ fn launch(
         command.env_remove(variable);
     }
     if let Some(limit) = limit().map_err(Failure)? {
-        command.env(LIMIT_VARIABLE, format!("{}MiB", memory::share(&limit, config, kind) / MIB));
+        let kinds = [kind].into_iter().chain(frontends.as_ref().map(|_| NodeKind::Api));
+        let bytes: u64 = kinds.map(|kind| memory::share(&limit, config, kind)).sum();
+        command.env(LIMIT_VARIABLE, format!("{}MiB", bytes / MIB));
     }
     command.envs(credentials().secret_file().map(|file| ("TWOFOLD_SECRET_FILE", file)));
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
@@ -314,7 +453,7 @@ fn launch(
     if let Some(process) = Process::of(child.id()) {
         directory.note(name, process)?;
     }
-    Ok(Launched { id, name: name.into(), child, log, log_start })
+    Ok(Launched { id, frontends: frontends.map(|(id, _)| id), name: name.into(), child, log, log_start })
 }
 
 /// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement, what Redis clients are told or the limits of SQL statements.
@@ -335,6 +474,7 @@ fn is_setting(name: &OsStr) -> bool {
         "TWOFOLD_REDIS_DISCOVERY_PORT",
         "TWOFOLD_REDIS_ANNOUNCE_HOST",
         "TWOFOLD_REDIS_SENTINEL_NAMES",
+        "TWOFOLD_REDIS_SENTINEL_MASTER",
         "TWOFOLD_REDIS_REPORTED_VERSION",
     ];
     name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
@@ -349,6 +489,10 @@ struct Ended {
 }
 
 impl Launched {
+    fn runs(&self, node: NodeId) -> bool {
+        self.id == node || self.frontends == Some(node)
+    }
+
     fn ended(&mut self) -> Option<Ended> {
         let status = self.child.try_wait().ok()??;
         let said = self.said().unwrap_or_default();
@@ -402,7 +546,7 @@ async fn wait(
         }
         let nodes = report::nodes(directory, config, shown.as_ref());
         let is_awaited =
-            |node: &&Node| launched.iter().any(|launched| launched.id == node.id) && !is_removed(node.id);
+            |node: &&Node| launched.iter().any(|launched| launched.runs(node.id)) && !is_removed(node.id);
         let mut missing: Vec<String> = nodes
             .iter()
             .filter(is_awaited)
@@ -413,7 +557,7 @@ async fn wait(
             .collect();
         if missing.is_empty() {
             for node in &config.api_nodes {
-                let awaited = launched.iter().find(|launched| launched.id == node.id);
+                let awaited = launched.iter().find(|launched| launched.runs(node.id));
                 if let Some(launched) = awaited
                     && !health::serves(node).await
                 {

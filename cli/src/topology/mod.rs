@@ -2,6 +2,7 @@
 
 pub mod add;
 mod follow;
+pub mod home;
 pub mod replicas;
 mod report;
 
@@ -37,6 +38,8 @@ pub enum Group {
         #[command(flatten)]
         options: MoveOptions,
     },
+    /// Makes a data node the primary of all partitions of its group. Without arguments, shows the homes and the combined nodes.
+    Home(home::Home),
     /// Lists the node groups with their partitions, rows and memory.
     List(Show),
     /// Shows the capacity, zones and request rate of each node group, and the hottest partitions and keys.
@@ -109,6 +112,7 @@ impl Group {
                 options.start(management, Action::RemoveGroup(RemoveGroup { group, force })).await
             }
             Group::Drain { group, options } => options.start(management, Action::DrainGroup(group)).await,
+            Group::Home(home) => home.run(management).await,
             Group::List(show) => show.run(management).await,
             Group::Load(Show { json }) => {
                 let load = load(management).await?;

@@ -1,42 +1,10 @@
-//! The data node's program. It is two processes: the [`angel`], which is started by people, and the [`node`], which the
-//! angel starts, and starts again.
-
-mod angel;
-mod arguments;
-mod contacts;
-mod directory;
-mod disk;
-mod memory;
-mod node;
-mod reserve;
-mod row_reads;
-mod shared_epoch;
-mod vitals;
-mod writer;
+//! The data node's program.
 
 use std::process::ExitCode;
 
 use clap::Parser;
-use twofold_runtime::{EXIT_DO_NOT_RESTART, EXIT_PORT_TAKEN, logging, panics, recorder};
-
-use arguments::Arguments;
-
-/// Why a process cannot go on.
-#[derive(Debug)]
-enum Failure {
-    /// A wrong setting, which no restart mends.
-    Setting(String),
-    /// Somebody else listens on its port.
-    PortTaken(String),
-    /// The system did not give what was needed.
-    System(String),
-}
-
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Failure {
-        Failure::System(error.to_string())
-    }
-}
+use twofold_datanode_server::Arguments;
+use twofold_runtime::{EXIT_DO_NOT_RESTART, logging, panics, recorder};
 
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
@@ -50,23 +18,5 @@ fn main() -> ExitCode {
     }
     recorder::install();
     panics::install();
-    let result = match arguments.incarnation {
-        None => angel::run(&arguments),
-        Some(incarnation) => node::run(&arguments, incarnation),
-    };
-    match result {
-        Ok(code) => ExitCode::from(code),
-        Err(Failure::Setting(text)) => {
-            tracing::error!("{text}");
-            ExitCode::from(EXIT_DO_NOT_RESTART)
-        }
-        Err(Failure::PortTaken(text)) => {
-            tracing::error!("{text}");
-            ExitCode::from(EXIT_PORT_TAKEN)
-        }
-        Err(Failure::System(text)) => {
-            tracing::error!("{text}");
-            ExitCode::FAILURE
-        }
-    }
+    twofold_datanode_server::run(&arguments, None)
 }

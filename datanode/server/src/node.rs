@@ -14,9 +14,10 @@ use twofold_proto::{
     catalog::Definitions,
     config::{ClusterConfig, DataNodeConfig},
     figure::Figure,
-    ids::{Endpoint, Incarnation, WorkerId},
+    ids::{Endpoint, Incarnation, NodeId, WorkerId},
     limits::WORKERS_MAX,
     machine::Machine,
+    message::Life,
     time::Time,
 };
 use twofold_runtime::{
@@ -35,7 +36,9 @@ use crate::{
     arguments::Arguments,
     contacts, directory,
     disk::{DiskMailbox, mailbox as disk_mailbox, start as start_disk},
-    memory,
+    frontends::{Frontends, LocalNode, Running},
+    latches::Latches,
+    memory::Share,
     row_reads::{OpenFiles, RowReader},
     shared_epoch::SharedEpoch,
     vitals::{Pulse, Vitals},
@@ -68,18 +71,39 @@ struct Exit {
     reason: String,
 }
 
+/// What the node's threads are started with, besides the configuration.
+struct Process {
+    life: Life,
+    directory: Directory,
+    memory: Share,
+    /// The API node of a combined node, and the latches by which it reads.
+    frontends: Option<(NodeId, Latches)>,
+}
+
 /// Runs this life of the node; returns the exit code.
-pub fn run(arguments: &Arguments, incarnation: Incarnation) -> Result<u8, Failure> {
+pub fn run(
+    arguments: &Arguments,
+    incarnation: Incarnation,
+    frontends: Option<Frontends>,
+) -> Result<u8, Failure> {
     angel::die_with_parent()?;
     let _lock = directory::lock(&arguments.dir, "node.lock")?;
     let credentials = arguments.credentials().map_err(Failure::Setting)?;
     let config = Arc::new(contacts::learn_config(arguments, &credentials));
     let section = arguments.section(&config)?;
     directory::check_owner(&arguments.dir, section.id, &config.name)?;
-    memory::check(arguments.data_memory.unwrap_or(config.data_memory), workers(arguments, section))
-        .map_err(Failure::Setting)?;
+    let (data_memory, workers) =
+        (arguments.data_memory.unwrap_or(config.data_memory), workers(arguments, section));
+    let memory = Share::new(data_memory, workers, frontends.is_some()).map_err(Failure::Setting)?;
+    memory.check(data_memory).map_err(Failure::Setting)?;
     exit_before_oom("raise the limit: a data node must hold all rows of its node group")?;
-    let exit = thread::run(|| live(arguments, &credentials, &config, section, incarnation))??;
+    let process = Process {
+        life: Life { node: section.id, incarnation },
+        directory: Directory::with_credentials(credentials.clone()).with_zone(arguments.zone.as_deref()),
+        memory,
+        frontends: frontends.as_ref().map(|frontends| (frontends.id, Latches::new(workers))),
+    };
+    let exit = thread::run(|| live(arguments, &credentials, &config, section, process, frontends))??;
     if exit.restart {
         tracing::info!("restarting: {}", exit.reason);
         Ok(EXIT_RESTART)
@@ -97,44 +121,71 @@ async fn live(
     credentials: &Credentials,
     config: &Arc<ClusterConfig>,
     section: &DataNodeConfig,
-    incarnation: Incarnation,
+    process: Process,
+    frontends: Option<Frontends>,
 ) -> Result<Exit, Failure> {
     let host = arguments.bind.as_ref().unwrap_or(&section.address.host);
-    let setting = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => Failure::PortTaken(error.to_string()),
-        _ => Failure::Setting(error.to_string()),
-    };
     // A member that cannot reach its peers within `failure_ms` is dropped, so their names are resolved before joining.
     let management = config.management_nodes.iter().map(|node| &node.address);
     let peers = resolver::warm(management.chain(config.data_nodes.iter().map(|node| &node.address)));
     let (port, ()) = tokio::join!(listener::bind_when_available(host, section.address.port), peers);
-    let port = port.map_err(setting)?;
+    let port = port.map_err(Failure::of_binding)?;
     credentials.allow(port.local_addr()?, arguments.insecure).map_err(Failure::Setting)?;
     spawn_local(credentials.clone().follow());
     let (metrics, own) = (Metrics::new(), credentials.clone());
     metrics.ask(move |tell| own.figures(tell));
-    let mut stops = StopRequests::catch()?;
-    let workers = workers(arguments, section);
-    metrics.ask(move |tell| memory::figures(workers, tell));
-    let (mailbox, mut exits) = start(config, credentials, arguments, section, incarnation, &metrics, port)?;
+    let frontends = match frontends.zip(process.frontends.clone()) {
+        Some((frontends, (_, latches))) => {
+            let node = LocalNode { life: process.life, directory: process.directory.clone(), latches };
+            Some(frontends.start(config.clone(), node, process.memory.of_frontends()).await?)
+        }
+        None => None,
+    };
+    let stops = StopRequests::catch()?;
+    let (workers, memory) = (workers(arguments, section), process.memory);
+    metrics.ask(move |tell| memory.figures(tell));
+    let (mailbox, exits) = start(config, credentials, arguments, section, process, &metrics, port)?;
     tracing::info!(
         "node {} of cluster '{}' is listening on {host}:{} with {workers} workers",
         section.id,
         config.name,
         section.address.port
     );
-    let mut clock = time::interval(WALL_CLOCK_EVERY);
+    await_exit(mailbox, exits, stops, frontends).await
+}
+
+/// Passes signals and the wall clock to the node until it exits. Frontends stop before a signal reaches the node, and after it
+/// has left for any other reason.
+async fn await_exit(
+    mailbox: Mailbox<ToNode>,
+    mut exits: mpsc::UnboundedReceiver<Exit>,
+    mut stops: StopRequests,
+    mut frontends: Option<Running>,
+) -> Result<Exit, Failure> {
+    let lost = || Failure::System("the node thread exited unexpectedly".into());
+    let (mut clock, mut of_frontends) = (time::interval(WALL_CLOCK_EVERY), Ok(()));
     loop {
         let message = tokio::select! {
             exit = exits.recv() => {
-                return exit.ok_or_else(|| Failure::System("the node thread exited unexpectedly".into()));
+                if let Some(frontends) = frontends {
+                    frontends.finish().await;
+                }
+                return of_frontends.and(exit.ok_or_else(lost));
             }
-            () = stops.next() => ToNode::Stop,
+            Some(ended) = async { Some(frontends.as_mut()?.ended().await) } => {
+                (frontends, of_frontends) = (None, ended);
+                ToNode::Stop
+            }
+            () = stops.next() => match &frontends {
+                Some(frontends) => {
+                    frontends.request_stop();
+                    continue;
+                }
+                None => ToNode::Stop,
+            },
             _ = clock.tick() => ToNode::WallClock(wall_clock_ms()),
         };
-        if mailbox.send(message).is_err() {
-            return Err(Failure::System("the node thread exited unexpectedly".into()));
-        }
+        mailbox.send(message).map_err(|_| lost())?;
     }
 }
 
@@ -151,12 +202,11 @@ fn start(
     credentials: &Credentials,
     arguments: &Arguments,
     section: &DataNodeConfig,
-    incarnation: Incarnation,
+    Process { life: Life { incarnation, .. }, directory, memory: share, frontends }: Process,
     metrics: &Metrics,
     port: tokio::net::TcpListener,
 ) -> Result<(Mailbox<ToNode>, mpsc::UnboundedReceiver<Exit>), Failure> {
     let (id, dir, workers) = (section.id, &*arguments.dir, workers(arguments, section));
-    let directory = Directory::with_credentials(credentials.clone()).with_zone(arguments.zone.as_deref());
     directory.publish(config);
     let node = Mailbox::<ToNode>::new();
     let mailboxes: Vec<Mailbox<WorkerMessage>> = (0..workers).map(|_| Mailbox::new()).collect();
@@ -178,6 +228,7 @@ fn start(
         let (open_files, to_worker) = (open_files.clone(), mailbox.clone());
         let own = Endpoint::new(id, WorkerId(place as u16));
         let (memory, epoch) = (data_memory / u64::from(workers), epoch.clone());
+        let latches = frontends.as_ref().map(|(_, latches)| latches.clone());
         thread::spawn(&name, move || {
             let rows = RowReader::start(open_files, use_io_uring, move |results| {
                 let message = ToWorker::Disk(FromDisk::RowFiles(FromRowFiles::Read(results)));
@@ -186,7 +237,11 @@ fn start(
             pulse.attach();
             let owner = WorkerOwner { id: own.worker, node, disk, rows, pulse };
             let worker = Worker::new(config, own, incarnation, memory).with_signals().with_node_epoch(epoch);
-            Driver::new(worker, owner, mailbox, directory, metrics).run()
+            let driver = Driver::new(worker, owner, mailbox, directory, metrics);
+            match latches {
+                Some(latches) => driver.with_latch(latches.of(own.worker)).run(),
+                None => driver.run(),
+            }
         })?;
     }
     let mut doors = vec![(WorkerId::NODE, node.door())];
@@ -232,8 +287,9 @@ fn start(
     let (mailbox, metrics) = (node.clone(), metrics.driver("node"));
     let contacts = contacts::Recorder::start(dir.to_path_buf())?;
     contacts.record(config);
+    let api_node = frontends.map(|(id, _)| id);
     thread::spawn("node", move || {
-        let machine = Node::new(Clock.now(), settings).with_handoffs();
+        let machine = Node::new(Clock.now(), settings).with_handoffs().with_frontends(api_node);
         let owner = NodeOwner {
             addresses: directory.clone(),
             contacts,
@@ -244,6 +300,7 @@ fn start(
             next_tick: None,
             disk,
             exit,
+            memory: share,
             data_memory,
             own_data_memory,
             lowered: None,
@@ -266,6 +323,7 @@ struct NodeOwner {
     next_tick: Option<Time>,
     disk: DiskMailbox,
     exit: mpsc::UnboundedSender<Exit>,
+    memory: Share,
     /// The `data_memory` in effect on this node.
     data_memory: u64,
     /// The value of `--data-memory`.
@@ -279,7 +337,7 @@ impl NodeOwner {
     /// edit of the configuration file stop every data node at once.
     fn adopt_data_memory(&mut self, wanted: u64) {
         if wanted > self.data_memory
-            && let Err(error) = memory::check(wanted, self.workers.len() as u16)
+            && let Err(error) = self.memory.check(wanted)
         {
             tracing::error!("keeping the previous data_memory: {error}");
         } else {
@@ -334,8 +392,7 @@ impl Owner<Node> for NodeOwner {
                         self.addresses.publish(config);
                         self.contacts.record(config);
                         self.adopt_data_memory(self.own_data_memory.unwrap_or(config.data_memory));
-                        let workers = self.workers.len() as u16;
-                        self.lowered = memory::lower_budgets(config, self.data_memory, workers).map(Arc::new);
+                        self.lowered = self.memory.lower_budgets(config, self.data_memory).map(Arc::new);
                     }
                     if let Some(lowered) = &self.lowered {
                         *config = lowered.clone();
@@ -369,6 +426,9 @@ impl Owner<Node> for NodeOwner {
                     _ = self.workers[usize::from(worker.0)].send(WorkerMessage::Catalog(Box::new(catalog)));
                 }
                 Handoff::Disk(view, catalog) => self.disk.remember(view, catalog),
+                Handoff::ExitNotice(worker, session) => {
+                    _ = self.workers[usize::from(worker.0)].send(WorkerMessage::ExitNotice(session));
+                }
             }
         }
     }
@@ -390,6 +450,7 @@ enum WorkerMessage {
     /// The hold is on the node's mailbox, and ends when the worker takes the message.
     Node(ToWorker, Option<Hold>),
     Catalog(Box<Definitions>),
+    ExitNotice(Incarnation),
 }
 
 struct WorkerOwner {
@@ -406,13 +467,14 @@ impl Owner<Worker> for WorkerOwner {
     fn input(message: WorkerMessage) -> worker::Input<'static> {
         match message {
             WorkerMessage::Node(message, _hold) => worker::Input::Node(message),
-            WorkerMessage::Catalog(_) => unreachable!("`deliver` handles a catalog"),
+            other => unreachable!("`deliver` handles {other:?}"),
         }
     }
 
     fn deliver(message: WorkerMessage, worker: &mut Worker, now: Time, effects: &mut Vec<worker::Effect>) {
         match message {
             WorkerMessage::Catalog(catalog) => worker.adopt_definitions(now, &catalog, effects),
+            WorkerMessage::ExitNotice(session) => worker.note_exit_notice(now, session),
             message => worker.step(now, Self::input(message), effects),
         }
     }

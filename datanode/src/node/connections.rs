@@ -297,7 +297,14 @@ impl Node {
             // It is asked again once it has reported.
             Kind::RegisterReq => {}
             Kind::UsageReq => self.on_usage_req(id, control(body)?, effects),
-            Kind::GoneRep => self.on_gone(now, control::<GoneOrd>(body)?.life, effects),
+            Kind::GoneRep => match control::<GoneOrd>(body)?.life {
+                Life { node, incarnation } if self.config.api_node(node).is_some() => {
+                    for worker in self.workers.ids().collect::<Vec<_>>() {
+                        self.hand_off(Handoff::ExitNotice(worker, incarnation), effects);
+                    }
+                }
+                life => self.on_gone(now, life, effects),
+            },
             Kind::StopOrd => self.on_stop_ord(now, control::<StopOrd>(body)?, effects),
             _ => return Err(Malformed("message: unexpected kind from a management node")),
         }

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
-use twofold_proto::{catalog::Definitions, ids::WorkerId, view::View};
+use twofold_proto::{
+    catalog::Definitions,
+    ids::{Incarnation, WorkerId},
+    view::View,
+};
 
 use super::{Effect, Node};
 use crate::{disk::ToDisk, local::ToWorker};
 
-/// Replaces an [`Effect`] that would carry a copy of the whole catalog.
+/// Output that [`Effect`] cannot express, or only with a copy of the whole catalog.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Debug)]
 pub enum Handoff {
@@ -15,6 +19,8 @@ pub enum Handoff {
     Worker(WorkerId, Definitions),
     /// For [`Disk::remember`](crate::disk::Disk::remember).
     Disk(Arc<View>, Definitions),
+    /// For [`Worker::note_exit_notice`](crate::worker::Worker::note_exit_notice).
+    ExitNotice(WorkerId, Incarnation),
 }
 
 impl Node {
@@ -42,6 +48,8 @@ impl Node {
             Handoff::Disk(view, catalog) => {
                 Effect::Disk(ToDisk::Remember { view, catalog: catalog.catalog().clone() })
             }
+            // The workers then go by the missing heartbeats.
+            Handoff::ExitNotice(..) => return,
         });
     }
 }

@@ -2,7 +2,8 @@
 
 use super::*;
 use twofold_proto::{
-    message::Kind,
+    ids::NodeId,
+    message::{Kind, put_control},
     wire::{Malformed, Writer},
 };
 
@@ -278,9 +279,7 @@ impl Node {
             return;
         }
         for id in self.management.values().copied().collect::<Vec<_>>() {
-            if let Some(link) = self.line(id) {
-                link.send_control(Kind::ReportOrd, &report);
-            }
+            self.put_report(id, &report);
         }
         self.reported = Some(report);
     }
@@ -291,9 +290,24 @@ impl Node {
             return;
         }
         let report = self.report(now);
+        self.put_report(id, &report);
+    }
+
+    fn put_report(&mut self, id: LinkId, report: &ReportOrd) {
+        let frontends = self.frontends;
         if let Some(link) = self.line(id) {
-            link.send_control(Kind::ReportOrd, &report);
+            link.send(Kind::ReportOrd as u8, 0, |out| {
+                put_control(out, report);
+                frontends.iter().for_each(|api_node| put_control(out, api_node));
+            });
         }
+    }
+
+    /// The same node, with this API node in its process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_frontends(self, frontends: Option<NodeId>) -> Node {
+        Node { frontends, ..self }
     }
 }
 

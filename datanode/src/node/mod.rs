@@ -163,6 +163,8 @@ pub struct Node {
     storage: Storage,
     stage: Stage,
     reported: Option<ReportOrd>,
+    /// The API node in its process, if it is a combined node.
+    frontends: Option<NodeId>,
     moves: moves::MoveReports,
     /// Whether something has happened in this turn that others are to be told.
     news: bool,
@@ -190,6 +192,7 @@ impl Node {
             told_to_wait: false,
             catalog: None,
             handoffs: None,
+            frontends: None,
             peers: BTreeMap::new(),
             gone: BTreeSet::new(),
             fences: BTreeMap::new(),

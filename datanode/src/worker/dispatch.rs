@@ -343,6 +343,7 @@ impl Worker {
                 self.cx.outcomes.mark(self.cx.session(client), mark);
                 Ok(())
             }
+            Kind::HeartbeatReq => self.on_heartbeat(client, body),
             Kind::SessionEndOrd => {
                 self.drop_client(client);
                 Ok(())
@@ -399,8 +400,10 @@ impl Worker {
     }
 
     pub(super) fn drop_lost_clients(&mut self) {
-        let is_lost =
-            |client: &ClientPeer| client.lost.is_some_and(|since| self.cx.now.since(since) > CLIENT_TIMEOUT);
+        let is_lost = |client: &ClientPeer| {
+            client.lost.is_some_and(|since| self.cx.now.since(since) > CLIENT_TIMEOUT)
+                && !self.api_nodes.covers(client.session)
+        };
         let lost: Vec<LinkId> =
             self.cx.peers.clients().filter(|(_, client)| is_lost(client)).map(|(link, _)| link).collect();
         for link in lost {

@@ -17,10 +17,10 @@
 //! | `participant` | transactions at their primaries: locks, waits and pending versions |
 //! | `write` | write plans, the path of one write, and batches |
 //! | `replica` | views, partitions, write sets, outcomes, takeover, copying and redo |
-//! | `read` | key reads, scans, snapshots and the change stream |
+//! | `read` | key reads, scans, snapshots, direct reads and the change stream |
 //! | `redis` | Redis commands, watched keys, and the sweeper of unused pages |
 //! | `cold` | disk tables |
-//! | `upkeep` | the catalog, ticks, expiry, eviction, partition moves and reports |
+//! | `upkeep` | the catalog, ticks, expiry, eviction, partition moves, failed API nodes and reports |
 //! | `metrics`, `observe` | counters and gauges, and what the simulator's checks need to see |
 
 mod access;
@@ -77,7 +77,9 @@ use self::{
     read::{CatalogMarks, Observers, QueryScans, Snapshots},
     redis::Redis,
     replica::{Copies, Disowned, Redo, Takeover, WriteSets},
-    upkeep::{Eviction, Idleness, Marker, Measuring, Moves, Purge, Reclaim, Steps, TableSums, Ticker},
+    upkeep::{
+        ApiNodes, Eviction, Idleness, Marker, Measuring, Moves, Purge, Reclaim, Steps, TableSums, Ticker,
+    },
     write::Batches,
 };
 pub use self::{
@@ -144,6 +146,7 @@ pub struct Worker {
     reclaim: Reclaim,
     measuring: Measuring,
     idleness: Idleness,
+    api_nodes: ApiNodes,
     table_sums: RefCell<TableSums>,
 }
 
@@ -181,6 +184,7 @@ impl Worker {
             reclaim: Reclaim::default(),
             measuring: Measuring::default(),
             idleness: Idleness::default(),
+            api_nodes: ApiNodes::default(),
             table_sums: RefCell::default(),
         }
     }
@@ -360,10 +364,15 @@ impl Worker {
 
     #[inline]
     fn begin_step(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.advance_clocks(now);
+        std::mem::swap(&mut self.cx.effects, effects);
+    }
+
+    #[inline]
+    fn advance_clocks(&mut self, now: Time) {
         self.cx.now = self.cx.now.max(now);
         self.cx.adopt_node_epoch();
         self.idleness.advance_time(&mut self.cx);
-        std::mem::swap(&mut self.cx.effects, effects);
     }
 
     #[inline]

@@ -17,8 +17,9 @@ use tokio_stream::StreamExt;
 use tonic::service::interceptor::InterceptedService;
 use twofold_grpc::{
     management::{
-        conditions_server::ConditionsServer, management_server::ManagementServer, nodes_server::NodesServer,
-        placement_server::PlacementServer, topology_server::TopologyServer, upgrade_server::UpgradeServer,
+        conditions_server::ConditionsServer, homes_server::HomesServer, management_server::ManagementServer,
+        nodes_server::NodesServer, placement_server::PlacementServer, topology_server::TopologyServer,
+        upgrade_server::UpgradeServer,
     },
     transport::{Accepted, GRPC, only_grpc},
 };
@@ -256,6 +257,7 @@ async fn serve(
         .add_service(reflection)
         .add_service(InterceptedService::new(ConditionsServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(NodesServer::from_arc(service.clone()), only_grpc))
+        .add_service(InterceptedService::new(HomesServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(PlacementServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(TopologyServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(UpgradeServer::from_arc(service.clone()), only_grpc))

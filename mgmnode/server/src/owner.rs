@@ -16,7 +16,7 @@ use twofold_mgmnode::{
     log::LogWrite,
     node::{AdminCommand, AdminReply, Effect, Input, ManagementNode},
     notice::Notice,
-    topology::{LoadStatus, ReplicaChange},
+    topology::{GroupLayout, HomeChange, LoadStatus, ReplicaChange},
 };
 use twofold_proto::{config::ClusterConfig, machine::Machine, time::Time};
 use twofold_runtime::{Directory, EXIT_DO_NOT_RESTART, Mailbox, Owner, clock::wall_clock_ms};
@@ -32,6 +32,10 @@ pub enum Message {
     Admin(u64, AdminCommand),
     /// Like `Admin`, for a change of the number of replicas.
     Replicas { request: u64, change: ReplicaChange, dry_run: bool },
+    /// Likewise for a change of a group's home.
+    Home { request: u64, change: HomeChange },
+    /// Asks for the homes and the combined nodes.
+    Layouts(oneshot::Sender<Vec<GroupLayout>>),
     /// Asks for the latest measured load.
     Load(oneshot::Sender<LoadStatus>),
     /// Milliseconds since 1970.
@@ -88,6 +92,18 @@ impl Administration {
     /// Likewise.
     pub async fn change_replicas(&self, change: ReplicaChange, dry_run: bool) -> Option<AdminReply> {
         self.request(|request| Message::Replicas { request, change, dry_run }).await
+    }
+
+    /// Likewise.
+    pub async fn change_home(&self, change: HomeChange) -> Option<AdminReply> {
+        self.request(|request| Message::Home { request, change }).await
+    }
+
+    /// Likewise.
+    pub async fn layouts(&self) -> Option<Vec<GroupLayout>> {
+        let (sender, receiver) = oneshot::channel();
+        self.mailbox.send(Message::Layouts(sender)).ok()?;
+        receiver.await.ok()
     }
 
     /// Likewise.
@@ -164,7 +180,9 @@ impl Owner<ManagementNode> for Process {
             Message::Persisted(id) => Input::Persisted { id },
             Message::WallClock(millis) => Input::WallClock(millis),
             Message::Admin(request, command) => Input::Admin { request, command },
-            Message::Replicas { .. } | Message::Load(_) => unreachable!("`deliver` handles {message:?}"),
+            Message::Replicas { .. } | Message::Home { .. } | Message::Layouts(_) | Message::Load(_) => {
+                unreachable!("`deliver` handles {message:?}")
+            }
         }
     }
 
@@ -173,6 +191,8 @@ impl Owner<ManagementNode> for Process {
             Message::Replicas { request, change, dry_run } => {
                 machine.change_replicas(now, request, change, dry_run, effects)
             }
+            Message::Home { request, change } => machine.change_home(now, request, change, effects),
+            Message::Layouts(reply) => _ = reply.send(machine.layouts(now)),
             Message::Load(reply) => _ = reply.send(machine.load_status(now)),
             message => machine.step(now, Self::input(message), effects),
         }

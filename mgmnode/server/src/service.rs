@@ -1,6 +1,7 @@
 //! The management interface over gRPC.
 
 mod audit;
+mod homes;
 mod nodes;
 mod placement;
 mod topology;

@@ -7,7 +7,7 @@ use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
     limits::{DATA_NODES_MAX, WORKERS_MAX},
     links::LinkId,
-    message::{GoneOrd, Kind, Life, ReportOrd, StepOrd, StopOrd, control},
+    message::{GoneOrd, Kind, Life, ReportOrd, StepOrd, StopOrd, control, control_with_tail},
     time::{Duration, Time},
     wire::Malformed,
 };
@@ -43,6 +43,8 @@ pub(super) struct Reporter {
     /// Since when it has asked to leave.
     pub leaving_since: Option<Time>,
     pub report: ReportOrd,
+    /// The API node in its process, if it is a combined node.
+    pub frontends: Option<NodeId>,
     /// The peers that its reports have stopped naming as heard, and since when.
     pub unheard: BTreeMap<Life, Time>,
     /// Its progress in a topology change.
@@ -64,7 +66,8 @@ impl ManagementNode {
         worker: WorkerId,
         body: &[u8],
     ) -> Result<(), Malformed> {
-        let report: ReportOrd = control(body)?;
+        let (report, tail) = control_with_tail::<ReportOrd>(body)?;
+        let frontends = if tail.is_empty() { None } else { Some(control(tail)?) };
         let is_own =
             report.life == life && worker == WorkerId::NODE && self.config().data_node(life.node).is_some();
         let bounded = (1..=WORKERS_MAX).contains(&report.workers)
@@ -109,6 +112,7 @@ impl ManagementNode {
                     known_since: now,
                     leaving_since,
                     report,
+                    frontends,
                     unheard: BTreeMap::new(),
                     step: None,
                     told: None,
@@ -246,6 +250,8 @@ impl ManagementNode {
                     life.node
                 );
                 self.tell_to_stop(now, life, false, Error::new(ErrorCode::JoinRefused, reason));
+            } else if let Some(objection) = self.objection_to_frontends(now, life) {
+                self.tell_to_stop(now, life, false, objection);
             }
         }
     }

@@ -19,7 +19,7 @@ use super::{AdminReply, Effect, ManagementNode};
 use crate::{
     events::Event,
     register::Command,
-    topology::{Action, LoadStatus, ReplicaChange, Situation, TopologyRequest},
+    topology::{Action, GroupLayout, HomeChange, LoadStatus, ReplicaChange, Situation, TopologyRequest},
 };
 
 /// Sizes are measured this often during a change, and a status accepts sizes of this age.
@@ -33,6 +33,7 @@ const WAITING_MAX: usize = 256;
 enum Order {
     Groups(Action),
     Replicas(ReplicaChange),
+    Home(HomeChange),
 }
 
 /// A request that waits for a measurement.
@@ -76,6 +77,7 @@ impl ManagementNode {
             view,
             steps: steps.collect(),
             running: running.map(|(life, _)| life.node).collect(),
+            combined: self.combined_nodes(now),
             sizes,
             used_bytes,
             loads,
@@ -162,6 +164,21 @@ impl ManagementNode {
         }
     }
 
+    /// Like [`ManagementNode::change_replicas`].
+    #[doc(hidden)]
+    pub fn change_home(&mut self, now: Time, request: u64, change: HomeChange, effects: &mut Vec<Effect>) {
+        self.note_pause(now);
+        if let Err(error) = self.queue_order(now, request, Order::Home(change), false) {
+            effects.push(Effect::Admin { request, reply: AdminReply::Refused(error) });
+        }
+    }
+
+    /// The homes and the combined nodes.
+    #[doc(hidden)]
+    pub fn layouts(&self, now: Time) -> Vec<GroupLayout> {
+        self.situation(now).layouts()
+    }
+
     /// The load as of the latest measurement, which a request for the topology refreshes.
     #[doc(hidden)]
     pub fn load_status(&self, now: Time) -> LoadStatus {
@@ -236,6 +253,9 @@ impl ManagementNode {
                 .version()
                 .unsupported("changing the number of replicas", ClusterVersion::V17));
         }
+        if matches!(order, Order::Home(_)) && self.register.version() < ClusterVersion::V24 {
+            return Err(self.register.version().unsupported("a home node", ClusterVersion::V24));
+        }
         if matches!(order, Order::Groups(Action::AddGroup(_)) | Order::Replicas(_)) {
             self.concurrent_node_change().map_or(Ok(()), Err)?;
         }
@@ -243,6 +263,7 @@ impl ManagementNode {
         let accepted = match &order {
             Order::Groups(action) => situation.accept(action),
             Order::Replicas(change) => situation.accept_replicas(change, dry_run),
+            Order::Home(change) => situation.accept_home(*change),
         };
         let (topology, event) = accepted.map_err(|text| Error::new(ErrorCode::TopologyRefused, text))?;
         if dry_run {
@@ -272,9 +293,17 @@ impl ManagementNode {
         effects.push(Effect::Admin { request, reply });
     }
 
-    /// As leader, while the members stay as they are: proposes the next step of a change. Returns whether it did.
+    /// As leader, while the members stay as they are: proposes the next step of a change, or a home for the group of a combined
+    /// node. Returns whether it did.
     pub(super) fn advance_topology(&mut self, now: Time) -> bool {
-        let Some(topology) = self.unsettled_topology() else { return false };
+        let Some(topology) = self.unsettled_topology() else {
+            let may_lack_home = self.register.version() >= ClusterVersion::V24
+                && self.reporters.values().any(|reporter| reporter.frontends.is_some())
+                && self.objection_to_change(now).is_none();
+            let home = may_lack_home.then(|| self.situation(now).next_home()).flatten();
+            return home
+                .is_some_and(|(topology, event)| self.propose_topology(topology, Vec::new(), Some(event)));
+        };
         let step = self.situation(now).next_step(topology);
         if topology.change.as_ref().is_some_and(|change| !change.is_paused) {
             self.measure(now, MEASURE_EVERY);

@@ -1,6 +1,7 @@
 //! Decides how node groups and placement change. See `docs/internals/partition-moves.md`.
 
 mod balance;
+mod home;
 mod load;
 mod plan;
 mod replicas;
@@ -12,6 +13,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+#[doc(hidden)]
+pub use home::{GroupLayout, HomeChange};
 #[doc(hidden)]
 pub use load::{GroupLoad, LoadStatus};
 #[doc(hidden)]
@@ -35,6 +38,8 @@ pub(crate) struct Situation<'a> {
     pub steps: BTreeMap<NodeId, StepOrd>,
     /// The data nodes that are reporting and not leaving, whether members or not.
     pub running: BTreeSet<NodeId>,
+    /// Those of them that have an API node in their process, each with the ID of that.
+    pub combined: BTreeMap<NodeId, NodeId>,
     /// The latest measurements.
     pub sizes: &'a BTreeMap<PartitionId, DataSize>,
     pub used_bytes: &'a BTreeMap<NodeId, u64>,

@@ -47,12 +47,13 @@ impl Situation<'_> {
         if count != groups {
             return Err(format!("specify one data node for each node group: {groups} in all, not {count}"));
         }
+        let homes: Vec<_> = topology.groups.iter().map(|group| (group.id, topology.home(group.id))).collect();
         let event = match change {
             ReplicaChange::Add(added) => {
                 let config =
                     nodes::add_data_nodes(&ClusterConfig { replicas: after, ..self.config.clone() }, added)?;
                 for (group, node) in topology.groups.iter_mut().zip(added) {
-                    group.nodes.insert(group.nodes.partition_point(|id| *id < node.id), node.id);
+                    group.nodes.push(node.id);
                 }
                 format!(
                     "adding {}",
@@ -61,6 +62,9 @@ impl Situation<'_> {
             }
             ReplicaChange::Remove(_) => self.remove_replicas(&mut topology, removed, dry_run)?,
         };
+        for (group, home) in homes {
+            topology.set_home(group, home.filter(|home| !removed.contains(home)));
+        }
         // The primaries are redistributed, which a joining node could not follow.
         let staying =
             self.config.data_nodes.iter().map(|node| node.id).filter(|node| !removed.contains(node));
@@ -93,6 +97,13 @@ impl Situation<'_> {
             };
             let spanned_zones = self.only_zone(&group.nodes).is_none();
             group.nodes.remove(place);
+            if group.nodes.iter().all(|node| self.combined.contains_key(node)) {
+                return Err(format!(
+                    "node group {} must keep a replica without frontends; restart {} with twofold-datanode first",
+                    group.id,
+                    self.names(group.nodes.iter().copied().take(1))
+                ));
+            }
             if let Some(zone) = self.only_zone(&group.nodes).filter(|_| spanned_zones) {
                 return Err(format!(
                     "node group {} would be left in zone {zone} alone; remove a node of that zone instead",

@@ -30,6 +30,12 @@ pub(super) fn cancel_batch(topology: &mut Topology) {
 fn release_batch(topology: &mut Topology) {
     if let Some(batch) = topology.batch.take() {
         topology.owners = Run::compress(&plan::slots_after(topology, &batch.moves));
+        // A group loses its home with its last partition.
+        for id in batch.moves.iter().map(|moved| moved.from) {
+            if topology.home(id).is_none() {
+                topology.set_home(id, None);
+            }
+        }
     }
 }
 

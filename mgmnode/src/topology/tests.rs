@@ -43,6 +43,7 @@ impl Cluster {
         let running: BTreeSet<NodeId> = view.members.iter().map(|member| member.node).collect();
         let step = StepOrd { view: view.number, awaiting: *awaiting, durable: Epoch(7) };
         Situation {
+            combined: BTreeMap::new(),
             config,
             view,
             steps: running.iter().map(|&node| (node, step)).collect(),

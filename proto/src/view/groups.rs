@@ -43,7 +43,13 @@ impl View {
         }
     }
 
-    /// The nodes of a group, by ascending ID.
+    /// See [`Topology::home`].
+    #[doc(hidden)]
+    pub fn home(&self, group: GroupId) -> Option<NodeId> {
+        self.topology.as_ref()?.home(group)
+    }
+
+    /// The nodes of a group, by ascending ID, except that its home comes first.
     pub fn group_nodes(&self, config: &ClusterConfig, group: GroupId) -> impl Iterator<Item = NodeId> {
         let explicit = self.topology.iter().flat_map(move |topology| topology.nodes(group)).copied();
         explicit.chain(config.group_nodes(group).filter(|_| self.topology.is_none()))

@@ -19,6 +19,15 @@ pub struct Limit {
     source: String,
 }
 
+impl Limit {
+    /// The first `bytes` of it for the frontends of a combined node, and the rest for its data node.
+    #[doc(hidden)]
+    pub fn split(&self, bytes: u64) -> (Limit, Limit) {
+        let part = |bytes, owner| Limit { bytes, source: format!("{owner} share of {self}") };
+        (part(bytes, "the frontends'"), part(self.bytes.saturating_sub(bytes), "the data node's"))
+    }
+}
+
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} MiB ({})", self.bytes / MIB, self.source)

@@ -103,8 +103,8 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
     let (arrivals, receiver) = mpsc::channel(ARRIVALS);
     spawn_local(async move {
         while !arrivals.is_closed() {
-            let stream = match listener.accept().await {
-                Ok((stream, _)) => stream,
+            let stream = match twofold_runtime::descriptors::accept_client(&listener).await {
+                Ok(stream) => stream,
                 Err(error) => {
                     tracing::warn!("gRPC: cannot accept a connection: {error}");
                     tokio::time::sleep(ACCEPT_WAIT).await;

@@ -235,7 +235,7 @@ impl Node {
                 candidates.push((bytes, connection));
             }
         }
-        candidates.sort_by_key(|(bytes, _)| Reverse(*bytes));
+        candidates.sort_by_key(|(bytes, connection)| (connection.is_spared.load(Relaxed), Reverse(*bytes)));
         let total: usize = candidates.iter().map(|(bytes, _)| bytes).sum();
         let (mut freed, mut victims) = (0, Vec::new());
         for (bytes, connection) in candidates {
@@ -295,6 +295,8 @@ pub(crate) struct Connection {
     pub queued_messages: Budget,
     lagging_ticks: AtomicU8,
     is_evicted: AtomicBool,
+    /// Set by CLIENT NO-EVICT: it is evicted only after all other stalled connections.
+    pub is_spared: AtomicBool,
     pub is_eviction_logged: AtomicBool,
     task: AtomicWaker,
 }

@@ -50,8 +50,9 @@ pub(super) struct Details {
     /// With tracking, the ID of the client that gets the invalidations, or 0.
     pub redirect: Option<u64>,
     pub is_monitor: bool,
-    /// Whether it has subscribed to the announcements of a Sentinel.
-    pub awaits_failovers: bool,
+    /// Set by CLIENT NO-EVICT.
+    pub is_spared: bool,
+    pub listening: super::sentinel::Listening,
 }
 
 pub(super) struct Client {

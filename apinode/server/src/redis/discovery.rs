@@ -1,7 +1,7 @@
 //! The discovery port, for clients that are configured for Redis Cluster or Sentinel.
 //!
 //! Each API node with that port keeps an expiring field in a hash of the internal database. The live nodes divide the hash slots
-//! among themselves, although each still serves every key. As a Sentinel, a node names itself as the master.
+//! among themselves, although each still serves every key. [`super::sentinel`] serves Sentinel clients.
 
 use std::{
     ops::Range,
@@ -19,7 +19,7 @@ use twofold_redis::{
 
 use super::{
     Thread,
-    pubsub::{Message, Requires},
+    sentinel::MasterChoice,
     session::Session,
     words::{keyword, other_subcommand},
 };
@@ -27,9 +27,10 @@ use crate::auth::lock;
 
 const SLOTS: usize = 16_384;
 const MEMBERS: &[u8] = b"discovery:nodes";
+/// Has a field for each of those members that is a combined node.
+const COMBINED: &[u8] = b"discovery:combined";
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 const LEASE_MS: &[u8] = b"2000";
-pub(super) const SWITCH_CHANNEL: &[u8] = b"+switch-master";
 
 /// An API node as its clients reach it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -56,7 +57,7 @@ impl Member {
         })
     }
 
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         format!("{:040}", self.id)
     }
 }
@@ -76,9 +77,19 @@ fn slot_of(key: &[u8]) -> usize {
 pub(super) struct Topology {
     members: Vec<Member>,
     own: usize,
+    /// The first combined node, or else the first member.
+    preferred: usize,
 }
 
 impl Topology {
+    pub fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    pub fn preferred(&self) -> &Member {
+        &self.members[self.preferred]
+    }
+
     fn slots(&self, member: usize) -> Range<usize> {
         member * SLOTS / self.members.len()..(member + 1) * SLOTS / self.members.len()
     }
@@ -95,14 +106,21 @@ impl Topology {
 pub(super) struct Discovery {
     pub own: Member,
     /// The names that `SENTINEL MASTERS` lists. The other subcommands accept any name.
-    master_names: Vec<String>,
+    pub master_names: Vec<String>,
+    pub master_choice: MasterChoice,
+    is_combined: bool,
     topology: Mutex<Arc<Topology>>,
 }
 
 impl Discovery {
-    pub fn new(own: Member, master_names: Vec<String>) -> Discovery {
-        let topology = Mutex::new(Arc::new(Topology { members: vec![own.clone()], own: 0 }));
-        Discovery { own, master_names, topology }
+    pub fn new(
+        own: Member,
+        is_combined: bool,
+        master_names: Vec<String>,
+        master_choice: MasterChoice,
+    ) -> Discovery {
+        let topology = Mutex::new(Arc::new(Topology { members: vec![own.clone()], own: 0, preferred: 0 }));
+        Discovery { own, master_names, master_choice, is_combined, topology }
     }
 
     pub fn topology(&self) -> Arc<Topology> {
@@ -122,48 +140,29 @@ impl Discovery {
     async fn renew(&self, thread: &Thread) -> Result<(), Stop> {
         let Member { id, host, port, redis_port } = &self.own;
         let (id, address) = (id.to_string(), format!("{port} {redis_port} {host}"));
-        thread
-            .engine
-            .call(
-                INTERNAL,
-                &[b"hsetex", MEMBERS, b"px", LEASE_MS, b"fields", b"1", id.as_bytes(), address.as_bytes()],
-            )
-            .await?;
+        let mark = [(COMBINED, "")].into_iter().filter(|_| self.is_combined);
+        for (key, value) in mark.chain([(MEMBERS, &address[..])]) {
+            let words = [b"hsetex", key, b"px", LEASE_MS, b"fields", b"1", id.as_bytes(), value.as_bytes()];
+            thread.engine.call(INTERNAL, &words).await?;
+        }
         let fields = thread.engine.call(INTERNAL, &[b"hgetall", MEMBERS]).await?.into_items();
+        let combined = thread.engine.call(INTERNAL, &[b"hkeys", COMBINED]).await?.into_items();
         let others =
             fields.chunks(2).filter_map(|pair| Member::parse(pair[0].as_bytes()?, pair.get(1)?.as_bytes()?));
         let mut members: Vec<_> =
             others.filter(|member| member.id != self.own.id).chain([self.own.clone()]).collect();
         members.sort();
-        let (old, new) = (
-            self.topology(),
-            Topology { own: members.partition_point(|member| *member < self.own), members },
-        );
-        if *old != new {
-            old.members
-                .iter()
-                .filter(|member| !new.members.contains(member))
-                .for_each(|gone| self.announce_failover(thread, gone, &new));
-            *lock(&self.topology) = Arc::new(new);
+        let is_combined = |member: &Member| {
+            combined.iter().any(|id| id.as_bytes() == Some(member.id.to_string().as_bytes()))
+        };
+        let preferred = members.iter().position(is_combined).unwrap_or(0);
+        let own = members.partition_point(|member| *member < self.own);
+        let (old, new) = (self.topology(), Arc::new(Topology { members, own, preferred }));
+        if old != new {
+            *lock(&self.topology) = new.clone();
+            self.announce_switches(thread, &old, &new);
         }
         Ok(())
-    }
-
-    /// All nodes name the same successor, because a client can listen to several.
-    fn announce_failover(&self, thread: &Thread, gone: &Member, topology: &Topology) {
-        let next = &topology.members[0];
-        for client in thread.server.clients.all() {
-            let names =
-                Some(client.details()).filter(|details| details.awaits_failovers).map(|_| &self.master_names);
-            for name in names.into_iter().flatten() {
-                let text =
-                    format!("{name} {} {} {} {}", gone.host, gone.redis_port, next.host, next.redis_port);
-                client.deliver(
-                    &Message::new(&[b"message", SWITCH_CHANNEL, text.as_bytes()], Requires::Nothing, 1),
-                    &thread.stats,
-                );
-            }
-        }
     }
 
     /// `CLUSTER`
@@ -192,67 +191,13 @@ impl Discovery {
         }
         Ok(())
     }
-
-    /// `SENTINEL`
-    pub fn sentinel(&self, command: &Command<'_>, out: &mut Output) -> Result<()> {
-        let topology = self.topology();
-        let (others, count) = (
-            topology.members.iter().filter(|member| **member != self.own),
-            (topology.members.len() - 1).to_string(),
-        );
-        let describe = |name: &[u8], member: &Member, port: u16, flags: &str| {
-            let more = [
-                ("num-other-sentinels", &count[..]),
-                ("num-slaves", "0"),
-                ("quorum", "1"),
-                ("role-reported", flags),
-            ];
-            let (port, id) = (port.to_string(), member.name());
-            let fields = [("ip", &member.host[..]), ("port", &port), ("runid", &id), ("flags", flags)]
-                .into_iter()
-                .chain(more);
-            map([("name", Reply::Bulk(name.into()))]
-                .into_iter()
-                .chain(fields.map(|(name, value)| (name, text(value)))))
-        };
-        let master = |name: &[u8]| describe(name, &self.own, self.own.redis_port, "master");
-        let reply = match (keyword(command.args[1]).as_str(), &command.args[2..]) {
-            ("get-master-addr-by-name", [_]) => {
-                Reply::Array(vec![text(&self.own.host), text(&self.own.redis_port.to_string())])
-            }
-            ("master", [name]) => master(name),
-            ("masters", []) => {
-                Reply::Array(self.master_names.iter().map(|name| master(name.as_bytes())).collect())
-            }
-            ("replicas" | "slaves", [_]) => Reply::Array(Vec::new()),
-            ("sentinels", [_]) => Reply::Array(
-                others
-                    .map(|other| describe(other.name().as_bytes(), other, other.port, "sentinel"))
-                    .collect(),
-            ),
-            ("myid", []) => text(&self.own.name()),
-            _ => {
-                let usage = [
-                    "GET-MASTER-ADDR-BY-NAME <name>",
-                    "MASTER <name>",
-                    "MASTERS",
-                    "MYID",
-                    "REPLICAS <name>",
-                    "SENTINELS <name>",
-                ];
-                return other_subcommand(command, &usage, out);
-            }
-        };
-        out.reply(&reply);
-        Ok(())
-    }
 }
 
-fn text(text: &str) -> Reply {
+pub(super) fn text(text: &str) -> Reply {
     Reply::Bulk(text.into())
 }
 
-fn map<'n>(fields: impl IntoIterator<Item = (&'n str, Reply)>) -> Reply {
+pub(super) fn map<'n>(fields: impl IntoIterator<Item = (&'n str, Reply)>) -> Reply {
     Reply::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
 }
 
@@ -334,40 +279,6 @@ impl Session {
         }
         self.output.bytes.truncate(start);
         self.output.reply(&reply);
-    }
-
-    /// Whether a command is one that clients send to a Sentinel, usually without a password.
-    pub fn is_for_sentinel(&self, command: &Command<'_>) -> bool {
-        let is_event = |channel: &&[u8]| channel.starts_with(b"+") || channel.starts_with(b"-");
-        self.topology.is_some()
-            && match command.spec.name {
-                "subscribe" => {
-                    command.args[1..].iter().all(is_event) && command.args.contains(&SWITCH_CHANNEL)
-                }
-                "unsubscribe" | "ping" => self.client.details().awaits_failovers || self.user.is_none(),
-                _ => false,
-            }
-    }
-
-    /// Answers such a command. These subscriptions are local, and get only the announcements of failovers.
-    pub fn answer_as_sentinel(&mut self, command: &Command<'_>) {
-        let (name, mut details, out) = (command.spec.name, self.client.details(), &mut self.output);
-        match name {
-            "ping" if details.awaits_failovers && !out.is_resp3() => {
-                out.bulks(&[b"pong", command.args.get(1).copied().unwrap_or_default()])
-            }
-            "ping" => out.simple("PONG"),
-            _ => {
-                details.awaits_failovers = name == "subscribe";
-                let channels = if command.args.len() > 1 { &command.args[1..] } else { &[SWITCH_CHANNEL] };
-                for (channel, index) in channels.iter().zip(1..) {
-                    out.push(3);
-                    out.bulk(name.as_bytes());
-                    out.bulk(channel);
-                    out.count(if details.awaits_failovers { index } else { channels.len() as u64 - index });
-                }
-            }
-        }
     }
 }
 

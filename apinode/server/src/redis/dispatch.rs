@@ -62,7 +62,7 @@ impl Session {
     fn admit<'a>(&mut self, command: Command<'a>) -> Result<Option<Command<'a>>, Fault> {
         let (name, class) = (command.spec.name, command.spec.class);
         if self.is_for_sentinel(&command) {
-            self.answer_as_sentinel(&command);
+            self.answer_as_sentinel(&command)?;
             return Ok(None);
         }
         if !command.spec.has(NO_AUTH) {

@@ -159,6 +159,8 @@ impl Session {
         (self.db, self.multi, self.watches) = (0, None, Watches::default());
         (self.replies, self.output.protocol) = (Replies::On, Protocol::Resp2);
         self.client.details().name.clear();
+        self.client.details().listening = Default::default();
+        self.set_no_evict(false);
         self.log_in_anonymously().await?;
         self.output.simple("RESET");
         Ok(())

@@ -12,6 +12,7 @@ mod memory;
 mod multi;
 mod pubsub;
 mod script;
+mod sentinel;
 mod session;
 mod settings;
 mod socket;
@@ -42,6 +43,8 @@ use twofold_runtime::revocation::Watch;
 
 #[doc(hidden)]
 pub use self::discovery::Member;
+#[doc(hidden)]
+pub use self::sentinel::MasterChoice;
 use self::{
     blocking::Queues,
     changes::{Changes, EngineHooks},
@@ -128,7 +131,19 @@ impl Server {
     /// Makes this node a member of the emulated Redis Cluster, and a Sentinel for masters with these names.
     #[doc(hidden)]
     pub fn enable_discovery(&self, own: Member, master_names: Vec<String>) {
-        self.discovery.get_or_init(|| Discovery::new(own, master_names));
+        self.enable_discovery_with(own, false, master_names, MasterChoice::default());
+    }
+
+    /// Like [`Server::enable_discovery`], for a node that may be combined, and with a choice of the master.
+    #[doc(hidden)]
+    pub fn enable_discovery_with(
+        &self,
+        own: Member,
+        is_combined: bool,
+        master_names: Vec<String>,
+        choice: MasterChoice,
+    ) {
+        self.discovery.get_or_init(|| Discovery::new(own, is_combined, master_names, choice));
     }
 
     /// Serves the connections of thread number `place`. See [`Seats::serve`].

@@ -386,6 +386,15 @@ impl Session {
         details.is_resp3 = self.output.is_resp3();
         details.queued = self.multi.as_ref().map(Multi::commands);
         details.subscriptions = self.subscriptions.counts();
+        if self.topology.is_some() {
+            self.note_listening(&mut details.listening);
+        }
+    }
+
+    /// Makes the connection the last to be closed when stalled clients must give up their memory, or an ordinary one again.
+    pub fn set_no_evict(&self, is_on: bool) {
+        self.client.details().is_spared = is_on;
+        self.socket.memory.is_spared.store(is_on, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Clients take an error reply to mean that nothing changed, so an unknown outcome closes the connection instead.

@@ -95,6 +95,12 @@ pub trait Cluster {
         ViewNumber::default()
     }
 
+    /// Whether every primary is in this process, so that most reads outside a coordinator take no round trip.
+    #[doc(hidden)]
+    fn has_only_local_primaries(&self) -> bool {
+        false
+    }
+
     /// The time by which rows expire.
     fn cluster_time(&self) -> ClusterTime;
 

@@ -5,7 +5,7 @@ use twofold_proto::{
     error::Error,
     ids::{Epoch, IndexId, PartitionId, TableId, ViewNumber},
     links::LinkId,
-    message::{LockOptions, QueryTarget},
+    message::{Kind, LockOptions, QueryTarget},
     operation::OperationKind,
     prefetch,
     time::Time,
@@ -101,6 +101,21 @@ pub(super) enum Work {
     Query(QueryTarget),
     /// A frontend's question for the outcome of a transaction: the token's.
     Question,
+}
+
+impl Work {
+    /// The kind of its request.
+    #[inline]
+    pub fn kind(self) -> Kind {
+        match self {
+            Work::Read => Kind::ReadReq,
+            Work::Write(_) => Kind::WriteReq,
+            Work::Statement(_) => Kind::TransactionReq,
+            Work::Range { .. } => Kind::RangeReq,
+            Work::Query(_) => Kind::QueryReq,
+            Work::Scan { .. } | Work::Question => Kind::ScanReq,
+        }
+    }
 }
 
 /// A [`Scope`](crate::request::Scope), with the client's own numbers for its handles.

@@ -149,6 +149,7 @@ impl Client {
             if *marked < mark {
                 self.mark_moved();
             }
+            self.hasten_heartbeat();
         }
         self.tell_serves();
     }
@@ -204,7 +205,8 @@ impl Client {
         let is_worker = matches!(peer, Peer::Worker { .. });
         let received = self.links.receive(id, header)?;
         if let Peer::Worker { epoch, .. } = peer {
-            *epoch = header.epoch;
+            // A direct read may have seen a later one.
+            *epoch = header.epoch.max(*epoch);
         }
         self.epoch = self.epoch.max(header.epoch);
         if received == Received::New {
@@ -243,7 +245,12 @@ impl Client {
         }
     }
 
-    fn on_worker_message(&mut self, link: LinkId, kind: Kind, body: &[u8]) -> Result<(), Malformed> {
+    pub(super) fn on_worker_message(
+        &mut self,
+        link: LinkId,
+        kind: Kind,
+        body: &[u8],
+    ) -> Result<(), Malformed> {
         match kind {
             Kind::OperationConf => self.on_operation_conf(link, body),
             Kind::WriteConf => self.on_write_conf(link, body),
@@ -261,7 +268,10 @@ impl Client {
                 Ok(())
             }
             Kind::EvictionsConf => {
-                let (request, evictions) = message::control(body)?;
+                let ((request, evictions), tail) = message::control_with_tail(body)?;
+                if let Some(link) = self.links.get(link).filter(|_| !tail.is_empty()) {
+                    self.inspections.note_expired_keys(link.peer(), message::control(tail)?);
+                }
                 let report = message::Report { evictions, ..Default::default() };
                 self.on_inspect_conf(link, message::InspectConf { request, rest: None, report }, body.len());
                 Ok(())

@@ -3,10 +3,11 @@
 use twofold_proto::{
     access::transaction_number,
     error::{Error, ErrorClass, ErrorCode},
-    ids::{Epoch, PartitionId},
+    ids::{Epoch, PartitionId, ViewNumber},
+    links::LinkId,
     message::{
-        BEGIN, COMMIT, Coordinator, IndependentWrite, Kind, Outcome, ROLLBACK, ScanReq, SnapshotReq, Status,
-        TransactionReq, TransactionState, UNDO, WhenLocked,
+        BEGIN, COMMIT, Coordinator, IndependentWrite, Kind, Optimistic, Outcome, ROLLBACK, ScanReq,
+        SnapshotReq, Status, TransactionReq, TransactionState, UNDO, WhenLocked,
     },
     time::Duration,
     wire::Writer,
@@ -17,6 +18,8 @@ use crate::request::{Answer, Durability, Failure, TransactionToken};
 use super::{
     Client, LEARNED_MAX, NEVER,
     calls::{Call, Owner, Stage, Statement, Terms, Within, Work},
+    cluster::Routes,
+    direct::Deferred,
     queries::has_one_primary,
     snapshots::Snapshots,
     transactions::not_undone,
@@ -38,7 +41,7 @@ const BUSY_EXTENSION_MAX: Duration = Duration::from_secs(120);
 const SPARE_BYTES_MAX: usize = 4096;
 
 /// Why a call cannot be sent now.
-enum Blocked {
+pub(super) enum Blocked {
     /// Nobody serves the partition now.
     Unserved,
     /// Too much is under way.
@@ -49,6 +52,55 @@ enum Blocked {
     Moved,
     /// Its snapshot cannot be read any more.
     Failed(Error),
+}
+
+/// The routes of a request, and what identifies its snapshot if it reads one.
+pub(super) struct Address<'a> {
+    routes: &'a Routes,
+    snapshot: Option<(u64, Option<Optimistic>)>,
+}
+
+impl<'a> Address<'a> {
+    #[inline]
+    pub fn within(within: Within, snapshots: &'a Snapshots, routes: &'a Routes) -> Result<Self, Blocked> {
+        let Within::Snapshot(number) = within else { return Ok(Address { routes, snapshot: None }) };
+        let (pin, optimistic, detour) = snapshots.reading(number).map_err(Blocked::Failed)?;
+        Ok(Address { routes: detour.unwrap_or(routes), snapshot: Some((pin, optimistic)) })
+    }
+
+    #[inline]
+    pub fn of(
+        call: &Call,
+        view: ViewNumber,
+        snapshots: &'a Snapshots,
+        routes: &'a Routes,
+    ) -> Result<Self, Blocked> {
+        if matches!(call.work, Work::Range { view: Some(own), .. } if own != view) {
+            return Err(Blocked::Moved);
+        }
+        let address = Address::within(call.within, snapshots, routes)?;
+        if matches!(call.work, Work::Query(_)) && !has_one_primary(&call.body, &address.routes.partitions) {
+            return Err(Blocked::Moved);
+        }
+        Ok(address)
+    }
+
+    #[inline]
+    pub fn link(&self, partition: PartitionId) -> LinkId {
+        self.routes.link(partition)
+    }
+
+    /// Writes what precedes a read of this kind, and returns the kind of the whole message. With `spread_from`, the read covers all
+    /// partitions that have the same primary as that one.
+    #[inline]
+    pub fn begin_read(&self, kind: Kind, spread_from: Option<PartitionId>, out: &mut Vec<u8>) -> Kind {
+        let Some((pin, optimistic)) = &self.snapshot else { return kind };
+        let partitions =
+            spread_from.and_then(|one| self.routes.partitions.iter().find(|all| all.contains(one)));
+        SnapshotReq::encode_head(*pin, partitions, kind, out);
+        optimistic.iter().for_each(|snapshot| snapshot.encode(out));
+        Kind::SnapshotReq
+    }
 }
 
 /// Whether a commit has the form in which SQL writes the rows that a scan has found. A system restart can bring back other rows.
@@ -97,8 +149,19 @@ impl Client {
         Ok(slot)
     }
 
-    /// Sends a new call for the first time, or answers why not.
+    /// Starts a new call. A step of a scan may be set aside for a direct read.
+    #[inline]
     pub(super) fn launch(&mut self, slot: u32) {
+        match &mut self.direct {
+            Some(direct) if matches!(self.calls.get(slot).work, Work::Range { .. } | Work::Query(_)) => {
+                direct.deferred.push_back(Deferred::Call(slot));
+            }
+            _ => self.send_call(slot),
+        }
+    }
+
+    /// Sends a new call for the first time, or answers why not.
+    pub(super) fn send_call(&mut self, slot: u32) {
         match self.dispatch(slot) {
             Ok(()) => {}
             Err(Blocked::Unserved) => self.wait(slot, None),
@@ -129,27 +192,15 @@ impl Client {
             self.ask(slot);
             return Ok(());
         }
-        if matches!(call.work, Work::Range { view: Some(view), .. } if view != self.view.number) {
-            return Err(Blocked::Moved);
-        }
-        let (pin, routes) = match call.within {
-            Within::Snapshot(number) => {
-                let (pin, optimistic, detour) = self.snapshots.reading(number).map_err(Blocked::Failed)?;
-                (Some((pin, optimistic)), detour.unwrap_or(&self.routes))
-            }
-            _ => (None, &self.routes),
-        };
-        if matches!(call.work, Work::Query(_)) && !has_one_primary(&call.body, &routes.partitions) {
-            return Err(Blocked::Moved);
-        }
+        let address = Address::of(call, self.view.number, &self.snapshots, &self.routes)?;
         let to_partition = !matches!(call.work, Work::Statement(statement) if !statement.has(BEGIN));
         let id = if to_partition {
-            nearby.unwrap_or(routes.link(call.partition))
+            nearby.unwrap_or(address.link(call.partition))
         } else {
             let Coordinator { endpoint, incarnation } = call.token.coordinator;
             self.links.to(endpoint, incarnation).ok_or(Blocked::Gone)?
         };
-        let link = self.links.get_mut(id).ok_or_else(|| match pin {
+        let link = self.links.get_mut(id).ok_or_else(|| match address.snapshot {
             Some(_) => Blocked::Failed(Snapshots::unreachable(call.partition)),
             None => Blocked::Unserved,
         })?;
@@ -195,24 +246,13 @@ impl Client {
             call.token.coordinator = Coordinator { endpoint: link.peer(), incarnation: link.incarnation() };
         }
         call.stage = Stage::Sent(id);
-        let kind = match call.work {
-            Work::Read => Kind::ReadReq,
-            Work::Write(_) => Kind::WriteReq,
-            Work::Statement(_) => Kind::TransactionReq,
-            Work::Range { .. } => Kind::RangeReq,
-            Work::Query(_) => Kind::QueryReq,
-            Work::Scan { .. } | Work::Question => Kind::ScanReq,
-        };
-        let Some((pin, optimistic)) = pin else {
+        let kind = call.work.kind();
+        if address.snapshot.is_none() {
             link.send_locking(kind, call.within.lock_options(), |out| call.encode(slot, out));
             return Ok(());
-        };
-        let is_spread = matches!(call.work, Work::Range { view: Some(_), .. });
-        let partitions =
-            routes.partitions.iter().find(|partitions| is_spread && partitions.contains(call.partition));
+        }
         link.send(Kind::SnapshotReq as u8, 0, |out| {
-            SnapshotReq::encode_head(pin, partitions, kind, out);
-            optimistic.iter().for_each(|snapshot| snapshot.encode(out));
+            address.begin_read(kind, call.spread_from(), out);
             call.encode(slot, out);
         });
         Ok(())
@@ -659,8 +699,13 @@ impl Call {
         self.committing && matches!(self.work, Work::Statement(statement) if statement.writes)
     }
 
+    /// Its partition, if it reads all those that have the same primary.
+    pub(super) fn spread_from(&self) -> Option<PartitionId> {
+        matches!(self.work, Work::Range { view: Some(_), .. }).then_some(self.partition)
+    }
+
     /// Appends the request.
-    fn encode(&self, request: u32, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, request: u32, out: &mut Vec<u8>) {
         match self.work {
             Work::Read => {
                 out.put_u32(request);

@@ -35,11 +35,19 @@ struct Inspection {
 /// Questions under way, by number.
 #[derive(Debug, Default)]
 pub(super) struct Inspections {
+    /// The Redis keys that each worker has last reported as expired, and their sum.
+    expired_keys: (BTreeMap<Endpoint, u64>, u64),
     open: BTreeMap<u32, Inspection>,
     next: u32,
 }
 
 impl Inspections {
+    pub fn note_expired_keys(&mut self, worker: Endpoint, count: u64) {
+        let (by_worker, sum) = &mut self.expired_keys;
+        by_worker.insert(worker, count);
+        *sum = by_worker.values().fold(0, |sum, count| count.saturating_add(sum));
+    }
+
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
@@ -51,6 +59,13 @@ impl Inspections {
 }
 
 impl Client {
+    /// The Redis keys that workers have deleted after their expiry, as of their last reports of evictions.
+    #[doc(hidden)]
+    #[inline]
+    pub fn expired_keys(&self) -> u64 {
+        self.inspections.expired_keys.1
+    }
+
     pub(super) fn submit_inspection(&mut self, token: u64, subject: Option<Subject>) {
         let Some(config) = self.config.clone().filter(|_| self.is_ready()) else {
             let error = Error::new(ErrorCode::NotServing, "the cluster state is not known yet");

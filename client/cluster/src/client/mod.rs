@@ -6,6 +6,8 @@
 //! | `cluster` | config, views, catalog; links to the workers, and which of them serves which partition |
 //! | `calls` | messages that await an answer |
 //! | `dispatch` | calls on their way: sending, trying again, deadlines |
+//! | `direct` | reads from a worker in the same process |
+//! | `heartbeat` | the heartbeats of an API node |
 //! | `operations` | independent operations and steps of scans |
 //! | `ranges` | steps of scans by index, over all workers |
 //! | `queries` | steps of query scans |
@@ -37,8 +39,10 @@
 mod calls;
 mod catalog;
 mod cluster;
+mod direct;
 mod dispatch;
 mod durable;
+mod heartbeat;
 mod inspect;
 mod large;
 mod lost_change;
@@ -339,6 +343,9 @@ pub struct Client {
     stopping: bool,
     /// See [`Client::take_fan_out`].
     fans_out: bool,
+    /// Set if its process has a data node.
+    direct: Option<Box<direct::Direct>>,
+    heartbeats: heartbeat::Heartbeats,
     ended: bool,
 }
 
@@ -400,6 +407,8 @@ impl Client {
             retried: BTreeMap::new(),
             stopping: false,
             fans_out: false,
+            direct: None,
+            heartbeats: Default::default(),
             ended: false,
             setup,
         }
@@ -611,7 +620,7 @@ impl Client {
                 self.submit_snapshot(token, (handle, tables, is_exact), None)
             }
             Request::Independent { operations, options } => {
-                self.submit_independent(token, &operations, &options, within)
+                self.submit_independent(token, operations, &options, within)
             }
             Request::Transaction { operations, isolation, options } => {
                 self.submit_transaction(token, operations, isolation, &options, within);
@@ -655,10 +664,25 @@ impl Client {
         self.jobs.wake(self.now);
         self.tick_snapshots();
         self.tick_mark();
+        self.tick_heartbeats();
         self.ask_durable();
         self.tick_changes();
         self.tick_inspections();
         self.expire_stream_requests();
+    }
+
+    /// Hands the effects of a step to the driver.
+    #[inline]
+    fn end_step(&mut self, effects: &mut Vec<Effect>) {
+        if !self.replies.is_empty() {
+            let empty = Replies::like(&self.replies);
+            let replies = std::mem::replace(&mut self.replies, empty);
+            self.effects.push(Effect::Replies(replies));
+        }
+        if self.stopping {
+            self.try_end();
+        }
+        std::mem::swap(&mut self.effects, effects);
     }
 
     /// After [`Input::Stop`]: ends the session when everything is answered.
@@ -713,15 +737,7 @@ impl Machine for Client {
             }
         }
         self.run_jobs();
-        if !self.replies.is_empty() {
-            let empty = Replies::like(&self.replies);
-            let replies = std::mem::replace(&mut self.replies, empty);
-            self.effects.push(Effect::Replies(replies));
-        }
-        if self.stopping {
-            self.try_end();
-        }
-        std::mem::swap(&mut self.effects, effects);
+        self.end_step(effects);
     }
 
     fn next_timeout(&self) -> Option<Time> {
@@ -733,7 +749,7 @@ impl Machine for Client {
         let due =
             waiting.min(changes).min(self.next_sweep).min(self.idle_at).min(self.mark_at).min(self.flush_at);
         let due = due.min(self.held.due()).min(self.inspections.due()).min(self.snapshots.due());
-        let due = due.min(self.jobs.due()).min(self.streams.due());
+        let due = due.min(self.jobs.due()).min(self.streams.due()).min(self.heartbeats.due);
         (due != NEVER).then_some(due)
     }
 
@@ -745,6 +761,7 @@ impl Machine for Client {
             kind: FigureKind::Counter,
             ..Figure::gauge("client", "retried", "Messages retried", self.retried.values().sum())
         });
+        self.direct.iter().for_each(|direct| direct.figures(tell));
         let mut gauge = |name, help, value| tell(Figure::gauge("client", name, help, value));
         gauge("calls", "Requests in flight", self.calls.iter().count() as u64);
         gauge("transactions", "Open interactive transactions", self.transactions.len() as u64);

@@ -7,6 +7,7 @@
 use hashbrown::HashTable;
 use twofold_proto::{
     collation::bytes_prefix,
+    direct::LocalWorkers,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
@@ -23,6 +24,7 @@ use crate::request::{Answer, Durability, Failure, Operations, Options, Request, 
 use super::{
     Client,
     calls::{Call, Owner, Stage, Terms, Within, Work},
+    direct::{self, Deferred},
     dispatch::SWEEP_EVERY,
 };
 
@@ -264,11 +266,11 @@ impl Client {
     pub(super) fn submit_independent(
         &mut self,
         token: u64,
-        operations: &Operations,
+        operations: Operations,
         options: &Options,
         within: Within,
     ) {
-        if let Err(error) = self.check_request(operations) {
+        if let Err(error) = self.check_request(&operations) {
             return self.answer_error(token, error);
         }
         let results = Results::new(operations.count.into());
@@ -279,6 +281,24 @@ impl Client {
         let bytes_max = options.result_bytes.unwrap_or(TRANSACTION_BYTES_MAX);
         let (left, deferred, for_job) = (operations.count, Vec::new(), (terms, options.durability));
         let batch = self.batches.insert(Batch { token, results, bytes_max, left, deferred, terms: for_job });
+        match &mut self.direct {
+            Some(direct) if operations.count <= direct::BATCH_MAX => {
+                direct.deferred.push_back(Deferred::Batch(batch, terms, operations));
+            }
+            _ => self.start_batch(batch, terms, &operations, None),
+        }
+    }
+
+    /// Starts the operations of a new batch. With `workers`, each read is first attempted directly.
+    #[inline]
+    pub(super) fn start_batch(
+        &mut self,
+        batch: u32,
+        terms: Terms,
+        operations: &Operations,
+        mut workers: Option<&mut dyn LocalWorkers>,
+    ) {
+        let (within, durability) = (terms.within, self.batches.get_mut(batch).terms.1);
         let mut reader = Reader::new(&operations.bytes, "operations");
         for index in 0..operations.count {
             let (owner, before) = (Owner::Part { batch, operation: index }, reader.rest());
@@ -287,8 +307,14 @@ impl Client {
                 self.defer(batch, index, before[..size(&operation)].to_vec());
                 continue;
             }
+            if let Some(workers) = &mut workers
+                && self
+                    .read_key(&operation, within, *workers, |client, result| client.tell_read(owner, result))
+            {
+                continue;
+            }
             let begun = match operation.writes() || usize::from(operations.count) > SHARING_BATCH_MAX {
-                true => self.operate(owner, terms, options.durability, &operation).map(drop),
+                true => self.operate(owner, terms, durability, &operation).map(drop),
                 false => self.read(owner, terms, &operation),
             };
             if let Err(error) = begun {
@@ -440,6 +466,17 @@ impl Client {
         }
         let result = self.room_in_batch(owner, result).map(|()| result).map_err(Failure::from);
         self.tell_operation(owner, result);
+    }
+
+    /// Answers a read that had no call. Returns false for a row with large values, which needs one.
+    #[inline]
+    fn tell_read(&mut self, owner: Owner, result: &[u8]) -> bool {
+        let is_whole = result.first() != Some(&(ResultCode::RowTooBig as u8));
+        if is_whole {
+            let result = self.room_in_batch(owner, result).map(|()| result).map_err(Failure::from);
+            self.tell_operation(owner, result);
+        }
+        is_whole
     }
 
     /// Whether a result can be held until the rest of its batch, if any, is answered.

@@ -114,6 +114,11 @@ impl Snapshots {
         !self.opening.is_empty()
     }
 
+    /// Whether a snapshot waits for the end of the iteration to request its pins.
+    pub fn has_fresh(&self) -> bool {
+        self.fresh.is_some()
+    }
+
     pub fn due(&self) -> Time {
         let due =
             |snapshot: &Snapshot| if let Stage::Unsent(at) = snapshot.stage { at } else { snapshot.deadline };

@@ -143,6 +143,11 @@ impl Cold {
         if !cx.store.has_accesses() {
             return Ok(());
         }
+        if cx.direct.is_active() {
+            let promotes = promotes(&cx.store);
+            cx.store.take_accesses(promotes);
+            return Ok(());
+        }
         self.await_rows(cx, promotes(&cx.store), || Waiter::Request {
             client,
             kind,

@@ -3,6 +3,7 @@
 //! Nothing here calls a part. Work for another part is left as a [`Task`].
 
 mod commit_order;
+mod direct;
 mod epochs;
 mod memory;
 mod pacing;
@@ -35,7 +36,9 @@ pub(super) use self::{
     waits::{Action, outstanding},
 };
 pub use self::{commit_order::NodeEpoch, pacing::Pace};
-use self::{epochs::OpenEpochs, memory::Memory, pacing::Pacing, peers::Peers, waits::Waits};
+use self::{
+    direct::DirectReply, epochs::OpenEpochs, memory::Memory, pacing::Pacing, peers::Peers, waits::Waits,
+};
 #[cfg(feature = "mutations")]
 use super::observe::Observed;
 use super::{
@@ -66,6 +69,7 @@ pub(super) struct Context {
 
     pub store: Store,
     pub links: Links,
+    pub direct: DirectReply,
     /// Empty between steps.
     pub tasks: VecDeque<Task>,
     pub effects: Vec<Effect>,
@@ -121,6 +125,7 @@ impl Context {
             complete: Epoch::default(),
             store: Store::new(config.partitions, data_memory),
             links: Links::new(own, incarnation, &config.name),
+            direct: DirectReply::default(),
             tasks: VecDeque::new(),
             effects: Vec::new(),
             signals: None,

@@ -210,6 +210,17 @@ impl Pacing {
         self.commands += bytes;
     }
 
+    /// What reads have charged in this iteration, for [`Pacing::restore_usage`].
+    #[inline]
+    pub fn usage(&self) -> (u64, u64) {
+        (self.used, self.commands)
+    }
+
+    #[inline]
+    pub fn restore_usage(&mut self, usage: (u64, u64)) {
+        (self.used, self.commands) = usage;
+    }
+
     pub fn loaded_bytes(&self) -> usize {
         self.loaded
     }

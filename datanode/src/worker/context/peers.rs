@@ -61,6 +61,8 @@ pub(in crate::worker) struct Peers {
     all: BTreeMap<LinkId, Peer>,
     /// The links of the [`Peer::Data`] among them.
     data_links: BTreeMap<Endpoint, LinkId>,
+    /// The links of the [`Peer::Client`] among them.
+    sessions: BTreeMap<Incarnation, LinkId>,
     /// Clients that have too much to read; they go at the end of the step.
     unread: BTreeSet<LinkId>,
 }
@@ -79,6 +81,11 @@ impl Peers {
     #[inline]
     fn client_mut(&mut self, link: LinkId) -> Option<&mut ClientPeer> {
         if let Some(Peer::Client(client)) = self.all.get_mut(&link) { Some(client) } else { None }
+    }
+
+    #[inline]
+    pub fn link_of(&self, session: Incarnation) -> Option<LinkId> {
+        self.sessions.get(&session).copied()
     }
 
     pub fn clients(&self) -> impl Iterator<Item = (LinkId, &ClientPeer)> {
@@ -111,10 +118,15 @@ impl Peers {
     pub fn add_client(&mut self, link: LinkId, session: Incarnation, now: Time) {
         let client = ClientPeer { session, wanted: Epoch::default(), open: 0, lost: None, time_due: now };
         self.all.insert(link, Peer::Client(client));
+        self.sessions.insert(session, link);
     }
 
     pub fn remove_client(&mut self, link: LinkId) -> Option<ClientPeer> {
-        if let Some(Peer::Client(client)) = self.all.remove(&link) { Some(client) } else { None }
+        let Some(Peer::Client(client)) = self.all.remove(&link) else { return None };
+        if self.link_of(client.session) == Some(link) {
+            self.sessions.remove(&client.session);
+        }
+        Some(client)
     }
 
     /// Records since when a client has no connection, or that it has one.
@@ -199,9 +211,13 @@ impl Context {
         self.peers.client(client).map_or(Incarnation::default(), |client| client.session)
     }
 
-    /// The link to a client, for another message. A client that has far too much to read goes instead.
+    /// The link to a client, for another message. A client that has far too much to read goes instead. A direct read has no
+    /// link, so refusing it declines it.
     #[inline]
     pub fn client_link(&mut self, client: LinkId) -> Option<&mut Link> {
+        if self.direct.is_active() {
+            return None;
+        }
         let link = self.links.get_mut(client)?;
         if link.kept_bytes() > 2 * CLIENT_LINK_BYTES_MAX {
             self.peers.unread.insert(client);
@@ -222,11 +238,19 @@ impl Context {
     }
 
     pub fn answer_operation(&mut self, client: LinkId, request: u32, result: &[u8]) {
-        if let Some(link) = self.client_link(client) {
-            link.send(Kind::OperationConf as u8, 0, |out| {
-                out.put_u32(request);
-                out.put(result);
-            });
+        self.answer(client, Kind::OperationConf, |out| {
+            out.put_u32(request);
+            out.put(result);
+        });
+    }
+
+    /// Answers a request, which can be a direct read.
+    #[inline]
+    pub fn answer(&mut self, client: LinkId, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.direct.is_active() {
+            self.direct.record(kind, write);
+        } else if let Some(link) = self.client_link(client) {
+            link.send(kind as u8, 0, write);
         }
     }
 

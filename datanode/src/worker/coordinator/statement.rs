@@ -19,7 +19,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Committing, CoordinatorState, Statement,
+    Committing, CoordinatorState, Stage, Statement,
     answers::{answer_transaction, refuse_statement_of},
     by_worker::ByWorker,
     entries::nearest,
@@ -416,5 +416,10 @@ impl CoordinatorState {
     /// Whether a statement of a transaction that is coordinated here is under way.
     pub fn is_in_statement(&self, id: TransactionId) -> bool {
         self.coordinated.get(&id).is_some_and(|coordinated| coordinated.statement.is_some())
+    }
+
+    /// Whether it has sent the transaction's Prepare, and has not decided.
+    pub fn is_preparing(&self, id: TransactionId) -> bool {
+        self.coordinated.get(&id).is_some_and(|coordinated| matches!(coordinated.stage, Stage::Preparing))
     }
 }

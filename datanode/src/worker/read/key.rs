@@ -60,6 +60,9 @@ impl Worker {
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let key = LockKey { table: operation.table, partition, tag, key: operation.key };
         if let Some((lock, _)) = self.participant.undecided(&self.cx, &self.write_sets, &key) {
+            if self.cx.direct.is_active() {
+                return Ok(());
+            }
             let ticket = self.observers.observe(
                 &mut self.cx,
                 Observer { client, kind: Kind::ReadReq, snapshot: None, body: body.to_vec(), left: 1 },
@@ -114,9 +117,8 @@ impl Worker {
         }
         let row = self.cx.store.read(table, partition, tag, operation.key);
         let current = row.map(|row| CurrentRow::stored(schema, self.cx.store.or_fetched(row)));
-        let Some(link) = self.cx.links.get_mut(client) else { return };
         let (time, scratch) = (self.cx.time, &mut self.cx.scratch);
-        link.send(Kind::OperationConf as u8, 0, |out| {
+        self.cx.direct.answer(&mut self.cx.links, client, Kind::OperationConf, |out| {
             out.put_u32(request);
             append_read(schema, operation, current.as_ref(), time, scratch, out);
         });

@@ -1,6 +1,7 @@
 //! Reads that take no locks: of keys, by scans, in snapshots, and for the change stream.
 
 mod backup;
+mod direct;
 mod key;
 mod observers;
 mod query_scan;

@@ -59,7 +59,7 @@ impl Observers {
         ticket
     }
 
-    /// Handles a request when these write sets are decided.
+    /// Handles a request when these write sets are decided. A direct read is declined instead.
     pub(super) fn observe_all(
         &mut self,
         cx: &mut Context,
@@ -68,6 +68,9 @@ impl Observers {
         (kind, snapshot, body): (Kind, Option<SnapshotRef>, &[u8]),
         slots: Vec<u32>,
     ) {
+        if cx.direct.is_active() {
+            return;
+        }
         let ticket =
             self.observe(cx, Observer { client, kind, snapshot, body: body.to_vec(), left: slots.len() });
         for slot in slots {

@@ -18,6 +18,8 @@ use crate::worker::{Worker, context::Context, participant::unexaminable, replica
 
 /// Rows that a step of a scan looks at, so that a filter that lets nothing through does not hold the worker up.
 const SCAN_VISITED_MAX: u32 = 4096;
+/// The same for a direct read, which is declined if it needs more. They take about 50 µs.
+const DIRECT_VISITED_MAX: u32 = 512;
 
 /// Where a step of so many rows at most stops; 0: where the answer is full.
 fn limit(rows: u32) -> ScanLimit {
@@ -30,6 +32,21 @@ fn in_program(refusal: &Refusal) -> Error {
 }
 
 impl Worker {
+    /// Whether a scan must wait for a write set, because its client may have been told of the commit. Only a coordinator that has
+    /// decided tells it, and one that has left the view has lost its lease before anybody decides in its place.
+    pub(super) fn may_be_acknowledged(&self, slot: u32) -> bool {
+        #[cfg(feature = "mutations")]
+        if self.cx.direct.is_active() && self.cx.mutated(crate::mutation::Mutation::DirectReadPassesWriteSets)
+        {
+            return false;
+        }
+        let is_preparing_here = self.write_sets.get(slot).is_some_and(|write_set| {
+            write_set.header.coordinator == self.cx.coordinator_here()
+                && self.coordinator.is_preparing(write_set.header.transaction)
+        });
+        self.write_sets.may_be_committed(&self.cx, slot) && !is_preparing_here
+    }
+
     /// A step of a scan. It waits for the write sets that are open now and may be committed already.
     pub(in crate::worker) fn on_scan(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let scan = ScanReq::parse(body)?;
@@ -38,7 +55,8 @@ impl Worker {
             self.cx.refuse_operation(client, request, &error);
             return Ok(());
         }
-        let uncertain = self.write_sets.uncertain_in(&self.cx, partition);
+        let mut uncertain = self.write_sets.uncertain_in(&self.cx, partition);
+        uncertain.retain(|&slot| self.may_be_acknowledged(slot));
         if uncertain.is_empty() {
             return self.scan_now(client, body);
         }
@@ -75,10 +93,11 @@ impl Worker {
             self.cx.refuse_operation(client, range.request, &error);
             return Ok(());
         }
-        let uncertain = match range.view {
+        let mut uncertain = match range.view {
             Some(_) => self.write_sets.uncertain_of(&self.cx, range.table),
             None => self.write_sets.uncertain_in(&self.cx, range.partition),
         };
+        uncertain.retain(|&slot| self.may_be_acknowledged(slot));
         if uncertain.is_empty() {
             return self.range_now(client, body);
         }
@@ -140,17 +159,25 @@ impl Worker {
         if range.view.is_none() {
             self.cx.sampler.note(self.cx.now, schema.id, range.partition, &[]);
         }
+        let (locking, is_direct) = (LockingProgram::parse(range.program), self.cx.direct.is_active());
+        if is_direct && locking.is_some() {
+            return Ok(());
+        }
+        let mut limit = limit(range.rows);
+        if is_direct {
+            limit.visited = DIRECT_VISITED_MAX;
+        }
         let step = RangeStep {
             schema_version: range.schema_version,
             index: range.index,
             range: &range.range,
             descending: range.descending,
             program: range.program,
-            limit: limit(range.rows),
+            limit,
         };
         let mut rows = std::mem::take(&mut self.cx.scratch);
         rows.clear();
-        let scanned = match LockingProgram::parse(range.program).filter(|_| moment.is_none()) {
+        let scanned = match locking.filter(|_| moment.is_none()) {
             Some(program) => self.participant.scan_candidates(
                 &mut self.cx,
                 &self.write_sets,
@@ -171,15 +198,14 @@ impl Worker {
         let answered = match scanned {
             _ if self.cx.store.has_missed() => Ok(()),
             _ if let Err(changed) = check_unchanged(&self.cx.store, moment) => Err(changed),
+            Ok((Some(_), count)) if is_direct && count < step.limit.rows => Ok(()),
             Ok((rest, count)) => {
                 self.cx.counters.scanned_rows += u64::from(count);
-                if let Some(link) = self.cx.links.get_mut(client) {
-                    let conf = RangeConf { request: range.request, rest, rows: count };
-                    link.send(Kind::RangeConf as u8, 0, |out| {
-                        conf.encode(out);
-                        out.put(&rows);
-                    });
-                }
+                let conf = RangeConf { request: range.request, rest, rows: count };
+                self.cx.direct.answer(&mut self.cx.links, client, Kind::RangeConf, |out| {
+                    conf.encode(out);
+                    out.put(&rows);
+                });
                 Ok(())
             }
             Err(Some(refusal)) => Err(in_program(&refusal)),

@@ -32,13 +32,7 @@ use twofold_storage::{
 use super::scan::{answer_changes, answer_scan};
 use crate::{
     local::Word,
-    worker::{
-        Worker,
-        context::Context,
-        dispatch::MAX_EPOCH_LEAD,
-        replica::{Redo, WriteSets},
-        upkeep::Reclaim,
-    },
+    worker::{Worker, context::Context, dispatch::MAX_EPOCH_LEAD, replica::Redo, upkeep::Reclaim},
 };
 
 /// Snapshots that one worker keeps for all clients.
@@ -64,10 +58,10 @@ pub(super) struct Moment {
 impl Moment {
     /// Whether a read waits for an unapplied write set, because that is or may become part of the snapshot. The epoch of an optimistic
     /// snapshot can precede acknowledged commits, so its read also waits for those, unless it `has_waited` before.
-    pub fn awaits(self, cx: &Context, write_sets: &WriteSets, slot: u32, has_waited: bool) -> bool {
-        let Some(write_set) = write_sets.get(slot) else { return false };
+    pub fn awaits(self, worker: &Worker, slot: u32, has_waited: bool) -> bool {
+        let Some(write_set) = worker.write_sets.get(slot) else { return false };
         write_set.applying().map_or(write_set.header.stamp, |applying| applying.epoch) <= self.epoch
-            || self.is_optimistic && !has_waited && write_sets.may_be_committed(cx, slot)
+            || self.is_optimistic && !has_waited && worker.may_be_acknowledged(slot)
     }
 }
 
@@ -293,6 +287,10 @@ impl Snapshots {
             {
                 return Ok(*moment);
             }
+            #[cfg(feature = "mutations")]
+            Some(Snapshot { moment: None, .. }) if cx.mutated(crate::mutation::Mutation::ReadBeforeSeal) => {
+                return Ok(Moment { epoch: cx.epoch, time: cx.time, is_optimistic: false });
+            }
             Some(Snapshot { moment: Some(_), .. }) => {
                 format!(
                     "the snapshot is too old: the rows changed since then exceeded snapshot_memory on node {node}"
@@ -375,11 +373,15 @@ impl Worker {
         self.snapshots.moment(&self.cx, client, snapshot)
     }
 
-    /// Promotes the batched writes that a read of these tables in a snapshot may have to wait for.
-    pub(super) fn promote_for_snapshot(&mut self, tables: TableSet, moment: Moment) {
+    /// Promotes the batched writes that a read of these tables in a snapshot may have to wait for. Returns false if there are
+    /// any and the read is direct, so that it must be declined.
+    pub(super) fn promote_for_snapshot(&mut self, tables: TableSet, moment: Moment) -> bool {
         #[cfg(feature = "mutations")]
         if self.cx.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite) {
-            return;
+            return true;
+        }
+        if self.cx.direct.is_active() {
+            return !self.batches.has_writes_to(tables, moment.epoch);
         }
         self.batches.promote_tables(
             &mut self.cx,
@@ -388,6 +390,7 @@ impl Worker {
             tables,
             moment.epoch,
         );
+        true
     }
 
     /// Checks that an operation of a statement sees its row as the snapshot of its binding has it, if there is one.
@@ -433,7 +436,7 @@ impl Worker {
         self.promote_for_snapshot([table].into_iter().collect(), moment);
         let is_awaited = |slot: u32| {
             self.write_sets.get(slot).is_some_and(|set| set.may_write(table))
-                && moment.awaits(&self.cx, &self.write_sets, slot, true)
+                && moment.awaits(self, slot, true)
         };
         if self.write_sets.unapplied_in(&self.cx, partition).any(is_awaited) {
             return Err(Error::new(ErrorCode::SnapshotTooOld, "a commit of the snapshot is not applied yet"));
@@ -467,6 +470,9 @@ impl Worker {
             if optimistic.epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD {
                 return Err(Malformed("SnapshotReq: epoch"));
             }
+            if self.cx.direct.is_active() && self.cx.epoch <= optimistic.epoch {
+                return Ok(());
+            }
             close_epoch(&mut self.cx, optimistic.epoch);
             (snapshot, request.body) = (SnapshotRef::Optimistic(optimistic), message);
         }
@@ -480,6 +486,7 @@ impl Worker {
                 }
                 (number, Read::Key(operation))
             }
+            Kind::ScanReq if self.cx.direct.is_active() => return Ok(()),
             Kind::ScanReq => ScanReq::parse(request.body).map(|scan| (scan.request, Read::Scan(scan)))?,
             Kind::RangeReq => {
                 RangeReq::parse(request.body).map(|range| (range.request, Read::Range(range)))?
@@ -538,13 +545,15 @@ impl Worker {
         let schema = self.cx.schema(table, version)?;
         self.snapshots.check_target(&self.cx, client, snapshot, table, index)?;
 
-        self.promote_for_snapshot([table].into_iter().collect(), moment);
+        if !self.promote_for_snapshot([table].into_iter().collect(), moment) {
+            return Ok(());
+        }
         let is_read = |other: PartitionId| partitions.map_or(other == partition, |all| all.contains(other));
         let is_awaited = |slot: &u32| {
             self.write_sets
                 .get(*slot)
                 .is_some_and(|set| is_read(set.header.partition) && set.may_write(table))
-                && moment.awaits(&self.cx, &self.write_sets, *slot, has_waited)
+                && moment.awaits(self, *slot, has_waited)
         };
         let awaited: Vec<u32> = match partitions {
             Some(_) => self.write_sets.iter().map(|(slot, _)| slot).filter(is_awaited).collect(),
@@ -598,12 +607,10 @@ impl Worker {
         self.cx.counters.reads += 1;
         self.cx.sampler.note(self.cx.now, table, partition, operation.key);
         let (row, scratch) = (row.map(|row| CurrentRow::stored(&schema, row)), &mut self.cx.scratch);
-        if let Some(link) = self.cx.links.get_mut(client) {
-            link.send(Kind::OperationConf as u8, 0, |out| {
-                out.put_u32(number);
-                super::key::append_read(&schema, operation, row.as_ref(), moment.time, scratch, out);
-            });
-        }
+        self.cx.direct.answer(&mut self.cx.links, client, Kind::OperationConf, |out| {
+            out.put_u32(number);
+            super::key::append_read(&schema, operation, row.as_ref(), moment.time, scratch, out);
+        });
         Ok(())
     }
 }

@@ -40,6 +40,9 @@ use crate::worker::{
     slab::spare,
 };
 
+/// A direct read that exceeds these is declined.
+const DIRECT_LIMITS: Limits = Limits { work: 128 << 10, output: 128 << 10, ..Limits::WORKER };
+
 /// Parsing or formatting a byte costs about as much as reading this many.
 const TEXT_WEIGHT: usize = 4;
 /// Cold pages that a command must have met before others are read ahead. A lookup meets fewer.
@@ -268,7 +271,8 @@ impl Worker {
         let (pages, (options, _)) =
             (StoredPages::new(rows, &database.pages, key), Options::split(program.commands)?);
         let stored = self.cx.store.read(key.table, key.partition, key.tag, key.key);
-        let mut value = Value::absent(now, seed, Limits::WORKER);
+        let limits = if self.cx.direct.is_active() { DIRECT_LIMITS } else { Limits::WORKER };
+        let mut value = Value::absent(now, seed, limits);
         value.set_version(self.cx.version);
         let head = rows
             .pending(key)
@@ -337,7 +341,7 @@ impl Worker {
         };
         self.cx.pacing.charge_commands(work);
         self.cx.pacing.charge(work / BYTES_PER_UNIT as u64);
-        if program.must_fit && matches!(outcome, Outcome::Overflow(_)) {
+        if (program.must_fit || self.cx.direct.is_active()) && matches!(outcome, Outcome::Overflow(_)) {
             return Err(Error::new(
                 ErrorCode::TooLarge,
                 "the Redis commands exceed the limits of one operation",

@@ -120,7 +120,7 @@ impl Worker {
             let fields = database.expiring_fields(|| row.body());
             let (has_expired, head) = ((1..=now).contains(&row.expiry().0), Expired { table, tag, key });
             if has_expired {
-                self.cx.counters.purged += u64::from(self.purge_row(partition, &head).is_some());
+                self.purge_expired_row(partition, &head);
             } else if fields.is_some_and(|state| state.earliest <= now) {
                 purges += 1;
                 if self.purge_fields(&LockKey { table, partition, tag, key: &head.key }).is_none() {

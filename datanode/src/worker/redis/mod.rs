@@ -84,6 +84,11 @@ impl Redis {
         }
     }
 
+    /// Whether a table has the keys of a database that clients can select.
+    pub fn is_of_users(&self, table: TableId) -> bool {
+        self.database(table).is_some_and(|database| database.number < twofold_redis::layout::DATABASES)
+    }
+
     /// Whether writes to a table must be passed to [`Redis::note_head_write`].
     #[inline]
     pub fn has_heads(&self, table: TableId) -> bool {
@@ -173,6 +178,8 @@ impl Worker {
         let mut result = std::mem::take(&mut self.redis.result);
         result.clear();
         let done = self.redis.program(operation).and_then(|program| match program.task {
+            // These leave state at the worker.
+            Task::Watch | Task::Await(_) if self.cx.direct.is_active() => Ok(()),
             Task::Run if self.cx.pacing.defers_commands() => {
                 Err(Error::new(ErrorCode::Overloaded, "the worker is busy with large Redis commands"))
             }

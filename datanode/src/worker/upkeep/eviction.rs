@@ -301,7 +301,7 @@ impl Worker {
             self.eviction.expect_freed(&self.cx, slot, id, bytes);
             self.eviction.orphans.extend(pages);
             if has_expired {
-                self.cx.counters.purged += 1;
+                self.count_expired(row.table);
             } else {
                 self.cx.counters.evicted += 1;
                 self.eviction.counts.entry(row.table).and_modify(|count| *count += 1);

@@ -44,12 +44,18 @@ impl Idleness {
         while self.requests <= READS_MAX
             && let Some(Ok(message)) = messages.next()
         {
-            let is_read = matches!(
-                Kind::from_number(message.kind),
-                Ok(Kind::ReadReq | Kind::RangeReq | Kind::ScanReq | Kind::QueryReq)
-            );
-            self.requests += if is_read { 1 } else { READS_MAX + 1 };
+            self.requests += match Kind::from_number(message.kind) {
+                Ok(Kind::HeartbeatReq) => 0,
+                Ok(Kind::ReadReq | Kind::RangeReq | Kind::ScanReq | Kind::QueryReq) => 1,
+                _ => READS_MAX + 1,
+            };
         }
+    }
+
+    /// Counts a read that has come in no frame.
+    #[inline]
+    pub fn note_read(&mut self) {
+        self.requests = self.requests.saturating_add(1);
     }
 
     pub(super) fn note_epoch(&mut self, epoch: Epoch, time: ClusterTime, now: Time) {

@@ -50,7 +50,14 @@ impl Worker {
             Subject::Evictions => {
                 let evictions: Vec<_> =
                     self.eviction.counts().iter().map(|(&table, &rows)| (table, rows)).collect();
-                return self.cx.send_control(client, Kind::EvictionsConf, &(request, evictions));
+                return match self.cx.version >= twofold_proto::format::ClusterVersion::V24 {
+                    true => self.cx.send_control(
+                        client,
+                        Kind::EvictionsConf,
+                        &(request, evictions, self.purge.expired_keys),
+                    ),
+                    false => self.cx.send_control(client, Kind::EvictionsConf, &(request, evictions)),
+                };
             }
             Subject::DiskTables => {
                 let answer =

@@ -1,5 +1,6 @@
 //! What a worker does besides serving requests: it follows the catalog and the topology, frees memory, and reports on itself.
 
+mod api_nodes;
 mod catalog;
 mod eviction;
 mod idle;
@@ -14,6 +15,7 @@ mod tick;
 mod usage;
 
 pub(super) use self::{
+    api_nodes::ApiNodes,
     catalog::{TableChanges, Tables},
     eviction::Eviction,
     idle::Idleness,

@@ -18,6 +18,8 @@ const PURGED_ROWS: u32 = 2048;
 /// Where the search for expired rows goes on.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Purge {
+    /// The keys of the Redis databases among the expired rows that it has deleted.
+    pub(super) expired_keys: u64,
     partition: u16,
     table: TableId,
     cursor: u64,
@@ -43,7 +45,7 @@ impl Worker {
                 Default::default()
             };
             for expired in &found.rows {
-                self.cx.counters.purged += u64::from(self.purge_row(partition, expired).is_some());
+                self.purge_expired_row(partition, expired);
             }
             match found.next {
                 Some((table, cursor)) => {
@@ -56,6 +58,17 @@ impl Worker {
                 }
             }
         }
+    }
+
+    pub(in crate::worker) fn purge_expired_row(&mut self, partition: PartitionId, expired: &Expired) {
+        if self.purge_row(partition, expired).is_some() {
+            self.count_expired(expired.table);
+        }
+    }
+
+    pub(super) fn count_expired(&mut self, table: TableId) {
+        self.cx.counters.purged += 1;
+        self.purge.expired_keys += u64::from(self.redis.is_of_users(table));
     }
 
     /// Begins to delete a row, unless it is locked. Returns the slot and the ID of that transaction.

@@ -121,6 +121,7 @@ impl Worker {
         self.enter_rows();
         self.on_timer();
         self.coordinator.end_idle_transactions(&mut self.cx);
+        self.drop_failed_api_nodes();
         self.drop_lost_clients();
         // These searches keep their speed during long epochs.
         let epochs = elapsed.min(IDLE_EPOCH).as_millis() as u32 / self.cx.config.epoch_ms.max(1);

@@ -84,6 +84,10 @@ struct Batch {
 }
 
 impl Batch {
+    fn may_write(&self, tables: TableSet, through: Epoch) -> bool {
+        self.stamp <= through && self.tables.intersects(tables)
+    }
+
     /// The image and the result of a write, as a write set holds them.
     #[inline]
     fn body(&self, write: &BatchedWrite) -> &[u8] {
@@ -224,6 +228,11 @@ impl Batches {
         }
     }
 
+    /// Whether [`Batches::promote_tables`] could find a write.
+    pub fn has_writes_to(&self, tables: TableSet, through: Epoch) -> bool {
+        !self.marks.is_empty() && self.all.iter().any(|(_, batch)| batch.may_write(tables, through))
+    }
+
     /// Promotes at least the batched writes to these tables that are stamped with this epoch or an earlier one.
     pub fn promote_tables(
         &mut self,
@@ -236,9 +245,12 @@ impl Batches {
         if self.marks.is_empty() {
             return;
         }
-        let is_affected = |batch: &Batch| batch.stamp <= through && batch.tables.intersects(tables);
-        let slots: Vec<u32> =
-            self.all.iter().filter(|(_, batch)| is_affected(batch)).map(|(slot, _)| slot).collect();
+        let slots: Vec<u32> = self
+            .all
+            .iter()
+            .filter(|(_, batch)| batch.may_write(tables, through))
+            .map(|(slot, _)| slot)
+            .collect();
         for slot in slots {
             let batch = self.all.get_mut(slot).expect("just listed");
             batch.tables = TableSet::EMPTY;

@@ -420,7 +420,7 @@ impl World {
                 }
                 Effect::Handoff(handoff) => {
                     let worker = match &handoff {
-                        Handoff::Worker(worker, _) => worker.0,
+                        Handoff::Worker(worker, _) | Handoff::ExitNotice(worker, _) => worker.0,
                         Handoff::Disk(..) => self.processes[id.process].workers,
                     };
                     self.post_to(id, 1 + usize::from(worker), Message::Handoff(handoff));

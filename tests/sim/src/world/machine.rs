@@ -172,6 +172,9 @@ impl Actor {
                         machine.adopt_definitions(now, &catalog, &mut wanted);
                         return effects.extend(wanted.into_iter().map(of_worker));
                     }
+                    Input::Message(Message::Handoff(Handoff::ExitNotice(_, session))) => {
+                        return machine.note_exit_notice(now, session);
+                    }
                     Input::Message(other) => panic!("{other:?} is not for a worker"),
                 };
                 machine.step(now, input, &mut wanted);

@@ -23,6 +23,7 @@ const USAGE: &[&str] = &[
     "INFO",
     "KILL (<ip:port> | (ID | ADDR | LADDR | TYPE | USER | SKIPME) <value> ...)",
     "LIST [TYPE <type> | ID <id> ...]",
+    "NO-EVICT (ON | OFF)",
     "REPLY (ON | OFF | SKIP)",
     "SETINFO (LIB-NAME | LIB-VER) <value>",
     "SETNAME <name>",
@@ -92,10 +93,17 @@ impl Session {
             ("unblock", [id]) => self.unblock(id, b"timeout")?,
             ("unblock", [id, reason]) => self.unblock(id, reason)?,
             ("reply", [mode]) => self.set_replies(mode)?,
-            ("no-evict", [mode]) if keyword(mode) == "off" => self.output.ok(),
+            ("no-evict", [mode]) => {
+                let is_on = keyword(mode) == "on";
+                if !is_on && keyword(mode) != "off" {
+                    return Err(Fault::reply("ERR syntax error"));
+                }
+                self.set_no_evict(is_on);
+                self.output.ok();
+            }
             ("caching", [answer]) => self.set_caching(answer)?,
             ("trackinginfo", []) => self.describe_tracking(),
-            (name @ ("pause" | "unpause" | "no-evict"), _) => {
+            (name @ ("pause" | "unpause"), _) => {
                 return Err(unsupported(&format!("client {name}"), "see CLIENT HELP"));
             }
             _ => other_subcommand(command, USAGE, &mut self.output)?,
@@ -205,6 +213,7 @@ fn describe(client: &Client) -> String {
         (details.is_blocked, 'b'),
         (details.is_monitor, 'O'),
         (details.redirect.is_some(), 't'),
+        (details.is_spared, 'e'),
     ];
     let flags: String = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
     let user = details.account.as_ref().map_or("", |account| &account.user);

@@ -2,6 +2,10 @@
 
 use std::{
     fmt::Display,
+    sync::{
+        LazyLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -14,12 +18,13 @@ use twofold_redis::{
     layout::{DATABASES, heads_name, pages_name},
     spec,
 };
+use twofold_runtime::clock::random_seed;
 
 use super::{config::eviction_policy, inspect};
 use crate::{
     evictions,
     redis::{
-        Server, Thread,
+        Server, Thread, pubsub,
         stats::{Counter, command_totals, error_totals, total},
         user::User,
     },
@@ -40,20 +45,31 @@ const SECTIONS: [&str; 10] = [
 /// Some libraries send a plain `INFO` on every connection, which must not query every worker each time.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// Identifies this run of the process, in 40 hexadecimal digits.
+static RUN_ID: LazyLock<String> =
+    LazyLock::new(|| (0..5).map(|_| format!("{:08x}", random_seed() as u32)).collect());
+
 #[derive(Clone, Copy, Default)]
 struct Usage {
     keys: [u64; DATABASES as usize],
     bytes: u64,
     evicted: u64,
+    expired: u64,
+    /// The most `bytes` that this node has measured.
+    peak_bytes: u64,
+    channels: usize,
 }
 
 /// The latest usage, and when it was requested.
 #[derive(Default)]
-pub(in crate::redis) struct UsageCache(Mutex<Option<(Instant, Option<Usage>)>>);
+pub(in crate::redis) struct UsageCache {
+    latest: Mutex<Option<(Instant, Option<Usage>)>>,
+    peak_bytes: AtomicU64,
+}
 
 /// The usage as of at most `age` before `now`, or `None` if the cluster does not respond.
 async fn usage(thread: &Thread, now: Instant, age: Duration) -> Option<Usage> {
-    let mut cached = thread.server.usage.0.lock().await;
+    let mut cached = thread.server.usage.latest.lock().await;
     if cached.is_none_or(|(requested, _)| requested + age < now) {
         *cached = Some((Instant::now(), measure(thread).await));
     }
@@ -75,7 +91,10 @@ async fn measure(thread: &Thread) -> Option<Usage> {
             usage.keys[usize::from(db)] = table.rows;
         }
     }
-    usage.evicted = evictions::count(&thread.handle, |name| name.starts_with("redis.")).await;
+    (usage.evicted, usage.expired) = evictions::count_keys(&thread.handle).await;
+    usage.peak_bytes =
+        thread.server.usage.peak_bytes.fetch_max(usage.bytes, Ordering::Relaxed).max(usage.bytes);
+    usage.channels = pubsub::count_channels(&thread.engine).await.unwrap_or(0);
     Some(usage)
 }
 
@@ -139,6 +158,7 @@ impl Section {
         self.field("os", std::env::consts::OS);
         self.field("arch_bits", usize::BITS);
         self.field("process_id", std::process::id());
+        self.field("run_id", &*RUN_ID);
         self.field("tcp_port", thread.server.port);
         self.field("server_time_usec", thread.handle.cluster_time().0 * 1000);
         self.field("uptime_in_seconds", uptime);
@@ -153,9 +173,11 @@ impl Section {
     }
 
     fn memory(&mut self, thread: &Thread, usage: Option<Usage>) {
-        if let Some(Usage { bytes, .. }) = usage {
-            self.field("used_memory", bytes);
-            self.field("used_memory_human", format!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
+        if let Some(Usage { bytes, peak_bytes, .. }) = usage {
+            for (name, bytes) in [("used_memory", bytes), ("used_memory_peak", peak_bytes)] {
+                self.field(name, bytes);
+                self.field(&format!("{name}_human"), format!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
+            }
         }
         self.field("number_of_cached_scripts", crate::redis::script::cached_scripts());
         self.field("maxmemory", 0);
@@ -173,7 +195,9 @@ impl Section {
         self.field("rejected_connections", refused);
         self.field("evicted_clients", total(&server.stats, Counter::Overflows));
         if let Some(usage) = usage {
+            self.field("expired_keys", usage.expired);
             self.field("evicted_keys", usage.evicted);
+            self.field("pubsub_channels", usage.channels);
         }
         let [reads, misses] = [Counter::Reads, Counter::Misses].map(|counter| total(&server.stats, counter));
         self.field("keyspace_hits", reads.saturating_sub(misses));

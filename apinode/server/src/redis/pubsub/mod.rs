@@ -84,6 +84,11 @@ fn matches(pattern: &[u8], channel: &[u8], steps: &mut usize) -> Result<bool, Fa
         .ok_or(Fault::reply("ERR matching channels against patterns takes too many steps"))
 }
 
+/// The number of channels that have a subscriber on any API node.
+pub(super) async fn count_channels(engine: &twofold_apinode::redis::Engine) -> Result<usize, Stop> {
+    Ok(Store::Autocommit(engine).names(Kind::Channel).await?.len())
+}
+
 /// Runs `PUBLISH`, `SPUBLISH` or `PUBSUB`.
 pub(super) async fn run(
     store: &mut Store<'_, '_>,

@@ -22,6 +22,10 @@ impl Subscriptions {
     pub fn counts(&self) -> [usize; 3] {
         self.names.each_ref().map(BTreeSet::len)
     }
+
+    pub fn channels_and_patterns(&self) -> [&BTreeSet<Vec<u8>>; 2] {
+        [Kind::Channel, Kind::Pattern].map(|kind| &self.names[kind as usize])
+    }
 }
 
 /// An estimate of the bytes that a subscription takes here and in the broker.

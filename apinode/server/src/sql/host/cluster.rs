@@ -136,6 +136,10 @@ impl Cluster for ThreadHost {
         self.handle.view_number()
     }
 
+    fn has_only_local_primaries(&self) -> bool {
+        self.handle.has_only_local_primaries()
+    }
+
     fn cluster_time(&self) -> ClusterTime {
         self.handle.cluster_time()
     }

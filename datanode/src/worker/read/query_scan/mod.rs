@@ -27,7 +27,7 @@ use super::{
     observers::Observers,
     snapshot::{Moment, SnapshotRef, check_all_complete},
 };
-use crate::worker::{Worker, context::Context, replica::WriteSets};
+use crate::worker::{Worker, context::Context};
 
 /// Bytes of steps that wait for their turn or for a commit decision. Further steps are refused.
 const WAITING_BYTES_MAX: usize = 32 << 20;
@@ -77,6 +77,17 @@ impl QueryScans {
         self.work = 0;
     }
 
+    /// The work of this iteration, for [`QueryScans::restore_work`].
+    #[inline]
+    pub fn work(&self) -> u64 {
+        self.work
+    }
+
+    #[inline]
+    pub fn restore_work(&mut self, work: u64) {
+        self.work = work;
+    }
+
     pub fn tick(&mut self, now: Time) {
         self.cache.expire(now);
     }
@@ -102,7 +113,12 @@ impl Worker {
     ) -> Result<(), Malformed> {
         let step = QueryReq::parse(body)?;
         let scans = &mut self.query_scans;
-        if scans.waiting_bytes > WAITING_BYTES_MAX {
+        if self.cx.direct.is_active() {
+            // A scan that has needed a second step is not short.
+            if step.cursor.is_empty() {
+                self.start_query(client, snapshot, step, body, false);
+            }
+        } else if scans.waiting_bytes > WAITING_BYTES_MAX {
             let text = format!("too many query scans are waiting on node {}", self.cx.own.node);
             refuse_query(
                 &mut self.cx,
@@ -164,15 +180,21 @@ impl Worker {
         });
         let conf = match admitted {
             Ok(Some((compiled, moment))) => {
-                if let Some(moment) = moment {
-                    self.promote_for_snapshot(compiled.schemas().map(|schema| schema.id).collect(), moment);
+                if let Some(moment) = moment
+                    && !self
+                        .promote_for_snapshot(compiled.schemas().map(|schema| schema.id).collect(), moment)
+                {
+                    return;
                 }
                 // A takeover may have brought a snapshot more write sets to wait for.
                 let undecided = if has_waited && moment.is_none() {
                     Vec::new()
                 } else {
-                    undecided_for(&self.cx, &self.write_sets, &step, &compiled, (moment, has_waited))
+                    undecided_for(self, &step, &compiled, (moment, has_waited))
                 };
+                if self.cx.direct.is_active() && (!undecided.is_empty() || compiled.search.is_some()) {
+                    return;
+                }
                 if !undecided.is_empty() {
                     self.query_scans.waiting_bytes += waiting_bytes(body);
                     return self.observers.observe_all(
@@ -197,10 +219,9 @@ impl Worker {
             Ok(None) => Ok(QueryConf { request: step.request, ..QueryConf::default() }),
             Err(refusal) => Err(refusal),
         };
-        match (conf, self.cx.client_link(client)) {
-            (Ok(conf), Some(link)) => link.send(Kind::QueryConf as u8, 0, |out| conf.encode(out)),
-            (Ok(_), None) => {}
-            (Err(refusal), _) => refuse_query(&mut self.cx, client, &step, refusal),
+        match conf {
+            Ok(conf) => self.cx.answer(client, Kind::QueryConf, |out| conf.encode(out)),
+            Err(refusal) => refuse_query(&mut self.cx, client, &step, refusal),
         }
     }
 
@@ -294,21 +315,20 @@ fn compile(cx: &mut Context, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result
 
 /// The open write sets that may be committed already and have rows that a step could read.
 fn undecided_for(
-    cx: &Context,
-    write_sets: &WriteSets,
+    worker: &Worker,
     step: &QueryReq<'_>,
     compiled: &Compiled,
     (moment, has_waited): (Option<Moment>, bool),
 ) -> Vec<u32> {
     #[cfg(feature = "mutations")]
-    if cx.mutated(crate::mutation::Mutation::QueryThroughPrepared) {
+    if worker.cx.mutated(crate::mutation::Mutation::QueryThroughPrepared) {
         return Vec::new();
     }
-    let open = write_sets.iter().filter(|(slot, write_set)| {
+    let open = worker.write_sets.iter().filter(|(slot, write_set)| {
         step.partitions.contains(write_set.header.partition)
             && moment.map_or_else(
-                || write_sets.may_be_committed(cx, *slot),
-                |moment| moment.awaits(cx, write_sets, *slot, has_waited),
+                || worker.may_be_acknowledged(*slot),
+                |moment| moment.awaits(worker, *slot, has_waited),
             )
             && compiled.schemas().any(|schema| write_set.may_write(schema.id))
     });

@@ -36,6 +36,8 @@ use crate::worker::{
 
 /// The work of starting a walk again, in units of about 10 ns.
 const SKIP_WORK: u64 = 200;
+/// The work after which a direct read is declined.
+const DIRECT_WORK_MAX: u32 = 6000;
 
 struct Step<'a> {
     runner: Runner<'a>,
@@ -205,8 +207,9 @@ impl QueryScans {
     ) -> Result<QueryConf, Refusal> {
         let malformed = |malformed: Malformed| Refusal(request.target, malformed.into());
         let (from, paused) = parse_cursor(request.cursor).map_err(malformed)?;
+        let work_max = if cx.direct.is_active() { DIRECT_WORK_MAX } else { QUERY_EFFORT_MAX };
         let limits = Limits {
-            work: request.effort.min(QUERY_EFFORT_MAX).into(),
+            work: request.effort.min(work_max).into(),
             bytes: QUERY_REPLY_BYTES,
             rows: if request.rows == 0 { usize::MAX } else { request.rows as usize },
         };
@@ -248,6 +251,9 @@ impl QueryScans {
         let stop = stop.ok_or_else(|| unusable_index(step.schema, request.target))?;
 
         let Step { runner, examined, pushed, .. } = step;
+        if cx.direct.is_active() && runner.work() >= DIRECT_WORK_MAX.into() {
+            return Err(Refusal(request.target, Error::new(ErrorCode::TooLarge, "the step is not short")));
+        }
         // A step that has used up its allowance is the last of this iteration.
         self.work += if runner.work() >= limits.work { QUERY_EFFORT_MAX.into() } else { runner.work() };
         // Clients read large values by plain scans, once they know that the table has any.

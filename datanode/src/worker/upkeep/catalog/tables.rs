@@ -251,7 +251,9 @@ impl Context {
     #[cold]
     fn next_plan(&mut self, table: TableId, version: u32) -> Result<Rc<WritePlan>, Error> {
         match self.tables.get(table) {
-            Some(schema) if schema.next().is_some_and(|next| next.version == version) => {
+            Some(schema)
+                if schema.next().is_some_and(|next| next.version == version) && !self.direct.is_active() =>
+            {
                 self.raise_version(table);
                 Ok(self.tables.plans[&table].clone())
             }

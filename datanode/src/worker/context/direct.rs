@@ -1,0 +1,64 @@
+//! Where the answer to a read goes: to the client's link, or to the buffer of a direct read.
+
+use std::mem;
+
+use twofold_proto::{
+    links::{LinkId, Links},
+    message::Kind,
+};
+
+/// The reply to the direct read in progress. A handler declines such a read by leaving it unanswered.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct DirectReply {
+    is_active: bool,
+    kind: Option<Kind>,
+    bytes: Vec<u8>,
+}
+
+impl DirectReply {
+    /// Whether the request being handled is a direct read. It must then neither wait, nor send, nor change more than statistics
+    /// and caches.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// Borrows the client's buffer until [`DirectReply::end`].
+    #[inline]
+    pub fn begin(&mut self, buffer: &mut Vec<u8>) {
+        buffer.clear();
+        mem::swap(&mut self.bytes, buffer);
+        self.is_active = true;
+    }
+
+    /// Returns the kind of the answer, if there is one.
+    #[inline]
+    pub fn end(&mut self, buffer: &mut Vec<u8>) -> Option<Kind> {
+        mem::swap(&mut self.bytes, buffer);
+        self.is_active = false;
+        self.kind.take()
+    }
+
+    /// Answers a read, direct or not.
+    #[inline]
+    pub fn answer(
+        &mut self,
+        links: &mut Links,
+        client: LinkId,
+        kind: Kind,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) {
+        if self.is_active {
+            self.record(kind, write);
+        } else if let Some(link) = links.get_mut(client) {
+            link.send(kind as u8, 0, write);
+        }
+    }
+
+    /// Answers the direct read.
+    #[inline(never)]
+    pub fn record(&mut self, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
+        self.kind = Some(kind);
+        write(&mut self.bytes);
+    }
+}

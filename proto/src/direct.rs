@@ -1,0 +1,39 @@
+//! Direct reads: a cluster client reads the state of a worker in its own process, without a message. See
+//! `docs/internals/direct-reads.md`.
+
+use crate::{
+    ids::{Epoch, Incarnation, ViewNumber, WorkerId},
+    message::Kind,
+};
+
+/// A read request, with what its link would have told the worker before it.
+#[derive(Clone, Copy, Debug)]
+pub struct DirectRead<'a> {
+    /// The client's session.
+    pub session: Incarnation,
+    /// The client's membership view.
+    pub view: ViewNumber,
+    /// The version of the client's catalog.
+    pub catalog: u64,
+    /// The kind of the message that the read replaces.
+    pub kind: Kind,
+    /// That message.
+    pub body: &'a [u8],
+}
+
+/// The result of an attempt at a direct read. Unless it is answered, the client sends the request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Attempt {
+    /// The reply is a message of this kind, which a frame of this epoch would have carried.
+    Answered(Kind, Epoch),
+    /// The read would wait, fail, take long or change the worker.
+    Declined,
+    /// Another thread is using the worker.
+    Busy,
+}
+
+/// The workers of the data node in a client's process.
+pub trait LocalWorkers {
+    /// Attempts a read between two steps of a worker. An answer replaces the contents of `reply`.
+    fn try_read(&mut self, worker: WorkerId, read: &DirectRead<'_>, reply: &mut Vec<u8>) -> Attempt;
+}
