@@ -83,12 +83,18 @@ impl Cluster {
         let management = Command::new(programs.join("twofold-mgmnode"));
         let management = spawn("mgm", management, "--id 1 --config twofold.toml --dir mgm.dir")?;
         // With an incarnation, a data node runs without its angel. Valgrind 3.19 does not support io_uring's features.
-        let data_node = |id| format!("--id {id} --dir {id}.dir --incarnation {id} --tcp-only --no-io-uring");
-        let measured = vec![
-            measure("data1", "twofold-datanode", &data_node(11))?,
-            measure("data2", "twofold-datanode", &data_node(12))?,
-            measure("api", "twofold-apinode", "--id 21")?,
-        ];
+        let data_node = |id| format!("{id} --dir {id}.dir --incarnation {id} --tcp-only --no-io-uring");
+        let mut measured = vec![measure("data2", "twofold-datanode", &format!("--id {}", data_node(12)))?];
+        if arguments.combined {
+            measured.push(measure(
+                "api",
+                "twofold-apinode",
+                &format!("--id 21 --data-node {}", data_node(11)),
+            )?);
+        } else {
+            measured.push(measure("data1", "twofold-datanode", &format!("--id {}", data_node(11)))?);
+            measured.push(measure("api", "twofold-apinode", "--id 21")?);
+        }
         let profiles = arguments.profiles.clone();
         let mut cluster = Cluster { measured, management, dir, offset, profiles };
         cluster.await_start()?;

@@ -29,6 +29,10 @@ pub struct Arguments {
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
 
+    /// Run the API node inside the first data node, and prefix the names of the workloads with `combined/`
+    #[arg(long)]
+    combined: bool,
+
     /// Keep the profile of each workload and node in this directory, for `callgrind_annotate`
     #[arg(long, value_name = "DIR")]
     profiles: Option<PathBuf>,

@@ -43,7 +43,7 @@ const PIPELINES: u64 = 300;
 pub fn count_all(arguments: &Arguments) -> Result<usize, Failure> {
     let mut counted = 0;
     let mut report = |name: &str, count: f64| {
-        println!("{name} {count:.0}");
+        println!("{}{name} {count:.0}", if arguments.combined { "combined/" } else { "" });
         counted += 1;
     };
     for profile in ["twofold", "innodb"] {
