@@ -18,6 +18,8 @@ pub mod commit_order;
 pub mod config;
 mod coordinator;
 pub mod deadlock;
+#[doc(hidden)]
+pub mod direct_read;
 pub mod dropped_column;
 pub mod early_hold;
 pub mod foreign_key;

@@ -561,3 +561,16 @@ fn reads_at_a_backup_are_linearizable_and_need_every_rule() {
         assert!(check(Some(rule)).discovery("no read is stale").is_some(), "{rule:?} is not needed");
     }
 }
+
+#[test]
+fn direct_reads_are_linearizable_and_need_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::direct_read::{DirectRead, Rule::*};
+
+    let check = |without| DirectRead(without).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [ReadClock, DeclineForRemoteCoordinator, DeclineAfterDecision, AwaitFence] {
+        assert!(check(Some(rule)).discovery("no read is stale").is_some(), "{rule:?} is not needed");
+    }
+    assert!(check(Some(ReadCommitted)).discovery("no read is dirty").is_some());
+}
