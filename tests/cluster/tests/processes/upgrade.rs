@@ -479,6 +479,16 @@ fn the_partitions_of_cluster_version_23_are_kept() {
     check(&cluster, "version-23");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_home_of_cluster_version_24_is_kept() {
+    let cluster = open("version-24");
+    assert_eq!(versions(&cluster), [24, NEWEST]);
+    let homes: Value = serde_json::from_slice(&cluster.twofold(&["group", "home", "--json"]).stdout).unwrap();
+    assert_eq!([0, 1].map(|group| homes["groups"][group]["home"].as_u64()), [None, Some(15)]);
+    check(&cluster, "version-24");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
