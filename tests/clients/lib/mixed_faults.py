@@ -1,4 +1,5 @@
 """The arguments are the folder of the programs, a scratch directory and a number of minutes. SEED selects the faults.
+With an odd one, data1 and api1 are a combined node, and the homes of the groups change.
 
 Writers transfer money, and note each transfer in a ledger in the same transaction. Every state that is read, from a snapshot or
 from a restored backup, must have all transfers that were acknowledged before, none that failed, and the balances that its ledger
@@ -24,7 +25,8 @@ SEED = int(os.environ.get("SEED", time.time()))
 ACCOUNTS, WRITERS, APIS = 40, 4, ["api1", "api2"]
 # Lost connections, lock waits, deadlocks, unknown outcomes, temporary failures, and tables that changed meanwhile.
 EXPECTED_ERRORS = {2003, 2006, 2013, 1205, 1213, 1180, 1297, 1412}
-network = Network(data_nodes=4)
+IS_COMBINED = SEED % 2 == 1
+network = Network(data_nodes=4, is_combined=IS_COMBINED)
 cluster = Nodes(network, BIN, SCRATCH / "cluster", 'sql_profile = "innodb"\n')
 threading.excepthook = lambda failure: problems.append(f"{failure.thread.name}: {failure.exc_value!r}")
 numbers, acknowledged, failed = itertools.count(), [], set()
@@ -118,6 +120,10 @@ def move(_):
     counts["finished moves"] += command("group", "drain", random.choice("01")) + command("rebalance")
 
 
+def change_home(_):
+    counts["changed homes"] += command("group", "home", random.choice(["data1", "data1", "data2", "data3", "--clear=1"]))
+
+
 def repeat(action, pause):
     cursor = None
     while not is_over.wait(pause * random.random() * 2):
@@ -144,8 +150,8 @@ def await_progress():
 
 def inflict(faults):
     """Applies one fault, waits until transfers succeed in spite of it, and repairs it."""
-    kind, victim = faults.choice(["cut", "cut", "kill", "pause", "cut and kill"]), faults.choice(list(network.ids))
-    links = faults.sample(list(itertools.combinations(network.ids, 2)), faults.randint(1, 3) if kind == "cut" else 2)
+    kind, victim = faults.choice(["cut", "cut", "kill", "pause", "cut and kill"]), faults.choice(network.hosts)
+    links = faults.sample(list(itertools.combinations(network.hosts, 2)), faults.randint(1, 3) if kind == "cut" else 2)
     directions = [direction for link in links for direction in faults.sample(both(link), faults.randint(1, 2))]
     print(f"{time.strftime('%T')} {kind}: {directions if 'cut' in kind else ''} {victim if kind != 'cut' else ''}", file=sys.stderr)
     with network.dropping(directions if "cut" in kind else []):
@@ -182,6 +188,7 @@ def test_the_history_is_correct():
     cursor.executemany("INSERT INTO bank.accounts VALUES (%s, %s)", [(id, 0) for id in range(ACCOUNTS)])
     cursor.executemany("INSERT INTO scrap.numbers VALUES (%s)", range(10_000))
     work = [(transfer, 0.02)] * WRITERS + [(read, 2), (alter, 8), (churn, 10), (back_up, 20), (move, 30)]
+    work += [(change_home, 5)] if IS_COMBINED else []
     threads = [threading.Thread(target=repeat, name=job[0].__name__, args=job, daemon=True) for job in work]
     [thread.start() for thread in threads]
     faults, end = random.Random(SEED), time.monotonic() + 60 * MINUTES

@@ -31,14 +31,19 @@ def both(*links):
 
 
 class Network:
-    """Three management nodes, two API nodes and some data nodes. Each host is alone in a /30 network."""
+    """Three management nodes, two API nodes and some data nodes. Each host is alone in a /30 network.
 
-    def __init__(self, data_nodes):
+    With `is_combined`, api1 runs in the process of data1, and has no host of its own."""
+
+    def __init__(self, data_nodes, is_combined=False):
         counts = {"mgm": 3, "data": data_nodes, "api": 2}
         self.ids = {f"{kind}{number + 1}": FIRST_IDS[kind] + number for kind in counts for number in range(counts[kind])}
-        self.address = {name: f"192.0.2.{4 * place + 2}" for place, name in enumerate(self.ids)}
+        self.frontends = {"data1": "api1"} if is_combined else {}
+        self.hosts = [name for name in self.ids if name not in self.frontends.values()]
+        self.address = {name: f"192.0.2.{4 * place + 2}" for place, name in enumerate(self.hosts)}
+        self.address |= {api: self.address[data] for data, api in self.frontends.items()}
         sh("ip link set lo up && echo 1 >/proc/sys/net/ipv4/ip_forward")
-        self.holders = {name: self.make_host(name, f"192.0.2.{4 * place + 1}") for place, name in enumerate(self.ids)}
+        self.holders = {name: self.make_host(name, f"192.0.2.{4 * place + 1}") for place, name in enumerate(self.hosts)}
 
     def make_host(self, name, router):
         """Returns the process that holds the host's network namespace."""
@@ -76,15 +81,20 @@ class Nodes:
         config.write_text(f"[cluster]\nreplicas = 2\n{settings}" + "".join(sections))
         if has_tls:
             subprocess.run([programs / "twofold", "certs", "--dir", directory / "certs", "init", config], check=True, capture_output=True)
-        for name in network.ids:
+        for name in network.hosts:
             self.start(name)
         eventually(self.is_healthy)
 
     def start(self, name, certificate=None):
         options = ["--config", self.dir / "twofold.toml"] if name.startswith("mgm") else ["--mgm", self.management]
-        options += ["--sql-password-file", self.dir / "password"] if name.startswith("api") else ["--dir", self.dir / name]
-        options += ["--tls", certificate or self.dir / "certs" / name] if self.has_tls else ["--insecure"]
-        program = [self.programs / f"twofold-{name[:-1]}node", "--id", str(self.network.ids[name]), *options]
+        options += [] if name.startswith("api") else ["--dir", self.dir / name]
+        main = self.network.frontends.get(name, name)
+        options += ["--sql-password-file", self.dir / "password"] if main.startswith("api") else []
+        options += ["--tls", certificate or self.dir / "certs" / main] if self.has_tls else ["--insecure"]
+        if main != name:
+            options += ["--data-node", str(self.network.ids[name])]
+            options += ["--data-node-tls", self.dir / "certs" / name] if self.has_tls else []
+        program = [self.programs / f"twofold-{main[:-1]}node", "--id", str(self.network.ids[main]), *options]
         with open(self.dir / f"{name}.log", "a") as log:
             self.processes[name] = subprocess.Popen(["nsenter", f"--target={self.network.holders[name]}", "--net", *program], stderr=log)
 
