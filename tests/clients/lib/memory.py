@@ -247,6 +247,23 @@ def test_redis():
     check("Redis", stall, 6, redis_write)
 
 
+def test_redis_closes_a_no_evict_client_last():
+    """It holds the most memory, and would otherwise be the first."""
+    login = encode("AUTH", "ann", "secret")
+    assert redis()("SET half", VALUE * (ROWS // 2)) == "OK"
+    with contextlib.ExitStack() as stack:
+        spared = stack.enter_context(unread("REDIS", [login, encode("CLIENT", "NO-EVICT", "on"), encode("GET", "large")]))
+        for _ in range(8):
+            stack.enter_context(unread("REDIS", [login, encode("GET", "half")]))
+        until(lambda: {state for _, state in held("Redis")} == {"stalled"})
+        before = closed()
+        assert redis_write() == ROWS and closed() > before
+        spared.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, MIB)
+        with spared.makefile("rb") as reply:
+            assert len(reply.read(int(reply.readline()[1:]))) == len(VALUE) * ROWS
+    until(lambda: not held("Redis"))
+
+
 def test_redis_subscribers():
     publisher, channels = redis(), iter(range(100))
 

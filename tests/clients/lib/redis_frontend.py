@@ -44,6 +44,19 @@ def test_connection_state():
     assert exchange(requests) == b":1\r\n+OK\r\n:4\r\n"
 
 
+def test_no_evict_is_a_flag_of_the_connection():
+    client = Connection()
+    for line, reply, flags in [
+        ("CLIENT NO-EVICT on", "OK", "e"),
+        ("CLIENT NO-EVICT maybe", "-ERR syntax error", "e"),
+        ("CLIENT NO-EVICT OFF", "OK", "N"),
+        ("CLIENT NO-EVICT ON", "OK", "e"),
+        ("RESET", "RESET", "N"),
+    ]:
+        assert client(line) == reply and f" flags={flags} " in client("CLIENT INFO"), line
+    assert client("CLIENT NO-EVICT").startswith("-ERR wrong number of arguments")
+
+
 def test_unsupported_features_are_refused_by_name():
     for line in ("FCALL f 0", "PFSELFTEST", "MODULE LIST", "SYNC", "SENTINEL MASTERS", "CLIENT PAUSE 1"):
         assert first(line).startswith(f"-ERR {line.split()[0]}") and "not supported" in first(line)

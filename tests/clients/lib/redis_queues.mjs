@@ -70,10 +70,18 @@ await run({
     // A client repeats a command whose reply it lost. Jobs have IDs, which makes adding them idempotent.
     async bullmq_loses_no_job_when_nodes_are_killed() {
         const total = Number(process.env.JOBS ?? 100_000);
-        const options = { connection: { sentinels: discovery, name: "mymaster" } };
-        const [queue, runs] = [new Queue("kept", options), new Map()];
+        // Half of the clients ask each Sentinel first.
+        const sentinels = (n) => (n % 2 ? [...discovery].reverse() : discovery);
+        const options = (n) => ({ connection: { sentinels: sentinels(n), name: "mymaster" } });
+        const [queue, runs] = [new Queue("kept", options(0)), new Map()];
         const count = async (job) => void runs.set(job.data, (runs.get(job.data) ?? 0) + 1);
-        const workers = range(16).map(() => new Worker("kept", count, options));
+        const workers = range(16).map((n) => new Worker("kept", count, options(n)));
+        const isSpread = process.env.TWOFOLD_REDIS_SENTINEL_MASTER === "own";
+        for (const n of [0, 1]) {
+            const client = new Redis(options(n).connection);
+            assert.match(await client.info("server"), new RegExp(`tcp_port:${port + (isSpread ? n : 0)}\r`));
+            client.disconnect();
+        }
         for (const user of [queue, ...workers]) user.on("error", () => {});
         const produced = Promise.all(range(16).map(async (first) => {
             for (let n = first; n < total; n += 16) await queue.add("job", n, { jobId: `job${n}` });
@@ -81,8 +89,7 @@ await run({
         await until(() => runs.size > total / 10);
         kill("data1");
         await until(() => runs.size > total / 4);
-        const [, master] = await new Redis(discovery[0]).on("error", () => {}).sentinel("get-master-addr-by-name", "mymaster");
-        kill(`api${master - port + 1}`);
+        kill("api1");
         await produced;
         await until(async () => (await queue.getJobCountByTypes("waiting", "active")) === 0);
         assert.deepEqual(await queue.getJobCounts("completed", "failed"), { completed: total, failed: 0 });

@@ -1,6 +1,7 @@
 """Statistics, SLOWLOG, MONITOR and the tools of redis-cli, with their privileges; and clients of the discovery port."""
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -29,6 +30,41 @@ def test_info_counts_hits_misses_and_commands():
     assert (info["keyspace_hits"], info["keyspace_misses"]) == (2, 4)
     assert [info[f"cmdstat_{name}"]["calls"] for name in ("get", "hlen", "eval")] == [2, 1, 1]
     assert info["cmdstat_incr"]["failed_calls"] == 1 and info["errorstat_WRONGTYPE"] == {"count": 1}
+
+
+def test_info_identifies_each_process():
+    ids = [re.search("run_id:([0-9a-f]{40})\r", client("INFO server"))[1] for client in (first, Connection(), Connection(1))]
+    assert ids[0] == ids[1] != ids[2]
+
+
+def test_info_keeps_the_peak_of_memory():
+    client, size = redis.Redis(port=PORT, db=7), 2 << 20
+    client.set("peak", "x" * size)
+    full = client.info("memory")
+    client.delete("peak")
+    until(lambda: client.info("memory")["used_memory"] < full["used_memory"] - size)
+    info = client.info("memory")
+    assert info["used_memory_peak"] >= full["used_memory_peak"] >= full["used_memory"]
+    assert info["used_memory_peak_human"] == f"{info['used_memory_peak'] / 2**20:.2f}M"
+
+
+def test_info_counts_the_expired_keys_and_the_channels_of_the_cluster():
+    def counts(field):
+        return [redis.Redis(port=PORT + node).info("stats")[field] for node in (0, 1)]
+
+    before = counts("expired_keys")[0]
+    first.pipeline(*(f"SET brief{n} 1 PX 1" for n in range(5)), "SET deleted 1 EX 100", "DEL deleted")
+    until(lambda: min(counts("expired_keys")) >= before + 5)
+    assert counts("expired_keys") == [before + 5] * 2
+
+    until(lambda: counts("pubsub_channels") == [0, 0])
+    near, far = Connection(0), Connection(1)
+    near.pipeline("SUBSCRIBE a", "SUBSCRIBE b", "PSUBSCRIBE p*")
+    far.pipeline("SUBSCRIBE b", "SUBSCRIBE c", "SSUBSCRIBE shard")
+    assert counts("pubsub_channels") == [3, 3]
+    near.close()
+    until(lambda: counts("pubsub_channels") == [2, 2])
+    far.close()
 
 
 def test_the_slow_log_and_monitor_hide_secrets():
@@ -113,6 +149,7 @@ def test_a_cache_follows_writes_through_the_loss_of_a_data_node():
 
 
 def test_cluster_and_sentinel_clients_survive_an_api_node():
+    """With --redis-sentinel-master own. redis_sentinel.py covers the default."""
     until(lambda: "cluster_size:2" in cli("-p", str(DISCOVERY), "CLUSTER", "INFO"))
     first("FLUSHDB")
     cluster, keys = redis.RedisCluster("127.0.0.1", DISCOVERY + 1), [b"key%d" % n for n in range(101)]
@@ -120,6 +157,8 @@ def test_cluster_and_sentinel_clients_survive_an_api_node():
     assert all(cluster.set(key, 1) for key in keys) and len(cluster.get_nodes()) == 2
     assert sorted(cluster.scan_iter()) == sorted(cluster.keys(target_nodes="all")) == sorted(keys)
     assert cluster.dbsize(target_nodes="all") == len(keys) and master.info()["tcp_port"] == PORT + 1
+    for node in 0, 1:
+        assert redis.Redis(port=DISCOVERY + node).sentinel_get_master_addr_by_name("mymaster")[1] == PORT + node
     listener = redis.Redis(port=DISCOVERY).pubsub(ignore_subscribe_messages=True)
     listener.subscribe("+switch-master")
     os.kill(master.info()["process_id"], 9)
