@@ -1,5 +1,6 @@
 """The scenarios of tests/helm/run, which provides the tools and a private network."""
 
+import itertools
 import json
 import os
 import signal
@@ -17,14 +18,14 @@ CHART = str(ROOT / "packaging/helm/twofold")
 REQUIRED = "--set=image=twofold:test,tlsSecret=db-tls,rootPasswordSecret=db-root"
 # The smallest memory that the chart accepts, and timeouts for a busy machine.
 LIVE = (
-    "--set=data.groups=2,data.workers=1,data.memory=2920Mi,api.threads=1,dnsDelaySeconds=10,"
+    "--set=data.groups=2,data.workers=1,data.memory=2920Mi,combined.memory=4456Mi,api.threads=1,dnsDelaySeconds=10,"
     "settings.heartbeat_ms=200,settings.lease_ms=2000,settings.failure_ms=2000,settings.epoch_ms=100"
 )
 UPGRADE = ("upgrade", "db", CHART, "--reset-then-reuse-values")
 GOOD_VALUES = [
     "logLevel=info",
     "mgm.count=1,data.replicas=1,api.count=1,api.requireTls=false",
-    "api.redis=true,api.http=true,api.httpHosts={db.example.com}",
+    "api.redis=true,api.http=true,api.httpHosts={db.example.com},combined.enabled=true,data.groups=2",
     "mgm.count=5,data.groups=24,data.replicas=4,api.count=55,data.dataMemory=1Ti,data.memory=2Ti,data.storage=4Ti",
     (
         "service.type=LoadBalancer,service.annotations.a=b,imagePullSecrets={pull},priorityClassName=high,"
@@ -40,6 +41,9 @@ BAD_VALUES = {
     "data.group=2": "'group' not allowed",
     "data.dataMemory=1GB": "/data/dataMemory",
     "data.workers=1,data.memory=2919Mi": "need 2920Mi",
+    "combined.enabled=true,data.replicas=1": "a replica without frontends",
+    "combined.enabled=true,data.workers=1,combined.memory=4455Mi": "need 4456Mi",
+    "combined.enabled=true,api.memory=2Gi": "need 5488Mi",
     "data.storage=1Gi": "data.storage is 1Gi",
     "data.redoBytes=1Mi": "at least 256Mi",
     "api.queryMemory=1Gi": "a quarter of api.memory",
@@ -79,6 +83,7 @@ def check_values() -> None:
         config = next(item for item in yaml.safe_load_all(rendered) if item["metadata"]["name"] == "db-config")
         Path("rendered.toml").write_text(config["data"]["twofold.toml"])
         run("twofold", "config", "check", "rendered.toml")
+        assert (f'id = 152\nhost = "db-data-g1-0.db-data.{DOMAIN}"' in config["data"]["twofold.toml"]) == ("combined" in values)
     for values, message in BAD_VALUES.items():
         refused(helm("template", "db", CHART, REQUIRED, f"--set={values}", check=False), message)
     refused(helm("template", "my.db", CHART, REQUIRED, check=False), "the release name must")
@@ -99,6 +104,7 @@ def evict(name: str, dry_run: bool = False) -> bool:
 class Scenarios(Kubelet):
     groups = 2
     api_nodes = 2
+    new_rows = itertools.count(1000)
 
     def counts(self) -> str:
         return f"--set=data.groups={self.groups},api.count={self.api_nodes}"
@@ -230,25 +236,49 @@ class Scenarios(Kubelet):
             self.twofold("node", "remove", node)
         self.check_cluster()
 
-    def upgrade(self) -> None:
-        for change in ("data.replicas=3", "mgm.count=5", "data.storage=20Gi"):
-            refused(helm(*UPGRADE, f"--set={change}", check=False), f"{change.split('=')[0]} cannot be changed from")
-        old = {pod.uid for pod in self.pods.values()}
-        helm(*UPGRADE, "--set=image=twofold:next,settings.lock_wait_timeout_ms=4321")
+    def roll(self, values: str, prefix: str) -> None:
+        """Changes values during writes. That must replace exactly the pods whose names have this prefix."""
+        old = {pod.uid for name, pod in self.pods.items() if name.startswith(prefix)}
+        kept = {pod.uid for pod in self.pods.values()} - old
+        self.helm_with_hooks(*UPGRADE, f"--set={values}")
         writes: list[Result] = []
 
         def write_until_replaced() -> bool:
-            row = 1000 + len(writes)
+            row = next(self.new_rows)
             writes.append(self.sql(f"INSERT INTO twofold.t VALUES ({row})", check=False))
             if writes[-1].returncode == 0:
                 self.rows.add(row)
             return self.all_ready() and old.isdisjoint(pod.uid for pod in self.pods.values())
 
-        self.until("rolling upgrade", write_until_replaced)
+        self.until("rolling update", write_until_replaced)
         errors = [write.stderr for write in writes if write.returncode != 0]
         print(f"{len(errors)} of {len(writes)} writes failed", *errors)
         # A write in flight may fail each time that a data node stops.
         assert len(errors) <= 2 * self.groups < len(writes)
+        assert kept <= {pod.uid for pod in self.pods.values()}
+
+    def homes(self) -> list[object]:
+        return [(group["home"], group["combined"]) for group in json.loads(self.twofold("group", "home", "--json"))["groups"]]
+
+    def combine(self) -> None:
+        command = f"node add api --id 151 --host db-data-g0-0.db-data.{DOMAIN}"
+        self.hook_refuses(command, *UPGRADE, "--set=combined.enabled=true")
+        self.twofold(*command.split())
+        self.roll("combined.enabled=true", "db-data")
+        self.until("the combined node is the home", lambda: self.homes() == [(11, {"11": 151})])
+        pod, host = self.pods["db-data-g0-0"], f"--host=db-combined.{DOMAIN}"
+        assert [line.split()[0] for line in pod.hosts_file.read_text().splitlines() if "db-combined" in line] == [pod.address]
+        assert int(self.sql("SELECT COUNT(*) FROM twofold.t", host).stdout) >= len(self.rows)
+        refused(self.sql("SELECT 1", host, "--skip-ssl-verify-server-cert", "--skip-ssl", check=False), "3159")
+
+    def upgrade(self) -> None:
+        """It also returns to separate nodes, which saves a rolling update."""
+        for change in ("data.replicas=3", "mgm.count=5", "data.storage=20Gi"):
+            refused(helm(*UPGRADE, f"--set={change}", check=False), f"{change.split('=')[0]} cannot be changed from")
+        self.roll("image=twofold:next,settings.lock_wait_timeout_ms=4321,combined.enabled=false", "db")
+        self.twofold("node", "remove", "151")
+        self.twofold("group", "home", "--clear", "0")
+        assert self.homes() == [(None, {})]
         self.check_cluster()
         assert "4321" in self.pods["db-mgm-0"].exec("twofold", "config", "show").stdout
 
@@ -279,7 +309,8 @@ def main() -> None:
             cluster = Scenarios()
             for scenario in (
                 cluster.install, cluster.spills, cluster.metrics, cluster.disruptions, cluster.remove_group,
-                cluster.add_api_node, cluster.upgrade, cluster.add_groups, cluster.remove_api_nodes, cluster.reinstall,
+                cluster.add_api_node, cluster.combine, cluster.upgrade, cluster.add_groups, cluster.remove_api_nodes,
+                cluster.reinstall,
             ):
                 scenario()
                 print(f"test {scenario.__name__} ... ok")

@@ -83,6 +83,18 @@ api:
   nodeSelector: {}
   tolerations: []
 
+# Makes the first data node of each group a combined node, with frontends that are configured under `api`.
+# The API pods remain, for failover. To change it later, see "Combined nodes" in the manual.
+combined:
+  enabled: false
+  # These replace data.cpu and data.memory, for all data pods.
+  cpu: 3
+  memory: 5Gi
+  # The Service RELEASE-combined, which leads to the combined nodes.
+  service:
+    type: ClusterIP
+    annotations: {}
+
 # The Service for clients of all protocols.
 service:
   type: ClusterIP

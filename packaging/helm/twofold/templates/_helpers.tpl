@@ -23,6 +23,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
       - {key: tls.key, path: key.pem}
 {{- end }}
 
+{{/* Not empty with combined nodes. After --reuse-values, an older release has no such section. */}}
+{{- define "twofold.isCombined" -}}
+{{ if (.Values.combined).enabled }}true{{ end }}
+{{- end }}
+
 {{/* The values that topology.yaml records, as strings by path: at the first installation, now, and as requested. */}}
 {{- define "twofold.record" -}}
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-topology" .Release.Name) }}
@@ -35,18 +40,25 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
   {{- $_ := set $record.current $path (dig "metadata" "annotations" (print "twofold/" $path) $initial $installed) }}
   {{- $_ := set $record.wanted $path (toString $value) }}
 {{- end }}
+{{- /* A record without this value is that of a release without combined nodes. */}}
+{{- $wanted := toString (include "twofold.isCombined" . | empty | not) }}
+{{- $initial := dig "data" "combined.enabled" (empty $installed | ternary $wanted "false") $installed }}
+{{- $_ := set $record.initial "combined.enabled" $initial }}
+{{- $_ := set $record.current "combined.enabled" (dig "metadata" "annotations" "twofold/combined.enabled" $initial $installed) }}
+{{- $_ := set $record.wanted "combined.enabled" $wanted }}
 {{- toYaml $record }}
 {{- end }}
 
 {{/*
 The StatefulSets for the given values. A node's ID is firstId plus its pod's ordinal. Groups are formed in ID order,
-so IDs 11 to 200 are reserved for data nodes: appending a group renumbers no node.
+so IDs 11 to 150 are reserved for data nodes: appending a group renumbers no node. If a group's first pod is combined,
+its API node has the ID apiId.
 */}}
 {{- define "twofold.sets" -}}
 - {role: mgm, name: mgm, firstId: 1, count: {{ .mgm.count }}}
 {{- $replicas := .data.replicas }}
 {{- range until (int .data.groups) }}
-- {role: data, name: data-g{{ . }}, firstId: {{ add 11 (mul . $replicas) }}, count: {{ $replicas }}}
+- {role: data, name: data-g{{ . }}, firstId: {{ add 11 (mul . $replicas) }}, count: {{ $replicas }}, apiId: {{ add 151 . }}}
 {{- end }}
 - {role: api, name: api, firstId: 201, count: {{ .api.count }}}
 {{- end }}
@@ -56,6 +68,30 @@ so IDs 11 to 200 are reserved for data nodes: appending a group renumbers no nod
 mgm: {mgm: 1186, metrics: 1188}
 data: {metrics: 2202}
 api: {sql: 3306, grpc: 50051, memcached: 11211, metrics: 9464{{ if .Values.api.redis }}, redis: 6379{{ end }}{{ if .Values.api.http }}, http: 4406{{ end }}}
+{{- end }}
+
+{{/* The options of the frontends behind the Service .service. None needs quoting in a shell. */}}
+{{- define "twofold.frontendArgs" -}}
+{{- $values := .root.Values.api -}}
+- --threads={{ $values.threads }}
+- --query-memory={{ include "twofold.mib" $values.queryMemory }}MiB
+- --spill-dir=/var/tmp
+- --spill-limit={{ include "twofold.mib" $values.spillLimit }}MiB
+- --sql-password-file=/etc/twofold/root/password
+{{- if $values.requireTls }}
+- --require-tls
+{{- end }}
+{{- if $values.redis }}
+- --redis-port=6379
+{{- end }}
+{{- if $values.http }}
+{{- $service := printf "%s.%s" .service .root.Release.Namespace }}
+- --http-port=4406
+- --http-hosts={{ .service }},{{ $service }},{{ $service }}.svc,{{ .service }}.{{ include "twofold.domain" .root }}
+{{- range $values.httpHosts }}
+- --http-hosts={{ . }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "twofold.mgmHosts" -}}
@@ -90,6 +126,12 @@ host = "{{ $.Release.Name }}-{{ $set.name }}-{{ . }}.{{ $.Release.Name }}-{{ $se
 {{- if eq $set.role "data" }}
 port = 2202
 {{- end }}
+{{- end }}
+{{- if and $set.apiId (eq (get $initial "combined.enabled") "true") }}
+
+[[api]]
+id = {{ $set.apiId }}
+host = "{{ $.Release.Name }}-{{ $set.name }}-0.{{ $.Release.Name }}-data.{{ include "twofold.domain" $ }}"
 {{- end }}
 {{- end }}
 {{- end }}

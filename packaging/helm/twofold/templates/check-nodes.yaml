@@ -1,4 +1,5 @@
 {{- $record := include "twofold.record" . | fromYaml }}
+{{- $checkVersion := include "twofold.isCombined" . | empty | ternary "" (.Files.Get "files/check-version.sh") }}
 # Only the running cluster knows whether a node group may be deleted, so a hook asks it.
 apiVersion: v1
 kind: Pod
@@ -39,13 +40,16 @@ spec:
     - name: check
       image: {{ quote .Values.image }}
       imagePullPolicy: {{ .Values.imagePullPolicy }}
-      command: [sh, -c, {{ .Files.Get "files/check-nodes.sh" | quote }}, sh]
+      command: [sh, -c, {{ print $checkVersion (.Files.Get "files/check-nodes.sh") | quote }}, sh]
       args:
         {{- range $set := include "twofold.sets" .Values | fromYamlArray }}
         {{- if ne .role "mgm" }}
         {{- range until (int .count) }}
         - {{ $set.role }}/{{ add $set.firstId . }}/{{ $.Release.Name }}-{{ $set.name }}-{{ . }}.{{ $.Release.Name }}-{{ $set.role }}.{{ include "twofold.domain" $ }}
         {{- end }}
+        {{- end }}
+        {{- if and .apiId (include "twofold.isCombined" $) }}
+        - api/{{ .apiId }}/{{ $.Release.Name }}-{{ .name }}-0.{{ $.Release.Name }}-data.{{ include "twofold.domain" $ }}
         {{- end }}
         {{- end }}
       env:

@@ -27,8 +27,18 @@
 {{- with .Values.data }}
   {{- $rows := include "twofold.mib" .dataMemory }}
   {{- $extra := max (include "twofold.mib" .transactionMemory | mul 3) (include "twofold.mib" .snapshotMemory | mul 4) }}
-  {{- $memory := add $rows (div (add $rows 7) 8) 96 (mul 8 .workers) (min $rows 128) $extra }}
-  {{- if lt (include "twofold.mib" .memory | int) $memory }}
+  {{- $full := add $rows (div (add $rows 7) 8) 96 (mul 8 .workers) (min $rows 128) }}
+  {{- $memory := add $full $extra }}
+  {{- if include "twofold.isCombined" $ }}
+    {{- if lt (int .replicas) 2 }}
+      {{- fail "combined.enabled needs data.replicas of at least 2: each node group must keep a replica without frontends, or a request that crashes them would lose commits" }}
+    {{- end }}
+    {{- /* The frontends get half of what the full data node leaves. */}}
+    {{- $memory = add $full (max $extra (include "twofold.mib" $.Values.api.memory) | mul 2) }}
+    {{- if lt (include "twofold.mib" $.Values.combined.memory | int) $memory }}
+      {{- fail (printf "combined.memory is %s, but dataMemory, transactionMemory, snapshotMemory, workers and api.memory need %dMi" $.Values.combined.memory $memory) }}
+    {{- end }}
+  {{- else if lt (include "twofold.mib" .memory | int) $memory }}
     {{- fail (printf "data.memory is %s, but dataMemory, transactionMemory, snapshotMemory and workers need %dMi" .memory $memory) }}
   {{- end }}
   {{- $disk := add (mul 2 $rows) (include "twofold.mib" .redoBytes) (include "twofold.mib" .changeRetention) }}

@@ -1,6 +1,15 @@
 {{- range include "twofold.sets" .Values | fromYamlArray }}
 {{- $values := index $.Values .role }}
 {{- $labels := merge (dict "app.kubernetes.io/component" .role "twofold/set" .name) (include "twofold.labels" $ | fromYaml) }}
+{{- /* A StatefulSet has one template, so the buddies of a combined node get its resources and volumes too. */}}
+{{- $combined := and (eq .role "data") (include "twofold.isCombined" $) }}
+{{- $hasFrontends := or $combined (eq .role "api") }}
+{{- $size := $values }}
+{{- $podLabels := $labels }}
+{{- if $combined }}
+{{- $size = $.Values.combined }}
+{{- $podLabels = merge (dict "twofold/layout" "combined") $labels }}
+{{- end }}
 {{- $id := printf "$((%d + POD_INDEX))" (int .firstId) }}
 ---
 apiVersion: policy/v1
@@ -30,7 +39,7 @@ spec:
     matchLabels: {{ toJson $labels }}
   template:
     metadata:
-      labels: {{ toJson $labels }}
+      labels: {{ toJson $podLabels }}
       {{- $annotations := deepCopy $.Values.podAnnotations }}
       {{- /* Only management nodes read the file. The others receive settings without a restart. */}}
       {{- if eq .role "mgm" }}
@@ -75,6 +84,16 @@ spec:
           {{- else }}
           requiredDuringSchedulingIgnoredDuringExecution:
             - {{ toJson $term }}
+          {{- if $combined }}
+          # An API node on the same host would fail together with the combined node.
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 50
+              podAffinityTerm:
+                topologyKey: {{ quote $.Values.topologyKey }}
+                labelSelector:
+                  matchLabels: {{- include "twofold.labels" $ | nindent 20 }}
+                    app.kubernetes.io/component: api
+          {{- end }}
         # Anti-affinity has no effect on hosts that lack the label.
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -96,8 +115,8 @@ spec:
           imagePullPolicy: {{ $.Values.imagePullPolicy }}
           command: [sleep, {{ quote $.Values.dnsDelaySeconds }}]
           resources:
-            requests: {cpu: {{ quote $values.cpu }}}
-            limits: {memory: {{ $values.memory }}}
+            requests: {cpu: {{ quote $size.cpu }}}
+            limits: {memory: {{ $size.memory }}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -107,7 +126,18 @@ spec:
         - name: twofold
           image: {{ required "image is required: build packaging/Dockerfile and push it to your registry" $.Values.image | quote }}
           imagePullPolicy: {{ $.Values.imagePullPolicy }}
+          {{- if $combined }}
+          {{- $frontends := include "twofold.frontendArgs" (dict "root" $ "service" (print $.Release.Name "-combined")) | fromYamlArray }}
+          command:
+            - sh
+            - -c
+            - |
+              [ "$POD_INDEX" = 0 ] || exec twofold-datanode --id {{ $id }} "$@"
+              exec twofold-apinode --id {{ .apiId }} --data-node {{ .firstId }} --data-node-tls="$TWOFOLD_TLS" {{ join " " $frontends }} "$@"
+            - sh
+          {{- else }}
           command: [sh, -c, 'exec twofold-{{ .role }}node --id {{ $id }} "$@"', sh]
+          {{- end }}
           args:
             - --log={{ $.Values.logLevel }}
             - --log-format={{ $.Values.logFormat }}
@@ -118,25 +148,7 @@ spec:
             - --dir=/var/lib/twofold/node
             - --workers={{ $values.workers }}
             {{- else }}
-            - --threads={{ $values.threads }}
-            - --query-memory={{ include "twofold.mib" $values.queryMemory }}MiB
-            - --spill-dir=/var/tmp
-            - --spill-limit={{ include "twofold.mib" $values.spillLimit }}MiB
-            - --sql-password-file=/etc/twofold/root/password
-            {{- if $values.requireTls }}
-            - --require-tls
-            {{- end }}
-            {{- if $values.redis }}
-            - --redis-port=6379
-            {{- end }}
-            {{- if $values.http }}
-            {{- $service := printf "%s.%s" $.Release.Name $.Release.Namespace }}
-            - --http-port=4406
-            - --http-hosts={{ $.Release.Name }},{{ $service }},{{ $service }}.svc,{{ $.Release.Name }}.{{ include "twofold.domain" $ }}
-            {{- range $values.httpHosts }}
-            - --http-hosts={{ . }}
-            {{- end }}
-            {{- end }}
+            {{- include "twofold.frontendArgs" (dict "root" $ "service" $.Release.Name) | nindent 12 }}
             {{- end }}
           env:
             - name: POD_INDEX
@@ -156,6 +168,12 @@ spec:
             {{- range $name, $port := get (include "twofold.ports" $ | fromYaml) .role }}
             - {name: {{ $name }}, containerPort: {{ $port }}}
             {{- end }}
+            {{- $apiPorts := (include "twofold.ports" $ | fromYaml).api }}
+            {{- if $combined }}
+            {{- range $name, $port := $apiPorts }}
+            - {name: {{ eq $name "metrics" | ternary "api-metrics" $name }}, containerPort: {{ $port }}}
+            {{- end }}
+            {{- end }}
           # The metrics port opens before recovery, so these two probes do not limit its duration.
           startupProbe:
             tcpSocket: {port: metrics}
@@ -172,7 +190,11 @@ spec:
               command:
                 - sh
                 - -c
-                {{- if eq .role "data" }}
+                {{- if $combined }}
+                - |
+                  twofold show | grep -E "^[^ ]+ +{{ $id }} +data +[0-9]+ +up " || exit
+                  [ "$POD_INDEX" != 0 ] || twofold probe "{{ $.Release.Name }}-{{ .name }}-0.{{ $.Release.Name }}-data.{{ include "twofold.domain" $ }}:{{ $apiPorts.metrics }}"
+                {{- else if eq .role "data" }}
                 - twofold show | grep -E "^[^ ]+ +{{ $id }} +data +[0-9]+ +up "
                 {{- else }}
                 {{- $port := index (include "twofold.ports" $ | fromYaml) .role "metrics" }}
@@ -181,7 +203,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 15
             failureThreshold: {{ eq .role "api" | ternary 2 1 }}
-          {{- if eq .role "api" }}
+          {{- if $hasFrontends }}
           # Keep accepting connections until the Service has stopped sending them.
           lifecycle:
             preStop:
@@ -190,13 +212,13 @@ spec:
           # No CPU limit: a throttled node misses heartbeats.
           resources:
             requests:
-              cpu: {{ quote $values.cpu }}
-              memory: {{ $values.memory }}
-              {{- if eq .role "api" }}
-              ephemeral-storage: {{ $values.spillLimit }}
+              cpu: {{ quote $size.cpu }}
+              memory: {{ $size.memory }}
+              {{- if $hasFrontends }}
+              ephemeral-storage: {{ $.Values.api.spillLimit }}
               {{- end }}
             limits:
-              memory: {{ $values.memory }}
+              memory: {{ $size.memory }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -207,10 +229,11 @@ spec:
             {{- if eq .role "mgm" }}
             - {name: config, mountPath: /etc/twofold/config, readOnly: true}
             {{- end }}
-            {{- if eq .role "api" }}
+            {{- if $hasFrontends }}
             - {name: root, mountPath: /etc/twofold/root, readOnly: true}
             - {name: spill, mountPath: /var/tmp}
-            {{- else }}
+            {{- end }}
+            {{- if ne .role "api" }}
             - {name: state, mountPath: /var/lib/twofold}
             {{- end }}
       volumes:
@@ -218,7 +241,7 @@ spec:
         {{- if eq .role "mgm" }}
         - name: config
           configMap: {name: {{ $.Release.Name }}-config}
-        {{- else if eq .role "api" }}
+        {{- else if $hasFrontends }}
         - name: root
           secret:
             secretName: {{ required "rootPasswordSecret is required: name a Secret with the key password" $.Values.rootPasswordSecret | quote }}

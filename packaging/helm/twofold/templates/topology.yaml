@@ -1,10 +1,10 @@
 {{- /*
-Records the values of the first installation, and the current node counts as annotations, which stay mutable.
+Records the values of the first installation, and the current node counts and layout as annotations, which stay mutable.
 Like the volumes, this record outlives `helm uninstall`.
 */}}
 {{- $name := printf "%s-topology" .Release.Name }}
 {{- $record := include "twofold.record" . | fromYaml }}
-{{- $scalable := list "data.groups" "api.count" }}
+{{- $scalable := list "data.groups" "api.count" "combined.enabled" }}
 {{- range $path, $value := $record.wanted }}
   {{- $current := get $record.current $path }}
   {{- if and (ne $value $current) (not (has $path $scalable)) }}
@@ -30,7 +30,13 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
     {{- range $scalable }}
+    {{- if or (ne (get $record.wanted .) "false") (ne (get $record.initial .) "false") }}
     twofold/{{ . }}: {{ get $record.wanted . | quote }}
     {{- end }}
+    {{- end }}
 immutable: true
+{{- /* Older releases lack this key, and cannot get it. */}}
+{{- if eq (get $record.initial "combined.enabled") "false" }}
+{{- $_ := unset $record.initial "combined.enabled" }}
+{{- end }}
 data: {{- toYaml $record.initial | nindent 2 }}
