@@ -24,6 +24,13 @@ impl Default for Heartbeats {
     }
 }
 
+impl Heartbeats {
+    #[inline]
+    pub fn are_sent(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+}
+
 impl Client {
     /// The session of its transactions.
     #[doc(hidden)]
@@ -31,7 +38,8 @@ impl Client {
         self.setup.incarnation
     }
 
-    /// Sends heartbeats for this session too. Workers end it when they stop, and keep it while they go on.
+    /// Sends heartbeats for this session too. Workers end it when they stop, and keep it while they go on. A client that
+    /// sends heartbeats must run no requests.
     #[doc(hidden)]
     pub fn send_heartbeats_for(&mut self, session: Incarnation) {
         self.heartbeats.sessions.push(session);
@@ -40,7 +48,7 @@ impl Client {
 
     /// Makes the next heartbeat due at once, if this client sends any.
     pub(super) fn hasten_heartbeat(&mut self) {
-        if !self.heartbeats.sessions.is_empty() {
+        if self.heartbeats.are_sent() {
             self.heartbeats.due = self.now;
         }
     }

@@ -800,6 +800,8 @@ impl Linked for Client {
         self.unsent_reads.clear();
         self.pin_fresh_snapshot();
         let all = std::mem::take(&mut self.seal_all);
-        self.links.seal(self.epoch, all);
+        // Heartbeats also go to joining workers, which have no epoch yet and would refuse this one.
+        let epoch = if self.heartbeats.are_sent() { Epoch::default() } else { self.epoch };
+        self.links.seal(epoch, all);
     }
 }
