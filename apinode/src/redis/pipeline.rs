@@ -27,8 +27,8 @@ use crate::request::{Isolation, Operations, Options, Request, Results};
 const BATCH_COMMANDS: usize = 256;
 /// The keys of a read in one request.
 const READ_KEYS_MAX: usize = 8192;
-/// A pipeline returns once it has produced this many bytes, so that they can be sent.
-const OUTPUT_BYTES: usize = 16 << 20;
+/// A pipeline returns once it has produced this many bytes, so that they are sent or charged before it waits again.
+const OUTPUT_BYTES: usize = 32 << 10;
 /// With this many pipelines running, writes to different keys go one by one. The other pipelines then fill the frames, and
 /// single writes cost less than a two-phase commit.
 const BUSY_PIPELINES: usize = 64;

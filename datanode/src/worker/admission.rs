@@ -13,6 +13,9 @@ const OPEN_MAX: usize = 200_000;
 /// Of those, what one client may have: there is room for others whatever one does.
 const OPEN_OF_CLIENT_MAX: usize = OPEN_MAX / 4;
 
+/// A client can always have this many bytes of unread responses.
+pub(super) const UNREAD_BYTES_MIN: usize = 8 << 20;
+
 impl Worker {
     /// The number of requests and transactions of all clients that are in flight here.
     pub(super) fn open_requests(&self) -> usize {
@@ -47,7 +50,9 @@ impl Worker {
             let text = format!("the client has {of_client} requests and transactions open on node {node}");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }
-        if kept <= CLIENT_LINK_BYTES_MAX {
+        // Under a memory limit, `transaction_memory` is lowered to fit.
+        let share = usize::try_from(self.cx.config.transaction_memory / 8).unwrap_or(usize::MAX);
+        if kept <= share.clamp(UNREAD_BYTES_MIN, CLIENT_LINK_BYTES_MAX) {
             return Ok(());
         }
         Err(Error::new(ErrorCode::Overloaded, format!("the client has {kept} bytes of unread responses")))

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use smallvec::SmallVec;
 use twofold_proto::{
     ids::TableId,
-    limits::CLIENT_LINK_BYTES_MAX,
     link::{Message, Messages},
     links::LinkId,
     message::{IndependentWrite, Kind, LockOptions},
@@ -18,7 +17,10 @@ use twofold_proto::{
 };
 use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};
 
-use super::{Worker, ahead::RUN, dispatch::parse_locking, upkeep::Tables, write::WritePlan};
+use super::{
+    Worker, admission::UNREAD_BYTES_MIN, ahead::RUN, dispatch::parse_locking, upkeep::Tables,
+    write::WritePlan,
+};
 
 /// A well-formed request on a known table.
 struct KeyRequest<'a> {
@@ -158,7 +160,7 @@ impl Worker {
             LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };
         let is_clear = takes_reads
             && self.cx.partitions.served().contains(place.partition)
-            && self.cx.links.get(client).is_some_and(|link| link.kept_bytes() <= CLIENT_LINK_BYTES_MAX)
+            && self.cx.links.get(client).is_some_and(|link| link.kept_bytes() <= UNREAD_BYTES_MIN)
             && (self.participant.locks().is_empty()
                 || self.participant.undecided(&self.cx, &self.write_sets, &key).is_none());
         if is_clear {

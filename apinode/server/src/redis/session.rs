@@ -281,7 +281,7 @@ impl Session {
 
     /// Executes permitted commands, which all operate on data, all publish or all run scripts.
     async fn execute_batch(&mut self, batch: &[Command<'_>]) {
-        let (mut rest, mut unpaid) = (batch, batch.len());
+        let (mut rest, mut unpaid, mut most) = (batch, batch.len(), batch.len());
         self.observe(batch);
         while let Some(last) = rest.last()
             && !self.is_closing()
@@ -291,7 +291,10 @@ impl Session {
             self.await_subscriptions().await;
             let result = match self.charge(unpaid).await.map(|()| unpaid = 0) {
                 Ok(()) if last.spec.class == Class::Data => {
-                    self.thread.engine.run(self.db, rest, &mut self.output).await
+                    // After large replies, offering all the rest again would only overflow again.
+                    let offered = &rest[..most.min(rest.len())];
+                    let run = self.thread.engine.run(self.db, offered, &mut self.output).await;
+                    run.inspect(|&count| most = if count < offered.len() { count } else { most })
                 }
                 Ok(()) if last.spec.class == Class::Script => Box::pin(self.run_scripts(rest)).await,
                 Ok(()) => {

@@ -243,7 +243,12 @@ impl Visit<'_> {
     async fn pipeline(&self, calls: &[Call]) {
         let (start, words, mut out) = self.prepare(calls);
         let commands: Vec<_> = words.iter().map(|words| command(words)).collect();
-        let result = self.engine.run(self.db, &commands, &mut out).await;
+        let mut result = Ok(0);
+        while let Ok(done) = result
+            && done < commands.len()
+        {
+            result = self.engine.run(self.db, &commands[done..], &mut out).await.map(|count| done + count);
+        }
         let (mut replies, mut record) = (replies(&out.bytes).into_iter(), self.shared.record.borrow_mut());
         match result {
             Ok(count) => assert_eq!([count, replies.len()], [calls.len(); 2], "each command has one reply"),
