@@ -86,6 +86,10 @@ fn matches(pattern: &[u8], channel: &[u8], steps: &mut usize) -> Result<bool, Fa
 
 /// The number of channels that have a subscriber on any API node.
 pub(super) async fn count_channels(engine: &twofold_apinode::redis::Engine) -> Result<usize, Stop> {
+    // A read would create the tables.
+    if engine.existing(twofold_redis::layout::INTERNAL).is_none() {
+        return Ok(0);
+    }
     Ok(Store::Autocommit(engine).names(Kind::Channel).await?.len())
 }
 
