@@ -166,6 +166,7 @@ impl Owner<Client> for ClientOwner {
         self.learned.expired_keys.store(client.expired_keys(), Ordering::Relaxed);
         if self.local.is_some() {
             self.learned.is_all_local.store(client.has_only_local_primaries(), Ordering::Relaxed);
+            self.learned.epoch.store(client.epoch().0, Ordering::Relaxed);
         }
         if let Some(catalog) = client.take_catalog() {
             self.publish_catalog(catalog);

@@ -77,7 +77,9 @@ pub(crate) struct Learned {
     pub version: AtomicU16,
     pub restart: AtomicU16,
     pub view: AtomicU64,
+    /// These two are kept only in a combined node.
     pub is_all_local: AtomicBool,
+    pub epoch: AtomicU64,
     pub expired_keys: AtomicU64,
 }
 
@@ -144,6 +146,12 @@ impl Handle {
     #[doc(hidden)]
     pub fn has_only_local_primaries(&self) -> bool {
         self.learned.is_all_local.load(Ordering::Relaxed)
+    }
+
+    /// The newest epoch that the client of a combined node has seen.
+    #[doc(hidden)]
+    pub fn local_epoch(&self) -> Epoch {
+        Epoch(self.learned.epoch.load(Ordering::Relaxed))
     }
 
     /// The Redis keys that workers have deleted after their expiry, as of the last inspection of their evictions.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use twofold_apinode::{
-    request::{Answer, Begin, End, Failure, Request, Results, Statement, TransactionToken},
+    request::{
+        Answer, Begin, Durability, End, Failure, Isolation, Request, Results, Statement, TransactionToken,
+    },
     sql::session::Identity,
 };
 use twofold_client::{
@@ -16,6 +18,7 @@ use twofold_client::{
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
+    operation::OperationKind,
     time::ClusterTime,
 };
 
@@ -273,6 +276,20 @@ impl Twofold {
                 |error: Option<Error>| error.map_or_else(|| Ok(sent.next().unwrap_or_default()), Err);
             let positions = invalid.into_iter().map(position).collect();
             return Ok(Executed { positions, shapes, keys, results, held, ..Executed::default() });
+        }
+        // A transaction of one committed read needs no coordinator, and can then be a direct read.
+        if self.handle.has_only_local_primaries()
+            && matches!(&assembled.shapes[..], [only] if only.kind == OperationKind::Read)
+            && (assembled.locks, isolation, options.durability)
+                == (false, Isolation::ReadCommitted, Durability::Memory)
+        {
+            let (shapes, results, held) =
+                batch.handle.execute_assembled(assembled, options, Ok(admitted)).await;
+            if let Err(failure) = results.get(0) {
+                return Err(self.handle.tables().newest().explain(failure.clone(), [&shapes[0].schema]));
+            }
+            let epoch = self.handle.local_epoch().0;
+            return Ok(Executed { positions: vec![Ok(0)], shapes, keys, results, epoch, token: None, held });
         }
         let Assembled { operations, shapes, .. } = assembled;
         let transaction = self.handle.new_transaction();
