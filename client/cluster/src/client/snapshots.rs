@@ -270,9 +270,14 @@ impl Client {
     }
 
     fn send_pins(&mut self, number: u64) {
+        let is_local = self.has_only_local_primaries();
         let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { return };
         let is_up = |peer: &Peer| matches!(peer, Peer::Worker { life, .. } if self.view.is_up(life.node));
-        snapshot.links = self.peers.iter().filter(|(_, peer)| is_up(peer)).map(|(link, _)| *link).collect();
+        snapshot.links = match is_local {
+            // Backups are pinned to outlast the primaries, which this client does not.
+            true => self.routes.used.clone(),
+            false => self.peers.iter().filter(|(_, peer)| is_up(peer)).map(|(link, _)| *link).collect(),
+        };
         snapshot.missing.clone_from(&snapshot.links);
         (snapshot.view, snapshot.map) = (self.view.clone(), self.map.clone());
         snapshot.catalog = self.catalog.version;
