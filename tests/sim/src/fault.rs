@@ -73,6 +73,8 @@ pub struct Faults {
     silence: bool,
     /// An operator upgrades the cluster between faults.
     upgrade: bool,
+    /// An operator changes the homes of node groups between faults.
+    changes_homes: bool,
     /// Who is soon to be the last of its group, and when at the latest.
     last: Option<(usize, Time)>,
     /// When members of a group all died at once, for the first time since the users learned of a restart.
@@ -133,6 +135,7 @@ impl Faults {
             stops: scenario.mutation == Some(twofold_datanode::mutation::Mutation::HideSealedEpochs),
             silence: scenario.silence,
             upgrade: scenario.is_upgrade(),
+            changes_homes: scenario.has_combined_nodes() && scenario.mutation.is_none(),
             last: None,
             lost_at: None,
             losses: 0,
@@ -169,6 +172,9 @@ impl Faults {
         self.set(world);
         if self.stopped {
             return None;
+        }
+        if self.changes_homes && self.random.one_in(3) {
+            world.change_home();
         }
         if self.upgrade {
             self.continue_upgrade(world);
@@ -215,6 +221,7 @@ impl Faults {
                 82..92 => self.stop_data(world),
                 _ => self.cut(world),
             },
+            Profile::Pauses if self.silence => self.pause_behind_frontends(world),
             Profile::Pauses => match choice {
                 0..75 => self.pause_data(world),
                 75..85 => self.pause_other(world),
@@ -489,6 +496,9 @@ impl Faults {
         if world.processes()[place].state == State::Down {
             return None;
         }
+        if let Some(data) = world.data_node_of(place) {
+            return self.may_lose(world, data).then(|| self.kill(world, data)).flatten();
+        }
         let host = self.random.one_in(3);
         if self.random.one_in(2) {
             world.kill(place, host)
@@ -557,11 +567,26 @@ impl Faults {
         }
         let span = self.span(world);
         self.disturb(place, world.now() + span + Duration::from_millis(100));
+        match world.frontends_of(place).map(|frontends| (frontends, self.random.below(3))) {
+            Some((frontends, 0)) => world.pause(frontends, span),
+            // The frontends go on reading, and do not learn of the view without their node.
+            Some((_, 1)) => self.cut_off_from_management(world, place, span),
+            _ => {}
+        }
         if self.random.one_in(3) {
             world.pause_in_turn(place, span)
         } else {
             world.pause(place, span)
         }
+        Some("data node stands still")
+    }
+
+    /// The data node of a combined node stands still until it is replaced. Its frontends go on, and do not learn of that.
+    fn pause_behind_frontends(&mut self, world: &mut World) -> Option<&'static str> {
+        let place = world.data_node_of(world.places(Kind::Client)[0]).filter(|_| are_all_up(world))?;
+        let span = Duration::from_millis(self.random.between(1000, 2000));
+        world.pause(place, span);
+        self.cut_off_from_management(world, place, span);
         Some("data node stands still")
     }
 
@@ -577,7 +602,7 @@ impl Faults {
     fn disturbable(&self, world: &World) -> Vec<usize> {
         let hosts = (0..world.processes().len())
             .filter(|&place| !matches!(world.processes()[place].kind, Kind::Angel(_)));
-        hosts.filter(|&host| !self.is_in_peace(world, host)).collect()
+        hosts.filter(|&host| !self.is_in_peace(world, host) && world.data_node_of(host).is_none()).collect()
     }
 
     fn block(&mut self, world: &mut World, directions: BTreeSet<(usize, usize)>, span: Duration) {
@@ -622,11 +647,15 @@ impl Faults {
             return None;
         }
         let data = self.pick_data(world);
+        let span = Duration::from_millis(self.random.between(700, 1500));
+        self.cut_off_from_management(world, data, span);
+        Some("data node is cut off from management nodes")
+    }
+
+    fn cut_off_from_management(&mut self, world: &mut World, data: usize, span: Duration) {
         let management = world.places(Kind::Management);
         let directions = management.into_iter().flat_map(|other| [(data, other), (other, data)]).collect();
-        let span = Duration::from_millis(self.random.between(700, 1500));
         self.block(world, directions, span);
-        Some("data node is cut off from management nodes")
     }
 
     /// Two sides, or some pairs; in both directions, or in one.

@@ -154,6 +154,14 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
         Grant { name: "app".into(), scope: Scope::parse("write twofold").expect("it is valid") }.into()
     });
     world.has_signals = FEATURE_SEEDS.contains(&scenario.seed);
+    if scenario.has_combined_nodes() {
+        world.has_heartbeats = true;
+        // The first node of each group, while there are clients. The last of several clients stays separate.
+        let mut clients = world.places(Kind::Client);
+        clients.truncate(clients.len().max(2) - 1);
+        let firsts = world.places(Kind::Data).into_iter().step_by(scenario.config.replicas.into());
+        clients.into_iter().zip(firsts).for_each(|(client, data)| world.combine(client, data));
+    }
     if scenario.starts_with_old_release() {
         world.install_old_release(scenario.upgraded_version());
     }
@@ -773,7 +781,7 @@ impl Run<'_> {
             return;
         }
         for place in self.world.places(Kind::Client) {
-            if !self.random.one_in(3) {
+            if !self.random.one_in(3) && self.world.data_node_of(place).is_none() {
                 self.end_client(place);
             }
         }

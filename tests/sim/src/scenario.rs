@@ -156,6 +156,13 @@ pub fn has_restricted_clients(seed: u64) -> bool {
     RESTRICTED_SEEDS.contains(&seed) && seed % 8 != 5 && !has_redis(seed)
 }
 
+/// Seeds with combined nodes, unless they have an upgrade or a single replica. A quarter of the later seeds have them too.
+pub const COMBINED_SEEDS: std::ops::Range<u64> = 12_000_000..13_000_000;
+
+/// The deliberate faults in direct reads.
+const DIRECT_READ_MUTATIONS: [Mutation; 3] =
+    [Mutation::DirectReadIgnoresLease, Mutation::DirectReadPassesWriteSets, Mutation::ReadBeforeSeal];
+
 /// A feature of large clusters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {
@@ -664,6 +671,23 @@ impl Scenario {
         (self.rest, self.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
     }
 
+    /// Fits the scenario to a deliberate fault in direct reads: a combined node, its buddy and a separate client.
+    fn aim_at_direct_reads(&mut self, mutation: Mutation) {
+        let (profile, mix, rest_ms) = match mutation {
+            // Only a user that has slept through the takeover still reads. The others wait for their writes.
+            Mutation::DirectReadIgnoresLease => (Profile::Pauses, (Mix::Registers(3), 32), 1500),
+            Mutation::DirectReadPassesWriteSets => (Profile::Slow, (Mix::Queries, 12), 20),
+            Mutation::ReadBeforeSeal => (Profile::Calm, (Mix::Snapshots, 12), 20),
+            _ => return,
+        };
+        (self.config, self.workers) = (ClusterConfig { flush_ms: 10, ..config(2, 2, 1, 2, 8) }, vec![2; 2]);
+        (self.profile, self.mix, self.rest) = (profile, vec![mix], Duration::from_millis(rest_ms));
+        if profile == Profile::Pauses {
+            (self.silence, self.fault_every) = (true, Duration::from_secs(2));
+        }
+        self.faults = if profile == Profile::Calm { 0 } else { self.faults };
+    }
+
     /// Fits the scenario to a deliberate fault in change streams: one pair of nodes, with frequent schema changes.
     fn aim_at_streams(&mut self, mutation: Mutation) {
         self.consumer = match mutation {
@@ -864,6 +888,7 @@ impl Scenario {
         }
         scenario.aim_at_moves(mutation);
         scenario.aim_at_redis(mutation);
+        scenario.aim_at_direct_reads(mutation);
         scenario.aim_at_disk_tables(mutation);
         scenario
     }
@@ -955,6 +980,18 @@ impl Scenario {
             scenario.lag();
         }
         scenario
+    }
+
+    /// Whether clients run in the processes of data nodes, and send heartbeats. Unless it has a deliberate fault, homes change too.
+    pub fn has_combined_nodes(&self) -> bool {
+        let is_chosen = match self.mutation {
+            Some(mutation) => DIRECT_READ_MUTATIONS.contains(&mutation),
+            None => {
+                COMBINED_SEEDS.contains(&self.seed)
+                    || self.seed >= COMBINED_SEEDS.end && matches!(self.seed % 19, 3..8)
+            }
+        };
+        is_chosen && self.config.replicas > 1 && !self.is_upgrade()
     }
 
     /// Whether some nodes start with the previous release. One mutation needs aborts during Prepare, which are frequent only

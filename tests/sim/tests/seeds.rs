@@ -6,6 +6,7 @@
     reason = "it drives simulations, and is none: cores, and a fresh seed"
 )]
 
+mod api_failures;
 mod availability;
 mod lost_locks;
 mod rounds;
@@ -24,9 +25,9 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        BINARY_LOG_SEEDS, DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED,
-        FIRST_RELAY_SEED, FIRST_SCHEDULE_SEED, FIRST_SCRIPT_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS,
-        RESTRICTED_SEEDS, SEARCH_SEEDS, STABLE_SEEDS, Scenario, feature_of, has_foreign_keys,
+        BINARY_LOG_SEEDS, COMBINED_SEEDS, DISK_SEEDS, FAULTS_MIN, FEATURE_SEEDS, FIRST_COLLECTION_SEED,
+        FIRST_MOVE_SEED, FIRST_RELAY_SEED, FIRST_SCHEDULE_SEED, FIRST_SCRIPT_SEED, FIRST_SWAP_SEED, Profile,
+        REDIS_SEEDS, RESTRICTED_SEEDS, SEARCH_SEEDS, STABLE_SEEDS, Scenario, feature_of, has_foreign_keys,
         has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_relays,
         has_restricted_clients, has_scripts, has_searches, has_streams, has_swaps, sql_style,
     },
@@ -526,6 +527,25 @@ fn the_fixed_set_of_seeds_with_restricted_clients() {
 }
 
 #[test]
+fn the_fixed_set_of_seeds_with_combined_nodes() {
+    let rare = [
+        "a key was read directly",
+        "a range was read directly",
+        "a query scan was read directly",
+        "a snapshot was read directly",
+        "a paused worker was read directly",
+        "a direct read was declined",
+        "a combined node died",
+        "the buddy of a combined node was the home",
+        "network is split",
+    ];
+    let least = COMBINED_SEEDS.start + if env::var_os("SIM_ALL_SEEDS").is_some() { 400 } else { 10 };
+    let seeds = COMBINED_SEEDS.take(600).filter(|&seed| Scenario::generate(seed).has_combined_nodes());
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
+}
+
+#[test]
 fn the_fixed_set_of_seeds_with_relays() {
     let rare = ["a route was relayed", "a route became direct again", "a relay died"];
     let least = FIRST_RELAY_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 1000 } else { 60 };
@@ -723,8 +743,12 @@ fn workloads(scenario: &Scenario) -> Vec<String> {
     let styles = scenario.redis.iter().map(|style| format!("Redis {style:?}"));
     let sessions = scenario.sql.iter().map(|(style, _)| format!("SQL {style:?}"));
     let consumer = scenario.consumer.map(|consumer| format!("stream {consumer:?}"));
-    let features =
-        [("moves", scenario.moves), ("disk", scenario.disk.is_some()), ("upgrade", scenario.is_upgrade())];
+    let features = [
+        ("combined", scenario.has_combined_nodes()),
+        ("moves", scenario.moves),
+        ("disk", scenario.disk.is_some()),
+        ("upgrade", scenario.is_upgrade()),
+    ];
     let features = features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.into());
     mixes.chain(styles).chain(sessions).chain(consumer).chain(features).collect()
 }

@@ -74,8 +74,18 @@ pub struct Console {
 impl Console {
     /// Starts all nodes, and waits until they serve.
     pub fn new(config: ClusterConfig, has_innodb_profile: bool) -> Console {
+        Console::with(config, has_innodb_profile, |_| {})
+    }
+
+    /// Likewise, in a world that is configured first.
+    pub fn with(
+        config: ClusterConfig,
+        has_innodb_profile: bool,
+        configure: impl FnOnce(&mut World),
+    ) -> Console {
         let (workers, mut random) = (vec![1; config.data_nodes.len()], Random::new(1));
         let mut world = World::new(config, &workers, random.fork(), None, None);
+        configure(&mut world);
         for kind in [Kind::Management, Kind::Data, Kind::Client] {
             world.places(kind).into_iter().for_each(|place| world.start(place));
         }

@@ -392,6 +392,7 @@ impl World {
         self.record(id, &input);
         let mut effects = std::mem::take(&mut driver.effects);
         driver.actor.step(local, input, &mut effects);
+        self.read_directly(id, &mut driver.actor, &mut effects);
         if let Actor::Worker(worker) = &driver.actor
             && worker.confirmations() > driver.confirmations
         {

@@ -18,6 +18,7 @@ use twofold_mgmnode::{
 };
 use twofold_proto::{
     access::Grant,
+    direct::LocalWorkers,
     ids::WorkerId,
     link::Hello,
     links::{LinkEffect, LinkInput, Linked, Links},
@@ -75,6 +76,8 @@ pub enum Message {
     Administrate(AdminCommand),
     /// Likewise.
     ChangeReplicas(twofold_mgmnode::topology::ReplicaChange),
+    /// Likewise.
+    ChangeHome(twofold_mgmnode::topology::HomeChange),
     /// To a client.
     Submit(u64, Box<Request>),
     /// To a client: nobody waits for the transaction of this handle any more.
@@ -194,6 +197,10 @@ impl Actor {
                         machine.change_replicas(now, 0, change, false, &mut wanted);
                         return effects.extend(wanted.into_iter().map(of_management));
                     }
+                    Input::Message(Message::ChangeHome(change)) => {
+                        machine.change_home(now, 0, change, &mut wanted);
+                        return effects.extend(wanted.into_iter().map(of_management));
+                    }
                     Input::Message(Message::Administrate(command)) => {
                         management::Input::Admin { request: 0, command }
                     }
@@ -232,6 +239,15 @@ impl Actor {
                 machine.step(now, input, &mut wanted);
                 effects.extend(wanted.into_iter().map(Effect::Link));
             }
+        }
+    }
+
+    /// Of a client: runs the direct reads that its last step has set aside.
+    pub fn read_directly(&mut self, now: Time, workers: &mut dyn LocalWorkers, effects: &mut Vec<Effect>) {
+        if let Actor::Client(machine) = self {
+            let mut wanted = Vec::new();
+            machine.read_directly(now, workers, &mut wanted);
+            wanted.into_iter().for_each(|effect| of_client(effect, effects));
         }
     }
 

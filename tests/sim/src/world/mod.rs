@@ -4,6 +4,7 @@
 pub mod angel;
 mod catalogs;
 pub mod clock;
+mod combined;
 mod describe;
 pub mod driver;
 pub mod machine;
@@ -226,6 +227,8 @@ pub struct World {
     pub has_relays: bool,
     /// Whether workers report their load, and when they are idle.
     pub has_signals: bool,
+    /// Whether clients that start from now on send heartbeats, as API nodes do.
+    pub has_heartbeats: bool,
     /// The grant of all clients but the first. Only workers enforce it, so that workloads can change their tables.
     pub grant: Option<Arc<Grant>>,
     /// Whether management nodes that start from now on lengthen the failure timeout under overload.
@@ -277,6 +280,7 @@ impl World {
             mutation,
             has_relays: false,
             has_signals: false,
+            has_heartbeats: false,
             grant: None,
             adapts_failure_timeout: false,
             redo_is_slow: false,

@@ -187,7 +187,12 @@ impl World {
 
     /// Starts a process that is down, as a new life.
     pub fn start(&mut self, place: usize) {
-        if self.processes[place].state != State::Down || self.is_removed(&self.processes[place]) {
+        let awaits_host =
+            self.data_node_of(place).is_some_and(|data| self.processes[data].state == State::Down);
+        if self.processes[place].state != State::Down
+            || self.is_removed(&self.processes[place])
+            || awaits_host
+        {
             return;
         }
         let mut incarnation = Incarnation(self.random.next_u64() | 1);
@@ -226,6 +231,9 @@ impl World {
             let id = MachineId { process: place, life, index, node };
             self.with_driver(id, |world, driver| world.wake(id, driver, now));
         }
+        if let Some(frontends) = self.frontends_of(place) {
+            self.start(frontends);
+        }
     }
 
     fn actors_of(&mut self, place: usize) -> Vec<Actor> {
@@ -243,7 +251,8 @@ impl World {
             }
             Kind::Data => {
                 let settings = Settings { config: config.clone(), id: node, incarnation, workers };
-                let mut machine = Node::new(local, settings).with_handoffs();
+                let frontends = self.frontends_of(place).map(|client| self.processes[client].node);
+                let mut machine = Node::new(local, settings).with_handoffs().with_frontends(frontends);
                 machine.set_mutation(self.mutation);
                 let mut actors = vec![Actor::Node(Box::new(machine))];
                 let epoch = std::sync::Arc::new(SharedEpoch::default());
@@ -294,7 +303,16 @@ impl World {
                     seed: incarnation.0,
                     bounds: Bounds::default(),
                 };
-                vec![Actor::Client(Box::new(Client::with_grant(setup, grant)))]
+                let heartbeats = self.has_heartbeats.then(|| {
+                    let (own, session) =
+                        (Endpoint::node(node), Incarnation(incarnation.0.rotate_left(32) | 1));
+                    let mut sender = Client::new(Setup { own, incarnation: session, ..setup.clone() });
+                    sender.send_heartbeats_for(incarnation);
+                    sender
+                });
+                let mut client = Client::with_grant(setup, grant);
+                self.local_node(place).into_iter().for_each(|life| client.set_local_node(life));
+                [client].into_iter().chain(heartbeats).map(|client| Actor::Client(Box::new(client))).collect()
             }
             Kind::Angel(_) => Vec::new(),
         }
@@ -411,6 +429,13 @@ impl World {
 
     /// What is left when a process has ended.
     fn bury(&mut self, place: usize, host: bool, restart: Duration) {
+        let runs_here = |process: &Process| process.kind == Kind::Client && process.state != State::Down;
+        let frontends = self.processes.iter().position(|process| process.host == place && runs_here(process));
+        if let Some(frontends) = frontends.filter(|&frontends| frontends != place) {
+            self.mark("a combined node died");
+            self.bury(frontends, host, restart);
+            self.schedule(self.now + restart, Event::Start(frontends));
+        }
         self.close_row_files(place, host);
         self.cut_relayed(place);
         let waiting = self.network.resume(place);
