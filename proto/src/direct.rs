@@ -15,16 +15,25 @@ pub struct DirectRead<'a> {
     pub view: ViewNumber,
     /// The version of the client's catalog.
     pub catalog: u64,
-    /// The kind of the message that the read replaces.
+    /// The kind of the messages that the read replaces.
     pub kind: Kind,
-    /// That message.
-    pub body: &'a [u8],
+    /// Those messages.
+    pub requests: Requests<'a>,
+}
+
+/// What a direct read asks for.
+#[derive(Clone, Copy, Debug)]
+pub enum Requests<'a> {
+    /// A step of a scan.
+    Step(&'a [u8]),
+    /// Key reads, each in a block. They are answered in order, up to the first that is declined.
+    Keys(&'a [u8]),
 }
 
 /// The result of an attempt at a direct read. Unless it is answered, the client sends the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Attempt {
-    /// The reply is a message of this kind, which a frame of this epoch would have carried.
+    /// The reply has a block for each answer: a message of this kind, which a frame of this epoch would have carried.
     Answered(Kind, Epoch),
     /// The read would wait, fail, take long or change the worker.
     Declined,

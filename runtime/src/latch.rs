@@ -16,8 +16,10 @@ use twofold_proto::links::{Linked, Links};
 
 use crate::{clock::Clock, panics};
 
-/// How long a borrower spins. It is less than a request through the machine's links would cost.
+/// How long a borrower spins for the driver. It is less than a request through the machine's links would cost.
 const PATIENCE: Duration = Duration::from_micros(5);
+/// How long it spins for another borrower. One that takes longer has probably lost its core.
+const BORROWER_PATIENCE: Duration = Duration::from_micros(20);
 /// The spins between two looks at the clock.
 const SPINS: u32 = 8;
 
@@ -36,7 +38,7 @@ impl<M> Default for Latch<M> {
 }
 
 impl<M> Latch<M> {
-    /// Runs `work` on the machine, unless that stays in use for a few microseconds. The work must be short and must not block.
+    /// Runs `work` on the machine, unless the driver keeps it for a few microseconds. The work must be short and must not block.
     /// It may find the machine without its links. A panic in it aborts the process.
     #[inline]
     pub fn try_with<T>(&self, work: impl FnOnce(&mut M) -> T) -> Option<T> {
@@ -52,12 +54,18 @@ impl<M> Latch<M> {
 
     #[cold]
     fn spin(&self) -> Option<MutexGuard<'_, Option<Box<M>>>> {
-        let deadline = Clock.now() + PATIENCE;
+        let began = Clock.now();
         loop {
             (0..SPINS).for_each(|_| hint::spin_loop());
-            let guard = self.try_lock();
-            if guard.is_some() || Clock.now() >= deadline {
-                return guard;
+            if let Some(guard) = self.try_lock() {
+                return Some(guard);
+            }
+            let waited = Clock.now().since(began);
+            match self.is_claimed.load(Ordering::Acquire) {
+                true if waited >= PATIENCE => return None,
+                // A request would wait for that borrower too, because the driver must.
+                false if waited >= BORROWER_PATIENCE => return Some(self.lock()),
+                _ => {}
             }
         }
     }
@@ -96,7 +104,7 @@ impl<M: Linked> Lendable<M> {
         }
     }
 
-    /// Takes the machine back, after at most one borrower.
+    /// Takes the machine back, after at most one use by each borrower.
     #[inline]
     pub fn reclaim(&mut self) {
         if self.machine.is_none()

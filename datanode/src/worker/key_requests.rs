@@ -90,6 +90,46 @@ impl Worker {
         }
     }
 
+    /// Handles the key reads of a direct read in order, for as long as `goes_on` holds before each.
+    #[inline]
+    pub(super) fn on_direct_key_reads<'a>(
+        &mut self,
+        client: LinkId,
+        kind: Kind,
+        bodies: impl Iterator<Item = &'a [u8]>,
+        mut goes_on: impl FnMut(&mut Worker) -> bool,
+    ) {
+        let (mut table, mut bodies) = (LatestTable::default(), bodies.peekable());
+        let mut run = SmallVec::<[KeyRequest<'_>; RUN]>::new();
+        let message = |body| Message { kind: kind as u8, flags: 0, body };
+        while let Some(request) =
+            bodies.peek().and_then(|body| self.parse_key_request(message(*body), &mut table))
+        {
+            self.cx.store.prefetch_fragments(request.place.partition);
+            run.push(request);
+            bodies.next();
+        }
+        let (takes_reads, mut is_open) =
+            (!run.is_empty() && self.cx.has_lease() && self.check_load(client).is_ok(), true);
+        self.for_each_row(
+            &run,
+            |request| request.place,
+            |worker, request| {
+                is_open = is_open && goes_on(worker);
+                if is_open && !worker.run_directly(client, request, takes_reads, &mut table) {
+                    _ = worker.on_client_message(client, kind, request.body);
+                }
+            },
+        );
+        // Such as reads in a snapshot.
+        for body in bodies {
+            is_open = is_open && goes_on(self);
+            if is_open {
+                _ = self.on_client_message(client, kind, body);
+            }
+        }
+    }
+
     #[inline]
     fn parse_key_request<'a>(&self, message: Message<'a>, table: &mut LatestTable) -> Option<KeyRequest<'a>> {
         let kind = Kind::from_number(message.kind).ok()?;
@@ -160,7 +200,8 @@ impl Worker {
             LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };
         let is_clear = takes_reads
             && self.cx.partitions.served().contains(place.partition)
-            && self.cx.links.get(client).is_some_and(|link| link.kept_bytes() <= UNREAD_BYTES_MIN)
+            && (self.cx.links.get(client).is_some_and(|link| link.kept_bytes() <= UNREAD_BYTES_MIN)
+                || self.cx.direct.is_active())
             && (self.participant.locks().is_empty()
                 || self.participant.undecided(&self.cx, &self.write_sets, &key).is_none());
         if is_clear {

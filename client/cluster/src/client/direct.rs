@@ -2,10 +2,10 @@
 //!
 //! A step sets such reads aside. The driver then calls [`Client::read_directly`], which sends those that the worker declines.
 
-use std::{collections::VecDeque, mem};
+use std::{collections::VecDeque, mem, ops::Range};
 
 use twofold_proto::{
-    direct::{Attempt, DirectRead, LocalWorkers},
+    direct::{Attempt, DirectRead, LocalWorkers, Requests},
     figure::{Figure, FigureKind},
     ids::WorkerId,
     limits::KEY_BYTES_MAX,
@@ -13,19 +13,19 @@ use twofold_proto::{
     message::{Kind, Life},
     operation::{LockMode, OperationKind, OperationRef},
     time::Time,
-    wire::Writer,
+    wire::{Reader, Writer, put_block_with},
 };
 
 use super::{
     Client, Effect,
-    calls::{Stage, Terms, Within},
+    calls::{Owner, Stage, Terms, Within},
     cluster::Peer,
     dispatch::Address,
 };
 use crate::request::Operations;
 
 /// A larger batch pays little for its message, and gains from prefetching and from several workers.
-pub(super) const BATCH_MAX: u16 = 128;
+pub(super) const BATCH_MAX: u16 = u128::BITS as u16;
 /// Larger buffers are not kept between reads.
 const SPARE_BYTES_MAX: usize = 128 << 10;
 
@@ -43,6 +43,8 @@ pub(super) enum Deferred {
 pub(super) struct Direct {
     node: Life,
     pub deferred: VecDeque<Deferred>,
+    /// The key reads of a batch: the link of each, its position, and the place of its bytes.
+    keys: Vec<(LinkId, u16, Range<usize>)>,
     request: Vec<u8>,
     reply: Vec<u8>,
     answered: u64,
@@ -72,8 +74,9 @@ impl Client {
     /// Makes the client read directly from this data node. The driver must then call [`Client::read_directly`] after each step.
     #[doc(hidden)]
     pub fn set_local_node(&mut self, node: Life) {
-        let (deferred, request, reply) = Default::default();
-        let direct = Direct { node, deferred, request, reply, answered: 0, declined: 0, busy: 0, remote: 0 };
+        let (deferred, keys, request, reply) = Default::default();
+        let direct =
+            Direct { node, deferred, keys, request, reply, answered: 0, declined: 0, busy: 0, remote: 0 };
         self.direct = Some(Box::new(direct));
     }
 
@@ -103,7 +106,10 @@ impl Client {
                 Deferred::Call(slot) if !self.read_step(slot, workers) => self.send_call(slot),
                 Deferred::Call(_) => {}
                 Deferred::Batch(batch, terms, operations) => {
-                    self.start_batch(batch, terms, &operations, Some(workers));
+                    let answered = self.read_keys(batch, terms.within, &operations, workers);
+                    if answered.count_ones() < operations.count.into() {
+                        self.start_batch(batch, terms, &operations, answered);
+                    }
                 }
             }
             self.run_jobs();
@@ -124,84 +130,117 @@ impl Client {
         };
         let Some(direct) = &mut self.direct else { return false };
         let (link, kind) = (address.link(call.partition), call.work.kind());
-        direct.request.clear();
         let kind = address.begin_read(kind, call.spread_from(), &mut direct.request);
         call.encode(slot, &mut direct.request);
-        self.try_read(link, kind, workers, |client, kind, reply| {
+        let accept = |client: &mut Client, kind, reply: &[u8]| {
             client.calls.get_mut(slot).stage = Stage::Sent(link);
             client.on_worker_message(link, kind, reply).expect("a worker's reply fits its request");
             true
-        })
+        };
+        self.try_read((link, kind), None, workers, accept) > 0
     }
 
-    /// Returns whether the operation was a read, and is answered. `accept` takes the result, or rejects it.
-    #[inline]
-    pub(super) fn read_key(
+    /// Offers the key reads of a batch to their workers, each worker's at once. Returns a bit for each operation that is answered.
+    fn read_keys(
         &mut self,
-        operation: &OperationRef<'_>,
+        batch: u32,
         within: Within,
+        operations: &Operations,
         workers: &mut dyn LocalWorkers,
-        accept: impl FnOnce(&mut Client, &[u8]) -> bool,
-    ) -> bool {
-        let (Some(direct), Some(config)) = (&mut self.direct, &self.config) else { return false };
-        let Ok(address) = Address::within(within, &self.snapshots, &self.routes) else { return false };
-        // The ordinary path reports what exceeds a limit.
-        if operation.kind != OperationKind::Read
-            || operation.key.len().max(operation.body.len()) > KEY_BYTES_MAX
-        {
-            return false;
+    ) -> u128 {
+        let (Some(direct), Some(config)) = (&mut self.direct, &self.config) else { return 0 };
+        let Ok(address) = Address::within(within, &self.snapshots, &self.routes) else { return 0 };
+        let (mut keys, mut reader) =
+            (mem::take(&mut direct.keys), Reader::new(&operations.bytes, "operations"));
+        let offset = |reader: &Reader<'_>| operations.bytes.len() - reader.rest().len();
+        for position in 0..operations.count {
+            let start = offset(&reader);
+            let Ok(operation) = OperationRef::parse_large(&mut reader) else {
+                unreachable!("it was checked")
+            };
+            // The ordinary path reports what exceeds a limit.
+            if (operation.kind, operation.lock) == (OperationKind::Read, LockMode::None)
+                && operation.key.len().max(operation.body.len()) <= KEY_BYTES_MAX
+            {
+                keys.push((
+                    address.link(operation.hash.partition(config.partitions)),
+                    position,
+                    start..offset(&reader),
+                ));
+            }
         }
-        let link = address.link(operation.hash.partition(config.partitions));
-        direct.request.clear();
-        let kind = address.begin_read(Kind::ReadReq, None, &mut direct.request);
-        // The reply needs no request number. Alone, a read that locks sees no more than one that does not.
-        direct.request.put_u32(0);
-        OperationRef { lock: LockMode::None, ..*operation }.encode(&mut direct.request);
-        self.try_read(link, kind, workers, |client, _, reply| accept(client, &reply[size_of::<u32>()..]))
+        keys.sort_unstable_by_key(|&(link, position, _)| (link, position));
+        let mut answered = 0;
+        for reads in keys.chunk_by(|one, other| one.0 == other.0) {
+            let (Some(direct), Ok(address)) =
+                (&mut self.direct, Address::within(within, &self.snapshots, &self.routes))
+            else {
+                break;
+            };
+            let mut kind = Kind::ReadReq;
+            for (.., bytes) in reads {
+                put_block_with(&mut direct.request, |out| {
+                    kind = address.begin_read(Kind::ReadReq, None, out);
+                    // The reply needs no request number.
+                    out.put_u32(0);
+                    out.put(&operations.bytes[bytes.clone()]);
+                });
+            }
+            let mut positions = reads.iter().map(|&(_, position, _)| position);
+            self.try_read((reads[0].0, kind), Some(reads.len()), workers, |client, _, reply| {
+                let operation = positions.next().expect("each answer has its request");
+                let is_whole = client.tell_read(Owner::Part { batch, operation }, &reply[size_of::<u32>()..]);
+                answered |= u128::from(is_whole) << operation;
+                is_whole
+            });
+        }
+        keys.clear();
+        self.direct.iter_mut().for_each(|direct| mem::swap(&mut direct.keys, &mut keys));
+        answered
     }
 
-    /// Offers [`Direct::request`] to the worker at the other end of a link, and passes its reply to `accept`.
+    /// Offers [`Direct::request`], a step of a scan or so many `keys`, to the worker at the other end of a link. Passes each answer to
+    /// `accept`, and returns the number of those that it takes.
     #[inline]
     fn try_read(
         &mut self,
-        link: LinkId,
-        kind: Kind,
+        (link, kind): (LinkId, Kind),
+        keys: Option<usize>,
         workers: &mut dyn LocalWorkers,
-        accept: impl FnOnce(&mut Client, Kind, &[u8]) -> bool,
-    ) -> bool {
-        let worker = self.local_worker(link);
-        let Some(direct) = &mut self.direct else { return false };
-        let Some(worker) = worker else {
-            direct.remote += 1;
-            return false;
-        };
+        mut accept: impl FnMut(&mut Client, Kind, &[u8]) -> bool,
+    ) -> u64 {
+        let (worker, asked) = (self.local_worker(link), keys.unwrap_or(1) as u64);
+        let Some(direct) = &mut self.direct else { return 0 };
         let (session, view, catalog) = (self.setup.incarnation, self.view.number, self.catalog.version);
-        let read = DirectRead { session, view, catalog, kind, body: &direct.request };
-        let mut reply = mem::take(&mut direct.reply);
-        let attempt = workers.try_read(worker, &read, &mut reply);
-        let is_answered = match attempt {
-            Attempt::Answered(kind, epoch) => {
-                // As with a frame, no later commit of this client precedes what it has read.
-                self.epoch = self.epoch.max(epoch);
-                if let Some(Peer::Worker { epoch: heard, .. }) = self.peers.get_mut(&link) {
-                    *heard = epoch.max(*heard);
-                }
-                accept(self, kind, &reply)
+        let requests = if keys.is_some() { Requests::Keys } else { Requests::Step }(&direct.request);
+        let (read, mut reply) =
+            (DirectRead { session, view, catalog, kind, requests }, mem::take(&mut direct.reply));
+        let (attempt, mut accepted) = (worker.map(|worker| workers.try_read(worker, &read, &mut reply)), 0);
+        direct.request.clear();
+        direct.request.shrink_to(SPARE_BYTES_MAX);
+        if let Some(Attempt::Answered(kind, epoch)) = attempt {
+            // As with a frame, no later commit of this client precedes what it has read.
+            self.epoch = self.epoch.max(epoch);
+            if let Some(Peer::Worker { epoch: heard, .. }) = self.peers.get_mut(&link) {
+                *heard = epoch.max(*heard);
             }
-            Attempt::Declined | Attempt::Busy => false,
-        };
+            let mut answers = Reader::new(&reply, "direct reply");
+            while !answers.is_empty() {
+                accepted +=
+                    u64::from(accept(self, kind, answers.block().expect("a reply consists of blocks")));
+            }
+        }
         if let Some(direct) = &mut self.direct {
+            direct.answered += accepted;
             *match attempt {
-                _ if is_answered => &mut direct.answered,
-                Attempt::Busy => &mut direct.busy,
-                _ => &mut direct.declined,
-            } += 1;
+                None => &mut direct.remote,
+                Some(Attempt::Busy) => &mut direct.busy,
+                Some(_) => &mut direct.declined,
+            } += asked - accepted;
             reply.clear();
             reply.shrink_to(SPARE_BYTES_MAX);
-            direct.request.clear();
-            direct.request.shrink_to(SPARE_BYTES_MAX);
             direct.reply = reply;
         }
-        is_answered
+        accepted
     }
 }

@@ -7,7 +7,6 @@
 use hashbrown::HashTable;
 use twofold_proto::{
     collation::bytes_prefix,
-    direct::LocalWorkers,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
@@ -285,19 +284,13 @@ impl Client {
             Some(direct) if operations.count <= direct::BATCH_MAX => {
                 direct.deferred.push_back(Deferred::Batch(batch, terms, operations));
             }
-            _ => self.start_batch(batch, terms, &operations, None),
+            _ => self.start_batch(batch, terms, &operations, 0),
         }
     }
 
-    /// Starts the operations of a new batch. With `workers`, each read is first attempted directly.
+    /// Starts the operations of a new batch. `answered` has a bit for each that was read directly.
     #[inline]
-    pub(super) fn start_batch(
-        &mut self,
-        batch: u32,
-        terms: Terms,
-        operations: &Operations,
-        mut workers: Option<&mut dyn LocalWorkers>,
-    ) {
+    pub(super) fn start_batch(&mut self, batch: u32, terms: Terms, operations: &Operations, answered: u128) {
         let (within, durability) = (terms.within, self.batches.get_mut(batch).terms.1);
         let mut reader = Reader::new(&operations.bytes, "operations");
         for index in 0..operations.count {
@@ -307,10 +300,7 @@ impl Client {
                 self.defer(batch, index, before[..size(&operation)].to_vec());
                 continue;
             }
-            if let Some(workers) = &mut workers
-                && self
-                    .read_key(&operation, within, *workers, |client, result| client.tell_read(owner, result))
-            {
+            if answered != 0 && answered >> index & 1 == 1 {
                 continue;
             }
             let begun = match operation.writes() || usize::from(operations.count) > SHARING_BATCH_MAX {
@@ -470,7 +460,7 @@ impl Client {
 
     /// Answers a read that had no call. Returns false for a row with large values, which needs one.
     #[inline]
-    fn tell_read(&mut self, owner: Owner, result: &[u8]) -> bool {
+    pub(super) fn tell_read(&mut self, owner: Owner, result: &[u8]) -> bool {
         let is_whole = result.first() != Some(&(ResultCode::RowTooBig as u8));
         if is_whole {
             let result = self.room_in_batch(owner, result).map(|()| result).map_err(Failure::from);

@@ -5,6 +5,7 @@ use std::mem;
 use twofold_proto::{
     links::{LinkId, Links},
     message::Kind,
+    wire::put_block_with,
 };
 
 /// The reply to the direct read in progress. A handler declines such a read by leaving it unanswered.
@@ -13,6 +14,8 @@ pub(in crate::worker) struct DirectReply {
     is_active: bool,
     kind: Option<Kind>,
     bytes: Vec<u8>,
+    /// The answers in `bytes`, each in a block.
+    answers: usize,
 }
 
 impl DirectReply {
@@ -28,7 +31,19 @@ impl DirectReply {
     pub fn begin(&mut self, buffer: &mut Vec<u8>) {
         buffer.clear();
         mem::swap(&mut self.bytes, buffer);
-        self.is_active = true;
+        (self.is_active, self.answers) = (true, 0);
+    }
+
+    /// The requests that are answered.
+    #[inline]
+    pub fn answers(&self) -> usize {
+        self.answers
+    }
+
+    /// The size of the reply so far.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
     }
 
     /// Returns the kind of the answer, if there is one.
@@ -58,7 +73,7 @@ impl DirectReply {
     /// Answers the direct read.
     #[inline(never)]
     pub fn record(&mut self, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
-        self.kind = Some(kind);
-        write(&mut self.bytes);
+        (self.kind, self.answers) = (Some(kind), self.answers + 1);
+        put_block_with(&mut self.bytes, write);
     }
 }
