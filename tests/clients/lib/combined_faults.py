@@ -193,6 +193,8 @@ def test_a_hang_ends_row_locks_within_the_default_timeout():
     assert locked_value() == 100, "a short pause keeps the transaction"
     holder = lock_row(SQL[1])
     with timed("row lock after a hang"), paused("api2"):
+        # The simulator checks the exact time. This leaves a margin for a busy machine.
+        assert error_of(add_briefly) == 1205
         add()
     raises(pymysql.MySQLError, lambda: holder("COMMIT"))
     assert locked_value() == 1
