@@ -570,7 +570,7 @@ impl Faults {
         match world.frontends_of(place).map(|frontends| (frontends, self.random.below(3))) {
             Some((frontends, 0)) => world.pause(frontends, span),
             // The frontends go on reading, and do not learn of the view without their node.
-            Some((_, 1)) => self.cut_off_from_management(world, place, span),
+            Some((_, 1)) => self.cut_off(world, place, span),
             _ => {}
         }
         if self.random.one_in(3) {
@@ -586,7 +586,7 @@ impl Faults {
         let place = world.data_node_of(world.places(Kind::Client)[0]).filter(|_| are_all_up(world))?;
         let span = Duration::from_millis(self.random.between(1000, 2000));
         world.pause(place, span);
-        self.cut_off_from_management(world, place, span);
+        self.cut_off(world, place, span);
         Some("data node stands still")
     }
 
@@ -634,11 +634,15 @@ impl Faults {
     fn isolate(&mut self, world: &mut World) -> Option<&'static str> {
         let hosts = self.disturbable(world);
         let host = *self.random.pick(&hosts);
-        let others = hosts.into_iter().filter(|&other| other != host);
-        let directions = others.flat_map(|other| [(host, other), (other, host)]).collect();
         let span = self.long_span(world);
-        self.block(world, directions, span);
+        self.cut_off(world, host, span);
         Some("host is cut off")
+    }
+
+    fn cut_off(&mut self, world: &mut World, host: usize, span: Duration) {
+        let others = self.disturbable(world).into_iter().filter(|&other| other != host);
+        let directions = others.flat_map(|other| [(host, other), (other, host)]).collect();
+        self.block(world, directions, span);
     }
 
     /// A data node is cut off from all management nodes: it is dropped, while its buddies acknowledge what it sends until they hear of it.
@@ -647,15 +651,11 @@ impl Faults {
             return None;
         }
         let data = self.pick_data(world);
-        let span = Duration::from_millis(self.random.between(700, 1500));
-        self.cut_off_from_management(world, data, span);
-        Some("data node is cut off from management nodes")
-    }
-
-    fn cut_off_from_management(&mut self, world: &mut World, data: usize, span: Duration) {
         let management = world.places(Kind::Management);
         let directions = management.into_iter().flat_map(|other| [(data, other), (other, data)]).collect();
+        let span = Duration::from_millis(self.random.between(700, 1500));
         self.block(world, directions, span);
+        Some("data node is cut off from management nodes")
     }
 
     /// Two sides, or some pairs; in both directions, or in one.

@@ -674,8 +674,7 @@ impl Scenario {
     /// Fits the scenario to a deliberate fault in direct reads: a combined node, its buddy and a separate client.
     fn aim_at_direct_reads(&mut self, mutation: Mutation) {
         let (profile, mix, rest_ms) = match mutation {
-            // Only a user that has slept through the takeover still reads. The others wait for their writes.
-            Mutation::DirectReadIgnoresLease => (Profile::Pauses, (Mix::Registers(3), 32), 1500),
+            Mutation::DirectReadIgnoresLease => (Profile::Pauses, (Mix::Registers(6), 8), 400),
             Mutation::DirectReadPassesWriteSets => (Profile::Slow, (Mix::Queries, 12), 20),
             Mutation::ReadBeforeSeal => (Profile::Calm, (Mix::Snapshots, 12), 20),
             _ => return,
@@ -1025,7 +1024,8 @@ impl Scenario {
                 Box::new(Users::new(users, patience(2, 1, 40), registers))
             }
             Mix::Registers(rows) => {
-                let registers = Registers::new(rows, self.profile == Profile::Loss, self.copied);
+                let registers = Registers::new(rows, self.profile == Profile::Loss, self.copied)
+                    .with_local_readers(self.mutation == Some(Mutation::DirectReadIgnoresLease));
                 Box::new(Users::new(users, patience(2, 1, 40), registers))
             }
             Mix::Large(copied) => {

@@ -42,17 +42,32 @@ pub struct Registers {
     comment: &'static str,
     /// Set if the values are binary, and some of them large.
     large: Option<large::Values>,
+    /// Whether the users of a combined node only read, and so go on while its workers stand still.
+    has_local_readers: bool,
 }
 
 impl Registers {
     /// On so many rows; `restarts`: the cluster may lose what was committed last; `copied`: the table is fully replicated.
     pub fn new(rows: u64, restarts: bool, copied: bool) -> Registers {
-        Registers { rows, lone: if restarts { 12 } else { 1 }, copied, comment: "", large: None }
+        Registers {
+            rows,
+            lone: if restarts { 12 } else { 1 },
+            copied,
+            comment: "",
+            large: None,
+            has_local_readers: false,
+        }
     }
 
     /// The same with reads from backup replicas.
     pub fn with_backup_reads(self) -> Registers {
         Registers { comment: "twofold=READ_BACKUP", ..self }
+    }
+
+    /// The same, in which the users of a combined node only read if that is asked for.
+    #[must_use]
+    pub fn with_local_readers(self, has_local_readers: bool) -> Registers {
+        Registers { has_local_readers, ..self }
     }
 
     /// The same with large values.
@@ -183,6 +198,14 @@ impl Work for Registers {
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
         let schema = user.schema(self.name());
+        if self.has_local_readers && user.has_only_local_primaries() {
+            let (row, handle) = (user.random.below(self.rows), user.begin(Isolation::ReadCommitted));
+            user.record.history.push(handle, Operation::read(rows::key(&schema, row)));
+            let mut read = rows::read(&schema, row, LockMode::None);
+            read.version = true;
+            let (operations, options) = (rows::operations(&[read]), user.options());
+            return user.ask(Waits::Independent, Request::Independent { operations, options });
+        }
         match user.random.below(3) {
             1.. if user.random.one_in(self.lone) => self.independent(&schema, user),
             _ => self.transaction(&schema, user),

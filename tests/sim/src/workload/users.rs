@@ -391,6 +391,11 @@ impl<W> User<'_, W> {
         *self.last
     }
 
+    /// Whether its client is in the process that has all primaries.
+    pub fn has_only_local_primaries(&self) -> bool {
+        self.client.is_some_and(Client::has_only_local_primaries)
+    }
+
     /// The version of its client's catalog.
     pub fn catalog_version(&self) -> u64 {
         self.catalog.version
