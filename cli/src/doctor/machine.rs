@@ -81,8 +81,15 @@ pub fn nodes(config: &ClusterConfig) -> Nodes {
         for fault in faults {
             let own = |pid: &u32| {
                 let process = Process::of(*pid)?;
-                let is_own = process::name(*pid)? == process_name(kind)
-                    && process.option("--id").is_none_or(|given| given == id.to_string());
+                let program = process::name(*pid)?;
+                let is_own = match kind == NodeKind::Data && program == process_name(NodeKind::Api) {
+                    // A combined node.
+                    true => process.option("--data-node").is_none_or(|given| given == id.to_string()),
+                    false => {
+                        program == process_name(kind)
+                            && process.option("--id").is_none_or(|given| given == id.to_string())
+                    }
+                };
                 is_own.then_some(process)
             };
             match fault.holder.as_ref().and_then(own) {

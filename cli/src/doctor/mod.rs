@@ -205,6 +205,10 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
         && let Ok(status) = crate::topology::status(&management).await
     {
         findings.extend(placement::check(&config, &status.groups, &all));
+        // An older cluster lacks the service.
+        if let Ok(homes) = crate::topology::home::status(&management).await {
+            findings.extend(placement::homes(&config, &homes));
+        }
         findings.extend(status.change.map(|change| {
             let text = format!("{} has not finished: {}", change.description, change.activity);
             Finding::warning("groups", text, "see `twofold rebalance status`")

@@ -1,9 +1,13 @@
-//! Checks that the cluster survives the loss of an availability zone, and that buddies have the same capacity.
+//! Checks that the cluster survives the loss of an availability zone, that buddies have the same capacity, and
+//! that combined nodes have primaries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_grpc::management::topology_status::Group;
-use twofold_proto::config::{ClusterConfig, NodeKind};
+use twofold_grpc::management::{HomeStatus, topology_status::Group};
+use twofold_proto::{
+    config::{ClusterConfig, NodeKind},
+    ids::NodeId,
+};
 use twofold_runtime::scrape;
 
 use super::{Finding, cluster::Asked};
@@ -30,6 +34,21 @@ pub fn check(config: &ClusterConfig, groups: &[Group], all: &[Asked]) -> Vec<Fin
         }
     }
     findings
+}
+
+/// Reports each group whose combined nodes have no primaries to read.
+pub fn homes(config: &ClusterConfig, homes: &HomeStatus) -> Vec<Finding> {
+    let away = homes
+        .groups
+        .iter()
+        .filter(|group| group.home.is_some_and(|home| !group.combined.contains_key(&home)));
+    let finding = |id: &u32| {
+        let name = twofold_mgmnode::status::name(config, NodeId(*id as u16));
+        let text =
+            format!("the combined node {name} is not the home of its group, so its reads are not direct");
+        Finding::warning("groups", text, format!("run `twofold group home {name}`"))
+    };
+    away.filter_map(|group| group.combined.keys().min()).map(finding).collect()
 }
 
 /// `zone_of` has the nodes that have answered.

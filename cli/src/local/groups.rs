@@ -97,11 +97,12 @@ pub async fn remove_group(path: &Path, group: u32, force: bool, rate: Option<Str
     let management = management(path)?;
     let groups = topology::status(&management).await?.groups.into_iter();
     let nodes = groups.filter(|other| other.id == group).flat_map(|group| group.nodes);
+    let combined = Directory::look(path)?.placement().combined.clone();
     MoveOptions { rate, ..MoveOptions::default() }
         .start(&management, Action::RemoveGroup(RemoveGroup { group, force }))
         .await?;
     sync::refresh(path).await?;
-    let mut directory = Directory::open(path)?;
+    let directory = Directory::open(path)?;
     let config = directory.config()?;
     for (_, name) in nodes.filter(|(id, _)| config.was_removed(NodeId(*id as u16))) {
         commands::end(
@@ -111,7 +112,7 @@ pub async fn remove_group(path: &Path, group: u32, force: bool, rate: Option<Str
         .await?;
         directory.empty_node(&name)?;
         println!("{name} has stopped, and its data directory was deleted");
-        if let Some(api) = directory.place(|placement| Ok(placement.combined.remove(&name)))? {
+        if let Some(api) = combined.get(&name) {
             println!("{api} has stopped with it; `cluster restart {api}` starts it as a separate node");
         }
     }

@@ -46,6 +46,13 @@ impl Placement {
         Ok(())
     }
 
+    /// Forgets the nodes that are no longer in the cluster. The other part of a combined node is then a separate node.
+    pub fn forget_removed(&mut self, config: &ClusterConfig) {
+        let exists = |name: &String| config.nodes().any(|(.., known)| known == *name);
+        self.combined.retain(|data, api| exists(data) && exists(api));
+        self.zones.retain(|name, _| exists(name));
+    }
+
     /// Spreads the nodes of each group, and the API nodes, over these zones.
     pub fn assign_zones(&mut self, config: &ClusterConfig, zones: &[String]) {
         self.zone_names = zones.into();

@@ -244,6 +244,9 @@ pub async fn restart(
         guard_last(&current(&directory, &config).await, &name)?;
     }
     let former = directory.placement().combined.get(&name).cloned();
+    if matches!(layout, Some(Layout::Separate)) && former.is_none() {
+        return Err(Failure(format!("cannot use --separate: {name} is not a combined node")));
+    }
     let frontends = match layout {
         Some(layout) => {
             frontends_for(&directory, &config, &current(&directory, &config).await, &name, layout)?
@@ -260,6 +263,7 @@ pub async fn restart(
         Ok(())
     })?;
     let id_of = |name: &String| status::find(&config, name).map_err(|error| Failure(error.text));
+    let joined = frontends.clone().filter(|api| Some(api) != former.as_ref());
     let (id, freed) = (id_of(&name)?, former.filter(|api| Some(api) != frontends.as_ref()));
     let starting: Vec<NodeId> =
         [&name].into_iter().chain(&frontends).chain(&freed).map(id_of).collect::<Result<_, _>>()?;
@@ -271,7 +275,13 @@ pub async fn restart(
     wait(&directory, &config, &mut launched, patience).await?;
     await_homes(&directory, &config, patience).await;
     if let Some(api) = freed {
-        println!("{api} is a separate node again; `twofold group home` shows where the primaries are");
+        println!("{api} is a separate node again; `twofold group home --clear GROUP` spreads the primaries");
+    }
+    if let Some(api) = joined {
+        println!("{name} and {api} are one combined node");
+        if directory.placement().combined.len() == config.api_nodes.len() {
+            println!("no separate API node is left; `twofold node add api` adds one for failover");
+        }
     }
     let nodes = current(&directory, &config).await;
     match nodes.iter().any(|node| node.id == id && awaits_new_buddy(node, &nodes)) {

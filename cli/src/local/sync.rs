@@ -20,12 +20,16 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// If the directory has to be changed and cannot be.
 pub async fn refresh(path: &Path) -> Result<(), Failure> {
     let Some(newer) = newer_config(path).await else { return Ok(()) };
-    let directory = Directory::open(path)?;
+    let mut directory = Directory::open(path)?;
     let (config, sql) = directory.config_with_sql()?;
     let config = config.with_newer_nodes_of(&newer);
     if directory.certificate(certs::CLIENT).is_some() {
         directory.certify(&config)?;
     }
+    directory.place(|placement| {
+        placement.forget_removed(&config);
+        Ok(())
+    })?;
     let file = directory.config_path();
     let new = file.with_extension("toml.new");
     fs::write(&new, config::write_with_sql(&config, sql, |_| String::new()))

@@ -505,6 +505,12 @@ impl ManagementNode {
             let then = if restart { "start it on its own machine" } else { "there is nothing to stop" };
             Error::new(ErrorCode::NotRunning, format!("{name} ({node}) is not running; {then}"))
         };
+        if let Some((host, _)) = self.combined_nodes(now).into_iter().find(|(_, api)| *api == node) {
+            let (host, verb) = (self.name(host), if restart { "restart" } else { "stop" });
+            let text =
+                format!("{name} ({node}) is part of a combined node; to {verb} both parts, name {host}");
+            return Err(Error::new(ErrorCode::NotSupported, text));
+        }
         match kind {
             NodeKind::Management | NodeKind::Api => {
                 let (what, unit) = match kind {

@@ -57,7 +57,8 @@ impl Situation<'_> {
         {
             let node = name(self.config, node);
             return Err(format!(
-                "{node} is a combined node, so its group needs a home; restart it without frontends first"
+                "{node} is a combined node, so its group needs a home; first restart it with twofold-datanode, or with \
+                 `twofold cluster restart {node} --separate`"
             ));
         }
         // A joining node could not follow a change of the primaries.

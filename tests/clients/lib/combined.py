@@ -317,11 +317,22 @@ def test_unsafe_layouts_are_refused():
     assert "`api1` is not a data node" in refusal("group", "home", "api1")
     assert "there is no node group 7" in refusal("group", "home", "--clear", "7")
     assert "api2 is not a data node" in refusal("cluster", "restart", "api2", "--combined")
+    assert "data2 is not a combined node" in refusal("cluster", "restart", "data2", "--separate")
+    assert "is part of a combined node; to stop both parts, name data1" in refusal("node", "stop", "api1")
     assert pids() == before
     assert KEEP_A_REPLICA in refusal_by_hand(2)
     twofold("cluster", "restart", "data2")
     twofold("cluster", "restart", "api2")
     assert pids()["data1"] == before["data1"] and layout() == (11, {"11": 21})
+
+
+def test_the_doctor_knows_combined_nodes():
+    findings = twofold("doctor", check=False)
+    assert "is in use by process" not in findings and "not the home" not in findings, findings
+    twofold("group", "home", "data2")
+    assert "the combined node data1 is not the home of its group" in twofold("doctor", check=False)
+    twofold("group", "home", "data1")
+    await_primaries(11)
 
 
 def test_start_and_add_group_assign_zones():
@@ -333,6 +344,14 @@ def test_start_and_add_group_assign_zones():
     for read in queries(connect(SQL[0])):
         for id in range(50):
             read(id)
+
+
+def test_the_api_node_of_a_removed_group_starts_separately():
+    assert "no separate API node is left" in twofold("cluster", "restart", "data3", "--combined")
+    twofold("group", "remove", "1", "--rate", "unlimited")
+    until(lambda: pids()["api2"] is None)
+    twofold("cluster", "restart", "api2")
+    assert connect(SQL[1])("SELECT COUNT(*) FROM t") == [(ROWS,)]
 
 
 def wipe():

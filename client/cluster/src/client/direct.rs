@@ -61,12 +61,8 @@ impl Direct {
         count("direct_reads", "Reads and scan steps that were answered without a message", self.answered);
         let help = "Reads and scan steps of a combined node that were sent as messages instead";
         count("indirect_reads", help, self.declined + self.busy + self.remote);
-        count(
-            "direct_reads_declined",
-            "Of those, the ones that would have waited or taken long",
-            self.declined,
-        );
-        count("direct_reads_busy", "Of those, the ones that found their worker in use", self.busy);
+        count("direct_reads_declined", "Indirect reads that would have waited or taken long", self.declined);
+        count("direct_reads_busy", "Indirect reads that found their worker in use", self.busy);
     }
 }
 
