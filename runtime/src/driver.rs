@@ -361,7 +361,7 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         self.step_with(now, record, |machine, effects| machine.step(now, input, effects));
     }
 
-    #[inline]
+    #[inline(always)]
     fn step_with(&mut self, now: Time, record: Input, step: impl FnOnce(&mut M, &mut Vec<M::Effect>)) {
         recorder::record(now, record);
         self.open = true;

@@ -94,8 +94,15 @@ impl<M: Linked> Lendable<M> {
     }
 
     /// Lets other threads use the machine until [`Lendable::reclaim`], if it has a latch.
-    #[inline]
+    #[inline(always)]
     pub fn lend(&mut self) {
+        if self.latch.is_some() {
+            self.put_into_latch();
+        }
+    }
+
+    #[inline(never)]
+    fn put_into_latch(&mut self) {
         if let Some((latch, _)) = &self.latch
             && let Some(machine) = self.machine.take()
         {
@@ -105,18 +112,23 @@ impl<M: Linked> Lendable<M> {
     }
 
     /// Takes the machine back, after at most one use by each borrower.
-    #[inline]
+    #[inline(always)]
     pub fn reclaim(&mut self) {
-        if self.machine.is_none()
-            && let Some((latch, _)) = &self.latch
-        {
+        if self.machine.is_none() {
+            self.take_from_latch();
+        }
+    }
+
+    #[inline(never)]
+    fn take_from_latch(&mut self) {
+        if let Some((latch, _)) = &self.latch {
             latch.is_claimed.store(true, Ordering::Release);
             self.machine = latch.lock().take();
         }
     }
 
     /// Runs `work` on the machine's links, and lends the rest of it meanwhile.
-    #[inline]
+    #[inline(always)]
     pub fn with_links(&mut self, work: impl FnOnce(&mut Links)) {
         let links = match self.latch.is_some() {
             true => self.lend_without_links(),
@@ -129,12 +141,14 @@ impl<M: Linked> Lendable<M> {
         }
     }
 
+    #[inline(never)]
     fn lend_without_links(&mut self) -> &mut Links {
         self.swap_links();
         self.lend();
         &mut self.latch.as_mut().expect("the caller has checked").1
     }
 
+    #[inline(never)]
     fn swap_links(&mut self) {
         if let (Some(machine), Some((_, links))) = (&mut self.machine, &mut self.latch) {
             mem::swap(machine.links(), links);

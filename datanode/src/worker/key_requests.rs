@@ -91,7 +91,7 @@ impl Worker {
     }
 
     /// Handles the key reads of a direct read in order, for as long as `goes_on` holds before each.
-    #[inline]
+    #[inline(never)]
     pub(super) fn on_direct_key_reads<'a>(
         &mut self,
         client: LinkId,
@@ -130,7 +130,7 @@ impl Worker {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn parse_key_request<'a>(&self, message: Message<'a>, table: &mut LatestTable) -> Option<KeyRequest<'a>> {
         let kind = Kind::from_number(message.kind).ok()?;
         let mut reader = Reader::new(message.body, "request");
@@ -168,7 +168,7 @@ impl Worker {
     }
 
     /// Answers a read or batches a write, if nothing is in its way.
-    #[inline]
+    #[inline(always)]
     fn run_directly(
         &mut self,
         client: LinkId,

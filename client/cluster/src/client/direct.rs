@@ -91,6 +91,7 @@ impl Client {
 
     /// Runs the reads that the last step has set aside.
     #[doc(hidden)]
+    #[inline(never)]
     pub fn read_directly(&mut self, now: Time, workers: &mut dyn LocalWorkers, effects: &mut Vec<Effect>) {
         if self.direct.as_ref().is_none_or(|direct| direct.deferred.is_empty()) {
             return;

@@ -68,7 +68,7 @@ impl<'a> Address<'a> {
         Ok(Address { routes: detour.unwrap_or(routes), snapshot: Some((pin, optimistic)) })
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn of(
         call: &Call,
         view: ViewNumber,

@@ -672,7 +672,7 @@ impl Client {
     }
 
     /// Hands the effects of a step to the driver.
-    #[inline]
+    #[inline(always)]
     fn end_step(&mut self, effects: &mut Vec<Effect>) {
         if !self.replies.is_empty() {
             let empty = Replies::like(&self.replies);
@@ -745,11 +745,14 @@ impl Machine for Client {
             return Some(self.now);
         }
         let waiting = self.timers.first().map_or(NEVER, |(at, _)| *at);
-        let changes = self.changes.values().map(Change::due).min().unwrap_or(NEVER);
-        let due =
-            waiting.min(changes).min(self.next_sweep).min(self.idle_at).min(self.mark_at).min(self.flush_at);
-        let due = due.min(self.held.due()).min(self.inspections.due()).min(self.snapshots.due());
-        let due = due.min(self.jobs.due()).min(self.streams.due()).min(self.heartbeats.due);
+        let due = waiting.min(self.next_sweep).min(self.idle_at).min(self.mark_at).min(self.flush_at);
+        let mut due =
+            due.min(self.held.due()).min(self.jobs.due()).min(self.streams.due()).min(self.heartbeats.due);
+        // These are usually empty, and even an empty iteration is noticeable here.
+        if !self.changes.is_empty() || !self.inspections.is_empty() || self.snapshots.is_opening() {
+            let changes = self.changes.values().map(Change::due).min().unwrap_or(NEVER);
+            due = due.min(changes).min(self.inspections.due()).min(self.snapshots.due());
+        }
         (due != NEVER).then_some(due)
     }
 

@@ -289,7 +289,7 @@ impl Client {
     }
 
     /// Starts the operations of a new batch. `answered` has a bit for each that was read directly.
-    #[inline]
+    #[inline(always)]
     pub(super) fn start_batch(&mut self, batch: u32, terms: Terms, operations: &Operations, answered: u128) {
         let (within, durability) = (terms.within, self.batches.get_mut(batch).terms.1);
         let mut reader = Reader::new(&operations.bytes, "operations");

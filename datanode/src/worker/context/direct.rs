@@ -55,7 +55,7 @@ impl DirectReply {
     }
 
     /// Answers a read, direct or not.
-    #[inline]
+    #[inline(always)]
     pub fn answer(
         &mut self,
         links: &mut Links,
@@ -71,7 +71,7 @@ impl DirectReply {
     }
 
     /// Answers the direct read.
-    #[inline(never)]
+    #[inline(always)]
     pub fn record(&mut self, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
         (self.kind, self.answers) = (Some(kind), self.answers + 1);
         put_block_with(&mut self.bytes, write);

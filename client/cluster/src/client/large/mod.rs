@@ -304,13 +304,14 @@ impl Client {
     }
 
     /// Continues the jobs that have what they waited for.
-    #[inline]
+    #[inline(always)]
     pub(super) fn run_jobs(&mut self) {
         while let Some(id) = self.jobs.ready.pop_front() {
             self.run_job(id);
         }
     }
 
+    #[inline(never)]
     fn run_job(&mut self, id: u64) {
         let job = self.jobs.running.get_mut(&id).expect("only running jobs are ready");
         let answer = match job.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
