@@ -46,7 +46,7 @@ pub struct Shape {
     /// Management nodes: 1, 3 or 5 [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(MANAGEMENT_NODES_MAX)))]
     pub mgm_nodes: Option<u16>,
-    /// API nodes [default: 1; with --combined, one more than there are node groups]
+    /// API nodes; --combined adds one for each node group unless this is given [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(API_NODES_MAX)))]
     pub api_nodes: Option<u16>,
     /// Added to every port, so that several clusters fit on one machine [default: 0]
