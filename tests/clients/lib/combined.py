@@ -348,8 +348,9 @@ def test_start_and_add_group_assign_zones():
 
 def test_the_api_node_of_a_removed_group_starts_separately():
     assert "no separate API node is left" in twofold("cluster", "restart", "data3", "--combined")
+    process = Path(f"/proc/{pids()['api2']}")
     twofold("group", "remove", "1", "--rate", "unlimited")
-    until(lambda: pids()["api2"] is None)
+    until(lambda: not process.exists())
     twofold("cluster", "restart", "api2")
     assert connect(SQL[1])("SELECT COUNT(*) FROM t") == [(ROWS,)]
 
