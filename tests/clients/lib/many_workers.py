@@ -44,7 +44,8 @@ def test_descriptors_grow_with_nodes_and_not_with_pairs_of_workers():
         links = [os.readlink(entry) for entry in os.scandir(f"/proc/{pid}/fd") if os.path.exists(entry)]
         # The runtimes of all threads share one socket for signals.
         sockets = len({link for link in links if link.startswith("socket:")})
-        clients = WORKERS * len(SQL) * os.cpu_count()
+        # An API node has a cluster client for each thread, and one for its heartbeats.
+        clients = WORKERS * len(SQL) * (os.cpu_count() + 1)
         assert sockets <= 2 * WORKERS * (NODES - 1) + clients + 20, sockets
 
 
