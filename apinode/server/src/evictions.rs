@@ -2,24 +2,28 @@
 
 use twofold_apinode::request::{Answer, Request};
 use twofold_client::handle::Handle;
-use twofold_proto::{format::ClusterVersion, message::Subject};
+use twofold_proto::{format::ClusterVersion, ids::TableId, message::Subject};
 
 /// The rows that have been evicted from the tables with these names, by the workers that respond, since they started.
 pub(crate) async fn count(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> u64 {
-    let tables = handle.tables().newest();
-    let caches = tables.schemas().filter(|schema| schema.is_cache() && is_wanted(&schema.name));
-    let caches: Vec<_> = caches.map(|schema| schema.id).collect();
+    let caches = cache_tables(handle, is_wanted);
     if caches.is_empty() { 0 } else { inspect(handle, &caches).await }
 }
 
 /// Like [`count`] for the Redis databases, and the number of their keys that have expired.
 pub(crate) async fn count_keys(handle: &Handle) -> (u64, u64) {
-    let tables = handle.tables().newest();
-    let caches = tables.schemas().filter(|schema| schema.is_cache() && schema.name.starts_with("redis."));
-    (inspect(handle, &caches.map(|schema| schema.id).collect::<Vec<_>>()).await, handle.expired_keys())
+    let caches = cache_tables(handle, |name| name.starts_with("redis."));
+    // The inspection also refreshes the number of expired keys, so it is needed even without cache tables.
+    (inspect(handle, &caches).await, handle.expired_keys())
 }
 
-async fn inspect(handle: &Handle, caches: &[twofold_proto::ids::TableId]) -> u64 {
+fn cache_tables(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> Vec<TableId> {
+    let tables = handle.tables().newest();
+    let caches = tables.schemas().filter(|schema| schema.is_cache() && is_wanted(&schema.name));
+    caches.map(|schema| schema.id).collect()
+}
+
+async fn inspect(handle: &Handle, caches: &[TableId]) -> u64 {
     if handle.cluster_version() < ClusterVersion::V12 {
         return 0;
     }

@@ -204,17 +204,17 @@ impl Directory {
     ///
     /// # Errors
     /// If `change` fails, or the result cannot be written.
-    pub fn place<T>(
+    pub fn place(
         &mut self,
-        change: impl FnOnce(&mut Placement) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        change: impl FnOnce(&mut Placement) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let mut placement = self.placement.clone();
-        let result = change(&mut placement)?;
+        change(&mut placement)?;
         if placement != self.placement {
             self.replace(PLACEMENT, &placement.to_json())?;
             self.placement = placement;
         }
-        Ok(result)
+        Ok(())
     }
 
     /// Writes a file whole or not at all.

@@ -12,7 +12,7 @@ use twofold_redis::{
 use super::{
     Thread,
     discovery::{Discovery, Member, Topology, map, text},
-    pubsub::{Message, Requires},
+    pubsub::{Message, Requires, write_confirmation},
     session::Session,
     words::{keyword, other_subcommand},
 };
@@ -194,14 +194,14 @@ impl Session {
             names => names.iter().map(|name| name.to_vec()).collect(),
         };
         if names.is_empty() {
-            confirm(out, name, None, listening.local_count());
+            write_confirmation(out, name, None, listening.local_count());
         }
         for channel in names {
             match subscribes {
                 true => listening.local[kind].insert(channel.clone()),
                 false => listening.local[kind].remove(&channel),
             };
-            confirm(out, name, Some(&channel), listening.local_count());
+            write_confirmation(out, name, Some(&channel), listening.local_count());
         }
         Ok(())
     }
@@ -212,11 +212,4 @@ impl Session {
         let matching = patterns.iter().filter(|pattern| glob::matches(pattern, SWITCH_CHANNEL));
         listening.ordinary = (channels.contains(SWITCH_CHANNEL), matching.cloned().collect());
     }
-}
-
-fn confirm(out: &mut Output, command: &str, name: Option<&[u8]>, count: usize) {
-    out.push(3);
-    out.bulk(command.as_bytes());
-    out.reply(&name.map_or(Reply::Null, |name| Reply::Bulk(name.into())));
-    out.count(count as u64);
 }

@@ -136,3 +136,11 @@ pub(super) async fn run(
     }
     Ok(())
 }
+
+/// Confirms one name of a command that subscribes or unsubscribes. `count` is the number of subscriptions afterwards.
+pub(super) fn write_confirmation(out: &mut Output, verb: &str, name: Option<&[u8]>, count: usize) {
+    out.push(3);
+    out.bulk(verb.as_bytes());
+    out.optional(name);
+    out.count(count as u64);
+}

@@ -7,6 +7,7 @@ use twofold_redis::{fault::Fault, spec::Command};
 
 use super::{
     Kind, Store, barrier::Holds, broker::Change, changes_subscriptions, check_names, may_be_keyspace, run,
+    write_confirmation,
 };
 use crate::redis::{clients::Signal, memory::BufferMemory, session::Session, user::User};
 
@@ -140,10 +141,8 @@ impl Session {
 
     fn confirm(&mut self, verb: &str, name: Option<&[u8]>) {
         let [channels, patterns, shards] = self.subscriptions.counts();
-        self.output.push(3);
-        self.output.bulk(verb.as_bytes());
-        self.output.optional(name);
-        self.output.count(if Kind::of(verb) == Kind::Shard { shards } else { channels + patterns } as u64);
+        let count = if Kind::of(verb) == Kind::Shard { shards } else { channels + patterns };
+        write_confirmation(&mut self.output, verb, name, count);
     }
 
     /// Moves some waiting messages to the output. Returns whether there were any.
