@@ -107,8 +107,6 @@ def test_long_statements_cause_no_eviction():
 
 
 def test_a_contained_panic_causes_no_eviction():
-    if os.environ["TWOFOLD_PROFILE"] != "dev":
-        return
     with unharmed():
         victim = lock_row(SQL[0])
         victim("SELECT n FROM locked WHERE id = 1")
@@ -298,5 +296,8 @@ def set_up():
     sql("INSERT INTO texts VALUES (1, REPEAT('a', 100000), CONCAT('%', REPEAT('a', 100), '_b%'))")
 
 
+# Only a development build panics on the markers.
+if os.environ["TWOFOLD_PROFILE"] != "dev":
+    del test_a_contained_panic_causes_no_eviction
 set_up()
 run(sys.modules[__name__])
