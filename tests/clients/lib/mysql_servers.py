@@ -10,6 +10,8 @@ from pathlib import Path
 import pymysql
 
 PROGRAMS = Path(os.environ["MYSQLD"]).parent
+# The servers' SYSTEM zone has daylight saving time, and needs no zone files.
+TIME_ZONE = "CET-1CEST,M3.5.0,M10.5.0/3"
 
 
 def session(port: int, database: str | None = None, user: str = "root", password: str = ""):
@@ -53,7 +55,8 @@ class Server:
             specific = ["--binlog-format=ROW"]
         else:
             program = os.environ["MYSQLD"]
-            install = [program, *own, "--initialize-insecure", "--innodb-flush-method=nosync"]
+            fixed = [option for option in options if option.startswith("--lower-case-table-names")]
+            install = [program, *own, "--initialize-insecure", "--innodb-flush-method=nosync", *fixed]
             specific = ["--mysqlx=0", "--gtid-mode=ON", "--enforce-gtid-consistency", "--mysql-native-password=ON"]
         subprocess.run(install, check=True, capture_output=True)
         network = ["--bind-address=127.0.0.1", f"--port={port}", f"--socket={directory}.sock", f"--server-id={port}"]
@@ -63,7 +66,8 @@ class Server:
         atexit.register(self.kill)
 
     def start(self) -> None:
-        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        environment, quiet = os.environ | {"TZ": TIME_ZONE}, subprocess.DEVNULL
+        self.process = subprocess.Popen(self.command, env=environment, stdout=quiet, stderr=quiet)
         while True:
             assert self.process.poll() is None, self.log.read_text()
             try:
