@@ -35,7 +35,7 @@ SOAK_ONLY = {
     "clients soak/overload": "needs an otherwise idle machine for minutes",
     "sim extended *": "repeats a rotating test with up to 60 times as many seeds",
     "sql extended *": "repeats a rotating test with up to 100 times as many cases",
-    "clients extended *": "repeats a rotating suite at up to ten times the size",
+    "clients extended *": "repeats a rotating suite at up to 60 times the size",
     "clients soak/job_queue": "repeats `clients job_queue` with 100,000 jobs",
     "clients soak/online_schema_change": "repeats `clients online_schema_change` 20 times",
     "clients soak/redis_differential": "repeats `clients redis_differential` at 50 times the scale",

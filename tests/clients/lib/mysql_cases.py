@@ -143,7 +143,9 @@ def test_partitions_change_after_the_cutover():
     with Move("mysql", f"CREATE TABLE t (id INT PRIMARY KEY) {partitions}", "INSERT INTO t VALUES (1), (11)") as move:
         move.start().cut_over()
         move.back(["ALTER TABLE t DROP PARTITION a"], ROWS)
-        move.back(["ALTER TABLE t ADD PARTITION (PARTITION c VALUES LESS THAN (30))", "INSERT INTO t VALUES (21)"], ROWS)
+        move.back(
+            ["ALTER TABLE t ADD PARTITION (PARTITION c VALUES LESS THAN (30))", "INSERT INTO t VALUES (21)"], ROWS
+        )
 
 
 def test_a_routine_of_another_database_after_the_cutover():
