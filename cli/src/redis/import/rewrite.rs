@@ -6,7 +6,7 @@ use twofold_redis::{
     layout::DATABASES,
     rdb::{Item, Payload, PayloadWriter, Piece},
     spec::{Class, Command},
-    value::stream::Id,
+    value::{field_expiry::TIME_MAX, stream::Id},
 };
 
 use super::{
@@ -85,8 +85,8 @@ impl Rewriter<'_> {
             [b"HGETDEL", key, _, _, ref fields @ ..] => self.forward(&[&[b"HDEL", key], fields].concat()),
             [b"HSETEX" | b"HGETEX", _, ..] => self.set_fields(args),
             [b"HPEXPIREAT", key, time, ref rest @ ..] => {
-                self.expiries.include(Expiries::Fields);
-                self.forward(&[&[b"HPEXPIREAT", key, &expiry::defer(number(time)?)[..]], rest].concat())
+                let time = self.field_expiry(b"PXAT", time)?;
+                self.forward(&[&[b"HPEXPIREAT", key, &time[..]], rest].concat())
             }
             [b"XADD" | b"XTRIM", _, ..] => self.add_or_trim(args),
             [b"RENAME" | b"RENAMENX" | b"MOVE", key, _] => {
@@ -147,8 +147,18 @@ impl Rewriter<'_> {
     /// The time to store. `unit` is an option of SET or the name of an EXPIRE command.
     fn expiry(&mut self, unit: &[u8], time: &[u8]) -> Result<Vec<u8>> {
         self.expiries.include(Expiries::Keys);
+        self.unix_time(unit, time).map(expiry::defer)
+    }
+
+    /// The same for a hash field. Valkey accepts later times than Twofold does.
+    fn field_expiry(&mut self, unit: &[u8], time: &[u8]) -> Result<Vec<u8>> {
+        self.expiries.include(Expiries::Fields);
+        Ok(expiry::defer(self.unix_time(unit, time)?.min(TIME_MAX as i64)))
+    }
+
+    fn unix_time(&self, unit: &[u8], time: &[u8]) -> Result<i64> {
         let milliseconds = number::<i64>(time)?.saturating_mul(if unit.starts_with(b"P") { 1 } else { 1000 });
-        Ok(expiry::defer(milliseconds.saturating_add(if unit.ends_with(b"AT") { 0 } else { self.arrival })))
+        Ok(milliseconds.saturating_add(if unit.ends_with(b"AT") { 0 } else { self.arrival }))
     }
 
     fn skip(&mut self, places: &[Place<'_>], problem: &str) -> Result<()> {
@@ -220,8 +230,7 @@ impl Rewriter<'_> {
                     command.extend(words(&[&[*word], fields].concat()));
                 }
                 unit @ (b"EX" | b"PX" | b"EXAT" | b"PXAT") => {
-                    self.expiries.include(Expiries::Fields);
-                    command.extend(["PXAT".into(), self.expiry(unit, argument)?]);
+                    command.extend(["PXAT".into(), self.field_expiry(unit, argument)?]);
                     rest.split_off_first();
                 }
                 _ => command.push(word.to_vec()),
