@@ -10,6 +10,8 @@ use twofold_redis::{
     spec::{Args, Command},
 };
 
+use super::Engine;
+
 /// How a command is divided, and how the replies of its parts make its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Shape {
@@ -110,7 +112,7 @@ pub(super) struct Batch<'c> {
 
 impl<'c> Batch<'c> {
     /// All commands must be [divisible](is_divisible).
-    pub fn new(commands: &'c [Command<'_>]) -> Batch<'c> {
+    pub fn new(engine: &Engine, commands: &'c [Command<'_>]) -> Batch<'c> {
         let mut shapes = SmallVec::new();
         let mut parts = SmallVec::<[Part<'c>; 1]>::with_capacity(commands.len());
         for command in commands {
@@ -118,6 +120,7 @@ impl<'c> Batch<'c> {
             let name = match shape {
                 Shape::Array => "get",
                 Shape::Pairs => "set",
+                Shape::Single if command.spec.name == "dump" => engine.rdb_format().dump_command(),
                 Shape::Single | Shape::Sum => command.spec.name,
             };
             shapes.push((shape, shape.split(command).len() as u32));

@@ -21,7 +21,7 @@ use twofold_redis::{
     fault::Fault,
     layout::{self, INTERNAL},
     operation::{self, Outcome, Program, Task, put_command},
-    rdb::Payload,
+    rdb::{Format, Payload},
     resp::{Output, Protocol, Reply},
     spec::{Args, Command, SINCE_V19},
     value::Type,
@@ -95,6 +95,10 @@ impl Engine {
     #[inline]
     pub(super) fn hooks(&self, db: u8) -> Option<&dyn Hooks> {
         self.hooks.as_deref().filter(|_| db != INTERNAL)
+    }
+
+    pub(super) fn rdb_format(&self) -> Format {
+        self.hooks.as_ref().map_or_else(Format::default, |hooks| hooks.rdb_format())
     }
 
     /// The options of the operations that run commands in a database.

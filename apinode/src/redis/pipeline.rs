@@ -109,7 +109,7 @@ impl Engine {
         let single = if let [command] = commands { equivalent(command) } else { None };
         let commands = single.as_ref().map_or(commands, std::slice::from_ref);
         if !commands.is_empty() && commands.iter().all(|command| self.can_batch(command)) {
-            let (batch, mut retries) = (Batch::new(commands), Retries::default());
+            let (batch, mut retries) = (Batch::new(self, commands), Retries::default());
             if batch.parts.len() > 1 && commands.iter().all(replies_ok) && self.run_blind(db, &batch).await? {
                 commands.iter().for_each(|_| out.ok());
                 return Ok(());
@@ -216,7 +216,7 @@ impl Engine {
 
     /// Runs single-key commands as a separate autocommit operation for each key, which data nodes can batch.
     async fn run_by_key(&self, db: u8, commands: &[Command<'_>], out: &mut Output) -> Result<(), Stop> {
-        let batch = Batch::new(commands);
+        let batch = Batch::new(self, commands);
         if batch.groups().nth(1).is_none() {
             return self.run_atomically(db, commands, Mode::Pipelined, out).await;
         }

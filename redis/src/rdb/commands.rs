@@ -1,6 +1,6 @@
 //! DUMP and RESTORE.
 
-use super::{Error, Item, Payload, PayloadWriter, Piece, WholeGroup};
+use super::{Error, Format, Item, Payload, PayloadWriter, Piece, WholeGroup};
 use crate::{
     fault::{Fault, Result},
     number,
@@ -22,16 +22,20 @@ impl From<Error> for Fault {
 }
 
 pub fn dump(value: &mut Value<'_>, _args: &[&[u8]], out: &mut Output) -> Result<()> {
-    let payload = serialize(value)?;
+    dump_as(Format::default(), value, out)
+}
+
+pub fn dump_as(format: Format, value: &mut Value<'_>, out: &mut Output) -> Result<()> {
+    let payload = serialize(value, format)?;
     value.check_output(payload.as_ref().map_or(0, PayloadWriter::size))?;
     out.optional(payload.map(PayloadWriter::finish).as_deref());
     Ok(())
 }
 
 /// Serializes a value, unless its key is absent.
-pub fn serialize(value: &mut Value<'_>) -> Result<Option<PayloadWriter>> {
+pub fn serialize(value: &mut Value<'_>, format: Format) -> Result<Option<PayloadWriter>> {
     let Some(kind) = value.key_type() else { return Ok(None) };
-    let mut writer = PayloadWriter::default();
+    let mut writer = PayloadWriter::new(format);
     let mut push = |piece: Piece<'_>| {
         writer.push_piece(piece);
         Ok(true)

@@ -2,6 +2,7 @@
 
 mod checksum;
 mod commands;
+mod format;
 mod input;
 mod lzf;
 mod object;
@@ -15,9 +16,9 @@ mod tests;
 
 use std::{fmt, io};
 
-pub(crate) use self::commands::{dump, restore};
+pub(crate) use self::commands::{dump, dump_as, restore};
 #[doc(hidden)]
-pub use self::{commands::serialize, snapshot::SnapshotWriter, stream::WholeGroup};
+pub use self::{commands::serialize, format::Format, snapshot::SnapshotWriter, stream::WholeGroup};
 pub use self::{
     payload::{Payload, PayloadWriter},
     snapshot::{Key, Record, Snapshot},

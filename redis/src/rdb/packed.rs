@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::Error;
+use super::{Error, Format};
 
 const END: u8 = 0xFF;
 const DAMAGED: Error = Error::Damaged("invalid packed collection");
@@ -104,7 +104,7 @@ impl<'a> Packed<'a> {
             0xF4 => self.integer(8)?,
             _ => return None,
         };
-        // The entry's length follows in groups of 7 bits. Some versions add a leading zero group at 2^14 - 1, 2^21 - 1 and 2^28 - 1.
+        // The entry's length follows in groups of 7 bits. See `Format::pads_trailers` for a leading zero group.
         let groups = (before - self.rest.len()).ilog2() as usize / 7 + 1;
         self.take(groups + usize::from(self.rest.first() == Some(&0)))?;
         Some(entry)
@@ -135,13 +135,19 @@ fn decimal(integer: i64) -> Cow<'static, [u8]> {
 }
 
 /// The entries of a listpack that is being written.
-#[derive(Default)]
 pub struct ListpackWriter {
+    format: Format,
+    /// Whether the format has decided the size of a trailer.
+    pub depends_on_format: bool,
     bytes: Vec<u8>,
     count: usize,
 }
 
 impl ListpackWriter {
+    pub fn new(format: Format) -> ListpackWriter {
+        ListpackWriter { format, depends_on_format: false, bytes: Vec::new(), count: 0 }
+    }
+
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -163,8 +169,10 @@ impl ListpackWriter {
     fn entry(&mut self, header: &[u8], content: &[u8]) {
         let length = header.len() + content.len();
         self.bytes.extend(header.iter().chain(content));
-        // Redis 7 expects the longer trailer at 2^14 - 1 and 2^21 - 1.
-        let groups = if length < 0x80 { 1 } else { (length + 1).ilog2() as usize / 7 + 1 };
+        let is_boundary = [14, 21, 28].iter().any(|bits| length + 1 == 1 << bits);
+        self.depends_on_format |= is_boundary;
+        let groups =
+            length.ilog2() as usize / 7 + 1 + usize::from(is_boundary && self.format.pads_trailers());
         let group = |at: usize| (length >> (7 * at)) as u8 & 0x7F | if at + 1 < groups { 0x80 } else { 0 };
         self.bytes.extend((0..groups).rev().map(group));
         self.count += 1;

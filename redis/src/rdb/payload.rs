@@ -1,7 +1,12 @@
 //! The serialized value of DUMP and RESTORE: a type code, the value, a format version and a checksum.
 
 use super::{
-    Error, Item, Piece, Unsupported, checksum::crc64, input::Input, object, read_items, stream::StreamWriter,
+    Error, Item, Piece, Unsupported,
+    checksum::crc64,
+    format::{Difference, Format},
+    input::{Input, VALKEY_VERSION_MIN},
+    object, read_items,
+    stream::StreamWriter,
 };
 
 /// The versions of Redis 5, 7.0 and 7.4. A payload has the oldest that can express it, because every later server accepts that.
@@ -58,6 +63,7 @@ impl<'a> Payload<'a> {
 /// Serializes the items of one value, in the plain encodings and without compression.
 #[derive(Default)]
 pub struct PayloadWriter {
+    format: Format,
     code: u8,
     count: usize,
     bytes: Vec<u8>,
@@ -67,6 +73,12 @@ pub struct PayloadWriter {
 }
 
 impl PayloadWriter {
+    /// A writer for these servers.
+    #[doc(hidden)]
+    pub fn new(format: Format) -> PayloadWriter {
+        PayloadWriter { format, ..PayloadWriter::default() }
+    }
+
     /// The size of the items so far.
     pub fn size(&self) -> usize {
         self.bytes.len() + self.stream.as_ref().map_or(0, |stream| stream.size())
@@ -100,28 +112,65 @@ impl PayloadWriter {
                 self.push(Item::Field(field, value));
                 self.fields[self.count - 1].1 = Some(time);
             }
-            Piece::Entry(id, words) => self.stream.get_or_insert_default().push_entry(id, words),
-            Piece::Stream(state) => self.stream.get_or_insert_default().state = state,
-            Piece::Group(group) => self.stream.get_or_insert_default().push_group(group),
+            Piece::Entry(id, words) => self.stream().push_entry(id, words),
+            Piece::Stream(state) => self.stream().state = state,
+            Piece::Group(group) => self.stream().push_group(group),
         }
+    }
+
+    fn stream(&mut self) -> &mut StreamWriter {
+        self.stream.get_or_insert_with(|| Box::new(StreamWriter::new(self.format)))
+    }
+
+    /// Why another format would encode the value differently, if one would.
+    pub(super) fn difference(&self) -> Option<Difference> {
+        match &self.stream {
+            Some(stream) => stream.depends_on_format.then_some(Difference::Trailer),
+            None => self.fields.iter().any(|(_, time)| time.is_some()).then_some(Difference::ExpiringFields),
+        }
+    }
+
+    /// Each encoded field with its value, and its expiry time.
+    fn encoded_fields(&self) -> impl Iterator<Item = (&[u8], Option<u64>)> {
+        let ends = self.fields.iter().skip(1).map(|(start, _)| *start).chain([self.bytes.len()]);
+        self.fields.iter().zip(ends).map(|(&(start, time), end)| (&self.bytes[start..end], time))
+    }
+
+    /// Each field follows its time, which is relative to the earliest.
+    fn redis_hash(&self, earliest: u64) -> Vec<u8> {
+        let mut bytes = [&[object::HASH_EXPIRING][..], &earliest.to_le_bytes()].concat();
+        write_length(&mut bytes, self.count as u64);
+        for (field, time) in self.encoded_fields() {
+            write_length(&mut bytes, time.map_or(0, |time| time - earliest + 1));
+            bytes.extend_from_slice(field);
+        }
+        bytes
+    }
+
+    /// Each field precedes its time, or -1.
+    fn valkey_hash(&self) -> Vec<u8> {
+        let mut bytes = vec![object::VALKEY_HASH_EXPIRING];
+        write_length(&mut bytes, self.count as u64);
+        for (field, time) in self.encoded_fields() {
+            bytes.extend_from_slice(field);
+            bytes.extend(time.unwrap_or(u64::MAX).to_le_bytes());
+        }
+        bytes
     }
 
     /// The type code with the value, and the version that they need.
     pub(super) fn into_object(self) -> (Vec<u8>, u16) {
         if let Some(stream) = self.stream {
+            let version = if stream.depends_on_format { self.format.version() } else { STREAM_VERSION };
             let mut bytes = vec![object::STREAMS[1]];
             stream.finish(&mut bytes);
-            return (bytes, STREAM_VERSION);
+            return (bytes, version);
         }
         if let Some(earliest) = self.fields.iter().filter_map(|(_, time)| *time).min() {
-            let mut bytes = [&[object::HASH_EXPIRING][..], &earliest.to_le_bytes()].concat();
-            write_length(&mut bytes, self.count as u64);
-            let ends = self.fields.iter().skip(1).map(|(start, _)| *start).chain([self.bytes.len()]);
-            for (&(start, time), end) in self.fields.iter().zip(ends) {
-                write_length(&mut bytes, time.map_or(0, |time| time - earliest + 1));
-                bytes.extend_from_slice(&self.bytes[start..end]);
-            }
-            return (bytes, FIELD_EXPIRY_VERSION);
+            return match self.format.is_valkey() {
+                true => (self.valkey_hash(), VALKEY_VERSION_MIN),
+                false => (self.redis_hash(earliest), FIELD_EXPIRY_VERSION),
+            };
         }
         let (mut bytes, mut header) = (self.bytes, vec![self.code]);
         if self.code != object::STRING {

@@ -5,11 +5,13 @@ use std::io::Read;
 use super::{
     Error, Item, PayloadWriter, Piece, Unsupported,
     checksum::crc64,
+    format::{Difference, Format},
     input::Input,
     object,
     payload::{write_length, write_string},
     read_items, skip,
 };
+use crate::spec::MAX_EXCERPT;
 
 /// Lower codes are the types of values.
 const OPCODE_MIN: u8 = 224;
@@ -24,6 +26,8 @@ const EXPIRY_MS: u8 = 252;
 const EXPIRY_SECONDS: u8 = 253;
 const SELECT: u8 = 254;
 const END: u8 = 255;
+/// A server logs the properties whose names start with a percent sign while it loads a file.
+const WARNING_PROPERTY: &[u8] = b"%twofold-warning";
 
 /// An RDB file of Redis or Valkey.
 pub struct Snapshot<R> {
@@ -134,19 +138,30 @@ impl<R: Read> Snapshot<R> {
     }
 }
 
-/// Writes an RDB file of Redis 7.0. Each method appends to a buffer, which the caller may empty in between.
+/// Writes an RDB file. Each method appends to a buffer, which the caller may empty in between.
 #[derive(Debug, Default)]
 pub struct SnapshotWriter {
     crc: u64,
     database: Option<u8>,
+    format: Format,
+    /// The differences that the file has a warning about.
+    reported: Vec<Difference>,
 }
 
 impl SnapshotWriter {
     /// Appends the header.
-    pub fn new(out: &mut Vec<u8>) -> SnapshotWriter {
-        let mut writer = SnapshotWriter::default();
-        writer.put(b"REDIS0010", out);
+    pub fn new(format: Format, out: &mut Vec<u8>) -> SnapshotWriter {
+        let (mut writer, version) =
+            (SnapshotWriter { format, ..SnapshotWriter::default() }, format.version());
+        let header =
+            if format.is_valkey() { format!("VALKEY{version:03}") } else { format!("REDIS{version:04}") };
+        writer.put(header.as_bytes(), out);
         writer
+    }
+
+    /// The format that the values must have.
+    pub fn format(&self) -> Format {
+        self.format
     }
 
     fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
@@ -154,15 +169,30 @@ impl SnapshotWriter {
         out.extend_from_slice(bytes);
     }
 
-    /// Appends a key.
+    /// Appends a key. If it is the first of its kind that some servers cannot load, a warning precedes it, and is returned.
     pub fn key(
         &mut self,
         (database, name): (u8, &[u8]),
         expiry: Option<u64>,
         value: PayloadWriter,
         out: &mut Vec<u8>,
-    ) {
+    ) -> Option<String> {
+        let difference = value.difference().filter(|difference| !self.reported.contains(difference));
+        self.reported.extend(difference);
+        let warning = difference.map(|difference| {
+            format!(
+                "key \"{}\" in database {database} has {}; for another server, change rdb-format with CONFIG SET in Twofold and \
+                 fetch the file again",
+                name[..name.len().min(MAX_EXCERPT)].escape_ascii(),
+                self.format.describe(difference)
+            )
+        });
         let (mut header, (object, _)) = (Vec::new(), value.into_object());
+        if let Some(warning) = &warning {
+            header.push(PROPERTY);
+            write_string(&mut header, WARNING_PROPERTY);
+            write_string(&mut header, warning.as_bytes());
+        }
         if self.database.replace(database) != Some(database) {
             header.push(SELECT);
             write_length(&mut header, database.into());
@@ -172,6 +202,7 @@ impl SnapshotWriter {
         write_string(&mut header, name);
         self.put(&header, out);
         self.put(&object[1..], out);
+        warning
     }
 
     /// Appends the end and the checksum.

@@ -6,7 +6,7 @@
 use std::{borrow::Cow, collections::BTreeMap, io::Read};
 
 use super::{
-    Error, Piece, Unsupported,
+    Error, Format, Piece, Unsupported,
     input::Input,
     packed::{ListpackWriter, Packed, Packing},
     payload::{write_length, write_string},
@@ -173,8 +173,10 @@ fn skip_producers(input: &mut Input<impl Read>) -> Result<bool, Error> {
 }
 
 /// Serializes a stream in revision 2.
-#[derive(Default)]
 pub struct StreamWriter {
+    format: Format,
+    /// Whether the format has decided the size of a trailer in a listpack.
+    pub depends_on_format: bool,
     /// The finished listpacks and their number.
     nodes: (Vec<u8>, usize),
     /// The master ID of the current listpack, and its entries with their number.
@@ -190,6 +192,19 @@ fn write_id(bytes: &mut Vec<u8>, id: Id) {
 }
 
 impl StreamWriter {
+    pub fn new(format: Format) -> StreamWriter {
+        StreamWriter {
+            format,
+            depends_on_format: false,
+            nodes: Default::default(),
+            node: (Id::ZERO, ListpackWriter::new(format), 0),
+            first_id: None,
+            length: 0,
+            state: State::default(),
+            groups: Default::default(),
+        }
+    }
+
     pub fn size(&self) -> usize {
         1 + self.nodes.0.len() + self.node.1.size() + self.groups.0.len()
     }
@@ -211,6 +226,7 @@ impl StreamWriter {
             .for_each(|number| entries.integer(number));
         words.iter().for_each(|word| entries.string(word));
         entries.integer(words.len() as i64 + 4);
+        self.depends_on_format |= entries.depends_on_format;
         (*count, self.length) = (*count + 1, self.length + 1);
         self.first_id.get_or_insert(id);
         // This is the state unless another follows.
@@ -218,8 +234,9 @@ impl StreamWriter {
     }
 
     fn finish_node(&mut self) {
-        let (master, entries, count @ 1..) = std::mem::take(&mut self.node) else { return };
-        let mut listpack = ListpackWriter::default();
+        let empty = (Id::ZERO, ListpackWriter::new(self.format), 0);
+        let (master, entries, count @ 1..) = std::mem::replace(&mut self.node, empty) else { return };
+        let mut listpack = ListpackWriter::new(self.format);
         // The master entry has no fields.
         [count as i64, 0, 0, 0].into_iter().for_each(|number| listpack.integer(number));
         write_string(&mut self.nodes.0, &master.to_bytes());

@@ -95,6 +95,77 @@ fn decompression_is_limited_before_it_begins() {
     assert!(matches!(result, Err(Error::TooLarge(0x1000_0000))));
 }
 
+fn written(format: Format, pieces: &[Piece<'_>]) -> PayloadWriter {
+    let mut writer = PayloadWriter::new(format);
+    pieces.iter().for_each(|piece| writer.push_piece(*piece));
+    writer
+}
+
+#[test]
+fn each_format_has_the_trailer_of_its_servers() {
+    let (short, padded) = (&b"x\x7F\xFF\x06\x01\xFF"[..], &b"x\0\xFF\xFF\x06\x01\xFF"[..]);
+    for (format, trailer, version) in [
+        (Format::Redis7, padded, 10),
+        (Format::Redis8_8, short, 14),
+        (Format::Valkey9_0, padded, 80),
+        (Format::Valkey9_1, short, 80),
+    ] {
+        let payload = |format, length| {
+            written(format, &[Piece::Entry(Id::new(1, 1), &[b"f", &vec![b'x'; length]])]).finish()
+        };
+        let bytes = payload(format, 16378);
+        assert!(bytes.windows(trailer.len()).any(|window| window == trailer), "{format:?}");
+        assert_eq!(bytes[bytes.len() - 10], version);
+        for length in [121, 122, 123, 16377, 16379] {
+            assert_eq!(payload(format, length), payload(Format::Redis7, length));
+        }
+    }
+}
+
+#[test]
+fn expiring_fields_have_the_encoding_of_their_format() {
+    let pieces = [Piece::ExpiringField(b"f", b"v", 7), Piece::Item(Item::Field(b"n", b"w"))];
+    let redis = sealed(b"\x18\x07\0\0\0\0\0\0\0\x02\x01\x01f\x01v\0\x01n\x01w\x0C\0");
+    let valkey =
+        sealed(b"\x16\x02\x01f\x01v\x07\0\0\0\0\0\0\0\x01n\x01w\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x50\0");
+    let payloads = Format::ALL.map(|format| written(format, &pieces).finish());
+    assert_eq!(payloads, [&redis[..], &redis, &valkey, &valkey]);
+}
+
+#[test]
+fn a_file_warns_of_the_first_key_of_each_kind_that_some_servers_cannot_load() {
+    let long = [b'x'; 16378];
+    let (string, hash, stream) = (
+        Piece::Item(Item::String(&long)),
+        Piece::ExpiringField(b"f", b"v", 7),
+        Piece::Entry(Id::new(1, 1), &[&long, b"v"]),
+    );
+    for (format, header) in Format::ALL.into_iter().zip(["REDIS0010", "REDIS0014", "VALKEY080", "VALKEY080"])
+    {
+        let mut file = Vec::new();
+        let mut writer = SnapshotWriter::new(format, &mut file);
+        let warnings = [string, hash, hash, stream, stream]
+            .map(|piece| writer.key((0, b"k"), Some(9), written(format, &[piece]), &mut file));
+        writer.finish(&mut file);
+        assert!(file.starts_with(header.as_bytes()));
+        assert_eq!(warnings.each_ref().map(Option::is_some), [false, true, false, true, false]);
+        let (mut snapshot, mut stored) = (Snapshot::open(&file[..]).unwrap(), Vec::new());
+        while let Some(record) = snapshot.record().unwrap() {
+            match record {
+                Record::Key(key) => {
+                    assert_eq!(
+                        (key.expiry, snapshot.pieces(&key, |_| Ok::<_, Error>(())).unwrap()),
+                        (Some(9), None)
+                    )
+                }
+                Record::Property(_, text) => stored.push(String::from_utf8(text).unwrap()),
+                Record::Function(_) => panic!("a function"),
+            }
+        }
+        assert_eq!(stored, warnings.into_iter().flatten().collect::<Vec<_>>());
+    }
+}
+
 #[test]
 fn a_listpack_entry_of_16383_bytes_has_either_trailer() {
     for trailer in [&b"\x7F\xFF"[..], b"\0\xFF\xFF"] {

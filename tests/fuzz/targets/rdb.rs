@@ -2,7 +2,7 @@
 #![no_main]
 
 use twofold_redis::{
-    rdb::{Error, Item, Payload, PayloadWriter, Piece, Record, Snapshot},
+    rdb::{Error, Format, Item, Payload, PayloadWriter, Piece, Record, Snapshot, serialize},
     resp::{Output, Protocol},
     spec::Command,
     value::Value,
@@ -29,7 +29,26 @@ fn seeds() -> Vec<Vec<u8>> {
         );
         seeds.push(payload);
     }
+    // A stream whose listpack has an entry with either size of trailer. Compression keeps it within the size of an input.
+    for trailer in [&b"\x7F\xFF"[..], b"\0\xFF\xFF"] {
+        seeds.push(boundary_stream(trailer));
+    }
     seeds
+}
+
+/// The payload, without its checksum, of a stream whose only value has 16,378 bytes.
+fn boundary_stream(trailer: &[u8]) -> Vec<u8> {
+    let head = b"\x0B\0\x01\x01\0\x01\0\x01\0\x01\0\x01\0\x01\0\x01\x01\x01\x81f\x02\xF0\xFA\x3F\0\0x";
+    let tail = [trailer, b"\x06\x01\xFF"].concat();
+    let size = (4 + head.len() + 16377 + tail.len()) as u32;
+    let literal = |bytes: &[u8]| [&[bytes.len() as u8 - 1], bytes].concat();
+    // 62 matches of 264 bytes, and one of 9.
+    let matches = [&b"\xE0\xFF\0".repeat(62)[..], b"\xE0\0\0"].concat();
+    let compressed = [literal(&size.to_le_bytes()), literal(head), matches, literal(&tail)].concat();
+    let sizes =
+        [compressed.len() as u32, size].map(|size| [&[0x80][..], &size.to_be_bytes()].concat()).concat();
+    let master = (1u128 << 64).to_be_bytes();
+    [&b"\x0F\x01\x10"[..], &master, b"\xC3", &sizes, &compressed, b"\x01\x01\0\0\x09\0"].concat()
 }
 
 /// CRC-64/Jones.
@@ -57,7 +76,22 @@ fn run(input: &[u8]) {
         call(&[b"dump", b"k"]).unwrap();
         _ = call(&[b"xinfo", b"stream", b"k", b"full"]);
         _ = call(&[b"xautoclaim", b"k", b"g", b"c", b"0", b"0"]);
+        let [first, others @ ..] = Format::ALL.map(|format| dumped_pieces(&mut value, format));
+        assert!(others.iter().all(|pieces| *pieces == first), "the formats hold different values");
     }
+}
+
+/// The pieces that are read back from the value's payload in this format.
+fn dumped_pieces(value: &mut Value<'_>, format: Format) -> Vec<String> {
+    let mut pieces = Vec::new();
+    if let Some(writer) = serialize(value, format).unwrap() {
+        let visit = |piece: Piece<'_>| {
+            pieces.push(format!("{piece:?}"));
+            Ok::<_, Error>(())
+        };
+        assert_eq!(Payload::new(&writer.finish()).unwrap().read_pieces(usize::MAX, visit).unwrap(), None);
+    }
+    pieces
 }
 
 fn read_file(input: &[u8]) -> Result<(), Error> {

@@ -25,6 +25,7 @@ use twofold_proto::{
 use twofold_redis::{
     event::Note,
     layout::{INTERNAL, database_of},
+    rdb::Format,
 };
 use twofold_stream::{Event, Feed, Position, Start, feed};
 
@@ -228,6 +229,10 @@ impl Hooks for EngineHooks {
 
     fn orders_by_key(&self) -> bool {
         self.0.settings.orders_by_key()
+    }
+
+    fn rdb_format(&self) -> Format {
+        self.0.settings.rdb_format()
     }
 
     fn count_reads(&self, reads: usize, misses: usize) {

@@ -3,7 +3,7 @@
 //! They are the last entry of a stream in the internal database, for which every API node with Redis clients waits.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU32, Ordering},
+    sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -13,12 +13,13 @@ use tokio::{
 };
 use twofold_apinode::redis::{INTERNAL, Stop, Transaction};
 use twofold_proto::format::ClusterVersion;
-use twofold_redis::resp::Reply;
+use twofold_redis::{rdb::Format, resp::Reply};
 
 use super::Thread;
 
 pub(super) const NOTIFY: &str = "notify-keyspace-events";
 pub(super) const ORDER: &str = "pipeline-order";
+pub(super) const RDB_FORMAT: &str = "rdb-format";
 const STREAM: &[u8] = b"settings";
 const READ: [&[u8]; 6] = [b"xrevrange", STREAM, b"+", b"-", b"count", b"1"];
 /// How often a node looks for the internal database before it exists, and tries again after an error.
@@ -78,6 +79,8 @@ pub(super) fn parse_order(text: &[u8]) -> Result<bool, &'static str> {
 pub(super) struct Settings {
     notifications: AtomicU32,
     orders_by_key: AtomicBool,
+    /// An index into [`Format::ALL`].
+    rdb_format: AtomicUsize,
     /// The ID of the entry that is in effect, once the settings have been read.
     entry: watch::Sender<Option<(u64, u64)>>,
     is_wanted: Notify,
@@ -102,6 +105,10 @@ impl Settings {
     #[inline]
     pub fn orders_by_key(&self) -> bool {
         self.orders_by_key.load(Ordering::Relaxed)
+    }
+
+    pub fn rdb_format(&self) -> Format {
+        Format::ALL[self.rdb_format.load(Ordering::Relaxed)]
     }
 
     /// Waits until they have been read once. A node without clients never reads them.
@@ -146,6 +153,9 @@ impl Settings {
         let value = |name: &str| {
             fields.chunks(2).find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?.get(1)?.as_bytes()
         };
+        // A restored backup can bring this setting to a cluster whose data nodes lack the formats.
+        let format = value(RDB_FORMAT).filter(|_| thread.handle.cluster_version() >= ClusterVersion::V24);
+        let format = format.and_then(|name| Format::parse(name).ok()).unwrap_or_default();
         self.entry.send_modify(|entry| {
             // Another reading may have overtaken this one.
             if *entry == before || *entry < Some(id) {
@@ -153,6 +163,7 @@ impl Settings {
                     value(NOTIFY).and_then(|text| Notifications::parse(text).ok()).unwrap_or_default();
                 self.notifications.store(notifications.0, Ordering::Relaxed);
                 self.orders_by_key.store(value(ORDER).map(parse_order) == Some(Ok(true)), Ordering::Relaxed);
+                self.rdb_format.store(format as usize, Ordering::Relaxed);
                 *entry = Some(id);
             }
         });
@@ -162,12 +173,12 @@ impl Settings {
 
     /// Stores valid values for some settings.
     pub async fn change(&self, thread: &Thread, changes: &[(&str, &[u8])]) -> Result<(), Stop> {
-        if thread.handle.cluster_version() < ClusterVersion::V19 {
-            return Err(thread
-                .handle
-                .cluster_version()
-                .unsupported(changes[0].0, ClusterVersion::V19)
-                .into());
+        let version = thread.handle.cluster_version();
+        for &(name, _) in changes {
+            let needed = if name == RDB_FORMAT { ClusterVersion::V24 } else { ClusterVersion::V19 };
+            if version < needed {
+                return Err(version.unsupported(name, needed).into());
+            }
         }
         // Earlier writes are reported by the earlier setting.
         if self.notifications().is_enabled() {

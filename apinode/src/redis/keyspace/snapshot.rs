@@ -42,6 +42,7 @@ pub struct Dump<'e> {
     /// How many to read at once. This grows while the values are small.
     step: usize,
     writer: SnapshotWriter,
+    warnings: Vec<String>,
 }
 
 impl<'e> Dump<'e> {
@@ -63,8 +64,25 @@ impl<'e> Dump<'e> {
         {
             return Err(failure.into());
         }
-        let (now, writer, step) = (cluster.time().0, SnapshotWriter::new(out), STEP_KEYS as usize);
-        Ok(Dump { engine, snapshot, _guard, now, databases, walk: None, keys: Vec::new(), step, writer })
+        let (now, writer, step) =
+            (cluster.time().0, SnapshotWriter::new(engine.rdb_format(), out), STEP_KEYS as usize);
+        Ok(Dump {
+            engine,
+            snapshot,
+            _guard,
+            now,
+            databases,
+            walk: None,
+            keys: Vec::new(),
+            step,
+            writer,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// The warnings since the last call, about keys that some servers cannot load.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
     }
 
     /// Appends some keys, and returns the dump unless the file is complete. It holds one value at a time.
@@ -117,8 +135,8 @@ impl<'e> Dump<'e> {
                     .push(self.engine.cluster().reserve(2 * found.as_ref().map_or(0, Results::bytes))?);
                 pages.receive(found, |number, data| value.add_page(number, data.to_vec()))?;
             }
-            if let Some(payload) = serialize(&mut value)? {
-                self.writer.key((db, &key), value.expiry(), payload, out);
+            if let Some(payload) = serialize(&mut value, self.writer.format())? {
+                self.warnings.extend(self.writer.key((db, &key), value.expiry(), payload, out));
             }
         }
         Ok(())

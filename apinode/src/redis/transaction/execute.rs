@@ -77,7 +77,7 @@ impl Transaction<'_> {
                 let start = out.bytes.len();
                 let divisible = commands.iter().take_while(|command| self.engine.can_batch(command)).count();
                 if divisible > 0 {
-                    self.run_batch(db, &Batch::new(&commands[..divisible]), out).await?;
+                    self.run_batch(db, &Batch::new(self.engine, &commands[..divisible]), out).await?;
                 } else {
                     let result = match self
                         .engine
@@ -109,8 +109,11 @@ impl Transaction<'_> {
     #[doc(hidden)]
     #[inline]
     pub fn try_execute(&mut self, db: u8, command: &Command<'_>, out: &mut Output) -> Result<bool, Stop> {
-        let found = (command.is_single_key() && self.engine.check_version(command).is_ok())
-            .then(|| self.find(db, command.args[1]));
+        // A batch chooses the format of DUMP.
+        let found = (command.is_single_key()
+            && command.spec.name != "dump"
+            && self.engine.check_version(command).is_ok())
+        .then(|| self.find(db, command.args[1]));
         match found.flatten().filter(|(_, locked)| locked.is_exclusive || !command.spec.writes()) {
             Some((name, _)) => self.run_here(&name.clone(), command, out),
             None => Ok(false),

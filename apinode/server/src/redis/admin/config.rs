@@ -11,6 +11,7 @@ use twofold_redis::{
     glob,
     layout::{DATABASES, heads_name},
     number,
+    rdb::Format,
     request::BULK_MAX,
     resp::Output,
     spec::Command,
@@ -22,7 +23,7 @@ use crate::{
     redis::{
         Thread,
         pubsub::MAILBOX_BYTES_MAX,
-        settings::{NOTIFY, Notifications, ORDER, parse_order},
+        settings::{NOTIFY, Notifications, ORDER, RDB_FORMAT, parse_order},
         tracking,
         user::User,
         words::{keyword, other_subcommand},
@@ -89,6 +90,7 @@ fn settings(thread: &Thread) -> BTreeMap<String, String> {
         (TRACKED_KEYS, thread.server.tracking.keys_max().to_string()),
         (NOTIFY, thread.server.settings.notifications().text()),
         (ORDER, if thread.server.settings.orders_by_key() { "key" } else { "connection" }.into()),
+        (RDB_FORMAT, thread.server.settings.rdb_format().name().into()),
         (SLOW_THRESHOLD, thread.server.slow_log.threshold.load(Ordering::Relaxed).to_string()),
         (SLOW_LENGTH, thread.server.slow_log.length.load(Ordering::Relaxed).to_string()),
     ];
@@ -167,6 +169,10 @@ async fn set(thread: &Thread, pairs: &[&[u8]]) -> Result<(), Stop> {
             ORDER => shared.extend(
                 (parse_order(value).map_err(failed)? != server.settings.orders_by_key())
                     .then_some((ORDER, *value)),
+            ),
+            RDB_FORMAT => shared.extend(
+                (Format::parse(value).map_err(failed)? != server.settings.rdb_format())
+                    .then_some((RDB_FORMAT, *value)),
             ),
             name if [SLOW_THRESHOLD, SLOW_LENGTH, TRACKED_KEYS].contains(&name)
                 || lock(&server.thresholds.0).contains_key(&canonical) =>

@@ -60,7 +60,12 @@ impl Session {
         while let Some(current) = dump.take().filter(|_| !self.is_closing()) {
             match current.next(&mut self.output.bytes).await {
                 Ok(None) => self.output.bytes.extend(mark.bytes()),
-                Ok(next) => dump = next,
+                Ok(Some(mut next)) => {
+                    for warning in next.take_warnings() {
+                        tracing::warn!("Redis: in the RDB file for {}, {warning}", self.client.way.peer);
+                    }
+                    dump = Some(next);
+                }
                 // Without the mark, the client reports a failure.
                 Err(stop) => tracing::warn!(
                     "Redis: cannot finish the RDB file for {}: {}",
