@@ -23,6 +23,8 @@ FORMS = {
     # The text tells the zero timestamp from NULL.
     "timestamp": [("{}", str), ("COALESCE(UNIX_TIMESTAMP({}), 0)", Decimal)],
 }
+# MariaDB shows -0 as 0.
+MARIADB_FORMS = FORMS | {"real": [("CAST({} AS DOUBLE)", float)]}
 # What MariaDB calls otherwise.
 SYNONYMS = {"utf8mb4_nopad_bin": "utf8mb4_0900_bin", "geometrycollection": "geomcollection"}
 
@@ -44,9 +46,10 @@ def columns(sql: Session, database: str) -> dict[str, list[tuple]]:
     return found
 
 
-def rows(sql: Session, table: str, described: list[tuple]) -> Counter:
+def rows(sql: Session, table: str, described: list[tuple], is_mariadb: bool) -> Counter:
+    known = MARIADB_FORMS if is_mariadb else FORMS
     forms = [
-        (name, *form) for name, kind, *_ in described for form in FORMS.get(FAMILIES.get(kind, kind), [("{}", str)])
+        (name, *form) for name, kind, *_ in described for form in known.get(FAMILIES.get(kind, kind), [("{}", str)])
     ]
     fetched = sql(f"SELECT {', '.join(expression.format(name) for name, expression, _ in forms)} FROM {table}")
     return Counter(
@@ -90,8 +93,8 @@ def differences(server: Session, twofold: Session, database: str, is_mariadb: bo
             ]
             found.append(f"{table}: the server has the columns {only[0]}, and Twofold {only[1]}")
             continue
-        their_rows = rows(server, f"{database}.{table}", their_columns[table])
-        our_rows = rows(twofold, f"{database}.{table}", our_columns[table])
+        their_rows = rows(server, f"{database}.{table}", their_columns[table], is_mariadb)
+        our_rows = rows(twofold, f"{database}.{table}", our_columns[table], is_mariadb)
         if their_rows != our_rows:
             found.append(f"{table}: {describe(their_rows, our_rows)}")
     return found

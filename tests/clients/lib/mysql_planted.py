@@ -76,7 +76,11 @@ SELECT_LIMIT = 1000
 ROWS: Plants = {
     **{
         f"value_{name}": keyed(
-            f"v {kind}", f"(id, v) VALUES (1, {old}), (2, {old})", f"UPDATE {{}} SET v = {new} WHERE id = 2"
+            f"v {kind}",
+            f"(id, v) VALUES (1, {old}), (2, {old})",
+            # MySQL skips an update between JSON values that compare equal.
+            "UPDATE {} SET v = NULL WHERE id = 2",
+            f"UPDATE {{}} SET v = {new} WHERE id = 2",
         )
         for name, (kind, old, new) in VALUES.items()
     },

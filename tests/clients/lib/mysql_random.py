@@ -30,7 +30,7 @@ STOP_SECONDS = 4
 REMEDIES = {
     "recopy": r"twofold mysql recopy",
     "skip": r"twofold mysql skip",
-    "drop": r"\b([Cc]hange|[Cc]orrect|[Dd]rop|[Aa]lter)\b[^;]* at the source",
+    "drop": r"\b([Dd]rop|([Cc]hange|[Cc]orrect) (or|it|them|the))\b[^;]* at the source",
     "import": r"\bimport\b[^;.]* again|\bnew import",
 }
 

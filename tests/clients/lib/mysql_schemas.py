@@ -275,8 +275,12 @@ class Schema:
 
     # Tables.
 
-    def new_column(self) -> str:
-        return self.columns.definition(self.new_name("c"), self.columns.declare())
+    def new_column(self, is_partitioned: bool) -> str:
+        declared = self.columns.declare()
+        # MySQL's partitioned tables cannot have geometries.
+        if is_partitioned and Column("", declared).family == "geometry":
+            declared = self.columns.declare("bytes")
+        return self.columns.definition(self.new_name("c"), declared)
 
     def reference(self) -> list[str]:
         """The definitions of a column and its foreign key, if some table can be its parent."""
@@ -317,11 +321,11 @@ class Schema:
             f"{first} {integer}",
         ]
         key = pick([*numbered, f"{first} {other} PRIMARY KEY", f"{first} {other}"])
-        parts = [key, *(self.new_column() for _ in range(self.random.randint(2, 6)))]
+        is_partitioned = key in numbered and self.chance(0.25)
+        parts = [key, *(self.new_column(is_partitioned) for _ in range(self.random.randint(2, 6)))]
         options = [self.columns.charset_clause()] if self.chance(0.4) else []
         if "AUTO_INCREMENT" in key and self.chance(0.3):
             options.append("AUTO_INCREMENT = 50")
-        is_partitioned = key in numbered and self.chance(0.25)
         if is_partitioned:
             options.append(self.partition_clause(first))
         elif self.chance(0.6):
@@ -423,7 +427,8 @@ class Schema:
         return self.pick(free) if free else None
 
     def add_column(self, table: Table) -> None:
-        self.alter(table, *(f"ADD {self.new_column()}{self.place(table)}" for _ in range(self.pick([1, 1, 2]))))
+        columns = [self.new_column(bool(table.partitioning)) for _ in range(self.pick([1, 1, 2]))]
+        self.alter(table, *(f"ADD {column}{self.place(table)}" for column in columns))
 
     def add_generated(self, table: Table) -> None:
         column = self.free_column(table)
@@ -482,7 +487,7 @@ class Schema:
         if table.key():
             if not any("auto_increment" in column.extra or column.name in self.pinned for column in table.key()):
                 self.alter(table, "DROP PRIMARY KEY")
-        elif "PRIMARY" not in table.indexes:
+        elif "PRIMARY" not in table.indexes and not table.partitioning:
             columns = [
                 column.name for column in table.writable() if column.family in ("integer", "datetime", "decimal")
             ]
@@ -507,11 +512,18 @@ class Schema:
         others = [charset, f"AUTO_INCREMENT = {self.pick([1, 300])}", "COMMENT 'é'", "FORCE", "ENGINE = InnoDB"]
         self.alter(table, self.pick([*others, *[f"CONVERT TO {charset}"] * 4]))
 
+    def can_be_partitioned(self, table: Table) -> bool:
+        """Whether the old server allows it too. Twofold has none of these restrictions."""
+        parents = {column.parent[0] for each in self.tables for column in each.columns if column.parent}
+        has_geometry = any(column.family == "geometry" for column in table.columns)
+        has_other_key = list(table.indexes) != ["PRIMARY"] * bool(table.key())
+        return not (table.foreign_keys or table.name in parents or has_geometry or has_other_key)
+
     def change_partitions(self, _: Table) -> None:
         table = self.pick([table for table in self.tables if table.partitioning] or self.tables)
         if not table.partitioning:
             columns = [column for column in table.key() or table.writable() if column.family == "integer"]
-            if columns and not table.foreign_keys:
+            if columns and self.can_be_partitioned(table):
                 self.alter(table, self.partition_clause(columns[0].name))
             return
         old, number = self.pick(table.partitions), next(self.numbers)

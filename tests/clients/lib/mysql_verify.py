@@ -60,7 +60,9 @@ def test_rows_that_differ_from_mysql():
 
 
 def test_rows_that_differ_from_mariadb():
-    assert_plants_are_found("mariadb", PLANTED_ROWS, are_rows=True)
+    # MariaDB stores 0 for -0.
+    plants = {name: steps for name, steps in PLANTED_ROWS.items() if name != "value_double_sign"}
+    assert_plants_are_found("mariadb", plants, are_rows=True)
 
 
 def test_definitions_that_differ_from_mysql():
