@@ -144,14 +144,19 @@ class Move:
 
     def settle(self, tolerance: float = 0) -> None:
         """Waits until the link has applied what the source has now. An error may last for `tolerance` seconds."""
+        with Session(self.server.port) as sql:
+            file, offset, *_ = sql("SHOW MASTER STATUS" if self.server.is_mariadb else "SHOW BINARY LOG STATUS")[0]
         start = healthy = time.time()
         while True:
             asked = time.time()
             (link,) = report("replication", "status")["links"]
             if not link["error"]:
                 healthy = asked
+                # The position does not show that a table is being copied again, but the lag does.
                 if link["state"] == "streaming" and asked - link["lag_ms"] / 1000 > start + 0.5:
-                    return
+                    reached = re.match(r"(.+?):(\d+)", link["position"])
+                    if (reached[1], int(reached[2])) >= (file, int(offset)):
+                        return
             elif asked >= healthy + tolerance:
                 raise Stopped(link["error"])
             assert asked < start + PATIENCE, f"the link does not catch up: {link}"
