@@ -83,9 +83,33 @@ pub(crate) mod status {
     pub const UPDATED_DATABASES: u8 = 12;
     pub const MICROSECONDS: u8 = 13;
     pub const EXPLICIT_TIMESTAMP_DEFAULTS: u8 = 16;
+    pub const XID: u8 = 17;
+    pub const UTF8MB4_COLLATION: u8 = 18;
+    pub const REQUIRES_PRIMARY_KEY: u8 = 19;
+    pub const TABLE_ENCRYPTION: u8 = 20;
     pub const MARIADB_MICROSECONDS: u8 = 128;
+    pub const MARIADB_XID: u8 = 129;
+    pub const MARIADB_ALTER_PHASE: u8 = 130;
+    pub const MARIADB_COLLATIONS: u8 = 131;
     /// The bit of [`FLAGS`] for `foreign_key_checks = 0`.
     pub const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
+    /// MariaDB's bit for `explicit_defaults_for_timestamp`.
+    pub const MARIADB_EXPLICIT_TIMESTAMP_DEFAULTS: u32 = 1 << 24;
+    /// The bits for `sql_auto_is_null`, `autocommit` and `unique_checks`, and for MariaDB's `check_constraint_checks` and
+    /// `sql_if_exists`. They can only make a statement fail here that has succeeded at the source.
+    pub const HARMLESS_FLAGS: u32 = 1 << 14 | 1 << 19 | 1 << 27 | 1 << 15 | 1 << 28;
+}
+
+/// The flags whose meaning is known. Those without a constant below concern only a server's own replicas.
+pub(crate) mod known_flags {
+    /// The lowest ten, and MariaDB's `skip_replication`.
+    pub const HEADER: u16 = 0x83ff;
+    /// Exact BIT lengths, a referenced table, a generated invisible key, and MariaDB's flag for triggers.
+    pub const TABLE_MAP: u16 = 0x4007;
+    /// The end of a statement, unchecked foreign and unique keys, complete rows, and MariaDB's unchecked constraints.
+    pub const ROWS: u16 = 0x8f;
+    /// The transaction may have statements.
+    pub const GTID: u8 = 1;
 }
 
 /// A flag of the header: the event is not part of a file.
@@ -145,7 +169,7 @@ impl Header {
 
 /// The SQL modes that mean the same in MySQL, MariaDB and Twofold.
 pub mod modes {
-    const KNOWN: [(&str, u32); 15] = [
+    const KNOWN: [(&str, u32); 16] = [
         ("REAL_AS_FLOAT", 0),
         ("PIPES_AS_CONCAT", 1),
         ("ANSI_QUOTES", 2),
@@ -158,10 +182,34 @@ pub mod modes {
         ("STRICT_ALL_TABLES", 22),
         ("NO_ZERO_IN_DATE", 23),
         ("NO_ZERO_DATE", 24),
+        ("ALLOW_INVALID_DATES", 25),
         ("ERROR_FOR_DIVISION_BY_ZERO", 26),
         ("HIGH_NOT_PRECEDENCE", 29),
         ("NO_ENGINE_SUBSTITUTION", 30),
     ];
+
+    /// Modes that only stand for others, or that affect no row or definition.
+    const HARMLESS: [(&str, u32); 8] = [
+        ("IGNORE_BAD_TABLE_OPTIONS", 4),
+        ("NO_DIR_IN_CREATE", 7),
+        ("NO_KEY_OPTIONS", 13),
+        ("NO_TABLE_OPTIONS", 14),
+        ("NO_FIELD_OPTIONS", 15),
+        ("ANSI", 18),
+        ("TRADITIONAL", 27),
+        ("NO_AUTO_CREATE_USER", 28),
+    ];
+
+    /// The bits that are neither among those nor harmless.
+    pub fn other_bits(bits: u64) -> u64 {
+        KNOWN.iter().chain(&HARMLESS).fold(bits, |left, (_, bit)| left & !(1 << bit))
+    }
+
+    /// Likewise, for comma-separated modes.
+    pub fn other_names(names: &str) -> Vec<&str> {
+        let is_other = |name: &&str| KNOWN.iter().chain(&HARMLESS).all(|(known, _)| known != name);
+        names.split_terminator(',').filter(is_other).collect()
+    }
 
     /// The bits of those among the comma-separated modes.
     pub fn bits(names: &str) -> u64 {

@@ -1,9 +1,10 @@
 //! MySQL's binary JSON.
 
-use std::fmt::Write as _;
+use std::{collections::BTreeMap, fmt::Write as _};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
+use twofold_expr::value::double_text;
 use twofold_proto::{
     limits::VALUE_BYTES_MAX,
     wire::{Malformed, Reader},
@@ -34,11 +35,19 @@ const LITERALS: [&str; 3] = ["null", "true", "false"];
 const DEPTH_MAX: usize = 100;
 /// The text of a document is at most so many times as long as its bytes, unless its values overlap.
 const EXPANSION_MAX: usize = 8;
+const DECIMAL_DIGITS_MAX: usize = 65;
+const DECIMAL_SCALE_MAX: usize = 30;
 const INVALID: Malformed = Malformed("JSON value");
 
 /// Whether a container with offsets of this width holds the value in its entry.
 fn is_inline(kind: u8, width: usize) -> bool {
     matches!(kind, LITERAL | INT16 | UINT16) || width == 4 && matches!(kind, INT32 | UINT32)
+}
+
+/// A DOUBLE in a document always has a fraction or an exponent.
+fn double_digits(value: f64) -> String {
+    let text = double_text(value);
+    if text.contains(['.', 'e']) { text } else { text + ".0" }
 }
 
 /// The document as MySQL prints it.
@@ -82,7 +91,7 @@ impl Printer {
             UINT32 => write!(out, "{}", reader.u32()?),
             INT64 => write!(out, "{}", reader.u64()? as i64),
             UINT64 => write!(out, "{}", reader.u64()?),
-            DOUBLE => write!(out, "{:?}", f64::from_bits(reader.u64()?)),
+            DOUBLE => write!(out, "{}", double_digits(f64::from_bits(reader.u64()?))),
             STRING => return self.string(variable_bytes(&mut reader)?),
             OPAQUE => return self.opaque(reader.u8()?, variable_bytes(&mut reader)?),
             _ => return Err(INVALID),
@@ -147,45 +156,67 @@ impl Printer {
 
 /// The bytes that MySQL stores for this text. Text that is not JSON becomes a string.
 pub(crate) fn encode(text: &str) -> Vec<u8> {
-    let (kind, bytes) = encoded(&serde_json::from_str(text).unwrap_or_else(|_| Value::from(text)));
+    let document = serde_json::from_str(text).ok().and_then(|value| encoded(value, 0));
+    let (kind, bytes) = document.unwrap_or_else(|| (STRING, with_length(text.as_bytes())));
     [&[kind], &bytes[..]].concat()
 }
 
-fn encoded(value: &Value) -> (u8, Vec<u8>) {
-    let number = |kind, bits: u64, bytes: usize| (kind, bits.to_le_bytes()[..bytes].to_vec());
-    match value {
-        Value::Null => number(LITERAL, 0, 1),
-        Value::Bool(value) => number(LITERAL, if *value { 1 } else { 2 }, 1),
-        Value::Number(value) => match (value.as_u64(), value.as_i64()) {
-            (Some(large), _) if large > u32::MAX.into() => number(UINT64, large, 8),
-            (_, Some(small)) if i16::try_from(small).is_ok() => number(INT16, small as u64, 2),
-            (_, Some(medium)) if i32::try_from(medium).is_ok() => number(INT32, medium as u64, 4),
-            (_, Some(large)) => number(INT64, large as u64, 8),
-            _ => number(DOUBLE, value.as_f64().unwrap_or_default().to_bits(), 8),
-        },
-        Value::String(text) => {
-            let (mut bytes, mut length) = (Vec::with_capacity(text.len() + 2), text.len());
-            while length >= 0x80 {
-                bytes.push(length as u8 | 0x80);
-                length >>= 7;
-            }
-            bytes.push(length as u8);
-            bytes.extend_from_slice(text.as_bytes());
-            (STRING, bytes)
-        }
-        Value::Array(elements) => {
-            container(SMALL_ARRAY, &[], &elements.iter().map(encoded).collect::<Vec<_>>())
-        }
-        Value::Object(members) => {
+/// Works on the text of values, because a parsed number would have lost digits.
+fn encoded(value: &RawValue, depth: usize) -> Option<(u8, Vec<u8>)> {
+    let text = value.get();
+    let all = |values: Vec<&RawValue>| -> Option<Vec<_>> {
+        values.into_iter().map(|value| encoded(value, depth + 1)).collect()
+    };
+    Some(match text.as_bytes().first()? {
+        _ if depth > DEPTH_MAX => return None,
+        b'"' => (STRING, with_length(serde_json::from_str::<String>(text).ok()?.as_bytes())),
+        b'[' => container(SMALL_ARRAY, &[], &all(serde_json::from_str(text).ok()?)?),
+        b'{' => {
+            let members: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
             let mut keys: Vec<&str> = members.keys().map(String::as_str).collect();
             keys.sort_unstable_by_key(|key| (key.len(), *key));
-            container(
-                SMALL_OBJECT,
-                &keys,
-                &keys.iter().map(|key| encoded(&members[*key])).collect::<Vec<_>>(),
-            )
+            container(SMALL_OBJECT, &keys, &all(keys.iter().map(|key| members[*key]).collect())?)
         }
+        _ => match LITERALS.iter().position(|literal| *literal == text) {
+            Some(at) => (LITERAL, vec![at as u8]),
+            None => number(text)?,
+        },
+    })
+}
+
+/// A number that MySQL would print otherwise as a DOUBLE, such as `19.90`, is a DECIMAL.
+fn number(text: &str) -> Option<(u8, Vec<u8>)> {
+    let fixed = |kind, bits: u64, bytes: usize| (kind, bits.to_le_bytes()[..bytes].to_vec());
+    Some(match (text.parse::<u64>(), text.parse::<i64>()) {
+        (Ok(large), _) if large > u32::MAX.into() => fixed(UINT64, large, 8),
+        (_, Ok(small)) if i16::try_from(small).is_ok() => fixed(INT16, small as u64, 2),
+        (_, Ok(medium)) if i32::try_from(medium).is_ok() => fixed(INT32, medium as u64, 4),
+        (_, Ok(large)) => fixed(INT64, large as u64, 8),
+        _ => {
+            let double = text.parse().ok().filter(|double: &f64| double.is_finite())?;
+            let digits = text.bytes().filter(u8::is_ascii_digit).count();
+            let scale = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+            let fits =
+                !text.contains(['e', 'E']) && digits <= DECIMAL_DIGITS_MAX && scale <= DECIMAL_SCALE_MAX;
+            if !fits || double_digits(double) == text {
+                return Some(fixed(DOUBLE, double.to_bits(), 8));
+            }
+            let mut content = vec![digits as u8, scale as u8];
+            decimal::encode(text, digits as u8, scale as u8, &mut content);
+            (OPAQUE, [vec![column::DECIMAL], with_length(&content)].concat())
+        }
+    })
+}
+
+fn with_length(content: &[u8]) -> Vec<u8> {
+    let (mut bytes, mut length) = (Vec::with_capacity(content.len() + 2), content.len());
+    while length >= 0x80 {
+        bytes.push(length as u8 | 0x80);
+        length >>= 7;
     }
+    bytes.push(length as u8);
+    bytes.extend_from_slice(content);
+    bytes
 }
 
 fn container(small: u8, keys: &[&str], values: &[(u8, Vec<u8>)]) -> (u8, Vec<u8>) {

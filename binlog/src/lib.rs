@@ -7,6 +7,7 @@
 //! | [`read`] | Turns the events of a MySQL or MariaDB server into statements for this cluster |
 //! | [`write`](mod@write) | Turns this cluster's changes into events |
 //! | [`position`] | Positions in a server's log, and sets of GTIDs |
+//! | [`object`] | The names of tables, views and programs |
 //! | [`table`] | A table as both directions see it |
 #![doc(hidden)]
 
@@ -14,6 +15,7 @@ mod bytes;
 mod decimal;
 mod format;
 mod json;
+pub mod object;
 pub mod position;
 pub mod read;
 pub mod table;

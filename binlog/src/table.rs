@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, fmt::Write as _};
 use twofold_expr::{
     charset::Charset,
     collator,
-    types::{Declared, SqlType, members},
+    types::{Computed, Declared, SqlType, members},
 };
 use twofold_proto::schema::{self, ColumnType};
 use twofold_sql::{
@@ -26,13 +26,14 @@ pub struct Column {
     pub name: String,
     /// Its type.
     pub sql_type: SqlType,
-    /// Whether its value is computed, and cannot be inserted.
-    pub is_generated: bool,
+    /// Whether its value is computed when it is read. A STORED generated column keeps the value that it was given.
+    pub is_virtual: bool,
     /// Its position among all columns of the stored table.
     pub stored: u16,
     pub(crate) stored_type: ColumnType,
     pub(crate) is_nullable: bool,
-    pub(crate) charset: Charset,
+    /// The character set of its values.
+    pub charset: Charset,
     pub(crate) collation: u16,
     pub(crate) is_set: bool,
     /// The type of a spatial column, as MySQL numbers it.
@@ -78,7 +79,7 @@ impl Column {
         Column {
             name: column.name.clone(),
             sql_type,
-            is_generated: declared.is_generated(),
+            is_virtual: declared.computed == Some(Computed::Virtual),
             stored: stored as u16,
             stored_type: column.column_type,
             is_nullable: column.nullable,
@@ -115,7 +116,7 @@ impl Table {
 
     /// The columns that an INSERT lists, with their positions.
     pub fn writable(&self) -> impl Iterator<Item = (usize, &Column)> {
-        self.columns.iter().enumerate().filter(|(_, column)| !column.is_generated)
+        self.columns.iter().enumerate().filter(|(_, column)| !column.is_virtual)
     }
 
     /// The start of an INSERT or a REPLACE of those columns, up to the first row.

@@ -11,7 +11,7 @@
 pub mod inbound;
 pub mod log;
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use twofold_binlog::Invalid;
 use twofold_proto::{
@@ -30,6 +30,8 @@ pub struct Error {
     pub code: Option<ErrorCode>,
     /// Whether the step may have taken effect, or can succeed if it is repeated.
     pub is_temporary: bool,
+    /// How long to wait before repeating a step that burdens the source.
+    pub backoff: Duration,
 }
 
 /// The result of a step.
@@ -38,7 +40,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 impl Error {
     /// A permanent error.
     pub fn new(text: impl Into<String>) -> Error {
-        Error { text: text.into(), number: 0, code: None, is_temporary: false }
+        Error { text: text.into(), number: 0, code: None, is_temporary: false, backoff: Duration::ZERO }
     }
 
     fn within(self, context: impl fmt::Display) -> Error {

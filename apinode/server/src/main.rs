@@ -136,6 +136,8 @@ struct Placement {
 
 /// A thread's cluster client, before it runs.
 struct ClientSetup {
+    /// For the thread that renews the leases of replication links, which follows the others in number.
+    for_leases: Connect,
     connect: Connect,
     bounds: Bounds,
     metrics: DriverMetrics,
@@ -368,7 +370,9 @@ fn start(
             mailbox,
         };
         let name = format!("api{place}");
+        let own = Endpoint::new(section.id, WorkerId(threads));
         let client = ClientSetup {
+            for_leases: Connect { own, mailbox: Mailbox::new(), ..connect.clone() },
             connect,
             bounds,
             metrics: metrics.driver(&name),
@@ -454,7 +458,7 @@ fn bind_shared(address: SocketAddr) -> io::Result<TcpSocket> {
 
 /// What a thread does: its client, and, once the cluster serves, its listeners.
 async fn serve(
-    ClientSetup { connect: own, bounds, metrics, admission, data_node, heartbeats }: ClientSetup,
+    ClientSetup { connect: own, bounds, metrics, admission, data_node, heartbeats, for_leases }: ClientSetup,
     sockets: Sockets,
     servers: Servers,
     report: &mpsc::UnboundedSender<Report>,
@@ -481,7 +485,12 @@ async fn serve(
         if place == 0 {
             spawn_local(token_key.follow(handle.clone()));
             spawn_local(servers.monitor.follow(handle.clone()));
-            spawn_local(replication::supervise_with_sql(handle.clone(), node, servers.sql.clone()));
+            spawn_local(replication::supervise_with_sql(
+                handle.clone(),
+                node,
+                servers.sql.clone(),
+                for_leases,
+            ));
         }
         let access = Access::new(servers.auth, handle.clone());
         let items = sockets.memcached.listen(BACKLOG)?;

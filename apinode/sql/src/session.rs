@@ -118,6 +118,7 @@ pub struct BindSettings {
     strength: Strength,
     duty: Duty,
     functions: FunctionSettings,
+    is_replica: bool,
 }
 
 /// The session variables that change the results of functions and operators. `None` is the default.
@@ -371,6 +372,11 @@ impl Session {
         }
     }
 
+    /// Whether a string gets its normal form when it is stored as JSON. A source's text is normal already, and its long numbers are decimals.
+    pub(crate) fn normalizes_json(&self) -> bool {
+        self.has_innodb_profile() && !self.is_replica
+    }
+
     /// Whether it runs the server's own statements.
     pub(crate) fn is_internal(&self) -> bool {
         self.connection == 0 && !self.runs_event
@@ -583,7 +589,8 @@ impl Session {
     }
 
     fn bind_settings(&self) -> BindSettings {
-        BindSettings { strength: self.collator().strength(), duty: self.duty, functions: self.functions }
+        let (duty, functions, is_replica) = (self.duty, self.functions, self.is_replica);
+        BindSettings { strength: self.collator().strength(), duty, functions, is_replica }
     }
 
     /// Whether this equals [`Session::bind_scope`], which allocates.

@@ -48,9 +48,8 @@ pub(super) struct Target {
 
 impl Target {
     pub fn find(tables: &Tables, name: &TableName) -> Result<Target, Invalid> {
-        let missing = |_| {
-            Invalid(format!("table `{name}` does not exist here; create it after SET twofold_replica = ON"))
-        };
+        let missing =
+            |_| Invalid(format!("`{name}` does not exist here; create it after SET twofold_replica = ON"));
         let schema = tables.table(&name.catalog()).map_err(missing)?;
         let (table, children) = (Table::new(schema), &schema.constraints().from_children);
         let cascading = children.iter().filter(|relation| relation.key.on_update.writes());

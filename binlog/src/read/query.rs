@@ -7,6 +7,10 @@ use crate::{Header, bytes::Read, format::status, modes, table::literal};
 
 /// More updated databases than this are not listed.
 const LISTED_DATABASES_MAX: u8 = 16;
+/// The phases of MariaDB's two-phase ALTER. Only the commit has an effect.
+const ALTER_STARTS: u8 = 2;
+const ALTER_COMMITS: u8 = 4;
+const ALTER_ROLLS_BACK: u8 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Query {
@@ -15,15 +19,27 @@ pub(super) struct Query {
     pub text: String,
     /// Whether its text has bytes that its character set lacks, or one that Twofold does not have.
     pub is_garbled: bool,
+    /// The first circumstance that may change its meaning, and that a session here cannot reproduce.
+    pub doubt: Option<String>,
+    /// Whether it only announces or withdraws an ALTER.
+    pub is_tentative: bool,
     pub sql_mode: String,
     /// The number of `collation_server`, which a new database inherits.
     pub server_collation: u16,
+    /// The number of MySQL's `default_collation_for_utf8mb4`.
+    pub utf8mb4_collation: Option<u16>,
+    /// Whether `explicit_defaults_for_timestamp` is off.
+    pub has_implicit_timestamp_defaults: bool,
+    /// The databases that it has written, if the server lists them.
+    pub updated_databases: Option<Vec<String>>,
+    /// The session's time zone, if the statement depends on it.
+    pub time_zone: Option<String>,
+    /// When it started, since 1970.
+    pub seconds: u32,
+    micros: u64,
     client_charset: u16,
     connection_collation: u16,
     skips_foreign_keys: bool,
-    time_zone: Option<String>,
-    seconds: u32,
-    micros: u64,
 }
 
 /// The name of a collation that Twofold has.
@@ -32,11 +48,14 @@ pub(super) fn collation_name(id: u16) -> Option<&'static str> {
 }
 
 impl Query {
-    pub fn parse(header: Header, body: &[u8]) -> Result<Query, Malformed> {
+    pub fn parse(header: Header, body: &[u8], is_mariadb: bool) -> Result<Query, Malformed> {
         let mut reader = Reader::new(body, "statement event");
-        let (_thread_and_duration, database_bytes, _error) = (reader.u64()?, reader.u8()?, reader.u16()?);
+        let (_thread_and_duration, database_bytes, error) = (reader.u64()?, reader.u8()?, reader.u16()?);
         let mut query = Query { seconds: header.time, ..Query::default() };
-        query.read_settings(&mut Reader::new(reader.prefixed(2)?, "statement event"))?;
+        if error != 0 {
+            query.add_doubt(format!("it ended with error {error} at the source"));
+        }
+        query.read_settings(&mut Reader::new(reader.prefixed(2)?, "statement event"), is_mariadb)?;
         query.database = String::from_utf8_lossy(reader.bytes(database_bytes.into())?).into();
         let (_, text) = (reader.u8()?, reader.rest());
         let charset = Charset::from_id(query.client_charset).or(text.is_ascii().then_some(Charset::Ascii));
@@ -46,12 +65,24 @@ impl Query {
         Ok(query)
     }
 
-    /// Variables have no lengths, so the first unknown one ends the list. None that matters here follows it.
-    fn read_settings(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+    fn add_doubt(&mut self, reason: String) {
+        self.doubt.get_or_insert(reason);
+    }
+
+    fn read_settings(&mut self, reader: &mut Reader<'_>, is_mariadb: bool) -> Result<(), Malformed> {
         while !reader.is_empty() {
             match reader.u8()? {
-                status::FLAGS => self.skips_foreign_keys = reader.u32()? & status::NO_FOREIGN_KEY_CHECKS != 0,
-                status::SQL_MODE => self.sql_mode = modes::names(reader.u64()?),
+                status::FLAGS => self.read_flags(reader.u32()?, is_mariadb),
+                status::SQL_MODE => {
+                    let bits = reader.u64()?;
+                    self.sql_mode = modes::names(bits);
+                    if let other @ 1.. = modes::other_bits(bits) {
+                        self.add_doubt(format!(
+                            "its sql_mode has the unsupported bit {}",
+                            other.trailing_zeros()
+                        ));
+                    }
+                }
                 status::CHARSETS => {
                     (self.client_charset, self.connection_collation) = (reader.u16()?, reader.u16()?);
                     self.server_collation = reader.u16()?;
@@ -62,39 +93,87 @@ impl Query {
                 status::MICROSECONDS | status::MARIADB_MICROSECONDS => {
                     self.micros = reader.little(3)?.min(999_999)
                 }
-                status::CATALOG => _ = reader.prefixed(1)?,
-                status::TIME_NAMES | status::DATABASE_COLLATION => _ = reader.u16()?,
-                status::AUTO_INCREMENT => _ = reader.u32()?,
-                status::TABLES_FOR_UPDATE => _ = reader.u64()?,
-                status::INVOKER => _ = (reader.prefixed(1)?, reader.prefixed(1)?),
-                status::UPDATED_DATABASES => {
-                    for _ in 0..Some(reader.u8()?).filter(|count| *count <= LISTED_DATABASES_MAX).unwrap_or(0)
-                    {
-                        while reader.u8()? != 0 {}
+                status::EXPLICIT_TIMESTAMP_DEFAULTS => {
+                    self.has_implicit_timestamp_defaults = reader.u8()? == 0
+                }
+                status::UTF8MB4_COLLATION => self.utf8mb4_collation = Some(reader.u16()?),
+                status::UPDATED_DATABASES => self.updated_databases = read_names(reader)?,
+                status::MARIADB_ALTER_PHASE => {
+                    let phase = reader.u8()?;
+                    if phase & (ALTER_COMMITS | ALTER_ROLLS_BACK) != 0 {
+                        let _start = reader.u64()?;
+                    }
+                    self.is_tentative = phase & (ALTER_STARTS | ALTER_ROLLS_BACK) != 0;
+                }
+                status::MARIADB_COLLATIONS => {
+                    let count = reader.u8()?;
+                    if !reader.bytes(4 * usize::from(count))?.is_empty() {
+                        self.add_doubt("its session has character_set_collations".into());
                     }
                 }
-                _ => break,
+                // These two matter only for computed values, and a table that gets any is copied.
+                status::TIME_NAMES => _ = reader.u16()?,
+                status::AUTO_INCREMENT => _ = reader.u32()?,
+                // The others affect no result of a statement that has succeeded.
+                status::CATALOG => _ = reader.prefixed(1)?,
+                status::DATABASE_COLLATION => _ = reader.u16()?,
+                status::TABLES_FOR_UPDATE | status::XID | status::MARIADB_XID => _ = reader.u64()?,
+                status::INVOKER => _ = (reader.prefixed(1)?, reader.prefixed(1)?),
+                status::REQUIRES_PRIMARY_KEY | status::TABLE_ENCRYPTION => _ = reader.u8()?,
+                // Variables have no lengths, so the rest cannot be read.
+                other => {
+                    self.add_doubt(format!("it has the unknown status variable {other}"));
+                    break;
+                }
             }
         }
         Ok(())
     }
 
+    fn read_flags(&mut self, flags: u32, is_mariadb: bool) {
+        let mut known = status::NO_FOREIGN_KEY_CHECKS | status::HARMLESS_FLAGS;
+        self.skips_foreign_keys = flags & status::NO_FOREIGN_KEY_CHECKS != 0;
+        if is_mariadb {
+            known |= status::MARIADB_EXPLICIT_TIMESTAMP_DEFAULTS;
+            self.has_implicit_timestamp_defaults = flags & status::MARIADB_EXPLICIT_TIMESTAMP_DEFAULTS == 0;
+        }
+        if flags & !known != 0 {
+            self.add_doubt(format!("its session has the unknown flags {:#x}", flags & !known));
+        }
+    }
+
+    fn unicode_collation(&self) -> Option<&'static str> {
+        collation_name(self.connection_collation).filter(|name| name.starts_with("utf8"))
+    }
+
+    /// Whether its literals have the same bytes in the text, which is Unicode by now, as they had at the source.
+    pub fn has_exact_literals(&self) -> bool {
+        let is_unicode =
+            matches!(Charset::from_id(self.client_charset), Some(Charset::Utf8mb4 | Charset::Utf8mb3));
+        !self.is_garbled && (self.text.is_ascii() || is_unicode && self.unicode_collation().is_some())
+    }
+
     /// The statement that gives a session these settings, except for the time zone.
-    pub fn settings(&self) -> String {
-        // The text is Unicode by now, and so are its literals.
-        let unicode = collation_name(self.connection_collation).filter(|name| name.starts_with("utf8"));
+    pub fn settings(&self, sql_mode: &str) -> String {
         format!(
             "SET sql_mode = {}, foreign_key_checks = {}, collation_connection = {}, timestamp = {}.{:06}",
-            literal(&self.sql_mode),
+            literal(sql_mode),
             u8::from(!self.skips_foreign_keys),
-            literal(unicode.unwrap_or("utf8mb4_general_ci")),
+            literal(self.unicode_collation().unwrap_or("utf8mb4_general_ci")),
             self.seconds,
             self.micros
         )
     }
+}
 
-    /// The session's time zone, if the statement depends on it.
-    pub fn time_zone(&self) -> Option<String> {
-        self.time_zone.clone()
-    }
+fn read_names(reader: &mut Reader<'_>) -> Result<Option<Vec<String>>, Malformed> {
+    let count = reader.u8()?;
+    let name = |_| {
+        let mut name = Vec::new();
+        while let byte @ 1.. = reader.u8()? {
+            name.push(byte);
+        }
+        Ok(String::from_utf8_lossy(&name).into_owned())
+    };
+    (count <= LISTED_DATABASES_MAX).then(|| (0..count).map(name).collect()).transpose()
 }

@@ -59,11 +59,13 @@ pub(super) struct TableMap(Vec<(u8, [u8; 2])>);
 
 impl TableMap {
     /// Reads the rest of a table map event, after the names.
-    pub fn parse(reader: &mut Reader<'_>, table: &Table) -> Result<TableMap, Invalid> {
+    ///
+    /// `is_strict` requires our types. Otherwise an operator may have chosen others that take the same values.
+    pub fn parse(reader: &mut Reader<'_>, table: &Table, is_strict: bool) -> Result<TableMap, Invalid> {
         let count = reader.packed()?;
         if count != table.columns.len() as u64 {
             return Err(Invalid(format!(
-                "table {table} has {count} columns at the source and {} here; import the databases again",
+                "it has {count} columns in the source's log and {} here",
                 table.columns.len()
             )));
         }
@@ -77,15 +79,30 @@ impl TableMap {
                 VARCHAR | BIT | DECIMAL | STRING => [reader.u8()?, reader.u8()?],
                 _ => {
                     return Err(Invalid(format!(
-                        "column `{}` of table {table} has the unsupported type {kind}; if it has an old temporal format, run \
-                         ALTER TABLE … FORCE at the source, and import the databases again",
+                        "column `{}` has the unsupported type {kind}; at the source, remove its compression, or run ALTER TABLE … \
+                         FORCE if it has an old temporal format",
                         column.name
                     )));
                 }
             };
-            Ok((kind, metadata))
+            match is_strict && kind != logged_type(column) {
+                true => {
+                    Err(Invalid(format!("column `{}` has another type in the source's log", column.name)))
+                }
+                false => Ok((kind, metadata)),
+            }
         };
-        types.iter().zip(&table.columns).map(column).collect::<Result<_, _>>().map(TableMap)
+        let columns = types.iter().zip(&table.columns).map(column).collect::<Result<_, _>>()?;
+        let nullable = reader.bytes(table.columns.len().div_ceil(8))?;
+        match (0..)
+            .zip(&table.columns)
+            .find(|(at, column)| is_strict && has_bit(nullable, *at) != column.is_nullable)
+        {
+            Some((_, column)) => {
+                Err(Invalid(format!("column `{}` differs in NOT NULL in the source's log", column.name)))
+            }
+            None => Ok(TableMap(columns)),
+        }
     }
 
     /// Reads the rest of a rows event, from its number of columns on.
@@ -96,9 +113,7 @@ impl TableMap {
         for _ in 0..if kind == Kind::Update { 2 } else { 1 } {
             let present = reader.bytes(self.0.len().div_ceil(8))?;
             if !(0..self.0.len()).all(|at| has_bit(present, at)) {
-                return Err(Invalid(format!(
-                    "a row of table {table} lacks columns; set binlog_row_image to FULL, and import the databases again"
-                )));
+                return Err(Invalid::new("a logged row lacks columns; set binlog_row_image to FULL"));
             }
         }
         let mut changes = Vec::new();
@@ -118,7 +133,7 @@ impl TableMap {
                 true => row.text.push_str(NULL),
                 false => put_value(kind, metadata, column, reader, &mut row.text).map_err(|malformed| {
                     Invalid(format!(
-                        "column `{}` of table {table} has an invalid {}",
+                        "column `{}` has an invalid {}; correct it at the source",
                         column.name, malformed.0
                     ))
                 })?,
@@ -126,6 +141,31 @@ impl TableMap {
             row.ends.push(row.text.len() as u32);
         }
         Ok(row)
+    }
+}
+
+/// The type that a server logs for a column with our definition.
+fn logged_type(column: &Column) -> u8 {
+    match column.sql_type {
+        SqlType::Null | SqlType::Bool | SqlType::Integer { bytes: 1, .. } => TINY,
+        SqlType::Integer { bytes: 2, .. } => SHORT,
+        SqlType::Integer { bytes: 3, .. } => INT24,
+        SqlType::Integer { bytes: 4, .. } => LONG,
+        SqlType::Integer { .. } => LONGLONG,
+        SqlType::Bit(_) => BIT,
+        SqlType::Decimal { .. } => DECIMAL,
+        SqlType::Float => FLOAT,
+        SqlType::Double => DOUBLE,
+        SqlType::Char(_) | SqlType::Binary(_) | SqlType::Enum(_) => STRING,
+        SqlType::Varchar(_) | SqlType::Varbinary(_) => VARCHAR,
+        SqlType::Blob(_) if column.geometry.is_some() => GEOMETRY,
+        SqlType::Text(_) | SqlType::Blob(_) => BLOB,
+        SqlType::Json => JSON,
+        SqlType::Year => YEAR,
+        SqlType::Date => DATE,
+        SqlType::Time(_) => TIME2,
+        SqlType::DateTime(_) => DATETIME2,
+        SqlType::Timestamp(_) => TIMESTAMP2,
     }
 }
 

@@ -11,13 +11,14 @@ use twofold_encryption::Keys;
 use twofold_mysql::{
     Error, Result,
     inbound::{
-        Scope,
+        Console as _, Scope,
         check::{Level, check},
         cutover::Cutover,
         import::Import,
         link,
+        recopy::recopy,
         source::Settings,
-        verify::verify,
+        verify::{has_way_back, verify, verify_way_back},
     },
 };
 use twofold_proto::{config::Address, error::counted};
@@ -86,7 +87,7 @@ enum Command {
         #[arg(long)]
         no_follow: bool,
     },
-    /// Copies tables, rows, views and stored programs from one snapshot
+    /// Copies tables, rows, views, stored programs and events from one snapshot
     Import {
         #[command(flatten)]
         from: From,
@@ -103,7 +104,9 @@ enum Command {
         #[command(flatten)]
         jobs: Jobs,
     },
-    /// Compares all rows while the source takes writes, and names those that differ. Exits with 1 if any does
+    /// Compares all rows and definitions while writes go on, and names those that differ. Exits with 1 if any does
+    ///
+    /// After a cutover with --way-back, it compares with the old server that --from names.
     Verify {
         #[command(flatten)]
         from: From,
@@ -130,6 +133,21 @@ enum Command {
         /// Undo the cutover if writes would pause for more than this many seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=3600))]
         max_pause: u32,
+        /// Do not compare both sides first, even if that has not been done since the last schema change
+        #[arg(long)]
+        no_verify: bool,
+        #[command(flatten)]
+        jobs: Jobs,
+    },
+    /// Makes a link copy tables again, and waits for that. They are missing here meanwhile
+    Recopy {
+        /// The tables or views
+        #[arg(required = true, value_name = "DATABASE.TABLE")]
+        tables: Vec<String>,
+        #[command(flatten)]
+        from: From,
+        #[command(flatten)]
+        link: Link,
     },
     /// Gives a link another address or account, as after a failover of the source
     Change {
@@ -236,17 +254,40 @@ impl Command {
                     .await?;
             }
             Command::Verify { from, link, jobs } => {
-                let settings = from.or_stored(handle, &link.name, keys).await?;
-                let verified = verify(console, &link.name, &settings, jobs.jobs.into()).await?;
+                let jobs = jobs.jobs.into();
+                let verified = match link::find(handle, &link.name).await.is_err()
+                    && has_way_back(console).await?
+                {
+                    true => verify_way_back(console, &from.given()?.0, jobs).await?,
+                    false => {
+                        verify(console, &link.name, &from.or_stored(handle, &link.name, keys).await?, jobs)
+                            .await?
+                    }
+                };
+                verified.warnings.iter().for_each(|line| console.warn(line));
                 console.progress.clear();
-                verified.differences.iter().for_each(|line| println!("{line}"));
-                let outcome = if verified.differences.is_empty() { "all agree" } else { "some differ" };
-                let (rows, tables) =
-                    (counted(verified.rows as usize, "row"), counted(verified.tables, "table"));
-                println!("compared {rows} in {tables} at {}: {outcome}", verified.position);
-                return Ok(verified.differences.is_empty());
+                verified
+                    .wrong_rows
+                    .iter()
+                    .chain(&verified.wrong_definitions)
+                    .for_each(|line| println!("{line}"));
+                println!("{}", verified.summary());
+                return Ok(verified.agrees());
             }
-            Command::Cutover { from, link, way_back, keep_source_writable, timeout, max_pause } => {
+            Command::Recopy { tables, from, link } => {
+                recopy(console, &link.name, &from.or_stored(handle, &link.name, keys).await?, &tables)
+                    .await?;
+            }
+            Command::Cutover {
+                from,
+                link,
+                way_back,
+                keep_source_writable,
+                timeout,
+                max_pause,
+                no_verify,
+                jobs,
+            } => {
                 let cutover = Cutover {
                     name: &link.name,
                     settings: &from.or_stored(handle, &link.name, keys).await?,
@@ -254,6 +295,7 @@ impl Command {
                     way_back: way_back.map(|address| (address.host, address.port)),
                     timeout: Duration::from_secs(timeout.into()),
                     pause_max: Duration::from_secs(max_pause.into()),
+                    verify_jobs: (!no_verify).then_some(jobs.jobs.into()),
                 };
                 cutover.run(console).await?;
             }

@@ -115,13 +115,18 @@ impl Command {
                 println!("link `{name}` will copy all rows again");
             }
             Command::Remove(Name { name }) if find(host, &name).await?.is_from_mysql() => {
-                twofold_mysql::inbound::link::remove(host, &name)
+                let incomplete = twofold_mysql::inbound::link::remove(host, &name)
                     .await
                     .map_err(|error| refusal(error.text))?;
                 sources::remove_unused(host).await?;
                 println!(
                     "removed link `{name}`; its databases are writable, and no longer follow the source"
                 );
+                for table in incomplete {
+                    eprintln!(
+                        "warning: table `{table}` was being copied again, so it is missing or incomplete"
+                    );
+                }
             }
             Command::Remove(Name { name }) => {
                 let mode = find(host, &name).await?.mode;

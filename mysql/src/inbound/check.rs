@@ -4,15 +4,18 @@ mod definitions;
 mod server;
 mod values;
 
+use twofold_binlog::object::Kind;
 use twofold_client::handle::Handle;
 use twofold_proto::sql_profile::SqlProfile;
 use twofold_sql::sql_mode::SqlMode;
 use twofold_stream::host;
 
+pub(super) use self::definitions::definers;
 use super::{
-    Console, Scope,
-    inventory::{self, Definition, SourceTable},
+    Console, Scope, events,
+    inventory::{self, SourceTable},
     link::State,
+    objects::{self, Definition},
     source::{Settings, Source},
 };
 use crate::Result;
@@ -58,13 +61,14 @@ pub async fn check(
     let (handle, mut source) = (console.handle(), Source::open(settings).await?);
     let databases = inventory::databases(&mut source, scope).await?;
     let tables = inventory::tables(&mut source, &databases).await?;
-    let definitions = inventory::definitions(&mut source, &databases).await?;
+    let definitions = objects::of_source(&mut source, &databases, |_| true).await?;
     let subject = Subject { scope, databases: &databases, follows };
     let mut findings = Findings::default();
     let tls = if source.has_tls { "with TLS" } else { "without TLS" };
     findings.add(Level::Note, format!("the source is version {}, connected {tls}", source.version));
     self::settings(handle, &mut source, &subject, None, &mut findings).await?;
-    let schemas = objects(handle, &tables, &definitions, &mut findings);
+    let schemas = self::objects(handle, source.is_mariadb, &subject, &tables, &definitions, &mut findings);
+    definers(console, &mut source, &definitions, false, &mut findings).await?;
 
     let (mut rows, mut bytes) = (0, 0);
     for (at, table) in tables.iter().enumerate() {
@@ -111,8 +115,11 @@ pub(super) async fn settings(
     server::check(source, subject, findings).await?;
     check_target(handle, subject, link, findings).await?;
     compare_behavior(handle, source, findings).await?;
-    for event in inventory::events(source, subject.databases).await? {
-        findings.add(Level::Warning, format!("event `{event}` is not copied; create it after the cutover"));
+    for name in events::hidden_in(source, subject.databases).await? {
+        findings.add(
+            Level::Warning,
+            format!("the user cannot see the events of database `{name}`, so none is copied; grant EVENT"),
+        );
     }
     Ok(())
 }
@@ -120,6 +127,8 @@ pub(super) async fn settings(
 /// Checks the source's tables and other objects, without reading their rows.
 pub(super) fn objects(
     handle: &Handle,
+    is_mariadb: bool,
+    subject: &Subject<'_>,
     tables: &[SourceTable],
     definitions: &[Definition],
     findings: &mut Findings,
@@ -131,7 +140,14 @@ pub(super) fn objects(
         );
         findings.add(Level::Warning, text);
     }
-    definitions::check(definitions, handle.tables().newest().sql_settings(), findings)
+    for event in definitions.iter().filter(|definition| definition.object.kind == Kind::Event) {
+        let text = format!(
+            "{} is copied with the time zone {}, and is disabled until the cutover",
+            event.object, event.time_zone
+        );
+        findings.add(Level::Note, text);
+    }
+    definitions::check(definitions, handle.tables().newest(), is_mariadb, subject, findings)
 }
 
 async fn check_target(

@@ -15,6 +15,7 @@ use twofold_sql::{parse::text::quoted, types::SqlType};
 use super::{
     Console, Session,
     inventory::SourceTable,
+    link::superseded,
     source::{Source, cells},
     values::{describe, put_literal, select},
     writer,
@@ -26,6 +27,7 @@ const RANGE_ROWS: u64 = 250_000;
 const WRITE_ATTEMPTS: u32 = 60;
 const WRITE_PAUSE: Duration = Duration::from_millis(500);
 const INSERT: &str = "INSERT";
+const ALL: &str = " WHERE TRUE";
 
 /// A table, and the rows that have been read from it.
 struct Copied {
@@ -40,10 +42,13 @@ struct Batch<'a> {
 }
 
 /// Copies the tables from the readers' snapshots, and returns the number of rows once they are on disk.
+///
+/// `fence` is a locking query that must find a row in each transaction, so that an applier that has been replaced writes nothing.
 pub(super) async fn copy(
     console: &dyn Console,
     mut readers: Vec<Source>,
     tables: &[SourceTable],
+    fence: Option<&str>,
 ) -> Result<u64> {
     let copied = |table: &SourceTable| {
         Ok(Copied { table: describe(console.handle(), &table.name)?, rows: Cell::new(0) })
@@ -65,7 +70,7 @@ pub(super) async fn copy(
     let writing = try_join_all((0..readers.len()).map(|_| async {
         let mut session = None;
         while let Some(batch) = next_batch().await {
-            done.set(write(console, &mut session, batch).await? + done.get());
+            done.set(write(console, &mut session, batch, fence).await? + done.get());
             console.progress("copying rows", done.get(), estimate.max(done.get() + 1));
         }
         Ok(())
@@ -77,24 +82,27 @@ pub(super) async fn copy(
     Ok(done.get())
 }
 
-/// Conditions that divide a table's rows.
-async fn conditions(reader: &mut Source, table: &Table, estimate: u64) -> Result<Vec<String>> {
+/// WHERE clauses, of which each possible row of a table satisfies exactly one.
+pub(super) async fn conditions(reader: &mut Source, table: &Table, estimate: u64) -> Result<Vec<String>> {
     let first = table.key.first().map(|&at| &table.columns[at]);
     let Some(column) =
         first.filter(|column| matches!(column.sql_type, SqlType::Integer { .. }) && estimate > RANGE_ROWS)
     else {
-        return Ok(vec![String::new()]);
+        return Ok(vec![ALL.into()]);
     };
     let (name, count) = (quoted(&column.name), i128::from(estimate.div_ceil(RANGE_ROWS)));
     let [least, most] = reader
         .row(&format!("SELECT MIN({name}), MAX({name}) FROM {table}"))
         .await?
         .map(|text| text.parse::<i128>());
-    let (Ok(least), Ok(most)) = (least, most) else { return Ok(vec![String::new()]) };
+    let (Ok(least), Ok(most)) = (least, most) else { return Ok(vec![ALL.into()]) };
     let bound = |at: i128| least + (most - least + 1) * at / count;
-    Ok((0..count)
-        .map(|at| format!(" WHERE {name} BETWEEN {} AND {}", bound(at), bound(at + 1) - 1))
-        .collect())
+    let clause = |at: i128| match at {
+        0 => format!(" WHERE {name} < {}", bound(1)),
+        _ if at == count - 1 => format!(" WHERE {name} >= {}", bound(at)),
+        _ => format!(" WHERE {name} >= {} AND {name} < {}", bound(at), bound(at + 1)),
+    };
+    Ok((0..count).map(clause).collect())
 }
 
 async fn read<'a>(
@@ -102,9 +110,12 @@ async fn read<'a>(
     ranges: &RefCell<VecDeque<(&'a Copied, String)>>,
     batches: mpsc::Sender<Batch<'a>>,
 ) -> Result<()> {
+    // A conversion would replace invalid bytes silently.
+    reader.execute("SET character_set_results = NULL").await?;
     let next_range = || ranges.borrow_mut().pop_front();
     while let Some((of, condition)) = next_range() {
-        let failed = |error| Error::from(error).within(format_args!("cannot read table {}", of.table));
+        let within = |error: Error| error.within(format_args!("cannot read table {}", of.table));
+        let failed = |error| within(Error::from(error));
         let columns: Vec<_> = of.table.writable().map(|(_, column)| column).collect();
         let query = select(&of.table, columns.iter().copied()) + &condition;
         let (mut result, start) =
@@ -119,7 +130,7 @@ async fn read<'a>(
                 };
                 batch.sql.push_str(if batch.rows == 0 { "(" } else { ",(" });
                 for (column, cell) in columns.iter().zip(&cells(&row)) {
-                    put_literal(column, cell, &mut batch.sql);
+                    put_literal(column, cell, &mut batch.sql).map_err(within)?;
                     batch.sql.push(',');
                 }
                 batch.sql.pop();
@@ -141,6 +152,7 @@ async fn write(
     console: &dyn Console,
     session: &mut Option<Box<dyn Session>>,
     mut batch: Batch<'_>,
+    fence: Option<&str>,
 ) -> Result<u64> {
     let mut attempts = 0;
     loop {
@@ -150,7 +162,18 @@ async fn write(
                 Some(open) => open,
                 None => writer(console).await?,
             };
-            open.execute(batch.sql.clone()).await.map(|_| *session = Some(open))
+            if let Some(fence) = fence {
+                open.execute("BEGIN").await?;
+                if open.rows(fence).await?.is_empty() {
+                    return Err(superseded());
+                }
+            }
+            open.execute(batch.sql.clone()).await?;
+            if fence.is_some() {
+                open.execute("COMMIT").await?;
+            }
+            *session = Some(open);
+            Ok(())
         };
         match attempt.await {
             Ok(()) => return Ok(batch.rows),

@@ -6,19 +6,25 @@ use std::{
 };
 
 use twofold_binlog::table::qualified;
-use twofold_sql::bind::TableName;
 use twofold_stream::{feed, replication::sources};
 
 use super::{
     Console, Session,
-    inventory::in_list,
+    channels::{Channel, WAY_BACK},
+    events::Enabled,
+    inventory,
     link::{self, State},
+    marks::Marks,
     source::{Settings, Source},
+    verify::verify,
     way_back::WayBack,
     writer,
 };
 use crate::{Error, Result};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The most differences that an error quotes.
+const QUOTED_MAX: usize = 20;
 /// The source's writes are stopped only once the link catches up within this time.
 const LAG_MAX: Duration = Duration::from_millis(700);
 
@@ -36,6 +42,8 @@ pub struct Cutover<'a> {
     pub timeout: Duration,
     /// The longest pause, after which the source becomes writable again.
     pub pause_max: Duration,
+    /// Unless the comparison of both sides is to be skipped, its connections on each side.
+    pub verify_jobs: Option<usize>,
 }
 
 impl Cutover<'_> {
@@ -60,6 +68,21 @@ impl Cutover<'_> {
         origin.check_server(&mut source, &applied).await?;
         source.execute(&format!("SET lock_wait_timeout = {}", self.pause_max.as_secs().max(1))).await?;
         let mut session = writer(console).await?;
+        match Channel::list(&mut source).await? {
+            Some(channels) => {
+                channels.iter().filter(|channel| channel.name() != WAY_BACK).for_each(|channel| {
+                    console.warn(&format!(
+                        "the source is a replica of {}, whose writers you must have stopped",
+                        channel.primary()
+                    ));
+                })
+            }
+            None => console.warn(
+                "the user cannot see whether the source is a replica; if it is, it must have caught up",
+            ),
+        }
+        self.catch_up(console, &mut source, &mut *session).await?;
+        self.verify(console).await?;
         let way_back = match &self.way_back {
             Some(address) => {
                 Some(WayBack::prepare(console, &mut source, &mut *session, address, &origin).await?)
@@ -69,22 +92,30 @@ impl Cutover<'_> {
         *has_idle_channel = way_back.is_some();
         self.catch_up(console, &mut source, &mut *session).await?;
 
+        let events = Enabled::read(console, &mut source, &self.databases(console).await?).await?;
         let switch = if source.is_mariadb { "read_only" } else { "super_read_only" };
-        let restore = format!(
+        let mut stop = format!("SET GLOBAL {switch} = ON");
+        let mut restore = format!(
             "SET GLOBAL {switch} = {}, read_only = {}",
             source.variable(switch).await?,
             source.variable("read_only").await?
         );
+        // MariaDB's read_only does not stop the events of an administrator.
+        if source.is_mariadb && events.are_running() {
+            stop += ", event_scheduler = OFF";
+            restore += ", event_scheduler = ON";
+        }
         let start = Instant::now();
         if self.stops_writes {
-            source.execute(&format!("SET GLOBAL {switch} = ON")).await.map_err(|error| {
+            source.execute(&stop).await.map_err(|error| {
                 let remedy = "use --from with an administrator, or stop the writers and specify --keep-source-writable";
                 Error::new(format!("cannot make the source read-only: {error}; {remedy}"))
             })?;
         }
         let drain = async {
+            await_primaries(&mut source, async || Ok(())).await?;
             let end = source.position().await?;
-            link::await_position(handle, name, &end, async || Ok(())).await?;
+            link::await_settled(handle, name, &end, async || Ok(())).await?;
             self.advance_counters(console, &mut source, &mut *session).await?;
             // This makes the rows durable, and separates them from the writes that the way back must carry.
             Ok((end, feed::head(handle).await?.epoch))
@@ -110,6 +141,10 @@ impl Cutover<'_> {
             start.elapsed().as_secs_f64()
         ));
         sources::remove_unused(handle).await?;
+        events.enable(console, &mut *session).await;
+        if events.are_running() && !self.stops_writes {
+            console.warn("the source still runs its events; disable them there");
+        }
 
         if self.stops_writes {
             let exempt = if source.is_mariadb { ", except for administrators" } else { "" };
@@ -126,6 +161,30 @@ impl Cutover<'_> {
                 .await
                 .map_err(|error| error.within("the cutover is complete, but not the way back")),
             None => Ok(()),
+        }
+    }
+
+    async fn databases(&self, console: &dyn Console) -> Result<Vec<String>> {
+        Ok(State::read(console.handle(), self.name).await?.origin.databases.into_iter().collect())
+    }
+
+    /// Compares both sides, unless that was done since the last schema change. Only lost or wrong rows stop the cutover.
+    async fn verify(&self, console: &dyn Console) -> Result<()> {
+        let is_verified = Marks::read(console.handle(), self.name).await?.is_verified;
+        let Some(jobs) = self.verify_jobs.filter(|_| !is_verified) else { return Ok(()) };
+        let verified = verify(console, self.name, self.settings, jobs).await.map_err(|error| {
+            Error::new(format!(
+                "cannot compare both sides: {error}; nothing was changed, and --no-verify skips this step"
+            ))
+        })?;
+        verified.wrong_definitions.iter().for_each(|line| console.warn(line));
+        console.note(&verified.summary());
+        match &verified.wrong_rows[..] {
+            [] => Ok(()),
+            lines => Err(Error::new(format!(
+                "rows differ, so nothing was changed; `twofold mysql recopy DATABASE.TABLE` copies a table again:\n{}",
+                lines[..lines.len().min(QUOTED_MAX)].join("\n")
+            ))),
         }
     }
 
@@ -146,12 +205,15 @@ impl Cutover<'_> {
             ))),
         };
         loop {
-            let (round, end) = (Instant::now(), source.position().await?);
-            link::await_position(console.handle(), self.name, &end, &check_time).await?;
-            if round.elapsed() <= LAG_MAX {
+            let round = Instant::now();
+            await_primaries(source, &check_time).await?;
+            link::await_position(console.handle(), self.name, &source.position().await?, &check_time).await?;
+            if round.elapsed() <= LAG_MAX && Marks::read(console.handle(), self.name).await?.stale.is_empty()
+            {
                 return Ok(());
             }
             check_time().await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -162,24 +224,40 @@ impl Cutover<'_> {
         source: &mut Source,
         session: &mut (dyn Session + 'static),
     ) -> Result<()> {
-        let databases: Vec<String> =
-            State::read(console.handle(), self.name).await?.origin.databases.into_iter().collect();
-        let query = format!(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES WHERE TABLE_SCHEMA {} AND AUTO_INCREMENT > 0",
-            in_list(&databases)
-        );
-        let by_name = |rows: Vec<Vec<String>>| -> BTreeMap<TableName, u64> {
-            let counter = |row: Vec<String>| {
-                (TableName { database: row[0].clone(), table: row[1].clone() }, row[2].parse().unwrap_or(0))
-            };
-            rows.into_iter().map(counter).collect()
-        };
-        let (theirs, ours) = (by_name(source.rows(&query).await?), by_name(session.rows(query).await?));
+        let databases = self.databases(console).await?;
+        let (theirs, ours) =
+            (inventory::counters(source, &databases).await?, inventory::counters(session, &databases).await?);
         for (table, next) in
             theirs.iter().filter(|(table, next)| ours.get(table).is_some_and(|own| own < next))
         {
             session.execute(format!("ALTER TABLE {} AUTO_INCREMENT = {next}", qualified(table))).await?;
         }
         Ok(())
+    }
+}
+
+/// If the source is itself a replica, waits until it has applied what it has received. `meanwhile` can end the wait with an error.
+async fn await_primaries(source: &mut Source, mut meanwhile: impl AsyncFnMut() -> Result<()>) -> Result<()> {
+    let mut wanted = BTreeMap::new();
+    loop {
+        let mut is_behind = false;
+        for channel in
+            Channel::list(source).await?.iter().flatten().filter(|channel| channel.name() != WAY_BACK)
+        {
+            let primary = channel.primary();
+            if !channel.is_receiving() || !channel.is_applying() {
+                return Err(Error::new(format!(
+                    "the source is a replica of {primary} that is not running, and may lack rows; start it, or remove its channel with \
+                     RESET REPLICA ALL"
+                )));
+            }
+            is_behind |= channel.applied()
+                < *wanted.entry(channel.name().to_owned()).or_insert_with(|| channel.received());
+        }
+        if !is_behind {
+            return Ok(());
+        }
+        meanwhile().await.map_err(|error| error.within("the source is a replica that has not caught up"))?;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -2,15 +2,17 @@
 
 use std::time::Instant;
 
+use twofold_binlog::object::Kind;
 use twofold_sql::parse::text::quoted;
 use twofold_stream::replication::link as links;
 
 use super::{
-    Console, Scope, Session, accounts,
+    Console, Scope, accounts,
     check::{self, Findings, Level, Subject},
     copy::copy,
-    inventory::{self, Definition},
+    inventory,
     link::{self, Origin, State},
+    objects,
     snapshot::Snapshots,
     source::{Settings, Source},
     writer,
@@ -45,7 +47,7 @@ impl Import<'_> {
         check::settings(handle, &mut source, &subject, Some(self.name), &mut findings).await?;
         report(console, std::mem::take(&mut findings))?;
 
-        let Snapshots { readers, position, blocker: _blocker } =
+        let Snapshots { readers, position, blocker: _blocker, blocks_schema_changes } =
             Snapshots::open(console, self.settings, &self.scope, self.jobs, follows).await?;
         if inventory::databases(&mut source, &self.scope).await? != databases {
             return Err(Error::new(
@@ -53,31 +55,34 @@ impl Import<'_> {
             ));
         }
         let tables = inventory::tables(&mut source, &databases).await?;
-        let definitions = inventory::definitions(&mut source, &databases).await?;
-        check::objects(handle, &tables, &definitions, &mut findings);
+        let definitions = objects::of_source(&mut source, &databases, |_| true).await?;
+        check::objects(handle, source.is_mariadb, &subject, &tables, &definitions, &mut findings);
+        check::definers(console, &mut source, &definitions, self.has_accounts, &mut findings).await?;
         report(console, findings)?;
 
         let mut session = writer(console).await?;
         for name in abandoned.iter().chain(&databases) {
             session.execute(format!("DROP DATABASE IF EXISTS {}", quoted(name))).await?;
         }
-        let (is_whole_server, server) = (self.scope == Scope::All, source.identity().await?);
-        link::create(
-            handle,
-            self.name,
-            &Origin { is_whole_server, databases: databases.iter().cloned().collect(), server },
-        )
-        .await?;
-        create(console, &mut *session, &definitions).await?;
+        let mut origin = Origin::new(self.scope == Scope::All, databases.iter().cloned().collect());
+        origin.identify(&mut source).await?;
+        link::create(handle, self.name, &origin).await?;
+        objects::create_all(console, &mut *session, &definitions).await?;
         // Its catalog is as new as the session's after this.
         twofold_stream::host::patch(handle, |_| Ok(())).await?;
-        let rows = copy(console, readers, &tables).await?;
+        let rows = copy(console, readers, &tables, None).await?;
         let seconds = start.elapsed().as_secs_f64();
         console.note(&format!(
             "copied {rows} rows in {} tables of {} in {seconds:.1} s",
             tables.len(),
             databases.join(", ")
         ));
+        if definitions.iter().any(|definition| definition.object.kind == Kind::Event) {
+            console.note(match follows {
+                true => "the events are disabled until the cutover",
+                false => "the events are disabled; enable them with ALTER EVENT once the source no longer runs them",
+            });
+        }
         if self.has_accounts {
             let count = accounts::copy(console, &mut source, &mut *writer(console).await?).await;
             match count {
@@ -87,6 +92,10 @@ impl Import<'_> {
         }
         match position.zip(self.follow) {
             Some((position, settings)) => {
+                if !blocks_schema_changes {
+                    origin.unblocked_until = Some(source.position().await?.encode());
+                    link::set_origin(handle, self.name, &origin).await?;
+                }
                 link::start(handle, self.name, &position, settings).await?;
                 console.note(&format!(
                     "link `{}` follows the source from {position}; the databases are read-only until `twofold mysql cutover`",
@@ -94,7 +103,7 @@ impl Import<'_> {
                 ));
                 Ok(())
             }
-            None => link::remove(handle, self.name).await,
+            None => link::remove(handle, self.name).await.map(drop),
         }
     }
 
@@ -127,43 +136,4 @@ fn report(console: &dyn Console, findings: Findings) -> Result<()> {
         [] => Ok(()),
         problems => Err(Error::new(format!("nothing was imported:\n  {}", problems.join("\n  ")))),
     }
-}
-
-async fn create(
-    console: &dyn Console,
-    session: &mut (dyn Session + 'static),
-    definitions: &[Definition],
-) -> Result<()> {
-    let (mut left, mut done) = (definitions.iter().collect::<Vec<_>>(), 0);
-    // A view can precede the views that it reads.
-    loop {
-        let mut failed = Vec::new();
-        for &definition in &left {
-            match create_one(session, definition).await {
-                Ok(()) => done += 1,
-                Err(error) if definition.kind == "VIEW" && !error.is_temporary => {
-                    failed.push((definition, error))
-                }
-                Err(error) => {
-                    return Err(error.within(format_args!("cannot create {}", definition.describe())));
-                }
-            }
-            console.progress("creating definitions", done, definitions.len() as u64);
-        }
-        if failed.len() == left.len() {
-            for (definition, error) in failed {
-                console.warn(&format!("{} was not copied: {error}", definition.describe()));
-            }
-            return Ok(());
-        }
-        left = failed.into_iter().map(|(definition, _)| definition).collect();
-    }
-}
-
-async fn create_one(session: &mut (dyn Session + 'static), definition: &Definition) -> Result<()> {
-    if definition.kind != "DATABASE" {
-        session.execute(format!("USE {}", quoted(&definition.name.database))).await?;
-    }
-    session.execute(definition.settings()).await?;
-    session.execute(definition.statement.clone()?).await.map(drop)
 }

@@ -1,101 +1,86 @@
-//! Reads the definitions of the source's databases.
+//! Lists the contents of databases, at the source or here.
 
 use std::collections::BTreeMap;
 
 use twofold_binlog::{
-    modes,
-    table::{literal, qualified},
+    object::{Kind, Object},
+    table::literal,
 };
-use twofold_sql::{bind::TableName, parse::text::quoted};
+use twofold_sql::bind::TableName;
 
-use super::{Scope, source::Source};
-use crate::{Error, Result};
+use super::{Scope, Session};
+use crate::Result;
 
-/// A column at the source.
+/// A session of either side.
+pub(super) type Server<'a> = &'a mut (dyn Session + 'static);
+
+/// A column, as `information_schema.COLUMNS` has it.
 #[derive(Clone, Debug)]
 pub(super) struct SourceColumn {
     pub name: String,
-    /// As in `information_schema.COLUMNS`.
     pub data_type: String,
+    pub is_nullable: bool,
+    /// Empty unless it holds text.
+    pub collation: String,
 }
 
-/// A table at the source.
+/// A table, as `information_schema.TABLES` has it.
 #[derive(Clone, Debug)]
 pub(super) struct SourceTable {
     pub name: TableName,
     pub engine: String,
-    /// The source's estimate.
+    /// The server's estimate.
     pub rows: u64,
     pub columns: Vec<SourceColumn>,
 }
 
-/// An object, and the statement that creates it.
+/// An object of a database.
 #[derive(Clone, Debug)]
-pub(super) struct Definition {
-    /// As in `SHOW CREATE`.
-    pub kind: String,
-    pub name: TableName,
-    pub statement: Result<String>,
-    pub sql_mode: String,
-    pub collation: String,
-}
-
-impl Definition {
-    /// The statement that gives a session the settings under which it was created.
-    pub fn settings(&self) -> String {
-        let collation =
-            if self.collation.starts_with("utf8") { literal(&self.collation) } else { "DEFAULT".into() };
-        format!("SET sql_mode = {}, collation_connection = {collation}", literal(&self.sql_mode))
-    }
-
-    pub fn describe(&self) -> String {
-        match &*self.kind {
-            "DATABASE" => format!("database `{}`", self.name.database),
-            kind => format!("{} `{}`", kind.to_lowercase(), self.name),
-        }
-    }
+pub(super) struct Listed {
+    pub object: Object,
+    /// A trigger's table.
+    pub table: Option<TableName>,
 }
 
 /// The existing databases in a scope.
-pub(super) async fn databases(source: &mut Source, scope: &Scope) -> Result<Vec<String>> {
-    Ok(source.rows("SHOW DATABASES").await?.concat().into_iter().filter(|name| scope.has(name)).collect())
-}
-
-pub(super) fn in_list(databases: &[String]) -> String {
-    let literals: Vec<String> = databases.iter().map(|name| literal(name)).chain(["''".into()]).collect();
-    format!("IN ({})", literals.join(","))
+pub(super) async fn databases(server: Server<'_>, scope: &Scope) -> Result<Vec<String>> {
+    Ok(server.rows("SHOW DATABASES").await?.concat().into_iter().filter(|name| scope.has(name)).collect())
 }
 
 /// The rows of a table of `information_schema` that concern these databases. The first column must name the database.
-async fn listed(
-    source: &mut Source,
+pub(super) async fn listed(
+    server: Server<'_>,
     columns: &str,
     table: &str,
     rest: &str,
     databases: &[String],
 ) -> Result<Vec<Vec<String>>> {
     let database = columns.split(',').next().unwrap_or_default();
+    let literals: Vec<String> = databases.iter().map(|name| literal(name)).chain(["''".into()]).collect();
     let sql = format!(
-        "SELECT {columns} FROM information_schema.{table} WHERE {database} {} {rest}",
-        in_list(databases)
+        "SELECT {columns} FROM information_schema.{table} WHERE {database} IN ({}) {rest}",
+        literals.join(",")
     );
     // MariaDB ignores case in this comparison.
-    Ok(source.rows(&sql).await?.into_iter().filter(|row| databases.contains(&row[0])).collect())
+    Ok(server.rows(sql).await?.into_iter().filter(|row| databases.contains(&row[0])).collect())
 }
 
-fn name_in(row: &[String]) -> TableName {
+/// The name in the first two columns of such a row.
+pub(super) fn name_in(row: &[String]) -> TableName {
     TableName { database: row[0].clone(), table: row[1].clone() }
 }
 
 /// The tables of some databases, the largest first.
-pub(super) async fn tables(source: &mut Source, databases: &[String]) -> Result<Vec<SourceTable>> {
+pub(super) async fn tables(server: Server<'_>, databases: &[String]) -> Result<Vec<SourceTable>> {
     let mut columns: BTreeMap<TableName, Vec<SourceColumn>> = BTreeMap::new();
-    let selected = "TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, DATA_TYPE";
-    for row in listed(source, selected, "COLUMNS", "ORDER BY ORDINAL_POSITION", databases).await? {
-        columns
-            .entry(name_in(&row))
-            .or_default()
-            .push(SourceColumn { name: row[2].clone(), data_type: row[3].clone() });
+    let selected = "TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, DATA_TYPE, IS_NULLABLE, COLLATION_NAME";
+    for row in listed(server, selected, "COLUMNS", "ORDER BY ORDINAL_POSITION", databases).await? {
+        columns.entry(name_in(&row)).or_default().push(SourceColumn {
+            name: row[2].clone(),
+            data_type: row[3].clone(),
+            is_nullable: row[4] == "YES",
+            collation: row[5].clone(),
+        });
     }
     let (selected, rest) = (
         "TABLE_SCHEMA, TABLE_NAME, ENGINE, TABLE_ROWS",
@@ -107,53 +92,74 @@ pub(super) async fn tables(source: &mut Source, databases: &[String]) -> Result<
         engine: row[2].clone(),
         rows: row[3].parse().unwrap_or(0),
     };
-    Ok(listed(source, selected, "TABLES", rest, databases).await?.into_iter().map(table).collect())
+    Ok(listed(server, selected, "TABLES", rest, databases).await?.into_iter().map(table).collect())
 }
 
-/// The names of the scheduled events, which Twofold does not have.
-pub(super) async fn events(source: &mut Source, databases: &[String]) -> Result<Vec<TableName>> {
-    Ok(listed(source, "EVENT_SCHEMA, EVENT_NAME", "EVENTS", "", databases)
-        .await?
-        .iter()
-        .map(|row| name_in(row))
-        .collect())
+/// The next AUTO_INCREMENT value of each table that has one.
+pub(super) async fn counters(server: Server<'_>, databases: &[String]) -> Result<BTreeMap<TableName, u64>> {
+    let rows = listed(
+        server,
+        "TABLE_SCHEMA, TABLE_NAME, AUTO_INCREMENT",
+        "TABLES",
+        "AND AUTO_INCREMENT > 0",
+        databases,
+    )
+    .await?;
+    Ok(rows.iter().map(|row| (name_in(row), row[2].parse().unwrap_or(0))).collect())
 }
 
-/// The definitions of databases, tables, routines, views and triggers, in this order.
-pub(super) async fn definitions(source: &mut Source, databases: &[String]) -> Result<Vec<Definition>> {
-    let mut objects: Vec<Vec<String>> =
-        databases.iter().map(|name| vec![name.clone(), String::new(), "DATABASE".into()]).collect();
+pub(super) async fn tables_and_views(server: Server<'_>, databases: &[String]) -> Result<Vec<Object>> {
+    let rows =
+        listed(server, "TABLE_SCHEMA, TABLE_NAME, TABLE_TYPE", "TABLES", "ORDER BY 1, 2", databases).await?;
+    let kind = |row: &[String]| if row[2] == "VIEW" { Kind::View } else { Kind::Table };
+    Ok(rows.iter().map(|row| Object { kind: kind(row), name: name_in(row) }).collect())
+}
+
+/// Those of these databases that exist, and the objects in them that the user can see, in an order in which they can be created.
+/// A view can precede the views that it reads.
+pub(super) async fn objects(server: Server<'_>, databases: &[String]) -> Result<Vec<Listed>> {
+    let existing = self::databases(server, &Scope::Named(databases.iter().cloned().collect())).await?;
+    let plain =
+        existing.iter().map(|name| Object::database(name)).chain(tables_and_views(server, databases).await?);
+    let mut objects: Vec<Listed> = plain.map(|object| Listed { object, table: None }).collect();
     for (columns, table, rest) in [
-        ("TABLE_SCHEMA, TABLE_NAME, 'TABLE'", "TABLES", "AND TABLE_TYPE <> 'VIEW' ORDER BY 1, 2"),
         ("ROUTINE_SCHEMA, ROUTINE_NAME, ROUTINE_TYPE", "ROUTINES", "ORDER BY 1, 2, 3"),
-        ("TABLE_SCHEMA, TABLE_NAME, 'VIEW'", "TABLES", "AND TABLE_TYPE = 'VIEW' ORDER BY 1, 2"),
-        ("TRIGGER_SCHEMA, TRIGGER_NAME, 'TRIGGER'", "TRIGGERS", "ORDER BY ACTION_ORDER, 1, 2"),
+        (
+            "TRIGGER_SCHEMA, TRIGGER_NAME, 'TRIGGER', EVENT_OBJECT_TABLE",
+            "TRIGGERS",
+            "ORDER BY ACTION_ORDER, 1, 2",
+        ),
+        ("EVENT_SCHEMA, EVENT_NAME, 'EVENT'", "EVENTS", "ORDER BY 1, 2"),
     ] {
-        objects.extend(listed(source, columns, table, rest, databases).await?);
+        for row in listed(server, columns, table, rest, databases).await? {
+            // MariaDB's packages have kinds of their own, and SHOW CREATE PROCEDURE then reports them as unreadable.
+            let object =
+                Object { kind: Kind::from_keyword(&row[2]).unwrap_or(Kind::Procedure), name: name_in(&row) };
+            let table = row.get(3).map(|table| TableName { database: row[0].clone(), table: table.clone() });
+            objects.push(Listed { object, table });
+        }
     }
-    let mut definitions = Vec::new();
-    for object in objects {
-        definitions.push(definition(source, object[2].clone(), name_in(&object)).await?);
-    }
-    Ok(definitions)
+    objects.sort_by_key(|listed| listed.object.kind);
+    Ok(objects)
 }
 
-async fn definition(source: &mut Source, kind: String, name: TableName) -> Result<Definition> {
-    let shown = if kind == "DATABASE" { quoted(&name.database) } else { qualified(&name) };
-    let (statement, sql_mode, collation) = match source.row(&format!("SHOW CREATE {kind} {shown}")).await {
-        Err(error) if error.is_temporary => return Err(error),
-        Err(error) => (Err(error), String::new(), String::new()),
-        Ok([_, statement, _, collation, _]) if matches!(&*kind, "DATABASE" | "TABLE" | "VIEW") => {
-            (Ok(statement), "NO_AUTO_VALUE_ON_ZERO".into(), collation)
+/// Whether a trigger, routine or view outside a scope names a database in it, and so may write there.
+pub(super) async fn has_outside_writers(server: Server<'_>, scope: &Scope) -> Result<bool> {
+    let Scope::Named(names) = scope else { return Ok(false) };
+    let outside =
+        self::databases(server, &Scope::All).await?.into_iter().filter(|name| !names.contains(name));
+    let outside: Vec<String> = outside.collect();
+    for (database, table, text) in [
+        ("TRIGGER_SCHEMA", "TRIGGERS", "ACTION_STATEMENT"),
+        ("ROUTINE_SCHEMA", "ROUTINES", "ROUTINE_DEFINITION"),
+        ("TABLE_SCHEMA", "VIEWS", "VIEW_DEFINITION"),
+    ] {
+        let mentions: Vec<String> =
+            names.iter().map(|name| format!("LOCATE(LOWER({}), LOWER({text})) > 0", literal(name))).collect();
+        let rest = format!("AND ({} OR COALESCE({text}, '') = '') LIMIT 1", mentions.join(" OR "));
+        if !listed(server, database, table, &rest, &outside).await?.is_empty() {
+            return Ok(true);
         }
-        Ok([_, _, statement, ..]) if statement.is_empty() => (
-            Err(Error::new("the user may not read its definition; grant SELECT on *.*")),
-            String::new(),
-            String::new(),
-        ),
-        Ok([_, sql_mode, statement, _, collation]) => {
-            (Ok(statement), modes::names(modes::bits(&sql_mode)), collation)
-        }
-    };
-    Ok(Definition { kind, name, statement, sql_mode, collation })
+    }
+    Ok(false)
 }

@@ -2,13 +2,15 @@
 
 use std::{
     collections::BTreeSet,
+    mem::discriminant,
     time::{Duration, Instant},
 };
 
 use serde::{Deserialize, Serialize};
-use twofold_binlog::position::Position;
+use twofold_binlog::position::{Gtids, Position};
 use twofold_client::handle::Handle;
 use twofold_proto::{
+    error::ErrorCode,
     mysql_replication::set_targets,
     operation::{Change, OperationKind},
     schema::{Column, ColumnType, Index, Table},
@@ -22,6 +24,7 @@ use twofold_stream::{
 
 use super::{
     Scope,
+    marks::{self, Marks},
     source::{Settings, Source},
 };
 use crate::{Error, Result};
@@ -49,23 +52,74 @@ pub(super) struct Origin {
     pub is_whole_server: bool,
     pub databases: BTreeSet<String>,
     /// The server's [identity](Source::identity).
-    pub server: String,
+    server: String,
+    /// Its [installation](Source::installation).
+    #[serde(default)]
+    installation: Option<String>,
+    /// If a copy could not block the source's schema changes, the encoded position after it. The copy may have the effects of those
+    /// up to there, so their tables are copied again.
+    #[serde(default)]
+    pub unblocked_until: Option<String>,
 }
 
 impl Origin {
+    /// One without a server.
+    pub fn new(is_whole_server: bool, databases: BTreeSet<String>) -> Origin {
+        Origin {
+            is_whole_server,
+            databases,
+            server: String::new(),
+            installation: None,
+            unblocked_until: None,
+        }
+    }
+
     pub fn scope(&self) -> Scope {
         if self.is_whole_server { Scope::All } else { Scope::Named(self.databases.clone()) }
     }
 
-    /// Refuses another server, unless positions are valid there.
-    pub async fn check_server(&self, source: &mut Source, position: &Position) -> Result<()> {
-        if position.gtids.to_string().is_empty() && source.identity().await? != self.server {
-            return Err(Error::new(
-                "this is not the server that was copied, and the link has no GTIDs to find its position there",
-            ));
-        }
+    /// Makes this its server.
+    pub async fn identify(&mut self, source: &mut Source) -> Result<()> {
+        (self.server, self.installation) = (source.identity().await?, source.installation().await?);
         Ok(())
     }
+
+    async fn is_server(&self, source: &mut Source) -> Result<bool> {
+        let installations = self.installation.clone().zip(source.installation().await?);
+        Ok(source.identity().await? == self.server
+            && installations.is_none_or(|(stored, found)| stored == found))
+    }
+
+    /// Refuses another server, unless MySQL's GTIDs prove that it continues the same history. MariaDB's are not unique.
+    pub async fn check_server(&self, source: &mut Source, position: &Position) -> Result<()> {
+        let is_successor = async |source: &mut Source| -> Result<bool> {
+            let end = source.position().await?;
+            let are_unique = matches!((&position.gtids, &end.gtids), (Gtids::Mysql(_), Gtids::Mysql(_)));
+            Ok(are_unique && has_gtids(position) && end.has_reached(position))
+        };
+        if self.is_server(source).await? || is_successor(source).await? {
+            return Ok(());
+        }
+        Err(match has_gtids(position) {
+            true => Error::new(
+                "this is not the server that the link follows; after a failover, run `twofold mysql change --from URL`",
+            ),
+            false => lacks_gtids(),
+        })
+    }
+}
+
+fn has_gtids(position: &Position) -> bool {
+    !position.gtids.to_string().is_empty()
+}
+
+fn lacks_gtids() -> Error {
+    Error::new("this is not the server that was copied, and the link has no GTIDs to find its position there")
+}
+
+/// The error that makes an applier start again, and is not reported.
+pub(super) fn superseded() -> Error {
+    Error { code: Some(ErrorCode::ConditionFalse), ..Error::new("the link was changed or taken over") }
 }
 
 /// Keeps the applier from going further.
@@ -184,6 +238,23 @@ pub(super) async fn await_position(
     }
 }
 
+/// Like [`await_position`], and also waits until the link has checked its schema changes and copied its stale tables.
+pub(super) async fn await_settled(
+    handle: &Handle,
+    name: &str,
+    wanted: &Position,
+    mut meanwhile: impl AsyncFnMut() -> Result<()>,
+) -> Result<()> {
+    loop {
+        await_position(handle, name, wanted, &mut meanwhile).await?;
+        if Marks::read(handle, name).await?.is_settled() {
+            return Ok(());
+        }
+        meanwhile().await?;
+        tokio::time::sleep(5 * POLL_INTERVAL).await;
+    }
+}
+
 async fn update(handle: &Handle, name: &str, values: Vec<(u16, Value)>) -> Result<()> {
     let mut update =
         rows::operation(&rows::ensure_table(handle, table()).await?, OperationKind::Update, &[name.into()])?;
@@ -214,6 +285,7 @@ pub(super) async fn create(handle: &Handle, name: &str, origin: &Origin) -> Resu
         admin::check_name(name)?;
         link::insert_mysql(handle, name).await?;
     }
+    marks::remove_all(handle, name).await?;
     let origin = Value::Binary(serde_json::to_vec(origin)?.into());
     let row = [name.into(), origin, "".into(), "".into(), "".into(), Value::UInt(0)];
     let write = rows::write(&rows::ensure_table(handle, table()).await?, &row)?;
@@ -239,8 +311,8 @@ pub(super) async fn set_hold(handle: &Handle, name: &str, hold: &Hold, time: Dur
     update(handle, name, vec![(HOLD, position.into()), (HOLD_UNTIL, Value::UInt(until))]).await
 }
 
-/// Removes a link and its settings, and makes its databases writable.
-pub async fn remove(handle: &Handle, name: &str) -> Result<()> {
+/// Removes a link and its settings, and makes its databases writable. Returns the tables that it was copying again, which are incomplete.
+pub async fn remove(handle: &Handle, name: &str) -> Result<Vec<String>> {
     if find(handle, name).await.is_ok() {
         admin::remove_link(handle, name).await?;
     }
@@ -252,7 +324,8 @@ pub async fn remove(handle: &Handle, name: &str) -> Result<()> {
         )?;
         rows::transact(handle, &[delete]).await?;
     }
-    protect_databases(handle).await
+    protect_databases(handle).await?;
+    Ok(marks::remove_all(handle, name).await?.stale.iter().map(ToString::to_string).collect())
 }
 
 /// Makes a link pass the schema change at which it has stopped.
@@ -270,15 +343,30 @@ pub async fn skip(handle: &Handle, name: &str) -> Result<()> {
 
 /// Gives a link another address or account. `stored` are its encoded and possibly encrypted settings.
 pub async fn change(handle: &Handle, name: &str, settings: &Settings, stored: Vec<u8>) -> Result<()> {
-    find(handle, name).await?;
-    let State { origin, position, .. } = State::read(handle, name).await?;
-    let position = position.ok_or_else(|| Error::new(format!("link `{name}` has not finished its copy")))?;
-    let mut source = Source::open(settings).await?;
-    origin.check_server(&mut source, &position).await?;
-    if !source.position().await?.has_reached(&position) {
-        return Err(Error::new(format!(
-            "{settings} lacks transactions that the link has applied, up to {position}"
-        )));
-    }
-    Ok(sources::store(handle, name, stored).await?)
+    let link = find(handle, name).await?;
+    // The link must not advance at the old server after the comparison.
+    link::set_paused(handle, name, true).await?;
+    let result = async {
+        let State { mut origin, position, .. } = State::read(handle, name).await?;
+        let position =
+            position.ok_or_else(|| Error::new(format!("link `{name}` has not finished its copy")))?;
+        let mut source = Source::open(settings).await?;
+        if !has_gtids(&position) && source.identity().await? != origin.server {
+            return Err(lacks_gtids());
+        }
+        let end = source.position().await?;
+        if discriminant(&end.gtids) != discriminant(&position.gtids) && has_gtids(&position)
+            || !end.has_reached(&position)
+        {
+            return Err(Error::new(format!(
+                "{settings} lacks transactions that the link has applied, up to {position}"
+            )));
+        }
+        origin.identify(&mut source).await?;
+        set_origin(handle, name, &origin).await?;
+        Ok(sources::store(handle, name, stored).await?)
+    };
+    let result = result.await;
+    link::set_paused(handle, name, link.is_paused).await?;
+    result
 }

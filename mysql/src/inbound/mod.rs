@@ -2,12 +2,18 @@
 
 mod accounts;
 pub mod apply;
+mod canonical;
+mod channels;
 pub mod check;
 mod copy;
 pub mod cutover;
+mod events;
 pub mod import;
 mod inventory;
 pub mod link;
+mod marks;
+mod objects;
+pub mod recopy;
 mod snapshot;
 pub mod source;
 mod values;
@@ -31,10 +37,15 @@ pub type Cell<'a> = Option<Cow<'a, [u8]>>;
 /// Takes the rows of a result.
 pub type RowSink<'a> = &'a mut dyn FnMut(&[Cell<'_>]);
 
-/// An SQL session of this cluster.
+/// An SQL session of this cluster, or of the source.
 pub trait Session {
     /// Runs one statement, and returns the number of rows that it has affected.
     fn run<'a>(&'a mut self, sql: String, rows: RowSink<'a>) -> LocalBoxFuture<'a, Result<u64>>;
+
+    /// Whether the server is MariaDB.
+    fn is_mariadb(&self) -> bool {
+        false
+    }
 }
 
 impl dyn Session {
@@ -54,7 +65,7 @@ fn text_of(cell: &Cell<'_>) -> String {
     String::from_utf8_lossy(cell.as_deref().unwrap_or_default()).into_owned()
 }
 
-/// What the commands need from the command line.
+/// What a step needs from the command line, or from its API node.
 pub trait Console {
     /// This cluster.
     fn handle(&self) -> &Handle;

@@ -1,8 +1,8 @@
 //! Opens several connections to the source that see the same state, at a known position of its log.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use twofold_binlog::{position::Position, table::qualified};
+use twofold_binlog::{object::Kind, position::Position};
 
 use super::{
     Console, Scope, inventory,
@@ -14,7 +14,6 @@ use crate::{Error, Result};
 const LOCK_WAIT_SECONDS: u32 = 2;
 const LOCK_ATTEMPTS: u32 = 30;
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
-const DENIED: [u16; 2] = [1045, 1227];
 
 /// Connections with equal snapshots.
 pub(super) struct Snapshots {
@@ -23,6 +22,8 @@ pub(super) struct Snapshots {
     pub position: Option<Position>,
     /// The source's schema changes wait for as long as this connection lives. Reads and writes go on.
     pub blocker: Source,
+    /// False if the user lacks the privilege for that.
+    pub blocks_schema_changes: bool,
 }
 
 impl Snapshots {
@@ -41,22 +42,24 @@ impl Snapshots {
             readers.push(reader);
         }
         let (mut holder, mut blocker) = (Source::open(settings).await?, Source::open(settings).await?);
+        let mut blocks_schema_changes = false;
         if blocker.is_mariadb {
-            block_schema_changes(console, &mut blocker, &["BACKUP STAGE START", "BACKUP STAGE BLOCK_DDL"])
-                .await?;
+            let statements = ["SET lock_wait_timeout = 120", "BACKUP STAGE START", "BACKUP STAGE BLOCK_DDL"];
+            blocks_schema_changes = block_schema_changes(console, &mut blocker, &statements).await?;
         }
         lock(&mut holder, scope).await.map_err(|error| error.within("cannot lock the source's tables"))?;
         // In MySQL, a schema change that waits for this lock would keep out the global one.
         if !blocker.is_mariadb {
             let wait = format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}");
-            block_schema_changes(console, &mut blocker, &[&wait, "LOCK INSTANCE FOR BACKUP"]).await?;
+            blocks_schema_changes =
+                block_schema_changes(console, &mut blocker, &[&wait, "LOCK INSTANCE FOR BACKUP"]).await?;
         }
         for reader in &mut readers {
             reader.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
         }
         let position = if has_position { Some(holder.position().await?) } else { None };
         holder.execute("UNLOCK TABLES").await?;
-        Ok(Snapshots { readers, position, blocker })
+        Ok(Snapshots { readers, position, blocker, blocks_schema_changes })
     }
 }
 
@@ -64,32 +67,35 @@ async fn block_schema_changes(
     console: &dyn Console,
     blocker: &mut Source,
     statements: &[&str],
-) -> Result<()> {
+) -> Result<bool> {
     for statement in statements {
         match blocker.execute(statement).await {
-            Err(error) if DENIED.contains(&error.number) => {
+            Err(error) if error.is_denied() => {
                 console.warn(&format!("the user may not run {statement}, so make no schema change at the source until this command ends"));
-                break;
+                return Ok(false);
             }
             other => other?,
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 async fn lock(holder: &mut Source, scope: &Scope) -> Result<()> {
     holder.execute(&format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}")).await?;
-    let (mut statement, mut attempts) = ("FLUSH TABLES WITH READ LOCK".to_owned(), 0);
+    let (mut is_global, mut attempts) = (true, 0);
     loop {
         attempts += 1;
-        match holder.execute(&statement).await {
+        let result = match is_global {
+            true => holder.execute("FLUSH TABLES WITH READ LOCK").await,
+            false => lock_tables(holder, scope).await,
+        };
+        match result {
             // Hosted servers do not grant the global lock.
-            Err(error) if DENIED.contains(&error.number) && attempts == 1 => {
-                let databases = inventory::databases(holder, scope).await?;
-                let tables = inventory::tables(holder, &databases).await?;
-                let locks: Vec<String> =
-                    tables.iter().map(|table| format!("{} READ", qualified(&table.name))).collect();
-                statement = format!("LOCK TABLES {}", locks.join(", "));
+            Err(error) if error.is_denied() && is_global => is_global = false,
+            Err(error) if error.is_denied() => {
+                return Err(Error::new(format!(
+                    "{error}; the user needs RELOAD, or LOCK TABLES where the global read lock is denied"
+                )));
             }
             Err(error) if error.number == LOCK_WAIT_TIMEOUT && attempts < LOCK_ATTEMPTS => {
                 tokio::time::sleep(Duration::from_secs(LOCK_WAIT_SECONDS.into())).await;
@@ -101,5 +107,21 @@ async fn lock(holder: &mut Source, scope: &Scope) -> Result<()> {
             }
             other => return other,
         }
+    }
+}
+
+/// Locks all tables in a scope, including those that are created meanwhile.
+async fn lock_tables(holder: &mut Source, scope: &Scope) -> Result<()> {
+    let mut locked = BTreeSet::new();
+    loop {
+        let databases = inventory::databases(holder, scope).await?;
+        let objects = inventory::tables_and_views(holder, &databases).await?;
+        let tables = objects.iter().filter(|object| object.kind == Kind::Table);
+        let locks: BTreeSet<String> = tables.map(|table| format!("{} READ", table.quoted())).collect();
+        if locks.is_subset(&locked) {
+            return Ok(());
+        }
+        holder.execute(&format!("LOCK TABLES {}", Vec::from_iter(locks.clone()).join(", "))).await?;
+        locked = locks;
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt, time::Duration};
 
+use futures_util::future::LocalBoxFuture;
 use mysql_async::{
     BinlogStream, BinlogStreamRequest, Conn, DriverError, GnoInterval, OptsBuilder, Sid, SslOpts, Value,
     prelude::Queryable,
@@ -15,7 +16,7 @@ use twofold_binlog::{
 };
 use url::{Host, Url};
 
-use super::{Cell, text_of};
+use super::{Cell, RowSink, Session, text_of};
 use crate::{Error, Result};
 
 const DEFAULT_PORT: u16 = 3306;
@@ -24,6 +25,8 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The largest value of MySQL's `max_allowed_packet`.
 const PACKET_BYTES_MAX: usize = 1 << 30;
 const AUTHORITY_BYTES_MAX: u64 = 400 << 10;
+/// The errors for a missing privilege.
+const DENIED: [u16; 5] = [1044, 1045, 1142, 1227, 1401];
 /// How often an idle source says so.
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(250);
 
@@ -179,6 +182,13 @@ impl From<mysql_async::Error> for Error {
     }
 }
 
+impl Error {
+    /// Whether the user lacks a privilege. That says nothing about the answer.
+    pub(super) fn is_denied(&self) -> bool {
+        DENIED.contains(&self.number)
+    }
+}
+
 /// A connection.
 pub(super) struct Source {
     pub connection: Conn,
@@ -219,14 +229,27 @@ impl Source {
         let mut source = Source { connection, is_mariadb: false, version: String::new(), has_tls };
         source.version = source.value("SELECT VERSION()").await?;
         source.is_mariadb = source.version.contains("MariaDB");
-        let own = if source.is_mariadb { "max_statement_time = 0" } else { "max_execution_time = 0" };
+        // No global setting may shorten or change a result.
+        let own = match source.is_mariadb {
+            true => {
+                "max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0"
+            }
+            false => "max_execution_time = 0",
+        };
         let settings = format!(
             "SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = '', sql_quote_show_create = 1, autocommit = 1, \
-             net_write_timeout = 3600, wait_timeout = 604800, {own}"
+             sql_select_limit = {0}, max_join_size = {0}, sql_big_selects = 1, sql_auto_is_null = 0, completion_type = 0, \
+             net_write_timeout = 3600, wait_timeout = 604800, {own}",
+            u64::MAX
         );
         source.execute(&settings).await?;
-        if !source.is_mariadb && source.connection.server_version() >= (8, 0, 0) {
-            source.execute("SET information_schema_stats_expiry = 0").await.ok();
+        for (since, setting) in [
+            ((8, 0, 3), "information_schema_stats_expiry = 0"),
+            ((8, 0, 30), "show_gipk_in_create_table_and_information_schema = ON"),
+        ] {
+            if !source.is_mariadb && source.connection.server_version() >= since {
+                source.execute(&format!("SET {setting}")).await?;
+            }
         }
         Ok(source)
     }
@@ -282,6 +305,28 @@ impl Source {
         self.value(if self.is_mariadb { "SELECT @@server_id" } else { "SELECT @@server_uuid" }).await
     }
 
+    /// Tells apart two installations of MariaDB with one `server_id`; `None` if the user cannot see it.
+    pub async fn installation(&mut self) -> Result<Option<String>> {
+        let query = "SELECT CREATE_TIME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'mysql' AND TABLE_NAME = 'global_priv'";
+        Ok(Some(self.value(query).await?).filter(|time| !time.is_empty()))
+    }
+
+    /// The offset of its time zone SYSTEM at a time, given as an expression for the seconds since 1970.
+    pub async fn system_offset(&mut self, seconds: &str) -> Result<String> {
+        let utc = format!("FROM_UNIXTIME({seconds})");
+        let minutes = self
+            .value(&format!("SELECT TIMESTAMPDIFF(MINUTE, {utc}, CONVERT_TZ({utc}, '+00:00', 'SYSTEM'))"))
+            .await?;
+        let minutes: i64 =
+            minutes.parse().map_err(|_| Error::new("the source cannot convert to its time zone"))?;
+        Ok(format!(
+            "{}{:02}:{:02}",
+            if minutes < 0 { '-' } else { '+' },
+            minutes.abs() / 60,
+            minutes.abs() % 60
+        ))
+    }
+
     /// Turns the connection into the stream of the events after a position.
     pub async fn events(mut self, after: &Position, server_id: u32) -> Result<BinlogStream> {
         let period = HEARTBEAT.as_nanos();
@@ -300,9 +345,30 @@ impl Source {
                     .await?;
                 request
             }
+            _ if after.offset > u32::MAX.into() => {
+                return Err(Error::new(
+                    "the source cannot resume a log file past 4 GiB without GTIDs; remove the link and its databases, and import them again",
+                ));
+            }
             _ => request.with_filename(after.file.as_bytes()).with_pos(after.offset),
         };
         Ok(self.connection.get_binlog_stream(request).await?)
+    }
+}
+
+impl Session for Source {
+    fn run<'a>(&'a mut self, sql: String, rows: RowSink<'a>) -> LocalBoxFuture<'a, Result<u64>> {
+        Box::pin(async move {
+            let mut result = self.connection.query_iter(sql).await?;
+            while let Some(row) = result.next().await? {
+                rows(&cells(&row));
+            }
+            Ok(result.affected_rows())
+        })
+    }
+
+    fn is_mariadb(&self) -> bool {
+        self.is_mariadb
     }
 }
 

@@ -29,6 +29,9 @@ pub(super) struct WayBack {
     options: Vec<String>,
 }
 
+pub(super) async fn moved(_: &twofold_client::handle::Handle) -> Result<Option<super::Scope>> {
+    Ok(None)
+}
 /// A pattern for all tables of a database.
 fn pattern(database: &str) -> String {
     format!("{}.%", database.replace('_', "\\_").replace('%', "\\%"))

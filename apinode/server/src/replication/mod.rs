@@ -1,9 +1,10 @@
 //! Replication between clusters. See `docs/operating/replication.md`.
 //!
-//! `service` sends this cluster's stream to others. `supervisor` decides which incoming links this API node runs, and `receiver`
-//! runs one of them. `mysql` connects the link from MySQL and the binary log to this API node.
+//! `service` sends this cluster's stream to others. `supervisor` decides which incoming links this API node runs, with `leases`, and
+//! `receiver` runs one of them. `mysql` connects the link from MySQL and the binary log to this API node.
 
 mod describe;
+mod leases;
 mod mysql;
 mod receiver;
 mod service;

@@ -1,6 +1,12 @@
 //! Gives the link from a MySQL server its SQL session, and runs the writer of the binary log.
 
-use std::{borrow::Cow, cell::OnceCell, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    cell::{Cell, OnceCell, RefCell},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::LocalBoxFuture;
 use twofold_apinode::sql::{
@@ -9,13 +15,13 @@ use twofold_apinode::sql::{
 };
 use twofold_client::handle::Handle;
 use twofold_mysql::{
-    inbound::{RowSink, Session, apply::apply},
+    inbound::{Console, RowSink, Session, apply::apply},
     log,
 };
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
 use twofold_runtime::panics::contain;
 
-use crate::sql::{Server, Thread};
+use crate::sql::{Place, Server, Thread};
 
 /// The pause before the log's writer starts again.
 const WRITER_PAUSE: Duration = Duration::from_secs(1);
@@ -31,23 +37,36 @@ impl Sql {
         Sql { server, thread: OnceCell::new() }
     }
 
-    /// Runs a link until it fails. Its session is in the process list, and KILL makes it start again.
-    pub async fn follow(&self, handle: &Handle, name: &str, settings: &[u8]) -> Error {
+    /// Runs a link until it fails, and also returns the least pause before the next attempt. Its sessions are in the process list,
+    /// and KILL of the first makes it start again. `stored` are its settings before their decryption.
+    pub async fn follow(
+        &self,
+        handle: &Handle,
+        name: &str,
+        stored: &[u8],
+        settings: &[u8],
+    ) -> (Error, Duration) {
         let thread = self.thread.get_or_init(|| self.server.clone().thread(handle.clone()));
-        let place = self.server.connections.enter(None);
-        let runner = thread.runner(place.presence.clone());
-        place.presence.is_of(&runner.session.identity.account);
-        let error = tokio::select! {
-            result = contain(apply(handle, name, settings, Box::new(Applier(runner)))) => match result {
-                Ok(error) => error,
-                Err(panicked) => return panicked.into(),
-            },
-            () = place.presence.ended() => twofold_mysql::Error::new("its session was killed"),
+        let first = self.server.connections.enter(None);
+        let presence = first.presence.clone();
+        let console = LinkConsole {
+            server: &self.server,
+            thread,
+            handle,
+            name,
+            first: Cell::new(Some(first)),
+            places: RefCell::default(),
         };
-        Error::new(
-            error.code.filter(|code| *code == ErrorCode::ConditionFalse).unwrap_or(ErrorCode::Replication),
-            error.text,
-        )
+        let error = tokio::select! {
+            result = contain(apply(&console, name, stored, settings)) => match result {
+                Ok(error) => error,
+                Err(panicked) => return (panicked.into(), Duration::ZERO),
+            },
+            () = presence.ended() => twofold_mysql::Error::new("its session was killed"),
+        };
+        let code =
+            error.code.filter(|code| *code == ErrorCode::ConditionFalse).unwrap_or(ErrorCode::Replication);
+        (Error::new(code, error.text), error.backoff)
     }
 
     /// Writes the binary log until this is dropped.
@@ -62,6 +81,40 @@ impl Sql {
             logged = text;
             tokio::time::sleep(WRITER_PAUSE).await;
         }
+    }
+}
+
+struct LinkConsole<'a> {
+    server: &'a Server,
+    thread: &'a Rc<Thread>,
+    handle: &'a Handle,
+    name: &'a str,
+    /// The entry in the process list for the first session.
+    first: Cell<Option<Place<'a>>>,
+    places: RefCell<Vec<Place<'a>>>,
+}
+
+impl Console for LinkConsole<'_> {
+    fn handle(&self) -> &Handle {
+        self.handle
+    }
+
+    fn session(&self) -> LocalBoxFuture<'_, twofold_mysql::Result<Box<dyn Session>>> {
+        let place = self.first.take().unwrap_or_else(|| self.server.connections.enter(None));
+        let runner = self.thread.runner(place.presence.clone());
+        place.presence.is_of(&runner.session.identity.account);
+        self.places.borrow_mut().push(place);
+        Box::pin(async { Ok(Box::new(Applier(runner)) as _) })
+    }
+
+    fn progress(&self, _: &'static str, _: u64, _: u64) {}
+
+    fn note(&self, text: &str) {
+        tracing::info!("replication link `{}`: {text}", self.name);
+    }
+
+    fn warn(&self, text: &str) {
+        tracing::warn!("replication link `{}`: {text}", self.name);
     }
 }
 

@@ -17,7 +17,7 @@ use twofold_proto::{
 };
 use twofold_stream::{
     Event, Position, host,
-    replication::{Applier, Link, Mode, link},
+    replication::{Applier, Link, Mode, link, sources},
 };
 
 use super::{describe::describe, mysql::Sql};
@@ -72,6 +72,8 @@ impl<'a> Receiver<'a> {
     async fn link(&self) -> Result<Link, Error> {
         let found =
             link::list(self.handle).await?.into_iter().find(|link| link.name == self.name && !link.is_paused);
+        // The supervisor ends this task only some time after the link has been replaced by another of the same name.
+        sources::check(self.handle, self.name, self.settings).await?;
         found.ok_or_else(|| Error::new(ErrorCode::NoSuchRow, "the link was paused or removed"))
     }
 
@@ -86,8 +88,10 @@ impl<'a> Receiver<'a> {
         let settings = self.decrypted_settings()?;
         if let Some(sql) = self.sql.filter(|_| link.is_from_mysql()) {
             let start = Instant::now();
-            let error = sql.follow(self.handle, self.name, &settings).await;
-            if start.elapsed() > LONGEST_PAUSE || error.code == ErrorCode::ConditionFalse {
+            let (error, backoff) = sql.follow(self.handle, self.name, self.settings, &settings).await;
+            if !backoff.is_zero() {
+                self.pause = backoff;
+            } else if start.elapsed() > LONGEST_PAUSE || error.code == ErrorCode::ConditionFalse {
                 (self.pause, self.logged) = (FIRST_PAUSE, None);
             }
             return Err(error);
@@ -100,6 +104,7 @@ impl<'a> Receiver<'a> {
         // Starting an applier commits and can change the catalog, so the source must have accepted the link first.
         let connection = Connection::open(&SourceSettings::parse(&settings)?, &request(link.start())).await?;
         let mut applier = Applier::start(self.handle.clone(), self.name, describe).await?;
+        sources::check(self.handle, self.name, self.settings).await?;
         let mut unannounced = Some(connection.address.clone());
         let mut events = connection.follow(request(applier.position())).await?;
         loop {
@@ -124,6 +129,10 @@ impl<'a> Receiver<'a> {
         match error.code {
             // An operator or another API node has interrupted the applier.
             ErrorCode::ConditionFalse | ErrorCode::NoSuchRow => return Ok(()),
+            // The failure may be that of a removed link.
+            _ if self.link().await.is_err_and(|other| other.code == ErrorCode::ConditionFalse) => {
+                return Ok(());
+            }
             // A copy also gets past an epoch that does not fit in one transaction here.
             ErrorCode::StreamGap | ErrorCode::TooLarge => {
                 tracing::warn!("replication link `{name}` must copy all rows again: {text}");

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use tokio::{
+    sync::watch,
     task::{JoinHandle, spawn_local},
     time::sleep,
 };
-use twofold_client::handle::Handle;
+use twofold_client::{connect::Connect, handle::Handle};
 use twofold_proto::{error::Error, ids::NodeId};
 use twofold_runtime::clock::random_seed;
 use twofold_stream::replication::{
@@ -15,10 +16,10 @@ use twofold_stream::replication::{
     purge_tombstones, sources,
 };
 
-use super::{mysql::Sql, receiver::Receiver};
+use super::{leases::Leases, mysql::Sql, receiver::Receiver};
 use crate::{monitor::read_links, sql::Server};
 
-/// How often the links are read, and leases are renewed or tried.
+/// How often the links are read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The name of the lease for writing the binary log. No link can have it.
 const BINARY_LOG: &str = "binary log";
@@ -38,17 +39,18 @@ impl Drop for Task {
 
 /// Runs forever, on one thread of the API node with this ID.
 pub async fn supervise(handle: Handle, node: NodeId) {
-    run(handle, node, None).await;
+    run(handle, node, None, None).await;
 }
 
-/// Like [`supervise`], and also for the links from MySQL and the binary log.
+/// Like [`supervise`], and also for the links from MySQL and the binary log. `connect` is for a client that renews the leases.
 #[doc(hidden)]
-pub async fn supervise_with_sql(handle: Handle, node: NodeId, server: Arc<Server>) {
-    run(handle, node, Some(Rc::new(Sql::new(server)))).await;
+pub async fn supervise_with_sql(handle: Handle, node: NodeId, server: Arc<Server>, connect: Connect) {
+    run(handle, node, Some(Rc::new(Sql::new(server))), Some(connect)).await;
 }
 
-async fn run(handle: Handle, node: NodeId, sql: Option<Rc<Sql>>) {
+async fn run(handle: Handle, node: NodeId, sql: Option<Rc<Sql>>, connect: Option<Connect>) {
     let candidate = Candidate { node, process: random_seed() };
+    let leases = Leases::new(candidate, handle.clone(), connect);
     let _purger = Task(spawn_local(purge_regularly(handle.clone(), candidate)));
     let mut tasks: BTreeMap<Assignment, Task> = BTreeMap::new();
     loop {
@@ -57,7 +59,12 @@ async fn run(handle: Handle, node: NodeId, sql: Option<Rc<Sql>>) {
                 tasks.retain(|assignment, task| wanted.contains(assignment) && !task.0.is_finished());
                 for assignment in wanted {
                     let start = |key: &Assignment| {
-                        Task(spawn_local(compete(handle.clone(), key.clone(), candidate, sql.clone())))
+                        Task(spawn_local(compete(
+                            handle.clone(),
+                            key.clone(),
+                            leases.compete(&key.0),
+                            sql.clone(),
+                        )))
                     };
                     tasks.entry(assignment).or_insert_with_key(start);
                 }
@@ -78,15 +85,15 @@ async fn assignments(handle: &Handle, has_sql: bool) -> Result<Vec<Assignment>, 
 }
 
 /// Waits for a link's lease, and runs the link until another API node has taken the lease.
-async fn compete(handle: Handle, (name, settings): Assignment, candidate: Candidate, sql: Option<Rc<Sql>>) {
-    while election::take(&handle, &name, candidate).await != Ok(true) {
-        sleep(POLL_INTERVAL).await;
+async fn compete(
+    handle: Handle,
+    (name, settings): Assignment,
+    mut is_held: watch::Receiver<bool>,
+    sql: Option<Rc<Sql>>,
+) {
+    if is_held.wait_for(|is_held| *is_held).await.is_err() {
+        return;
     }
-    let renew = async {
-        while election::take(&handle, &name, candidate).await != Ok(false) {
-            sleep(POLL_INTERVAL).await;
-        }
-    };
     let work = async {
         match sql.as_deref() {
             Some(sql) if name == BINARY_LOG => sql.write_log(&handle).await,
@@ -94,7 +101,8 @@ async fn compete(handle: Handle, (name, settings): Assignment, candidate: Candid
         }
     };
     tokio::select! {
-        () = renew => tracing::info!("another API node has taken over replication link `{name}`"),
+        biased;
+        _ = is_held.changed() => tracing::info!("another API node has taken over replication link `{name}`"),
         () = work => {}
     }
 }

@@ -42,7 +42,7 @@ use crate::{
     tokens::TokenKey,
 };
 use connections::Connections;
-pub(crate) use connections::Presence;
+pub(crate) use connections::{Place, Presence};
 use digests::{DigestTable, Digests};
 pub(crate) use id_caches::{Counters, largest_id};
 pub use spill::{Spill, SpillFile};

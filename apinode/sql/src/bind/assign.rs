@@ -104,7 +104,7 @@ impl Binder<'_> {
                 self.convert_new_rows(&insert.table, &mut insert.source, &types, &frame);
                 insert.given = frame.given.take();
                 insert.more.bind(types, self.session.charsets.connection.charset, self.local_now());
-                insert.more.normalizes_json = self.session.has_innodb_profile();
+                insert.more.normalizes_json = self.session.normalizes_json();
                 self.volatile.set(self.volatile.get() || insert.more.reads_clock());
                 if let Conflict::Update(assignments) = &mut insert.conflict {
                     self.convert_assignments(&insert.table, assignments, true);

@@ -275,7 +275,7 @@ impl Binder<'_> {
     pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
         let expr = if takes_bytes(expr.bound_type(), to) { self.own_bytes(expr, names) } else { expr };
         let expr = copied_column(names.origin(&expr), expr, to);
-        let is_parsed = to == SqlType::Json && expr.bound_type() != to && self.session.has_innodb_profile();
+        let is_parsed = to == SqlType::Json && expr.bound_type() != to && self.session.normalizes_json();
         let value = match (expr.bound_type(), to) {
             // Only a TIME needs the binder's help, to become a date.
             _ if expr.placeholder().is_some() && !to.is_temporal() && to != SqlType::Year => {

@@ -54,6 +54,9 @@ impl Binder<'_> {
                 self.bind_computed(statement)?
             }
             Statement::Insert(insert) => {
+                if !matches!(insert.conflict, Conflict::Update(_)) {
+                    self.accept_stored_values(&mut insert.table, insert.columns.iter().copied());
+                }
                 let wanted: Vec<bool> = (0..insert.table.columns.len())
                     .map(|column| {
                         insert.table.columns[column].computed.is_some() && may_default(insert, column)
@@ -90,6 +93,17 @@ impl Binder<'_> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Lets the link from MySQL assign the STORED columns among these, whose values depend on the session that computed them.
+    /// Their expressions then act as defaults.
+    pub(super) fn accept_stored_values(&self, table: &mut BoundTable, assigned: impl Iterator<Item = usize>) {
+        for column in assigned.filter(|_| self.session.is_replica) {
+            let computed = &mut table.columns[column].computed;
+            if *computed == Some(Computed::Stored) {
+                *computed = Some(Computed::Default);
+            }
+        }
     }
 
     fn prepare_write(

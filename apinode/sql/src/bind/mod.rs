@@ -10,6 +10,7 @@ mod alter_keys;
 mod alter_method;
 #[cfg(test)]
 mod alter_tests;
+mod alter_values;
 mod assign;
 mod call;
 mod charset;

@@ -332,7 +332,7 @@ impl Binder<'_> {
             );
         }
         let selected = selection_of(&table.relation);
-        let (name, table) = self.written(&table.relation, Privilege::Update, parent)?;
+        let (name, mut table) = self.written(&table.relation, Privilege::Update, parent)?;
         let (from, frame) = (From::of_table(table.clone()), Frame { parent, ..Frame::default() });
         frame.width.set(Some(from.width()));
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
@@ -343,6 +343,7 @@ impl Binder<'_> {
             &table,
             assignments.iter().map(|(column, _)| *column),
         )?;
+        self.accept_stored_values(&mut table, assignments.iter().map(|(column, _)| *column));
         refuse_generated(&table, &assignments)?;
         let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
@@ -470,7 +471,7 @@ impl Binder<'_> {
         // The link from MySQL advances its position in the transaction of its rows.
         let is_of_link = self.session.is_replica
             && name.database == "mysql"
-            && matches!(&*name.table, "replication_links" | "replication_mysql");
+            && matches!(&*name.table, "replication_links" | "replication_mysql" | "replication_mysql_marks");
         if self.session.is_internal() || is_of_link { Ok(()) } else { self.check_changeable(&name.database) }
     }
 

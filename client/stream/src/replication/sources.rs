@@ -36,6 +36,19 @@ pub async fn list(host: &impl Host) -> Result<BTreeMap<String, Vec<u8>>, Error> 
     Ok(rows::read_all(host, SOURCES_TABLE).await?.into_iter().filter_map(entry).collect())
 }
 
+/// Fails with `ConditionFalse` unless a link has these settings. An applier calls this after it has claimed its link, because the
+/// link that it was started for may have been replaced by another of the same name.
+///
+/// # Errors
+/// Also if the cluster stays unavailable.
+#[doc(hidden)]
+pub async fn check(host: &impl Host, name: &str, settings: &[u8]) -> Result<(), Error> {
+    match list(host).await?.get(name) {
+        Some(stored) if stored == settings => Ok(()),
+        _ => Err(super::link::superseded()),
+    }
+}
+
 /// Sets a link's settings durably.
 ///
 /// # Errors

@@ -1,89 +1,125 @@
-//! Binds the source's definitions as an API node would, but without a cluster.
+//! Finds the definitions that would not load, that a link could not follow, or that would not work.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use twofold_proto::{schema::Schema, sql_profile::SqlSettings, sql_view::SqlView};
-use twofold_sql::{
-    bind::{Binder, Define, Statement, Views},
-    error::{SqlError, codes},
-    parse::{parse_in, text::quoted},
-    session::{Identity, Session},
-    sql_mode::SqlMode,
-};
+use twofold_binlog::object::Kind;
+use twofold_proto::schema::Schema;
+use twofold_sql::{parse::text::quoted, runner::Tables};
 
-use super::{Findings, Level};
-use crate::inbound::inventory::Definition;
+use super::{Findings, Level, Subject};
+use crate::{
+    Result,
+    inbound::{Console, canonical::Draft, objects::Definition, source::Source},
+};
 
 /// The tables that would be created, by catalog name.
 pub(in crate::inbound) type Schemas = BTreeMap<String, Arc<Schema>>;
 
-#[derive(Default)]
-struct Catalog {
-    tables: Schemas,
-    views: BTreeMap<String, Arc<SqlView>>,
-}
-
-impl Catalog {
-    fn add(&mut self, definition: &Definition, text: &str, settings: SqlSettings) -> Result<(), SqlError> {
-        let mut session = Session::new(0, Identity::root());
-        session.follow_profile(settings);
-        session.database = Some(definition.name.database.clone());
-        session.sql_mode = SqlMode::parse(&definition.sql_mode, drop)?;
-        let (parsed, definers) = (parse_in(text, session.sql_mode)?, BTreeMap::new());
-        let (find_table, find_view) =
-            (|name: &str| self.tables.get(name).cloned(), |name: &str| self.views.get(name).cloned());
-        let views = Views::new(&find_view, &definers);
-        let Statement::Define(define) =
-            Binder::new(&find_table, &session, 0, &parsed).with_views(&views).bind()?
-        else {
-            return Ok(());
-        };
-        match *define {
-            Define::CreateTable { table, .. } => {
-                let schema =
-                    Schema::new(table).map_err(|invalid| SqlError::new(codes::NOT_SUPPORTED, invalid.0))?;
-                self.tables.insert(schema.name.clone(), Arc::new(schema));
-            }
-            Define::CreateView { view, .. } => {
-                // Accounts are unknown here too.
-                self.views
-                    .insert(view.name.clone(), Arc::new(SqlView { invoker: true, ..SqlView::clone(&view) }));
-            }
-            _ => {}
-        }
-        Ok(())
+pub(super) fn check(
+    definitions: &[Definition],
+    tables: Arc<Tables>,
+    is_mariadb: bool,
+    subject: &Subject<'_>,
+    findings: &mut Findings,
+) -> Schemas {
+    for definition in definitions.iter().filter(|definition| !definition.other_modes.is_empty()) {
+        let text = format!(
+            "{} was created under sql_mode {}, and will run without that",
+            definition.object, definition.other_modes
+        );
+        findings.add(Level::Warning, text);
     }
-}
-
-pub(super) fn check(definitions: &[Definition], settings: SqlSettings, findings: &mut Findings) -> Schemas {
-    let (mut catalog, mut left) = (Catalog::default(), definitions.iter().collect::<Vec<_>>());
+    for definition in
+        definitions.iter().filter(|definition| is_mariadb && definition.object.kind == Kind::Table)
+    {
+        if definition
+            .words(true)
+            .windows(2)
+            .any(|pair| pair[0].is("DEFAULT") && pair[1].is_quoted && pair[1].text.contains('?'))
+        {
+            let text = format!(
+                "a default of {} has a question mark, which MariaDB also prints for an emoji; check it here",
+                definition.object
+            );
+            findings.add(Level::Warning, text);
+        }
+    }
+    let (mut draft, mut left) = (Draft::new(tables), definitions.iter().collect::<Vec<_>>());
     // Stored functions are unknown here, so the views that depend on them cannot be checked.
-    let functions = definitions.iter().filter(|definition| definition.kind == "FUNCTION");
-    let mut unbound: Vec<String> = functions.map(|function| quoted(&function.name.table)).collect();
+    let functions = definitions.iter().filter(|definition| definition.object.kind == Kind::Function);
+    let mut unbound: Vec<String> = functions.map(|function| quoted(&function.object.name.table)).collect();
     // A view can precede the views that it reads.
     loop {
         let mut failed = Vec::new();
         for &definition in &left {
-            let result = match &definition.statement {
-                Ok(text) => catalog.add(definition, text, settings).or_else(|error| {
-                    if definition.kind != "VIEW" || !unbound.iter().any(|name| text.contains(name)) {
-                        return Err(error.text);
+            let (object, text) = (&definition.object, definition.statement.as_deref().unwrap_or_default());
+            match draft.add(definition) {
+                Ok(canonical) => {
+                    if let Some(obstacle) =
+                        canonical.obstacle(definition, subject.scope, is_mariadb).filter(|_| subject.follows)
+                    {
+                        findings.add(Level::Problem, format!("{object} cannot be followed: {obstacle}"));
                     }
-                    unbound.push(quoted(&definition.name.table));
-                    Ok(())
-                }),
-                Err(error) => Err(error.text.clone()),
-            };
-            failed.extend(result.err().map(|problem| (definition, problem)));
+                }
+                Err(_) if object.kind == Kind::View && unbound.iter().any(|name| text.contains(name)) => {
+                    unbound.push(quoted(&object.name.table));
+                }
+                Err(problem) => failed.push((definition, problem)),
+            }
         }
         if failed.len() == left.len() {
-            for (definition, problem) in failed {
+            for (Definition { object, .. }, problem) in failed {
                 // The import tries views by itself, because they can depend on routines and on other databases.
-                let level = if definition.kind == "VIEW" { Level::Warning } else { Level::Problem };
-                findings.add(level, format!("{} would not load: {problem}", definition.describe()));
+                let level = if matches!(object.kind, Kind::View | Kind::Event) {
+                    Level::Warning
+                } else {
+                    Level::Problem
+                };
+                findings.add(level, format!("{object} would not load: {problem}"));
             }
-            return catalog.tables;
+            return draft.tables;
         }
         left = failed.into_iter().map(|(definition, _)| definition).collect();
     }
+}
+
+/// Warns about the objects that cannot run because their definers will not exist. `has_accounts` is whether accounts are copied.
+pub(in crate::inbound) async fn definers(
+    console: &dyn Console,
+    source: &mut Source,
+    definitions: &[Definition],
+    has_accounts: bool,
+    findings: &mut Findings,
+) -> Result<()> {
+    const ACCOUNTS: &str = "SELECT user, host FROM mysql.user";
+    let mut defined: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
+    for (definition, (user, host)) in
+        definitions.iter().filter_map(|definition| Some((definition, definition.definer()?)))
+    {
+        defined.entry(vec![user, host]).or_default().push(definition.object.to_string());
+    }
+    if defined.is_empty() {
+        return Ok(());
+    }
+    let ours = console.session().await?.rows(ACCOUNTS).await?;
+    let theirs = match source.rows(ACCOUNTS).await {
+        Err(error) if error.is_denied() => None,
+        other => Some(other?),
+    };
+    for (account, objects) in defined.iter().filter(|(account, _)| !ours.contains(account)) {
+        let remedy = match theirs.as_ref().map(|theirs| theirs.contains(account)) {
+            Some(false) => "it does not exist at the source either",
+            Some(true) if account[0] != "root" && has_accounts => continue,
+            Some(true) if account[0] != "root" => "create it here, or import with --accounts",
+            _ => "create it here",
+        };
+        let text = format!(
+            "the definer '{}'@'{}' does not exist here, so {:.200} will fail with error 1449; {remedy}",
+            account[0],
+            account[1],
+            objects.join(", ")
+        );
+        findings.add(Level::Warning, text);
+    }
+    Ok(())
 }

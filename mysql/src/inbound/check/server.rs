@@ -5,7 +5,7 @@ use twofold_sql::runner::is_like;
 use super::{Findings, Level, Subject};
 use crate::{
     Result,
-    inbound::{accounts::Grant, source::Source},
+    inbound::{accounts::Grant, channels::Channel, source::Source},
 };
 
 /// The settings that following needs, if the server has them.
@@ -16,6 +16,8 @@ const LOG_SETTINGS: [(&str, &str); 5] = [
     ("binlog_row_value_options", ""),
     ("log_bin_compress", "OFF"),
 ];
+/// From this version on, MySQL is reported to log the effects of cascades, which the link would apply twice.
+const LOGS_CASCADES: (u16, u16, u16) = (9, 6, 0);
 const DAY_SECONDS: u64 = 86_400;
 
 pub(super) async fn check(source: &mut Source, subject: &Subject<'_>, findings: &mut Findings) -> Result<()> {
@@ -32,8 +34,15 @@ pub(super) async fn check(source: &mut Source, subject: &Subject<'_>, findings: 
     if source.variable("lower_case_table_names").await? != "0" {
         findings.add(Level::Warning, "the source ignores the case of table names and Twofold does not; statements must spell them as they are stored");
     }
-    if source.variable("explicit_defaults_for_timestamp").await? == "OFF" {
-        findings.add(Level::Warning, "explicit_defaults_for_timestamp is OFF at the source, so later TIMESTAMP columns would get other defaults here");
+    let (version, newest) =
+        (source.connection.server_version(), if source.is_mariadb { (10, 11) } else { (8, 4) });
+    if subject.follows && !source.is_mariadb && version >= LOGS_CASCADES {
+        findings.add(
+            Level::Problem,
+            format!("version {} logs cascades in a way that the link cannot follow", source.version),
+        );
+    } else if (version.0, version.1) > newest {
+        findings.add(Level::Warning, format!("version {} is newer than those that are tested; the link stops at anything that it does not know", source.version));
     }
     check_grants(source, subject, findings).await?;
     if subject.follows {
@@ -70,6 +79,12 @@ async fn check_grants(source: &mut Source, subject: &Subject<'_>, findings: &mut
         findings.add(
             Level::Problem,
             format!("the user lacks privileges; run GRANT {} ON *.* TO {account}", missing.join(", ")),
+        );
+    }
+    if !on_all("LOCK TABLES") && source.variable("basedir").await?.contains("rdsdbbin") {
+        findings.add(
+            Level::Warning,
+            format!("RDS may deny the global read lock; run GRANT LOCK TABLES ON *.* TO {account}"),
         );
     }
     if !source.is_mariadb && !has(&["BACKUP_ADMIN"], None) {
@@ -119,12 +134,60 @@ async fn check_log(source: &mut Source, subject: &Subject<'_>, findings: &mut Fi
             findings.add(Level::Problem, error.text);
         }
     }
-    let is_replica = source.rows("SHOW REPLICA STATUS").await.is_ok_and(|rows| !rows.is_empty());
-    if is_replica && source.variable("log_slave_updates").await? == "OFF" {
-        findings.add(
-            Level::Problem,
-            "the source is a replica whose log lacks what it applies; set log_replica_updates to ON",
-        );
+    // RDS ignores that variable, and by default purges each file as soon as it can.
+    if let Ok(rows) =
+        source.rows("SELECT value FROM mysql.rds_configuration WHERE name = 'binlog retention hours'").await
+        && rows.concat().concat().parse().unwrap_or(0) < DAY_SECONDS / 3600
+    {
+        findings.add(Level::Warning, "RDS keeps the log for less than a day; run CALL mysql.rds_set_configuration('binlog retention hours', 168)");
+    }
+    check_replica(source, findings).await?;
+    check_prepared(source, findings).await
+}
+
+/// Finds the writes that reach the source by replication, but not its log.
+async fn check_replica(source: &mut Source, findings: &mut Findings) -> Result<()> {
+    let name = if source.is_mariadb || source.connection.server_version() < (8, 0, 26) {
+        "log_slave_updates"
+    } else {
+        "log_replica_updates"
+    };
+    if source.variable(name).await? != "OFF" {
+        return Ok(());
+    }
+    let is_galera = source.variable("wsrep_on").await? == "ON";
+    match Channel::list(source).await? {
+        channels if is_galera || channels.as_ref().is_some_and(|channels| !channels.is_empty()) => {
+            findings.add(
+                Level::Problem,
+                format!("the source is a replica whose log lacks what it applies; set {name} to ON"),
+            );
+        }
+        Some(_) => {}
+        None => {
+            let privilege = if source.is_mariadb { "SLAVE MONITOR" } else { "REPLICATION CLIENT" };
+            let text = format!(
+                "the user cannot see whether the source is a replica, which would need {name} = ON; grant {privilege}"
+            );
+            findings.add(Level::Warning, text);
+        }
+    }
+    Ok(())
+}
+
+/// A snapshot lacks the rows of a prepared XA transaction, and so does the log after it.
+async fn check_prepared(source: &mut Source, findings: &mut Findings) -> Result<()> {
+    match source.rows("XA RECOVER").await {
+        Ok(rows) if rows.is_empty() => {}
+        Ok(rows) => {
+            let text = format!("the source has prepared XA transactions ({}); commit or roll back those that XA RECOVER lists", rows.len());
+            findings.add(Level::Problem, text);
+        }
+        Err(error) if error.is_denied() => findings.add(
+            Level::Warning,
+            "the user cannot see prepared XA transactions without XA_RECOVER_ADMIN; if one commits later, the link copies all tables again",
+        ),
+        Err(error) => return Err(error),
     }
     Ok(())
 }

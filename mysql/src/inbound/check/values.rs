@@ -38,6 +38,9 @@ fn objection(column: &SourceColumn) -> Option<(String, &'static str)> {
             "dates that do not exist, such as 2024-00-15",
         ),
         "enum" => (format!("{name} + 0 = 0"), "the empty error value of an ENUM"),
+        _ if column.collation.starts_with("ascii") => {
+            (format!("MD5({name}) <> MD5(CONVERT({name} USING utf8mb4))"), "bytes that are not ASCII")
+        }
         "longtext" | "longblob" | "json" => {
             (format!("LENGTH({name}) > {VALUE_BYTES_MAX}"), "values of more than 64 MiB")
         }

@@ -66,7 +66,9 @@ impl Events {
             };
             // The source of a standby or of a replication link runs the event.
             let is_own = |name: &str| TableName::from_catalog(name).database == program.database;
-            if catalog.schemas().any(|schema| super::is_replica(schema) && is_own(&schema.name)) {
+            if catalog.definitions().is_link_target(&program.database)
+                || catalog.schemas().any(|schema| super::is_replica(schema) && is_own(&schema.name))
+            {
                 continue;
             }
             // Times from before the event's definition do not count.

@@ -1,0 +1,192 @@
+//! What a link remembers beside its position: one row for each table that it must copy or check, and a few others.
+
+use std::collections::BTreeSet;
+
+use twofold_binlog::{
+    object::{Kind, Object},
+    table::literal,
+};
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    operation::{Operation, OperationKind},
+    schema::{Column, ColumnType, Index, Schema, Table},
+    value::Value,
+};
+use twofold_sql::bind::TableName;
+use twofold_stream::{host, replication::link::NAME_MAX, rows};
+
+use crate::{Error, Result};
+
+const TABLE: &str = "mysql.replication_mysql_marks";
+const VERIFYING: &str = "verifying";
+const VERIFIED: &str = "verified";
+const UNCHECKED: &str = "unchecked ";
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Mark {
+    /// The table or view with this name must be copied again. Until then, it does not exist here, and its changes are skipped.
+    Stale(TableName),
+    /// The link has changed this object, and must still compare its definition with the source's.
+    Unchecked(Object),
+    /// The XA transaction with this ID is prepared, and has no rows of followed tables.
+    Prepared(String),
+    /// The verification with this ID has begun, and no schema change has followed.
+    Verifying(String),
+    /// Such a verification has found equal rows.
+    Verified,
+}
+
+impl Mark {
+    /// Its kind, a database and a name.
+    fn fields(&self) -> [String; 3] {
+        match self {
+            Mark::Stale(name) => ["stale".into(), name.database.clone(), name.table.clone()],
+            Mark::Unchecked(Object { kind, name }) => {
+                [format!("{UNCHECKED}{}", kind.keyword()), name.database.clone(), name.table.clone()]
+            }
+            Mark::Prepared(xid) => ["prepared".into(), String::new(), xid.clone()],
+            Mark::Verifying(id) => [VERIFYING.into(), String::new(), id.clone()],
+            Mark::Verified => [VERIFIED.into(), String::new(), String::new()],
+        }
+    }
+
+    fn from_fields([kind, database, table]: [String; 3]) -> Result<Mark> {
+        Ok(match &*kind {
+            "stale" => Mark::Stale(TableName { database, table }),
+            "prepared" => Mark::Prepared(table),
+            VERIFYING => Mark::Verifying(table),
+            VERIFIED => Mark::Verified,
+            _ => match kind.strip_prefix(UNCHECKED).and_then(Kind::from_keyword) {
+                Some(kind) => Mark::Unchecked(Object { kind, name: TableName { database, table } }),
+                None => {
+                    return Err(Error::new(format!(
+                        "the link has the unknown mark `{kind}`; use a newer release"
+                    )));
+                }
+            },
+        })
+    }
+
+    fn key(&self, link: &str) -> Vec<Value> {
+        [link.to_owned()].into_iter().chain(self.fields()).map(Value::from).collect()
+    }
+
+    fn literals(&self, link: &str) -> String {
+        format!("({}, {})", literal(link), self.fields().map(|field| literal(&field)).join(", "))
+    }
+
+    /// The statement that adds it in the applier's transaction.
+    pub fn insertion(&self, link: &str) -> String {
+        format!("REPLACE INTO {TABLE} VALUES {}", self.literals(link))
+    }
+
+    /// The statement that removes it.
+    pub fn deletion(&self, link: &str) -> String {
+        format!("DELETE FROM {TABLE} WHERE (link, kind, database_name, name) IN ({})", self.literals(link))
+    }
+
+    /// Like [`Mark::insertion`], for a command.
+    pub fn write(&self, schema: &Schema, link: &str) -> Result<Operation> {
+        Ok(rows::write(schema, &self.key(link))?)
+    }
+
+    /// Like [`Mark::deletion`]. It fails with `NoSuchRow` if the mark is gone.
+    pub fn delete(&self, schema: &Schema, link: &str) -> Result<Operation> {
+        Ok(rows::operation(schema, OperationKind::Delete, &self.key(link))?)
+    }
+}
+
+/// The statement that makes a link count as not verified.
+pub(super) fn unverify(link: &str) -> String {
+    format!("DELETE FROM {TABLE} WHERE link = {} AND kind IN ('{VERIFYING}', '{VERIFIED}')", literal(link))
+}
+
+/// The table, which is created if it is missing.
+pub(super) async fn schema(handle: &Handle) -> Result<Schema> {
+    let text = |name, max_chars| Column::new(name, ColumnType::Text { max_chars });
+    let columns =
+        vec![text("link", NAME_MAX), text("kind", 32), text("database_name", 64), text("name", 320)];
+    let table = Table {
+        indexes: vec![Index::new("PRIMARY", vec![])],
+        ..Table::new(TABLE, columns, vec![0, 1, 2, 3])
+    };
+    Ok(rows::ensure_table(handle, table).await?)
+}
+
+async fn list(handle: &Handle, link: &str) -> Result<Vec<Mark>> {
+    let text = |value: &Value| String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned();
+    let all = rows::read_all(handle, TABLE).await?;
+    let own = all.iter().filter(|row| text(&row[0]) == link);
+    own.map(|row| Mark::from_fields([1, 2, 3].map(|at| text(&row[at])))).collect()
+}
+
+/// Adds marks durably. The link's applier sees them when it starts again.
+pub(super) async fn add(handle: &Handle, link: &str, marks: &[Mark]) -> Result<()> {
+    let schema = schema(handle).await?;
+    let writes = marks.iter().map(|mark| mark.write(&schema, link)).collect::<Result<Vec<_>>>()?;
+    Ok(host::await_durable(handle, rows::transact(handle, &writes).await?.0).await?)
+}
+
+/// Removes those of a link's marks that are selected, and returns all that it had.
+pub(super) async fn remove(
+    handle: &Handle,
+    link: &str,
+    is_selected: impl Fn(&Mark) -> bool,
+) -> Result<Marks> {
+    let marks = list(handle, link).await?;
+    for mark in marks.iter().filter(|mark| is_selected(mark)) {
+        match rows::transact(handle, &[mark.delete(&schema(handle).await?, link)?]).await {
+            Err(error) if error.code != twofold_proto::error::ErrorCode::NoSuchRow => {
+                return Err(error.into());
+            }
+            _ => {}
+        }
+    }
+    Ok(marks.into_iter().collect())
+}
+
+pub(super) async fn remove_all(handle: &Handle, link: &str) -> Result<Marks> {
+    remove(handle, link, |_| true).await
+}
+
+/// The marks of a link.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Marks {
+    pub stale: BTreeSet<TableName>,
+    pub unchecked: BTreeSet<Object>,
+    pub prepared: BTreeSet<String>,
+    pub is_verified: bool,
+}
+
+impl Marks {
+    pub async fn read(handle: &Handle, link: &str) -> Result<Marks> {
+        Ok(list(handle, link).await?.into_iter().collect())
+    }
+
+    /// Whether the databases are believed to equal the source's at the link's position.
+    pub fn is_settled(&self) -> bool {
+        self.stale.is_empty() && self.unchecked.is_empty()
+    }
+
+    /// Adds or removes a mark. Returns whether that has changed anything.
+    pub fn set(&mut self, mark: Mark, is_set: bool) -> bool {
+        fn set<T: Ord>(all: &mut BTreeSet<T>, item: T, is_set: bool) -> bool {
+            if is_set { all.insert(item) } else { all.remove(&item) }
+        }
+        match mark {
+            Mark::Stale(name) => set(&mut self.stale, name, is_set),
+            Mark::Unchecked(object) => set(&mut self.unchecked, object, is_set),
+            Mark::Prepared(xid) => set(&mut self.prepared, xid, is_set),
+            Mark::Verifying(_) => true,
+            Mark::Verified => std::mem::replace(&mut self.is_verified, is_set) != is_set,
+        }
+    }
+}
+
+impl FromIterator<Mark> for Marks {
+    fn from_iter<I: IntoIterator<Item = Mark>>(all: I) -> Marks {
+        let mut marks = Marks::default();
+        all.into_iter().for_each(|mark| _ = marks.set(mark, true));
+        marks
+    }
+}

@@ -1,0 +1,224 @@
+//! Reads the definitions of objects at either side, and creates them here.
+
+use std::collections::BTreeSet;
+
+use twofold_binlog::{
+    modes,
+    object::{Kind, Object},
+    read::{
+        shown_definition,
+        words::{Word, words},
+    },
+    table::literal,
+};
+use twofold_sql::parse::text::quoted;
+
+use super::{
+    Cell, Console,
+    inventory::{self, Listed, Server},
+    source::Source,
+};
+use crate::{Error, Result};
+
+/// An object, and the statement that creates it here. An event is created disabled.
+#[derive(Clone, Debug)]
+pub(super) struct Definition {
+    pub object: Object,
+    pub statement: Result<String>,
+    pub sql_mode: String,
+    /// The modes of a program that Twofold lacks.
+    pub other_modes: String,
+    /// That of its literals, or the default of a database.
+    pub collation: String,
+    /// That of an event's schedule.
+    pub time_zone: String,
+}
+
+impl Definition {
+    pub async fn read(server: Server<'_>, object: Object) -> Result<Definition> {
+        let (mut row, is_mariadb) = (Vec::new(), server.is_mariadb());
+        let mut keep = |cells: &[Cell<'_>]| {
+            row = cells.iter().map(|cell| cell.as_deref().unwrap_or_default().to_vec()).collect()
+        };
+        let shown =
+            server.run(format!("SHOW CREATE {} {}", object.kind.keyword(), object.quoted()), &mut keep).await;
+        let bytes = |at: usize| row.get(at).map_or(&[][..], |bytes: &Vec<u8>| bytes);
+        let text = |at: usize| str::from_utf8(bytes(at)).ok().map(String::from);
+        let (field, plain) =
+            (|at: usize| text(at).unwrap_or_default(), || "NO_AUTO_VALUE_ON_ZERO".to_owned());
+        let (text, mode, collation, time_zone) = match object.kind {
+            Kind::Database | Kind::Table => {
+                (shown_definition(bytes(1), is_mariadb), plain(), String::new(), None)
+            }
+            Kind::View => (text(1), plain(), field(3), None),
+            Kind::Event => (text(3).as_deref().map(disabled), field(1), field(5), Some(field(2))),
+            _ => (text(2), field(1), field(4), None),
+        };
+        let statement = match (shown, text) {
+            (Err(error), _) if error.is_temporary => return Err(error),
+            (Err(error), _) => Err(error),
+            (_, None) => {
+                Err(Error::new("its definition has bytes that are not text; write them in hexadecimal"))
+            }
+            (_, Some(text)) if text.is_empty() => {
+                Err(Error::new("the user may not read its definition; grant SELECT on *.*"))
+            }
+            (_, Some(text)) => Ok(text),
+        };
+        let collation = match object.kind {
+            Kind::Database => {
+                let (columns, names) =
+                    ("SCHEMA_NAME, DEFAULT_COLLATION_NAME", [object.name.database.clone()]);
+                inventory::listed(server, columns, "SCHEMATA", "", &names)
+                    .await?
+                    .concat()
+                    .pop()
+                    .unwrap_or_default()
+            }
+            _ => collation,
+        };
+        let (sql_mode, other_modes) = (modes::names(modes::bits(&mode)), modes::other_names(&mode).join(","));
+        Ok(Definition {
+            object,
+            statement,
+            sql_mode,
+            other_modes,
+            collation,
+            time_zone: time_zone.unwrap_or("+00:00".into()),
+        })
+    }
+
+    /// The words of its statement.
+    pub fn words(&self, is_mariadb: bool) -> Vec<Word> {
+        words(self.statement.as_deref().unwrap_or_default(), &self.sql_mode, is_mariadb)
+    }
+
+    /// Whether two statements differ only in spacing and comments.
+    pub fn has_words_of(&self, other: &Definition) -> bool {
+        let texts = |definition: &Definition| definition.words(false).into_iter().map(|word| word.text);
+        self.statement.is_ok() && texts(self).eq(texts(other))
+    }
+
+    /// The user and the host of its definer, if it runs with that account's privileges.
+    pub fn definer(&self) -> Option<(String, String)> {
+        let words = self.words(false);
+        let is_invoker = words.windows(2).any(|pair| pair[0].is("SECURITY") && pair[1].is("INVOKER"));
+        let at = words
+            .iter()
+            .take(8)
+            .position(|word| word.is("DEFINER"))
+            .filter(|_| !is_invoker && self.object.kind != Kind::Table)?;
+        let host = words.get(at + 4).filter(|_| words[at + 3].is("@")).map_or("%", |host| &host.text);
+        Some((words.get(at + 2)?.text.clone(), host.into()))
+    }
+
+    /// Creates it. The session keeps its settings.
+    pub async fn create(&self, session: Server<'_>) -> Result<()> {
+        self.run(session, self.statement.clone()?).await
+    }
+
+    /// Gives an existing database, view, routine or event this definition.
+    pub async fn replace(&self, session: Server<'_>) -> Result<()> {
+        let (statement, name) = (self.statement.clone()?, self.object.quoted());
+        match self.object.kind {
+            Kind::Database => {
+                self.run(session, format!("ALTER DATABASE {name} COLLATE {}", quoted(&self.collation))).await
+            }
+            Kind::View => self.run(session, statement.replacen("CREATE", "CREATE OR REPLACE", 1)).await,
+            _ => {
+                drop_object(session, &self.object).await?;
+                self.run(session, statement).await
+            }
+        }
+    }
+
+    async fn run(&self, session: Server<'_>, statement: String) -> Result<()> {
+        if self.object.kind != Kind::Database {
+            session.execute(format!("USE {}", quoted(&self.object.name.database))).await?;
+        }
+        let is_unicode = self.collation.starts_with("utf8") && self.object.kind != Kind::Database;
+        let collation = if is_unicode { literal(&self.collation) } else { "DEFAULT".into() };
+        let (mode, zone) = (literal(&self.sql_mode), literal(&self.time_zone));
+        session
+            .execute(format!("SET sql_mode = {mode}, collation_connection = {collation}, time_zone = {zone}"))
+            .await?;
+        session.execute(statement).await.map(drop)
+    }
+}
+
+/// The text of SHOW CREATE EVENT, with the status DISABLE.
+fn disabled(text: &str) -> String {
+    let words = words(text, "", false);
+    let Some(at) = words.iter().position(|word| word.is("PRESERVE")).filter(|at| at + 3 < words.len()) else {
+        return text.into();
+    };
+    let last = if words[at + 2].is("ON") { at + 3 } else { at + 1 };
+    [&text[..words[at + 1].range.start], "DISABLE", &text[words[last].range.end..]].concat()
+}
+
+pub(super) async fn drop_object(session: Server<'_>, object: &Object) -> Result<()> {
+    session.execute(format!("DROP {} IF EXISTS {}", object.kind.keyword(), object.quoted())).await.map(drop)
+}
+
+/// The definitions of the wanted objects in some databases.
+pub(super) async fn of(
+    server: Server<'_>,
+    databases: &[String],
+    is_wanted: impl Fn(&Listed) -> bool,
+) -> Result<Vec<Definition>> {
+    let mut definitions = Vec::new();
+    for listed in inventory::objects(server, databases).await?.into_iter().filter(is_wanted) {
+        definitions.push(Definition::read(server, listed.object).await?);
+    }
+    Ok(definitions)
+}
+
+/// Like [`of`], with the source's time zone SYSTEM as its present offset.
+pub(super) async fn of_source(
+    source: &mut Source,
+    databases: &[String],
+    is_wanted: impl Fn(&Listed) -> bool,
+) -> Result<Vec<Definition>> {
+    let mut definitions = of(source, databases, is_wanted).await?;
+    for definition in definitions.iter_mut().filter(|definition| definition.time_zone == "SYSTEM") {
+        definition.time_zone = source.system_offset("UNIX_TIMESTAMP()").await?;
+    }
+    Ok(definitions)
+}
+
+/// The databases of some objects.
+pub(super) fn databases_of<'a>(objects: impl IntoIterator<Item = &'a Object>) -> Vec<String> {
+    Vec::from_iter(objects.into_iter().map(|object| object.name.database.clone()).collect::<BTreeSet<_>>())
+}
+
+/// Creates objects. A view or an event that does not load only causes a warning.
+pub(super) async fn create_all(
+    console: &dyn Console,
+    session: Server<'_>,
+    definitions: &[Definition],
+) -> Result<()> {
+    let (mut left, mut done) = (definitions.iter().collect::<Vec<_>>(), 0);
+    // A view can precede the views that it reads.
+    loop {
+        let mut failed = Vec::new();
+        for &definition in &left {
+            match definition.create(session).await {
+                Ok(()) => done += 1,
+                Err(error)
+                    if matches!(definition.object.kind, Kind::View | Kind::Event) && !error.is_temporary =>
+                {
+                    failed.push((definition, error))
+                }
+                Err(error) => return Err(error.within(format_args!("cannot create {}", definition.object))),
+            }
+            console.progress("creating definitions", done, definitions.len() as u64);
+        }
+        if failed.len() == left.len() {
+            for (definition, error) in failed {
+                console.warn(&format!("{} was not copied: {error}", definition.object));
+            }
+            return Ok(());
+        }
+        left = failed.into_iter().map(|(definition, _)| definition).collect();
+    }
+}
