@@ -75,4 +75,6 @@ pub mod topology;
 pub mod unique;
 pub mod value;
 pub mod view;
+#[doc(hidden)]
+pub mod way_back;
 pub mod wire;

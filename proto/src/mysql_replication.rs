@@ -27,7 +27,7 @@ pub const DATABASES_TABLE: &str = "mysql.databases";
 /// The binary log omits the [hidden](crate::hidden) tables whose numbers are at least this.
 pub const UNLOGGED_NUMBERS: u64 = 1 << 40;
 
-const TARGETS_BYTES_MAX: u32 = 1 << 20;
+const RECORD_BYTES_MAX: u32 = 1 << 20;
 /// No name of a database contains it.
 const SEPARATOR: u8 = 0;
 
@@ -120,7 +120,7 @@ pub fn refused_as_target(what: &str) -> Error {
     Error::new(ErrorCode::ReadOnly, text)
 }
 
-fn default_bytes(table: &Table) -> Option<&[u8]> {
+pub(crate) fn default_bytes(table: &Table) -> Option<&[u8]> {
     match &table.columns.get(1)?.default {
         Some(Value::Binary(bytes)) => Some(bytes),
         _ => None,
@@ -157,24 +157,25 @@ pub fn targets(catalog: &Catalog) -> BTreeSet<String> {
 
 /// Replaces the [`targets`] of a catalog. Its `next_table` must be a free ID.
 pub fn set_targets(catalog: &mut Catalog, databases: &BTreeSet<String>) {
-    if targets(catalog) == *databases {
+    let list = databases.iter().map(String::as_bytes).collect::<Vec<_>>().join(&SEPARATOR);
+    set_record(catalog, TARGETS_TABLE, (!databases.is_empty()).then_some(list));
+}
+
+/// Replaces or removes the empty table with this name, whose column default is `value`.
+pub(crate) fn set_record(catalog: &mut Catalog, name: &str, value: Option<Vec<u8>>) {
+    if catalog.table(name).and_then(default_bytes) == value.as_deref() {
         return;
     }
-    if let Some(old) = catalog.table(TARGETS_TABLE) {
+    if let Some(old) = catalog.table(name) {
         catalog.remove(old.id);
     }
-    if databases.is_empty() {
-        return;
-    }
-    let list = databases.iter().map(String::as_bytes).collect::<Vec<_>>().join(&SEPARATOR);
+    let Some(value) = value else { return };
     let columns = vec![
         Column::new("id", ColumnType::U8),
-        Column::new("databases", ColumnType::Binary { max_bytes: TARGETS_BYTES_MAX })
-            .with_default(Value::Binary(list.into())),
+        Column::new("databases", ColumnType::Binary { max_bytes: RECORD_BYTES_MAX })
+            .with_default(Value::Binary(value.into())),
     ];
-    catalog
-        .tables
-        .push(Table { id: TableId(catalog.next_table), ..Table::new(TARGETS_TABLE, columns, vec![0]) });
+    catalog.tables.push(Table { id: TableId(catalog.next_table), ..Table::new(name, columns, vec![0]) });
     catalog.next_table += 1;
 }
 

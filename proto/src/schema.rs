@@ -911,6 +911,7 @@ pub struct Schema {
     is_closed: bool,
     is_frozen: bool,
     is_link_target: bool,
+    has_way_back: bool,
     has_normal_json: bool,
     role: Role,
     row_bytes_max: usize,
@@ -976,6 +977,7 @@ impl Schema {
             is_closed: false,
             is_frozen: false,
             is_link_target: false,
+            has_way_back: false,
             has_normal_json: false,
             role: Role::Ordinary,
             row_bytes_max,
@@ -1118,6 +1120,16 @@ impl Schema {
     #[doc(hidden)]
     pub fn is_link_target(&self) -> bool {
         self.is_link_target
+    }
+
+    pub(crate) fn with_way_back(self, has_way_back: bool) -> Schema {
+        self.changed(|schema| schema.has_way_back = has_way_back)
+    }
+
+    /// Whether a [way back](crate::way_back) carries the table, so that its rows must fit MySQL.
+    #[doc(hidden)]
+    pub fn has_way_back(&self) -> bool {
+        self.has_way_back
     }
 
     /// Whether the table refuses writes, but not those of the link from MySQL.

@@ -125,9 +125,25 @@ impl Schedule {
     }
 }
 
+/// The statement that creates an event on a server without time zone tables, and the offset from UTC under which it must run. That
+/// is the offset of the event's zone at its first run. `None` for any other program.
+#[doc(hidden)]
+pub fn portable_statement(program: &StoredProgram) -> Option<(String, String)> {
+    let mut schedule = Schedule::of(program)?;
+    let minutes = (schedule.zone().local(schedule.starts) - schedule.starts) / (60 * SECOND);
+    // MariaDB has no other offsets.
+    let minutes = if (-12 * 60..=13 * 60).contains(&minutes) { minutes } else { 0 };
+    let sign = if minutes < 0 { '-' } else { '+' };
+    schedule.time_zone = format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60);
+    Some((statement_for(program, &schedule)?, schedule.time_zone))
+}
+
 /// The statement that creates an event; `None` for any other program.
 pub(crate) fn create_statement(program: &StoredProgram) -> Option<String> {
-    let schedule = Schedule::of(program)?;
+    statement_for(program, &Schedule::of(program)?)
+}
+
+fn statement_for(program: &StoredProgram, schedule: &Schedule) -> Option<String> {
     let time = |at| format!("'{}'", schedule.local(at).text());
     let when = match &schedule.period {
         None => format!("AT {}", time(schedule.starts)),

@@ -4,20 +4,129 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog_delta::TableEntry, ids::TableId, schema::Column, sql_view::SqlView, stored_program::StoredProgram,
+    catalog_delta::TableEntry,
+    constraint::split_name,
+    hidden::is_hidden,
+    ids::TableId,
+    message::Catalog,
+    schema::Column,
+    value::Value,
+    way_back::{WayBack, WayBacks},
 };
 use twofold_sql::{
-    bind::{TableName, show_create_with_constraints, shown_columns},
-    information::{programs, views},
+    bind::{TableName, declared_key, show_create_with_constraints, shown_columns},
     parse::text::quoted,
 };
 
-use super::Statement;
-use crate::table::qualified;
+use super::{
+    Audience, Statement, mariadb,
+    objects::Objects,
+    partitions::{self, Replicated},
+    rows::has_generated_key,
+    words::{find, pieces, replace},
+};
+use crate::table::{literal, qualified};
 
 const SEPARATOR: &str = ",\n  ";
-/// Its views read tables that only Twofold has.
-const REDIS_DATABASE: &str = "redis";
+
+/// The server for which statements are written.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Replica<'a> {
+    /// MySQL, with all databases.
+    Ordinary,
+    /// One of the old servers.
+    Old(&'a WayBack, &'a WayBacks),
+}
+
+impl Replica<'_> {
+    pub fn has(self, database: &str) -> bool {
+        match self {
+            Replica::Ordinary => true,
+            Replica::Old(own, all) => all.carrier(database) == Some(own),
+        }
+    }
+
+    fn is_mariadb(self) -> bool {
+        matches!(self, Replica::Old(own, _) if own.is_mariadb)
+    }
+
+    fn adapted(self, mut statements: Vec<Statement>) -> Vec<Statement> {
+        statements.retain(|statement| self.has(&statement.database));
+        if self.is_mariadb() { statements.into_iter().map(mariadb::statement).collect() } else { statements }
+    }
+}
+
+/// Renders one change for all kinds of readers. They share its statements unless an old server needs others.
+fn for_all(
+    way_backs: &WayBacks,
+    render: impl Fn(Replica<'_>) -> Vec<Statement>,
+) -> Vec<(Audience, Statement)> {
+    let ordinary = render(Replica::Ordinary);
+    let (mut own, mut is_shared) = (Vec::new(), true);
+    for replica in way_backs.0.iter().map(|way_back| Replica::Old(way_back, way_backs)) {
+        let statements = replica.adapted(render(replica));
+        is_shared &= ordinary.iter().filter(|statement| replica.has(&statement.database)).eq(&statements);
+        own.extend(statements.into_iter().map(|statement| (Audience::WayBack, statement)));
+    }
+    let audience = if is_shared { Audience::All } else { Audience::Others };
+    ordinary
+        .into_iter()
+        .map(|statement| (audience, statement))
+        .chain(own.into_iter().filter(|_| !is_shared))
+        .collect()
+}
+
+/// The names of the tables that foreign keys reference.
+pub fn parents(catalog: &Catalog) -> BTreeSet<String> {
+    let shown = catalog
+        .constraints
+        .iter()
+        .filter(|(id, _)| catalog.table_by_id(**id).is_some_and(|table| !is_hidden(&table.name)));
+    shown.flat_map(|(_, constraints)| &constraints.foreign_keys).map(|key| key.parent.clone()).collect()
+}
+
+/// Whether a table is the child or one of these parents of a foreign key.
+pub fn has_foreign_keys(entry: &TableEntry, parents: &BTreeSet<String>) -> bool {
+    !entry.constraints.foreign_keys.is_empty() || parents.contains(&entry.table.name)
+}
+
+/// What the statements for a change must know about the catalog before it.
+#[derive(Debug)]
+pub struct Before {
+    objects: Objects,
+    databases: BTreeSet<String>,
+    /// See [`parents`].
+    pub parents: BTreeSet<String>,
+}
+
+impl Before {
+    /// Takes that from a catalog.
+    pub fn new(catalog: &Catalog) -> Before {
+        let databases = catalog.tables.iter().map(|table| split_name(&table.name).0);
+        // It exists here without having been created.
+        let databases = databases.filter(|name| *name != "twofold").map(String::from).collect();
+        Before { objects: Objects::of(catalog), databases, parents: parents(catalog) }
+    }
+
+    /// The statements that lead to a catalog: those that precede the rows of its new tables, and those that follow them.
+    pub fn statements(&self, changes: &[TableChange], catalog: &Catalog) -> [Vec<(Audience, Statement)>; 2] {
+        let created = changes.iter().filter_map(|change| match change {
+            TableChange::Created(entry) => Some(&*entry.table.name),
+            _ => None,
+        });
+        let (created, way_backs, parents): (Vec<_>, _, _) =
+            (created.collect(), WayBacks::of(catalog), parents(catalog));
+        let first = for_all(&way_backs, |replica| {
+            let [dropped, _] = self.objects.changes(catalog, &created, replica);
+            [dropped, of_tables(changes, self, &parents, replica)].concat()
+        });
+        let last = for_all(&way_backs, |replica| {
+            let [_, created] = self.objects.changes(catalog, &created, replica);
+            created
+        });
+        [first, last]
+    }
+}
 
 /// What has become of a table that users see.
 #[derive(Debug)]
@@ -39,15 +148,6 @@ pub enum TableChange {
     },
 }
 
-/// The views and stored programs of a catalog.
-#[derive(Clone, Debug, Default)]
-pub struct Objects {
-    /// The views.
-    pub views: Vec<SqlView>,
-    /// The programs. Triggers are in the order in which they fire.
-    pub programs: Vec<StoredProgram>,
-}
-
 /// The parts of SHOW CREATE TABLE, without the clauses that only Twofold has.
 struct Shown<'a> {
     name: TableName,
@@ -57,17 +157,26 @@ struct Shown<'a> {
     options: String,
 }
 
-impl Shown<'_> {
-    fn of(entry: &TableEntry) -> Shown<'_> {
+impl<'a> Shown<'a> {
+    fn of(entry: &'a TableEntry, replica: Replica<'_>) -> Shown<'a> {
         let text = show_create_with_constraints("", &entry.table, None, &entry.constraints);
         let (body, options) =
             text.split_once("(\n  ").and_then(|(_, rest)| rest.rsplit_once("\n) ")).unwrap_or_default();
         let mut lines = body.split(SEPARATOR).map(String::from);
         let columns = shown_columns(&entry.table)
             .zip(lines.by_ref())
-            .map(|((at, column), line)| (at as u16, column, line));
-        let columns = columns.collect();
-        let (constraints, keys): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("CONSTRAINT"));
+            .map(|((at, column), line)| (at as u16, column, portable(column, line)));
+        let mut columns: Vec<_> = columns.collect();
+        let (mut constraints, mut keys): (Vec<_>, Vec<_>) =
+            lines.partition(|line| line.starts_with("CONSTRAINT"));
+        if replica.is_mariadb() {
+            for (at, _, line) in &mut columns {
+                *line = mariadb::column(line, declared_key(&entry.table).contains(at));
+            }
+            keys = keys.iter().filter_map(|line| mariadb::key(line)).collect();
+            constraints = constraints.iter().filter_map(|line| mariadb::constraint(line)).collect();
+        }
+        keys.retain(|line| !line.starts_with("VECTOR"));
         let options = options
             .split("\n/*!")
             .next()
@@ -96,8 +205,52 @@ impl Shown<'_> {
     }
 
     fn alteration(&self, clauses: &[String]) -> Option<Statement> {
-        let text = format!("ALTER TABLE {} {}", qualified(&self.name), clauses.join(", "));
-        (!clauses.is_empty()).then(|| Statement::new(&self.name.database, text))
+        (!clauses.is_empty()).then(|| alter_table(&self.name, &clauses.join(", ")))
+    }
+
+    fn has_layout_of(&self, other: &Shown<'_>) -> bool {
+        self.keys == other.keys
+            && self.columns.iter().map(|(.., line)| line).eq(other.columns.iter().map(|(.., line)| line))
+    }
+}
+
+/// The statement with these clauses.
+pub fn alter_table(name: &TableName, clauses: &str) -> Statement {
+    Statement::new(&name.database, format!("ALTER TABLE {} {clauses}", qualified(name)))
+}
+
+/// The line of a column with another default, in place of a literal or the current time.
+fn with_default(line: &str, default: &str) -> String {
+    const KEYWORD: &str = " DEFAULT ";
+    let (start, end) = match find(line, KEYWORD) {
+        Some(at) => {
+            let value = pieces(&line[at + KEYWORD.len()..]).take_while(|piece| *piece != " ");
+            (at, at + KEYWORD.len() + value.map(str::len).sum::<usize>())
+        }
+        None => (line.len(), line.len()),
+    };
+    format!("{}{KEYWORD}{default}{}", &line[..start], &line[end..])
+}
+
+/// The line of SHOW CREATE TABLE rounds a FLOAT default, which existing rows get, and can have a type that MySQL 8 lacks.
+fn portable(column: &Column, line: String) -> String {
+    match (&column.default, column.vector_dimensions()) {
+        (_, Some(dimensions)) => replace(
+            &line,
+            &format!(" vector({dimensions})"),
+            &format!(" varbinary({})", 4 * dimensions as u64),
+        ),
+        (Some(Value::Float(value)), _)
+            if column.sql_type_text() == "float" || column.sql_type_text() == "float unsigned" =>
+        {
+            let shortest = (*value as f32).to_string();
+            if line.contains(&format!("'{shortest}'")) {
+                line
+            } else {
+                with_default(&line, &format!("{value:e}"))
+            }
+        }
+        _ => line,
     }
 }
 
@@ -138,7 +291,7 @@ fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: &BTreeMap<u16, u16>) -
                 clauses.push(format!("CHANGE COLUMN {} {line} {place}", quoted(&before.name)));
             }
             Some(_) => {}
-            None => match with_initial_time(column, line) {
+            None => match with_initial_value(column, line) {
                 Some(fixed) => {
                     clauses.push(format!("ADD COLUMN {fixed} {place}"));
                     later.push(format!("MODIFY COLUMN {line}"));
@@ -153,7 +306,11 @@ fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: &BTreeMap<u16, u16>) -
     let covered =
         old.keys.iter().filter(|key| key.starts_with("KEY") && new.keys.contains(key)).filter(is_covered);
     clauses.extend(covered.map(|key| format!("RENAME KEY {0} TO {0}", first_name(key).0)));
-    clauses.extend(missing(&new.keys, &old.keys).map(|key| format!("ADD {key}")));
+    // InnoDB builds only one FULLTEXT index in a statement.
+    let (searched, plain): (Vec<_>, Vec<_>) = missing(&new.keys, &old.keys)
+        .map(|key| format!("ADD {key}"))
+        .partition(|clause| clause.starts_with("ADD FULLTEXT"));
+    clauses.extend(plain.into_iter().chain(searched.first().cloned()));
     if old.options != new.options {
         clauses.push(format!(
             "{}{}",
@@ -161,18 +318,23 @@ fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: &BTreeMap<u16, u16>) -
             if new.options.contains("COMMENT=") { "" } else { " COMMENT=''" }
         ));
     }
-    [clauses, later].iter().filter_map(|clauses| new.alteration(clauses)).collect()
+    let statements = [&clauses[..], &later].into_iter().chain(searched.chunks(1).skip(1));
+    statements.filter_map(|clauses| new.alteration(clauses)).collect()
 }
 
-/// The line of a new column whose default is the current time, with the time that existing rows have got instead.
-fn with_initial_time(column: &Column, line: &str) -> Option<String> {
-    let initial = column.initial.as_ref().filter(|_| column.attributes().default_now)?;
-
-    let time = Datum::from_column(initial.borrowed(), column.column_type, SqlType::of_column(column));
-    let (name, rest) = first_name(line);
-    let (before, after) = rest.split_once("DEFAULT CURRENT_TIMESTAMP")?;
-    let after = after.trim_start_matches(|character: char| character != ' ');
-    Some(format!("{name}{before}DEFAULT '{}'{after}", time.text()))
+/// The line of a new column with the value that existing rows have got as its default, if a replica would give them another.
+fn with_initial_value(column: &Column, line: &str) -> Option<String> {
+    let (initial, sql_type) = (column.initial.as_ref()?, SqlType::of_column(column));
+    let text = Datum::from_column(initial.borrowed(), column.column_type, sql_type).text();
+    match sql_type {
+        SqlType::Json if column.default.is_none() => {
+            Some(with_default(line, &format!("({})", literal(&text))))
+        }
+        // A MariaDB replica without `explicit_defaults_for_timestamp` would take the current time.
+        SqlType::Timestamp(_) if column.default.is_none() => Some(with_default(line, &literal(&text))),
+        _ if column.attributes().default_now => Some(with_default(line, &literal(&text))),
+        _ => None,
+    }
 }
 
 /// One statement for all renames, which passes through temporary names if tables exchange theirs.
@@ -191,28 +353,59 @@ fn renaming(pairs: &[(TableId, &TableName, &TableName)]) -> Option<Statement> {
     Some(Statement::new(&pairs.first()?.1.database, format!("RENAME TABLE {}", steps.join(", "))))
 }
 
-/// The statements for changes of tables. `is_known` is whether replicas have a database already.
-pub fn of_tables(changes: &[TableChange], is_known: &dyn Fn(&str) -> bool) -> Vec<Statement> {
+/// The statements for a clause that changes a table's partitions. MySQL refuses to partition a table with a generated invisible key.
+fn partitioning(entry: &TableEntry, clause: Option<String>, replica: Replica<'_>) -> Vec<Statement> {
+    let (Some(clause), name) = (clause, TableName::from_catalog(&entry.table.name)) else {
+        return Vec::new();
+    };
+    let clauses: &[&str] = match has_generated_key(&entry.table) && !replica.is_mariadb() {
+        true => &["ALTER my_row_id SET VISIBLE", &clause, "ALTER my_row_id SET INVISIBLE"],
+        false => &[&clause],
+    };
+    clauses.iter().map(|clause| alter_table(&name, clause)).collect()
+}
+
+/// The statements for changes of tables. `parents` are those after the changes.
+fn of_tables(
+    changes: &[TableChange],
+    before: &Before,
+    parents: &BTreeSet<String>,
+    replica: Replica<'_>,
+) -> Vec<Statement> {
+    let (mut unpartition, mut partition) = (Vec::new(), Vec::new());
     let (mut first, mut middle, mut last) = (Vec::new(), Vec::new(), Vec::new());
     let (mut renames, mut databases) = (Vec::new(), BTreeSet::new());
     let on = |verb: &str, entry: &TableEntry| {
         let name = TableName::from_catalog(&entry.table.name);
         Statement::new(&name.database, format!("{verb} {}", qualified(&name)))
     };
+    let partitions_of =
+        |entry: &TableEntry, parents| Replicated::of(&entry.table, has_foreign_keys(entry, parents));
+    let has = |entry: &TableEntry| replica.has(split_name(&entry.table.name).0);
     for change in changes {
         match change {
             TableChange::Dropped(entry) => first.push(on("DROP TABLE IF EXISTS", entry)),
             TableChange::Truncated(entry) => middle.push(on("TRUNCATE TABLE", entry)),
             TableChange::Created(entry) => {
-                let shown = Shown::of(entry);
+                let shown = Shown::of(entry, replica);
                 middle.push(shown.creation());
+                let (_, clause) = partitions::clauses(None, partitions_of(entry, parents), true);
+                partition.extend(partitioning(entry, clause, replica));
                 databases.insert(shown.name.database);
             }
+            // The catalog refuses the opposite rename.
+            TableChange::Altered { old, new, .. } if !has(new) => first.push(on("DROP TABLE IF EXISTS", old)),
             TableChange::Altered { old, new, sources } => {
-                let (id, old, new) = (new.table.id, Shown::of(old), Shown::of(new));
+                let (former, present) = (partitions_of(old, &before.parents), partitions_of(new, parents));
+                let (entry, old, new) = (new, Shown::of(old, replica), Shown::of(new, replica));
+                let (early, late) = partitions::clauses(former, present, old.has_layout_of(&new));
+                unpartition.extend(early.iter().map(|clause| alter_table(&old.name, clause)));
+                partition.extend(partitioning(entry, late, replica));
                 // A rename also changes generated names of constraints, so those are dropped before it.
                 let drop = |line: &String| match first_name(line) {
                     (name, rest) if rest.starts_with(" FOREIGN") => format!("DROP FOREIGN KEY {name}"),
+                    // There it can be part of a column's definition, and goes only with that.
+                    (name, _) if replica.is_mariadb() => format!("DROP CONSTRAINT IF EXISTS {name}"),
                     (name, _) => format!("DROP CONSTRAINT {name}"),
                 };
                 first.extend(
@@ -225,14 +418,14 @@ pub fn of_tables(changes: &[TableChange], is_known: &dyn Fn(&str) -> bool) -> Ve
                 last.extend(new.alteration(&added.collect::<Vec<_>>()));
                 if old.name != new.name {
                     databases.insert(new.name.database.clone());
-                    renames.push((id, old.name, new.name));
+                    renames.push((entry.table.id, old.name, new.name));
                 }
             }
         }
     }
     let renames: Vec<_> = renames.iter().map(|(id, old, new)| (*id, old, new)).collect();
-    let databases = databases.iter().filter(|name| !is_known(name)).map(|name| create_database(name, None));
-    databases.chain(first).chain(renaming(&renames)).chain(middle).chain(last).collect()
+    let databases = databases.difference(&before.databases).map(|name| create_database(name, None)).collect();
+    [databases, unpartition, first, Vec::from_iter(renaming(&renames)), middle, last, partition].concat()
 }
 
 fn create_database(name: &str, collation: Option<&str>) -> Statement {
@@ -240,70 +433,20 @@ fn create_database(name: &str, collation: Option<&str>) -> Statement {
     Statement::new(name, format!("CREATE DATABASE IF NOT EXISTS {}{options}", quoted(name)))
 }
 
-/// The statement for a change of a database, given its collation before and after, if it exists.
-pub fn of_database(name: &str, before: Option<&str>, after: Option<&str>) -> Option<Statement> {
-    match (before, after) {
-        _ if before == after => None,
-        (None, _) => Some(create_database(name, after)),
+/// The statements for a change of a database, given its collation before and after, if it exists.
+pub fn of_database(
+    name: &str,
+    before: Option<&str>,
+    after: Option<&str>,
+    way_backs: &WayBacks,
+) -> Vec<(Audience, Statement)> {
+    let statement = match (before, after) {
+        _ if before == after => return Vec::new(),
+        (None, _) => create_database(name, after),
         (_, Some(collation)) => {
-            Some(Statement::new(name, format!("ALTER DATABASE {} COLLATE {collation}", quoted(name))))
+            Statement::new(name, format!("ALTER DATABASE {} COLLATE {collation}", quoted(name)))
         }
-        (_, None) => Some(Statement::new(name, format!("DROP DATABASE IF EXISTS {}", quoted(name)))),
-    }
-}
-
-impl Objects {
-    fn triggers<'a>(&'a self, table: &'a str) -> impl Iterator<Item = &'a StoredProgram> {
-        self.programs
-            .iter()
-            .filter(move |program| program.activation.as_ref().is_some_and(|on| on.table == table))
-    }
-
-    /// Its programs that `other` lacks. All triggers of a table count together, because their order matters.
-    fn programs_missing_in<'a>(
-        &'a self,
-        other: &'a Objects,
-        recreated: &'a [&str],
-    ) -> impl Iterator<Item = &'a StoredProgram> {
-        self.programs.iter().filter(|program| match &program.activation {
-            Some(on) => {
-                recreated.contains(&&*on.table) || !self.triggers(&on.table).eq(other.triggers(&on.table))
-            }
-            None => !other.programs.contains(program),
-        })
-    }
-
-    fn shown_views(&self) -> impl Iterator<Item = (TableName, &SqlView)> {
-        let named = self.views.iter().map(|view| (TableName::from_catalog(&view.name), view));
-        named.filter(|(name, _)| name.database != REDIS_DATABASE)
-    }
-
-    /// The statements that precede those for tables, and those that follow them. `recreated` names the tables that are new.
-    pub fn changes(&self, new: &Objects, recreated: &[&str]) -> (Vec<Statement>, Vec<Statement>) {
-        let drop = |kind: &str, name: TableName| {
-            Statement::new(&name.database, format!("DROP {kind} IF EXISTS {}", qualified(&name)))
-        };
-        let programs = self.programs_missing_in(new, recreated).map(|program| {
-            let event = twofold_sql::event::name_of(&program.name);
-            let (kind, name) = event.map_or((program.kind.keyword(), &*program.name), |name| ("EVENT", name));
-            drop(kind, TableName { database: program.database.clone(), table: name.to_owned() })
-        });
-        let views = self.shown_views().filter(|(_, old)| new.views.iter().all(|view| view.name != old.name));
-        let dropped = programs.chain(views.map(|(name, _)| drop("VIEW", name))).collect();
-
-        let programs = new.programs_missing_in(self, recreated).map(|program| Statement {
-            sql_mode: program.sql_mode.clone(),
-            collation: program.collation.clone(),
-            ..Statement::new(&program.database, programs::create_statement(program))
-        });
-        let views = new.shown_views().filter(|(_, view)| !self.views.contains(view)).map(|(name, view)| {
-            let text = views::create_statement(view, qualified(&name), &view.query).replacen(
-                "CREATE",
-                "CREATE OR REPLACE",
-                1,
-            );
-            Statement { collation: view.collation.clone(), ..Statement::new(&name.database, text) }
-        });
-        (dropped, programs.chain(views).collect())
-    }
+        (_, None) => Statement::new(name, format!("DROP DATABASE IF EXISTS {}", quoted(name))),
+    };
+    for_all(way_backs, |_| vec![statement.clone()])
 }

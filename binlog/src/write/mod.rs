@@ -1,12 +1,18 @@
 //! Turns this cluster's changes into the events of a binary log, as MySQL 8.0 writes them.
 
+mod audience;
 pub mod definitions;
+mod mariadb;
+mod objects;
+pub mod partitions;
 mod request;
 mod rows;
+mod words;
 
 use twofold_proto::mysql_replication::BinaryLog;
 
 pub use self::{
+    audience::{Audience, Recipient},
     request::{Request, Start},
     rows::{RowsKind, TableEncoder},
 };
@@ -57,6 +63,8 @@ pub struct Statement {
     pub sql_mode: String,
     /// `collation_connection`, or an empty string.
     pub collation: String,
+    /// An offset from UTC, or an empty string.
+    pub time_zone: String,
 }
 
 impl Statement {
@@ -76,12 +84,14 @@ pub struct Events {
     pub offset: u64,
     /// The commit time of the next events, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The readers of the next statements and rows.
+    pub audience: Audience,
 }
 
 impl Events {
     /// Continues a file at an offset.
     pub fn new(log: BinaryLog, offset: u64) -> Events {
-        Events { log, bytes: Vec::new(), offset, time_ms: 0 }
+        Events { log, bytes: Vec::new(), offset, time_ms: 0, audience: Audience::All }
     }
 
     fn event(&mut self, kind: u8, flags: u16, body: impl FnOnce(&mut Vec<u8>)) {
@@ -175,7 +185,7 @@ impl Events {
         });
     }
 
-    fn query(&mut self, statement: &Statement) {
+    fn query(&mut self, statement: &Statement, flags: u16) {
         let mut settings = vec![status::FLAGS];
         settings.little(status::NO_FOREIGN_KEY_CHECKS.into(), 4);
         settings.push(status::SQL_MODE);
@@ -190,9 +200,12 @@ impl Events {
             settings.little(id.into(), 2);
         }
         settings.push(status::TIME_ZONE);
-        settings.prefixed(b"+00:00", 1);
-        settings.extend([status::EXPLICIT_TIMESTAMP_DEFAULTS, 1]);
-        self.event(event::QUERY, 0, |out| {
+        settings.prefixed(
+            if statement.time_zone.is_empty() { b"+00:00" } else { statement.time_zone.as_bytes() },
+            1,
+        );
+        settings.extend([status::EXPLICIT_TIMESTAMP_DEFAULTS, 1, status::REQUIRES_PRIMARY_KEY, 0]);
+        self.event(event::QUERY, flags, |out| {
             // The thread, the duration, the database's length and the error.
             out.little(0, 8);
             out.push(statement.database.len() as u8);
@@ -205,27 +218,32 @@ impl Events {
     /// Writes a statement as the transaction with this number.
     pub fn define(&mut self, number: u64, statement: &Statement) {
         self.gtid(number, true);
-        self.query(statement);
+        self.query(statement, self.audience.flags());
     }
 
     /// Writes, as the transaction with this number, an event that stops replicas because changes are missing.
     pub fn incident(&mut self, number: u64, text: &str) {
         self.gtid(number, false);
-        self.event(event::INCIDENT, 0, |out| {
-            out.little(LOST_EVENTS, 2);
-            out.prefixed(&text.as_bytes()[..text.floor_char_boundary(255)], 1);
+        self.event(event::INCIDENT, 0, |out| put_incident(text, out));
+    }
+
+    /// Stands for rows of the open transaction that the log cannot represent. The readers of their database get an error here.
+    pub fn missing_row(&mut self, database: &str, cause: &str) {
+        self.event(event::INCIDENT, audience::LACKS_ROW, |out| {
+            put_incident(cause, out);
+            out.extend(database.bytes());
         });
     }
 
     /// Begins the transaction with this number.
     pub fn begin(&mut self, number: u64) {
         self.gtid(number, false);
-        self.query(&Statement::new("", "BEGIN".into()));
+        self.query(&Statement::new("", "BEGIN".into()), 0);
     }
 
     /// Writes row images of one table. The log has the effects of cascades, so replicas must not run them.
     pub fn rows(&mut self, table: &TableEncoder, kind: RowsKind, images: &[u8]) {
-        self.event(event::TABLE_MAP, 0, |out| out.extend_from_slice(&table.map));
+        self.event(event::TABLE_MAP, self.audience.flags(), |out| out.extend_from_slice(&table.map));
         let (kind, bitmaps) = match kind {
             RowsKind::Insert => (event::WRITE_ROWS, 1),
             RowsKind::Update => (event::UPDATE_ROWS, 2),
@@ -247,6 +265,11 @@ impl Events {
     pub fn commit(&mut self, epoch: u64) {
         self.event(event::XID, 0, |out| out.little(epoch, 8));
     }
+}
+
+fn put_incident(text: &str, out: &mut Vec<u8>) {
+    out.little(LOST_EVENTS, 2);
+    out.prefixed(&text.as_bytes()[..text.floor_char_boundary(255)], 1);
 }
 
 /// The first whole event of these bytes, and the number of its transaction if it begins one.

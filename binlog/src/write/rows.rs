@@ -1,7 +1,10 @@
 //! Encodes table maps and row images.
 
-use twofold_expr::{charset::Charset, temporal, types::SqlType, value::Datum};
-use twofold_proto::{schema, value::ValueRef};
+use twofold_expr::{
+    charset::Charset, expression::json::normal_column, temporal, types::SqlType, value::Datum,
+};
+use twofold_proto::{schema, value::ValueRef, way_back::is_mysql_timestamp};
+use twofold_sql::bind::{declared_key, shown_columns};
 
 use crate::{
     bytes::Write,
@@ -10,6 +13,11 @@ use crate::{
     json,
     table::{Column, Table},
 };
+
+// The flags of a table map.
+const HAS_EXACT_BIT_LENGTHS: u64 = 1;
+/// Without it, a replica takes its generated invisible primary key for a column that the rows lack.
+const HAS_GENERATED_KEY: u64 = 4;
 
 // The optional fields of a table map.
 const SIGNEDNESS: u8 = 1;
@@ -38,6 +46,20 @@ pub struct TableEncoder {
     pub(super) table: Table,
     /// The body of its table map event.
     pub(super) map: Vec<u8>,
+    /// The stored JSON columns that are written as text, in their normal form.
+    normalized: Vec<u16>,
+}
+
+/// Whether an unpartitioned table has what MySQL takes for a generated invisible primary key, whoever has declared it.
+pub(super) fn has_generated_key(stored: &schema::Table) -> bool {
+    shown_columns(stored).next().is_some_and(|(at, first)| {
+        let attributes = first.attributes();
+        first.name.eq_ignore_ascii_case("my_row_id")
+            && SqlType::of_column(first) == SqlType::UNSIGNED
+            && attributes.auto_increment
+            && attributes.is_invisible
+            && declared_key(stored) == [at as u16]
+    })
 }
 
 impl Column {
@@ -176,8 +198,8 @@ fn put_time(sql_type: SqlType, digits: u8, micros: i64, out: &mut Vec<u8>) {
             out.big(part, bytes);
         }
         _ => {
-            let micros = micros.max(0) as u64;
-            out.big((micros / 1_000_000).min(u32::MAX.into()), 4);
+            let micros = if micros == temporal::ZERO { 0 } else { micros as u64 };
+            out.big(micros / 1_000_000, 4);
             out.big(micros % 1_000_000 / unit, bytes);
         }
     }
@@ -202,12 +224,35 @@ fn put_field(kind: u8, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 }
 
 impl TableEncoder {
-    /// The encoder for a stored table.
+    /// The encoder for a stored table that replicas have without partitions.
     pub fn new(stored: &schema::Table) -> TableEncoder {
-        let (table, mut map, mut metadata) = (Table::new(stored), Vec::new(), Vec::new());
+        let flags = if has_generated_key(stored) { HAS_GENERATED_KEY } else { 0 };
+        TableEncoder::describing(stored, Table::new(stored), flags)
+    }
+
+    /// Likewise with partitions. MySQL takes no key of such a table for a generated one.
+    pub fn partitioned(stored: &schema::Table) -> TableEncoder {
+        TableEncoder::describing(stored, Table::new(stored), 0)
+    }
+
+    /// The encoder for MariaDB, whose JSON is LONGTEXT; `None` for a table without JSON. `has_normal_json` is whether SQL shows
+    /// documents in their normal form.
+    pub fn for_mariadb(stored: &schema::Table, has_normal_json: bool) -> Option<TableEncoder> {
+        let (mut table, mut documents) = (Table::new(stored), Vec::new());
+        for column in table.columns.iter_mut().filter(|column| column.sql_type == SqlType::Json) {
+            column.sql_type = SqlType::Text(u32::MAX);
+            documents.push(column.stored);
+        }
+        (!documents.is_empty()).then(|| TableEncoder {
+            normalized: if has_normal_json { documents } else { Vec::new() },
+            ..TableEncoder::describing(stored, table, 0)
+        })
+    }
+
+    fn describing(stored: &schema::Table, table: Table, flags: u64) -> TableEncoder {
+        let (mut map, mut metadata) = (Vec::new(), Vec::new());
         map.little(stored.id.0.into(), TABLE_ID_BYTES);
-        // The flag says that the lengths of BIT columns are exact.
-        map.little(1, 2);
+        map.little(HAS_EXACT_BIT_LENGTHS | flags, 2);
         for name in [&table.name.database, &table.name.table] {
             map.prefixed(name.as_bytes(), 1);
             map.push(0);
@@ -255,16 +300,36 @@ impl TableEncoder {
             });
         }
         put_field(PRIMARY_KEY, &mut map, |out| table.key.iter().for_each(|&at| out.packed(at as u64)));
-        TableEncoder { table, map }
+        TableEncoder { table, map, normalized: Vec::new() }
     }
 
-    /// Appends the image of a row, given the values of all its stored columns.
+    /// The reason why a row has no image, given the values of all its stored columns.
+    pub fn obstacle(&self, values: &[ValueRef<'_>]) -> Option<String> {
+        let mut instants =
+            self.table.columns.iter().filter(|column| matches!(column.sql_type, SqlType::Timestamp(_)));
+        let column = instants.find(|column| !is_mysql_timestamp(&values[usize::from(column.stored)]))?;
+        Some(format!(
+            "the binary log cannot represent a TIMESTAMP outside 1970 to 2038 in column `{}` of table `{}`; correct the row, and \
+             seed the replica again",
+            column.name, self.table.name
+        ))
+    }
+
+    /// Appends the image of a row that has no [obstacle](TableEncoder::obstacle).
     pub fn put_row(&self, values: &[ValueRef<'_>], out: &mut Vec<u8>) {
         let columns = self.table.columns.iter().map(|column| (column, &values[usize::from(column.stored)]));
         put_bits(columns.clone().map(|(_, value)| *value == ValueRef::Null), false, out);
-        columns
-            .filter(|(_, value)| **value != ValueRef::Null)
-            .for_each(|(column, value)| column.put(value, out));
+        for (column, value) in columns.filter(|(_, value)| **value != ValueRef::Null) {
+            match value {
+                ValueRef::Text(text)
+                    if self.normalized.contains(&column.stored)
+                        && let Some(normal) = normal_column(text) =>
+                {
+                    out.prefixed(normal.as_bytes(), column.width());
+                }
+                _ => column.put(value, out),
+            }
+        }
     }
 
     /// Whether an update must be logged as a deletion and an insertion, because its unique values may move between rows.

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use serde_json::json;
 use twofold_client::handle::Handle;
 use twofold_mysql::{Error, Result, log};
-use twofold_proto::mysql_replication::LogPoint;
+use twofold_proto::{mysql_replication::LogPoint, way_back::Databases};
 use twofold_runtime::memory::parse_size;
 
 const RETENTION_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 40;
@@ -20,7 +20,7 @@ pub enum Command {
         #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=3650))]
         keep_days: Option<u64>,
     },
-    /// Disables the binary log and discards it. Replicas must then be seeded again
+    /// Disables the binary log and discards it. Replicas must then be seeded again, and a way back ends
     Disable,
     /// Shows its position, its GTIDs and its size
     Status {
@@ -63,11 +63,16 @@ async fn print_status(handle: &Handle, as_json: bool) -> Result<()> {
     let status = log::status(handle, LogPoint::Acknowledged).await?;
     let (bytes, days) = (status.files.iter().map(|(_, size)| size).sum::<u64>(), retention.seconds / 86_400);
     let [executed, purged] = [status.executed, status.purged].map(|last| log.gtids_through(last));
+    let way_backs = log::way_backs(handle).await?.0;
     if as_json {
+        let way_backs = way_backs.iter().map(|way_back| match &way_back.databases {
+            Databases::Only(names) => json!({ "user": way_back.user, "databases": names }),
+            Databases::AllBut(names) => json!({ "user": way_back.user, "all_databases_but": names }),
+        });
         let document = json!({
             "enabled": true, "server_id": log.server_id(), "server_uuid": log.uuid_text(), "file": status.file,
             "position": status.offset, "gtid_executed": executed, "gtid_purged": purged, "bytes": bytes,
-            "keep_bytes": retention.bytes, "keep_days": days,
+            "keep_bytes": retention.bytes, "keep_days": days, "way_backs": way_backs.collect::<Vec<_>>(),
         });
         println!("{document:#}");
     } else {
@@ -81,6 +86,17 @@ async fn print_status(handle: &Handle, as_json: bool) -> Result<()> {
             bytes.div_ceil(1 << 20),
             retention.bytes >> 20
         );
+        for way_back in way_backs {
+            let (kind, names) = match way_back.databases {
+                Databases::Only(names) => ("", names),
+                Databases::AllBut(names) => ("all databases but ", names),
+            };
+            println!(
+                "way back: user {} replicates {kind}{}",
+                way_back.user,
+                Vec::from_iter(names).join(", ")
+            );
+        }
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ use twofold_proto::{
     sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
     sql_view::SqlView,
     stored_program::{ProgramKey, StoredProgram},
+    way_back::WAY_BACK_TABLE,
 };
 
 use crate::request::{CatalogVersion, Failure};
@@ -29,11 +30,12 @@ pub const SOURCES_TABLE: &str = "mysql.replication_sources";
 pub const CREATION_TIMES_TABLE: &str = "mysql.creation_times";
 
 /// The tables that no frontend can see.
-const SECRET_TABLES: [&str; 7] = [
+const SECRET_TABLES: [&str; 8] = [
     TOKEN_KEY_TABLE,
     SOURCES_TABLE,
     SQL_SETTINGS_TABLE,
     TARGETS_TABLE,
+    WAY_BACK_TABLE,
     LOG_TABLE,
     LOG_DATA_TABLE,
     CREATION_TIMES_TABLE,

@@ -103,6 +103,9 @@ impl Register {
             tables().try_for_each(|table| after.check_cache(table))?;
         }
         tables().try_for_each(|new| before.table_by_id(new.id).map_or(Ok(()), |old| new.check_stubs(old)))?;
+        if self.version >= ClusterVersion::V24 {
+            tables().try_for_each(|table| after.check_way_back(before.table_by_id(table.id), table))?;
+        }
         check_active(before, after, &affected)
     }
 

@@ -53,7 +53,8 @@ impl Cutover<'_> {
         let result = self.switch(console, &mut has_idle_channel).await;
         if has_idle_channel
             && let Err(error) =
-                async { WayBack::discard(&mut Source::open(self.settings).await?).await }.await
+                async { WayBack::discard(console.handle(), &mut Source::open(self.settings).await?).await }
+                    .await
         {
             console.warn(&format!("cannot remove the source's replication channel 'twofold': {error}"));
         }
@@ -117,6 +118,9 @@ impl Cutover<'_> {
             let end = source.position().await?;
             link::await_settled(handle, name, &end, async || Ok(())).await?;
             self.advance_counters(console, &mut source, &mut *session).await?;
+            if let Some(way_back) = &way_back {
+                way_back.record(handle).await?;
+            }
             // This makes the rows durable, and separates them from the writes that the way back must carry.
             Ok((end, feed::head(handle).await?.epoch))
         };

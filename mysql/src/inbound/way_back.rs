@@ -1,15 +1,23 @@
 //! Turns the source into a replica of this cluster.
 
-use std::time::{Duration, Instant};
-
-use mysql_async::prelude::Queryable;
-use twofold_binlog::table::literal;
-use twofold_proto::{
-    ids::Epoch,
-    mysql_replication::{BinaryLog, LogPoint, LogStatus},
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
 };
 
-use super::{Console, Session, link::Origin, source::Source};
+use mysql_async::prelude::Queryable;
+use twofold_binlog::table::{literal, qualified};
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    format::ClusterVersion,
+    ids::Epoch,
+    mysql_replication::{BinaryLog, LogPoint, LogStatus},
+    way_back::{self, Databases, WayBacks},
+};
+use twofold_sql::bind::TableName;
+use twofold_stream::host;
+
+use super::{Console, Scope, Session, link::Origin, source::Source};
 use crate::{Error, Result, log};
 
 /// The name of the source's replication channel.
@@ -27,11 +35,54 @@ pub(super) struct WayBack {
     has_gtids: bool,
     /// The server options that keep it working through a restart.
     options: Vec<String>,
+    /// `None` before cluster version 24.
+    record: Option<way_back::WayBack>,
 }
 
-pub(super) async fn moved(_: &twofold_client::handle::Handle) -> Result<Option<super::Scope>> {
-    Ok(None)
+/// The databases that the ways back carry; `None` if there is none.
+pub(super) async fn moved(handle: &Handle) -> Result<Option<Scope>> {
+    let mut all = BTreeSet::new();
+    for way_back in log::way_backs(handle).await?.0 {
+        match way_back.databases {
+            Databases::Only(names) => all.extend(names),
+            Databases::AllBut(_) => return Ok(Some(Scope::All)),
+        }
+    }
+    Ok((!all.is_empty()).then_some(Scope::Named(all)))
 }
+
+/// The user of this cluster as whom a server replicates.
+async fn user_of(source: &mut Source) -> Result<String> {
+    Ok(format!("way_back_{}", source.value("SELECT @@server_id").await?))
+}
+
+/// Replaces or removes the catalog's record of the way back that has this user.
+async fn set_record(handle: &Handle, user: &str, record: Option<&way_back::WayBack>) -> Result<()> {
+    host::patch(handle, |catalog| {
+        let mut all = WayBacks::of(catalog);
+        all.0.retain(|way_back| way_back.user != user);
+        all.0.extend(record.cloned());
+        all.store(catalog);
+        Ok(())
+    })
+    .await?;
+    Ok(())
+}
+
+/// A table that was imported before cluster version 24 lacks the condition by which data nodes check its partitions.
+async fn add_coverage(handle: &Handle, session: &mut (dyn Session + 'static), origin: &Origin) -> Result<()> {
+    for table in &host::catalog(handle).await?.tables {
+        let (name, options) = (TableName::from_catalog(&table.name), table.options());
+        if origin.databases.contains(&name.database)
+            && options.partitioning.is_some()
+            && options.coverage.is_none()
+        {
+            session.execute(format!("ALTER TABLE {} ALGORITHM = DEFAULT", qualified(&name))).await?;
+        }
+    }
+    Ok(())
+}
+
 /// A pattern for all tables of a database.
 fn pattern(database: &str) -> String {
     format!("{}.%", database.replace('_', "\\_").replace('%', "\\%"))
@@ -46,7 +97,7 @@ impl WayBack {
         (host, port): &(String, u16),
         origin: &Origin,
     ) -> Result<WayBack> {
-        let user = format!("way_back_{}", source.value("SELECT @@server_id").await?);
+        let user = user_of(source).await?;
         let (account, password) = (format!("'{user}'@'%'"), literal(&random_password()?));
         let tls = u8::from(session.rows("SELECT @@have_ssl").await?.concat().concat() == "YES");
         let mut others = session.rows("SHOW DATABASES").await?.concat();
@@ -55,6 +106,20 @@ impl WayBack {
         let (filter, patterns): (_, Vec<String>) = match origin.is_whole_server {
             true => ("replicate_wild_ignore_table", others.iter().map(|name| pattern(name)).collect()),
             false => ("replicate_wild_do_table", origin.databases.iter().map(|name| pattern(name)).collect()),
+        };
+        let record = if console.handle().cluster_version() >= ClusterVersion::V24 {
+            add_coverage(console.handle(), session, origin).await?;
+            let databases = match origin.is_whole_server {
+                true => Databases::AllBut(others.into_iter().chain(["mysql".into()]).collect()),
+                false => Databases::Only(origin.databases.clone()),
+            };
+            Some(way_back::WayBack { user: user.clone(), is_mariadb: source.is_mariadb, databases })
+        } else {
+            console.warn(
+                "this way back will lack partitions and AUTO_INCREMENT counters, and can stop at values that the old server \
+                 lacks, because `twofold upgrade finalize` has not run before the cutover",
+            );
+            None
         };
         let (host, mode) = (literal(host), source.variable("gtid_mode").await?);
         let mut statements = Vec::new();
@@ -104,16 +169,25 @@ impl WayBack {
         let connected = await_connection(source).await;
         source.execute(&stop).await?;
         if connected.is_err() {
-            WayBack::discard(source).await?;
+            WayBack::discard(console.handle(), source).await?;
         }
         connected.map_err(|error| {
             error.within("the cutover has not begun, because the source cannot replicate from --way-back")
         })?;
-        Ok(WayBack { log, has_gtids: mode == "ON", options })
+        Ok(WayBack { log, has_gtids: mode == "ON", options, record })
     }
 
-    /// Removes the channel, which a restart of the source would otherwise start.
-    pub async fn discard(source: &mut Source) -> Result<()> {
+    /// Puts its limits into force. This is the last step before the databases become writable.
+    pub async fn record(&self, handle: &Handle) -> Result<()> {
+        match &self.record {
+            Some(record) => set_record(handle, &record.user, Some(record)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Removes its record, and the channel, which a restart of the source would otherwise start.
+    pub async fn discard(handle: &Handle, source: &mut Source) -> Result<()> {
+        set_record(handle, &user_of(source).await?, None).await?;
         let channel = channel(source);
         let all = if source.is_mariadb { format!("{channel} ALL") } else { format!("ALL {channel}") };
         source.execute(&format!("RESET REPLICA {all}")).await

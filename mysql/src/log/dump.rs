@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twofold_binlog::{
     Header,
-    write::{Events, FIRST_OFFSET, Start, file_name, file_number, first_event, is_in_transaction},
+    write::{Events, FIRST_OFFSET, Recipient, Start, file_name, file_number, first_event, is_in_transaction},
 };
 use twofold_client::handle::Handle;
 
@@ -15,7 +15,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The events of the log from some position on.
 pub struct Dump {
+    handle: Handle,
     store: Store,
+    recipient: Recipient,
     /// The transactions that the replica has.
     skipped: Vec<std::ops::Range<u64>>,
     is_skipping: bool,
@@ -31,8 +33,8 @@ pub struct Dump {
 }
 
 impl Dump {
-    /// Finds the start. `has_checksum` is whether the replica expects one on its first event.
-    pub async fn open(handle: &Handle, start: Start, has_checksum: bool) -> Result<Dump> {
+    /// Finds the start for a replica that is connected as `user`. `has_checksum` is whether it expects one on its first event.
+    pub async fn open(handle: &Handle, user: &str, start: Start, has_checksum: bool) -> Result<Dump> {
         let store = Store::open(handle)?;
         let state = store.existing_head().await?.state;
         let (first, end) = (state.files[0].number, state.durable.last);
@@ -66,6 +68,8 @@ impl Dump {
             .to_vec();
         Ok(Dump {
             preamble: Events::preamble(store.log, file, offset, has_checksum),
+            handle: handle.clone(),
+            recipient: Recipient::new(store.log, user.into()),
             store,
             skipped,
             is_skipping: false,
@@ -108,12 +112,8 @@ impl Dump {
 
     fn pass_pending(&mut self, send: &mut dyn FnMut(&[u8])) -> Result<bool> {
         let preamble = std::mem::take(&mut self.preamble);
-        let mut rest = &preamble[..];
-        while let Some((event, _)) = first_event(rest) {
-            send(event);
-            rest = &rest[event.len()..];
-        }
-        let mut taken = 0;
+        send_each(&preamble, send);
+        let (mut taken, way_backs) = (0, self.handle.tables().newest().definitions().way_backs());
         while let Ok(header) = Header::parse(&self.pending[taken..]) {
             if header.end != (self.offset as u32).wrapping_add(header.length)
                 || header.server != self.store.log.server_id()
@@ -130,12 +130,30 @@ impl Dump {
                 send(&self.heartbeat());
             }
             if !self.is_skipping {
-                send(event);
+                match self.recipient.view(event, &way_backs) {
+                    Ok(events) => send_each(&events, send),
+                    // The earlier events go first.
+                    Err(_) if taken > 0 => break,
+                    Err(cause) => {
+                        return Err(Error::from(cause).within(format_args!(
+                            "at {}:{}",
+                            file_name(self.file),
+                            self.offset
+                        )));
+                    }
+                }
             }
             (taken, self.offset) = (taken + event.len(), self.offset + event.len() as u64);
         }
         self.pending.drain(..taken);
         Ok(taken > 0 || !preamble.is_empty())
+    }
+}
+
+fn send_each(mut events: &[u8], send: &mut dyn FnMut(&[u8])) {
+    while let Some((event, _)) = first_event(events) {
+        send(event);
+        events = &events[event.len()..];
     }
 }
 

@@ -1,18 +1,21 @@
 //! Turns the net changes of an epoch into one transaction.
 
-use std::rc::Rc;
+use std::{cell::Cell, rc::Rc};
 
-use twofold_binlog::write::{RowsKind, TableEncoder};
+use twofold_binlog::write::{Audience, RowsKind, TableEncoder, partitions::is_partitioned};
 use twofold_client::handle::Handle;
 use twofold_proto::{
     catalog_delta::TableEntry,
+    constraint::split_name,
     error::ErrorCode,
     ids::{Epoch, TableId},
     large::{Reference, parts_table},
     row::RowRef,
     schema::{ColumnType, Schema},
     value::{Value, ValueRef},
+    way_back::WayBack,
 };
+use twofold_sql::bind::auto_increment_column;
 use twofold_stream::{feed, rows};
 
 use super::{
@@ -26,18 +29,48 @@ const EVENT_BYTES: usize = 64 << 10;
 
 /// A table whose rows are logged.
 pub(super) struct Logged {
-    schema: Schema,
+    pub schema: Schema,
     parts: Option<TableId>,
-    encoder: TableEncoder,
+    /// There are two if its old server needs another form of its rows.
+    encoders: Vec<(Audience, TableEncoder)>,
+    /// Its AUTO_INCREMENT column.
+    pub id_column: Option<u16>,
+    /// The counter that replicas have, as far as the events since its last change show.
+    pub next_id: Cell<Option<u64>>,
 }
 
 impl Logged {
-    pub fn new(entry: &TableEntry) -> Result<Logged> {
+    pub fn new(
+        entry: &TableEntry,
+        has_foreign_keys: bool,
+        way_back: Option<&WayBack>,
+        has_normal_json: bool,
+    ) -> Result<Logged> {
+        let (table, schema) = (&entry.table, rows::schema(entry.table.clone())?);
+        let ordinary = if is_partitioned(table, has_foreign_keys) {
+            TableEncoder::partitioned(table)
+        } else {
+            TableEncoder::new(table)
+        };
+        let own = way_back
+            .filter(|it| it.is_mariadb)
+            .and_then(|_| TableEncoder::for_mariadb(table, has_normal_json));
+        let encoders = match own {
+            Some(own) => vec![(Audience::Others, ordinary), (Audience::WayBack, own)],
+            None => vec![(Audience::All, ordinary)],
+        };
         Ok(Logged {
-            schema: rows::schema(entry.table.clone())?,
+            id_column: auto_increment_column(&schema),
+            schema,
             parts: entry.parts,
-            encoder: TableEncoder::new(&entry.table),
+            encoders,
+            next_id: Cell::new(None),
         })
+    }
+
+    fn note_insertion(&self, row: &[ValueRef<'_>]) {
+        let id = self.id_column.and_then(|at| u64::try_from(row[usize::from(at)].as_integer()?).ok());
+        self.next_id.set(self.next_id.get().max(id.map(|id| id.saturating_add(1))));
     }
 }
 
@@ -82,8 +115,9 @@ impl Transaction<'_> {
         kinds: &[RowsKind],
         changes: &Changes,
     ) -> Result<()> {
-        let (mut before, mut after, mut images) = (Vec::new(), Vec::new(), Vec::new());
-        let may_move = table.schema.has_unique();
+        let (mut before, mut after, mut images) =
+            (Vec::new(), Vec::new(), vec![Vec::new(); table.encoders.len()]);
+        let (may_move, encoder, mut obstacle) = (table.schema.has_unique(), &table.encoders[0].1, None);
         for &kind in kinds {
             for net in nets {
                 let is_update = net.before.is_some() && net.after.is_some();
@@ -99,36 +133,55 @@ impl Transaction<'_> {
                 for (body, values) in [(net.before, &mut before), (net.after, &mut after)] {
                     self.read(table, net.key, body, changes, values).await?;
                 }
-                if is_update
-                    && table.encoder.moves_unique_value(&before, &after) == (kind == RowsKind::Update)
-                {
+                if is_update && encoder.moves_unique_value(&before, &after) == (kind == RowsKind::Update) {
                     continue;
                 }
-                if kind != RowsKind::Insert {
-                    table.encoder.put_row(&before, &mut images);
+                let rows = [
+                    (kind != RowsKind::Insert).then_some(&before),
+                    (kind != RowsKind::Delete).then_some(&after),
+                ];
+                if let Some(found) = rows.iter().flatten().find_map(|row| encoder.obstacle(row)) {
+                    obstacle = Some(found);
+                    continue;
                 }
-                if kind != RowsKind::Delete {
-                    table.encoder.put_row(&after, &mut images);
+                for ((_, encoder), images) in table.encoders.iter().zip(&mut images) {
+                    rows.iter().flatten().for_each(|row| encoder.put_row(row, images));
                 }
-                if images.len() >= EVENT_BYTES {
+                if kind == RowsKind::Insert {
+                    table.note_insertion(&after);
+                }
+                if images[0].len() >= EVENT_BYTES {
                     self.put(table, kind, &mut images).await?;
                 }
             }
             self.put(table, kind, &mut images).await?;
         }
+        if let Some(cause) = obstacle {
+            self.begin().await?;
+            self.output.events.missing_row(split_name(&table.schema.name).0, &cause);
+        }
         Ok(())
     }
 
-    async fn put(&mut self, table: &Logged, kind: RowsKind, images: &mut Vec<u8>) -> Result<()> {
-        if images.is_empty() {
-            return Ok(());
-        }
+    async fn begin(&mut self) -> Result<()> {
         if !std::mem::replace(&mut self.has_begun, true) {
             let number = self.output.next_number().await?;
             self.output.events.begin(number);
         }
-        self.output.events.rows(&table.encoder, kind, images);
-        images.clear();
+        Ok(())
+    }
+
+    /// Writes the images that each encoder has made.
+    async fn put(&mut self, table: &Logged, kind: RowsKind, images: &mut [Vec<u8>]) -> Result<()> {
+        if images[0].is_empty() {
+            return Ok(());
+        }
+        self.begin().await?;
+        for ((audience, encoder), images) in table.encoders.iter().zip(images) {
+            self.output.events.audience = *audience;
+            self.output.events.rows(encoder, kind, images);
+            images.clear();
+        }
         self.output.store_if_full().await
     }
 

@@ -14,15 +14,15 @@ use std::time::{Duration, Instant};
 use twofold_binlog::write::file_name;
 use twofold_client::handle::Handle;
 use twofold_proto::{
-    ids::Epoch,
     mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, LogPoint, LogStatus, is_logged},
     operation::Operation,
     placement::KeyHash,
     range_lock::LockedRange,
+    way_back::{WAY_BACK_TABLE, WayBacks},
 };
-use twofold_stream::{feed, host, rows};
+use twofold_stream::{Position, feed, host, rows};
 
-use self::store::Store;
+use self::store::{Reach, Store};
 pub use self::{dump::Dump, store::Retention, writer::write};
 use crate::{Error, Result};
 
@@ -69,11 +69,11 @@ pub async fn enable(handle: &Handle, bytes: Option<u64>, seconds: Option<u64>) -
     Ok(store.log)
 }
 
-/// Disables the log, and discards it. Returns whether it was enabled.
+/// Disables the log, discards it, and ends all ways back. Returns whether it was enabled.
 pub async fn disable(handle: &Handle) -> Result<bool> {
     let was_enabled = host::catalog(handle).await?.table(LOG_TABLE).is_some();
     host::patch(handle, |catalog| {
-        for name in [LOG_TABLE, LOG_DATA_TABLE] {
+        for name in [WAY_BACK_TABLE, LOG_TABLE, LOG_DATA_TABLE] {
             if let Some(table) = catalog.table(name) {
                 catalog.remove(table.id);
             }
@@ -82,6 +82,11 @@ pub async fn disable(handle: &Handle) -> Result<bool> {
     })
     .await?;
     Ok(was_enabled)
+}
+
+/// The old servers that read the log.
+pub async fn way_backs(handle: &Handle) -> Result<WayBacks> {
+    Ok(WayBacks::of(&*host::catalog(handle).await?))
 }
 
 /// The log and its retention, if it is enabled.
@@ -96,13 +101,19 @@ pub async fn settings(handle: &Handle) -> Result<Option<(BinaryLog, Retention)>>
 /// A durable position in the log, once the log has reached it.
 pub async fn status(handle: &Handle, point: LogPoint) -> Result<LogStatus> {
     let store = Store::open(handle)?;
-    let epoch = match point {
-        LogPoint::End => None,
-        LogPoint::Acknowledged => Some(feed::head(handle).await?.epoch),
-        LogPoint::Epoch(epoch) => Some(epoch),
+    let acknowledged = if point == LogPoint::Acknowledged { Some(feed::head(handle).await?) } else { None };
+    let is_behind = |reach: &Reach| match (point, acknowledged) {
+        (LogPoint::Epoch(epoch), _) => reach.epoch < epoch.0,
+        // A change of the catalog can take effect after the latest commit.
+        (_, Some(Position { epoch, catalog, .. })) => {
+            reach.epoch < epoch.0
+                || reach.catalog.is_some_and(|version| version < catalog)
+                || reach.counters_owed_from.is_some_and(|first| first <= epoch.0)
+        }
+        _ => false,
     };
     let (mut head, mut progressed) = (store.existing_head().await?, Instant::now());
-    while epoch.is_some_and(|epoch| Epoch(head.state.durable.epoch) < epoch) {
+    while is_behind(&head.state.durable) {
         if progressed.elapsed() > PATIENCE {
             return Err(Error::new("the binary log makes no progress; see the logs of the API nodes"));
         }

@@ -62,6 +62,12 @@ pub(super) struct Reach {
     pub last: Point,
     /// The number after that of its last chunk.
     pub chunks: u64,
+    /// It has all changes of the catalog up to this version. Writers of earlier releases do not record it.
+    #[serde(default)]
+    pub catalog: Option<u64>,
+    /// The first epoch that has changed an AUTO_INCREMENT counter which an old server has yet to be given.
+    #[serde(default)]
+    pub counters_owed_from: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -173,7 +179,13 @@ impl Store {
         events.time_ms = now;
         events.begin_file(0);
         let last = Point { epoch: after.epoch.0, gtid: 0, file: 1, offset: events.offset };
-        let reach = Reach { epoch: last.epoch, last, chunks: 1 };
+        let reach = Reach {
+            epoch: last.epoch,
+            last,
+            chunks: 1,
+            catalog: Some(after.catalog),
+            counters_owed_from: None,
+        };
         let file = File {
             number: 1,
             first_chunk: 0,

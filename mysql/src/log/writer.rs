@@ -1,6 +1,7 @@
 //! Reads the change stream, and appends its epochs to the log.
 
 mod catalog;
+mod counters;
 mod output;
 
 use std::{convert::Infallible, path::PathBuf};
@@ -14,8 +15,11 @@ use twofold_proto::{
 };
 use twofold_stream::{Event, Feed, Position, Start, feed};
 
-use self::catalog::{Route, Tables};
 pub(super) use self::output::Output;
+use self::{
+    catalog::{Route, Tables},
+    counters::Counters,
+};
 use super::{changes::Changes, epoch::Transaction};
 use crate::{Error, Result};
 
@@ -40,7 +44,7 @@ async fn pass_gap(handle: &Handle, cause: &str) -> Result<()> {
     let (mut output, present) = (Output::claim(handle).await?, feed::head(handle).await?);
     output.events.time_ms = handle.cluster_time().0;
     output.incident(cause).await?;
-    output.end_epoch(present.epoch, present);
+    output.end_epoch(present, present);
     output.commit().await
 }
 
@@ -48,6 +52,7 @@ struct Writer<'a> {
     handle: &'a Handle,
     output: Output,
     tables: Tables,
+    counters: Counters,
     changes: Changes,
     /// Whether one of them has no before-image.
     is_incomplete: bool,
@@ -58,16 +63,30 @@ struct Writer<'a> {
 }
 
 async fn follow(handle: &Handle, directory: PathBuf) -> Result<Infallible> {
-    let output = Output::claim(handle).await?;
+    let mut output = Output::claim(handle).await?;
     let position = output.resume()?;
     let mut feed = Feed::open(handle.clone(), Start::After(position), Box::new(catalog::selection)).await?;
     feed.has_before_images = true;
     let Event::Schema { delta, .. } = feed.next().await? else {
         return Err(Error::new("the change stream has no catalog"));
     };
-    let (tables, changes) = (Tables::new(&delta, directory.clone())?, Changes::new(directory));
-    let mut writer =
-        Writer { handle, output, tables, changes, is_incomplete: false, epoch: position.epoch, position };
+    let (tables, changes) =
+        (Tables::new(handle.clone(), &delta, directory.clone())?, Changes::new(directory));
+    let mut counters = Counters::new()?;
+    // Only the previous writer knew which ones it owed.
+    if let Some(since) = *output.counters_owed_from() {
+        tables.carried().for_each(|table| counters.owe(table, Epoch(since), None));
+    }
+    let mut writer = Writer {
+        handle,
+        output,
+        tables,
+        counters,
+        changes,
+        is_incomplete: false,
+        epoch: position.epoch,
+        position,
+    };
     loop {
         writer.take(feed.next().await?).await?;
         // This thread also serves clients.
@@ -94,13 +113,19 @@ impl Writer<'_> {
                 let is_new = self.is_new();
                 let output = is_new.then_some(&mut self.output);
                 self.tables.adopt(self.handle, &delta, (self.position, self.epoch), output).await?;
+                // A new table can have a counter already, and a replica can lose that of an altered one.
+                let changed = delta.tables.iter().map(|entry| entry.table.id);
+                for table in changed.filter(|table| self.tables.is_carried(*table)) {
+                    self.counters.owe(table, self.epoch, None);
+                }
             }
             Event::Changes { rows, .. } => self.add(&rows)?,
             Event::Checkpoint { position, has_more, .. } => {
                 self.position = position;
                 if self.is_new() {
                     self.write_rows().await?;
-                    self.output.end_epoch(position.epoch, self.tables.oldest_fill().unwrap_or(position));
+                    self.counters.write(self.handle, &mut self.tables, &mut self.output).await?;
+                    self.output.end_epoch(position, self.tables.oldest_fill().unwrap_or(position));
                     self.output.commit_if_due(has_more).await?;
                 }
             }
@@ -120,6 +145,7 @@ impl Writer<'_> {
                 }
                 Some(Route::Parts) if is_new => self.changes.add_part(&change)?,
                 Some(Route::Databases) if is_new => self.tables.databases.add(&change)?,
+                Some(Route::Counters) if is_new => self.counters.add(&change, self.epoch, &self.tables)?,
                 Some(Route::Fill(table)) if table == change.image.table => {
                     self.tables.fill(table).add(&change)?
                 }

@@ -57,12 +57,25 @@ pub struct TableOptions {
     pub default_collation: Option<String>,
     /// The SQL text of PARTITION BY, for logical partitions.
     pub partitioning: Option<String>,
+    /// The rows that have one of those partitions. A table has it once it is created or altered at cluster version 24.
+    pub coverage: Option<Coverage>,
     /// The SQL text of the time at which a row expires.
     pub expiry: Option<String>,
     /// The rows that DROP or TRUNCATE PARTITION has removed, until all of them are deleted.
     pub purge: Option<Purge>,
     /// The index that an ALTER TABLE has added, until that statement publishes its constraints.
     pub pending_index: Option<String>,
+}
+
+/// The rows that belong to some logical partition, in the form in which data nodes test it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Coverage {
+    /// Every row.
+    All,
+    /// The rows that do not violate this encoded CHECK condition.
+    Checked(Vec<u8>),
+    /// Only SQL can evaluate the condition.
+    OnlyInSql,
 }
 
 /// Rows that SQL no longer shows, and that are being deleted.
@@ -74,6 +87,8 @@ pub struct Purge {
     pub check: Option<Vec<u8>>,
     /// Whether their children stay as they are, because the statement ran without `foreign_key_checks`.
     pub skips_foreign_keys: bool,
+    /// The [`TableOptions::partitioning`] before DROP PARTITION, which replicas keep until they have deleted the rows.
+    pub former_partitioning: Option<String>,
 }
 
 /// A generated column's definition.

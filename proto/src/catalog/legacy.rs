@@ -10,7 +10,7 @@
 //! The pairs at the end of a declaration are its *annotations*, sorted by name. In them, `%`, `=` and the zero byte are written as
 //! `%25`, `%3D` and `%00`. The text before them never ends with a zero byte, so they are read from the end.
 
-use super::{ColumnAttributes, Generated, Purge, Purpose, TableAttributes, TableOptions};
+use super::{ColumnAttributes, Coverage, Generated, Purge, Purpose, TableAttributes, TableOptions};
 use crate::{
     annotation::{SPREAD, STORED, VIRTUAL},
     collation::{Collation, Collator, Strength},
@@ -31,12 +31,17 @@ const DEFAULT_COLLATION: &str = "\0collate=";
 /// Starts a section, whose length lets readers skip it. It extends the mark above, so no earlier comment begins with it.
 const SECTION: &str = "\0collate=\0";
 const PARTITIONING: &str = "partitioning";
+/// Its value is one of the next two, or hexadecimal.
+const COVERAGE: &str = "coverage";
+const COVERS_ALL: &str = "all";
+const COVERAGE_IN_SQL: &str = "sql";
 const EXPIRY: &str = "expiry";
 const PURGE: &str = "purge";
 /// Its value is hexadecimal.
 const PURGE_CHECK: &str = "purge_check";
 /// It has no value.
 const PURGE_SKIPS_FOREIGN_KEYS: &str = "purge_skips_foreign_keys";
+const PURGE_PARTITIONING: &str = "purge_partitioning";
 const PENDING_INDEX: &str = "pending_index";
 /// `ordinal,width,since,until` for each, separated by spaces. A variable width is empty.
 const DROPPED_COLUMNS: &str = "dropped_columns";
@@ -141,11 +146,16 @@ impl Table {
             comment: comment.to_owned(),
             default_collation: collation.map(str::to_owned),
             partitioning: self.section(PARTITIONING).map(str::to_owned),
+            coverage: self.section(COVERAGE).map(|text| match text {
+                COVERS_ALL => Coverage::All,
+                _ => from_hex(text).map_or(Coverage::OnlyInSql, Coverage::Checked),
+            }),
             expiry: self.section(EXPIRY).map(str::to_owned),
             purge: self.section(PURGE).map(|condition| Purge {
                 condition: condition.to_owned(),
                 check: self.section(PURGE_CHECK).and_then(from_hex),
                 skips_foreign_keys: self.section(PURGE_SKIPS_FOREIGN_KEYS).is_some(),
+                former_partitioning: self.section(PURGE_PARTITIONING).map(str::to_owned),
             }),
             pending_index: self.section(PENDING_INDEX).map(str::to_owned),
         }
@@ -223,17 +233,35 @@ impl Table {
     pub fn edit_options(&mut self, change: impl FnOnce(&mut TableOptions)) {
         let mut options = self.options();
         change(&mut options);
-        let TableOptions { storage, comment, default_collation, partitioning, expiry, purge, pending_index } =
-            options;
+        let TableOptions {
+            storage,
+            comment,
+            default_collation,
+            partitioning,
+            coverage,
+            expiry,
+            purge,
+            pending_index,
+        } = options;
         self.comment.truncate(self.comment.len() - without_sections(&self.comment).len());
         self.comment.extend([when(storage == Storage::Disk, ON_DISK), &comment]);
         self.comment.extend(default_collation.iter().flat_map(|name| [DEFAULT_COLLATION, name]));
         self.set_section(PARTITIONING, partitioning.as_deref());
+        let coverage = coverage.map(|coverage| match coverage {
+            Coverage::All => COVERS_ALL.to_owned(),
+            Coverage::Checked(check) => to_hex(check),
+            Coverage::OnlyInSql => COVERAGE_IN_SQL.to_owned(),
+        });
+        self.set_section(COVERAGE, coverage.as_deref());
         self.set_section(EXPIRY, expiry.as_deref());
         self.set_section(PURGE, purge.as_ref().map(|purge| &*purge.condition));
         self.set_section(
             PURGE_SKIPS_FOREIGN_KEYS,
             purge.as_ref().filter(|purge| purge.skips_foreign_keys).map(|_| ""),
+        );
+        self.set_section(
+            PURGE_PARTITIONING,
+            purge.as_ref().and_then(|purge| purge.former_partitioning.as_deref()),
         );
         self.set_section(PURGE_CHECK, purge.and_then(|purge| purge.check).map(to_hex).as_deref());
         self.set_section(PENDING_INDEX, pending_index.as_deref());

@@ -24,7 +24,7 @@ use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 
 pub use self::{
     attributes::{
-        ColumnAttributes, GEOMETRY_TYPES, Generated, Purge, Purpose, TableAttributes, TableOptions,
+        ColumnAttributes, Coverage, GEOMETRY_TYPES, Generated, Purge, Purpose, TableAttributes, TableOptions,
     },
     legacy::split_declaration,
     update::{CatalogReceiver, Update},

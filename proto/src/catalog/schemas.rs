@@ -34,6 +34,7 @@ impl Definitions {
             || self.sql_settings().is_read_only != other.sql_settings().is_read_only
             || self.sql_settings().profile != other.sql_settings().profile
             || self.link_targets() != other.link_targets()
+            || self.way_backs() != other.way_backs()
         {
             affected.extend(self.tables.keys().copied());
         }
@@ -68,6 +69,7 @@ impl Definitions {
                 table.attributes.purpose == Purpose::User
                     && self.is_link_target(crate::constraint::split_name(&table.name).0),
             )
+            .with_way_back(self.way_backs().of_table(&table.name).is_some())
             .with_normal_json(self.sql_settings().profile == SqlProfile::Innodb)
             .with_parts(table.parts)
             .with_closed(self.closed.contains_key(&table.id)))

@@ -37,7 +37,7 @@ pub(super) fn geometry(column: &Column) -> (Option<usize>, Option<u32>) {
 }
 
 /// Whether each stored value of one column is valid in the other, and means the same there.
-pub(super) fn keeps_meaning(old: &Column, new: &Column) -> bool {
+pub(crate) fn keeps_meaning(old: &Column, new: &Column) -> bool {
     use SqlType::*;
     let (from, to) = (Declared::of_column(old), Declared::of_column(new));
     let is_wider = match (from.sql_type, to.sql_type) {

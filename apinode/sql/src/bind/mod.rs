@@ -61,6 +61,8 @@ pub(crate) mod partition_change;
 pub(crate) mod partition_rows;
 pub(crate) mod partition_values;
 mod placeholder;
+#[doc(hidden)]
+pub mod portable_partitions;
 mod program_call;
 mod program_statement;
 #[cfg(test)]
@@ -111,6 +113,7 @@ pub use twofold_expr::{
 };
 use twofold_proto::{hidden::is_hidden, schema::Schema};
 
+pub(crate) use self::alter_method::keeps_meaning;
 pub(crate) use self::charset::inherit_collator;
 #[doc(hidden)]
 pub use self::charset::settle_default;

@@ -1,10 +1,14 @@
 //! The conditions that logical partitions put on the rows that a statement reads and writes.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use sqlparser::ast;
 use twofold_expr::program::RowCheck;
-use twofold_proto::{catalog::Purge, schema::Schema};
+use twofold_proto::{
+    catalog::{Coverage, Purge},
+    format::ClusterVersion,
+    schema::{Schema, Table},
+};
 
 use super::{
     Binder, BoundTable, Rows, Source, TableName,
@@ -16,10 +20,13 @@ use super::{
 use crate::{
     error::{SqlError, codes},
     expression::{Expr, function::Repeated},
-    parse::{Syntax, logical_partitions::LogicalPartitions, view::parse_query},
-    session::Duty,
+    parse::{Syntax, logical_partitions::LogicalPartitions, parse, view::parse_query},
+    session::{Duty, Session},
     types::SqlType,
 };
+
+/// The longest condition that the catalog keeps for data nodes.
+const COVERAGE_BYTES_MAX: usize = 256 << 10;
 
 /// The names in the PARTITION clause of a table reference.
 pub(super) fn selection_of(factor: &ast::TableFactor) -> &[ast::Ident] {
@@ -43,6 +50,27 @@ pub(super) fn selection_in<'t>(tables: &'t ast::TableWithJoins, wanted: &str) ->
 pub(crate) fn partitions_of(table: &Schema) -> Result<Option<LogicalPartitions>, SqlError> {
     let text = table.attributes().options.partitioning.as_deref();
     text.map(|text| Ok(for_conditions(LogicalPartitions::parse(text)?, table))).transpose()
+}
+
+/// Sets the [`Coverage`] of a definition. The collations of its columns must be final.
+pub(crate) fn record_coverage(table: &mut Table, session: &Session) -> Result<(), SqlError> {
+    let mut coverage = None;
+    if table.options().partitioning.is_some() && session.cluster_version >= ClusterVersion::V24 {
+        let schema =
+            Schema::new(table.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+        let bound = BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema));
+        let condition = Binder::new(&|_| None, session, 0, &parse("DO 0")?).coverage_of(&bound)?;
+        coverage = Some(condition.map_or(Coverage::All, |condition| {
+            let check = RowCheck::encode_at(&condition, session.cluster_version);
+            check
+                .filter(|check| check.len() <= COVERAGE_BYTES_MAX)
+                .map_or(Coverage::OnlyInSql, Coverage::Checked)
+        }));
+    }
+    if table.options().coverage != coverage {
+        table.edit_options(|options| options.coverage = coverage);
+    }
+    Ok(())
 }
 
 pub(super) fn unknown_partition(name: &str, table: &TableName) -> SqlError {
@@ -193,7 +221,8 @@ impl Binder<'_> {
     pub(super) fn purge_of(&self, table: &TableName, condition: String) -> Result<Purge, SqlError> {
         let kept = self.on_row(&self.table_of(table.clone(), None)?, &format!("NOT ({condition})"))?;
         let check = RowCheck::encode_at(&kept, self.session.cluster_version);
-        Ok(Purge { condition, check, skips_foreign_keys: !self.session.checks_foreign_keys() })
+        let skips_foreign_keys = !self.session.checks_foreign_keys();
+        Ok(Purge { condition, check, skips_foreign_keys, former_partitioning: None })
     }
 
     /// The check of [`Binder::check_coverage`], for the rows that a rebuild writes.

@@ -83,6 +83,8 @@ impl Binder<'_> {
         )])?;
         new.edit_options(|options| {
             options.partitioning = partitions.as_ref().map(ToString::to_string);
+            // The runner brings it up to date.
+            options.coverage = old.and_then(|old| old.coverage.clone()).filter(|_| partitions.is_some());
             options.expiry = expiry.as_ref().map(ToString::to_string);
         });
         Ok(())

@@ -89,6 +89,21 @@ impl LogicalPartitions {
         }
     }
 
+    /// The definition of one of its partitions.
+    pub fn clause_of(&self, partition: &Partition) -> String {
+        let values = match partition.description() {
+            _ if self.is_hashed() => String::new(),
+            values if self.is_list() => format!(" VALUES IN ({values})"),
+            values if values == MAXVALUE && !self.has_columns => format!(" VALUES LESS THAN {MAXVALUE}"),
+            values => format!(" VALUES LESS THAN ({values})"),
+        };
+        let mut text = format!("PARTITION {}{values}", quoted(&partition.name));
+        if !partition.comment.is_empty() {
+            text += &format!(" COMMENT = '{}'", partition.comment.replace('\\', "\\\\").replace('\'', "''"));
+        }
+        text
+    }
+
     /// Holds for the rows of the partition at this position.
     pub fn condition(&self, position: usize) -> Result<String, SqlError> {
         let tuples = &self.partitions[position].tuples;
@@ -200,18 +215,7 @@ impl fmt::Display for LogicalPartitions {
             return write!(f, "\nPARTITIONS {}", self.partitions.len());
         }
         for (position, partition) in self.partitions.iter().enumerate() {
-            write!(f, "{}PARTITION {}", if position == 0 { "\n(" } else { ",\n " }, quoted(&partition.name))?;
-            match partition.description() {
-                _ if self.is_hashed() => {}
-                values if self.is_list() => write!(f, " VALUES IN ({values})")?,
-                values if values == MAXVALUE && !self.has_columns => {
-                    write!(f, " VALUES LESS THAN {MAXVALUE}")?
-                }
-                values => write!(f, " VALUES LESS THAN ({values})")?,
-            }
-            if !partition.comment.is_empty() {
-                write!(f, " COMMENT = '{}'", partition.comment.replace('\\', "\\\\").replace('\'', "''"))?;
-            }
+            write!(f, "{}{}", if position == 0 { "\n(" } else { ",\n " }, self.clause_of(partition))?;
         }
         f.write_str(")")
     }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use twofold_cluster_client::request::{Durability, Operations, Options};
 use twofold_proto::{
     error::Error,
-    mysql_replication::{LogPoint, LogStatus, REBUILDS_TABLE},
+    mysql_replication::{self, LogPoint, LogStatus, REBUILDS_TABLE},
     schema::{Column, ColumnType, Schema, Table},
     time::ClusterTime,
     value::Value,
+    way_back::WayBack,
 };
 
 use super::{
@@ -16,9 +17,15 @@ use super::{
     ddl::{define::ensure, rebuild::Rebuild},
 };
 use crate::{
+    bind::keeps_meaning,
+    collation::UTF8MB4,
+    collator,
     error::{SqlError, codes},
+    expression::Context,
     parse::show::{LOG_FILES, LOG_STATUS},
     privilege::Privilege,
+    sql_mode::SqlMode,
+    types::SqlType,
     value::Datum,
 };
 
@@ -48,28 +55,62 @@ fn rebuilds_table() -> Table {
     Table::new(REBUILDS_TABLE, columns, vec![0])
 }
 
-impl Rebuild {
-    /// Whether a replica that runs the same ALTER TABLE gets the same rows. Otherwise the log has to carry them.
-    pub(super) fn is_deterministic(&self) -> bool {
-        self.new.columns.iter().zip(0..).all(|(column, at)| {
-            let attributes = column.attributes();
-            match self.copied.iter().find(|(new, _)| *new == at) {
-                _ if attributes.is_hidden => true,
-                Some(&(_, old)) => {
-                    !attributes.auto_increment
-                        || self.old.columns[usize::from(old)].attributes().auto_increment
-                }
-                None => {
-                    !(attributes.auto_increment
-                        || attributes.default_now
-                        || attributes.default_expression.is_some())
-                }
-            }
-        })
+/// Whether a replica, which alters tables in UTC and without a strict mode, gives a column the values that it has here.
+///
+/// An old server must have them exactly, so it is trusted only with values that stay as they are.
+fn is_reproducible(old: Option<&Column>, new: &Column, way_back: Option<&WayBack>, is_strict: bool) -> bool {
+    let (attributes, to) = (new.attributes(), SqlType::of_column(new));
+    let is_instant = |of: SqlType| matches!(of, SqlType::Timestamp(_));
+    if attributes.is_hidden {
+        return true;
     }
+    if let Some(generated) = attributes.generated {
+        // MariaDB stores our values if it lacks a function.
+        return !(is_instant(to) || way_back.is_some_and(|it| generated.is_stored || it.is_mariadb));
+    }
+    let Some(old) = old else {
+        return !(attributes.auto_increment
+            || attributes.default_now
+            || attributes.default_expression.is_some());
+    };
+    let (from, loses_nulls) = (SqlType::of_column(old), old.nullable && !new.nullable);
+    let depends_on_clock = is_instant(from) != is_instant(to)
+        || is_instant(to) && loses_nulls
+        || matches!(from, SqlType::Time(_)) && to.is_temporal();
+    let (old_charset, charset) =
+        (collator::charset(old.collator()).name, collator::charset(new.collator()).name);
+    let keeps_values = keeps_meaning(old, new)
+        && old.attributes().generated.is_none()
+        && (charset == old_charset || charset == UTF8MB4.name)
+        && (is_strict || !loses_nulls);
+    (old.attributes().auto_increment || !attributes.auto_increment)
+        && !depends_on_clock
+        && (keeps_values || way_back.is_none())
 }
 
 impl Runner {
+    /// Whether a change moves a table to an old server that lacks its rows.
+    pub(super) fn enters_way_back(&self, old: &Schema, new: &Table) -> bool {
+        !old.is_hidden()
+            && self.handle().tables().definitions().way_backs().is_entered_by(&old.name, &new.name)
+    }
+
+    /// Whether the log has to carry the rows of a rebuilt table, because a replica that runs the same ALTER TABLE could get others.
+    pub(super) fn must_log_rows(&self, rebuild: &Rebuild, context: &Context<'_>) -> bool {
+        let Rebuild { old, new, copied, .. } = rebuild;
+        let source = |at: u16| {
+            copied.iter().find(|(new, _)| *new == at).map(|&(_, from)| &old.columns[usize::from(from)])
+        };
+        let way_backs = self.handle().tables().definitions().way_backs();
+        let is_strict = context.sql_mode.has(SqlMode::STRICT);
+        let mut columns = (0..).zip(&new.columns);
+        self.enters_way_back(old, new)
+            || mysql_replication::is_logged(&old.name)
+                && !columns.all(|(at, column)| {
+                    is_reproducible(source(at), column, way_backs.of_table(&old.name), is_strict)
+                })
+    }
+
     /// Inside a transaction's snapshot, the position is that of the snapshot, so that a dump can seed a replica.
     fn own_log_point(&self) -> LogPoint {
         self.snapshot_epoch().map_or(LogPoint::Acknowledged, LogPoint::Epoch)

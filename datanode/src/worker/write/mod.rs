@@ -10,6 +10,7 @@ mod memory;
 mod operation;
 mod plan;
 mod stamps;
+mod way_back;
 
 pub(super) use self::{
     batch::Batches,

@@ -415,6 +415,11 @@ impl Worker {
         let entered = live;
         #[cfg(feature = "mutations")]
         let entered = entered.filter(|_| !self.cx.mutated(crate::mutation::Mutation::ForgetOldEntries));
+        // SQL tests its rows itself, also by conditions that data nodes cannot evaluate.
+        let is_of_sql = op.binding.is_some_and(|binding| binding.intent != Intent::Checked);
+        if let (Some(limits), Some(after)) = (&plan.mysql_limits, &after) {
+            limits.admit(after, is_of_sql)?;
+        }
         if op.is_verbatim {
             self.derive_copies(op, entered, after, &mut follow_ups);
             return Ok(follow_ups);
@@ -457,8 +462,6 @@ impl Worker {
                 self.cx.tables.changes().check_constraints_unchanged(schema.id, catalog)?;
             }
             plan.checks.admit(after, live, expiry, checked_at.is_some())?;
-            // SQL tests its rows itself, also by conditions that data nodes cannot evaluate.
-            let is_of_sql = op.binding.is_some() && checked_at.is_none();
             if let Some(purged) = plan.purged_rows.as_ref().filter(|_| !is_of_sql) {
                 purged.admit(after, live)?;
             }

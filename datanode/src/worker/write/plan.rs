@@ -8,7 +8,10 @@ use twofold_proto::{
 };
 use twofold_redis::{layout, operation::is_command};
 
-use super::constraints::{Checks, PurgedRows};
+use super::{
+    constraints::{Checks, PurgedRows},
+    way_back::MysqlLimits,
+};
 
 /// Which single-row autocommit writes of a table can be [batched](super::batch).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +40,7 @@ pub(in crate::worker) struct WritePlan {
     pub has_generated_columns: bool,
     pub checks: Checks,
     pub purged_rows: Option<PurgedRows>,
+    pub mysql_limits: Option<Box<MysqlLimits>>,
     /// Whether it is the parent or the child of a foreign key.
     pub has_foreign_keys: bool,
     pub has_entry_tables: bool,
@@ -80,10 +84,12 @@ impl WritePlan {
         let has_generated_columns =
             !is_internal && schema.next().unwrap_or(&schema).attributes().has_generated_columns();
         let purge = schema.attributes().options.purge.as_ref().filter(|_| !is_internal);
+        let mysql_limits = MysqlLimits::compile(&schema).map(Box::new);
         let is_plain = !(schema.is_followed()
             || schema.owns_parts()
             || schema.resolved_constraints().is_some()
             || purge.is_some()
+            || mysql_limits.is_some()
             || has_generated_columns);
         // A backup applies a batched write before its primary does.
         let batching = if is_closed
@@ -107,6 +113,7 @@ impl WritePlan {
             has_generated_columns,
             checks: Checks::compile(&schema),
             purged_rows: purge.map(|purge| PurgedRows::compile(purge, &schema)),
+            mysql_limits,
             has_foreign_keys: schema.constraints().has_relations(),
             has_entry_tables: schema.has_entry_tables(),
             copies: schema.copies,

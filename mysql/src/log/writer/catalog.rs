@@ -9,17 +9,19 @@ use std::{
     rc::Rc,
 };
 
-use twofold_binlog::write::definitions::{Objects, TableChange, of_database, of_tables};
+use twofold_binlog::write::definitions::{Before, TableChange, has_foreign_keys, of_database, parents};
 use twofold_client::handle::Handle;
 use twofold_proto::{
     catalog_delta::{CatalogDelta, TableEntry},
-    constraint::split_name,
     hidden::is_hidden,
     ids::{Epoch, TableId},
     message::Catalog,
     mysql_replication::{DATABASES_TABLE, REBUILDS_TABLE, is_logged},
+    replication::COUNTERS_TABLE,
     row::RowRef,
+    sql_profile::SqlProfile,
     value::Value,
+    way_back::WayBacks,
 };
 use twofold_stream::{Position, rows};
 
@@ -34,7 +36,10 @@ use crate::{
 
 /// The tables of the stream. It has all hidden ones, because it would copy a table that joins it later.
 pub(super) fn selection(catalog: &Catalog) -> BTreeSet<TableId> {
-    let tables = catalog.tables.iter().filter(|table| is_logged(&table.name) || is_hidden(&table.name));
+    let tables = catalog
+        .tables
+        .iter()
+        .filter(|table| is_logged(&table.name) || is_hidden(&table.name) || table.name == COUNTERS_TABLE);
     tables.flat_map(|table| catalog.parts.get(&table.id).copied().into_iter().chain([table.id])).collect()
 }
 
@@ -44,6 +49,7 @@ pub(super) enum Route {
     Rows,
     Parts,
     Databases,
+    Counters,
     /// To the fill with this ID, as its rows or its parts.
     Fill(TableId),
 }
@@ -53,7 +59,11 @@ fn is_visible(name: &str) -> bool {
 }
 
 pub(super) struct Tables {
+    handle: Handle,
     catalog: Catalog,
+    way_backs: WayBacks,
+    /// The tables that foreign keys reference.
+    parents: BTreeSet<String>,
     directory: PathBuf,
     routes: BTreeMap<TableId, Route>,
     logged: BTreeMap<TableId, Rc<Logged>>,
@@ -65,10 +75,11 @@ pub(super) struct Tables {
 
 impl Tables {
     /// Starts with a stream's first catalog.
-    pub fn new(delta: &CatalogDelta, directory: PathBuf) -> Result<Tables> {
-        let (catalog, routes, logged, fills) = Default::default();
+    pub fn new(handle: Handle, delta: &CatalogDelta, directory: PathBuf) -> Result<Tables> {
+        let (catalog, way_backs, parents, routes, logged, fills) = Default::default();
+        let databases = Changes::new(directory.clone());
         let mut tables =
-            Tables { catalog, databases: Changes::new(directory.clone()), directory, routes, logged, fills };
+            Tables { handle, catalog, way_backs, parents, directory, routes, logged, fills, databases };
         tables.apply(delta)?;
         Ok(tables)
     }
@@ -94,9 +105,28 @@ impl Tables {
         if !self.logged.contains_key(&table)
             && let Some(entry) = self.entry(table)
         {
-            self.logged.insert(table, Rc::new(Logged::new(&entry)?));
+            let has_normal_json = self.handle.tables().newest().sql_settings().profile == SqlProfile::Innodb;
+            let way_back = self.way_backs.of_table(&entry.table.name);
+            let logged =
+                Logged::new(&entry, has_foreign_keys(&entry, &self.parents), way_back, has_normal_json)?;
+            self.logged.insert(table, Rc::new(logged));
         }
         Ok(self.logged.get(&table).cloned())
+    }
+
+    /// Whether a way back carries a table that users see.
+    pub fn is_carried(&self, table: TableId) -> bool {
+        let is_carried = |name| is_visible(name) && self.way_backs.of_table(name).is_some();
+        !self.way_backs.0.is_empty()
+            && self.catalog.table_by_id(table).is_some_and(|table| is_carried(&table.name))
+    }
+
+    pub fn carried(&self) -> impl Iterator<Item = TableId> {
+        self.catalog.tables.iter().map(|table| table.id).filter(|id| self.is_carried(*id))
+    }
+
+    pub fn counters_table(&self) -> Option<TableId> {
+        self.catalog.table(COUNTERS_TABLE).map(|table| table.id)
     }
 
     fn apply(&mut self, delta: &CatalogDelta) -> Result<()> {
@@ -106,9 +136,15 @@ impl Tables {
             self.catalog.parts.get(id).map(|parts| self.routes.remove(parts));
         }
         delta.apply(&mut self.catalog)?;
+        let present = (WayBacks::of(&self.catalog), parents(&self.catalog));
+        if (&present.0, &present.1) != (&self.way_backs, &self.parents) {
+            (self.way_backs, self.parents) = present;
+            self.logged.clear();
+        }
         for TableEntry { table, parts, .. } in &delta.tables {
             let (of_rows, of_parts) = match &*table.name {
                 DATABASES_TABLE => (Route::Databases, Route::Parts),
+                COUNTERS_TABLE => (Route::Counters, Route::Parts),
                 name if is_visible(name) => (Route::Rows, Route::Parts),
                 name if is_hidden(name) && self.fills.contains_key(&table.id) => {
                     (Route::Fill(table.id), Route::Fill(table.id))
@@ -131,11 +167,7 @@ impl Tables {
         let touched = delta.removed.iter().chain(delta.tables.iter().map(|entry| &entry.table.id));
         let old: BTreeMap<TableId, TableEntry> =
             touched.filter_map(|&id| Some((id, self.entry(id)?))).collect();
-        let objects =
-            |catalog: &Catalog| Objects { views: catalog.views.clone(), programs: catalog.programs.clone() };
-        let (old_objects, closed) = (objects(&self.catalog), self.catalog.closed.clone());
-        let databases: BTreeSet<String> =
-            self.catalog.tables.iter().map(|table| split_name(&table.name).0.into()).collect();
+        let (before, closed) = (Before::new(&self.catalog), self.catalog.closed.clone());
         for table in delta.tables.iter().map(|entry| &entry.table) {
             if is_hidden(&table.name) && is_logged(&table.name) && !old.contains_key(&table.id) {
                 self.fills.insert(table.id, (checkpoint, Changes::new(self.directory.clone())));
@@ -153,7 +185,7 @@ impl Tables {
             is_visible(&entry.table.name) && self.route(*id) != Some(Route::Rows)
         };
         let mut gone: BTreeMap<_, _> = old.iter().filter(|(id, entry)| is_gone(id, entry)).collect();
-        let (mut changes, mut created) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
         for new in visible() {
             let (id, name) = (new.table.id, &*new.table.name);
             let namesake = gone.iter().find(|(_, old)| old.table.name == name).map(|(id, _)| **id);
@@ -183,27 +215,32 @@ impl Tables {
                 gone.remove(&before);
                 changes.push(TableChange::Truncated(new.clone()));
             } else {
-                created.push(name);
                 changes.push(TableChange::Created(new.clone()));
             }
         }
         changes.extend(gone.into_values().cloned().map(TableChange::Dropped));
-
-        let (first, last) = old_objects.changes(&objects(&self.catalog), &created);
-        for statement in
-            first.iter().chain(&of_tables(&changes, &|name| databases.contains(name) && name != "twofold"))
+        // A table loses its partitions at replicas while a foreign key references it.
+        let referenced =
+            before.parents.symmetric_difference(&self.parents).filter_map(|name| self.catalog.table(name));
+        for table in referenced
+            .filter(|table| is_visible(&table.name) && visible().all(|new| new.table.id != table.id))
         {
-            output.define(statement).await?;
+            let (entry, columns) = (Box::new(self.catalog.entry(table)), 0..table.columns.len() as u16);
+            changes.push(TableChange::Altered {
+                old: entry.clone(),
+                new: entry,
+                sources: columns.map(|at| (at, at)).collect(),
+            });
         }
+
+        let [first, last] = before.statements(&changes, &self.catalog);
+        output.define(&first).await?;
         for rows in published.into_values() {
             Transaction { handle, epoch, output, has_begun: false }
                 .write(rows, |table| self.logged(table))
                 .await?;
         }
-        for statement in &last {
-            output.define(statement).await?;
-        }
-        Ok(())
+        output.define(&last).await
     }
 
     /// Logs the epoch's changes of databases.
@@ -223,11 +260,10 @@ impl Tables {
                     Ok(Some(String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into()))
                 };
                 let name = text(net.after.or(net.before), 0)?.unwrap_or_default();
-                if let Some(statement) =
-                    of_database(&name, text(net.before, 1)?.as_deref(), text(net.after, 1)?.as_deref())
-                {
-                    output.define(&statement).await?;
-                }
+                let (before, after) = (text(net.before, 1)?, text(net.after, 1)?);
+                output
+                    .define(&of_database(&name, before.as_deref(), after.as_deref(), &self.way_backs))
+                    .await?;
             }
         }
         Ok(())

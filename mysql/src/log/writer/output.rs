@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use twofold_binlog::write::{Events, Statement};
+use twofold_binlog::write::{Audience, Events, Statement};
 use twofold_client::handle::Handle;
 use twofold_proto::{ids::Epoch, operation::Operation};
 use twofold_stream::{Position, host};
@@ -110,10 +110,19 @@ impl Output {
         Ok(())
     }
 
-    pub async fn define(&mut self, statement: &Statement) -> Result<()> {
-        let number = self.next_number().await?;
-        self.events.define(number, statement);
-        self.store_if_full().await
+    pub async fn define(&mut self, statements: &[(Audience, Statement)]) -> Result<()> {
+        for (audience, statement) in statements {
+            let number = self.next_number().await?;
+            self.events.audience = *audience;
+            self.events.define(number, statement);
+            self.store_if_full().await?;
+        }
+        Ok(())
+    }
+
+    /// See [`Reach::counters_owed_from`].
+    pub fn counters_owed_from(&mut self) -> &mut Option<u64> {
+        &mut self.head.state.written.counters_owed_from
     }
 
     pub async fn incident(&mut self, cause: &str) -> Result<()> {
@@ -122,8 +131,8 @@ impl Output {
         Ok(())
     }
 
-    /// Notes that the events so far are all up to an epoch, which is durable.
-    pub fn end_epoch(&mut self, epoch: Epoch, resume: Position) {
+    /// Notes that the events so far are all up to a checkpoint, which is durable.
+    pub fn end_epoch(&mut self, Position { epoch, catalog, .. }: Position, resume: Position) {
         let state = &mut self.head.state;
         if self.gtid != state.written.last.gtid {
             state.written.last =
@@ -132,7 +141,8 @@ impl Output {
             let file = state.files.last_mut().expect("there is always a file");
             (file.size, file.written_ms) = (self.events.offset, self.events.time_ms);
         }
-        (state.written.epoch, state.resume) = (epoch.0, resume.to_string());
+        (state.written.epoch, state.written.catalog, state.resume) =
+            (epoch.0, Some(catalog), resume.to_string());
     }
 
     /// The writes of all pending events, as chunks.

@@ -58,7 +58,8 @@ impl Connection {
         let checksum = self.replica_setting("binlog_checksum");
         let period = Duration::from_nanos(self.replica_setting("heartbeat_period").to_f64() as u64);
         let has_checksum = checksum.text().eq_ignore_ascii_case("CRC32");
-        let mut dump = Dump::open(&self.thread.handle, start, has_checksum).await.map_err(stop)?;
+        let user = &self.runner.session.identity.account.user;
+        let mut dump = Dump::open(&self.thread.handle, user, start, has_checksum).await.map_err(stop)?;
         if checksum.is_null() {
             let text = "Replica can not handle replication events with the checksum that source is configured to log";
             return Err(SqlError::new(codes::LOG_UNREADABLE, text).into());

@@ -20,6 +20,7 @@ use crate::{
     bind::{
         Alteration, ConstraintPlan, Method, TableName, added_indexes, check_members,
         index::{TableChange, cannot_drop, duplicate_name},
+        partition_rows::record_coverage,
         partition_values::check_partition_values,
         table_exists,
     },
@@ -100,6 +101,10 @@ impl Runner {
         }
         check_members(&alteration.new.columns)?;
         check_partition_values(&alteration.new, &self.session)?;
+        record_coverage(&mut alteration.new, &self.session)?;
+        if self.enters_way_back(&alteration.old, &alteration.new) {
+            alteration = alteration.rebuilding();
+        }
         let ConstraintPlan { revision, adds, of_copy } =
             self.in_constraint_scope(|scope| alteration.plan_constraints(scope))?;
         let Alteration { name, new_name, old, new, .. } = &alteration;

@@ -32,7 +32,8 @@ use super::partitions::purged_tables;
 use crate::{
     bind::{
         BoundTable, Define, TableName, check_members, inherit_collator, partition_change::PartitionWork,
-        partition_values::check_partition_values, purge_in_progress, settle_default, table_exists,
+        partition_rows::record_coverage, partition_values::check_partition_values, purge_in_progress,
+        settle_default, table_exists,
     },
     collator,
     error::{SqlError, codes},
@@ -422,6 +423,7 @@ impl Runner {
                 let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
                 settle_default(&mut new, of_database);
                 check_partition_values(&new, &self.session)?;
+                record_coverage(&mut new, &self.session)?;
                 let known = || handle.tables().table(&table.name).ok().map(|schema| schema.id);
                 let before = known().filter(|_| *if_not_exists);
                 let creation = match self.creation(new, constraints) {

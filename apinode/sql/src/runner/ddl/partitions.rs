@@ -82,7 +82,12 @@ impl Runner {
             }
             PartitionWork::DeleteAll => {
                 let skips_foreign_keys = !self.session.checks_foreign_keys();
-                let purge = Purge { condition: ALL_ROWS.into(), check: None, skips_foreign_keys };
+                let purge = Purge {
+                    condition: ALL_ROWS.into(),
+                    check: None,
+                    skips_foreign_keys,
+                    former_partitioning: None,
+                };
                 self.remove_rows(&mut assistant, alteration, &purge, is_borrowed, context).await.map(|()| 0)
             }
         };
@@ -137,7 +142,12 @@ impl Runner {
         }
         // The catalog version makes the text unique, so that a late purge cannot end a later one.
         let (mut marked, version) = (alteration.clone(), self.version().number);
-        let purge = Purge { condition: format!("{condition} /* {version} */"), ..purge.clone() };
+        let former_partitioning = old.attributes().options.partitioning.clone().filter(|former| {
+            self.handle().cluster_version() >= ClusterVersion::V24
+                && marked.new.options().partitioning.as_ref() != Some(former)
+        });
+        let purge =
+            Purge { condition: format!("{condition} /* {version} */"), former_partitioning, ..purge.clone() };
         marked.new.edit_options(|options| options.purge = Some(purge));
         self.alter(&marked, context).await?;
 

@@ -74,7 +74,7 @@ impl Runner {
         let mut attempts = 0;
         let (shadow, rows) = loop {
             attempts += 1;
-            let is_logged = !rebuild.is_deterministic();
+            let is_logged = self.must_log_rows(&rebuild, context);
             let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone(), is_logged).await?;
             let shadow = hidden.schema()?;
             if !mysql_replication::is_logged(&shadow.name) && mysql_replication::is_logged(&rebuild.old.name)

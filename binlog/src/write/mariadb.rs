@@ -1,0 +1,171 @@
+//! Rewrites MySQL's definitions for MariaDB 10.11. It gets the nearest equivalent, or else a table without the feature. The rows
+//! are the same either way, because the log has the values of all columns.
+
+use super::{
+    Statement,
+    words::{find, pieces, replace},
+};
+
+const COLLATIONS: [(&str, &str); 4] = [
+    ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci"),
+    ("utf8mb4_0900_as_ci", "utf8mb4_uca1400_nopad_as_ci"),
+    ("utf8mb4_0900_as_cs", "utf8mb4_uca1400_nopad_as_cs"),
+    ("utf8mb4_0900_bin", "utf8mb4_nopad_bin"),
+];
+
+/// Parts of expressions in their canonical form, and their equivalents.
+const EQUIVALENTS: [(&str, &str); 2] =
+    [("uuid_to_bin(uuid())", "unhex(replace(uuid(),'-',''))"), ("regexp_like(", "regexp_instr(")];
+
+/// Parts that have none.
+const MISSING: [&str; 15] = [
+    " as json)",
+    " as year)",
+    " member of ",
+    " returning ",
+    " on empty",
+    " on error",
+    "bin_to_uuid(",
+    "is_uuid(",
+    "json_schema_valid(",
+    "json_storage_size(",
+    "st_latitude(",
+    "st_longitude(",
+    "st_swapxy(",
+    "st_transform(",
+    "uuid_to_bin(",
+];
+
+fn with_equivalents(line: &str) -> String {
+    EQUIVALENTS.iter().fold(line.to_owned(), |line, (phrase, by)| replace(&line, phrase, by))
+}
+
+fn is_computable(line: &str) -> bool {
+    MISSING.iter().all(|phrase| find(line, phrase).is_none())
+}
+
+/// A line without a clause that consists of this start and an expression in parentheses.
+fn without_clause(line: &str, start: &str) -> String {
+    let Some(at) = find(line, &format!("{start}(")) else { return line.to_owned() };
+    let (mut depth, mut end) = (0, at + start.len());
+    for piece in pieces(&line[end..]) {
+        depth += i32::from(piece == "(") - i32::from(piece == ")");
+        end += piece.len();
+        if depth == 0 {
+            break;
+        }
+    }
+    [&line[..at], &line[end..]].concat()
+}
+
+/// The definition of a column. One that is part of the primary key cannot be generated.
+pub(super) fn column(line: &str, is_in_key: bool) -> String {
+    const GENERATED: &str = " GENERATED ALWAYS AS ";
+    let mut line = replace(&with_equivalents(line), " geomcollection", " geometrycollection");
+    if !is_computable(&line) || is_in_key && find(&line, GENERATED).is_some() {
+        line = without_clause(&without_clause(&line, " DEFAULT "), GENERATED);
+        line = replace(&replace(&line, " VIRTUAL", ""), " STORED", "");
+    }
+    if find(&line, GENERATED).is_some() {
+        for kind in [" VIRTUAL", " STORED"] {
+            line = replace(&replace(&line, &format!("{kind} NOT NULL"), kind), &format!("{kind} NULL"), kind);
+        }
+    }
+    // An invisible column must have a default.
+    let has = |phrase| find(&line, phrase).is_some();
+    let can_hide = !has(" NOT NULL") || has(" DEFAULT ") || has(" AUTO_INCREMENT");
+    replace(&line, " /*!80023 INVISIBLE */", if can_hide { " INVISIBLE" } else { "" })
+}
+
+/// The definition of a key; `None` if it has an expression.
+pub(super) fn key(line: &str) -> Option<String> {
+    let has_expression = find(line, "((").or(find(line, ",(")).is_some();
+    let line = replace(line, " /*!50100 WITH PARSER `ngram` */", "");
+    (!has_expression).then(|| replace(&line, " /*!80000 INVISIBLE */", " IGNORED"))
+}
+
+/// The definition of a constraint; `None` if MariaDB cannot evaluate it, or must not enforce it.
+pub(super) fn constraint(line: &str) -> Option<String> {
+    Some(with_equivalents(line))
+        .filter(|line| is_computable(line) && find(line, "/*!80016 NOT ENFORCED").is_none())
+}
+
+/// Replaces `column -> 'path'` and `column ->> 'path'` by functions.
+fn without_arrows(mut text: String) -> String {
+    let mut done = 0;
+    while let Some(at) = find(&text[done..], "->").map(|at| done + at) {
+        let (before, mut start) = (text[..at].trim_end(), 0);
+        let is_of_name =
+            |piece: &str| piece.starts_with(|first: char| first.is_alphanumeric() || "`_$.".contains(first));
+        let mut end = 0;
+        for piece in pieces(before) {
+            end += piece.len();
+            start = if is_of_name(piece) { start } else { end };
+        }
+        let unquotes = text[at + 2..].starts_with('>');
+        let rest = text[at + 2 + usize::from(unquotes)..].trim_start();
+        let path = pieces(rest).next().unwrap_or_default();
+        let call = format!("json_extract({}, {path})", &before[start..]);
+        let call = if unquotes { format!("json_unquote({call})") } else { call };
+        done = start + call.len();
+        text = [&before[..start], &call, &rest[path.len()..]].concat();
+    }
+    text
+}
+
+/// Replaces `CAST(value AS JSON)` and `ANY_VALUE(value)`.
+fn without_conversions(text: &str) -> String {
+    let (mut all, mut words, mut calls) = (Vec::from_iter(pieces(text)), Vec::<usize>::new(), Vec::new());
+    for at in 0..all.len() {
+        let is = |at: usize, word: &str| all[at].eq_ignore_ascii_case(word);
+        match all[at] {
+            "(" => calls.push(words.last().copied()),
+            ")" => match (calls.pop().flatten(), &words[..]) {
+                (Some(name), &[.., keyword, to])
+                    if is(name, "cast") && is(keyword, "as") && is(to, "json") =>
+                {
+                    (all[name], all[keyword], all[to]) = ("json_extract", ",", "'$'");
+                }
+                (Some(name), _) if is(name, "any_value") => all[name] = "coalesce",
+                _ => {}
+            },
+            _ => {}
+        }
+        words.extend((!all[at].trim().is_empty()).then_some(at));
+    }
+    all.concat()
+}
+
+/// Replaces the collations and the operators that MariaDB lacks.
+pub(super) fn statement(statement: Statement) -> Statement {
+    let equivalent = |name: &str| {
+        COLLATIONS.iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, other)| *other)
+    };
+    let text =
+        without_arrows(pieces(&statement.text).map(|piece| equivalent(piece).unwrap_or(piece)).collect());
+    let text = without_conversions(&text);
+    let collation =
+        if equivalent(&statement.collation).is_some() { String::new() } else { statement.collation.clone() };
+    Statement { text, collation, ..statement }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_casts_to_json_are_replaced() {
+        assert_eq!(
+            without_conversions("CAST(cast(ANY_VALUE(a) as json) AS CHAR), (SELECT 1 AS json))"),
+            "CAST(json_extract(coalesce(a) , '$') AS CHAR), (SELECT 1 AS json))"
+        );
+    }
+
+    #[test]
+    fn arrows_become_functions() {
+        assert_eq!(
+            without_arrows("SELECT 'a->b', f(t.`j x` ->> '$.a'), j->\"$\" + 1".into()),
+            "SELECT 'a->b', f(json_unquote(json_extract(t.`j x`, '$.a'))), json_extract(j, \"$\") + 1"
+        );
+    }
+}
