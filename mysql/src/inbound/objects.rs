@@ -11,7 +11,12 @@ use twofold_binlog::{
     },
     table::literal,
 };
-use twofold_sql::parse::text::quoted;
+use twofold_proto::stored_program::{ProgramKey, ProgramKind};
+use twofold_sql::{
+    information::{programs, views},
+    parse::text::quoted,
+    runner::Tables,
+};
 
 use super::{
     Cell, Console,
@@ -93,9 +98,14 @@ impl Definition {
         words(self.statement.as_deref().unwrap_or_default(), &self.sql_mode, is_mariadb)
     }
 
-    /// Whether two statements differ only in spacing and comments.
+    /// Whether two statements differ only in spacing, comments and the case of keywords.
     pub fn has_words_of(&self, other: &Definition) -> bool {
-        let texts = |definition: &Definition| definition.words(false).into_iter().map(|word| word.text);
+        let texts = |definition: &Definition| {
+            definition
+                .words(false)
+                .into_iter()
+                .map(|word| if word.is_quoted { word.text } else { word.text.to_lowercase() })
+        };
         self.statement.is_ok() && texts(self).eq(texts(other))
     }
 
@@ -182,6 +192,31 @@ pub(super) async fn of_source(
     let mut definitions = of(source, databases, is_wanted).await?;
     for definition in definitions.iter_mut().filter(|definition| definition.time_zone == "SYSTEM") {
         definition.time_zone = source.system_offset("UNIX_TIMESTAMP()").await?;
+    }
+    Ok(definitions)
+}
+
+/// Like [`of`], with this cluster's views and functions in the words in which they were created. SHOW CREATE imitates MySQL's, which
+/// differ from MariaDB's.
+pub(super) async fn of_cluster(
+    tables: &Tables,
+    session: Server<'_>,
+    databases: &[String],
+    is_wanted: impl Fn(&Listed) -> bool,
+) -> Result<Vec<Definition>> {
+    let mut definitions = of(session, databases, is_wanted).await?;
+    for Definition { object, statement, .. } in &mut definitions {
+        let Object { kind, name } = &*object;
+        let stored = match kind {
+            Kind::View => tables
+                .view(&name.catalog())
+                .map(|view| views::create_statement(view, object.quoted(), &view.query)),
+            Kind::Function => tables
+                .program(&ProgramKey::new(ProgramKind::Function, &name.database, &name.table))
+                .map(|function| programs::create_statement(function)),
+            _ => None,
+        };
+        *statement = stored.map_or(statement.clone(), Ok);
     }
     Ok(definitions)
 }

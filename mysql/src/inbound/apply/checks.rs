@@ -86,7 +86,13 @@ impl Applier<'_> {
         };
         let is_wanted = |listed: &Listed| shown.contains_key(&listed.object.identity());
         let ours = by_identity(
-            objects::of(&mut *self.session, &objects::databases_of(shown.keys()), is_wanted).await?,
+            objects::of_cluster(
+                &self.handle.tables().newest(),
+                &mut *self.session,
+                &objects::databases_of(shown.keys()),
+                is_wanted,
+            )
+            .await?,
         );
         let mut differing = BTreeSet::new();
         for (object, theirs) in shown

@@ -92,6 +92,7 @@ pub(in crate::inbound) async fn definers(
     findings: &mut Findings,
 ) -> Result<()> {
     const ACCOUNTS: &str = "SELECT user, host FROM mysql.user";
+    const NO_SUCH_TABLE: u16 = 1146;
     let mut defined: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
     for (definition, (user, host)) in
         definitions.iter().filter_map(|definition| Some((definition, definition.definer()?)))
@@ -101,7 +102,11 @@ pub(in crate::inbound) async fn definers(
     if defined.is_empty() {
         return Ok(());
     }
-    let ours = console.session().await?.rows(ACCOUNTS).await?;
+    let ours = match console.session().await?.rows(ACCOUNTS).await {
+        // The table is created with the first other account.
+        Err(error) if error.number == NO_SUCH_TABLE => vec![vec!["root".into(), "localhost".into()]],
+        other => other?,
+    };
     let theirs = match source.rows(ACCOUNTS).await {
         Err(error) if error.is_denied() => None,
         other => Some(other?),

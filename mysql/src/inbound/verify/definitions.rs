@@ -75,7 +75,12 @@ impl Sides<'_> {
                 .collect()
         };
         let theirs = bound(objects::of(self.source, self.databases, |_| true).await?);
-        let ours = bound(objects::of(self.session, self.databases, |_| true).await?);
+        let ours = bound(match self.writer {
+            Writer::Source => {
+                objects::of_cluster(&handle.tables().newest(), self.session, self.databases, |_| true).await?
+            }
+            Writer::Cluster => objects::of(self.session, self.databases, |_| true).await?,
+        });
         let hidden = events::hidden_in(self.source, self.databases).await?;
         verified.warnings.extend(
             hidden

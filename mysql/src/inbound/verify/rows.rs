@@ -69,9 +69,11 @@ fn fingerprint(columns: [&SourceColumn; 2], side: usize, is_key: bool, dialects:
     let (name, charset) =
         (quoted(&column.name), |column: &SourceColumn| column.collation.split('_').next().map(String::from));
     let value = match (&*column.data_type, class(column)) {
-        // The column's own text is rounded. A key here stores a negative zero as zero.
-        ("float" | "double", _) if is_key || dialects.is_mariadb => format!("CONCAT({name} + 0e0)"),
-        ("float" | "double", _) => format!("CONCAT({name} * 1e0)"),
+        ("float" | "double", _) => {
+            // A key here stores a negative zero as zero. Of the conversions to text, only JSON's has all digits in MySQL.
+            let number = if is_key || dialects.is_mariadb { "+ 0e0" } else { "* 1e0" };
+            format!("REPLACE(JSON_ARRAY({name} {number}), '.0]', ']')")
+        }
         // This removes ZEROFILL's padding, and turns bits into a number.
         (_, Class::Number) => format!("CONCAT({name} + 0)"),
         (_, Class::Time) => format!("CONCAT({name})"),
