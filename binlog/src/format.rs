@@ -110,8 +110,12 @@ pub(crate) mod known_flags {
     pub const ROWS: u16 = 0x8f;
     /// The transaction may have statements.
     pub const GTID: u8 = 1;
+    /// Several engines, a thread ID, and the three phases of an ALTER, which its statement event repeats.
+    pub const MARIADB_GTID: u8 = 0x1f;
 }
 
+/// A flag of the header: the statement may concern a temporary table.
+pub(crate) const THREAD_SPECIFIC: u16 = 4;
 /// A flag of the header: the event is not part of a file.
 pub(crate) const ARTIFICIAL: u16 = 0x20;
 /// A flag of the header: a reader that does not know the event may skip it.

@@ -36,6 +36,9 @@ use crate::{
 pub const SYSTEM_DATABASES: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 /// A flag of MariaDB's GTID event: one statement follows, without a COMMIT.
 const STANDALONE: u8 = 1;
+/// Further ones, for its optional fields.
+const HAS_COMMIT_ID: u8 = 2;
+const HAS_XID: u8 = 0xc0;
 
 /// The databases that are followed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -266,9 +269,13 @@ impl Follower {
         }
         let (mut time_ms, mut has_begun) = (u64::from(header.time) * 1000, false);
         let gtid = if header.kind == event::MARIADB_GTID {
-            // Its other flags repeat what the transaction's statements say about XA and two-phase ALTER, or schedule parallel replicas.
-            let (number, domain) = (reader.u64()?, reader.u32()?);
-            has_begun = reader.u8()? & STANDALONE == 0;
+            let (number, domain, flags) = (reader.u64()?, reader.u32()?, reader.u8()?);
+            has_begun = flags & STANDALONE == 0;
+            check_flags(
+                "a transaction",
+                extra_flags(flags, reader)?.into(),
+                known_flags::MARIADB_GTID.into(),
+            )?;
             Gtid::Mariadb { domain, server: header.server, number }
         } else {
             let (flags, uuid, number) = (reader.u8()?, read_uuid(reader)?, reader.u64()?);
@@ -430,6 +437,18 @@ impl Follower {
         }
         Ok(Step::Continue)
     }
+}
+
+/// The second byte of flags in MariaDB's GTID event. The first has no unknown bit.
+fn extra_flags(flags: u8, reader: &mut Reader<'_>) -> Result<u8, Invalid> {
+    if flags & HAS_COMMIT_ID != 0 {
+        reader.u64()?;
+    }
+    if flags & HAS_XID != 0 {
+        let (_format, lengths) = (reader.u32()?, [reader.u8()?, reader.u8()?]);
+        reader.bytes(lengths.map(usize::from).iter().sum())?;
+    }
+    Ok(reader.u8().unwrap_or(0))
 }
 
 fn check_flags(subject: &str, flags: u16, known: u16) -> Result<(), Invalid> {

@@ -3,7 +3,13 @@
 use twofold_expr::{charset::Charset, collator};
 use twofold_proto::wire::{Malformed, Reader};
 
-use crate::{Header, bytes::Read, format::status, modes, table::literal};
+use crate::{
+    Header,
+    bytes::Read,
+    format::{THREAD_SPECIFIC, status},
+    modes,
+    table::literal,
+};
 
 /// More updated databases than this are not listed.
 const LISTED_DATABASES_MAX: u8 = 16;
@@ -23,6 +29,8 @@ pub(super) struct Query {
     pub doubt: Option<String>,
     /// Whether it only announces or withdraws an ALTER.
     pub is_tentative: bool,
+    /// Whether one of its names may mean a temporary table.
+    pub is_thread_specific: bool,
     pub sql_mode: String,
     /// The number of `collation_server`, which a new database inherits.
     pub server_collation: u16,
@@ -51,7 +59,11 @@ impl Query {
     pub fn parse(header: Header, body: &[u8], is_mariadb: bool) -> Result<Query, Malformed> {
         let mut reader = Reader::new(body, "statement event");
         let (_thread_and_duration, database_bytes, error) = (reader.u64()?, reader.u8()?, reader.u16()?);
-        let mut query = Query { seconds: header.time, ..Query::default() };
+        let mut query = Query {
+            seconds: header.time,
+            is_thread_specific: header.flags & THREAD_SPECIFIC != 0,
+            ..Query::default()
+        };
         if error != 0 {
             query.add_doubt(format!("it ended with error {error} at the source"));
         }

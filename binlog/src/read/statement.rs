@@ -442,6 +442,7 @@ impl Classifier<'_> {
     fn obstacle(&self, names: &Names) -> Option<String> {
         names.changed.iter().chain(&names.read).find_map(|name| match () {
             () if !self.is_followed(name) => Some(format!("table `{name}` is not followed")),
+            () if self.query.is_thread_specific => Some(format!("table `{name}` may be a temporary one")),
             () => self.stale.contains(name).then(|| format!("table `{name}` is being copied")),
         })
     }

@@ -21,6 +21,8 @@ struct LinkStatus {
     /// The API node that runs it.
     node: Option<u64>,
     lag_ms: Option<u64>,
+    /// The tables that a link from MySQL is copying again.
+    stale_tables: Vec<String>,
 }
 
 impl LinkStatus {
@@ -28,6 +30,8 @@ impl LinkStatus {
     async fn add_mysql(&mut self, host: &Handle, keys: &Keys) {
         self.position =
             twofold_mysql::inbound::link::position(host, &self.link.name).await.unwrap_or_default();
+        self.stale_tables =
+            twofold_mysql::inbound::link::stale_tables(host, &self.link.name).await.unwrap_or_default();
         match crate::mysql::stored(host, &self.link.name, keys).await {
             Ok(source) => {
                 (self.has_tls, self.settings.addresses) = (source.requires_tls(), vec![source.to_string()]);
@@ -48,6 +52,7 @@ impl LinkStatus {
         match self.link.has_copied() {
             _ if self.link.is_paused => "paused",
             _ if self.error().is_some() => "failing",
+            _ if !self.stale_tables.is_empty() => "copying",
             false if self.link.is_from_mysql() => "copying",
             _ if self.node.is_none() => "waiting",
             false => "copying",
@@ -56,7 +61,7 @@ impl LinkStatus {
     }
 
     fn to_json(&self) -> Value {
-        let LinkStatus { link, settings, has_tls, position, node, lag_ms } = self;
+        let LinkStatus { link, settings, has_tls, position, node, lag_ms, stale_tables } = self;
         json!({
             "name": link.name,
             "mode": link.kind(),
@@ -69,6 +74,7 @@ impl LinkStatus {
             "position": position,
             "source_time": lag_ms.map(|_| utc(link.source_time)),
             "lag_ms": lag_ms,
+            "stale_tables": stale_tables,
             "conflicts": link.conflicts,
             "error": self.error(),
         })
@@ -101,6 +107,7 @@ pub async fn print(host: &Handle, keys: &Keys, as_json: bool) -> Result<(), Erro
                 link,
                 node,
                 lag_ms,
+                stale_tables: Vec::new(),
             };
             status.add_mysql(host, keys).await;
             links.push(status);
@@ -116,7 +123,7 @@ pub async fn print(host: &Handle, keys: &Keys, as_json: bool) -> Result<(), Erro
             settings => settings?,
         };
         let (has_tls, position) = (settings.has_tls(), link.position.map(|position| position.to_string()));
-        links.push(LinkStatus { settings, has_tls, position, link, node, lag_ms });
+        links.push(LinkStatus { settings, has_tls, position, link, node, lag_ms, stale_tables: Vec::new() });
     }
     let replication = &catalog.replication;
     let active = catalog
@@ -149,6 +156,9 @@ fn print_links(links: &[LinkStatus]) {
     rows.extend(links.iter().map(LinkStatus::cells));
     print!("{}", aligned(&rows));
     for status in links {
+        if !status.stale_tables.is_empty() {
+            println!("{}: copying again: {}", status.link.name, status.stale_tables.join(", "));
+        }
         if let Some(error) = status.error() {
             println!("{}: {error}", status.link.name);
         }

@@ -205,6 +205,11 @@ pub async fn position(handle: &Handle, name: &str) -> Result<Option<String>> {
     Ok(State::read(handle, name).await?.position.map(|position| position.to_string()))
 }
 
+/// The tables and views that a link is copying again.
+pub async fn stale_tables(handle: &Handle, name: &str) -> Result<Vec<String>> {
+    Ok(Marks::read(handle, name).await?.stale.iter().map(ToString::to_string).collect())
+}
+
 /// The state of a link that is applying its source's log.
 pub(super) async fn following(handle: &Handle, name: &str) -> Result<(State, Position)> {
     let start = Instant::now();
@@ -325,7 +330,8 @@ pub async fn remove(handle: &Handle, name: &str) -> Result<Vec<String>> {
         rows::transact(handle, &[delete]).await?;
     }
     protect_databases(handle).await?;
-    Ok(marks::remove_all(handle, name).await?.stale.iter().map(ToString::to_string).collect())
+    let incomplete = stale_tables(handle, name).await?;
+    marks::remove_all(handle, name).await.map(|()| incomplete)
 }
 
 /// Makes a link pass the schema change at which it has stopped.

@@ -127,12 +127,8 @@ pub(super) async fn add(handle: &Handle, link: &str, marks: &[Mark]) -> Result<(
     Ok(host::await_durable(handle, rows::transact(handle, &writes).await?.0).await?)
 }
 
-/// Removes those of a link's marks that are selected, and returns all that it had.
-pub(super) async fn remove(
-    handle: &Handle,
-    link: &str,
-    is_selected: impl Fn(&Mark) -> bool,
-) -> Result<Marks> {
+/// Removes those of a link's marks that are selected.
+pub(super) async fn remove(handle: &Handle, link: &str, is_selected: impl Fn(&Mark) -> bool) -> Result<()> {
     let marks = list(handle, link).await?;
     for mark in marks.iter().filter(|mark| is_selected(mark)) {
         match rows::transact(handle, &[mark.delete(&schema(handle).await?, link)?]).await {
@@ -142,10 +138,10 @@ pub(super) async fn remove(
             _ => {}
         }
     }
-    Ok(marks.into_iter().collect())
+    Ok(())
 }
 
-pub(super) async fn remove_all(handle: &Handle, link: &str) -> Result<Marks> {
+pub(super) async fn remove_all(handle: &Handle, link: &str) -> Result<()> {
     remove(handle, link, |_| true).await
 }
 

@@ -130,7 +130,7 @@ impl Runner {
         shadow: &Arc<Schema>,
         context: &Context<'_>,
     ) -> Result<usize, SqlError> {
-        let (now, parsed) = (self.handle().wall_clock(), parse("DO 0")?);
+        let (now, parsed) = (self.statement_time(), parse("DO 0")?);
         let (conversion, coverage) = {
             let binder = Binder::new(&|_| None, &self.session, now, &parsed);
             let conversion = binder.conversion(&rebuild.old, shadow, &rebuild.copied);

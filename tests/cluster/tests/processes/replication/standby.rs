@@ -183,3 +183,18 @@ fn a_link_needs_the_authority_and_credentials_of_its_source() {
     standby.manage("remove main");
     assert_eq!(standby.manage("status"), "role: standby (read-only)\nno incoming links\n");
 }
+
+/// The API node notices the removal only after the next link exists.
+#[test]
+fn a_link_never_reads_the_source_of_a_removed_one() {
+    let (sources, standby) = (Site::start_pair([ONE_DATA_NODE; 2]), Site::start(ONE_DATA_NODE));
+    for (number, source) in sources.iter().enumerate() {
+        source.sql(&format!("CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES ({number})"));
+    }
+    for source in sources.iter().cycle().take(8) {
+        standby.manage(&format!("add main --overwrite --source {}", source.address()));
+        standby.await_same(source, "SELECT * FROM t");
+        standby.await_link("state", "streaming");
+        standby.manage("remove main");
+    }
+}

@@ -1,0 +1,384 @@
+"""Checks and follows sources with unusual settings, grants and statements, and keeps a link with its own source."""
+
+import shutil
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from local_cluster import ports, report, twofold, until
+from mysql_compare import differences
+from mysql_harness import DIRECTORY, OPTIONS, PATIENCE, ROWS, SQL_PORT, TABLE, Move, Session, Stopped, command, server
+from mysql_servers import Server
+from suite import raises, run
+
+BOTH = "mysql", "mariadb"
+LEASE_MS = 4000
+# What release 0.1.2 documented.
+OLD_GRANTS = "SELECT, SHOW VIEW, TRIGGER, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT"
+
+
+def copies() -> int:
+    """How often a link has decided to copy tables again."""
+    return sum(log.read_text().count("will be copied again") for log in DIRECTORY.glob("api*.log"))
+
+
+def link() -> dict:
+    (found,) = report("replication", "status")["links"]
+    return found
+
+
+def refusal(step) -> str:
+    return str(raises(Stopped, step))
+
+
+def assert_equal(move: Move) -> None:
+    move.settle(2)
+    with Session(move.server.port) as source, Session(SQL_PORT) as here:
+        assert not (found := list(differences(source, here, "shop", move.server.is_mariadb))), found
+    assert "all agree" in command("verify")
+
+
+@contextmanager
+def user(move: Move, grants: str):
+    """Yields the arguments of `check` and `import` for a user with these grants."""
+    with Session(move.server.port) as sql:
+        sql("SET sql_log_bin = 0", "CREATE USER other@'127.0.0.1'", f"GRANT {grants} ON *.* TO other@'127.0.0.1'")
+        try:
+            yield ["--from", move.server.url("other"), "--database=shop"]
+        finally:
+            sql("DROP USER other@'127.0.0.1'")
+
+
+@contextmanager
+def replica_of(primary: Server, replica: Server, *options: str):
+    with Session(primary.port) as sql:
+        file, offset, *_ = sql("SHOW MASTER STATUS")[0]
+    settings = [f"MASTER_PORT = {primary.port}", f"MASTER_LOG_FILE = '{file}'", f"MASTER_LOG_POS = {offset}", *options]
+    with Session(replica.port) as sql:
+        sql(f"CHANGE MASTER 'up' TO MASTER_HOST = '127.0.0.1', MASTER_USER = 'root', {', '.join(settings)}")
+        sql("START SLAVE 'up'")
+        try:
+            yield sql
+        finally:
+            sql("STOP SLAVE 'up'", "RESET SLAVE 'up' ALL")
+
+
+def test_ordinary_schema_changes_copy_nothing():
+    changes = [
+        "ALTER TABLE t ADD a VARCHAR(9) NOT NULL DEFAULT 'x', ADD b DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6), ADD j JSON",
+        "ALTER TABLE t MODIFY v BIGINT NOT NULL, MODIFY a VARCHAR(30), ADD KEY (a)",
+        "ALTER TABLE t CHANGE a renamed TEXT, DROP KEY a",
+        "CREATE TABLE c (id INT AUTO_INCREMENT PRIMARY KEY, t INT, s VARCHAR(5) DEFAULT '', n DECIMAL(5, 2) DEFAULT 1, "
+        "CONSTRAINT up FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE, CHECK (n >= 0)) DEFAULT CHARSET = utf8mb4",
+        "INSERT INTO c (t) VALUES (1), (2)",
+        "CREATE UNIQUE INDEX one ON c (t, s)",
+        "RENAME TABLE t TO parent",
+        "CREATE VIEW w AS SELECT COUNT(*) AS n FROM parent, c WHERE c.t = parent.id AND v > 0",
+        "CREATE FUNCTION f(a INTEGER) RETURNS VARCHAR(9) DETERMINISTIC RETURN a",
+        "CREATE VIEW x AS SELECT f(id) AS n FROM parent WHERE v > 0",
+        "CREATE TRIGGER g BEFORE INSERT ON c FOR EACH ROW /* note */ SET NEW.s = 'g'",
+        "CREATE TABLE d AS SELECT id, v FROM parent",
+        "DELETE FROM parent WHERE id = 1",
+        "TRUNCATE d",
+    ]
+    for name in BOTH:
+        with Move(name, *TABLE) as move:
+            before = copies()
+            move.start().source(*changes)
+            assert_equal(move)
+            assert copies() == before, name
+
+
+def test_an_alter_gives_the_values_of_its_session():
+    table = "CREATE TABLE {0} (v VARCHAR(30))", "INSERT INTO {0} VALUES ('2024-07-01 10:00:00.7'), ('2024-01-31'), (NULL)"
+    for name, rounding in zip(BOTH, ["TIME_TRUNCATE_FRACTIONAL", "TIME_ROUND_FRACTIONAL"], strict=True):
+        with Move(name, *[text.format(each) for each in "abcde" for text in table]) as move:
+            move.start().source(
+                f"SET sql_mode = '{rounding}'",
+                "ALTER TABLE a MODIFY v DATETIME",
+                "SET sql_mode = '', auto_increment_increment = 7",
+                "ALTER TABLE b ADD id INT AUTO_INCREMENT PRIMARY KEY, MODIFY v CHAR(4) NOT NULL",
+                "ALTER TABLE c ADD at TIMESTAMP NULL DEFAULT '2024-07-01 12:00:00'",
+                "ALTER TABLE c ALTER at DROP DEFAULT",
+                "SET explicit_defaults_for_timestamp = OFF",
+                "ALTER TABLE d ADD at TIMESTAMP",
+                "SET timestamp = UNIX_TIMESTAMP('2024-07-01 12:00:00')",
+                "ALTER TABLE e ADD at DATETIME DEFAULT CURRENT_TIMESTAMP",
+            )
+            assert_equal(move)
+
+
+def test_stored_generated_columns_keep_their_values():
+    create = "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED, n INT AS (id + 1))"
+    insert = "INSERT INTO t (id, at) VALUES ({0}, '2024-07-01 12:00:00'), ({0} + 1, '2024-01-01 12:00:00')"
+    child = "CREATE TABLE c (t INT, FOREIGN KEY (t) REFERENCES t (id) ON UPDATE CASCADE)", "INSERT INTO c VALUES (1)"
+    with Move("mysql", create, insert.format(1), *child) as move:
+        changes = [insert.format(3), "UPDATE t SET id = 9, at = at + INTERVAL 1 HOUR WHERE id = 1"]
+        move.start().follow(changes, "SELECT id, h, n FROM t ORDER BY 1", "SELECT * FROM c")
+        assert move.here("SELECT DISTINCT h FROM t ORDER BY 1") == [("12",), ("13",)]
+
+
+def test_partitions_are_dropped_truncated_and_exchanged():
+    ranges = ", ".join(f"PARTITION p{n} VALUES LESS THAN ({n}0)" for n in range(1, 5))
+    setup = [
+        f"CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY RANGE (id) ({ranges})",
+        "CREATE TABLE k (id INT PRIMARY KEY) PARTITION BY KEY (id) PARTITIONS 3",
+        "CREATE DATABASE other",
+        "CREATE TABLE other.u (id INT PRIMARY KEY) SELECT 35 AS id",
+        *[f"INSERT INTO {each} VALUES (1), (2), (11), (12), (21), (31)" for each in "tk"],
+    ]
+    for name in BOTH:
+        with Move(name, *setup) as move:
+            before = copies()
+            changes = ["ALTER TABLE t DROP PARTITION p1", "ALTER TABLE t TRUNCATE PARTITION p2", "INSERT INTO t VALUES (1)"]
+            move.start().follow(changes, ROWS)
+            assert copies() == before
+            move.source("ALTER TABLE k TRUNCATE PARTITION p1", "ALTER TABLE t EXCHANGE PARTITION p4 WITH TABLE other.u")
+            move.source("RENAME TABLE other.u TO u")
+            assert_equal(move)
+
+
+def test_a_source_that_stores_names_in_lowercase():
+    with Move("mysql_lower", *TABLE) as move:
+        move.start().source(
+            "USE SHOP",
+            "ALTER TABLE Shop.T ADD w INT",
+            "CREATE TABLE Child (t INT, FOREIGN KEY (t) REFERENCES T (id) ON DELETE CASCADE)",
+            "INSERT INTO CHILD VALUES (1), (2)",
+            "CREATE VIEW V AS SELECT * FROM CHILD",
+            "CREATE TRIGGER Up BEFORE INSERT ON CHILD FOR EACH ROW SET @a = 1",
+            "CREATE TABLE Copied LIKE T",
+            "RENAME TABLE COPIED TO Other",
+            "DELETE FROM T WHERE id = 1",
+        )
+        assert_equal(move)
+        move.follow(["TRUNCATE TABLE CHILD", "DROP TABLE OTHER"], "SELECT * FROM v", "SHOW TABLES")
+
+
+def test_a_copied_table_keeps_its_cascades_and_triggers_under_writes():
+    setup = [
+        *TABLE,
+        "CREATE TABLE c (id INT AUTO_INCREMENT PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE)",
+        "CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW INSERT INTO c (t) VALUES (NEW.id)",
+    ]
+    for name in BOTH:
+        with Move(name, *setup) as move:
+            move.start()
+            for n in range(10, 300):
+                move.source(f"INSERT INTO t (id) VALUES ({n})", f"DELETE FROM t WHERE id = {n - 5} AND id % 3")
+                if n % 40 == 0:
+                    move.source(f"ALTER TABLE t MODIFY v {'CHAR(9)' if n % 80 else 'INT'}", "RENAME TABLE t TO u")
+                    move.source(f"DELETE FROM u WHERE id = {n}", "RENAME TABLE u TO t")
+                time.sleep(0.005)
+            assert_equal(move)
+
+
+def test_a_large_transaction_rolls_back_to_a_savepoint():
+    with Move("mysql", "CREATE TABLE t (id INT PRIMARY KEY, b LONGBLOB)") as move:
+        move.start().source("BEGIN", "INSERT INTO t VALUES (1, 'a')", "SAVEPOINT s", "CREATE TEMPORARY TABLE x (a INT)")
+        move.source(*[f"INSERT INTO t VALUES ({n}, REPEAT('b', 1000000))" for n in range(2, 8)])
+        move.follow(["ROLLBACK TO s", "INSERT INTO t VALUES (2, 'c')", "COMMIT"], ROWS)
+
+
+def test_xa_transactions_of_other_databases_are_passed():
+    for name in BOTH:
+        with Move(name, *TABLE, "CREATE DATABASE other", "CREATE TABLE other.t (a INT PRIMARY KEY)") as move:
+            before = copies()
+            move.start().source("XA START 'x'", "INSERT INTO other.t VALUES (1)", "XA END 'x'", "XA PREPARE 'x'")
+            try:
+                move.settle()
+                twofold("replication", "pause", "mysql")
+            finally:
+                move.source("XA COMMIT 'x'")
+            twofold("replication", "resume", "mysql")
+            move.follow(["XA START 'y'", "INSERT INTO t VALUES (4, 4)", "XA END 'y'", "XA COMMIT 'y' ONE PHASE"], ROWS)
+            assert copies() == before
+
+
+def test_a_two_phase_alter_of_mariadb_runs_once():
+    with Move("mariadb", *TABLE) as move:
+        move.start().source("SET binlog_alter_two_phase = ON", "ALTER TABLE t ADD w INT DEFAULT 1")
+        raises(Exception, lambda: move.source("ALTER TABLE t ADD UNIQUE (w)"))
+        move.source("INSERT INTO t VALUES (4, 4, 1)")
+        assert_equal(move)
+
+
+def test_each_stop_has_a_remedy_that_works():
+    with Move("mysql", *TABLE, "CREATE TABLE d (id INT PRIMARY KEY, at CHAR(10))") as move:
+        move.start().source("SET binlog_row_image = MINIMAL", "UPDATE t SET v = 7", "SET binlog_row_image = FULL")
+        assert "run `twofold mysql recopy shop.t`" in refusal(move.settle)
+        assert "has no table `shop.x`" in refusal(lambda: command("recopy", "shop.x"))
+        command("recopy", "shop.t")
+        move.source("SET sql_mode = ''", "INSERT INTO d VALUES (1, '2024-00-15')", "ALTER TABLE d MODIFY at DATE")
+        assert "correct that at the source" in refusal(move.settle)
+        assert "is failing" in refusal(move.cut_over)
+        move.source("UPDATE d SET at = '2024-01-15'")
+        until(lambda: not link()["error"], PATIENCE)
+        move.source("ALTER TABLE t ADD s CHAR(1) COLLATE utf8mb4_swedish_ci")
+        assert "utf8mb4_swedish_ci" in refusal(move.settle)
+        move.source("ALTER TABLE t MODIFY s CHAR(1)")
+        until(lambda: not link()["error"], PATIENCE)
+        assert_equal(move)
+
+
+def test_check_finds_what_the_log_would_lack():
+    setup = [
+        "CREATE TABLE t (a CHAR(2) CHARSET ascii)",
+        "CREATE DEFINER = gone@localhost VIEW w AS SELECT 1",
+        "CREATE TABLE p (id INT PRIMARY KEY)",
+        "SET sql_mode = ''",
+        "INSERT INTO t VALUES (_ascii x'80')",
+    ]
+    with Move("mariadb", *setup) as move:
+        move.source("XA START 'x'", "INSERT INTO p VALUES (1)", "XA END 'x'", "XA PREPARE 'x'")
+        try:
+            text = refusal(lambda: command("check", *move.scope()))
+        finally:
+            move.source("XA ROLLBACK 'x'")
+        for expected in "prepared XA", "'gone'@'localhost' does not exist", "bytes that are not ASCII; rows: 1":
+            assert expected in text, (expected, text)
+        assert "invalid in ascii" in refusal(lambda: command("import", *move.scope()))
+
+
+def test_the_grants_of_an_earlier_release_give_warnings():
+    for name, hidden in zip(BOTH, ["XA_RECOVER_ADMIN", "SLAVE MONITOR"], strict=True):
+        with Move(name, *TABLE) as move, user(move, OLD_GRANTS) as scope:
+            text = command("check", *scope)
+            assert "cannot see the events" in text and hidden in text and "0 problems" in text, text
+            command("import", "--follow", *scope)
+            move.here = Session(SQL_PORT, "shop")
+            move.follow(["ALTER TABLE t MODIFY v CHAR(3)", "INSERT INTO t VALUES (4, 'a')"], ROWS)
+            assert "all agree" in command("cutover", "--keep-source-writable")
+
+
+def test_table_locks_replace_the_global_read_lock():
+    """Without RELOAD, nothing keeps out schema changes during a copy either."""
+    for name in BOTH:
+        with Move(name, *TABLE) as move, user(move, OLD_GRANTS.replace("RELOAD", "LOCK TABLES")) as scope:
+            command("import", "--follow", *scope)
+            for n in range(4, 30):
+                move.source(f"INSERT INTO t (id, v) VALUES ({n}, {n})", f"ALTER TABLE t ADD c{n} INT")
+                move.source(f"ALTER TABLE t MODIFY v {'CHAR(3)' if n % 8 < 4 else 'INT'}")
+                time.sleep(0.05)
+            assert_equal(move)
+
+
+def test_events_are_disabled_until_the_cutover():
+    event = "CREATE EVENT {} ON SCHEDULE EVERY 1 SECOND {} DO UPDATE t SET v = v + 1 WHERE id = 1"
+    states = "SELECT EVENT_NAME, STATUS FROM information_schema.EVENTS WHERE EVENT_SCHEMA = 'shop' ORDER BY 1"
+    for name in BOTH:
+        with Move(name, *TABLE, "SET GLOBAL event_scheduler = ON", event.format("a", ""), event.format("x", "")) as move:
+            move.start().source(event.format("b", "DISABLE"), event.format("y", ""), "ALTER EVENT y RENAME TO c")
+            move.follow(["DROP EVENT x"])
+            assert move.here(states) == [(each, "DISABLED") for each in "abc"]
+            assert "all agree" in move.cut_over()
+            assert move.here(states) == [("a", "ENABLED"), ("b", "DISABLED"), ("c", "ENABLED")]
+            before = move.here(ROWS)
+            until(lambda: move.here(ROWS) != before, PATIENCE)  # noqa: B023
+            assert "all agree" in command("verify", "--from", move.server.url())
+
+
+def test_verify_compares_with_the_way_back_under_writes():
+    for name in BOTH:
+        with Move(name, *TABLE) as move:
+            move.start().cut_over()
+            is_done = threading.Event()
+
+            def write(is_done=is_done):
+                with Session(SQL_PORT, "shop") as sql:
+                    while not is_done.wait(0.005):
+                        sql("UPDATE t SET v = v + 1")
+
+            writer = threading.Thread(target=write)
+            writer.start()
+            try:
+                assert "all agree" in command("verify", "--from", move.server.url())
+            finally:
+                is_done.set()
+                writer.join()
+            move.back([], ROWS)
+
+
+def test_a_source_that_is_a_replica_catches_up_first():
+    primary = server("mariadb")
+    source = Server(DIRECTORY / "chained", SQL_PORT + 24, True, *OPTIONS, "--log-slave-updates")
+    try:
+        with replica_of(primary, source) as replica, Move("mariadb", *TABLE) as move:
+            until(lambda: replica("SHOW DATABASES LIKE 'shop'") and len(replica("CHECKSUM TABLE shop.t")), PATIENCE)
+            command("import", "--follow", "--from", source.url(), "--database=shop")
+            move.here = Session(SQL_PORT, "shop")
+            replica("STOP SLAVE 'up'")
+            move.source("INSERT INTO t VALUES (4, 4)")
+            assert "that is not running" in refusal(lambda: command("cutover"))
+            replica("CHANGE MASTER 'up' TO MASTER_DELAY = 4", "START SLAVE 'up'")
+            move.source("INSERT INTO t VALUES (5, 5)")
+            until(lambda: source.replica_status()["SQL_Remaining_Delay"], PATIENCE)
+            command("cutover")
+            move.compare(ROWS)
+    finally:
+        source.kill()
+
+
+def test_a_link_refuses_another_server_at_its_address():
+    """The second server has the first one's server_id, and a longer log with the same GTIDs."""
+
+    def install(rows: int) -> Server:
+        shutil.rmtree(DIRECTORY / "replaced", ignore_errors=True)
+        started = Server(DIRECTORY / "replaced", SQL_PORT + 24, True, *OPTIONS)
+        inserts = [f"INSERT INTO t VALUES ({n + 10}, {rows})" for n in range(rows)]
+        Session(started.port)("CREATE DATABASE shop", "USE shop", *TABLE, *inserts)
+        return started
+
+    source = install(1)
+    try:
+        command("import", "--follow", "--from", source.url(), "--database=shop")
+        twofold("replication", "pause", "mysql")
+        source.kill()
+        source = install(9)
+        twofold("replication", "resume", "mysql")
+        until(lambda: "not the server that the link follows" in (link()["error"] or ""), PATIENCE)
+        assert len(Session(SQL_PORT, "shop")(ROWS)) == 4
+        # The operator vouches for it.
+        command("change", "--from", source.url())
+        until(lambda: len(Session(SQL_PORT, "shop")(ROWS)) == 12, PATIENCE)
+        assert "differs in v" in refusal(lambda: command("verify"))
+    finally:
+        source.kill()
+        twofold("replication", "remove", "mysql")
+        Session(SQL_PORT)("DROP DATABASE shop")
+
+
+def test_a_link_keeps_its_lease_while_its_thread_is_busy():
+    """One expression blocks a thread as a large row does. It grows until the link has stood still for longer than a lease."""
+    texts = [
+        "CREATE TABLE texts (text MEDIUMTEXT, pattern TEXT)",
+        "INSERT INTO texts VALUES (REPEAT('a', 100000), CONCAT('%', REPEAT('a', 100), '_b%'))",
+    ]
+    with Move("mysql", *texts) as move, ThreadPoolExecutor(1) as pool:
+        move.start()
+        holder, terms = link()["api_node"], 5
+        nodes = sorted(node["id"] for node in report("show")["nodes"] if node["kind"] == "api")
+        port = ports("sql_port", "api")[nodes.index(holder)]
+        sql = Session(port, "shop")
+        for _ in range(200):
+            start, stalled_ms = time.monotonic(), 0
+            statement = pool.submit(sql, f"SELECT GREATEST({', '.join(['text LIKE pattern'] * terms)}) FROM texts")
+            while not statement.done():
+                status = link()
+                assert status["api_node"] == holder
+                stalled_ms = max(stalled_ms, status["lag_ms"])
+            assert statement.result() == [("0",)]
+            taken_ms = 1000 * (time.monotonic() - start)
+            if stalled_ms > 1.5 * LEASE_MS:
+                return
+            # The connection may be on another thread than the link.
+            if taken_ms > 1500 and stalled_ms < taken_ms / 2:
+                sql = Session(port, "shop")
+            else:
+                terms *= 2
+        raise AssertionError("no statement has blocked the link")
+
+
+run(sys.modules[__name__])
