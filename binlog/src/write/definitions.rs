@@ -322,6 +322,18 @@ fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: &BTreeMap<u16, u16>) -
     statements.filter_map(|clauses| new.alteration(clauses)).collect()
 }
 
+/// A new foreign key would replace an index that the replica has created for an earlier one, under its own name. A rename prevents that.
+fn kept_key_names(old: &Shown<'_>, new: &Shown<'_>) -> Vec<String> {
+    let added = missing(&new.constraints, &old.constraints)
+        .filter_map(|line| Some(&line[..find(line, " REFERENCES ")?]));
+    let added: Vec<&str> = added.collect();
+    let keys = new
+        .keys
+        .iter()
+        .filter(|key| key.starts_with("KEY") && added.iter().any(|columns| covers(columns, key)));
+    keys.map(|key| format!("RENAME KEY {0} TO {0}", first_name(key).0)).collect()
+}
+
 /// The line of a new column with the value that existing rows have got as its default, if a replica would give them another.
 fn with_initial_value(column: &Column, line: &str) -> Option<String> {
     let (initial, sql_type) = (column.initial.as_ref()?, SqlType::of_column(column));
@@ -414,6 +426,7 @@ fn of_tables(
                     ),
                 );
                 middle.extend(alterations(&old, &new, sources));
+                last.extend(new.alteration(&kept_key_names(&old, &new)));
                 let added = missing(&new.constraints, &old.constraints).map(|line| format!("ADD {line}"));
                 last.extend(new.alteration(&added.collect::<Vec<_>>()));
                 if old.name != new.name {

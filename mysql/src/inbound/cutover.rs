@@ -120,6 +120,7 @@ impl Cutover<'_> {
             self.advance_counters(console, &mut source, &mut *session).await?;
             if let Some(way_back) = &way_back {
                 way_back.record(handle).await?;
+                way_back.lock_resent(&mut *session).await?;
             }
             // This makes the rows durable, and separates them from the writes that the way back must carry.
             Ok((end, feed::head(handle).await?.epoch))
@@ -145,6 +146,14 @@ impl Cutover<'_> {
             start.elapsed().as_secs_f64()
         ));
         sources::remove_unused(handle).await?;
+        if let Some(way_back) = &way_back
+            && let Err(error) = way_back.resend(console, &mut *session).await
+        {
+            console.warn(&format!(
+                "{error}; run ALTER TABLE … FORCE for that table, or the way back can stop at its rows"
+            ));
+            session = writer(console).await?;
+        }
         events.enable(console, &mut *session).await;
         if events.are_running() && !self.stops_writes {
             console.warn("the source still runs its events; disable them there");

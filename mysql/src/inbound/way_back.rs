@@ -14,10 +14,10 @@ use twofold_proto::{
     mysql_replication::{BinaryLog, LogPoint, LogStatus},
     way_back::{self, Databases, WayBacks},
 };
-use twofold_sql::bind::TableName;
+use twofold_sql::{bind::TableName, parse::text::quoted};
 use twofold_stream::host;
 
-use super::{Console, Scope, Session, link::Origin, source::Source};
+use super::{Console, Scope, Session, inventory, link::Origin, source::Source, values::describe};
 use crate::{Error, Result, log};
 
 /// The name of the source's replication channel.
@@ -37,6 +37,8 @@ pub(super) struct WayBack {
     options: Vec<String>,
     /// `None` before cluster version 24.
     record: Option<way_back::WayBack>,
+    /// See [`with_typed_documents`].
+    resent: Vec<String>,
 }
 
 /// The databases that the ways back carry; `None` if there is none.
@@ -81,6 +83,32 @@ async fn add_coverage(handle: &Handle, session: &mut (dyn Session + 'static), or
         }
     }
     Ok(())
+}
+
+/// The tables without a key in which MySQL has a document that differs from its own text, as one with a date does. A replica finds such
+/// rows by all their values, and ours have only the text. The old server must therefore get our rows before any of them changes.
+async fn with_typed_documents(handle: &Handle, source: &mut Source, origin: &Origin) -> Result<Vec<String>> {
+    let mut found = Vec::new();
+    for table in inventory::tables(source, &Vec::from_iter(origin.databases.clone())).await? {
+        let documents = table
+            .columns
+            .iter()
+            .filter(|column| column.data_type == "json")
+            .map(|column| quoted(&column.name));
+        let tests: Vec<String> =
+            documents.map(|name| format!("{name} <> CAST(CAST({name} AS CHAR) AS JSON)")).collect();
+        if !tests.is_empty() && describe(handle, &table.name).is_ok_and(|own| own.key.is_empty()) {
+            let name = qualified(&table.name);
+            if !source
+                .rows(&format!("SELECT 1 FROM {name} WHERE {} LIMIT 1", tests.join(" OR ")))
+                .await?
+                .is_empty()
+            {
+                found.push(name);
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// A pattern for all tables of a database.
@@ -174,7 +202,12 @@ impl WayBack {
         connected.map_err(|error| {
             error.within("the cutover has not begun, because the source cannot replicate from --way-back")
         })?;
-        Ok(WayBack { log, has_gtids: mode == "ON", options, record })
+        let resent = if record.is_some() {
+            with_typed_documents(console.handle(), source, origin).await?
+        } else {
+            Vec::new()
+        };
+        Ok(WayBack { log, has_gtids: mode == "ON", options, record, resent })
     }
 
     /// Puts its limits into force. This is the last step before the databases become writable.
@@ -183,6 +216,23 @@ impl WayBack {
             Some(record) => set_record(handle, &record.user, Some(record)).await,
             None => Ok(()),
         }
+    }
+
+    /// Locks the tables whose rows the old server must get again, before the databases become writable.
+    pub async fn lock_resent(&self, session: &mut (dyn Session + 'static)) -> Result<()> {
+        if !self.resent.is_empty() {
+            session.execute(format!("LOCK TABLES {} WRITE", self.resent.join(" WRITE, "))).await?;
+        }
+        Ok(())
+    }
+
+    /// Logs all rows of those tables, and unlocks them.
+    pub async fn resend(&self, console: &dyn Console, session: &mut (dyn Session + 'static)) -> Result<()> {
+        for table in &self.resent {
+            console.note(&format!("the old server gets the rows of {table} again, because it has no key and its JSON has typed values"));
+            session.execute(format!("ALTER TABLE {table} FORCE")).await?;
+        }
+        session.execute("UNLOCK TABLES").await.map(drop)
     }
 
     /// Removes its record, and the channel, which a restart of the source would otherwise start.

@@ -301,6 +301,21 @@ def test_verify_compares_with_the_way_back_under_writes():
             move.back([], ROWS)
 
 
+def test_the_way_back_finds_rows_without_a_key_by_their_documents():
+    rows = "(JSON_ARRAY(DATE '2024-02-29')), (JSON_ARRAY(x'ff')), (JSON_ARRAY(1.5, 19.90))"
+    with Move("mysql", "CREATE TABLE t (j JSON)", f"INSERT INTO t VALUES {rows}") as move:
+        move.start().cut_over()
+        move.back(["UPDATE t SET j = JSON_ARRAY_APPEND(j, '$', 1)"], "SELECT CAST(j AS CHAR) FROM t ORDER BY 1")
+
+
+def test_an_index_of_a_foreign_key_keeps_its_name_on_the_way_back():
+    for name in BOTH:
+        with Move(name, *TABLE, "CREATE TABLE c (t INT, FOREIGN KEY (t) REFERENCES t (id))") as move:
+            move.start().cut_over()
+            replaced = "ALTER TABLE c DROP FOREIGN KEY c_ibfk_1", "ALTER TABLE c ADD CONSTRAINT up FOREIGN KEY (t) REFERENCES t (id)"
+            move.back([*replaced, "ALTER TABLE c RENAME KEY t TO u"], "SELECT INDEX_NAME FROM information_schema.STATISTICS WHERE TABLE_NAME = 'c'")
+
+
 def test_a_source_that_is_a_replica_catches_up_first():
     primary = server("mariadb")
     source = Server(DIRECTORY / "chained", SQL_PORT + 24, True, *OPTIONS, "--log-slave-updates")

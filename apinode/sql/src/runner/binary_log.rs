@@ -17,7 +17,7 @@ use super::{
     ddl::{define::ensure, rebuild::Rebuild},
 };
 use crate::{
-    bind::keeps_meaning,
+    bind::{is_keyless, keeps_meaning},
     collation::UTF8MB4,
     collator,
     error::{SqlError, codes},
@@ -104,7 +104,13 @@ impl Runner {
         let way_backs = self.handle().tables().definitions().way_backs();
         let is_strict = context.sql_mode.has(SqlMode::STRICT);
         let mut columns = (0..).zip(&new.columns);
+        // The cutover relies on this to replace documents that the old server would not find again.
+        let has_documents = new.columns.iter().any(|column| SqlType::of_column(column) == SqlType::Json);
+        let is_found_by_documents = has_documents
+            && is_keyless(new)
+            && way_backs.of_table(&old.name).is_some_and(|it| !it.is_mariadb);
         self.enters_way_back(old, new)
+            || is_found_by_documents
             || mysql_replication::is_logged(&old.name)
                 && !columns.all(|(at, column)| {
                     is_reproducible(source(at), column, way_backs.of_table(&old.name), is_strict)

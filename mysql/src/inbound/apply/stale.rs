@@ -28,6 +28,8 @@ use crate::{
 };
 
 const READERS: usize = 2;
+/// The errors for a table that has been changed or dropped after the snapshot.
+const TABLE_CHANGED: [u16; 3] = [1054, 1146, 1412];
 /// After a failed copy, the link waits ten times as long as that took, within these bounds.
 const BACKOFF: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(300)];
 
@@ -150,11 +152,14 @@ impl Applier<'_> {
                     Err(error) => Err(error),
                 }
             }
-            Recopy::From(snapshots) => match self.copy_stale(*snapshots).await {
-                // The stream may have timed out meanwhile.
-                Ok(()) => Err(superseded()),
-                Err(error) => Err(error),
-            },
+            Recopy::From(snapshots) => {
+                let is_blocked = snapshots.blocks_schema_changes;
+                match self.copy_stale(*snapshots).await {
+                    Err(error) if is_blocked || !TABLE_CHANGED.contains(&error.number) => Err(error),
+                    // Even after success, the stream may have timed out.
+                    _ => Err(superseded()),
+                }
+            }
         };
         result.map_err(|error| match error.code {
             code if code == superseded().code => superseded(),
