@@ -395,7 +395,7 @@ def test_a_failed_cutover_leaves_no_way_back():
     with Move("mysql", *TABLE) as move, Session(move.server.port, "shop") as blocker:
         move.start()
         blocker("LOCK TABLES t WRITE")
-        way_back = ["--way-back", f"127.0.0.1:{SQL_PORT}", "--max-pause", "1"]
+        way_back = ["--way-back", f"127.0.0.1:{SQL_PORT}", "--max-pause", "1", "--no-verify"]
         stop = raises(Stopped, lambda: command("cutover", "--from", move.server.url(), *way_back))
         assert "read-only" in str(stop), stop
         assert report("mysql", "binlog", "status")["way_backs"] == []
