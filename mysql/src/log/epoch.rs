@@ -7,7 +7,6 @@ use twofold_client::handle::Handle;
 use twofold_proto::{
     catalog_delta::TableEntry,
     constraint::split_name,
-    error::ErrorCode,
     ids::{Epoch, TableId},
     large::{Reference, parts_table},
     row::RowRef,
@@ -22,7 +21,7 @@ use super::{
     changes::{Body, Changes, Net, net},
     writer::Output,
 };
-use crate::{Error, Result};
+use crate::Result;
 
 /// A rows event takes no further row once it has this size.
 const EVENT_BYTES: usize = 64 << 10;
@@ -130,8 +129,14 @@ impl Transaction<'_> {
                 if !is_candidate {
                     continue;
                 }
-                for (body, values) in [(net.before, &mut before), (net.after, &mut after)] {
-                    self.read(table, net.key, body, changes, values).await?;
+                if !(self.read(table, net.key, net.before, changes, &mut before).await?
+                    && self.read(table, net.key, net.after, changes, &mut after).await?)
+                {
+                    obstacle = Some(format!(
+                        "table `{}` was dropped or rebuilt before a large value of it was logged; seed the replica again",
+                        table.schema.name
+                    ));
+                    continue;
                 }
                 if is_update && encoder.moves_unique_value(&before, &after) == (kind == RowsKind::Update) {
                     continue;
@@ -185,7 +190,7 @@ impl Transaction<'_> {
         self.output.store_if_full().await
     }
 
-    /// Decodes a row into `values`.
+    /// Decodes a row into `values`. Returns false if one of its large values is lost.
     async fn read<'r>(
         &self,
         table: &'r Logged,
@@ -193,17 +198,20 @@ impl Transaction<'_> {
         body: Option<Body<'r>>,
         changes: &Changes,
         values: &mut Vec<ValueRef<'r>>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         values.clear();
-        let Some((version, body)) = body else { return Ok(()) };
+        let Some((version, body)) = body else { return Ok(true) };
         let row = RowRef::new(&table.schema, version.into(), key, body)?;
         let Some(parts) = table.parts.filter(|_| row.has_references()) else {
-            return Ok(row.visit(|_, value| values.push(value))?);
+            row.visit(|_, value| values.push(value))?;
+            return Ok(true);
         };
         for (at, column) in (0..).zip(&table.schema.columns) {
             values.push(match row.references().find(|(of, _)| *of == at) {
                 Some((_, reference)) => {
-                    let bytes = Box::pin(self.large_value(parts, reference, changes)).await?;
+                    let Some(bytes) = Box::pin(self.large_value(parts, reference, changes)).await? else {
+                        return Ok(false);
+                    };
                     match column.column_type {
                         ColumnType::Text { .. } => {
                             Value::Text(String::from_utf8_lossy(&bytes).into_owned().into())
@@ -214,11 +222,16 @@ impl Transaction<'_> {
                 None => row.get(at)?,
             });
         }
-        Ok(())
+        Ok(true)
     }
 
     /// A value that the epoch has written or deleted is among its changes. Any other is still stored, or was deleted later.
-    async fn large_value(&self, parts: TableId, reference: Reference, changes: &Changes) -> Result<Vec<u8>> {
+    async fn large_value(
+        &self,
+        parts: TableId,
+        reference: Reference,
+        changes: &Changes,
+    ) -> Result<Option<Vec<u8>>> {
         let (schema, mut value) = (rows::schema(parts_table(parts))?, Vec::new());
         for key in (0..reference.parts()).map(|index| reference.read(&schema, index).key) {
             if let Some(body) = changes.part(parts, &key)? {
@@ -227,13 +240,11 @@ impl Transaction<'_> {
             }
         }
         if value.len() == reference.length as usize {
-            return Ok(value);
+            return Ok(Some(value));
         }
-        let found = match feed::large_value(self.handle, parts, reference, None).await? {
+        Ok(match feed::large_value(self.handle, parts, reference, None).await? {
             None => feed::deleted_large_value(self.handle, parts, reference, self.epoch).await?,
             found => found,
-        };
-        let lost = Error::new("a table was dropped or rebuilt before a large value of it was logged");
-        found.ok_or(Error { code: Some(ErrorCode::StreamGap), ..lost })
+        })
     }
 }

@@ -316,6 +316,21 @@ def test_other_databases_neither_stop_nor_change_the_old_server():
                 assert move.source(f"SELECT GTID_SUBSET('{executed}', @@gtid_executed)") == [("1",)]
 
 
+def test_a_table_is_replaced_right_after_an_update_that_keeps_a_large_value():
+    with moved("mariadb", *TABLE) as move:
+        move.here("CREATE DATABASE other")
+        for table, change in [
+            ("other.a", "DROP TABLE other.a"),
+            ("a", "DROP TABLE a"),
+            ("b", "TRUNCATE b"),
+            ("c", "ALTER TABLE c MODIFY v CHAR(3)"),
+        ]:
+            create = f"CREATE TABLE {table} (id INT PRIMARY KEY, v INT, b LONGBLOB)"
+            move.back([create, f"INSERT INTO {table} VALUES (1, 1, REPEAT('x', 3000000))"])
+            move.back([f"UPDATE {table} SET v = 2", change, "UPDATE t SET v = v + 1"], ROWS)
+        move.compare("SELECT v, MD5(b) FROM c")
+
+
 def test_every_protocol_refuses_what_the_old_server_cannot_store():
     times = "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP(6) NULL, d DATETIME)"
     parts = f"CREATE TABLE parts (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) {RANGES}"

@@ -117,6 +117,17 @@ impl Runner {
                 })
     }
 
+    /// Waits until the log has the changes of a locked table that is about to be replaced or dropped, if its old server needs that.
+    /// The writer reads the large values that an update has kept from the table itself.
+    pub(super) async fn await_large_values(&mut self, table: &Schema) -> Result<(), SqlError> {
+        if table.has_way_back() && table.parts().is_some() {
+            let handle = self.handle().clone();
+            // A log that makes no progress must not keep the statement from freeing memory.
+            _ = self.patiently(handle.log_status(LogPoint::Acknowledged)).await?;
+        }
+        Ok(())
+    }
+
     /// Inside a transaction's snapshot, the position is that of the snapshot, so that a dump can seed a replica.
     fn own_log_point(&self) -> LogPoint {
         self.snapshot_epoch().map_or(LogPoint::Acknowledged, LogPoint::Epoch)

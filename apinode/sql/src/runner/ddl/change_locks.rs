@@ -70,7 +70,14 @@ impl Runner {
             Define::Alter(alteration) => matches!(alteration.method(), Ok(Method::Rebuild { .. })),
             _ => matches!(define, Define::Program(_)),
         };
-        self.lock_named(&names, bound, readers_pass).await
+        self.lock_named(&names, bound, readers_pass).await?;
+        if matches!(define, Define::Truncate(_) | Define::DropTables { .. } | Define::DropDatabase { .. }) {
+            let catalog = self.handle().tables();
+            for table in names.iter().filter_map(|name| catalog.table(name).ok()) {
+                self.await_large_values(table).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Likewise, for those of these tables that exist. Keeps the present lock if it covers them.

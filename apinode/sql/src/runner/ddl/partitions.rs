@@ -60,6 +60,7 @@ impl Runner {
                 if !alteration.old.constraints().is_referenced()
                     && alteration.new == *alteration.old.table() =>
             {
+                self.await_large_values(&alteration.old).await?;
                 return self.truncate(&alteration.name).await;
             }
             _ => {}

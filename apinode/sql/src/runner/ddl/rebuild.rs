@@ -324,6 +324,7 @@ impl RebuildHost for Host<'_> {
             self.adjust_lock(progress).await?;
             // The shadow refuses locks once its table is closed.
             if progress == Progress::Swapping {
+                self.runner.await_large_values(self.old).await?;
                 self.runner.lock_copy(self.old.id, self.shadow).await?;
             }
             // A real wait for the lock sets its own state.
