@@ -170,8 +170,13 @@ impl<'a> Shown<'a> {
         let (mut constraints, mut keys): (Vec<_>, Vec<_>) =
             lines.partition(|line| line.starts_with("CONSTRAINT"));
         if replica.is_mariadb() {
+            let lines: Vec<String> = columns.iter().map(|(.., line)| line.clone()).collect();
             for (at, _, line) in &mut columns {
-                *line = mariadb::column(line, declared_key(&entry.table).contains(at));
+                let is_stored = find(line, " STORED").is_some()
+                    || keys.iter().any(|key| key.contains(first_name(line).0));
+                let is_plain = declared_key(&entry.table).contains(at)
+                    || is_stored && mariadb::depends_on_mode(line, &lines);
+                *line = mariadb::column(line, is_plain);
             }
             keys = keys.iter().filter_map(|line| mariadb::key(line)).collect();
             constraints = constraints.iter().filter_map(|line| mariadb::constraint(line)).collect();

@@ -6,6 +6,7 @@ use super::{
     words::{find, pieces, replace},
 };
 
+const GENERATED: &str = " GENERATED ALWAYS AS ";
 const COLLATIONS: [(&str, &str); 4] = [
     ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci"),
     ("utf8mb4_0900_as_ci", "utf8mb4_uca1400_nopad_as_ci"),
@@ -58,11 +59,22 @@ fn without_clause(line: &str, start: &str) -> String {
     [&line[..at], &line[end..]].concat()
 }
 
-/// The definition of a column. One that is part of the primary key cannot be generated.
-pub(super) fn column(line: &str, is_in_key: bool) -> String {
-    const GENERATED: &str = " GENERATED ALWAYS AS ";
+/// Whether MariaDB refuses to store or index a generated column, because an `sql_mode` could change its value. `columns` are all of its table.
+pub(super) fn depends_on_mode(line: &str, columns: &[String]) -> bool {
+    let Some(expression) = find(line, GENERATED).map(|at| &line[at..]) else { return false };
+    let is_read = |column: &&String| pieces(expression).any(|piece| pieces(column).next() == Some(piece));
+    let reads = |part: &str| {
+        let has_type = |column: &String| pieces(column).skip(1).take(8).collect::<String>().contains(part);
+        columns.iter().filter(is_read).any(has_type)
+    };
+    reads(" char(") && find(expression, "rtrim(").is_none()
+        || reads(" unsigned") && find(expression, " - ").is_some()
+}
+
+/// The definition of a column. `is_plain` is for one that MariaDB cannot generate, as in a primary key.
+pub(super) fn column(line: &str, is_plain: bool) -> String {
     let mut line = replace(&with_equivalents(line), " geomcollection", " geometrycollection");
-    if !is_computable(&line) || is_in_key && find(&line, GENERATED).is_some() {
+    if !is_computable(&line) || is_plain && find(&line, GENERATED).is_some() {
         line = without_clause(&without_clause(&line, " DEFAULT "), GENERATED);
         line = replace(&replace(&line, " VIRTUAL", ""), " STORED", "");
     }

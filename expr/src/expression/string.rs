@@ -79,9 +79,15 @@ pub(super) fn call(&Call { function, values, context, .. }: &Call<'_>) -> Result
         Concat => join(values, &[])?,
         ConcatWs => join(&values[1..], first)?,
         Upper | Lower if binary => first.to_vec(),
-        Upper => text().chars().map(upper).collect::<String>().into_bytes(),
-        Lower => {
-            text().chars().filter_map(|char| char.to_lowercase().next()).collect::<String>().into_bytes()
+        Upper | Lower => {
+            // The binder adds the last code point that has a case in the text's character set.
+            let (last, convert) = (count(1)?, if function == Upper { upper } else { lower });
+            let within = |char: char| {
+                Some(convert(char))
+                    .filter(|other| i64::from(u32::from(char.max(*other))) <= last)
+                    .unwrap_or(char)
+            };
+            text().chars().map(within).collect::<String>().into_bytes()
         }
         Substring => match count(1)? {
             from @ ..0 => slice(characters() + from, count(2)?),
@@ -115,6 +121,10 @@ fn bytes(value: &Datum) -> Cow<'_, [u8]> {
 fn upper(char: char) -> char {
     let mut mapped = char.to_uppercase();
     if mapped.len() == 1 { mapped.next().unwrap_or(char) } else { char }
+}
+
+fn lower(char: char) -> char {
+    char.to_lowercase().next().unwrap_or(char)
 }
 
 fn trim(mut bytes: &[u8], leading: bool, trailing: bool) -> &[u8] {

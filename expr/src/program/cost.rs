@@ -230,7 +230,11 @@ impl Meter {
                 if function.compares() || *function == Function::Field {
                     self.cost += operands.iter().copied().fold(scalar, Linear::max) * operands.len() as u64;
                 }
-                let (size, since) = function.pushdown().filter(|_| function.takes(arguments.len()))?;
+                let has_case_limit =
+                    matches!((function, arguments.len()), (Function::Upper | Function::Lower, 2));
+                let (size, since) =
+                    function.pushdown().filter(|_| has_case_limit || function.takes(arguments.len()))?;
+                let since = if has_case_limit { ClusterVersion::V24 } else { since };
                 self.version = self.version.max(Some(since));
                 if let Size::Search(needle) = size {
                     let Expr::Constant(needle, _) = &arguments[needle] else { return None };

@@ -145,7 +145,8 @@ fn table_lines(text: &str) -> Vec<String> {
         let mut line = line
             .trim_start_matches([' ', ')', '('])
             .trim_end_matches(',')
-            .replace("/*!50100 STORAGE DISK */ ", "");
+            .replace("/*!50100 STORAGE DISK */ ", "")
+            .replace(" DEFAULT '-0'", " DEFAULT '0'");
         while let Some((before, (_, after))) =
             line.split_once(" /*!99999").and_then(|(before, rest)| Some((before, rest.split_once("*/")?)))
         {

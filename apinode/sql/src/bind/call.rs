@@ -1,7 +1,7 @@
 //! Function calls.
 
 use sqlparser::ast::{self, Expr as Ast};
-use twofold_proto::collation::Collation;
+use twofold_proto::{collation::Collation, format::ClusterVersion};
 
 use super::{
     AggregateKind, Binder, collate::strings_of, comparison::Construct, constant, json, names::Names,
@@ -218,6 +218,13 @@ impl Binder<'_> {
         let setting = |number: u8| constant(&Datum::Int(number.into()));
         match function {
             Function::Week if converted.len() == 1 => converted.extend(settings.week_format.map(setting)),
+            // In latin1, MySQL gives a case only to the letters of ISO 8859-1.
+            Function::Upper | Function::Lower
+                if self.session.cluster_version >= ClusterVersion::V24
+                    && self.is_latin1(&converted[0], names) =>
+            {
+                converted.push(setting(u8::MAX))
+            }
             Function::AesEncrypt | Function::AesDecrypt if let Some(mode) = settings.encryption_mode => {
                 converted.insert(0, setting(mode));
                 return Ok(NamedFunction::call_of(&format!("+ {}", function.name()), converted));

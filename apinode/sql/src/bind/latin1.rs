@@ -40,6 +40,13 @@ impl Binder<'_> {
         }
     }
 
+    /// Whether the collation of a text is one of latin1.
+    pub(super) fn is_latin1(&self, text: &Expr, names: &Names<'_>) -> bool {
+        names
+            .derivation(text)
+            .is_ok_and(|derivation| self.collation(derivation).repertoire() == Repertoire::Latin1)
+    }
+
     /// Strings that are combined or compared, in their common character set.
     pub(super) fn same_charset(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
         let operands = names.same_charset(operands)?;
