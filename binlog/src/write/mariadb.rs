@@ -38,7 +38,15 @@ const MISSING: [&str; 15] = [
 ];
 
 fn with_equivalents(line: &str) -> String {
-    EQUIVALENTS.iter().fold(line.to_owned(), |line, (phrase, by)| replace(&line, phrase, by))
+    // MariaDB stores a string that follows the name of a character set without its escapes, and then cannot parse it.
+    let all = Vec::from_iter(pieces(line));
+    let is_redundant = |at: usize| match (all[at], all.get(at + 1).filter(|next| next.starts_with('\''))) {
+        ("_utf8mb4" | "_utf8mb3", Some(_)) => true,
+        ("_latin1" | "_ascii", Some(text)) => text.is_ascii(),
+        _ => false,
+    };
+    let line: String = (0..all.len()).filter(|&at| !is_redundant(at)).map(|at| all[at]).collect();
+    EQUIVALENTS.iter().fold(line, |line, (phrase, by)| replace(&line, phrase, by))
 }
 
 fn is_computable(line: &str) -> bool {

@@ -234,6 +234,7 @@ def test_mariadb_gets_its_own_dialect():
             "SELECT * FROM k",
         )
         move.back(["ALTER TABLE k ADD j JSON AS (CAST(a AS JSON))"], "SELECT * FROM k")
+        move.back([r"ALTER TABLE k ADD s TEXT DEFAULT ('it''s \\ é')"], "SELECT * FROM k")
         move.back(["CREATE VIEW w AS SELECT CAST(ANY_VALUE(a) AS JSON) AS j FROM k"], "SELECT * FROM w")
         start = position()
         move.back(
