@@ -17,7 +17,7 @@ use crate::{
     json,
     position::{GtidSet, Gtids, Position},
     read::{Follower, Local, Scope, Step, Upstream, shown_definition},
-    write::{Events, RowsKind, Statement, TableEncoder, first_event},
+    write::{Events, RowsKind, TableEncoder, first_event},
 };
 
 fn table() -> Table {

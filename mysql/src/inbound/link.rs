@@ -24,7 +24,7 @@ use twofold_stream::{
 
 use super::{
     Scope,
-    marks::{self, Marks},
+    marks::{self, Mark, Marks},
     source::{Settings, Source},
 };
 use crate::{Error, Result};
@@ -368,6 +368,7 @@ pub async fn change(handle: &Handle, name: &str, settings: &Settings, stored: Ve
                 "{settings} lacks transactions that the link has applied, up to {position}"
             )));
         }
+        marks::remove(handle, name, Mark::is_of_verification).await?;
         origin.identify(&mut source).await?;
         set_origin(handle, name, &origin).await?;
         Ok(sources::store(handle, name, stored).await?)

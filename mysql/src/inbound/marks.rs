@@ -37,6 +37,10 @@ pub(super) enum Mark {
 }
 
 impl Mark {
+    pub fn is_of_verification(&self) -> bool {
+        matches!(self, Mark::Verifying(_) | Mark::Verified)
+    }
+
     /// Its kind, a database and a name.
     fn fields(&self) -> [String; 3] {
         match self {

@@ -25,6 +25,8 @@ use super::{
 };
 use crate::{Error, Result};
 
+const DUPLICATE_CHECK_NAME: u16 = 3822;
+
 /// An object, and the statement that creates it here. An event is created disabled.
 #[derive(Clone, Debug)]
 pub(super) struct Definition {
@@ -124,7 +126,26 @@ impl Definition {
 
     /// Creates it. The session keeps its settings.
     pub async fn create(&self, session: Server<'_>) -> Result<()> {
-        self.run(session, self.statement.clone()?).await
+        match self.run(session, self.statement.clone()?).await {
+            // In MariaDB, the name of a CHECK constraint need only be unique in its table.
+            Err(error) if error.number == DUPLICATE_CHECK_NAME => {
+                self.run(session, self.without_check_names()).await
+            }
+            other => other,
+        }
+    }
+
+    fn without_check_names(&self) -> String {
+        let mut text = self.statement.clone().unwrap_or_default();
+        for named in self
+            .words(false)
+            .windows(3)
+            .rev()
+            .filter(|named| named[0].is("CONSTRAINT") && named[2].is("CHECK"))
+        {
+            text.replace_range(named[0].range.start..named[2].range.start, "");
+        }
+        text
     }
 
     /// Gives an existing database, view, routine or event this definition.

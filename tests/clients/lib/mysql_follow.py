@@ -7,6 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+import pymysql
 from local_cluster import ports, report, twofold, until
 from mysql_compare import differences
 from mysql_harness import DIRECTORY, OPTIONS, PATIENCE, ROWS, SQL_PORT, TABLE, Move, Session, Stopped, command, server
@@ -70,8 +71,10 @@ def test_ordinary_schema_changes_copy_nothing():
         "ALTER TABLE t ADD a VARCHAR(9) NOT NULL DEFAULT 'x', ADD b DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6), ADD j JSON",
         "ALTER TABLE t MODIFY v BIGINT NOT NULL, MODIFY a VARCHAR(30), ADD KEY (a)",
         "ALTER TABLE t CHANGE a renamed TEXT, DROP KEY a",
-        "CREATE TABLE c (id INT AUTO_INCREMENT PRIMARY KEY, t INT, s VARCHAR(5) DEFAULT '', n DECIMAL(5, 2) DEFAULT 1, "
-        "CONSTRAINT up FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE, CHECK (n >= 0)) DEFAULT CHARSET = utf8mb4",
+        (
+            "CREATE TABLE c (id INT AUTO_INCREMENT PRIMARY KEY, t INT, s VARCHAR(5) DEFAULT '', n DECIMAL(5, 2) DEFAULT 1, "
+            "CONSTRAINT up FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE, CHECK (n >= 0)) DEFAULT CHARSET = utf8mb4"
+        ),
         "INSERT INTO c (t) VALUES (1), (2)",
         "CREATE UNIQUE INDEX one ON c (t, s)",
         "RENAME TABLE t TO parent",
@@ -106,6 +109,7 @@ def test_an_alter_gives_the_values_of_its_session():
                 "ALTER TABLE d ADD at TIMESTAMP",
                 "SET timestamp = UNIX_TIMESTAMP('2024-07-01 12:00:00')",
                 "ALTER TABLE e ADD at DATETIME DEFAULT CURRENT_TIMESTAMP",
+                "ALTER TABLE e ADD rebuilt DATETIME DEFAULT CURRENT_TIMESTAMP FIRST",
             )
             assert_equal(move)
 
@@ -200,7 +204,7 @@ def test_xa_transactions_of_other_databases_are_passed():
 def test_a_two_phase_alter_of_mariadb_runs_once():
     with Move("mariadb", *TABLE) as move:
         move.start().source("SET binlog_alter_two_phase = ON", "ALTER TABLE t ADD w INT DEFAULT 1")
-        raises(Exception, lambda: move.source("ALTER TABLE t ADD UNIQUE (w)"))
+        raises(pymysql.MySQLError, lambda: move.source("ALTER TABLE t ADD UNIQUE (w)"))
         move.source("INSERT INTO t VALUES (4, 4, 1)")
         assert_equal(move)
 
@@ -212,7 +216,7 @@ def test_each_stop_has_a_remedy_that_works():
         assert "has no table `shop.x`" in refusal(lambda: command("recopy", "shop.x"))
         command("recopy", "shop.t")
         move.source("SET sql_mode = ''", "INSERT INTO d VALUES (1, '2024-00-15')", "ALTER TABLE d MODIFY at DATE")
-        assert "correct that at the source" in refusal(move.settle)
+        assert "correct or drop it at the source" in refusal(move.settle)
         assert "is failing" in refusal(move.cut_over)
         move.source("UPDATE d SET at = '2024-01-15'")
         until(lambda: not link()["error"], PATIENCE)
@@ -314,6 +318,28 @@ def test_an_index_of_a_foreign_key_keeps_its_name_on_the_way_back():
             move.start().cut_over()
             replaced = "ALTER TABLE c DROP FOREIGN KEY c_ibfk_1", "ALTER TABLE c ADD CONSTRAINT up FOREIGN KEY (t) REFERENCES t (id)"
             move.back([*replaced, "ALTER TABLE c RENAME KEY t TO u"], "SELECT INDEX_NAME FROM information_schema.STATISTICS WHERE TABLE_NAME = 'c'")
+
+
+def test_the_old_server_neither_recomputes_nor_moves_a_column():
+    stored = "CREATE TABLE t (id INT, v CHAR(1), at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED)"
+    setup = ["SET sql_generate_invisible_primary_key = ON", stored, "CREATE TABLE u (id INT)"]
+    with Move("mysql", *setup, "INSERT INTO t (id, at) VALUES (1, '2024-07-01 12:00:00')") as move:
+        move.start().cut_over()
+        changes = ["ALTER TABLE t CHARACTER SET latin1", "ALTER TABLE u ADD a INT FIRST", "INSERT INTO u VALUES (7, 8)"]
+        move.back(changes, "SELECT id, h FROM t", "SELECT a, id, my_row_id FROM u")
+
+
+def test_the_way_back_refuses_a_foreign_key_between_two_collations():
+    setup = "CREATE TABLE p (k CHAR(1) PRIMARY KEY)", "CREATE TABLE c (k CHAR(1), FOREIGN KEY (k) REFERENCES p (k))"
+    with Move("mysql", *setup) as move:
+        move.start().cut_over()
+        convert = "SET foreign_key_checks = 0", "ALTER TABLE p CONVERT TO CHARACTER SET latin1"
+        assert raises(pymysql.MySQLError, lambda: move.here(*convert)).args[0] == 3780
+
+
+def test_tables_of_mariadb_can_have_checks_with_one_name():
+    with Move("mariadb", *[f"CREATE TABLE {each} (a INT, b INT, CHECK (a < b))" for each in "tu"]) as move:
+        assert_equal(move.start())
 
 
 def test_a_source_that_is_a_replica_catches_up_first():

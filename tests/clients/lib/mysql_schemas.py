@@ -86,7 +86,9 @@ class Schema:
         try:
             self.sql(statement.encode(self.encoding, "replace"))
         except pymysql.MySQLError as error:
-            assert error.args[0] not in FATAL_ERRORS, (self.name, self.side, statement, error)
+            # MariaDB cannot read its own print of such a default.
+            is_reprinted = self.side == "MariaDB" and "DEFAULT (_utf8mb4" in statement and error.args[0] == 1064
+            assert is_reprinted or error.args[0] not in FATAL_ERRORS, (self.name, self.side, statement, error)
             self.note(f"refused with {error.args[0]}: {statement[:200]}")
             self.outcomes[self.side, False] += 1
             self.refusals[self.side, error.args[0]] += 1

@@ -226,7 +226,9 @@ impl Scope<'_> {
         renamed: &[(String, String)],
     ) -> Result<(), SqlError> {
         self.verify_names(table, constraints)?;
-        let is_strict = self.session.checks_foreign_keys();
+        // An old server could not rebuild such a table, or add its foreign keys again.
+        let has_way_back = self.tables.iter().any(|old| old.has_way_back() && old.name == table.name);
+        let is_strict = self.session.checks_foreign_keys() || has_way_back;
         for key in &constraints.foreign_keys {
             verify_actions(key, table, constraints)?;
             self.verify_generated(key, table)?;

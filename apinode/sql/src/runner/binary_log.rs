@@ -17,7 +17,7 @@ use super::{
     ddl::{define::ensure, rebuild::Rebuild},
 };
 use crate::{
-    bind::{is_keyless, keeps_meaning},
+    bind::{is_keyless, keeps_meaning, show_create, shown_columns},
     collation::UTF8MB4,
     collator,
     error::{SqlError, codes},
@@ -25,7 +25,7 @@ use crate::{
     parse::show::{LOG_FILES, LOG_STATUS},
     privilege::Privilege,
     sql_mode::SqlMode,
-    types::SqlType,
+    types::{Computed, Declared, SqlType},
     value::Datum,
 };
 
@@ -88,11 +88,36 @@ fn is_reproducible(old: Option<&Column>, new: &Column, way_back: Option<&WayBack
         && (keeps_values || way_back.is_none())
 }
 
+/// The lines of SHOW CREATE TABLE for the columns, the options and the partitioning function.
+fn layout(table: &Table) -> Vec<String> {
+    let text = show_create("", table);
+    let is_key = |line: &&str| line.starts_with("  ") && !line.starts_with("  `");
+    let (rest, function) = text.split_once("PARTITION BY").unwrap_or((&text, ""));
+    let lines = rest.lines().filter(|line| !is_key(line)).chain(function.lines().take(1));
+    lines.map(|line| line.trim_end_matches(',').into()).collect()
+}
+
+/// Whether a table's first column may be a generated invisible key. MySQL keeps that first, even when a column is added FIRST.
+fn starts_with_row_id(table: &Table) -> bool {
+    let first = shown_columns(table).next();
+    first.is_some_and(|(_, column)| {
+        column.name.eq_ignore_ascii_case("my_row_id") && column.attributes().is_invisible
+    })
+}
+
 impl Runner {
     /// Whether a change moves a table to an old server that lacks its rows.
-    pub(super) fn enters_way_back(&self, old: &Schema, new: &Table) -> bool {
+    fn enters_way_back(&self, old: &Schema, new: &Table) -> bool {
         !old.is_hidden()
             && self.handle().tables().definitions().way_backs().is_entered_by(&old.name, &new.name)
+    }
+
+    /// Whether an ALTER TABLE must rebuild its table, so that the log can carry the rows. An old server computes stored generated
+    /// columns again whenever it copies a table, which it does for many changes that are made in place here.
+    pub(super) fn must_rebuild_for_log(&self, old: &Schema, new: &Table) -> bool {
+        let is_stored = |column: &Column| Declared::of_column(column).computed == Some(Computed::Stored);
+        self.enters_way_back(old, new)
+            || old.has_way_back() && new.columns.iter().any(is_stored) && layout(old) != layout(new)
     }
 
     /// Whether the log has to carry the rows of a rebuilt table, because a replica that runs the same ALTER TABLE could get others.
@@ -111,6 +136,7 @@ impl Runner {
             && way_backs.of_table(&old.name).is_some_and(|it| !it.is_mariadb);
         self.enters_way_back(old, new)
             || is_found_by_documents
+            || mysql_replication::is_logged(&old.name) && starts_with_row_id(old) && !starts_with_row_id(new)
             || mysql_replication::is_logged(&old.name)
                 && !columns.all(|(at, column)| {
                     is_reproducible(source(at), column, way_backs.of_table(&old.name), is_strict)

@@ -137,7 +137,8 @@ impl Applier<'_> {
             // Ours is then an operator's equivalent. A view may only lack the functions that it calls.
             Err(_) if kind != Kind::View => Ok(true),
             _ => match theirs.replace(&mut *self.session).await {
-                Err(error) if kind == Kind::View && !error.is_temporary => Ok(true),
+                // If it reads a stale table, it is copied with that.
+                Err(error) if kind == Kind::View && !error.is_temporary => Ok(self.marks.stale.is_empty()),
                 other => other
                     .map(|()| true)
                     .map_err(|error| error.within(format_args!("cannot copy {}", theirs.object))),

@@ -76,8 +76,8 @@ impl Applier<'_> {
                 Err(error) => {
                     self.note_attempt(FAILED.into()).await?;
                     return Err(Error::new(format!(
-                        "{error}; change the source so that the link can continue, or make an equivalent change after SET \
-                         twofold_replica = ON, if one is needed, and run `twofold mysql skip`"
+                        "{error}; change or drop it at the source, or make an equivalent change after SET twofold_replica = ON, \
+                         if one is needed, and run `twofold mysql skip`"
                     )));
                 }
                 Ok(()) => {}

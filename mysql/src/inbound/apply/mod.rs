@@ -72,7 +72,9 @@ pub fn apply<'a>(
             }
             _ => "",
         };
-        Error { text: format!("after {}: {error}{remedy}", applier.follower.position()), ..error }
+        // A link records only the start of an error, so GTIDs could displace the remedy.
+        let Position { file, offset, .. } = applier.follower.position();
+        Error { text: format!("after {file}:{offset}: {error}{remedy}"), ..error }
     })
 }
 

@@ -166,12 +166,11 @@ impl Applier<'_> {
             _ => Error {
                 backoff: (10 * start.elapsed()).clamp(BACKOFF[0], BACKOFF[1]),
                 ..Error::new(format!(
-                    "cannot copy {} again: {error}{}",
-                    listed(&self.marks.stale),
+                    "cannot copy a table again: {error}{}",
                     if error.is_temporary {
                         ""
                     } else {
-                        "; correct that at the source, and the link will continue"
+                        "; correct or drop it at the source, and the link will continue"
                     }
                 ))
             },

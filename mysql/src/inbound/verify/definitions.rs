@@ -3,11 +3,14 @@
 //! Servers print one definition in different words, so both sides' SHOW CREATE are compared in [canonical](Canonical) form. That form
 //! comes from the parser that has also read the copy, so each server's own account of its columns is compared too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use twofold_binlog::object::{Kind, Object};
 use twofold_client::handle::Handle;
-use twofold_sql::collator;
+use twofold_sql::{bind::TableName, collator};
 
 use super::{Verified, Writer};
 use crate::{
@@ -124,7 +127,13 @@ impl Sides<'_> {
                 (None, None) => {}
             }
         }
-        self.compare_counters(verified).await
+        let is_partitioned = |name: &TableName| {
+            let text = theirs
+                .get(&Object::table(name))
+                .and_then(|(_, definition)| definition.statement.as_deref().ok());
+            text.is_some_and(|text| text.contains("PARTITION BY"))
+        };
+        self.compare_counters(is_partitioned, verified).await
     }
 
     fn report_lines(
@@ -189,8 +198,13 @@ impl Sides<'_> {
         }
     }
 
-    /// The follower's counter can be behind, because a rollback uses up values. It is read first, so it cannot be ahead.
-    async fn compare_counters(&mut self, verified: &mut Verified) -> Result<()> {
+    /// The follower's counter can be behind, because a rollback uses up values. It is read first, so it cannot be ahead,
+    /// unless the source has computed that of a partitioned table from its rows again.
+    async fn compare_counters(
+        &mut self,
+        is_partitioned: impl Fn(&TableName) -> bool,
+        verified: &mut Verified,
+    ) -> Result<()> {
         let (follower, writer): (Server<'_>, Server<'_>) = match self.writer {
             Writer::Source => (self.session, self.source),
             Writer::Cluster => (self.source, self.session),
@@ -208,8 +222,8 @@ impl Sides<'_> {
             };
             let text = format!("{name}: AUTO_INCREMENT is {at_source} at the source and {here} here");
             match own.cmp(&next) {
-                std::cmp::Ordering::Less => verified.warnings.push(format!("{text}; {remedy}")),
-                std::cmp::Ordering::Greater if self.writer == Writer::Source => {
+                Ordering::Less => verified.warnings.push(format!("{text}; {remedy}")),
+                Ordering::Greater if self.writer == Writer::Source && !is_partitioned(name) => {
                     verified.wrong_definitions.push(text)
                 }
                 _ => {}

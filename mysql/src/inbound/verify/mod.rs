@@ -84,7 +84,7 @@ pub async fn verify(console: &dyn Console, name: &str, settings: &Settings, jobs
             _ => {}
         }
     } else {
-        marks::remove(handle, name, |mark| matches!(mark, Mark::Verifying(_) | Mark::Verified)).await?;
+        marks::remove(handle, name, Mark::is_of_verification).await?;
     }
     Ok(verified)
 }

@@ -102,7 +102,7 @@ impl Runner {
         check_members(&alteration.new.columns)?;
         check_partition_values(&alteration.new, &self.session)?;
         record_coverage(&mut alteration.new, &self.session)?;
-        if self.enters_way_back(&alteration.old, &alteration.new) {
+        if self.must_rebuild_for_log(&alteration.old, &alteration.new) {
             alteration = alteration.rebuilding();
         }
         let ConstraintPlan { revision, adds, of_copy } =
