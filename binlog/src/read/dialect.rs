@@ -195,6 +195,7 @@ impl<'a> Text<'a> {
             () if has("REFERENCES") && positions("ENGINE").any(is_other_engine) => {
                 "its engine may ignore foreign keys"
             }
+            () if has("ENGINE") && has("BLACKHOLE") => "its engine discards the rows that the log has",
             () if has("TABLESPACE") && (has("DISCARD") || has("IMPORT")) => "it replaces a tablespace",
             () if self.words.iter().take(3).any(|word| word.is("IGNORE")) => "ALTER IGNORE deletes rows",
             () => return None,

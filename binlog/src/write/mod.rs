@@ -244,10 +244,10 @@ impl Events {
     /// Writes row images of one table. The log has the effects of cascades, so replicas must not run them.
     pub fn rows(&mut self, table: &TableEncoder, kind: RowsKind, images: &[u8]) {
         self.event(event::TABLE_MAP, self.audience.flags(), |out| out.extend_from_slice(&table.map));
-        let (kind, bitmaps) = match kind {
-            RowsKind::Insert => (event::WRITE_ROWS, 1),
-            RowsKind::Update => (event::UPDATE_ROWS, 2),
-            RowsKind::Delete => (event::DELETE_ROWS, 1),
+        let (kind, are_old): (_, &[bool]) = match kind {
+            RowsKind::Insert => (event::WRITE_ROWS, &[false]),
+            RowsKind::Update => (event::UPDATE_ROWS, &[true, false]),
+            RowsKind::Delete => (event::DELETE_ROWS, &[true]),
         };
         self.event(kind, 0, |out| {
             let columns = table.table.columns.len();
@@ -256,7 +256,7 @@ impl Events {
             // The length of the extra data, which counts itself.
             out.little(2, 2);
             out.packed(columns as u64);
-            out.resize(out.len() + bitmaps * columns.div_ceil(8), 0xff);
+            are_old.iter().for_each(|&is_old| table.put_present(is_old, out));
             out.extend_from_slice(images);
         });
     }

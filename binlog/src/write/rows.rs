@@ -48,6 +48,8 @@ pub struct TableEncoder {
     pub(super) map: Vec<u8>,
     /// The stored JSON columns that are written as text, in their normal form.
     normalized: Vec<u16>,
+    /// The stored columns that old images omit.
+    omitted: Vec<u16>,
 }
 
 /// Whether an unpartitioned table has what MySQL takes for a generated invisible primary key, whoever has declared it.
@@ -249,6 +251,36 @@ impl TableEncoder {
         })
     }
 
+    /// The same for an old MySQL server; `None` unless the table has generated columns and no key. That server would compute those
+    /// again in an old image, and then miss a row whose values came from a session with other settings.
+    pub fn for_mysql(&self, stored: &schema::Table) -> Option<TableEncoder> {
+        let is_generated = |at: &u16| stored.columns[usize::from(*at)].attributes().generated.is_some();
+        let omitted: Vec<u16> =
+            self.table.columns.iter().map(|column| column.stored).filter(is_generated).collect();
+        let is_needed = self.table.key.is_empty() && (1..self.table.columns.len()).contains(&omitted.len());
+        is_needed.then(|| TableEncoder {
+            table: self.table.clone(),
+            map: self.map.clone(),
+            normalized: Vec::new(),
+            omitted,
+        })
+    }
+
+    /// Appends the bitmap of the columns in old or in new images.
+    pub(super) fn put_present(&self, is_old: bool, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.resize(start + self.table.columns.len().div_ceil(8), 0xff);
+        for (at, _) in self
+            .table
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| is_old && self.omitted.contains(&column.stored))
+        {
+            out[start + at / 8] &= !(1 << (at % 8));
+        }
+    }
+
     fn describing(stored: &schema::Table, table: Table, flags: u64) -> TableEncoder {
         let (mut map, mut metadata) = (Vec::new(), Vec::new());
         map.little(stored.id.0.into(), TABLE_ID_BYTES);
@@ -300,7 +332,7 @@ impl TableEncoder {
             });
         }
         put_field(PRIMARY_KEY, &mut map, |out| table.key.iter().for_each(|&at| out.packed(at as u64)));
-        TableEncoder { table, map, normalized: Vec::new() }
+        TableEncoder { table, map, normalized: Vec::new(), omitted: Vec::new() }
     }
 
     /// The reason why a row has no image, given the values of all its stored columns.
@@ -317,7 +349,21 @@ impl TableEncoder {
 
     /// Appends the image of a row that has no [obstacle](TableEncoder::obstacle).
     pub fn put_row(&self, values: &[ValueRef<'_>], out: &mut Vec<u8>) {
-        let columns = self.table.columns.iter().map(|column| (column, &values[usize::from(column.stored)]));
+        self.put_image(values, &[], out);
+    }
+
+    /// Likewise for a row before its change.
+    pub fn put_old_row(&self, values: &[ValueRef<'_>], out: &mut Vec<u8>) {
+        self.put_image(values, &self.omitted, out);
+    }
+
+    fn put_image(&self, values: &[ValueRef<'_>], omitted: &[u16], out: &mut Vec<u8>) {
+        let columns = self
+            .table
+            .columns
+            .iter()
+            .filter(|column| !omitted.contains(&column.stored))
+            .map(|column| (column, &values[usize::from(column.stored)]));
         put_bits(columns.clone().map(|(_, value)| *value == ValueRef::Null), false, out);
         for (column, value) in columns.filter(|(_, value)| **value != ValueRef::Null) {
             match value {

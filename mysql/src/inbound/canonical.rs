@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_binlog::{object::Kind, read::words::words};
-use twofold_proto::{schema::Schema, sql_view::SqlView};
+use twofold_proto::{schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql::{
     bind::{
         Binder, Define, ProgramDefinition, Statement, TableName, Views, constraint, settle_default,
@@ -123,10 +123,13 @@ impl Draft {
             Some(Define::Program(ref program))
                 if let ProgramDefinition::Create { program, .. } = &**program =>
             {
-                format!(
-                    "{} under sql_mode '{mode}'",
-                    without_comments(&programs::create_statement(program), mode)
-                )
+                // MariaDB prints an integer's display width.
+                let returns = match program.returns.split_once('(').zip(program.returns.split_once(')')) {
+                    Some(((name, _), (_, rest))) if name.ends_with("int") => [name, rest].concat(),
+                    _ => program.returns.clone(),
+                };
+                let text = programs::create_statement(&StoredProgram { returns, ..program.clone() });
+                format!("{} under sql_mode '{mode}'", without_comments(&text, mode))
             }
             _ => without_comments(&text, mode),
         };

@@ -32,7 +32,7 @@ pub(super) enum Mark {
     Prepared(String),
     /// The verification with this ID has begun, and no schema change has followed.
     Verifying(String),
-    /// Such a verification has found equal rows.
+    /// Such a verification has found no difference.
     Verified,
 }
 

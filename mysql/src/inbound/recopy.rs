@@ -92,6 +92,10 @@ pub async fn recopy(console: &dyn Console, name: &str, settings: &Settings, want
     let (link, State { origin, position, .. }) =
         (link::find(handle, name).await?, State::read(handle, name).await?);
     let position = position.ok_or_else(|| Error::new(format!("link `{name}` has not finished its copy")))?;
+    // Further tables would be dropped, and then wait for the one that fails.
+    if !link.error.is_empty() && !link::stale_tables(handle, name).await?.is_empty() {
+        return Err(Error::new(format!("link `{name}` is failing: {}", link.error)));
+    }
     let (mut source, scope) = (Source::open(settings).await?, origin.scope());
     origin.check_server(&mut source, &position).await?;
     host::patch(handle, |_| Ok(())).await?;

@@ -22,6 +22,8 @@ use crate::{Error, Result, log};
 
 /// The name of the source's replication channel.
 const CHANNEL: &str = "twofold";
+const DO_FILTER: &str = "replicate_wild_do_table";
+const IGNORE_FILTER: &str = "replicate_wild_ignore_table";
 const START_TIME: Duration = Duration::from_secs(15);
 
 /// 32 characters, which is the most that a replica accepts.
@@ -111,9 +113,9 @@ async fn with_typed_documents(handle: &Handle, source: &mut Source, origin: &Ori
     Ok(found)
 }
 
-/// A pattern for all tables of a database.
+/// A pattern for all tables of a database. A comma would separate two of MariaDB's, so it becomes a wildcard.
 fn pattern(database: &str) -> String {
-    format!("{}.%", database.replace('_', "\\_").replace('%', "\\%"))
+    format!("{}.%", database.replace('_', "\\_").replace('%', "\\%").replace(',', "_"))
 }
 
 impl WayBack {
@@ -132,8 +134,8 @@ impl WayBack {
         others.retain(|name| !origin.databases.contains(name));
         others.extend((!others.iter().any(|name| name == "redis")).then(|| "redis".into()));
         let (filter, patterns): (_, Vec<String>) = match origin.is_whole_server {
-            true => ("replicate_wild_ignore_table", others.iter().map(|name| pattern(name)).collect()),
-            false => ("replicate_wild_do_table", origin.databases.iter().map(|name| pattern(name)).collect()),
+            true => (IGNORE_FILTER, others.iter().map(|name| pattern(name)).collect()),
+            false => (DO_FILTER, origin.databases.iter().map(|name| pattern(name)).collect()),
         };
         let record = if console.handle().cluster_version() >= ClusterVersion::V24 {
             add_coverage(console.handle(), session, origin).await?;
@@ -156,6 +158,10 @@ impl WayBack {
                 "CHANGE MASTER '{CHANNEL}' TO MASTER_HOST = {host}, MASTER_PORT = {port}, MASTER_USER = '{user}', \
                  MASTER_PASSWORD = {password}, MASTER_SSL = {tls}, MASTER_CONNECT_RETRY = 2, MASTER_USE_GTID = no"
             ));
+            // The filters of an earlier way back outlive its channel.
+            statements.extend(
+                [DO_FILTER, IGNORE_FILTER].map(|filter| format!("SET GLOBAL {CHANNEL}.{filter} = ''")),
+            );
             statements.push(format!("SET GLOBAL {CHANNEL}.{filter} = {}", literal(&patterns.join(","))));
         } else {
             // With OFF, a replica refuses transactions that have GTIDs.
@@ -167,11 +173,14 @@ impl WayBack {
             let list = patterns.iter().map(|pattern| literal(pattern)).collect::<Vec<_>>().join(", ");
             statements.push(format!("CHANGE REPLICATION FILTER {filter} = ({list}) FOR CHANNEL '{CHANNEL}'"));
         }
-        for statement in statements {
-            let remedy = |error: Error| {
-                Error::new(format!("cannot prepare the way back: {error}; use --from with an administrator"))
-            };
-            source.execute(&statement).await.map_err(remedy)?;
+        for (done, statement) in statements.iter().enumerate() {
+            if let Err(error) = source.execute(statement).await {
+                if done > 0 {
+                    WayBack::discard(console.handle(), source).await.ok();
+                }
+                let remedy = if error.is_denied() { "; use --from with an administrator" } else { "" };
+                return Err(Error::new(format!("cannot prepare the way back: {error}{remedy}")));
+            }
         }
         session.execute(format!("CREATE USER IF NOT EXISTS {account} IDENTIFIED BY {password}")).await?;
         session.execute(format!("ALTER USER {account} IDENTIFIED BY {password}")).await?;

@@ -51,9 +51,10 @@ impl Logged {
         } else {
             TableEncoder::new(table)
         };
-        let own = way_back
-            .filter(|it| it.is_mariadb)
-            .and_then(|_| TableEncoder::for_mariadb(table, has_normal_json));
+        let own = way_back.and_then(|old| match old.is_mariadb {
+            true => TableEncoder::for_mariadb(table, has_normal_json),
+            false => ordinary.for_mysql(table),
+        });
         let encoders = match own {
             Some(own) => vec![(Audience::Others, ordinary), (Audience::WayBack, own)],
             None => vec![(Audience::All, ordinary)],
@@ -150,7 +151,8 @@ impl Transaction<'_> {
                     continue;
                 }
                 for ((_, encoder), images) in table.encoders.iter().zip(&mut images) {
-                    rows.iter().flatten().for_each(|row| encoder.put_row(row, images));
+                    rows[0].into_iter().for_each(|row| encoder.put_old_row(row, images));
+                    rows[1].into_iter().for_each(|row| encoder.put_row(row, images));
                 }
                 if kind == RowsKind::Insert {
                     table.note_insertion(&after);

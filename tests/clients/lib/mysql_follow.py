@@ -80,6 +80,7 @@ def test_ordinary_schema_changes_copy_nothing():
         "RENAME TABLE t TO parent",
         "CREATE VIEW w AS SELECT COUNT(*) AS n FROM parent, c WHERE c.t = parent.id AND v > 0",
         "CREATE FUNCTION f(a INTEGER) RETURNS VARCHAR(9) DETERMINISTIC RETURN a",
+        "CREATE FUNCTION n() RETURNS INT DETERMINISTIC RETURN 1",
         "CREATE VIEW x AS SELECT f(id) AS n FROM parent WHERE v > 0",
         "CREATE TRIGGER g BEFORE INSERT ON c FOR EACH ROW /* note */ SET NEW.s = 'g'",
         "CREATE TABLE d AS SELECT id, v FROM parent",
@@ -329,12 +330,31 @@ def test_the_old_server_neither_recomputes_nor_moves_a_column():
         move.back(changes, "SELECT id, h FROM t", "SELECT a, id, my_row_id FROM u")
 
 
-def test_the_way_back_refuses_a_foreign_key_between_two_collations():
+def test_the_old_server_finds_a_row_whose_stored_value_depends_on_its_session():
+    create = "CREATE TABLE t (id INT, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED)"
+    with Move("mysql", create, "INSERT INTO t (id, at) VALUES (1, '2024-07-01 12:00:00'), (2, NOW()), (3, NOW())") as move:
+        move.start().cut_over()
+        move.back(["UPDATE t SET id = 4 WHERE id = 1", "DELETE FROM t WHERE id = 2"], "SELECT id, h FROM t ORDER BY 1")
+
+
+def test_a_second_way_back_to_mariadb_has_no_filter_of_the_first():
+    with Move("mariadb", *TABLE) as move:
+        move.start().cut_over()
+    with Move("mariadb", *TABLE, databases=["second"]) as move:
+        command("import", "--follow", "--from", move.server.url())
+        move.here = Session(SQL_PORT, "second")
+        move.cut_over()
+        move.back(["UPDATE t SET v = 7"], ROWS)
+
+
+def test_the_way_back_refuses_definitions_that_would_stop_it():
     setup = "CREATE TABLE p (k CHAR(1) PRIMARY KEY)", "CREATE TABLE c (k CHAR(1), FOREIGN KEY (k) REFERENCES p (k))"
     with Move("mysql", *setup) as move:
         move.start().cut_over()
         convert = "SET foreign_key_checks = 0", "ALTER TABLE p CONVERT TO CHARACTER SET latin1"
         assert raises(pymysql.MySQLError, lambda: move.here(*convert)).args[0] == 3780
+        wide = "CREATE TABLE w (a VARCHAR(10000), b VARCHAR(10000))"
+        assert raises(pymysql.MySQLError, lambda: move.here(wide)).args[0] == 1118
 
 
 def test_tables_of_mariadb_can_have_checks_with_one_name():

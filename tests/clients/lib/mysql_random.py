@@ -13,8 +13,9 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
+from local_cluster import report, until
 from mysql_compare import differences
-from mysql_harness import SQL_PORT, Move, Session, Stopped, attempt, command
+from mysql_harness import PATIENCE, SQL_PORT, Move, Session, Stopped, attempt, command
 from mysql_schemas import Schema
 from suite import run
 
@@ -124,6 +125,8 @@ class Trial:
             command("recopy", *tables)
         else:
             self.drop(tables)
+            # The error stays until the link has tried again.
+            until(lambda: report("replication", "status")["links"][0]["error"] != text, PATIENCE)
 
     def with_remedies(self, step) -> None:
         """Repeats a step until it no longer stops."""

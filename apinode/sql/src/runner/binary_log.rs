@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     bind::{is_keyless, keeps_meaning, show_create, shown_columns},
+    charset::Charset,
     collation::UTF8MB4,
     collator,
     error::{SqlError, codes},
@@ -88,12 +89,15 @@ fn is_reproducible(old: Option<&Column>, new: &Column, way_back: Option<&WayBack
         && (keeps_values || way_back.is_none())
 }
 
-/// The lines of SHOW CREATE TABLE for the columns, the options and the partitioning function.
+/// The lines of SHOW CREATE TABLE for the columns, the options and the partitioning, without its ranges and lists.
 fn layout(table: &Table) -> Vec<String> {
     let text = show_create("", table);
     let is_key = |line: &&str| line.starts_with("  ") && !line.starts_with("  `");
     let (rest, function) = text.split_once("PARTITION BY").unwrap_or((&text, ""));
-    let lines = rest.lines().filter(|line| !is_key(line)).chain(function.lines().take(1));
+    let lines = rest
+        .lines()
+        .filter(|line| !is_key(line))
+        .chain(function.lines().filter(|line| !line.contains(" VALUES ")));
     lines.map(|line| line.trim_end_matches(',').into()).collect()
 }
 
@@ -110,6 +114,31 @@ impl Runner {
     fn enters_way_back(&self, old: &Schema, new: &Table) -> bool {
         !old.is_hidden()
             && self.handle().tables().definitions().way_backs().is_entered_by(&old.name, &new.name)
+    }
+
+    /// Refuses a table whose rows an old server could not hold. Its fixed-size columns are estimated from below, so that none of its own is refused.
+    pub(crate) fn check_row_size(&self, table: &Table) -> Result<(), SqlError> {
+        const ROW_BYTES_MAX: u64 = 65_535;
+        if self.handle().tables().definitions().way_backs().of_table(&table.name).is_none() {
+            return Ok(());
+        }
+        let bytes = |column: &Column| match SqlType::of_column(column) {
+            SqlType::Char(length) | SqlType::Varchar(length) => {
+                let charset =
+                    Charset::from_name(collator::charset(column.collator()).name).unwrap_or_default();
+                u64::from(length) * u64::from(charset.char_bytes())
+            }
+            SqlType::Binary(length) | SqlType::Varbinary(length) => length.into(),
+            SqlType::Integer { bytes, .. } => bytes.into(),
+            _ => 1,
+        };
+        if shown_columns(table).map(|(_, column)| bytes(column)).sum::<u64>() <= ROW_BYTES_MAX {
+            return Ok(());
+        }
+        let text = format!(
+            "Row size too large. While the database has a way back to MySQL, a row can have {ROW_BYTES_MAX} bytes, not counting TEXT and BLOB"
+        );
+        Err(SqlError::new(codes::ROW_TOO_LARGE, text))
     }
 
     /// Whether an ALTER TABLE must rebuild its table, so that the log can carry the rows. An old server computes stored generated

@@ -66,6 +66,11 @@ impl Applier<'_> {
         }
         if !is_done {
             self.note_attempt(self.digest()).await?;
+            // These are taken from the source's present state, so a change there can help.
+            let is_copied = |object: &Object| object.kind.is_relation() || object.kind == Kind::Event;
+            let can_copy =
+                definition.as_ref().is_ok_and(|definition| definition.objects.iter().any(is_copied));
+            let at_source = if can_copy { "change or drop it at the source, or " } else { "" };
             let result = match definition {
                 Ok(definition) => self.change(&definition).await,
                 Err(refusal) => Err(refusal.into()),
@@ -76,7 +81,7 @@ impl Applier<'_> {
                 Err(error) => {
                     self.note_attempt(FAILED.into()).await?;
                     return Err(Error::new(format!(
-                        "{error}; change or drop it at the source, or make an equivalent change after SET twofold_replica = ON, \
+                        "{error}; {at_source}make an equivalent change after SET twofold_replica = ON, \
                          if one is needed, and run `twofold mysql skip`"
                     )));
                 }

@@ -35,7 +35,7 @@ use twofold_stream::{
 use self::{checks::Checks, stale::Recopy};
 use super::{
     Console, Session, WRITER_SETTINGS, inventory,
-    link::{FAILED, Hold, State, TABLE, superseded},
+    link::{Hold, State, TABLE, superseded},
     marks::{self, Mark, Marks},
     source::{HEARTBEAT, Settings, Source},
 };
@@ -327,9 +327,6 @@ impl<'a> Applier<'a> {
         let (name, position) = (literal(&self.link.name), self.follower.position().clone());
         let progress = match time {
             Some(time) => format!(", error = '', source_time_ms = GREATEST(source_time_ms, {time})"),
-            None if !self.committed.has_reached(&position) && self.state.definition != FAILED => {
-                ", error = ''".into()
-            }
             None => String::new(),
         };
         self.fence(&progress).await?;

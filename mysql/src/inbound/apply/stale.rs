@@ -30,7 +30,7 @@ use crate::{
 const READERS: usize = 2;
 /// The errors for a table that has been changed or dropped after the snapshot.
 const TABLE_CHANGED: [u16; 3] = [1054, 1146, 1412];
-/// After a failed copy, the link waits ten times as long as that took, within these bounds.
+/// After a failed copy, the link waits three times as long as that took, within these bounds.
 const BACKOFF: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(300)];
 
 /// The next step of a copy, if there are stale tables.
@@ -64,8 +64,13 @@ impl Applier<'_> {
             *end = self.source.position().await?;
         }
         self.session.execute(marks::unverify(&self.link.name)).await?;
+        let is_first = self.marks.stale.is_empty();
         for name in names {
             self.mark(Mark::Stale(name), true).await?;
+        }
+        // If the link had stopped at these tables, it no longer does.
+        if is_first {
+            self.fence(", error = ''").await?;
         }
         self.record().await?;
         self.drop_stale().await
@@ -164,7 +169,7 @@ impl Applier<'_> {
         result.map_err(|error| match error.code {
             code if code == superseded().code => superseded(),
             _ => Error {
-                backoff: (10 * start.elapsed()).clamp(BACKOFF[0], BACKOFF[1]),
+                backoff: (3 * start.elapsed()).clamp(BACKOFF[0], BACKOFF[1]),
                 ..Error::new(format!(
                     "cannot copy a table again: {error}{}",
                     if error.is_temporary {
@@ -185,7 +190,7 @@ impl Applier<'_> {
         let databases = objects::databases_of(definitions.iter().map(|definition| &definition.object));
         let mut tables = inventory::tables(&mut self.source, &databases).await?;
         tables.retain(|table| names.contains(&table.name));
-        self.fence(", error = ''").await?;
+        self.fence("").await?;
         self.session.execute("COMMIT").await?;
         objects::create_all(self.console, &mut *self.session, &definitions).await?;
         self.reset_session().await?;
@@ -200,6 +205,7 @@ impl Applier<'_> {
             self.mark(Mark::Stale(name.clone()), false).await?;
             self.mark(Mark::Unchecked(Object::table(name)), false).await?;
         }
+        self.fence(", error = ''").await?;
         self.record().await?;
         self.console.note(&format!("{rows} rows of {} were copied again", listed(&names)));
         Ok(())

@@ -102,11 +102,12 @@ pub(in crate::inbound) async fn definers(
     if defined.is_empty() {
         return Ok(());
     }
-    let ours = match console.session().await?.rows(ACCOUNTS).await {
-        // The table is created with the first other account.
-        Err(error) if error.number == NO_SUCH_TABLE => vec![vec!["root".into(), "localhost".into()]],
+    // The table is created with the first other account, and lists root only once that is altered.
+    let mut ours = match console.session().await?.rows(ACCOUNTS).await {
+        Err(error) if error.number == NO_SUCH_TABLE => Vec::new(),
         other => other?,
     };
+    ours.push(vec!["root".into(), "localhost".into()]);
     let theirs = match source.rows(ACCOUNTS).await {
         Err(error) if error.is_denied() => None,
         other => Some(other?),

@@ -72,7 +72,7 @@ pub async fn verify(console: &dyn Console, name: &str, settings: &Settings, jobs
     let own = link::State::read(handle, name).await?.origin.databases;
     let verified = compare(console, opened, &scope, own, Writer::Source).await?;
     // An earlier release's applier would not remove the mark at a schema change.
-    if verified.wrong_rows.is_empty() && handle.cluster_version() >= ClusterVersion::V24 {
+    if verified.agrees() && handle.cluster_version() >= ClusterVersion::V24 {
         let schema = marks::schema(handle).await?;
         match twofold_stream::rows::transact(
             handle,

@@ -102,6 +102,7 @@ impl Runner {
         check_members(&alteration.new.columns)?;
         check_partition_values(&alteration.new, &self.session)?;
         record_coverage(&mut alteration.new, &self.session)?;
+        self.check_row_size(&alteration.new)?;
         if self.must_rebuild_for_log(&alteration.old, &alteration.new) {
             alteration = alteration.rebuilding();
         }

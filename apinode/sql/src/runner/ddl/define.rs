@@ -424,6 +424,7 @@ impl Runner {
                 settle_default(&mut new, of_database);
                 check_partition_values(&new, &self.session)?;
                 record_coverage(&mut new, &self.session)?;
+                self.check_row_size(&new)?;
                 let known = || handle.tables().table(&table.name).ok().map(|schema| schema.id);
                 let before = known().filter(|_| *if_not_exists);
                 let creation = match self.creation(new, constraints) {
