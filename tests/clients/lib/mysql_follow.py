@@ -327,6 +327,7 @@ def test_the_old_server_neither_recomputes_nor_moves_a_column():
     with Move("mysql", *setup, "INSERT INTO t (id, at) VALUES (1, '2024-07-01 12:00:00')") as move:
         move.start().cut_over()
         changes = ["ALTER TABLE t CHARACTER SET latin1", "ALTER TABLE u ADD a INT FIRST", "INSERT INTO u VALUES (7, 8)"]
+        changes += ["ALTER TABLE t PARTITION BY RANGE (my_row_id) (PARTITION p VALUES LESS THAN (9))"]
         move.back(changes, "SELECT id, h FROM t", "SELECT a, id, my_row_id FROM u")
 
 

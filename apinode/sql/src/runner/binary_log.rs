@@ -97,7 +97,7 @@ fn layout(table: &Table) -> Vec<String> {
     let lines = rest
         .lines()
         .filter(|line| !is_key(line))
-        .chain(function.lines().filter(|line| !line.contains(" VALUES ")));
+        .chain(function.lines().take_while(|line| !line.contains(" VALUES ")));
     lines.map(|line| line.trim_end_matches(',').into()).collect()
 }
 
@@ -143,7 +143,7 @@ impl Runner {
 
     /// Whether an ALTER TABLE must rebuild its table, so that the log can carry the rows. An old server computes stored generated
     /// columns again whenever it copies a table, which it does for many changes that are made in place here.
-    pub(super) fn must_rebuild_for_log(&self, old: &Schema, new: &Table) -> bool {
+    pub(crate) fn must_rebuild_for_log(&self, old: &Schema, new: &Table) -> bool {
         let is_stored = |column: &Column| Declared::of_column(column).computed == Some(Computed::Stored);
         self.enters_way_back(old, new)
             || old.has_way_back() && new.columns.iter().any(is_stored) && layout(old) != layout(new)

@@ -48,7 +48,11 @@ impl Runner {
         context: &Context<'_>,
     ) -> Result<u64, Stop> {
         match work {
-            PartitionWork::Check(_) if !is_checked_in_place(alteration)? => {
+            // A rebuild would wait for the assistant's lock.
+            PartitionWork::Check(_)
+                if !is_checked_in_place(alteration)?
+                    || self.must_rebuild_for_log(&alteration.old, &alteration.new) =>
+            {
                 return self.alter(&alteration.rebuilding(), context).await;
             }
             PartitionWork::Delete(_) | PartitionWork::DeleteAll if !is_one_step(alteration)? => {
