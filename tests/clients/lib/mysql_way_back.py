@@ -266,7 +266,8 @@ def test_mariadb_gets_its_own_dialect():
         )
         text = read_log(start)
         assert "/* JSON meta=4" in text and "COLLATE=utf8mb4_0900_ai_ci" in text and "uca1400" not in text
-        assert text.count("### DELETE FROM") == text.count("CREATE TABLE") == 1
+        # The table has a stored generated column, so its ALTER is logged as a new table.
+        assert (text.count("### DELETE FROM"), text.count("CREATE TABLE")) == (1, 2)
 
 
 def test_other_databases_neither_stop_nor_change_the_old_server():
