@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 
+from markup import Block, Row
+
 CLUSTER_CODES = Path("proto/src/error.rs")
 SQL_CODES = Path("expr/src/error.rs")
 PROGRAM_CODES = Path("apinode/sql/src/program/codes.rs")
@@ -16,8 +18,6 @@ HTTP_STATUSES = Path("apinode/server/src/http/problem.rs")
 ENTRY = re.compile(
     r'((?: +///.*\n)+)(?: +#\[doc\(hidden\)\]\n)? +(\w+) = (\d+),(?: (\w+),)?\s+"((?:[^"\\]|\\.|\\\n)*)";\n'
 )
-
-Row = tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -96,5 +96,5 @@ def sql_rows() -> Iterator[Row]:
         yield str(number), state, ", or ".join([first, *others]) + "."
 
 
-def tables() -> dict[str, list[Row]]:
-    return {"cluster errors": list(cluster_rows()), "SQL errors": list(sql_rows())}
+def regions() -> dict[str, list[Block]]:
+    return {"cluster errors": [list(cluster_rows())], "SQL errors": [list(sql_rows())]}

@@ -1,4 +1,4 @@
-"""Compares the generated tables of the references for settings and errors with the source, or rewrites them."""
+"""Compares the generated parts of the references with the programs and their source, or rewrites them."""
 
 import argparse
 import difflib
@@ -6,44 +6,38 @@ import re
 import sys
 from pathlib import Path
 
+import commands
 import errors
+import metrics
 import settings
+from markup import Block, markdown
 
 REGENERATE = "tests/manual/run reference --write"
 REGION = re.compile(r"(<!-- generated: (.+?) -->\n).*?(<!-- end -->\n)", re.DOTALL)
 
-Tables = dict[str, list[tuple[str, ...]]]
 
-
-def cell(text: str) -> str:
-    parts = text.split("`")
-    parts[::2] = [re.sub(r"[*<]", r"\\\g<0>", outside_code) for outside_code in parts[::2]]
-    return "`".join(parts).replace("|", r"\|")
-
-
-def markdown(rows: list[tuple[str, ...]]) -> str:
-    header, *body = ("|" + "".join(f" {cell(text)} |" if text else " |" for text in row) for row in rows)
-    return "\n".join([header, "|---" * len(rows[0]) + "|", *body])
-
-
-def regenerated(page: Path, tables: Tables) -> str:
+def regenerated(page: Path, regions: dict[str, list[Block]]) -> str:
     text = page.read_text()
-    if unmatched := {region[2] for region in REGION.finditer(text)} ^ set(tables):
-        raise ValueError(f"{page} must have one `<!-- generated: NAME -->` for each table; check {sorted(unmatched)}")
-    return REGION.sub(lambda region: f"{region[1]}\n{markdown(tables[region[2]])}\n\n{region[3]}", text)
+    if unmatched := {region[2] for region in REGION.finditer(text)} ^ set(regions):
+        raise ValueError(f"{page} must have one `<!-- generated: NAME -->` for each part; check {sorted(unmatched)}")
+    contents = {name: "\n\n".join(map(markdown, blocks)) for name, blocks in regions.items()}
+    return REGION.sub(lambda region: f"{region[1]}\n{contents[region[2]]}\n\n{region[3]}", text)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="the directory of the built programs")
+    parser.add_argument("cluster", type=Path, help="the directory of a running cluster, as tests/manual/run starts it")
     parser.add_argument("--write", action="store_true", help="rewrite the pages")
     options = parser.parse_args()
     status = 0
-    for page, tables in (
-        (Path("docs/reference/settings.md"), settings.tables(options.programs)),
-        (Path("docs/reference/errors.md"), errors.tables()),
+    for page, regions in (
+        (Path("docs/reference/settings.md"), settings.regions(options.programs)),
+        (Path("docs/reference/errors.md"), errors.regions()),
+        (Path("docs/reference/commands.md"), commands.regions(options.programs)),
+        (Path("docs/reference/metrics.md"), metrics.regions(options.cluster)),
     ):
-        old, new = page.read_text(), regenerated(page, tables)
+        old, new = page.read_text(), regenerated(page, regions)
         if options.write:
             page.write_text(new)
         elif old == new:

@@ -6,11 +6,11 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+from markup import Block, Row
+
 SERVERS = ("twofold-mgmnode", "twofold-datanode", "twofold-apinode")
 SETTING = re.compile(r'(\w+) +("[^"]*"|no default|\d+ \+ index|\S+) +(.+)')
 OPTION = re.compile(r"^ +(?:-\w, )?(--[\w-]+(?: <\S+>)?)\n((?: {10}.*\n|\n)+)", re.MULTILINE)
-
-Row = tuple[str, ...]
 
 
 def output_of(program: Path, *arguments: str) -> str:
@@ -47,12 +47,12 @@ def option_rows(help_text: str) -> Iterator[Row]:
             yield f"`{re.sub('[<>]', '', option)}`", *values, meaning
 
 
-def tables(programs: Path) -> dict[str, list[Row]]:
-    found = {}
+def regions(programs: Path) -> dict[str, list[Block]]:
+    found: dict[str, list[Block]] = {}
     for paragraph in output_of(programs / "twofold", "config", "explain").split("\n\n"):
         section, *lines = paragraph.splitlines()
         if section.startswith("["):
-            found[section.strip("[]")] = list(setting_rows(lines))
+            found[section.strip("[]")] = [list(setting_rows(lines))]
     for server in SERVERS:
-        found[server] = list(option_rows(output_of(programs / server, "--help")))
+        found[server] = [list(option_rows(output_of(programs / server, "--help")))]
     return found
