@@ -40,11 +40,10 @@ use super::{
 use crate::collator;
 
 /// The database's name.
-pub const DATABASE: &str = "information_schema";
-
+pub const DATABASE: &str = crate::session::INFORMATION_SCHEMA;
 /// The storage engine that tables report. Applications test for this name before they use transactions, foreign keys and
 /// descending indexes.
-pub const ENGINE: &str = "InnoDB";
+pub const ENGINE: &str = crate::session::ENGINE;
 
 /// The catalog as it is now.
 #[derive(Clone, Debug, Default)]

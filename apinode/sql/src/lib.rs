@@ -20,11 +20,13 @@ pub mod file_charset;
 pub mod information;
 #[doc(hidden)]
 pub mod loader;
+mod name;
 pub mod parse;
 pub mod plan;
 pub mod privilege;
 pub mod program;
 pub mod redis;
+mod rewrite;
 #[doc(hidden)]
 pub mod role;
 #[doc(hidden)]

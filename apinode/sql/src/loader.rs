@@ -6,18 +6,17 @@
 use twofold_proto::{collation::Collation, stored_program::TriggerEvent, value::Value};
 
 use crate::{
-    bind::{BoundTable, Load},
+    bind::{BoundTable, Load, Statement, table::rows},
     charset::Charset,
     delimited::{Line, Reader},
     error::{SqlError, codes},
-    exec::Compiled,
     expression::{
         Context, Expr, datum_type,
         store::{implicit_value, store},
         variable::check_size,
     },
     file_charset::{FileCharset, Flaw},
-    plan::{json_text, rows},
+    rewrite::json_text,
     types::{SqlType, members},
     value::Datum,
 };
@@ -35,7 +34,9 @@ pub struct Loader {
     /// Whether SET has `:=`, which makes its expressions read the session's variables.
     pub(crate) assigns_variables: bool,
     /// The subqueries whose result is the same for all lines.
-    pub invariants: Vec<Compiled>,
+    pub invariants: Vec<Statement>,
+    /// The queries of one value that run for each line. Their parameters are the slots.
+    pub queries: Vec<Statement>,
     /// The SET clause.
     pub assignments: Vec<(usize, Assigned)>,
 }
@@ -64,8 +65,8 @@ pub enum Assigned {
     Default,
     /// An expression whose columns are the slots.
     Expr(Expr),
-    /// A query of one value, whose parameters are the slots. It has subqueries or calls stored functions.
-    Query(Box<Compiled>),
+    /// A value that has subqueries or calls stored functions, by its position in [`Loader::queries`].
+    Query(usize),
 }
 
 /// The row of one line.
@@ -96,8 +97,7 @@ pub struct Loading<'l> {
 impl Loader {
     /// Whether a trigger or a stored function could notice that rows are inserted later than their lines are read.
     pub fn is_observable(&self) -> bool {
-        !self.variables.is_empty()
-            || self.assignments.iter().any(|(_, value)| matches!(value, Assigned::Query(_)))
+        !self.variables.is_empty() || !self.queries.is_empty()
     }
 
     /// Whether SET can read the variables of the list through the session.
@@ -138,6 +138,11 @@ impl<'l> Loading<'l> {
     pub fn reader(&self, line_bytes_max: usize) -> Reader {
         Reader::new(self.load.format.clone(), self.loader.fields.len(), line_bytes_max)
             .with_charset(self.charset)
+    }
+
+    /// The SET clause.
+    pub fn assignments(&self) -> &'l [(usize, Assigned)] {
+        &self.loader.assignments
     }
 
     /// Supplies the result of the next of [`Loader::invariants`].

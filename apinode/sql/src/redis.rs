@@ -14,7 +14,7 @@ use crate::{
     expression::Expr,
     information,
     parse::text::quoted,
-    plan::tree::ColumnId,
+    rewrite::conditions::ColumnId,
     types::SqlType,
 };
 

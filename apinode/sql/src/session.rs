@@ -22,7 +22,6 @@ use super::{
     collator,
     error::{SqlError, codes},
     expression::{Context, Warnings, variable},
-    information,
     privilege::Privilege,
     sql_mode::SqlMode,
     time_zone::TimeZone,
@@ -37,6 +36,10 @@ pub const VERSION: &str = concat!("8.0.36-twofold-", env!("CARGO_PKG_VERSION"));
 pub const PACKET_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
 /// The database of tables whose names in the catalog have no database.
 pub const OWN_DATABASE: &str = "twofold";
+/// The database that describes all others.
+pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
+/// See [`crate::information::ENGINE`].
+pub(crate) const ENGINE: &str = "InnoDB";
 /// The highest value of `query_memory`, in bytes.
 pub const QUERY_MEMORY_MAX: usize = 1 << 40;
 const QUERY_MEMORY: &str = "query_memory";
@@ -638,7 +641,7 @@ impl Session {
     /// # Errors
     /// 1044 if not.
     pub fn permit(&self, database: &str) -> Result<(), SqlError> {
-        match self.identity.grants.allow(database) || database.eq_ignore_ascii_case(information::DATABASE) {
+        match self.identity.grants.allow(database) || database.eq_ignore_ascii_case(INFORMATION_SCHEMA) {
             true => Ok(()),
             false => Err(self.denied(database)),
         }

@@ -23,12 +23,8 @@ use twofold_proto::{
     unique::entry_text,
 };
 
-use super::{
-    bind::{PRIMARY, TableName},
-    error::SqlError,
-    session::OWN_DATABASE,
-    types::SqlType,
-    value::Datum,
+use crate::{
+    bind::PRIMARY, error::SqlError, name::TableName, session::OWN_DATABASE, types::SqlType, value::Datum,
 };
 use twofold_cluster_client::request::Inspected;
 

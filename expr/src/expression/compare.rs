@@ -1,4 +1,4 @@
-//! Comparison of values. Rules that depend on more than the two values are applied first, by `bind/comparison.rs`.
+//! Comparison of values. Rules that depend on more than the two values are applied first, by `bind/expressions/comparison.rs`.
 
 use std::cmp::Ordering;
 

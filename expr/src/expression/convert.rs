@@ -1,6 +1,6 @@
 //! Conversions of values between types, as MySQL performs them.
 //!
-//! The binder decides which conversion an operand needs (`bind/coerce.rs`); this module carries it out. A conversion that loses
+//! The binder decides which conversion an operand needs (`bind/expressions/coerce.rs`); this module carries it out. A conversion that loses
 //! information warns, and the warning is an error in a statement that writes.
 
 use super::{Context, json, typing};

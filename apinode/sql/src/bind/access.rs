@@ -6,7 +6,7 @@ use twofold_proto::hidden::is_hidden;
 
 use super::{
     Apply, Binder, BoundTable, From, Made, Order, Output, Rows, Source, TableName, What,
-    constraint::Declaration,
+    definitions::constraint::Declaration,
 };
 use crate::{
     error::{SqlError, codes},

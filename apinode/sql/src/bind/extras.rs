@@ -8,7 +8,7 @@ use twofold_proto::{
     ids::TableId,
 };
 
-use super::{Binder, TableName, variable_copies::VariableCopies};
+use super::{Binder, TableName, expressions::variable_copies::VariableCopies};
 use crate::{
     error::{SqlError, codes},
     expression::{Context, Expr},
@@ -37,7 +37,7 @@ pub struct Extras {
     pub(crate) row_checks: Option<Rc<RowChecks>>,
     /// The condition of the view that it inserts through. REPLACE must not delete other rows.
     pub(crate) replaceable: Option<Rc<Expr>>,
-    pub(crate) partition_work: Option<Rc<super::partition_change::PartitionWork>>,
+    pub(crate) partition_work: Option<Rc<super::definitions::partition_change::PartitionWork>>,
     /// Set if its copies of user variables are large enough to be charged.
     pub(crate) variable_copies: Option<Rc<VariableCopies>>,
 }

@@ -9,10 +9,11 @@ use twofold_proto::{
 
 use super::{
     Binder,
-    data_type::TypeName,
-    define::find_column,
-    key::{Indexed, Key},
-    names::Names,
+    definitions::{
+        define::find_column,
+        key::{Indexed, Key},
+    },
+    expressions::{data_type::TypeName, names::Names},
 };
 use crate::{
     error::{SqlError, codes},

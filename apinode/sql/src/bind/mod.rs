@@ -2,166 +2,92 @@
 //! is refused by name.
 
 mod access;
-mod aggregate;
-mod alter;
-mod alter_columns;
-mod alter_constraints;
-mod alter_keys;
-mod alter_method;
-#[cfg(test)]
-mod alter_tests;
-mod alter_values;
-mod assign;
-mod call;
-mod charset;
-mod check_text;
-mod checksum;
-mod coerce;
-mod collate;
-mod column;
-mod column_def;
-mod command;
-mod comparison;
-mod computed;
-pub mod constraint;
-mod conversion;
-mod create_from;
-mod data_type;
-mod define;
-mod delivery;
-mod dependence;
-mod describe;
-mod division;
-mod event;
-mod expansion;
-mod expr;
-mod expression_index;
+mod commands;
+pub(crate) mod definitions;
+pub(crate) mod expressions;
 mod extras;
-mod float_scale;
-mod from;
-mod geometry;
-mod group;
-mod hints;
-mod implicit_commit;
-pub mod index;
-mod json;
-mod json_table;
-mod key;
-mod latin1;
 mod lenient;
-mod literal;
-mod load;
-mod local;
-mod lock;
-mod metadata;
-mod modify;
-mod names;
-mod null_safe;
-pub(crate) mod partition_change;
-pub(crate) mod partition_rows;
-pub(crate) mod partition_values;
-mod placeholder;
-#[doc(hidden)]
-pub mod portable_partitions;
-mod program_call;
-mod program_statement;
-#[cfg(test)]
-mod query_tests;
-mod redis;
-mod rename;
-mod retention;
-mod row;
-mod row_defaults;
-mod search;
-pub(crate) mod search_index;
-mod select;
-mod show;
-mod storage;
-mod subquery;
+mod queries;
+pub(crate) mod table;
 #[cfg(test)]
 pub(crate) mod tests;
-mod time_call;
-mod union;
-mod upsert;
-mod user_lock;
-mod values;
-mod variable;
-pub(crate) mod variable_copies;
-mod view;
-mod view_definition;
-mod view_merge;
-mod view_statement;
-mod view_text;
-mod view_write;
-mod window;
-mod window_frame;
-mod with;
-mod write;
+pub(crate) mod writes;
 
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    fmt,
     sync::Arc,
 };
 
-pub(crate) use describe::search_kind;
 use sqlparser::ast;
 pub use twofold_expr::{
     aggregate::{Aggregate, AggregateKind},
     expression::Quantified,
 };
-use twofold_proto::{hidden::is_hidden, schema::Schema};
+use twofold_proto::schema::Schema;
 
-pub(crate) use self::alter_method::keeps_meaning;
-pub(crate) use self::charset::inherit_collator;
 #[doc(hidden)]
-pub use self::charset::settle_default;
+pub use self::commands::implicit_commit::ImplicitCommit;
+pub(crate) use self::definitions::alter_method::keeps_meaning;
+pub(crate) use self::definitions::charset::inherit_collator;
+#[doc(hidden)]
+pub use self::definitions::charset::settle_default;
 #[allow(deprecated, reason = "released paths")]
-pub use self::charset::{inherit_collation, settle_default_collation};
-pub(crate) use self::delivery::needs_statement;
+pub use self::definitions::charset::{inherit_collation, settle_default_collation};
+pub(crate) use self::definitions::describe::search_kind;
+#[doc(hidden)]
+pub use self::definitions::portable_partitions;
+pub use self::definitions::{constraint, index};
+pub(crate) use self::expressions::local::{variable_column, variable_slot};
 #[doc(hidden)]
 pub use self::extras::Extras;
 pub(crate) use self::extras::purge_in_progress;
+pub(crate) use self::queries::delivery::needs_statement;
 #[doc(hidden)]
-pub use self::implicit_commit::ImplicitCommit;
-pub(super) use self::literal::checked_number;
-pub(crate) use self::local::{variable_column, variable_slot};
-#[doc(hidden)]
-pub use self::row_defaults::RowDefaults;
+pub use self::writes::row_defaults::RowDefaults;
 pub use self::{
-    alter::Alteration,
-    alter_constraints::ConstraintPlan,
-    alter_method::{Method, added_indexes},
-    column_def::check_members,
-    command::{Setting, Transaction},
-    conversion::{ColumnSource, Conversion},
-    create_from::{Fill, HiddenCreation},
-    define::{Define, PRIMARY},
-    delivery::Delivery,
-    describe::{
-        describe, index_rank, listed_expression, show_create, show_create_with_constraints,
-        show_create_with_counter, shown_columns, shown_indexes, table_collation, table_collation_name,
-        table_comment, with_local_defaults,
+    commands::{
+        command::{Setting, Transaction},
+        program_call::{Call, Diagnostics, Programs, Receiver, Signal, Triggers},
+        show::Show,
     },
-    expression_index::key_expression,
-    from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
-    key::{ROW_ID, auto_increment_column, declared_key, enforces_key_prefixes, is_keyless},
-    literal::number,
-    load::Load,
-    lock::TableLock,
-    placeholder::PlaceholderTypes,
-    program_call::{Call, Diagnostics, Programs, Receiver, Signal, Triggers},
-    program_statement::{ProgramDefinition, wrong_trigger_database},
-    rename::table_exists,
-    select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
-    show::Show,
-    subquery::{Answer, Apply, Given, Subquery},
-    view::{Views, error_in_view},
-    view_statement::wrong_object,
-    window::{Window, WindowFunction},
-    window_frame::{FrameBound, WindowFrame},
-    write::{Conflict, Delete, Insert, Modify, NewRows, Target, Update, value_count},
+    definitions::{
+        alter::Alteration,
+        alter_constraints::ConstraintPlan,
+        alter_method::{Method, added_indexes},
+        column_def::check_members,
+        conversion::{ColumnSource, Conversion},
+        create_from::{Fill, HiddenCreation},
+        define::{Define, PRIMARY},
+        describe::{
+            describe, index_rank, listed_expression, show_create, show_create_with_constraints,
+            show_create_with_counter, shown_columns, shown_indexes, table_collation, table_collation_name,
+            table_comment, with_local_defaults,
+        },
+        expression_index::key_expression,
+        key::{ROW_ID, auto_increment_column, declared_key, enforces_key_prefixes, is_keyless},
+        program_statement::{ProgramDefinition, wrong_trigger_database},
+        rename::table_exists,
+        view_statement::wrong_object,
+    },
+    expressions::{
+        placeholder::PlaceholderTypes,
+        subquery::{Answer, Apply, Given, Subquery},
+        window::{Window, WindowFunction},
+        window_frame::{FrameBound, WindowFrame},
+    },
+    queries::{
+        delivery::Delivery,
+        from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
+        lock::TableLock,
+        select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
+        view::{Views, error_in_view},
+    },
+    table::BoundTable,
+    writes::{
+        load::Load,
+        write::{Conflict, Delete, Insert, Modify, NewRows, Target, Update, value_count},
+    },
 };
 use super::{
     account::AccountStatement,
@@ -175,120 +101,13 @@ use super::{
     privilege::Privilege,
     session::{OWN_DATABASE, Session},
     system::System,
-    time_zone::TimeZone,
-    types::{Declared, SqlType},
+    types::SqlType,
     value::Datum,
 };
-
-/// Characters of a name.
-pub const NAME_MAX: usize = 64;
-
-/// The name of a table. In the catalog it is `database.table`; a name there without a point is that of a table of the database
-/// `twofold`, as other frontends make them.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct TableName {
-    /// The database.
-    pub database: String,
-    /// The table.
-    pub table: String,
-}
-
-impl TableName {
-    /// By its name in the catalog.
-    pub fn from_catalog(name: &str) -> TableName {
-        let (database, table) = name.split_once('.').unwrap_or((OWN_DATABASE, name));
-        TableName { database: database.to_owned(), table: table.to_owned() }
-    }
-
-    /// Its name in the catalog.
-    pub fn catalog(&self) -> String {
-        match self.database.as_str() {
-            OWN_DATABASE => self.table.clone(),
-            database => format!("{database}.{}", self.table),
-        }
-    }
-
-    /// Checks that a statement may give a table this name.
-    fn check_new(&self) -> Result<(), SqlError> {
-        define::check_name(&self.table)?;
-        if is_hidden(&self.catalog()) {
-            let text = format!("Incorrect table name '{}'", self.table);
-            return Err(SqlError::new(codes::WRONG_TABLE_NAME, text));
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Display for TableName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.database, self.table)
-    }
-}
-
-/// A table that a statement uses.
-#[derive(Clone, PartialEq, Debug)]
-pub struct BoundTable {
-    /// Its name.
-    pub name: TableName,
-    /// The name that it has in the statement.
-    pub alias: String,
-    /// Its columns and keys.
-    pub schema: Arc<Schema>,
-    /// What SQL knows of its columns.
-    pub columns: Vec<Declared>,
-    /// In a table that the statement writes: the expressions of the generated columns and of the defaults that it needs, each
-    /// after those that it reads.
-    pub computed: Vec<(usize, Expr)>,
-    /// In such a table, the session's time zone, in which errors show TIMESTAMP values.
-    pub time_zone: TimeZone,
-    /// In such a table, the triggers that the statement can fire.
-    pub triggers: Triggers,
-}
-
-impl BoundTable {
-    /// The table of this name.
-    pub fn new(name: TableName, alias: Option<String>, schema: Arc<Schema>) -> BoundTable {
-        let columns = schema.columns.iter().map(Declared::of_column).collect();
-        BoundTable {
-            alias: alias.unwrap_or_else(|| name.table.clone()),
-            name,
-            schema,
-            columns,
-            computed: Vec::new(),
-            time_zone: TimeZone::default(),
-            triggers: Triggers::default(),
-        }
-    }
-
-    /// The type of a column.
-    pub fn sql_type(&self, column: usize) -> SqlType {
-        self.columns[column].sql_type
-    }
-
-    /// The column that counts by itself.
-    pub fn auto_increment(&self) -> Option<usize> {
-        self.columns.iter().position(|column| column.auto_increment)
-    }
-
-    /// The columns that a statement means when it lists none: all but the hidden and the invisible ones.
-    pub fn visible_columns(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.columns.len()).filter(|&column| self.is_visible(column))
-    }
-
-    fn is_visible(&self, column: usize) -> bool {
-        !self.columns[column].is_hidden && !self.schema.attributes().columns[column].is_invisible
-    }
-
-    /// Whether these assignments can change the primary key.
-    pub fn may_move(&self, assignments: &[(usize, Option<Expr>)]) -> bool {
-        self.schema.primary_key.iter().map(|&column| usize::from(column)).any(|column| {
-            let declared = self.columns[column];
-            declared.update_now
-                || declared.is_generated()
-                || assignments.iter().any(|(assigned, _)| *assigned == column)
-        })
-    }
-}
+pub use crate::{
+    name::{NAME_MAX, TableName},
+    parse::number::number,
+};
 
 /// A statement, its names resolved.
 #[derive(Clone, PartialEq, Debug)]
@@ -407,15 +226,15 @@ pub struct Binder<'a> {
     volatile_calls: Cell<usize>,
     /// The types of the values that `:=` assigns, by variable.
     variable_types: RefCell<BTreeMap<String, SqlType>>,
-    variable_copies: variable_copies::Counter,
-    expansion: expansion::Expansion,
+    variable_copies: expressions::variable_copies::Counter,
+    expansion: queries::expansion::Expansion,
     views: Option<&'a Views<'a>>,
     programs: Option<&'a dyn Programs>,
     /// The variables of the stored program that the statement belongs to.
     locals: Option<&'a crate::program::Locals>,
     calls_functions: Cell<bool>,
-    within: Option<&'a view::Within<'a>>,
-    written_view: RefCell<Option<view_write::WrittenView>>,
+    within: Option<&'a queries::view::Within<'a>>,
+    written_view: RefCell<Option<writes::view_write::WrittenView>>,
     /// The values of the placeholders; empty while a statement is only prepared.
     values: &'a [Datum],
     placeholder_types: RefCell<PlaceholderTypes>,
@@ -445,8 +264,8 @@ impl<'a> Binder<'a> {
             calls_user_locks: Cell::new(false),
             volatile_calls: Cell::new(0),
             variable_types: RefCell::default(),
-            variable_copies: variable_copies::Counter::default(),
-            expansion: expansion::Expansion::default(),
+            variable_copies: expressions::variable_copies::Counter::default(),
+            expansion: queries::expansion::Expansion::default(),
             views: None,
             programs: None,
             locals: parsed.locals.as_ref(),
@@ -646,7 +465,7 @@ impl<'a> Binder<'a> {
         if name.database.eq_ignore_ascii_case(super::information::DATABASE) {
             return Err(self.session.denied(&name.database));
         }
-        if self.within.is_some_and(view::Within::is_definition) && self.has_temporary(&name) {
+        if self.within.is_some_and(queries::view::Within::is_definition) && self.has_temporary(&name) {
             let text = format!("View's SELECT refers to a temporary table '{}'", name.table);
             return Err(SqlError::new(codes::VIEW_OF_TEMPORARY, text));
         }

@@ -28,10 +28,11 @@ use super::{
     transaction::{LARGE_REQUEST_ROWS, WriteWait},
 };
 use crate::{
+    bind::table::rows,
     budget::Kept,
     error::SqlError,
     expression::Expr,
-    plan::{range::is_indexed, rows, tree::Scan},
+    plan::{range::is_indexed, tree::Scan},
     value::Datum,
 };
 

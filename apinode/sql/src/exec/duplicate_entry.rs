@@ -9,9 +9,8 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{BoundTable, PRIMARY, enforces_key_prefixes},
+    bind::{BoundTable, PRIMARY, enforces_key_prefixes, table::rows},
     error::SqlError,
-    plan::rows,
 };
 
 /// `entry` is the text of the conflicting entry, as [`twofold_proto::unique::entry_text`] gives it.

@@ -22,9 +22,9 @@ use crate::{
     expression::Expr,
     plan::{
         Wish,
-        conditions::integer,
         tree::{Bounds, Node, Plan, Scan, Sort},
     },
+    rewrite::conditions::integer,
     types::SqlType,
     value::Datum,
 };

@@ -33,13 +33,12 @@ use super::{
 };
 use crate::{
     auto_increment::{StatementIds, exhausted, type_max},
-    bind::{Conflict, Insert, NewRows, value_count},
+    bind::{Conflict, Insert, NewRows, table::rows, value_count},
     budget::Kept,
     error::{SqlError, codes},
     expression::{Context, Expr, GivenValue, Level, store::store},
     plan::{
         query::Query,
-        rows,
         tally::{Effect, RowId, Tally},
     },
     value::Datum,

@@ -12,7 +12,8 @@ use super::{Backend, Consistency, Env, Snapshot};
 use crate::{
     error::SqlError,
     expression::Expr,
-    plan::{conditions::contains, query::Footprint, tree::Scan},
+    plan::{query::Footprint, tree::Scan},
+    rewrite::conditions::contains,
 };
 
 /// How rows are read by key.

@@ -18,11 +18,11 @@ use crate::{
     bind::BoundTable,
     expression::{Context, Expr},
     plan::{
-        conditions::column,
         point::{integer_key, integer_operands},
         query::Query,
         tree::{Bounds, Node},
     },
+    rewrite::conditions::column,
     wire::result::{DefinitionCache, ResultColumn},
 };
 

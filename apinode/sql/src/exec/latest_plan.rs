@@ -15,11 +15,11 @@ use super::{
 use crate::{
     expression::{Expr, datum_type},
     plan::{
-        conditions::all_columns,
         estimate::{average_share, is_range},
         query::Query,
         tree::{Node, Plan, Preference, Scan},
     },
+    rewrite::conditions::all_columns,
     types::SqlType,
     value::Datum,
 };

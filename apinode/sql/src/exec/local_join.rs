@@ -124,7 +124,7 @@ async fn broadcast<'e>(
         .keys
         .iter()
         .map(|key| {
-            crate::plan::conditions::fold(key.sides[1].clone().sort_key_by(key.collator()), &env.context)
+            crate::rewrite::conditions::fold(key.sides[1].clone().sort_key_by(key.collator()), &env.context)
         })
         .collect();
     let (mut table, mut bytes, mut fits) = (HashTable::new(env, width, keys.len()), 0, true);

@@ -17,11 +17,11 @@ use crate::{
     expression::Expr,
     plan::{
         access::has_collator,
-        conditions::column,
         estimate,
         lookup::{Lookup, Places},
         tree::{ColumnId, Scan},
     },
+    rewrite::conditions::column,
     value::Datum,
 };
 

@@ -17,11 +17,11 @@ use crate::{
     error::SqlError,
     expression::{Context, Expr},
     plan::{
-        conditions::{column, fold},
         estimate::matching_rows,
         nesting::index_led_by,
         tree::{Plan, Scan},
     },
+    rewrite::conditions::{column, fold},
     value::Datum,
 };
 

@@ -16,10 +16,10 @@ use super::{
 use crate::{
     expression::Expr,
     plan::{
-        conditions::column,
         point::Point,
         tree::{ColumnId, Node, Plan, Scan},
     },
+    rewrite::conditions::column,
 };
 
 /// A plan that only reads one row and computes values from it.

@@ -14,17 +14,19 @@ use twofold_proto::{
 
 use super::{Env, KEYS_AT_ONCE, scan::for_workers};
 use crate::{
-    bind::{Answer, BoundTable, Given, Statement},
+    bind::{Answer, BoundTable, Given, Statement, table::rows},
     error::SqlError,
     expression::Expr,
     plan::{
         Access, Pushed, Wish, access,
         change::{simple_change, unknown_row},
-        conditions::{contains, fold},
-        json_text::normalized,
         local_time::parses_dates,
         point::Point,
-        push, rows,
+        push,
+    },
+    rewrite::{
+        conditions::{contains, fold},
+        json_text::normalized,
     },
     types::SqlType,
     value::Datum,

@@ -31,11 +31,11 @@ use super::{
     unique::entry_of,
 };
 use crate::{
-    bind::BoundTable,
+    bind::{BoundTable, table::rows},
     budget::Kept,
     error::{SqlError, codes},
     expression::{Context, Expr},
-    plan::{Unique, estimate::without_effects, rows, tree::Scan},
+    plan::{Unique, estimate::without_effects, tree::Scan},
     value::Datum,
 };
 

@@ -6,13 +6,12 @@ use super::{Demand, Env, Flow, Halt, Opened, Output, Pending, Sink, finished, op
 use crate::{
     budget::KeptRows,
     error::SqlError,
-    expression::json::JsonTable,
-    expression::{Context, Expr},
+    expression::{Context, Expr, json::JsonTable},
     plan::{
-        conditions::{column, conjunction},
         sequence::uses_variables,
         tree::{Bounds, ColumnId, Plan, SystemSource, UNREAD},
     },
+    rewrite::conditions::{column, conjunction},
     value::Datum,
 };
 
@@ -190,7 +189,7 @@ pub(super) fn repeat<'e>(input: Opened<'e>, count: &'e Expr) -> Opened<'e> {
 /// 1210 if it is not a number of rows.
 pub fn row_count(count: Option<&Expr>, context: &Context<'_>) -> Result<Option<u64>, SqlError> {
     let Some(count) = count else { return Ok(None) };
-    crate::plan::rows::limit_value(&count.evaluate(&[], context)?).map(Some)
+    crate::bind::table::rows::limit_value(&count.evaluate(&[], context)?).map(Some)
 }
 
 /// The rows to skip, and the number of the last row to return.

@@ -29,7 +29,6 @@ use crate::{
     plan::{
         Access, Pushed, Wish,
         access::{Choice, choose},
-        conditions::{contains, fold},
         estimate::{REQUEST, SHIP_ROW},
         exact_range::KnownIndex,
         index_choice::workers_skip,
@@ -37,6 +36,7 @@ use crate::{
         range::{Ranges, columns_of, is_contradiction},
         tree::{Plan, Preference, Scan},
     },
+    rewrite::conditions::{contains, fold},
 };
 
 /// Up to this many keys are read by ordinary operations, which cost less than setting up a program.

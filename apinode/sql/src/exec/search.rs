@@ -30,10 +30,10 @@ use crate::{
     error::{SqlError, codes},
     expression::{Context, Expr},
     plan::{
-        conditions::column,
         search::{Searchable, index_of, searchable, usable_indexes},
         tree::Scan,
     },
+    rewrite::conditions::column,
     types::SqlType,
     value::Datum,
 };

@@ -38,7 +38,6 @@ use crate::{
     plan::{
         Access, Pushed, Wish,
         access::{Choice, choose, has_collator},
-        conditions::{all_columns, column},
         estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, matching_rows},
         index_choice::{WORKER_SKIP, skipped_index, workers_skip},
         intervals::Derivation,
@@ -46,6 +45,7 @@ use crate::{
         range::{RANGES_MAX, columns_of, direction, fixed_among},
         tree::{Node, Plan, Scan},
     },
+    rewrite::conditions::{all_columns, column},
 };
 
 /// A skip scan reads its rows once it has so many ranges.

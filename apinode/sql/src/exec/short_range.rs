@@ -27,10 +27,8 @@ use super::{
 use crate::{
     bind::BoundTable,
     expression::{Context, Expr},
-    plan::{
-        conditions::column,
-        tree::{Node, Plan},
-    },
+    plan::tree::{Node, Plan},
+    rewrite::conditions::column,
     value::Datum,
 };
 

@@ -19,10 +19,8 @@ use crate::{
     budget::Kept,
     error::SqlError,
     expression::Expr,
-    plan::{
-        conditions::column,
-        tree::{Node, Plan, Sort},
-    },
+    plan::tree::{Node, Plan, Sort},
+    rewrite::conditions::column,
     value::Datum,
 };
 

@@ -24,7 +24,7 @@ use super::{
     write,
 };
 use crate::{
-    bind::{BoundTable, Statement, TableName, variable_copies::VariableCopies},
+    bind::{BoundTable, Statement, TableName, expressions::variable_copies::VariableCopies},
     budget::Kept,
     counter::Counter,
     error::{SqlError, codes},

@@ -20,9 +20,8 @@ use super::{
     duplicate_entry::duplicate_entry, isolation::ReadMode,
 };
 use crate::{
-    bind::BoundTable,
+    bind::{BoundTable, table::rows},
     error::{SqlError, codes},
-    plan::rows,
     types::SqlType,
     value::Datum,
 };

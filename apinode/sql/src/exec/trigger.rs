@@ -9,13 +9,12 @@ use twofold_proto::{
 
 use super::{Env, Firing, isolation::ReadMode, update::RowUpdate, write};
 use crate::{
-    bind::{BoundTable, Insert},
+    bind::{BoundTable, Insert, table::rows},
     error::SqlError,
     expression::{
         Context, Expr,
         store::{POSITION_ZERO, store},
     },
-    plan::{json_text, rows},
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,
@@ -23,7 +22,7 @@ use crate::{
 
 /// A stored row as a trigger sees it, with each TIMESTAMP in the session's time zone and each JSON column as SQL shows it.
 fn localized(table: &BoundTable, mut row: Vec<Datum>, zone: &TimeZone) -> Vec<Datum> {
-    json_text::normalize_row(table, &mut row);
+    rows::normalize_json(table, &mut row);
     for (value, declared) in row.iter_mut().zip(&table.columns) {
         if let (Datum::DateTime(at), SqlType::Timestamp(_)) = (value, declared.sql_type) {
             *at = zone.local(*at);

@@ -26,12 +26,11 @@ use super::{
     transaction::{duplicate, failed, lock_failed},
 };
 use crate::{
-    bind::{BoundTable, Conflict, Insert, index_rank},
+    bind::{BoundTable, Conflict, Insert, index_rank, table::rows},
     error::{SqlError, codes},
     expression::{Expr, Level},
     plan::{
         access::{Held, held},
-        rows,
         tally::Effect,
     },
     value::Datum,

@@ -10,9 +10,8 @@ use twofold_proto::{
 
 use super::{Env, transaction::LARGE_REQUEST_ROWS, write::update_of};
 use crate::{
-    bind::BoundTable,
+    bind::{BoundTable, table::rows},
     error::{SqlError, codes},
-    plan::rows,
 };
 
 /// The new values of one row.

@@ -21,14 +21,11 @@ use super::{
     unique::entry_read,
 };
 use crate::{
-    bind::{BoundTable, index_rank},
+    bind::{BoundTable, index_rank, table::rows},
     error::SqlError,
     expression::{Expr, Function},
-    plan::{
-        conditions::contains,
-        rows,
-        tally::{Effect, RowId},
-    },
+    plan::tally::{Effect, RowId},
+    rewrite::conditions::contains,
     types::SqlType,
     value::Datum,
 };

@@ -20,17 +20,16 @@ use super::{
     update::RowUpdate,
 };
 use crate::{
-    bind::{BoundTable, Statement},
+    bind::{BoundTable, Statement, table::rows},
     counter::Counter,
     error::{SqlError, codes},
     expression::{Context, Expr, Level, store::store},
     plan::{
-        conditions::contains,
         query::{Query, Target},
         range::is_indexed,
-        rows,
         sequence::limit_after_cascades,
     },
+    rewrite::conditions::contains,
     types::SqlType,
     value::Datum,
     wire::result::Done,

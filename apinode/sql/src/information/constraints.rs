@@ -3,7 +3,7 @@
 use twofold_proto::{constraint::CheckState, schema::Schema};
 
 use crate::{
-    bind::{PRIMARY, TableName, constraint::published},
+    bind::{PRIMARY, TableName, definitions::constraint::published},
     value::Datum,
 };
 

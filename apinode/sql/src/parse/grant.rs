@@ -3,8 +3,8 @@
 use super::{Parse, Parser, Syntax};
 use crate::{
     account::{AccountStatement, Privilege as Clause},
-    bind::NAME_MAX,
     error::{SqlError, codes},
+    name::NAME_MAX,
     privilege::{Level, Object, Privilege, Privileges},
 };
 

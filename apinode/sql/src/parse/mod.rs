@@ -39,6 +39,7 @@ mod lexer;
 pub mod load;
 pub(crate) mod logical_partitions;
 pub mod named;
+pub(crate) mod number;
 mod operand;
 mod parser;
 pub mod partition;

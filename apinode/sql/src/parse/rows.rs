@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::{
     Scanner,
     lexer::{self, Kind},
+    number::{checked_number, number},
     scanner::string,
 };
 use crate::{
-    bind::{checked_number, number},
     charset::Charset,
     expression::{convert::hex_number, function::unhex},
-    plan::json_text,
+    rewrite::json_text,
     types::SqlType,
     value::Datum,
 };

@@ -4,7 +4,6 @@
 use twofold_proto::collation::Collation;
 
 use super::{
-    conditions::integer,
     lower::{Lowered, Lowering, Purpose, Scope},
     sequence::{ascending, in_order},
     tree::{Block, Bounds, ColumnId, Node, Plan, Subquery},
@@ -13,6 +12,7 @@ use crate::{
     bind::{Answer, Given, Made, Part},
     error::SqlError,
     expression::Expr,
+    rewrite::conditions::integer,
 };
 
 /// A derived table that runs before the statement, as one of its subqueries. [`Node::Previous`] reads its rows.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::conditions::all_columns;
 use crate::{
     expression::{Binary, Expr, set::Class},
+    rewrite::conditions::all_columns,
     value::Datum,
 };
 

@@ -2,11 +2,11 @@
 
 use twofold_proto::{operation::Change, value::ValueRef};
 
-use super::conditions::all_columns;
 use crate::{
     bind::BoundTable,
     error::SqlError,
     expression::{Binary, Context, Expr, store::store},
+    rewrite::conditions::all_columns,
     types::SqlType,
     value::Datum,
 };

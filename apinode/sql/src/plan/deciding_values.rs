@@ -3,7 +3,6 @@
 use twofold_proto::operation::LockMode;
 
 use super::{
-    conditions::{hash_equality, integer},
     lower::{Lowering, sorted},
     subquery::is,
     tree::{Bounds, ColumnId, Node, Plan, Subquery},
@@ -11,6 +10,7 @@ use super::{
 use crate::{
     bind::{Answer, Order},
     expression::{Binary, Expr, Quantified, Unary},
+    rewrite::conditions::{hash_equality, integer},
     types::SqlType,
 };
 

@@ -7,7 +7,6 @@ use twofold_expr::{
 use twofold_proto::collation::Collation;
 
 use super::{
-    conditions::integer,
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
     sequence::{aggregate_of, ascending, assigns_variables, in_order},
     tree::{Block, Bounds, ColumnId, Node, Plan, Recursive, SystemSource},
@@ -16,6 +15,7 @@ use crate::{
     bind::{self, Aggregate, AggregateKind, Made, Part, Select, SetOperation, What},
     error::SqlError,
     expression::{Binary, Expr, Function},
+    rewrite::conditions::integer,
     types::SqlType,
 };
 

@@ -10,13 +10,12 @@ use twofold_expr::{
 use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
-    conditions::column,
     local_time::stored,
     optimize::{Optimizer, Want},
     range::columns_of,
     tree::{Aggregation, ColumnId, Node, Plan, Scan},
 };
-use crate::{bind::AggregateKind, expression::Expr};
+use crate::{bind::AggregateKind, expression::Expr, rewrite::conditions::column};
 
 /// The share of a table's runs that may be read.
 const SHARE_MAX: f64 = 1.0 / 8.0;

@@ -4,13 +4,13 @@ use twofold_expr::program::is_pushable;
 use twofold_proto::operation::LockMode;
 
 use super::{
-    conditions::{column, contains, map_operands},
     lookup::Lookup,
     statistics::TableStatistics,
     tree::{Preference, Scan},
 };
 use crate::{
     expression::{Binary, Context, Expr, Unary},
+    rewrite::conditions::{column, contains, map_operands},
     value::Datum,
 };
 

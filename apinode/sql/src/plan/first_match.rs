@@ -3,7 +3,6 @@
 use twofold_proto::operation::LockMode;
 
 use super::{
-    conditions::{column, correlating_equality, integer, reads_any, reads_only},
     lower::sorted,
     per_row::lone_scan,
     tree::{Block, Bounds, Item, JoinKind, Node},
@@ -11,6 +10,7 @@ use super::{
 use crate::{
     bind::{Aggregate, AggregateKind, Order},
     expression::Expr,
+    rewrite::conditions::{column, correlating_equality, integer, reads_any, reads_only},
     value::Datum,
 };
 

@@ -8,7 +8,6 @@ use twofold_proto::{index::truncation, operation::LockMode};
 use super::{
     Access, Wish,
     access::{Choice, KEYS_MAX, choose},
-    conditions::{fold, implied, reads_column, reads_only},
     estimate::{
         FETCH_ROW, REQUEST, SCAN_ROW, SEEK, UNKNOWN_ROWS, locking, matching_rows, selectivity,
         without_effects,
@@ -20,7 +19,10 @@ use super::{
     statistics::TableStatistics,
     tree::{Preference, Scan},
 };
-use crate::expression::{Binary, Context, Expr};
+use crate::{
+    expression::{Binary, Context, Expr},
+    rewrite::conditions::{fold, implied, reads_column, reads_only},
+};
 
 /// Matching rows are often spread unevenly along an index, so a scan in its order is assumed to read this many times more.
 const UNEVENNESS: f64 = 4.0;

@@ -9,13 +9,15 @@ use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
     Wish,
-    conditions::{conjunction, split},
     estimate::{REQUEST, locking, without_effects},
     index_choice::{Analysis, Candidate, estimate_with, includes},
     sequence::{in_order, primary_key_order},
     tree::{JoinMethod, Node, Plan, Preference, Scan},
 };
-use crate::expression::{Context, Expr, Unary};
+use crate::{
+    expression::{Context, Expr, Unary},
+    rewrite::conditions::{conjunction, split},
+};
 
 /// An OR with more branches is left to the filter.
 const BRANCHES_MAX: usize = 64;

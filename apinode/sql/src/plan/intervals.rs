@@ -12,7 +12,6 @@ use twofold_proto::{
 };
 
 use super::{
-    conditions::reads_column,
     estimate::without_effects,
     range::columns_of,
     span::{Bounds, Restriction, Restrictor, Span, bound},
@@ -21,6 +20,7 @@ use crate::{
     bind::BoundTable,
     error::SqlError,
     expression::{Context, Expr},
+    rewrite::conditions::reads_column,
 };
 
 /// An OR that is nested deeper than this is left to the filter.

@@ -6,9 +6,6 @@ use twofold_expr::key::Fold;
 use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
-    conditions::{
-        column, correlating_equality, hash_equality, implied, reads_any, reads_only, rejects_nulls, split,
-    },
     estimate::REQUEST,
     join_order::{Method, Order, Step},
     optimize::{Optimizer, Planned, Want, wish},
@@ -18,6 +15,9 @@ use super::{
 };
 use crate::{
     expression::{Binary, Expr, Unary},
+    rewrite::conditions::{
+        column, correlating_equality, hash_equality, implied, reads_any, reads_only, rejects_nulls, split,
+    },
     value::Datum,
 };
 

@@ -7,7 +7,6 @@ use twofold_proto::{message::WhenLocked, operation::LockMode};
 use super::{
     access::{Choice, has_collator},
     band::Band,
-    conditions::column,
     estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, SHIP_ROW, guess},
     index_choice::for_order,
     join_graph::{Equality, Graph, Inputs},
@@ -16,6 +15,7 @@ use super::{
     statistics::is_unique,
     tree::{ColumnId, JoinKind, JoinMethod, JoinPushdown, Node, Preference, Scan},
 };
+use crate::rewrite::conditions::column;
 
 /// About how many extensions of a partial order are costed for a block.
 const EFFORT: usize = 2000;

@@ -3,30 +3,18 @@
 //! Rows and indexes hold instants in UTC. Wherever a statement reads such a column, its plan has a conversion to the local
 //! time. Conditions are then restated in terms of the column itself, so that indexes and data nodes can use them.
 
-use super::{
-    conditions::{conjunction, contains},
-    range::is_indexed,
-};
+use super::range::is_indexed;
+pub use crate::rewrite::local_time::localized;
 use crate::{
     bind::From,
     expression::{
         Binary, Conversion, Expr,
         function::{Argument, Repeated},
     },
+    rewrite::conditions::{conjunction, contains},
     time_zone::TimeZone,
     types::SqlType,
 };
-
-/// An expression of stored rows that sees each TIMESTAMP as a local time.
-pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {
-    if zone.is_utc() {
-        return expr;
-    }
-    expr.with_columns(&|index, sql_type| match sql_type {
-        SqlType::Timestamp(_) => Expr::Column(index, sql_type).from_utc(zone),
-        _ => Expr::Column(index, sql_type),
-    })
-}
 
 /// Whether an expression reads a date from a string that is not constant. Such a string can have an offset, which is converted to
 /// the session's time zone.

@@ -15,10 +15,8 @@ use twofold_proto::{
 use super::{
     Wish,
     assigning::Spooled,
-    conditions::{column, integer, map_operands, split},
     early_stop::keep_dependent_ids,
     first_match,
-    json_text::normalized,
     local_time::{indexed_times, localized, stored, use_instants},
     nesting::Nesting,
     query::Collators,
@@ -38,6 +36,10 @@ use crate::{
     },
     error::{SqlError, codes},
     expression::{Binary, Conversion, Expr},
+    rewrite::{
+        conditions::{column, integer, map_operands, split},
+        json_text::normalized,
+    },
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,

@@ -3,13 +3,11 @@
 
 use twofold_proto::constraint::ReferentialAction;
 
-use super::{
-    conditions::{all_columns, column},
-    statistics::is_unique,
-};
+use super::statistics::is_unique;
 use crate::{
     bind::{BoundTable, Given, Item, Modify, Select, Source, Target},
     expression::{Binary, Expr},
+    rewrite::conditions::{all_columns, column},
 };
 
 /// The sources of a query, from the outermost loop inwards.

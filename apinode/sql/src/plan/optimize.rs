@@ -11,7 +11,6 @@ use twofold_proto::{ids::TableId, operation::LockMode};
 use super::{
     Access, Wish,
     access::{Choice, choose, has_collator},
-    conditions::{all_columns, column, conjunction, reads_only, split},
     early_stop::OrderKey,
     estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess, without_effects},
     index_choice, index_merge,
@@ -28,6 +27,7 @@ use super::{
 use crate::{
     bind::{AggregateKind, Order},
     expression::{Context, Expr},
+    rewrite::conditions::{all_columns, column, conjunction, reads_only, split},
 };
 
 /// What the optimizer knows beyond the statement.

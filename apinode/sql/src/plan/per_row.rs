@@ -6,11 +6,14 @@
 use std::collections::BTreeSet;
 
 use super::{
-    conditions::{all_columns, correlating_equality, reads_only},
     range::columns_of,
     tree::{ColumnId, Item, JoinKind, Node, Plan, Scan},
 };
-use crate::{expression::Expr, value::Datum};
+use crate::{
+    expression::Expr,
+    rewrite::conditions::{all_columns, correlating_equality, reads_only},
+    value::Datum,
+};
 
 /// The scan of a plan that does no more than filter it and compute columns.
 pub(super) fn lone_scan(plan: &Plan) -> Option<&Scan> {

@@ -12,8 +12,6 @@ use twofold_proto::{
 
 use super::{
     assigning::Spooled,
-    conditions::{all_columns, column, integer},
-    json_text,
     local_time::stored,
     lower::{Lowered, Lowering, Purpose, Scope},
     nesting::{Deletion, Nesting, is_transparent},
@@ -31,6 +29,10 @@ use crate::{
     bind::{Answer, Apply, BoundTable, Given, IndexHints, Modify, NewRows, Order, Statement},
     error::{SqlError, codes},
     expression::{Context, Expr},
+    rewrite::{
+        conditions::{all_columns, column, integer},
+        json_text,
+    },
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,

@@ -12,7 +12,6 @@ use twofold_proto::{
 
 use super::{
     access::{Choice, KEYS_MAX, has_collator},
-    conditions::column,
     estimate::without_effects,
     intervals::Derivation,
     span::Restrictor,
@@ -22,6 +21,7 @@ use crate::{
     bind::{AggregateKind, BoundTable, Select},
     error::SqlError,
     expression::{Context, Expr, Unary},
+    rewrite::conditions::column,
 };
 
 /// Ranges of a statement: each takes a message to each worker.
@@ -116,7 +116,7 @@ pub(super) fn best_ranges(
         columns_of(table, &table.schema.indexes[*index]).next().is_some_and(|first| {
             table.columns[first].is_generated()
                 || wish.order.iter().any(|(column, _)| *column == first)
-                || filter.is_some_and(|filter| super::conditions::reads_column(filter, first))
+                || filter.is_some_and(|filter| crate::rewrite::conditions::reads_column(filter, first))
         })
     };
     for index in

@@ -3,7 +3,6 @@
 use twofold_redis::value::{KeyType, Type};
 
 use super::{
-    conditions::integer,
     lower::{Lowered, Lowering},
     tree::{ColumnId, Node, Plan},
 };
@@ -12,6 +11,7 @@ use crate::{
     error::SqlError,
     expression::{Binary, Expr},
     redis::{Database, Decoding, RedisSource},
+    rewrite::conditions::integer,
     value::Datum,
 };
 

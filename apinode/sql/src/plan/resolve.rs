@@ -2,14 +2,12 @@
 
 use std::cell::{Cell, OnceCell};
 
-use super::{
-    conditions::all_columns,
-    tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan, UNREAD},
-};
+use super::tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan, UNREAD};
 use crate::{
     bind::{Window, WindowFunction},
     error::{SqlError, codes},
     expression::Expr,
+    rewrite::conditions::all_columns,
     types::SqlType,
 };
 

@@ -1,21 +1,18 @@
 //! Finds the conditions that a search index can serve.
 
-use twofold_expr::{
-    expression::json::elements::HAS_ELEMENTS,
-    search::{MATCH, SEARCH},
-};
+use twofold_expr::{expression::json::elements::HAS_ELEMENTS, search::SEARCH};
 use twofold_proto::{
     ids::IndexId,
     search::{Method, SearchIndex},
 };
 
 use super::{
-    conditions::column,
     query::Query,
     tree::{Node, Plan, Scan},
 };
 use crate::{
-    expression::{Binary, Expr, Unary},
+    expression::Expr,
+    rewrite::conditions::{column, required_match},
     value::Datum,
 };
 
@@ -25,27 +22,8 @@ pub(super) const ASSUMED_SHARE: f64 = 0.002;
 /// A condition of a scan, and the index that finds all rows for which it holds.
 pub(crate) struct Searchable<'s> {
     pub index: &'s SearchIndex,
-    /// The arguments of [`MATCH`] or [`HAS_ELEMENTS`].
+    /// The arguments of [`MATCH`](twofold_expr::search::MATCH) or [`HAS_ELEMENTS`].
     pub arguments: &'s [Expr],
-}
-
-/// A call of [`MATCH`] and its arguments, if a condition holds only for rows whose score is not 0.
-pub(crate) fn required_match(condition: &Expr) -> Option<(&Expr, &[Expr])> {
-    let (operator, score, bound) = match condition {
-        Expr::Unary(Unary::IsTrue, inner) | Expr::Convert(inner, _) => return required_match(inner),
-        Expr::Binary(operator, left, right) if right.is_constant() => (*operator, left, right),
-        Expr::Binary(operator, left, right) => (operator.mirrored(), right, left),
-        _ => return Some((condition, condition.arguments_of(MATCH)?)),
-    };
-    let arguments = score.arguments_of(MATCH)?;
-    let bound = bound.literal_value().filter(|value| !value.is_null())?.to_f64();
-    let excludes_zero = match operator {
-        Binary::Greater => bound >= 0.0,
-        Binary::GreaterOrEqual | Binary::Equal => bound > 0.0,
-        Binary::NotEqual => bound == 0.0,
-        _ => false,
-    };
-    excludes_zero.then_some((score, arguments))
 }
 
 /// The search indexes that a scan may use.

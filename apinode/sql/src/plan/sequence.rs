@@ -9,7 +9,6 @@ use std::{borrow::Cow, collections::BTreeSet};
 use twofold_proto::constraint::ReferentialAction;
 
 use super::{
-    conditions::{column, contains},
     local_time::stored,
     lower::{Lowered, Lowering, Purpose, sorted},
     nesting::{Nesting, index_led_by, is_transparent},
@@ -22,6 +21,7 @@ use crate::{
     },
     error::SqlError,
     expression::{Expr, Function},
+    rewrite::conditions::{column, contains},
     types::SqlType,
 };
 

@@ -1,8 +1,8 @@
 //! Restates a scan's conditions in forms from which index ranges can be derived. The results hold for any placeholder values.
 
-use super::conditions::column;
 use crate::{
     expression::{Binary, Expr, Unary},
+    rewrite::conditions::column,
     types::SqlType,
     value::Datum,
 };

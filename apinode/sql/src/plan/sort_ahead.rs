@@ -1,14 +1,13 @@
 //! Moves the sort of an ORDER BY … LIMIT in front of the lookup joins that do not affect the order, so that they can stop early.
 
 use super::{
-    conditions::column,
     join_graph::Graph,
     join_order::{Method, Step, scan_of},
     optimize::Want,
     sequence::ascending,
     tree::{ColumnId, JoinMethod, Node, Plan},
 };
-use crate::{bind::Order, expression::Expr, types::SqlType};
+use crate::{bind::Order, expression::Expr, rewrite::conditions::column, types::SqlType};
 use twofold_proto::operation::LockMode;
 
 /// The sort must be expected to spare so many lookups.

@@ -10,7 +10,6 @@ use twofold_proto::{
 
 use super::{
     access::{Held, as_own, values_of},
-    conditions::column,
     filter::{compared, comparison_of},
     like_prefix,
 };
@@ -18,6 +17,7 @@ use crate::{
     bind::BoundTable,
     error::SqlError,
     expression::{Binary, Context, Expr, Unary, evaluate::compares_as_numbers},
+    rewrite::conditions::column,
     temporal,
     types::SqlType,
     value::Datum,

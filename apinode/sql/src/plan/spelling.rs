@@ -7,13 +7,13 @@ use twofold_expr::key::Fold;
 use super::{
     Access, Wish,
     access::{Choice, choose},
-    conditions::column,
     estimate::without_effects,
     tree::{Aggregation, Node, UNREAD},
 };
 use crate::{
     bind::{Aggregate, AggregateKind},
     expression::{Context, Expr},
+    rewrite::conditions::column,
 };
 
 impl Aggregation {

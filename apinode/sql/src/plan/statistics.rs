@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use twofold_expr::{batch::Batch, key::KeyTable};
 use twofold_proto::schema::{ColumnType, Schema};
 
-use super::conditions::{all_columns, fold};
 use crate::{
     expression::{Context, Expr},
+    rewrite::conditions::{all_columns, fold},
     value::Datum,
 };
 

@@ -1,10 +1,11 @@
 //! Moves calls of stored functions to where the executor can wait for them: into filters and projections.
 
-use super::{
-    conditions::{all_columns, map_operands},
-    tree::{ColumnId, Node, Plan},
+use super::tree::{ColumnId, Node, Plan};
+use crate::{
+    expression::Expr,
+    rewrite::conditions::{all_columns, map_operands},
+    value::Datum,
 };
-use crate::{expression::Expr, value::Datum};
 
 /// The first ID of the columns that hold moved expressions. Lowering never reaches it.
 const FIRST_ID: ColumnId = 1 << 30;

@@ -15,7 +15,6 @@
 use twofold_expr::key::{Fold, Folding};
 
 use super::{
-    conditions::{conjunction, correlating_equality, integer, reads_only},
     lower::{Lowered, Lowering, Purpose, Scope},
     tree::{Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Subquery},
 };
@@ -23,6 +22,7 @@ use crate::{
     bind::{self, AggregateKind, Answer, Given, Select},
     error::{SqlError, codes},
     expression::{Binary, Expr, Function, Quantified, Unary},
+    rewrite::conditions::{conjunction, correlating_equality, integer, reads_only},
     types::SqlType,
 };
 
@@ -469,7 +469,8 @@ impl Lowering<'_> {
         let Some(keys) = self.correlation_keys(&mut grouped.input) else { return Ok(None) };
         let mut on = Vec::with_capacity(keys.len());
         for (position, (condition, outer, key)) in keys.into_iter().enumerate() {
-            let id = super::conditions::column(key.0.unmarked()).map_or_else(|| self.new_column(), Ok)?;
+            let id =
+                crate::rewrite::conditions::column(key.0.unmarked()).map_or_else(|| self.new_column(), Ok)?;
             let collation = matches!(condition, Expr::Collated(..)).then(|| condition.split_collated().1);
             on.push(
                 Expr::binary(Binary::Equal, outer, Expr::Column(id, self.type_of(&key.0)))

@@ -13,6 +13,7 @@ use twofold_proto::{
 };
 
 use super::{Wish, statistics::TableStatistics};
+pub use crate::rewrite::conditions::ColumnId;
 use crate::{
     bind::{Answer, BoundTable, IndexHints, Order, Quantified, Window},
     expression::Expr,
@@ -21,9 +22,6 @@ use crate::{
     redis::Decoding,
     system::System,
 };
-
-/// Identifies a column within a statement.
-pub type ColumnId = usize;
 
 /// Replaces the ID of a column that no other operator reads, in a system table or among aggregates.
 pub(crate) const UNREAD: ColumnId = ColumnId::MAX;

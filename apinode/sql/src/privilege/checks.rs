@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use super::{Privilege, Privileges};
 use crate::{
-    bind::TableName,
     error::{SqlError, codes},
+    name::TableName,
     session::Session,
 };
 

@@ -19,14 +19,12 @@ use super::{Action, CLOCK_SLOT, Program, Variable};
 use crate::{
     bind::{
         BoundTable, Call, Conflict, Delete, Delivery, Insert, NewRows, Receiver, Rows, Select, Setting,
-        Statement, Update, variable_slot,
+        Statement, Update, table::rows, variable_slot,
     },
     exec::Compiled,
     expression::{Conversion, Expr},
-    plan::{
-        access::as_own, conditions::contains, json_text::normalized, local_time::parses_dates,
-        point::equated, rows,
-    },
+    plan::{access::as_own, local_time::parses_dates, point::equated},
+    rewrite::{conditions::contains, json_text::normalized},
     types::{Declared, NumberFormat, SqlType},
     value::Datum,
 };
@@ -321,7 +319,7 @@ fn selected(select: &Select) -> Option<ByKey<'_>> {
     // A routine evaluates all values before it assigns any.
     for (at, (_, value)) in assignments.iter().enumerate() {
         let is_assigned = |part: &Expr| matches!(part, Expr::Parameter(read) if assignments[..at].iter().any(|(slot, _)| slot == read));
-        if crate::plan::conditions::contains(value, &is_assigned) {
+        if crate::rewrite::conditions::contains(value, &is_assigned) {
             return None;
         }
     }

@@ -97,6 +97,7 @@ impl Runner {
         let (mut reader, mut last, mut memory) = (loading.reader(LINE_BYTES_MAX), None, context.keep());
         let is_observed = self.runs_programs() && loader.is_observable();
         let shares_variables = is_observed || loader.assigns_variables();
+        let queries = Vec::from_iter(loader.queries.iter().cloned().map(Compiled::from));
         while !progress.is_received {
             let part = writer.receive().await?;
             progress.is_received = part.is_empty();
@@ -105,12 +106,12 @@ impl Runner {
             while let Some(line) = reader.line()? {
                 let number = progress.records + progress.pending.len() + 1;
                 for query in loader.invariants.iter().filter(|_| number == 1) {
-                    let value = self.value_for_line(query, &[], &of_line).await?;
+                    let value = self.value_for_line(&query.clone().into(), &[], &of_line).await?;
                     memory.more_for(&value)?;
                     loading.add_invariant(value);
                 }
                 let row = match self
-                    .row_of_line(&loading, loader, line, number, shares_variables, &of_line)
+                    .row_of_line(&loading, &queries, line, number, shares_variables, &of_line)
                     .await
                 {
                     Ok(mut row) => {
@@ -146,7 +147,7 @@ impl Runner {
     async fn row_of_line(
         &mut self,
         loading: &Loading<'_>,
-        loader: &Loader,
+        queries: &[Compiled],
         line: Line,
         number: usize,
         shares_variables: bool,
@@ -156,12 +157,12 @@ impl Runner {
         if shares_variables {
             loading.publish_variables(&row.slots, context);
         }
-        for (column, value) in &loader.assignments {
+        for (column, value) in loading.assignments() {
             let value = match value {
                 Assigned::Default => None,
                 Assigned::Expr(value) => Some(value.evaluate(&row.slots, context)?),
                 Assigned::Query(query) => {
-                    Some(Box::pin(self.value_for_line(query, &row.slots, context)).await?)
+                    Some(Box::pin(self.value_for_line(&queries[*query], &row.slots, context)).await?)
                 }
             };
             value.iter().try_for_each(|value| memory.more_for(value))?;

@@ -10,7 +10,7 @@ use super::{
     statement::Source,
 };
 use crate::{
-    bind::variable_copies::charged_bytes,
+    bind::expressions::variable_copies::charged_bytes,
     budget::Kept,
     error::{SqlError, codes},
     parse::named::{self, Action, Named},

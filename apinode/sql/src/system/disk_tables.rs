@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use twofold_proto::{disk_table::DiskTableReport, ids::Endpoint, message::Report, schema::Schema};
 
 use super::{NUMBER, Part, TEXT, Take, id, names, owners};
-use crate::{bind::TableName, error::SqlError, types::SqlType, value::Datum};
+use crate::{error::SqlError, name::TableName, types::SqlType, value::Datum};
 
 pub(super) const COLUMNS: &[(&str, SqlType)] = &[
     ("node_id", NUMBER),

@@ -9,7 +9,7 @@ use twofold_cluster_client::{request::Inspected, tables::Tables};
 use twofold_proto::{ids::TransactionId, message::LockReport, schema::Schema};
 
 use super::{LONG, NUMBER, System, TEXT, locked_key, owners};
-use crate::{bind::TableName, types::SqlType, value::Datum};
+use crate::{name::TableName, types::SqlType, value::Datum};
 
 pub(super) const NAME: &str = "lock_waits";
 const SECOND: i64 = 1_000_000;

@@ -6,7 +6,7 @@ use twofold_expr::expression::json::normal_input;
 use twofold_proto::{collation::Repertoire, schema::Column, value::Value};
 
 use crate::{
-    bind::BoundTable,
+    bind::{BoundTable, table::rows},
     charset::Charset,
     collator,
     error::{SqlError, codes},
@@ -14,7 +14,7 @@ use crate::{
         Context,
         store::{implicit_value, position, store},
     },
-    plan::{json_text, rows},
+    rewrite::json_text,
     types::{Declared, SqlType, members},
     value::{Datum, split_number},
 };

@@ -12,13 +12,12 @@ use twofold_proto::{
 use super::convert::{Change, Side};
 use crate::{
     auto_increment::{exhausted, type_max},
-    bind::{ColumnSource, Conversion},
+    bind::{ColumnSource, Conversion, table::rows},
     error::SqlError,
     expression::{
         Context, Expr,
         store::{missing_value, store},
     },
-    plan::rows,
     value::Datum,
 };
 

@@ -19,10 +19,12 @@ use super::{
 use crate::{
     bind::{
         Alteration, ConstraintPlan, Method, TableName, added_indexes, check_members,
-        index::{TableChange, cannot_drop, duplicate_name},
-        partition_rows::record_coverage,
-        partition_values::check_partition_values,
+        definitions::{
+            index::{TableChange, cannot_drop, duplicate_name},
+            partition_values::check_partition_values,
+        },
         table_exists,
+        writes::partition_rows::record_coverage,
     },
     error::{SqlError, codes},
     expression::{Context, Level},

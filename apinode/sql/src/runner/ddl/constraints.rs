@@ -24,7 +24,7 @@ use super::define::changed;
 use crate::{
     bind::{
         TableName, added_indexes,
-        constraint::{self, Declaration, Scope, published},
+        definitions::constraint::{self, Declaration, Scope, published},
     },
     error::{SqlError, codes},
     parse::text::quoted,

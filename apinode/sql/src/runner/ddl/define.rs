@@ -31,16 +31,18 @@ use twofold_proto::{
 use super::partitions::purged_tables;
 use crate::{
     bind::{
-        BoundTable, Define, TableName, check_members, inherit_collator, partition_change::PartitionWork,
-        partition_rows::record_coverage, partition_values::check_partition_values, purge_in_progress,
-        settle_default, table_exists,
+        BoundTable, Define, TableName, check_members,
+        definitions::{partition_change::PartitionWork, partition_values::check_partition_values},
+        inherit_collator, purge_in_progress, settle_default,
+        table::rows,
+        table_exists,
+        writes::partition_rows::record_coverage,
     },
     collator,
     error::{SqlError, codes},
     exec::{Compiled, IndexScan},
     expression::{Context, Level},
     information::DATABASE as INFORMATION,
-    plan::rows,
     privilege::Privilege,
     runner::{
         Outcome, Output, SYSTEM_DATABASE, Stop, counters,

@@ -13,7 +13,10 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Alteration, Method, TableName, added_indexes, partition_change::PartitionWork, shown_columns},
+    bind::{
+        Alteration, Method, TableName, added_indexes, definitions::partition_change::PartitionWork,
+        shown_columns,
+    },
     error::{SqlError, codes},
     exec::Compiled,
     expression::Context,

@@ -16,8 +16,8 @@ use crate::{
     error::{SqlError, codes as common},
     exec::{Backend, Compiled},
     expression::{Context, Expr, Level, Warnings},
-    plan::conditions::contains,
     program::{self, Machine, Task, Values, codes},
+    rewrite::conditions::contains,
     runner::{
         Outcome, Output, Runner, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,
         run::error_warnings, statement::Attempt,

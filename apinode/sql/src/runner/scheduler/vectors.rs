@@ -13,7 +13,8 @@ use twofold_proto::{
 
 use super::kmeans::{Training, shape};
 use crate::{
-    bind::search_index::REPLACEMENT_SUFFIX, error::SqlError, expression::Expr, runner::Runner, types::SqlType,
+    bind::definitions::search_index::REPLACEMENT_SUFFIX, error::SqlError, expression::Expr, runner::Runner,
+    types::SqlType,
 };
 
 /// The vector indexes of a table that queries know.

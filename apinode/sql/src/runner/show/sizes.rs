@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{BoundTable, TableName, partition_rows::partitions_of},
+    bind::{BoundTable, TableName, writes::partition_rows::partitions_of},
     error::SqlError,
     exec::{Backend, table_statistics},
     information::sizes::{self, TableSize},

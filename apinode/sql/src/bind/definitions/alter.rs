@@ -1,0 +1,368 @@
+//! ALTER TABLE, CREATE INDEX, DROP INDEX, OPTIMIZE TABLE and ALTER DATABASE. See `docs/reference/sql-alter.md`.
+//!
+//! The clauses edit the table's columns and keys, which are then assembled as in CREATE TABLE. An altered table is therefore valid
+//! exactly if it could have been created, and fails with the same errors.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use sqlparser::ast;
+use twofold_proto::{
+    collation::Collator,
+    constraint::Constraints,
+    disk_table::Storage,
+    format::ClusterVersion,
+    schema::{Schema, Table},
+};
+
+use super::{
+    alter_columns::DraftColumns,
+    alter_constraints::DraftConstraints,
+    alter_keys::DraftKeys,
+    charset::{CharsetClauses, default_collation, is_binary_table, record_binary, settle_default},
+    column_def::Columns,
+    constraint::{Declaration, check_temporary},
+    define::{TableOptions, check_first_id, is_fully_replicated},
+    key::{Key, is_keyless},
+    rename::table_exists,
+};
+use crate::{
+    bind::{Binder, Define, TableName, refuse},
+    collator,
+    error::{SqlError, codes},
+    expression::Level,
+    parse::{
+        alter::{Algorithm, Alter, Clause, Lock},
+        logical_partitions::PartitionChange,
+        partition::Partitioning,
+    },
+    privilege::Privilege,
+};
+
+/// A bound ALTER TABLE. [`Alteration::method`] decides how it is carried out.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Alteration {
+    /// The table's name in the statement.
+    pub name: TableName,
+    /// Its name afterwards.
+    pub new_name: TableName,
+    /// The old definition.
+    pub old: Arc<Schema>,
+    /// The new definition, as that of a table to be created. A temporary table keeps its hidden name.
+    pub new: Table,
+    /// The columns of `new` that get the collation of the database.
+    pub inherits: Vec<u16>,
+    /// The value of the option AUTO_INCREMENT.
+    pub next_id: Option<u64>,
+    /// Whether the statement has DISABLE KEYS or ENABLE KEYS.
+    pub toggles_keys: bool,
+    /// The error if the table has a row, because an added column has no valid value for it.
+    pub unless_empty: Option<SqlError>,
+    /// If the statement sets the storage of a Redis database: the same change of its page table.
+    pub redis_pages: Option<Box<Alteration>>,
+    /// For each column of `new`, the column of `old` that has its values.
+    pub(super) origins: Vec<Option<u16>>,
+    /// The new names of the indexes that stay, by their old names.
+    pub(super) kept_indexes: BTreeMap<String, String>,
+    /// The constraints that stay, as they are defined for the old table.
+    pub(super) constraints: Constraints,
+    /// The new constraints.
+    pub(super) declarations: Vec<Declaration>,
+    /// Whether the statement changes nothing but to add keys and constraints.
+    pub(super) only_adds_keys: bool,
+    /// Whether the statement asks for a rebuild.
+    pub(super) forces_rebuild: bool,
+    /// Whether the cluster's version can drop columns without one.
+    pub(super) drops_in_place: bool,
+    pub(in crate::bind) algorithm: Algorithm,
+    pub(in crate::bind) lock: Lock,
+}
+
+/// The clauses that concern the table as a whole. Of several with the same meaning, the last counts.
+#[derive(Default)]
+struct Options<'c> {
+    /// The new default collation.
+    collation: Option<Collator>,
+    /// Whether that is `binary`.
+    is_binary: bool,
+    /// The collation of CONVERT TO.
+    converted: Option<Collator>,
+    next_id: Option<u64>,
+    comment: Option<String>,
+    storage: Option<Storage>,
+    new_name: Option<&'c ast::ObjectName>,
+    removes_partitioning: bool,
+    forces_rebuild: bool,
+    algorithm: Algorithm,
+    lock: Lock,
+}
+
+fn option_name(option: &ast::SqlOption) -> String {
+    match option {
+        ast::SqlOption::KeyValue { key, .. } => key.value.to_uppercase(),
+        ast::SqlOption::NamedParenthesizedList(list) => list.key.value.to_uppercase(),
+        _ => String::new(),
+    }
+}
+
+fn is_about_text(option: &ast::SqlOption) -> bool {
+    ["CHARSET", "CHARACTER SET", "COLLATE"].iter().any(|name| option_name(option).ends_with(name))
+}
+
+/// The PARTITION BY clause of an existing table. Fails if one of its columns is dropped or renamed.
+fn partitioning(table: &Table, columns: &DraftColumns<'_>) -> Result<Option<Partitioning>, SqlError> {
+    let placing = || table.distribution_key.iter().map(|&at| (at, &table.columns[usize::from(at)]));
+    let is_hash = placing().any(|(_, column)| column.attributes().is_spread);
+    if !is_hash && table.distribution_key == table.primary_key {
+        return Ok(None);
+    }
+    if let Some((_, column)) = placing().find(|(at, _)| !columns.keeps_name(*at)) {
+        let text = format!(
+            "Column '{}' has a partitioning function dependency and cannot be dropped or renamed.",
+            column.name
+        );
+        return Err(SqlError::new(codes::PARTITION_COLUMN_NEEDED, text));
+    }
+    Ok(Some(Partitioning { columns: placing().map(|(_, column)| column.name.clone()).collect(), is_hash }))
+}
+
+impl Binder<'_> {
+    pub(in crate::bind) fn alter(&self, statement: &Alter) -> Result<Define, SqlError> {
+        // The result depends on the time, on the cluster version and on `foreign_key_checks`.
+        self.volatile.set(true);
+        match statement {
+            Alter::Table(name, clauses) => self.alter_table(name, clauses, Privilege::Alter),
+            Alter::DropIndex(name, clauses) => self.alter_table(name, clauses, Privilege::Index),
+            Alter::Rename(pairs) => self.rename_tables(pairs),
+            Alter::Database(name, options) => {
+                let name = name.clone().map_or_else(|| self.database(), Ok)?;
+                self.check_changeable(&name)?;
+                self.session.require_on_database(Privilege::Alter, &name)?;
+                if let Some(other) = options.iter().find(|option| !is_about_text(option)) {
+                    return Err(SqlError::not_supported(format_args!("ALTER DATABASE … {other}")));
+                }
+                let collation = self.table_options(&name, options)?.charset.resolve(self.session)?;
+                Ok(Define::AlterDatabase {
+                    collation: collation.map(|own| self.note_database_collator(own)),
+                    name,
+                })
+            }
+            Alter::Optimize(names) => {
+                let table = |name| {
+                    let name = self.changed_with(Privilege::Select | Privilege::Insert, name)?;
+                    Ok((name.clone(), self.alteration(name, &[Clause::Force])))
+                };
+                names.iter().map(table).collect::<Result<_, _>>().map(Define::Optimize)
+            }
+        }
+    }
+
+    pub(super) fn alter_table(
+        &self,
+        name: &ast::ObjectName,
+        clauses: &[Clause],
+        needed: Privilege,
+    ) -> Result<Define, SqlError> {
+        self.volatile.set(true);
+        let (alteration, version) =
+            (self.alteration(self.changed_with(needed, name)?, clauses)?, self.session.cluster_version);
+        if self.parsed.mysql.orders_rows {
+            refuse([(
+                is_keyless(&alteration.new),
+                "ALTER TABLE … ORDER BY for a table without a primary key",
+            )])?;
+            let table = &alteration.name.table;
+            let text =
+                format!("ORDER BY ignored as there is a user-defined clustered index in the table '{table}'");
+            self.warnings.borrow_mut().push((Level::Warning, SqlError::new(codes::UNKNOWN_ERROR, text)));
+        }
+        if version >= ClusterVersion::V8 {
+            return Ok(Define::Alter(Box::new(alteration)));
+        }
+        match alteration.steps()? {
+            Some(changes) => Ok(Define::AlterTable { name: alteration.name, changes }),
+            None => Err(version.unsupported("this form of ALTER TABLE", ClusterVersion::V8).into()),
+        }
+    }
+
+    pub(super) fn alteration(&self, name: TableName, clauses: &[Clause]) -> Result<Alteration, SqlError> {
+        let old = self.table_of(name.clone(), None)?;
+        let options = self.options(&name, clauses)?;
+        let new_name = self.new_name(&name, options.new_name)?;
+        let (mut constraints, declarations) =
+            (DraftConstraints::new(&old.schema, clauses)?, self.added_constraints(clauses)?);
+        if !self.has_temporary(&name) {
+            self.require_references(&name.database, &declarations)?;
+            self.require_references(&new_name.database, &declarations)?;
+        }
+        let dropped: Vec<&str> = clauses
+            .iter()
+            .filter_map(|clause| if let Clause::DropIndex(name) = clause { Some(&**name) } else { None })
+            .chain(constraints.dropped_indexes.clone())
+            .collect();
+        let drafts = DraftColumns::new(&old, clauses)?;
+        let mut keys = DraftKeys::new(&old, &dropped, clauses)?;
+        drafts.check_dependencies(self, &keys)?;
+        constraints.check_columns(&drafts)?;
+        let partitioning = match &self.parsed.partition_by {
+            None if !options.removes_partitioning
+                && !matches!(self.parsed.mysql.partitions, Some(PartitionChange::Define(_))) =>
+            {
+                partitioning(&old.schema, &drafts)?
+            }
+            declared => declared.clone(),
+        };
+
+        let collation = options.collation.or_else(|| default_collation(&old.schema));
+        let is_binary = options.is_binary || options.collation.is_none() && is_binary_table(&old.schema);
+        let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
+        drafts.bind(self, options.converted, &mut columns)?;
+        keys.bind(&drafts, &mut columns)?;
+        self.change_visibility(&name, &mut columns)?;
+        for clause in clauses {
+            match clause {
+                Clause::Add(key) if matches!(**key, ast::TableConstraint::PrimaryKey(_)) => {
+                    columns.set_key(Key::of_constraint(key)?)?
+                }
+                Clause::Add(key)
+                    if matches!(
+                        **key,
+                        ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_)
+                    ) => {}
+                Clause::Add(key) => columns.indexes.push(Key::of_constraint(key)?),
+                _ => {}
+            }
+        }
+        self.add_expression_columns(&new_name, &mut columns)?;
+        let mut inherits = std::mem::take(&mut columns.inherits);
+        let mut new = self.assemble(&new_name, columns, partitioning.as_ref())?;
+        let origins = drafts.finish(&mut new, &mut inherits)?;
+        let kept_indexes = keys.finish(&mut new);
+
+        if self.has_temporary(&name) {
+            new.name.clone_from(&old.schema.name);
+            check_temporary(&declarations)?;
+        }
+        match options.comment {
+            Some(comment) if is_fully_replicated(&comment)? => new = new.fully_replicated(),
+            Some(comment) => new.comment = comment,
+            None => (new.comment, new.copies) = (old.schema.options().comment, old.schema.copies),
+        }
+        super::search_index::inherit_centroids(&mut new, &old.schema);
+        new = new.with_storage(options.storage.unwrap_or(old.schema.storage()));
+        let definitions = clauses.iter().filter_map(|clause| match clause {
+            Clause::AddColumn(column, _) | Clause::ChangeColumn(_, column, _) => Some(&**column),
+            _ => None,
+        });
+        self.check_storage(&new, definitions)?;
+        refuse([(new.is_cache() && self.has_temporary(&name), "eviction from a temporary table")])?;
+        if is_binary {
+            record_binary(&mut new);
+        }
+        collation.into_iter().for_each(|collation| settle_default(&mut new, collation));
+        self.set_retention(
+            &name,
+            &mut new,
+            Some(&old.schema.attributes().options),
+            options.removes_partitioning,
+        )?;
+        let changes_more =
+            |clause: &Clause| !matches!(clause, Clause::Add(_) | Clause::Algorithm(_) | Clause::Lock(_));
+        Ok(Alteration {
+            next_id: options.next_id.map(|next| check_first_id(&new.columns, next)).transpose()?,
+            unless_empty: self.set_initial_values(&mut new, &origins),
+            redis_pages: self.alter_redis_pages(&old.schema, clauses)?,
+            toggles_keys: clauses.contains(&Clause::Keys),
+            only_adds_keys: !clauses.iter().any(changes_more),
+            forces_rebuild: options.forces_rebuild,
+            drops_in_place: self.session.cluster_version >= ClusterVersion::V23,
+            algorithm: options.algorithm,
+            lock: options.lock,
+            old: old.schema.clone(),
+            name,
+            new_name,
+            new,
+            inherits,
+            origins,
+            kept_indexes,
+            constraints: constraints.kept,
+            declarations,
+        })
+    }
+
+    fn options<'c>(&self, table: &TableName, clauses: &'c [Clause]) -> Result<Options<'c>, SqlError> {
+        let (mut options, mut list, mut converted) = (Options::default(), Vec::new(), None);
+        for clause in clauses {
+            match clause {
+                Clause::Option(option) => {
+                    options.forces_rebuild |= option_name(option) == "ENGINE";
+                    list.push(&**option);
+                }
+                Clause::Convert { charset, collation } => {
+                    refuse([(charset.is_none(), "CONVERT TO CHARACTER SET DEFAULT")])?;
+                    let clauses = CharsetClauses { charset: charset.clone(), collation: collation.clone() };
+                    converted = clauses.resolve(self.session)?;
+                }
+                Clause::RenameTable(name) => options.new_name = Some(name),
+                Clause::Force => options.forces_rebuild = true,
+                Clause::RemovePartitioning => options.removes_partitioning = true,
+                Clause::Algorithm(algorithm) => options.algorithm = *algorithm,
+                Clause::Lock(lock) => options.lock = *lock,
+                _ => {}
+            }
+        }
+        let TableOptions { charset, counts_from: next_id, comment, storage } =
+            self.table_options(&table.table, list)?;
+        let default = charset.resolve_or_binary(self.session)?;
+        options.is_binary = converted.is_none() && charset.is_binary();
+        if let (Some(one), Some(other)) = (converted.map(collator::charset), default.map(collator::charset))
+            && one != other
+        {
+            let text = format!(
+                "Conflicting declarations: 'CHARACTER SET {}' and 'CHARACTER SET {}'",
+                one.name, other.name
+            );
+            return Err(SqlError::new(codes::CONFLICTING_DECLARATIONS, text));
+        }
+        Ok(Options { collation: converted.or(default), converted, next_id, comment, storage, ..options })
+    }
+
+    /// Applies ALTER INDEX … INVISIBLE, ALTER COLUMN … SET INVISIBLE, and their opposites.
+    fn change_visibility(&self, table: &TableName, columns: &mut Columns) -> Result<(), SqlError> {
+        for (name, is_invisible) in &self.parsed.mysql.index_visibility {
+            if *is_invisible && name.eq_ignore_ascii_case(crate::bind::PRIMARY) {
+                return Err(SqlError::new(
+                    codes::INVISIBLE_PRIMARY_KEY,
+                    "A primary key index cannot be invisible.",
+                ));
+            }
+            let is_meant = |key: &&mut Key| {
+                key.name.as_ref().is_some_and(|own| crate::bind::expressions::names::same_name(own, name))
+            };
+            let parts = columns.indexes.iter_mut().filter(is_meant).flat_map(|key| &mut key.parts);
+            parts.for_each(|(_, part)| part.set_invisible(*is_invisible));
+        }
+        for (name, is_invisible) in &self.parsed.mysql.column_visibility {
+            let at = super::define::find_column(&columns.list, name).ok_or_else(|| {
+                SqlError::new(codes::UNKNOWN_COLUMN, format!("Unknown column '{name}' in '{}'", table.table))
+            })?;
+            columns.list[at].edit_attributes(|attributes| attributes.is_invisible = *is_invisible);
+        }
+        Ok(())
+    }
+
+    /// The name after RENAME TO, which must be free.
+    fn new_name(&self, name: &TableName, target: Option<&ast::ObjectName>) -> Result<TableName, SqlError> {
+        let Some(target) = target else { return Ok(name.clone()) };
+        let target = self.changed(target)?;
+        if self.has_temporary(name) {
+            self.session.require_on_database(Privilege::CreateTemporaryTables, &target.database)?;
+        } else {
+            self.session.require_on_table(Privilege::Drop, name)?;
+            self.session.require_on_table(Privilege::Create | Privilege::Insert, &target)?;
+        }
+        target.check_new()?;
+        let is_taken =
+            if self.has_temporary(name) { self.has_temporary(&target) } else { self.is_taken(&target) };
+        if is_taken && target != *name { Err(table_exists(&target)) } else { Ok(target) }
+    }
+}

@@ -1,0 +1,141 @@
+//! Applies the index clauses of ALTER TABLE, and makes the remaining indexes follow their columns.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    key_part::KeyPart,
+    schema::{Index, Table},
+};
+
+use super::{
+    alter_columns::DraftColumns,
+    column_def::Columns,
+    expression_index::key_expression,
+    index::cannot_drop,
+    key::{Indexed, Key, checked_prefix, declared_key, enforces_key_prefixes},
+};
+use crate::{
+    bind::{BoundTable, PRIMARY, expressions::names::same_name},
+    error::{SqlError, codes},
+    parse::alter::Clause,
+};
+
+/// A secondary index of the old table that stays.
+struct Kept<'c> {
+    index: &'c Index,
+    new_name: Option<&'c String>,
+}
+
+impl Kept<'_> {
+    fn name(&self) -> &String {
+        self.new_name.unwrap_or(&self.index.name)
+    }
+}
+
+/// The keys of the old table that stay.
+pub(super) struct DraftKeys<'c> {
+    old: &'c BoundTable,
+    keeps_primary_key: bool,
+    kept: Vec<Kept<'c>>,
+}
+
+impl<'c> DraftKeys<'c> {
+    /// Applies DROP INDEX for the names in `dropped`, and the clauses that change an index.
+    pub fn new(
+        old: &'c BoundTable,
+        dropped: &[&str],
+        clauses: &'c [Clause],
+    ) -> Result<DraftKeys<'c>, SqlError> {
+        let secondary =
+            old.schema.indexes.iter().filter(|index| !index.columns.is_empty() && !index.state.is_going());
+        let kept = secondary
+            .filter(|index| !enforces_key_prefixes(&old.schema, index))
+            // The statement abandons the replacement of a vector index, which is then started again.
+            .filter(|index| !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX))
+            .map(|index| Kept { index, new_name: None })
+            .collect();
+        let mut keys = DraftKeys { old, keeps_primary_key: !declared_key(&old.schema).is_empty(), kept };
+        for name in dropped {
+            if !(same_name(name, PRIMARY) && std::mem::take(&mut keys.keeps_primary_key)) {
+                keys.kept.remove(keys.untouched(name).map_err(|_| cannot_drop(name))?);
+            }
+        }
+        for clause in clauses {
+            match clause {
+                Clause::RenameIndex(old, new) => {
+                    if let Some(name) = [old, new].into_iter().find(|name| same_name(name, PRIMARY)) {
+                        return Err(SqlError::new(
+                            codes::WRONG_KEY_NAME,
+                            format!("Incorrect index name '{name}'"),
+                        ));
+                    }
+                    let at = keys.untouched(old)?;
+                    keys.kept[at].new_name = Some(new);
+                }
+                Clause::ShowIndex(name) if name.eq_ignore_ascii_case(crate::bind::PRIMARY) => {}
+                Clause::ShowIndex(name) => _ = keys.untouched(name)?,
+                _ => {}
+            }
+        }
+        Ok(keys)
+    }
+
+    /// The position of the old index with this name, unless a clause has dropped or renamed it.
+    fn untouched(&self, name: &str) -> Result<usize, SqlError> {
+        let found =
+            self.kept.iter().position(|key| key.new_name.is_none() && same_name(&key.index.name, name));
+        let text = || format!("Key '{name}' doesn't exist in table '{}'", self.old.name.table);
+        found.ok_or_else(|| SqlError::new(codes::NO_SUCH_KEY, text()))
+    }
+
+    /// Whether an index that stays covers this column of the old table.
+    pub fn covers(&self, column: u16) -> bool {
+        self.kept.iter().any(|kept| kept.index.columns.contains(&column))
+    }
+
+    /// Declares the keys for the new columns, ahead of those that the statement declares. A key loses the columns that are dropped,
+    /// and goes with the last one.
+    pub fn bind(&mut self, drafts: &DraftColumns<'_>, columns: &mut Columns) -> Result<(), SqlError> {
+        let old = &self.old.schema;
+        let follow = |name: &str, origins: &[u16]| {
+            let part = |&origin: &u16| {
+                let part = old.columns[usize::from(origin)].key_part(name);
+                if let Some(text) = key_expression(&old.columns[usize::from(origin)]) {
+                    return Some((Indexed::Expression(text), part));
+                }
+                let column = &columns.list[drafts.successor(origin)?];
+                // A prefix is dropped if the column has become shorter, or is no longer a string.
+                let prefix = part.prefix.filter(|_| checked_prefix(column, part.prefix).is_ok());
+                Some((Indexed::Column(column.name.clone()), KeyPart { prefix, ..part }))
+            };
+            let parts: Vec<_> = origins.iter().filter_map(part).collect();
+            let is_unchanged = !origins.iter().any(|&origin| drafts.redefines(origin));
+            (!parts.is_empty()).then_some(Key { name: None, parts, unique: true, is_unchanged })
+        };
+        let primary_key = follow(PRIMARY, declared_key(old)).filter(|_| self.keeps_primary_key);
+        let mut indexes = Vec::new();
+        self.kept.retain(|kept| {
+            let Some(key) = follow(&kept.index.name, &kept.index.columns) else { return false };
+            indexes.push(Key { name: Some(kept.name().clone()), unique: kept.index.is_unique(), ..key });
+            true
+        });
+        columns.indexes.splice(..0, indexes);
+        primary_key.map_or(Ok(()), |key| columns.set_key(key))
+    }
+
+    /// Completes the new table, and returns the new names of the secondary indexes that stay, by their old names.
+    pub fn finish(&self, new: &mut Table) -> BTreeMap<String, String> {
+        // In a table of another frontend, the index on the primary key is optional and can have any name.
+        let own =
+            self.old.schema.indexes.iter().filter(|index| index.columns.is_empty() && index.is_public());
+        if self.keeps_primary_key && own.clone().all(|index| index.name != PRIMARY) {
+            new.indexes.splice(..1, own.map(|index| Index::new(&*index.name, Vec::new())));
+        }
+        let prefixes = self.old.schema.indexes.iter().filter(|index| {
+            self.keeps_primary_key
+                && [&**self.old.schema, &*new].iter().all(|table| enforces_key_prefixes(table, index))
+        });
+        let unchanged = prefixes.map(|index| (index.name.clone(), index.name.clone()));
+        self.kept.iter().map(|kept| (kept.index.name.clone(), kept.name().clone())).chain(unchanged).collect()
+    }
+}

@@ -1,0 +1,246 @@
+//! Chooses the cheapest way to carry out an ALTER TABLE atomically.
+
+use twofold_proto::{
+    redefine::Redefinition,
+    schema::{Column, Index, Table},
+};
+
+use super::{
+    alter_columns::is_derived,
+    charset::{default_collation, is_binary_table, recorded_default},
+    index::TableChange,
+};
+use crate::{
+    bind::Alteration,
+    error::{SqlError, codes},
+    parse::alter::{Algorithm, Lock},
+    types::{Computed, Declared, SqlType, members},
+};
+
+/// How a table is altered.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Method {
+    /// The catalog gets this definition, as a [`Redefinition`].
+    InPlace(Box<Table>),
+    /// The rows are copied to a new table.
+    Rebuild {
+        /// Columns of the new table, each with the old column that has its values.
+        copied: Vec<(u16, u16)>,
+        /// Whether writers must wait throughout.
+        blocks_writes: bool,
+    },
+}
+
+/// The spatial type and the SRID that a column's values must have.
+pub(in crate::bind) fn geometry(column: &Column) -> (Option<usize>, Option<u32>) {
+    (twofold_expr::spatial::column_kind(column), column.attributes().srid)
+}
+
+/// Whether each stored value of one column is valid in the other, and means the same there.
+pub(crate) fn keeps_meaning(old: &Column, new: &Column) -> bool {
+    use SqlType::*;
+    let (from, to) = (Declared::of_column(old), Declared::of_column(new));
+    let is_wider = match (from.sql_type, to.sql_type) {
+        (Enum(_), Enum(_)) => members(&new.declared).starts_with(&members(&old.declared)),
+        (Char(a), Char(b) | Varchar(b)) | (Varchar(a), Varchar(b)) | (Varbinary(a), Varbinary(b)) => a <= b,
+        (Text(a), Text(b)) | (Blob(a), Blob(b)) => a <= b,
+        (Time(a), Time(b)) | (DateTime(a), DateTime(b)) | (Timestamp(a), Timestamp(b)) => a <= b,
+        (Decimal { precision: a, scale }, Decimal { precision: b, scale: same }) => a <= b && scale == same,
+        (a @ (Bool | Integer { .. }), b @ (Bool | Integer { .. })) => {
+            a.integer_range().zip(b.integer_range()).is_some_and(|(a, b)| b.0 <= a.0 && a.1 <= b.1)
+        }
+        (a, b) => a == b,
+    };
+    // A column that starts to count replaces its zeros, and needs a counter.
+    is_wider
+        && (from.auto_increment || !to.auto_increment)
+        && geometry(old) == geometry(new)
+        && (from.is_set, from.format) == (to.is_set, to.format)
+        && (!to.is_generated() || Computed::of_column(old) == Computed::of_column(new))
+}
+
+impl Alteration {
+    /// The new definition with the old table's IDs and versions; `None` if stored rows would not fit it.
+    pub(super) fn in_place(&self) -> Option<Table> {
+        let Alteration { new, origins, .. } = self;
+        let (kept, dropped): (Vec<u16>, Vec<u16>) =
+            (0..self.old.columns.len() as u16).partition(|&at| origins.contains(&Some(at)));
+        // The parts of a large value can be found only through its column.
+        let has_parts = |at: &u16| {
+            self.old.parts().is_some() && self.old.columns[usize::from(*at)].column_type.is_large()
+        };
+        if !dropped.is_empty() && !self.drops_in_place || dropped.iter().any(has_parts) {
+            return None;
+        }
+        let (old, count) = (&self.old.without_columns(&dropped)?, kept.len());
+        let keeps_layout = origins.iter().take(count).copied().eq(kept.into_iter().map(Some))
+            && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
+            && old.copies.is_some() == new.copies.is_some();
+        if !keeps_layout || self.unless_empty.is_some() {
+            return None;
+        }
+        let mut table = Table { id: old.id, version: old.version, copies: old.copies, ..new.clone() };
+        table.set_dropped_columns(&old.dropped_columns());
+        for (old, new) in old.columns.iter().zip(&mut table.columns) {
+            // Rows that predate a column read its default, unless it has an initial value.
+            let pinned =
+                (old.since > 1 && old.default != new.default).then(|| old.default_value().into_owned());
+            (new.since, new.initial) = (old.since, old.initial.clone().or(pinned));
+            keeps_meaning(old, new).then_some(())?;
+        }
+        for column in &mut table.columns[count..] {
+            column.since = self.old.version + 1;
+            (!is_derived(column)).then_some(())?;
+        }
+        let stays = |index: &Index| match self.kept_indexes.get(&index.name) {
+            Some(name) => Some(Index { name: name.clone(), ..index.clone() }),
+            None => (index.columns.is_empty() || index.state.is_going()).then(|| index.clone()),
+        };
+        let is_added = |index: &&Index| {
+            !index.columns.is_empty() && self.kept_indexes.values().all(|kept| *kept != index.name)
+        };
+        table.indexes = old.indexes.iter().filter_map(stays).collect();
+        table.indexes.extend(new.indexes.iter().filter(is_added).cloned());
+        // An index that is being dropped keeps its prefixes.
+        for index in old.indexes.iter().filter(|index| index.state.is_going()) {
+            for (&at, part) in index.columns.iter().zip(old.key_parts(index)) {
+                table.columns[usize::from(at)].set_key_part(&index.name, &part);
+            }
+        }
+        super::search_index::inherit_centroids(&mut table, old);
+        // Of a cold row, only the key and the indexed columns are in memory.
+        if old.is_on_disk() && (!table.is_on_disk() || old.nonresident_indexed(&table).is_some()) {
+            return None;
+        }
+        let change = Redefinition { old: self.old.table().clone(), new: table, constraints: None };
+        change.keeps_rows().then_some(change.new)
+    }
+
+    /// Decides how the table is altered.
+    ///
+    /// # Errors
+    /// 1221, 1845 or 1846 if ALGORITHM and LOCK forbid that.
+    pub fn method(&self) -> Result<Method, SqlError> {
+        self.check_options()?;
+        let in_place = self.in_place().filter(|_| !self.must_rebuild());
+        let added = in_place.as_ref().map_or(0, |table| added_indexes(table).count());
+        if self.algorithm == Algorithm::Instant && (in_place.is_none() || added > 0) {
+            return Err(not_instant(in_place.is_none()));
+        }
+        // An index build can fail. The statement is still atomic if that is all it does.
+        let is_atomic = added == 0 || added == 1 && self.only_adds_keys && self.lock != Lock::Writes;
+        // The table may have used up its versions, or its room for initial values.
+        if let Some(table) = in_place.filter(|table| is_atomic && table.check().is_ok()) {
+            return Ok(Method::InPlace(Box::new(table)));
+        }
+        if self.algorithm == Algorithm::Instant {
+            return Err(not_instant(true));
+        }
+        let is_copied =
+            |(at, _): &(u16, u16)| !Declared::of_column(&self.new.columns[usize::from(*at)]).is_generated();
+        let copied: Vec<(u16, u16)> = (0..)
+            .zip(&self.origins)
+            .filter_map(|(new, old)| Some((new, (*old)?)))
+            .filter(is_copied)
+            .collect();
+        let is_id = |column: &twofold_proto::schema::Column| Declared::of_column(column).auto_increment;
+        let source = |at: u16| copied.iter().find(|pair| pair.0 == at).map(|pair| usize::from(pair.1));
+        let is_numbered = (0..).zip(&self.new.columns).any(|(at, column)| {
+            is_id(column) && !source(at).is_some_and(|old| is_id(&self.old.columns[old]))
+        });
+        if self.lock == Lock::None
+            && (is_numbered || self.new.primary_key.iter().any(|&at| source(at).is_none()))
+        {
+            let text =
+                "LOCK=NONE is not supported. Reason: Generating key values requires a lock. Try LOCK=SHARED.";
+            return Err(SqlError::new(codes::ALGORITHM_REFUSED_BECAUSE, text));
+        }
+        Ok(Method::Rebuild { copied, blocks_writes: self.lock == Lock::Writes })
+    }
+
+    /// The same change by a rebuild.
+    pub(crate) fn rebuilding(&self) -> Alteration {
+        Alteration { forces_rebuild: true, ..self.clone() }
+    }
+
+    pub(crate) fn adds_constraints(&self) -> bool {
+        !self.declarations.is_empty()
+    }
+
+    fn must_rebuild(&self) -> bool {
+        self.forces_rebuild || self.algorithm == Algorithm::Copy
+    }
+
+    fn check_options(&self) -> Result<(), SqlError> {
+        match (self.algorithm, self.lock) {
+            (Algorithm::Instant, Lock::None | Lock::Writes) => {
+                let text = "Incorrect usage of ALGORITHM=INSTANT and LOCK=NONE/SHARED/EXCLUSIVE";
+                Err(SqlError::new(codes::WRONG_USAGE, text))
+            }
+            (Algorithm::Copy, Lock::None) => {
+                let text =
+                    "LOCK=NONE is not supported. Reason: COPY algorithm requires a lock. Try LOCK=SHARED.";
+                Err(SqlError::new(codes::ALGORITHM_REFUSED_BECAUSE, text))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The statement as a series of the changes that cluster version 7 has; `None` if it needs others.
+    ///
+    /// # Errors
+    /// If ALGORITHM and LOCK forbid the changes, or if the table would have to be empty.
+    pub fn steps(&self) -> Result<Option<Vec<TableChange>>, SqlError> {
+        self.check_options()?;
+        self.unless_empty.clone().map_or(Ok(()), Err)?;
+        let (old, behind) = (self.old.table(), self.old.columns.len());
+        let keeps_rest = |new: &Table| {
+            (&new.name, new.sql_comment()) == (&old.name, old.sql_comment())
+                && (0..behind as u16).all(|at| self.origins.contains(&Some(at)))
+                && new.columns[..behind] == old.columns
+                && is_binary_table(new) == is_binary_table(old)
+                && default_collation(old)
+                    .map_or(recorded_default(new).is_none(), |old| default_collation(new) == Some(old))
+                && self.kept_indexes.iter().all(|(old, new)| old == new)
+                && self.declarations.is_empty()
+        };
+        let Some(new) = self.in_place().filter(|new| keeps_rest(new) && !self.must_rebuild()) else {
+            return Ok(None);
+        };
+        if added_indexes(&new).next().is_some() {
+            match (self.algorithm, self.lock) {
+                (Algorithm::Instant, _) => return Err(not_instant(false)),
+                (_, Lock::Writes) => return Ok(None),
+                _ => {}
+            }
+        }
+        let mut changes = Vec::new();
+        if new.columns.len() > behind {
+            let inherits = self.inherits.iter().filter_map(|at| at.checked_sub(behind as u16)).collect();
+            changes.push(TableChange::AddColumns {
+                behind,
+                columns: new.columns[behind..].to_vec(),
+                inherits,
+            });
+        }
+        let dropped = old.indexes.iter().filter(|old| !new.indexes.contains(old));
+        changes.extend(dropped.map(|index| TableChange::DropIndex(index.name.clone())));
+        changes.extend(added_indexes(&new).cloned().map(TableChange::CreateIndex));
+        changes.extend(self.next_id.map(TableChange::AutoIncrement));
+        changes.extend(self.toggles_keys.then_some(TableChange::Keep));
+        Ok(Some(changes))
+    }
+}
+
+/// The indexes of a redefined table that have to be built.
+pub fn added_indexes(table: &Table) -> impl Iterator<Item = &Index> {
+    table.indexes.iter().filter(|index| index.id.0 == 0 && !index.columns.is_empty())
+}
+
+fn not_instant(needs_rebuild: bool) -> SqlError {
+    let (code, reason) = match needs_rebuild {
+        true => (codes::ALGORITHM_REFUSED_BECAUSE, ". Reason: Need to rebuild the table"),
+        false => (codes::ALGORITHM_REFUSED, " for this operation"),
+    };
+    SqlError::new(code, format!("ALGORITHM=INSTANT is not supported{reason}. Try ALGORITHM=COPY/INPLACE."))
+}

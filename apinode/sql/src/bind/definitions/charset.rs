@@ -1,0 +1,123 @@
+//! CHARACTER SET and COLLATE clauses of definitions, and the default collation of a table.
+
+use twofold_proto::{
+    collation::{Collation, Collator},
+    schema::{Column, ColumnType, Table},
+};
+
+use crate::{
+    collation, collator,
+    error::{SqlError, codes},
+    session::Session,
+};
+
+/// The character set and the collation of byte strings.
+pub(in crate::bind) const BINARY: &str = "binary";
+
+/// The CHARACTER SET and COLLATE clauses of a database, table or column.
+#[derive(Default)]
+pub(in crate::bind) struct CharsetClauses {
+    pub charset: Option<String>,
+    pub collation: Option<String>,
+}
+
+impl CharsetClauses {
+    /// Whether the clauses ask for byte strings.
+    pub fn is_binary(&self) -> bool {
+        let mut names = self.charset.iter().chain(&self.collation).peekable();
+        names.peek().is_some() && names.all(|name| unquoted(name) == BINARY)
+    }
+
+    /// The text collation that the clauses select; `None` if there are no clauses.
+    pub fn resolve(&self, session: &Session) -> Result<Option<Collator>, SqlError> {
+        self.named()?.map(|collation| session.check_collator(collation)).transpose()
+    }
+
+    /// Like [`CharsetClauses::resolve`], for a table or a column. Under `binary`, an ENUM compares by code point.
+    pub fn resolve_or_binary(&self, session: &Session) -> Result<Option<Collator>, SqlError> {
+        if self.is_binary() { Ok(Some(Collator::BINARY)) } else { self.resolve(session) }
+    }
+
+    fn named(&self) -> Result<Option<Collator>, SqlError> {
+        let charset =
+            self.charset.as_deref().map(|name| collation::charset_by_name(&unquoted(name))).transpose()?;
+        let Some(name) = self.collation.as_deref().map(unquoted) else {
+            return Ok(charset.map(|charset| charset.default.into()));
+        };
+        if name == BINARY {
+            return Err(SqlError::not_supported("collation binary for a database or CONVERT TO"));
+        }
+        let found = collator::by_name(&name)?;
+        match charset {
+            Some(charset) if charset != collator::charset(found) => {
+                let text = format!("COLLATION '{name}' is not valid for CHARACTER SET '{}'", charset.name);
+                Err(SqlError::new(codes::COLLATION_CHARSET_MISMATCH, text))
+            }
+            _ => Ok(Some(found)),
+        }
+    }
+}
+
+fn unquoted(name: &str) -> String {
+    name.trim_matches(['\'', '"', '`']).to_lowercase()
+}
+
+/// The default collation that a table's options name.
+pub(super) fn recorded_default(table: &Table) -> Option<Collator> {
+    collator::by_name(&table.options().default_collation?).ok()
+}
+
+/// The collation of columns added without a clause; `None` if the table leaves it to its database.
+pub(super) fn default_collation(table: &Table) -> Option<Collator> {
+    let is_text = |column: &&Column| matches!(column.column_type, ColumnType::Text { .. });
+    recorded_default(table).or_else(|| table.columns.iter().find(is_text).map(|column| column.collator()))
+}
+
+/// Records the default collation of a new table.
+pub(super) fn record_default(table: &mut Table, default: Collator) {
+    table.edit_options(|options| options.default_collation = Some(collator::name(default).into()));
+}
+
+/// Whether string columns without a clause hold bytes, because the table's default character set is `binary`.
+pub(super) fn is_binary_table(table: &Table) -> bool {
+    table.options().default_collation.as_deref() == Some(BINARY)
+}
+
+/// Records `binary` as a table's default character set, in place of any other.
+pub(super) fn record_binary(table: &mut Table) {
+    table.edit_options(|options| options.default_collation = Some(BINARY.into()));
+}
+
+/// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
+/// `_bin` collation so far, gets that of the database's character set.
+#[deprecated(note = "lacks the accent-sensitive collations")]
+pub fn inherit_collation(columns: &mut [Column], inherits: &[u16], of_database: Collation) {
+    inherit_collator(columns, inherits, of_database.into());
+}
+
+/// [`inherit_collation`] for any collation.
+pub(crate) fn inherit_collator(columns: &mut [Column], inherits: &[u16], of_database: Collator) {
+    for &position in inherits {
+        let column = &mut columns[usize::from(position)];
+        let is_binary = column.collation.is_by_code_point();
+        column.set_collator(if is_binary { collator::binary_of(of_database) } else { of_database });
+    }
+}
+
+/// Settles the default collation of a new table whose columns are final: the declared one, else that of its database.
+#[deprecated(note = "lacks the accent-sensitive collations")]
+pub fn settle_default_collation(table: &mut Table, of_database: Collation) {
+    settle_default(table, of_database.into());
+}
+
+/// [`settle_default_collation`] for any collation.
+pub fn settle_default(table: &mut Table, of_database: Collator) {
+    if is_binary_table(table) {
+        return;
+    }
+    let default = recorded_default(table).unwrap_or(of_database);
+    table.edit_options(|options| options.default_collation = None);
+    if default_collation(table) != Some(default) {
+        record_default(table, default);
+    }
+}

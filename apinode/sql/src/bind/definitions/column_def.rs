@@ -1,0 +1,366 @@
+//! The definition of one column.
+
+use std::collections::BTreeMap;
+
+use sqlparser::ast::{self, ColumnOption};
+use twofold_expr::spatial;
+use twofold_proto::{
+    catalog::Generated, collation::Collator, format::ClusterVersion, schema::Column, value::Value,
+};
+
+use super::{
+    charset::CharsetClauses,
+    define::{check_name, find_column},
+    key::Key,
+};
+use crate::{
+    bind::{
+        Binder,
+        expressions::{
+            data_type::{TypeName, wrong_specifier},
+            names::Names,
+        },
+        syntax_error,
+    },
+    budget::Kept,
+    collation, collator, decimal,
+    error::{SqlError, codes},
+    expression::{Expr, store::store},
+    parse::{
+        column::{Attribute, expression_text},
+        parse_expression,
+    },
+    sql_mode::SqlMode,
+    types::{Computed, Declared, NumberFormat, SqlType, list_of, members},
+};
+
+/// Characters of a column's comment.
+const COMMENT_MAX: usize = 1024;
+
+/// The columns of a table while they are collected, and the keys that are declared with them.
+#[derive(Default)]
+pub(in crate::bind) struct Columns {
+    pub list: Vec<Column>,
+    /// The primary key.
+    pub key: Option<Key>,
+    pub indexes: Vec<Key>,
+    /// Whether the table is in the database of tables that other frontends create.
+    pub is_native: bool,
+    /// The table's default collation, if it specifies one.
+    pub collation: Option<Collator>,
+    /// Whether that default is `binary`.
+    pub is_binary: bool,
+    /// Stands in for the collation of the database until that is read. It has the same character set, if that is known.
+    pub presumed: Option<Collator>,
+    /// The columns that take the collation of the database.
+    pub inherits: Vec<u16>,
+}
+
+impl Columns {
+    /// Appends a column that needs no binding.
+    pub fn adopt(&mut self, column: Column) -> Result<(), SqlError> {
+        self.check_unused(&column.name).map(|()| self.list.push(column))
+    }
+
+    fn check_unused(&self, name: &str) -> Result<(), SqlError> {
+        match find_column(&self.list, name) {
+            Some(_) => Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Records the primary key.
+    pub fn set_key(&mut self, key: Key) -> Result<(), SqlError> {
+        match self.key.replace(key) {
+            None => Ok(()),
+            Some(_) => Err(SqlError::new(codes::TWO_PRIMARY_KEYS, "Multiple primary key defined")),
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// An empty definition of a table in this database.
+    pub(in crate::bind) fn columns_in(&self, database: &str) -> Columns {
+        let is_current = self.session.database.as_deref() == Some(database);
+        let presumed = is_current.then(|| collator::charset(self.session.database_collator()).default.into());
+        Columns { is_native: database == crate::session::OWN_DATABASE, presumed, ..Columns::default() }
+    }
+
+    /// Appends a column. [`Binder::assemble`] checks its expression and AUTO_INCREMENT once the table is complete.
+    pub(in crate::bind) fn define_column(
+        &self,
+        definition: &ast::ColumnDef,
+        columns: &mut Columns,
+    ) -> Result<(), SqlError> {
+        let name = &definition.name.value;
+        check_name(name)?;
+        columns.check_unused(name)?;
+        let clauses = charset_clauses(definition, TypeName::new(&definition.data_type).is_national());
+        let own = clauses.resolve_or_binary(self.session)?;
+        let is_binary = clauses.is_binary() || columns.is_binary && own.is_none();
+        let fallback = columns.collation.or(columns.presumed).unwrap_or(collator::DEFAULT);
+        let char_bytes = if is_binary { 1 } else { own.unwrap_or(fallback).repertoire().char_bytes() };
+        let type_name = self.lenient_type(definition, columns.is_native, char_bytes);
+        let declared = type_name.declared(name, columns.is_native, char_bytes)?;
+        let sql_type = if is_binary { as_bytes(declared.sql_type) } else { declared.sql_type };
+        let mut has_invalid_update = false;
+        let mut declared = Declared { sql_type, auto_increment: type_name.is_serial(), ..declared };
+        if is_new_in_version_8(declared) {
+            self.require_version_8(&format!("type {}", declared.type_text()))?;
+        }
+        let mut column = Column::new(name.clone(), sql_type.column_type()).nullable();
+        let (mut default, mut generated, mut is_unique) = (None, None, type_name.is_serial());
+        for option in &definition.options {
+            match &option.option {
+                ColumnOption::Null => column.nullable = true,
+                ColumnOption::NotNull => column.nullable = false,
+                ColumnOption::Default(expr) => default = Some(expr),
+                ColumnOption::Generated { generation_expr: Some(expr), generation_expr_mode, .. } => {
+                    let is_stored = *generation_expr_mode == Some(ast::GeneratedExpressionMode::Stored);
+                    let text = expression_text(expr)
+                        .ok_or_else(|| syntax_error("Expected: an expression after AS"))?;
+                    generated = Some((if is_stored { Computed::Stored } else { Computed::Virtual }, text));
+                }
+                ColumnOption::PrimaryKey(_) => columns.set_key(Key::of_column(name))?,
+                ColumnOption::Collation(_) | ColumnOption::CharacterSet(_) => {}
+                ColumnOption::OnUpdate(expr) if is_now(expr, sql_type) => declared.update_now = true,
+                ColumnOption::OnUpdate(_) => has_invalid_update = true,
+                attribute if Attribute::of(attribute) == Some(Attribute::AutoIncrement) => {
+                    if !matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) {
+                        return Err(wrong_specifier(name));
+                    }
+                    declared.auto_increment = true;
+                }
+                // See `check_storage` and `is_binary_attribute`.
+                attribute if Attribute::of(attribute).is_some() => {}
+                ColumnOption::Unique(_) => is_unique = true,
+                // See `constraint::column_declarations`.
+                ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
+                ColumnOption::Comment(text) if text.chars().count() > COMMENT_MAX => {
+                    let text = format!("Comment for field '{name}' is too long (max = {COMMENT_MAX})");
+                    return Err(SqlError::new(codes::LONG_COLUMN_COMMENT, text));
+                }
+                ColumnOption::Comment(text) => column.comment.clone_from(text),
+                other => return Err(SqlError::not_supported(other)),
+            }
+        }
+        columns.indexes.extend(is_unique.then(|| Key::of_column(name)));
+        column.declared = match sql_type {
+            SqlType::Enum(_) => list_of(&type_name.members, declared.is_set),
+            _ => type_name.stored_name().unwrap_or_else(|| declared.to_string()),
+        };
+        // JSON takes all of Unicode and is case-sensitive, whatever the table's default.
+        if sql_type.is_text() && sql_type != SqlType::Json {
+            if own.or(columns.collation).is_none() {
+                columns.inherits.push(columns.list.len() as u16);
+            }
+            column.set_collator(own.unwrap_or(fallback));
+            if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
+                column.set_collator(collator::binary_of(column.collator()));
+            }
+        }
+        for attribute in definition.options.iter().filter_map(|option| Attribute::of(&option.option)) {
+            match attribute {
+                Attribute::Invisible => column.edit_attributes(|attributes| attributes.is_invisible = true),
+                Attribute::Srid(_) if spatial::column_kind(&column).is_none() => {
+                    return Err(SqlError::new(
+                        codes::WRONG_USAGE,
+                        "Incorrect usage of SRID and non-geometry column",
+                    ));
+                }
+                Attribute::Srid(srid) => {
+                    let srid = spatial::check_srid(srid.into())?;
+                    column.edit_attributes(|attributes| attributes.srid = Some(srid));
+                }
+                _ => {}
+            }
+        }
+        if let Some((role, text)) = generated {
+            if declared.auto_increment || declared.update_now {
+                return Err(not_with_generated(if declared.update_now {
+                    "ON UPDATE"
+                } else {
+                    "AUTO_INCREMENT"
+                }));
+            }
+            let generated = Generated { expression: text.to_owned(), is_stored: role == Computed::Stored };
+            column.edit_attributes(|attributes| attributes.generated = Some(generated));
+        }
+        if default.is_some() {
+            self.set_default(&mut column, default)?;
+        }
+        if has_invalid_update {
+            return Err(SqlError::new(
+                codes::INVALID_ON_UPDATE,
+                format!("Invalid ON UPDATE clause for '{name}' column"),
+            ));
+        }
+        column.nullable &= !declared.auto_increment;
+        columns.list.push(column);
+        Ok(())
+    }
+
+    /// Replaces the default of a column by that of a DEFAULT clause, or removes it.
+    pub(super) fn set_default(
+        &self,
+        column: &mut Column,
+        default: Option<&ast::Expr>,
+    ) -> Result<(), SqlError> {
+        let mut declared = Declared { default_now: false, ..Declared::of_column(column) };
+        if declared.is_generated() {
+            return Err(not_with_generated("DEFAULT"));
+        }
+        let sql_type = declared.sql_type;
+        let text = if let Some(ast::Expr::Nested(inner)) = default { expression_text(inner) } else { None };
+        let inner = text.map(parse_expression).transpose()?.map(|(_, inner)| inner);
+        // A literal in parentheses is an ordinary default, which all protocols apply.
+        let is_literal =
+            |expr: &ast::Expr| text.is_none() || matches!(expr, ast::Expr::Value(_)) && !sql_type.is_long();
+        // Migration tools distinguish `DEFAULT (NOW())` from `DEFAULT NOW()`, which stands in for it on older clusters.
+        let is_expression = text.is_some() && self.session.cluster_version >= ClusterVersion::V8;
+        let mut expression = None;
+        column.default = None;
+        match inner.as_ref().or(default) {
+            Some(expr) if is_now(expr, sql_type) && !is_expression => declared.default_now = true,
+            Some(expr) if is_literal(expr) => column.default = self.default(expr, column, sql_type)?,
+            _ => expression = text,
+        }
+        if declared.auto_increment && (column.default.is_some() || expression.is_some()) {
+            return Err(invalid_default(column));
+        }
+        // Only a column that is native to another frontend lacks the text, which the flag of the default needs.
+        if declared.default_now && column.sql_type_text().is_empty() {
+            column.set_sql_type_text(&declared.type_text());
+        }
+        column.edit_attributes(|attributes| {
+            attributes.default_now = declared.default_now;
+            attributes.default_expression = expression.map(str::to_owned);
+        });
+        Ok(())
+    }
+
+    /// The default of a column; `None` for NULL.
+    fn default(
+        &self,
+        expr: &ast::Expr,
+        column: &Column,
+        sql_type: SqlType,
+    ) -> Result<Option<Value>, SqlError> {
+        let invalid = || invalid_default(column);
+        // The time and the session's variables are bound as constants, but a default must not freeze them.
+        let was_volatile = self.volatile.replace(false);
+        let bound = self.expr(expr, &Names::none("field list"))?;
+        let varies = self.volatile.replace(was_volatile);
+        let is_literal = bound.is_hex_literal() || matches!(bound, Expr::Constant(..));
+        let datum = match self.assigned(bound, sql_type, &Names::none("field list")).literal_value() {
+            Some(datum) if is_literal && !varies => datum,
+            _ if varies && matches!(expr, ast::Expr::Function(_)) => return Err(invalid()),
+            _ => return Err(SqlError::not_supported("a default expression without parentheses")),
+        };
+        if datum.is_null() {
+            return if column.nullable { Ok(None) } else { Err(invalid()) };
+        }
+        if sql_type.is_long() {
+            let text =
+                format!("BLOB, TEXT, GEOMETRY or JSON column '{}' can't have a default value", column.name);
+            let error = SqlError::new(codes::BLOB_DEFAULT, text);
+            return if datum.text().is_empty() { self.tolerate(error).map(|()| None) } else { Err(error) };
+        }
+        // The column may yet inherit a collation that distinguishes members which are equal now.
+        if datum.is_string() && members(&column.declared).contains(&datum.text()) {
+            return Ok(Some(Value::from(datum.text())));
+        }
+        let mut context = self.session.context(&[], Kept::default());
+        if !context.sql_mode.has(SqlMode::STRICT) {
+            context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
+        }
+        match store(&datum, column, sql_type, 1, &context) {
+            Ok(value) => Ok(Some(value)),
+            Err(error) if error.code == codes::NOT_SUPPORTED => Err(error),
+            Err(_) => Err(invalid()),
+        }
+    }
+}
+
+fn is_new_in_version_8(declared: Declared) -> bool {
+    let is_wide =
+        matches!(declared.sql_type, SqlType::Decimal { precision, .. } if precision > decimal::DIGITS_MAX);
+    is_wide
+        || declared.is_set
+        || declared.format != NumberFormat::default()
+        || matches!(declared.sql_type, SqlType::Bit(_))
+}
+
+fn not_with_generated(clause: &str) -> SqlError {
+    SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of {clause} and generated column"))
+}
+
+fn invalid_default(column: &Column) -> SqlError {
+    SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
+}
+
+fn is_binary_attribute(option: &ColumnOption) -> bool {
+    Attribute::of(option) == Some(Attribute::Binary)
+}
+
+fn charset_clauses(definition: &ast::ColumnDef, is_national: bool) -> CharsetClauses {
+    let mut clauses =
+        CharsetClauses { charset: is_national.then(|| collation::UTF8MB3.name.to_owned()), collation: None };
+    for option in &definition.options {
+        match &option.option {
+            ColumnOption::Collation(name) => clauses.collation = Some(name.to_string()),
+            ColumnOption::CharacterSet(name) => clauses.charset = Some(name.to_string()),
+            _ => {}
+        }
+    }
+    clauses
+}
+
+/// The type that the character set `binary` makes of a text type. An ENUM remains text.
+fn as_bytes(sql_type: SqlType) -> SqlType {
+    match sql_type {
+        SqlType::Char(length) => SqlType::Binary(length),
+        SqlType::Varchar(length) => SqlType::Varbinary(length),
+        SqlType::Text(length) => SqlType::Blob(length),
+        other => other,
+    }
+}
+
+/// Whether an expression is the current time, at the column's precision if it specifies one.
+fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
+    let function = match expr {
+        ast::Expr::Nested(inner) => return is_now(inner, sql_type),
+        ast::Expr::Function(function) => function,
+        _ => return false,
+    };
+    let arguments = function.args.to_string();
+    let digits = arguments.trim_matches(['(', ')']);
+    if !digits.is_empty() && digits.parse() != Ok(sql_type.decimals()) {
+        return false;
+    }
+    let name = function.name.to_string().to_lowercase();
+    let now = ["current_timestamp", "now", "localtime", "localtimestamp"].contains(&name.as_str());
+    now && matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_))
+}
+
+/// Checks ENUM and SET values and defaults against the final collations of their columns.
+///
+/// # Errors
+/// 1291 for two equal ENUM values; 1366 for an ENUM value and 1067 for a default outside the character set.
+pub fn check_members(columns: &[Column]) -> Result<(), SqlError> {
+    for column in columns {
+        if column.default.as_ref().is_some_and(|default| column.fit(default.borrowed()).is_err()) {
+            return Err(invalid_default(column));
+        }
+        let mut known = BTreeMap::new();
+        for member in members(&column.declared) {
+            collation::check_repertoire(&member, column, 1)?;
+            if let Some(first) = known.insert(column.collator().sort_key(&member), member) {
+                let kind = if Declared::of_column(column).is_set { "SET" } else { "ENUM" };
+                let text = format!("Column '{}' has duplicated value '{first}' in {kind}", column.name);
+                return Err(SqlError::new(codes::DUPLICATE_MEMBER, text));
+            }
+        }
+    }
+    Ok(())
+}

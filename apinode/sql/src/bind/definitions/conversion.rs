@@ -1,0 +1,79 @@
+//! Binds the conversion of a table's rows to a new definition.
+
+use std::sync::Arc;
+
+use twofold_proto::schema::Schema;
+
+use super::alter_method::geometry;
+use crate::{
+    bind::{Binder, BoundTable, From, TableName, expressions::names::Names},
+    expression::Expr,
+    rewrite::{json_text::normalized, local_time::localized},
+    types::{SqlType, members},
+};
+
+/// How a row of one table becomes a row of another.
+#[derive(Clone, Debug)]
+pub struct Conversion {
+    /// The source.
+    pub old: BoundTable,
+    /// The destination. It has the source's name, which error messages show.
+    pub new: BoundTable,
+    /// For each column of `new`, where its value comes from.
+    pub sources: Vec<ColumnSource>,
+}
+
+/// See [`Conversion::sources`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum ColumnSource {
+    /// The stored value of this old column. It is not validated again, so it may be one that the session's mode refuses.
+    Unchanged(usize),
+    /// An expression of the old row.
+    Converted(Expr),
+    /// The value that the column has in a new row.
+    Added,
+}
+
+impl Binder<'_> {
+    /// Binds the conversion of rows. `copied` pairs new columns with old ones.
+    pub fn conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
+        let name = TableName::from_catalog(&old.name);
+        let renamed =
+            Schema::new(twofold_proto::schema::Table { name: old.name.clone(), ..new.table().clone() });
+        let new = renamed.map_or_else(|_| new.clone(), Arc::new);
+        let [old, mut new] = [old.clone(), new].map(|schema| BoundTable::new(name.clone(), None, schema));
+        // The definition has been checked. If an expression is missing nevertheless, the first row fails.
+        new.computed = self.computed_columns(&new, |_| true).unwrap_or_default();
+        let from = From::of_table(old.clone());
+        let names = Names::of(&from, "field list");
+        let mut sources = vec![ColumnSource::Added; new.columns.len()];
+        for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
+            let (before, after) = (&old.schema.columns[source], &new.schema.columns[to]);
+            let is_unchanged = old.sql_type(source) == new.sql_type(to)
+                && (before.column_type, before.collator()) == (after.column_type, after.collator())
+                && (old.columns[source].format, old.columns[source].is_set)
+                    == (new.columns[to].format, new.columns[to].is_set)
+                && geometry(before) == geometry(after)
+                && before.vector_dimensions() == after.vector_dimensions()
+                && members(&before.declared) == members(&after.declared)
+                && (after.nullable || !before.nullable)
+                && (old.columns[source].auto_increment || !new.columns[to].auto_increment);
+            sources[to] = if new.columns[to].is_generated() {
+                ColumnSource::Added
+            } else if is_unchanged {
+                ColumnSource::Unchanged(source)
+            } else {
+                let column = Expr::Column(source, old.sql_type(source));
+                // The executor has the other rules, which need no binder.
+                let value = match (old.sql_type(source), new.sql_type(to)) {
+                    (SqlType::Enum(_), to) if to.is_number() => names.number(column),
+                    (SqlType::Json, SqlType::Decimal { .. } | SqlType::Bit(_)) => names.number(column),
+                    (SqlType::Time(_), to) if to.is_temporal() => self.dated(column),
+                    _ => column,
+                };
+                ColumnSource::Converted(localized(normalized(value, &old.schema), self.session.time_zone()))
+            };
+        }
+        Conversion { old, new, sources }
+    }
+}

@@ -1,0 +1,291 @@
+//! CREATE TABLE … LIKE, CREATE TABLE … SELECT and CREATE TEMPORARY TABLE.
+
+use sqlparser::ast;
+use twofold_proto::schema::{Column, Index, Table};
+
+use super::{
+    alter_columns::as_new,
+    charset::{default_collation, is_binary_table, record_binary, record_default},
+    constraint::{check_temporary, copied_declarations},
+};
+use crate::{
+    bind::{
+        Binder, Define, NAME_MAX, PRIMARY, Select, TableName,
+        expressions::{float_scale::is_float, names::same_name},
+        refuse,
+    },
+    decimal::SCALE_MAX,
+    error::{SqlError, codes},
+    expression::{Expr, typing::decimal_type},
+    parse::{Parsed, Syntax, create_as::CreateAs, syntax_error},
+    privilege::{Privilege, Privileges},
+    types::{Declared, NumberFormat, SqlType, declared_type},
+    value::Datum,
+    wire::result::ResultColumn,
+};
+
+/// A table that is created under a [hidden name](twofold_proto::hidden).
+#[derive(Clone, PartialEq, Debug)]
+pub struct HiddenCreation {
+    /// Its name in the statement.
+    pub name: TableName,
+    /// The [`Define::CreateTable`] for it.
+    pub define: Define,
+    /// Whether it stays hidden, as a temporary table. Otherwise it gets its name once it is filled.
+    pub is_temporary: bool,
+    /// IF NOT EXISTS.
+    pub if_not_exists: bool,
+    /// The source of its rows.
+    pub fill: Option<Fill>,
+}
+
+/// The parts of the INSERT … SELECT that fills a new table. It can be bound only when the table exists.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Fill {
+    /// `INSERT`, `INSERT IGNORE` or `REPLACE`.
+    pub verb: &'static str,
+    /// The columns that the query fills.
+    pub columns: Vec<String>,
+    /// The query's text.
+    pub query: String,
+    /// The default database of the query.
+    pub database: Option<String>,
+    /// The variables that the query can see in a stored program.
+    pub locals: Option<crate::program::Locals>,
+}
+
+fn tree(parsed: &Parsed) -> Result<&ast::Statement, SqlError> {
+    match &parsed.statement {
+        Syntax::Tree(tree) => Ok(tree),
+        _ => Err(syntax_error("Expected: a table definition and a query")),
+    }
+}
+
+/// The type of a column that stores the values of an expression.
+pub(super) fn stored_type(expr: &Expr, sql_type: SqlType) -> SqlType {
+    const INT: SqlType = SqlType::Integer { bytes: 4, unsigned: false };
+    let size = |bytes: u32| if bytes <= 0xffff { 0xffff } else { u32::MAX };
+    match sql_type {
+        _ if matches!(expr, Expr::Constant(Datum::Int(-99_999_999..=99_999_999), _))
+            && sql_type.is_integer() =>
+        {
+            INT
+        }
+        SqlType::Bool => INT,
+        SqlType::Null => SqlType::Varbinary(0),
+        SqlType::Varchar(chars @ 513..) | SqlType::Char(chars @ 513..) | SqlType::Enum(chars @ 513..) => {
+            SqlType::Text(size(chars.saturating_mul(4)))
+        }
+        SqlType::Char(chars) | SqlType::Enum(chars) => SqlType::Varchar(chars),
+        SqlType::Varbinary(bytes @ 513..) | SqlType::Binary(bytes @ 513..) => SqlType::Blob(size(bytes)),
+        SqlType::Binary(bytes) => SqlType::Varbinary(bytes),
+        other => within_decimal_limits(other),
+    }
+}
+
+/// Reduces a DECIMAL to the digits that a column can have. A literal can have more on either side of the point.
+pub(in crate::bind) fn within_decimal_limits(sql_type: SqlType) -> SqlType {
+    let SqlType::Decimal { precision, scale } = sql_type else { return sql_type };
+    decimal_type(precision.saturating_sub(scale).max(u8::from(scale > SCALE_MAX)), scale)
+}
+
+impl Binder<'_> {
+    /// Any CREATE TABLE without a query.
+    pub(in crate::bind) fn create(&self, create: &ast::CreateTable) -> Result<Define, SqlError> {
+        let name = self.require_creating(create, Privileges::NONE)?;
+        let plain = ast::CreateTable { temporary: false, like: None, ..create.clone() };
+        let define = match &create.like {
+            None => self.create_table(&plain, &[])?,
+            Some(ast::CreateTableLikeKind::Plain(like) | ast::CreateTableLikeKind::Parenthesized(like)) => {
+                self.create_like(&plain, &like.name, create.temporary)?
+            }
+        };
+        if create.temporary {
+            return self.hidden(create, define, None);
+        }
+        self.require_parents(&name, &define).map(|()| define)
+    }
+
+    /// Checks the privilege to create a table and, unless it is temporary, the `other` privileges on it. Returns its name.
+    fn require_creating(&self, create: &ast::CreateTable, other: Privileges) -> Result<TableName, SqlError> {
+        let name = self.changed(&create.name)?;
+        match create.temporary {
+            true => self.session.require_on_database(Privilege::CreateTemporaryTables, &name.database)?,
+            false => self.session.require_on_table(Privilege::Create | other, &name)?,
+        }
+        Ok(name)
+    }
+
+    fn require_parents(&self, name: &TableName, define: &Define) -> Result<(), SqlError> {
+        let Define::CreateTable { constraints, .. } = define else { return Ok(()) };
+        self.require_references(&name.database, constraints)
+    }
+
+    fn hidden(
+        &self,
+        create: &ast::CreateTable,
+        define: Define,
+        fill: Option<Fill>,
+    ) -> Result<Define, SqlError> {
+        if create.temporary && self.parsed.partition_by.is_some() {
+            let text = "Cannot create temporary table with partitions";
+            return Err(SqlError::new(codes::TEMPORARY_PARTITIONED, text));
+        }
+        if let (true, Define::CreateTable { table, constraints, .. }) = (create.temporary, &define) {
+            crate::bind::refuse([(table.is_cache(), "eviction from a temporary table")])?;
+            check_temporary(constraints)?;
+        }
+        let (name, is_temporary, if_not_exists) =
+            (self.changed(&create.name)?, create.temporary, create.if_not_exists);
+        Ok(Define::CreateHidden(Box::new(HiddenCreation { name, define, is_temporary, if_not_exists, fill })))
+    }
+
+    fn create_like(
+        &self,
+        create: &ast::CreateTable,
+        source: &ast::ObjectName,
+        is_temporary: bool,
+    ) -> Result<Define, SqlError> {
+        let bare = ast::helpers::stmt_create_table::CreateTableBuilder::new(create.name.clone());
+        if *create != bare.if_not_exists(create.if_not_exists).build() || self.parsed.partition_by.is_some() {
+            return Err(syntax_error("Expected: end of statement after LIKE and a table"));
+        }
+        let (name, source) = (self.changed(&create.name)?, self.table_name(source)?);
+        self.require(Privilege::Select, &source)?;
+        name.check_new()?;
+        if name == source && is_temporary == self.has_temporary(&source) {
+            return Err(SqlError::new(
+                codes::SAME_ALIAS,
+                format!("Not unique table/alias: '{}'", name.table),
+            ));
+        }
+        let source = self.table_of(source, None)?.schema;
+        let mut table = Table {
+            name: name.catalog(),
+            version: 1,
+            columns: source.columns.iter().map(as_new).collect(),
+            comment: source.options().comment,
+            ..source.table().clone()
+        };
+        table.retain_indexes(|index| {
+            index.is_public() && !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX)
+        });
+        if table.indexes.iter().all(|index| !index.columns.is_empty()) && table.index_named(PRIMARY).is_none()
+        {
+            table.indexes.insert(0, Index::new(PRIMARY, Vec::new()));
+        }
+        self.set_retention(&name, &mut table, Some(&source.attributes().options), false)?;
+        default_collation(&source).into_iter().for_each(|collation| record_default(&mut table, collation));
+        if is_binary_table(&source) {
+            record_binary(&mut table);
+        }
+        Ok(Define::CreateTable {
+            table: table.with_storage(source.storage()),
+            inherits: Vec::new(),
+            if_not_exists: create.if_not_exists,
+            counts_from: None,
+            constraints: copied_declarations(&source)?,
+        })
+    }
+
+    /// CREATE TABLE … SELECT. As in MySQL, the columns that only the definition has come first.
+    pub(in crate::bind) fn create_as(&self, statement: &CreateAs) -> Result<Define, SqlError> {
+        // The types of the columns can depend on the values of placeholders.
+        self.volatile.set(true);
+        let part = |parsed| Binder {
+            views: self.views,
+            programs: self.programs,
+            locals: self.locals,
+            variable_copies: self.variable_copies.another(),
+            ..Binder::new(self.tables, self.session, self.now, parsed).with_values(self.values)
+        };
+        let (ast::Statement::CreateTable(create), ast::Statement::Query(query)) =
+            (tree(&statement.create)?, tree(&statement.query)?)
+        else {
+            return Err(syntax_error("Expected: a table definition and a query"));
+        };
+        refuse([(create.like.is_some(), "LIKE together with a query")])?;
+        let name = self.require_creating(create, Privilege::Insert.into())?;
+        let select = part(&statement.query).query(query, None)?;
+        let results = select.columns(self.values);
+
+        let (mut declared, mut selected) = (create.columns.clone(), Vec::new());
+        for (at, result) in results.iter().enumerate() {
+            if !(1..=NAME_MAX).contains(&result.name.chars().count()) || result.name.ends_with(' ') {
+                let text = format!("Incorrect column name '{:.100}'", result.name);
+                return Err(SqlError::new(codes::WRONG_COLUMN_NAME, text));
+            }
+            selected.push(
+                match declared.iter().position(|column| same_name(&column.name.value, &result.name)) {
+                    Some(found) => (declared.remove(found), None),
+                    None => {
+                        let (name, data_type) = (result.name.as_str().into(), ast::DataType::Unspecified);
+                        (
+                            ast::ColumnDef { name, data_type, options: Vec::new() },
+                            Some(self.selected(&select, at, result)),
+                        )
+                    }
+                },
+            );
+        }
+        let (columns, given): (_, Vec<_>) =
+            declared.into_iter().map(|column| (column, None)).chain(selected).unzip();
+        let binder = part(&statement.create);
+        let define =
+            binder.create_table(&ast::CreateTable { temporary: false, columns, ..create.clone() }, &given)?;
+        self.require_parents(&name, &define)?;
+        self.warnings.replace(binder.warnings.take());
+        let fill = Fill {
+            verb: statement.verb,
+            columns: results.into_iter().map(|result| result.name).collect(),
+            query: statement.text.clone(),
+            database: self.session.database.clone(),
+            locals: self.locals.cloned(),
+        };
+        binder.hidden(create, define, Some(fill))
+    }
+
+    /// The column that stores one column of a query's result.
+    fn selected(&self, select: &Select, at: usize, result: &ResultColumn) -> Column {
+        let output = &select.output[at];
+        let source = output.column.and_then(|column| select.from.source_of(column));
+        let origin =
+            source.and_then(|(source, at)| source.origin(at)).map(|(table, at)| &table.schema.columns[at]);
+        let is_plain =
+            |column: &&Column| !column.declared.is_empty() && SqlType::of_column(column) == result.sql_type;
+        let (mut column, has_zero_default) = match origin.filter(is_plain) {
+            Some(origin) => {
+                // The column keeps its type, literal default and CURRENT_TIMESTAMP, but no expression and no counter.
+                let declared = Declared::of_column(origin);
+                let text = match declared.sql_type {
+                    of if of.is_string() => declared_type(origin),
+                    _ => Declared { auto_increment: false, ..declared }.to_string(),
+                };
+                let mut column = Column { declared: text, ..as_new(origin) }.with_collator(origin.collator());
+                column.edit_attributes(|attributes| attributes.srid = origin.attributes().srid);
+                (column, declared.auto_increment)
+            }
+            None => {
+                let sql_type = stored_type(&output.expr, result.sql_type);
+                let digits = result.details.format.digits.filter(|_| is_float(sql_type));
+                let declared = Declared {
+                    format: NumberFormat { digits, ..NumberFormat::default() },
+                    ..Declared::new(sql_type)
+                };
+                let mut column =
+                    Column { declared: declared.type_text(), ..Column::new("", sql_type.column_type()) };
+                if result.details.is_geometry {
+                    column.declared = crate::bind::expressions::geometry::type_name(&output.expr).into();
+                }
+                if sql_type.is_text() && sql_type != SqlType::Json {
+                    column.set_collator(self.collation(output.derivation()));
+                }
+                (column, !result.nullable && !sql_type.is_long() && !sql_type.is_temporal())
+            }
+        };
+        if has_zero_default {
+            column.default = self.implied_value(&column).ok();
+        }
+        Column { name: result.name.clone(), nullable: result.nullable, ..column }
+    }
+}

@@ -1,0 +1,239 @@
+//! CREATE, ALTER, DROP and SHOW CREATE EVENT.
+
+use std::sync::Arc;
+
+use twofold_expr::interval::{self, Compound, Unit};
+use twofold_proto::{
+    format::ClusterVersion,
+    stored_program::{ProgramKey, ProgramKind, StoredProgram},
+};
+
+use super::{
+    define::check_name,
+    program_statement::{ProgramDefinition, apply, defining},
+};
+use crate::{
+    account::Who,
+    bind::{Binder, Show, Statement, refuse, syntax_error},
+    error::{SqlError, codes},
+    event::{self, Period, SECOND, Schedule},
+    expression::Level,
+    parse::{
+        event::{ALTER_EVENT, EventClauses, When},
+        program::{Characteristics, Definition, ProgramName},
+    },
+    privilege::Privilege,
+    temporal,
+    value::Datum,
+};
+
+impl Binder<'_> {
+    /// The key of an event's procedure, and that procedure if it exists.
+    fn event(
+        &self,
+        database: &ProgramName,
+        name: &str,
+    ) -> Result<(ProgramKey, Option<Arc<StoredProgram>>), SqlError> {
+        let database = self.database_of(database)?;
+        self.session.require_on_database(Privilege::Event, &database)?;
+        let key = ProgramKey::new(ProgramKind::Procedure, &database, &event::procedure_name(name));
+        let stored = self.stored_program(&key);
+        Ok((key, stored))
+    }
+
+    fn note(&self, error: SqlError) {
+        self.warnings.borrow_mut().push((Level::Note, error));
+    }
+
+    pub(super) fn define_event(&self, definition: &Definition) -> Result<Statement, SqlError> {
+        let (session, name, is_alter) =
+            (self.session, &definition.name.name, definition.returns == ALTER_EVENT);
+        if session.cluster_version < ClusterVersion::V21 {
+            return Err(session.cluster_version.unsupported("an event", ClusterVersion::V21).into());
+        }
+        check_name(name)?;
+        let (key, old) = self.event(&definition.name, name)?;
+        self.check_changeable(&key.database)?;
+        let nothing = || {
+            defining(ProgramDefinition::Drop {
+                key: key.clone(),
+                missing: event::unknown(name),
+                if_exists: true,
+            })
+        };
+        match &old {
+            None if is_alter => return Err(event::unknown(name)),
+            Some(old) if !is_alter => {
+                let exists = SqlError::new(codes::EVENT_EXISTS, format!("Event '{name}' already exists"));
+                if !definition.if_not_exists {
+                    return Err(exists);
+                }
+                self.note(exists);
+                return Ok(defining(ProgramDefinition::Alter(old.clone(), StoredProgram::clone(old))));
+            }
+            _ => {}
+        }
+        let definer = match &definition.definer {
+            Some(Who::Account(account)) => account,
+            _ => &session.identity.account,
+        };
+        if *definer != session.identity.account {
+            session.require(Privilege::Super)?;
+        }
+        let clauses = EventClauses::parse(&definition.parameters, session.sql_mode)?;
+        let mut schedule = old
+            .as_deref()
+            .and_then(Schedule::of)
+            .unwrap_or(Schedule { is_enabled: true, ..Schedule::default() });
+        schedule.is_enabled = clauses.is_enabled.unwrap_or(schedule.is_enabled);
+        schedule.is_preserved = clauses.is_preserved.unwrap_or(schedule.is_preserved);
+        if let Some(when) = &clauses.when {
+            self.set_times(&mut schedule, when)?;
+            if schedule.is_over(self.now - SECOND) && schedule.is_enabled {
+                if !schedule.is_preserved && !is_alter {
+                    let text = "Event execution time is in the past and ON COMPLETION NOT PRESERVE is set. The event was dropped \
+                                immediately after creation.";
+                    self.note(SqlError::new(codes::EVENT_DROPPED_AS_PAST, text));
+                    return Ok(nothing());
+                }
+                self.note(SqlError::new(
+                    codes::EVENT_DISABLED_AS_PAST,
+                    "Event execution time is in the past. Event has been disabled",
+                ));
+                schedule.is_enabled = false;
+            }
+        }
+        let mut program = old.as_deref().cloned().unwrap_or_else(|| StoredProgram {
+            kind: ProgramKind::Procedure,
+            database: key.database.clone(),
+            name: event::procedure_name(name),
+            created: self.now,
+            ..StoredProgram::default()
+        });
+        if let Some(new_name) = &clauses.new_name {
+            (program.database, program.name) =
+                (self.check_new_event(&key, new_name)?, event::procedure_name(&new_name.name));
+        }
+        (program.definer_user, program.definer_host) = (definer.user.clone(), definer.host.clone());
+        (program.data_access, program.altered) = (schedule.stored(), self.now);
+        if !definition.body.is_empty() {
+            (program.body, program.sql_mode) = (definition.body.clone(), session.sql_mode.to_string());
+            session.charsets.client.name().clone_into(&mut program.client_charset);
+            session.charsets.connection.name.clone_into(&mut program.collation);
+        }
+        let program =
+            apply(&Characteristics { comment: clauses.comment, ..Characteristics::default() }, program)?;
+        Ok(defining(match old {
+            Some(old) => {
+                crate::program::Program::compile(Arc::new(program.clone()), None)?;
+                ProgramDefinition::Alter(old, program)
+            }
+            None => ProgramDefinition::Create {
+                program,
+                table: None,
+                precedes: None,
+                if_not_exists: definition.if_not_exists,
+            },
+        }))
+    }
+
+    /// Checks the name after RENAME TO, and returns its database.
+    fn check_new_event(&self, old: &ProgramKey, name: &ProgramName) -> Result<String, SqlError> {
+        let version = self.session.cluster_version;
+        if version < ClusterVersion::V23 {
+            return Err(version.unsupported("ALTER EVENT … RENAME TO", ClusterVersion::V23).into());
+        }
+        check_name(&name.name)?;
+        match self.event(name, &name.name)? {
+            (key, _) if key == *old => {
+                Err(SqlError::new(codes::SAME_EVENT_NAME, "Same old and new event name"))
+            }
+            (_, Some(_)) => {
+                Err(SqlError::new(codes::EVENT_EXISTS, format!("Event '{}' already exists", name.name)))
+            }
+            (key, None) => self.check_changeable(&key.database).map(|()| key.database),
+        }
+    }
+
+    fn set_times(&self, schedule: &mut Schedule, when: &When) -> Result<(), SqlError> {
+        let instant = |text: &String| {
+            let value = self.value_of_text(text)?.text();
+            let local = temporal::parse(&value)
+                .filter(|(_, is_whole)| *is_whole)
+                .map(|(at, _)| at - at.rem_euclid(SECOND));
+            let invalid = || {
+                SqlError::new(codes::WRONG_ARGUMENTS, format!("Incorrect time of an event: '{value:.64}'"))
+            };
+            Ok::<_, SqlError>(self.session.time_zone().instant(local.ok_or_else(invalid)?))
+        };
+        schedule.time_zone = self.value_of_text("@@time_zone")?.text();
+        (schedule.starts, schedule.ends, schedule.period) = match when {
+            When::At(at) => (instant(at)?, None, None),
+            When::Every { count, unit, starts, ends } => {
+                let starts = starts.as_ref().map_or(Ok(self.now - self.now.rem_euclid(SECOND)), instant)?;
+                (
+                    starts,
+                    ends.as_ref().map(instant).transpose()?,
+                    Some(period(&self.value_of_text(count)?, unit, starts)?),
+                )
+            }
+        };
+        if schedule.ends.is_some_and(|ends| ends <= schedule.starts) {
+            return Err(SqlError::new(codes::EVENT_ENDS_EARLY, "ENDS is either invalid or before STARTS"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn drop_event(
+        &self,
+        database: &ProgramName,
+        name: &str,
+        if_exists: bool,
+    ) -> Result<Statement, SqlError> {
+        let (key, _) = self.event(database, name)?;
+        Ok(defining(ProgramDefinition::Drop { key, missing: event::unknown(name), if_exists }))
+    }
+
+    pub(super) fn show_create_event(
+        &self,
+        database: &ProgramName,
+        name: &str,
+    ) -> Result<Statement, SqlError> {
+        let stored = self.event(database, name)?.1.ok_or_else(|| event::unknown(name))?;
+        let (zone, text) = Schedule::of(&stored)
+            .map(|it| it.time_zone)
+            .zip(event::create_statement(&stored))
+            .unwrap_or_default();
+        let row = [
+            name,
+            &stored.sql_mode,
+            &zone,
+            &text,
+            &stored.client_charset,
+            &stored.collation,
+            &stored.database_collation,
+        ];
+        Ok(Statement::Show(Box::new(Show::CreateProgram(
+            ProgramKind::Procedure,
+            row.map(Datum::from).to_vec(),
+        ))))
+    }
+}
+
+fn period(value: &Datum, declared: &str, starts: i64) -> Result<Period, SqlError> {
+    let (name, text) = (declared.to_lowercase(), value.text().replace(['\t', '\''], " "));
+    refuse([(name.ends_with("microsecond"), "MICROSECOND")])?;
+    let (count, unit, text) = match Compound::from_name(&name) {
+        Some(compound) => (compound.count(text.as_bytes()), compound.smallest().to_owned(), text),
+        None => {
+            let count = value.to_f64().round() as i64;
+            (Some(count), name, count.to_string())
+        }
+    };
+    let known = Unit::from_name(&unit)
+        .ok_or_else(|| syntax_error(format_args!("Expected: a unit of time, found: {declared}")))?;
+    let count = count.filter(|count| *count > 0 && interval::later(starts, *count, known).is_some());
+    let count = count
+        .ok_or_else(|| SqlError::new(codes::EVENT_INTERVAL, "INTERVAL is either not positive or too big"))?;
+    Ok(Period { declared: (text, declared.to_owned()), count, unit })
+}

@@ -1,0 +1,81 @@
+//! The STORAGE option of CREATE TABLE and ALTER TABLE. See `docs/reference/disk-tables.md`.
+
+use sqlparser::ast;
+use twofold_proto::{
+    disk_table::{Storage, redis_pages_of},
+    format::ClusterVersion,
+    schema::Table,
+};
+
+use crate::{
+    bind::{Alteration, Binder, TableName, refuse},
+    error::SqlError,
+    parse::{alter::Clause, column::Attribute},
+};
+
+impl Binder<'_> {
+    /// Checks the storage of a new or altered table. It must satisfy the STORAGE attributes of the column `definitions`.
+    pub(super) fn check_storage<'d>(
+        &self,
+        table: &Table,
+        definitions: impl IntoIterator<Item = &'d ast::ColumnDef>,
+    ) -> Result<(), SqlError> {
+        let version = self.session.cluster_version;
+        if table.is_on_disk() && version < ClusterVersion::V13 {
+            return Err(version.unsupported("a disk table", ClusterVersion::V13).into());
+        }
+        refuse([(table.is_on_disk() && table.is_cache(), "eviction (EVICT_LRU) from a disk table")])?;
+        for definition in definitions {
+            let name = &definition.name.value;
+            let conflict = match column_storage(definition) {
+                Some(Storage::Disk) if !table.is_on_disk() => {
+                    format!("STORAGE DISK for column `{name}` of a memory table: specify it for the table")
+                }
+                Some(Storage::Memory)
+                    if table.column_index(name).is_some_and(|at| !table.is_resident(at)) =>
+                {
+                    format!("STORAGE MEMORY for the unindexed column `{name}` of a disk table")
+                }
+                _ => continue,
+            };
+            return Err(SqlError::not_supported(conflict));
+        }
+        Ok(())
+    }
+
+    /// If `clauses` set the storage of a Redis database: the same change of its pages, which needs no further privilege.
+    pub(super) fn alter_redis_pages(
+        &self,
+        heads: &Table,
+        clauses: &[Clause],
+    ) -> Result<Option<Box<Alteration>>, SqlError> {
+        let pages = redis_pages_of(&heads.name).filter(|_| clauses.iter().any(sets_storage));
+        let Some(pages) = pages.filter(|name| (self.tables)(name).is_some()) else { return Ok(None) };
+        let applies = |clause: &&Clause| {
+            sets_storage(clause) || matches!(clause, Clause::Algorithm(_) | Clause::Lock(_))
+        };
+        let clauses: Vec<Clause> = clauses.iter().filter(applies).cloned().collect();
+        Ok(Some(Box::new(self.alteration(TableName::from_catalog(&pages), &clauses)?)))
+    }
+}
+
+/// The storage that a table option specifies. There are no tablespaces, so the name is ignored.
+pub(super) fn table_storage(option: &ast::TablespaceOption) -> Option<Storage> {
+    option.storage.as_ref().map(|storage| match storage {
+        ast::StorageType::Disk => Storage::Disk,
+        ast::StorageType::Memory => Storage::Memory,
+    })
+}
+
+/// The storage that a column's definition specifies.
+fn column_storage(definition: &ast::ColumnDef) -> Option<Storage> {
+    definition.options.iter().rev().find_map(|option| match Attribute::of(&option.option)? {
+        Attribute::Storage(storage) => storage,
+        _ => None,
+    })
+}
+
+fn sets_storage(clause: &Clause) -> bool {
+    let Clause::Option(option) = clause else { return false };
+    matches!(&**option, ast::SqlOption::TableSpace(option) if table_storage(option).is_some())
+}

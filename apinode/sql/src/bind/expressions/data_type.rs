@@ -1,0 +1,318 @@
+//! The names of types, in column definitions and in CAST.
+
+use sqlparser::ast::{self, DataType};
+use twofold_expr::declared::list_type;
+use twofold_proto::limits::ROW_BYTES_MAX;
+
+use crate::{
+    decimal::SCALE_MAX,
+    error::{SqlError, codes},
+    types::{Declared, NumberFormat, SqlType},
+    wide::PRECISION_MAX,
+};
+
+/// Members of an ENUM.
+const ENUM_MEMBERS_MAX: usize = 65_535;
+/// Those of VECTOR without a number, as in MySQL.
+const DEFAULT_DIMENSIONS: u32 = 2048;
+/// Members of a SET.
+const SET_MEMBERS_MAX: usize = 64;
+/// The largest display width of a number.
+const WIDTH_MAX: u32 = 255;
+
+/// A type as it is written.
+#[derive(Default)]
+pub(in crate::bind) struct TypeName {
+    /// Its words in lower case, without UNSIGNED, SIGNED and ZEROFILL.
+    name: String,
+    /// The numbers in its parentheses.
+    arguments: Vec<u32>,
+    unsigned: bool,
+    zerofill: bool,
+    /// The members of an ENUM or SET, without trailing spaces.
+    pub members: Vec<String>,
+}
+
+impl TypeName {
+    pub fn new(data_type: &DataType) -> TypeName {
+        let list = |name: &str, members: Vec<&String>| TypeName {
+            name: name.to_owned(),
+            members: members.iter().map(|member| member.trim_end_matches(' ').to_owned()).collect(),
+            ..TypeName::default()
+        };
+        fn plain(member: &ast::EnumMember) -> Option<&String> {
+            if let ast::EnumMember::Name(name) = member { Some(name) } else { None }
+        }
+        match data_type {
+            DataType::Enum(members, None) if let Some(names) = members.iter().map(plain).collect() => {
+                list("enum", names)
+            }
+            DataType::Set(members) => list("set", members.iter().collect()),
+            other => {
+                let mut type_name = TypeName::default();
+                type_name.append(&other.to_string());
+                type_name
+            }
+        }
+    }
+
+    fn append(&mut self, text: &str) {
+        for word in text.to_lowercase().split([' ', '(', ',', ')']) {
+            match word {
+                "" | "signed" => {}
+                "unsigned" => self.unsigned = true,
+                "zerofill" => (self.unsigned, self.zerofill) = (true, true),
+                _ if word.bytes().all(|byte| byte.is_ascii_digit()) => {
+                    self.arguments.push(word.parse().unwrap_or(u32::MAX))
+                }
+                _ => self.name = format!("{} {word}", self.name).trim_start().to_owned(),
+            }
+        }
+    }
+
+    /// Whether it implies the character set `utf8mb3`.
+    pub fn is_national(&self) -> bool {
+        ["national", "nchar", "nvarchar"].iter().any(|start| self.name.starts_with(start))
+    }
+
+    /// The declaration of a vector or spatial type, which [`SqlType`] knows only as a binary string.
+    pub fn stored_name(&self) -> Option<String> {
+        match &*self.name {
+            "vector" => Some(format!("vector({})", self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS))),
+            "geometrycollection" => Some("geomcollection".to_owned()),
+            name => twofold_proto::catalog::GEOMETRY_TYPES.contains(&name).then(|| name.to_owned()),
+        }
+    }
+
+    /// Whether it implies NOT NULL, AUTO_INCREMENT and UNIQUE.
+    pub fn is_serial(&self) -> bool {
+        self.name == "serial"
+    }
+
+    /// Turns a VARCHAR into the TEXT of the same length, or a VARBINARY into the BLOB. Returns both names.
+    pub fn make_long(&mut self) -> Option<(&'static str, &'static str)> {
+        let names = match &*self.name {
+            "varchar" => ("VARCHAR", "TEXT"),
+            "varbinary" => ("VARBINARY", "BLOB"),
+            _ => return None,
+        };
+        self.name = names.1.to_lowercase();
+        Some(names)
+    }
+
+    /// The declaration of a column of this type. Native tables have longer strings than MySQL allows, and their dumps must load.
+    pub fn declared(&self, column: &str, is_native: bool, char_bytes: u8) -> Result<Declared, SqlError> {
+        let varchar_max = 65_535 / u32::from(char_bytes);
+        let sql_type = self.sql_type(column)?;
+        let too_long = |most: u32| {
+            let text = format!(
+                "Column length too big for column '{column}' (max = {most}); use BLOB or TEXT instead"
+            );
+            Err(SqlError::new(codes::COLUMN_TOO_LONG, text))
+        };
+        match sql_type {
+            SqlType::Varchar(length) | SqlType::Varbinary(length)
+                if is_native && length as usize <= ROW_BYTES_MAX => {}
+            SqlType::Char(256..) | SqlType::Binary(256..) => return too_long(255),
+            SqlType::Varchar(length) if length > varchar_max => return too_long(varchar_max),
+            SqlType::Varbinary(65_533..) => return too_long(65_532),
+            _ => {}
+        }
+        let digits = match (sql_type, &self.arguments[..]) {
+            (SqlType::Float | SqlType::Double, &[precision @ (1..), scale]) => {
+                Some(digits(column, precision, scale)?)
+            }
+            (SqlType::Integer { .. }, &[width @ (1..)]) => {
+                Some(digits(column, width, 0)?).filter(|_| self.zerofill)
+            }
+            (SqlType::Integer { .. }, _) => self.zerofill.then(|| (sql_type.display_width() as u8, 0)),
+            _ => None,
+        };
+        let format = NumberFormat {
+            unsigned: self.unsigned && !sql_type.is_integer(),
+            zerofill: self.zerofill,
+            digits,
+        };
+        Ok(Declared { format, is_set: self.name == "set", ..Declared::new(sql_type) })
+    }
+
+    fn sql_type(&self, column: &str) -> Result<SqlType, SqlError> {
+        use SqlType::*;
+        let integer = |bytes| Integer { bytes, unsigned: self.unsigned };
+        // The smallest of the four sizes that holds this many bytes.
+        let size = |bytes: u32| {
+            [0xff, 0xffff, 0xff_ffff].into_iter().find(|most| bytes <= *most).unwrap_or(u32::MAX)
+        };
+        let fraction = |digits: &[u32]| match digits.first().copied().unwrap_or(0) {
+            digits @ 0..=6 => Ok(digits as u8),
+            digits => Err(too_precise(column, digits, 6)),
+        };
+        let number = match (&*self.name, &self.arguments[..]) {
+            ("tinyint" | "int1", [1]) if !self.unsigned => Bool,
+            ("tinyint" | "int1", [] | [_]) => integer(1),
+            ("smallint" | "int2", [] | [_]) => integer(2),
+            ("mediumint" | "middleint" | "int3", [] | [_]) => integer(3),
+            ("int" | "integer" | "int4", [] | [_]) => integer(4),
+            ("bigint" | "int8", [] | [_]) => integer(8),
+            ("decimal" | "numeric" | "dec" | "fixed", given @ ([] | [_] | [_, _])) => {
+                let precision = given.first().copied().filter(|precision| *precision > 0).unwrap_or(10);
+                if precision > PRECISION_MAX.into() {
+                    return Err(too_precise(column, precision, PRECISION_MAX));
+                }
+                let (precision, scale) = digits(column, precision, given.get(1).copied().unwrap_or(0))?;
+                Decimal { precision, scale }
+            }
+            ("float" | "float4", [] | [..=24] | [_, _]) => Float,
+            ("float" | "float4", [25..=53])
+            | ("double" | "double precision" | "real" | "float8", [] | [_, _]) => Double,
+            ("float" | "float4", [_]) => return Err(wrong_specifier(column)),
+            _ => Null,
+        };
+        Ok(match (&*self.name, &self.arguments[..]) {
+            _ if number != Null => number,
+            (name, _) if self.unsigned => {
+                return Err(crate::bind::syntax_error(format_args!("{name} cannot be UNSIGNED or ZEROFILL")));
+            }
+            ("bool" | "boolean", []) => Bool,
+            ("serial", []) => SqlType::UNSIGNED,
+            ("bit", []) => Bit(1),
+            ("bit", [0]) => {
+                return Err(SqlError::new(
+                    codes::INVALID_COLUMN_SIZE,
+                    format!("Invalid size for column '{column}'."),
+                ));
+            }
+            ("bit", &[bits @ ..=64]) => Bit(bits as u8),
+            ("bit", [_]) => return Err(too_wide(column, 64)),
+            (
+                "char" | "character" | "nchar" | "national char" | "national character",
+                length @ ([] | [_]),
+            ) => Char(length.first().copied().unwrap_or(1)),
+            (
+                "varchar"
+                | "char varying"
+                | "character varying"
+                | "nvarchar"
+                | "nchar varchar"
+                | "nchar varying"
+                | "national varchar"
+                | "national char varying"
+                | "national character varying",
+                &[length],
+            ) => Varchar(length),
+            ("binary", length @ ([] | [_])) => Binary(length.first().copied().unwrap_or(1)),
+            ("varbinary", &[length]) => Varbinary(length),
+            ("tinytext", []) => Text(0xff),
+            ("text", [] | [0]) => Text(0xffff),
+            ("text", &[length]) => Text(size(length.saturating_mul(4))),
+            ("mediumtext" | "long" | "long varchar" | "long char varying" | "long character varying", []) => {
+                Text(0xff_ffff)
+            }
+            ("longtext", []) => Text(u32::MAX),
+            ("tinyblob", []) => Blob(0xff),
+            ("blob", [] | [0]) => Blob(0xffff),
+            ("blob", &[length]) => Blob(size(length)),
+            ("mediumblob" | "long varbinary", []) => Blob(0xff_ffff),
+            ("longblob", []) => Blob(u32::MAX),
+            ("enum" | "set", []) if !self.members.is_empty() => self.list_type(column)?,
+            ("json", []) => Json,
+            ("year", [] | [4]) => Year,
+            ("date", []) => Date,
+            ("time", digits) => Time(fraction(digits)?),
+            ("datetime", digits) => DateTime(fraction(digits)?),
+            ("timestamp", digits) => Timestamp(fraction(digits)?),
+            ("vector", [] | [1..=16_383]) => {
+                Varbinary(4 * self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS))
+            }
+            ("vector", [_]) => {
+                let text = format!("The vector column '{column}' must have 1 to 16383 dimensions");
+                return Err(SqlError::new(codes::TOO_MANY_DIMENSIONS, text));
+            }
+            (_, []) if self.stored_name().is_some() => Blob(u32::MAX),
+            (name, _) => return Err(SqlError::not_supported(format_args!("type {}", name.to_uppercase()))),
+        })
+    }
+
+    fn list_type(&self, column: &str) -> Result<SqlType, SqlError> {
+        let is_set = self.name == "set";
+        if is_set && self.members.len() > SET_MEMBERS_MAX {
+            return Err(SqlError::new(
+                codes::TOO_MANY_SET_MEMBERS,
+                format!("Too many strings for column {column} and SET"),
+            ));
+        }
+        if let Some(member) = self.members.iter().find(|member| is_set && member.contains(',')) {
+            return Err(SqlError::new(
+                codes::ILLEGAL_NUMBER,
+                format!("Illegal set '{member}' value found during parsing"),
+            ));
+        }
+        let too_many =
+            || SqlError::not_supported(format_args!("an ENUM of more than {ENUM_MEMBERS_MAX} values"));
+        list_type(&self.members, is_set)
+            .filter(|_| self.members.len() <= ENUM_MEMBERS_MAX)
+            .ok_or_else(too_many)
+    }
+}
+
+/// Checks the M and D of a number.
+fn digits(column: &str, precision: u32, scale: u32) -> Result<(u8, u8), SqlError> {
+    if precision > WIDTH_MAX {
+        return Err(too_wide(column, WIDTH_MAX));
+    }
+    if scale > SCALE_MAX.into() {
+        let text = format!("Too big scale {scale} specified for column '{column}'. Maximum is {SCALE_MAX}.");
+        return Err(SqlError::new(codes::TOO_BIG_SCALE, text));
+    }
+    if scale > precision {
+        let text =
+            format!("For float(M,D), double(M,D) or decimal(M,D), M must be >= D (column '{column}').");
+        return Err(SqlError::new(codes::SCALE_OVER_PRECISION, text));
+    }
+    Ok((precision as u8, scale as u8))
+}
+
+fn too_wide(column: &str, most: u32) -> SqlError {
+    let text = format!("Display width out of range for column '{column}' (max = {most})");
+    SqlError::new(codes::TOO_BIG_DISPLAY_WIDTH, text)
+}
+
+fn too_precise(column: &str, precision: u32, most: u8) -> SqlError {
+    let text = format!("Too-big precision {precision} specified for '{column}'. Maximum is {most}.");
+    SqlError::new(codes::TOO_BIG_PRECISION, text)
+}
+
+pub(in crate::bind) fn wrong_specifier(column: &str) -> SqlError {
+    SqlError::new(codes::WRONG_COLUMN_SPECIFIER, format!("Incorrect column specifier for column '{column}'"))
+}
+
+/// The type of a computed column of this name.
+pub(in crate::bind) fn column_type(name: &str, data_type: &DataType) -> Result<SqlType, SqlError> {
+    TypeName::new(data_type).declared(name, false, 4).map(|declared| declared.sql_type)
+}
+
+/// The type that CAST makes.
+pub(in crate::bind) fn cast_type(data_type: &DataType) -> Result<SqlType, SqlError> {
+    use DataType as Ast;
+    let refused = || SqlError::not_supported(format_args!("CAST to {data_type}"));
+    let type_name = TypeName::new(data_type);
+    match data_type {
+        Ast::Signed | Ast::SignedInteger => Ok(SqlType::BIGINT),
+        Ast::Unsigned | Ast::UnsignedInteger => Ok(SqlType::UNSIGNED),
+        _ if type_name.unsigned || type_name.is_national() || type_name.stored_name().is_some() => {
+            Err(refused())
+        }
+        Ast::Char(None) | Ast::Character(None) => Ok(SqlType::Varchar(u32::MAX)),
+        Ast::Binary(None) => Ok(SqlType::Varbinary(u32::MAX)),
+        _ => match type_name.sql_type("CAST") {
+            Ok(SqlType::Char(chars)) => Ok(SqlType::Varchar(chars)),
+            Ok(SqlType::Binary(bytes)) => Ok(SqlType::Varbinary(bytes)),
+            Ok(cast @ (SqlType::Double | SqlType::Float)) if type_name.arguments.len() < 2 => Ok(cast),
+            Ok(
+                cast @ (SqlType::Decimal { .. } | SqlType::Date | SqlType::Time(_) | SqlType::DateTime(_)),
+            ) => Ok(cast),
+            Err(error) if error.code != codes::NOT_SUPPORTED => Err(error),
+            _ => Err(refused()),
+        },
+    }
+}

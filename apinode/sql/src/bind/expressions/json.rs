@@ -1,0 +1,170 @@
+//! Conversions to JSON, and the JSON functions that have their own syntax.
+
+use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
+use twofold_expr::{aggregate::Concat, kind::Kind};
+use twofold_proto::{collation::Collation, limits::VALUE_BYTES_MAX};
+
+use super::{comparison::is_condition, data_type::cast_type, names::Names};
+use crate::{
+    bind::{Aggregate, AggregateKind, Binder, constant, syntax_error},
+    error::SqlError,
+    expression::{Conversion, Expr, Function},
+    types::SqlType,
+    value::Datum,
+};
+
+/// The result type of JSON_VALUE without RETURNING.
+const JSON_VALUE_TYPE: SqlType = SqlType::Varchar(512);
+
+/// Whether a value of this type can be valid JSON, or a NULL in its place.
+pub(super) fn can_be_document(of: SqlType) -> bool {
+    of == SqlType::Null || of.is_string() && !matches!(of, SqlType::Enum(_))
+}
+
+/// An operand as a document, which is the argument at `index` of the named function. A string is parsed.
+pub(in crate::bind) fn document(expr: Expr, index: usize, function: &str) -> Expr {
+    if matches!(expr.bound_type(), SqlType::Json | SqlType::Null) {
+        return expr;
+    }
+    let place = [Datum::Int(index as i64 + 1), function.trim_start_matches("+ ").into()];
+    Expr::Call(Function::JsonOfText, [expr].into_iter().chain(place.iter().map(constant)).collect())
+}
+
+/// An operand as a JSON value. A string becomes a JSON string.
+pub(in crate::bind) fn value(expr: Expr) -> Expr {
+    let kind = match expr.bound_type() {
+        SqlType::Json | SqlType::Null => return expr,
+        // It has the digits of its type.
+        SqlType::Decimal { .. } => return expr.into_string().converted(Conversion::Declare(SqlType::Json)),
+        _ if is_condition(&expr) => Kind::Tiny as i64,
+        // The codes of MySQL's column types, which are part of the JSON form of a binary string.
+        SqlType::Bit(_) => {
+            return Expr::Call(Function::JsonOfValue, vec![expr.into_string(), constant(&Datum::Int(16))]);
+        }
+        SqlType::Blob(_) if !matches!(expr, Expr::Column(..)) => 252,
+        SqlType::Blob(..=0xff) => 249,
+        SqlType::Blob(0x1_0000..=0xff_ffff) => 250,
+        SqlType::Blob(0x100_0000..) => 251,
+        SqlType::Blob(_) => 252,
+        SqlType::Binary(_) => 254,
+        _ => 15,
+    };
+    Expr::Call(Function::JsonOfValue, vec![expr, constant(&Datum::Int(kind))])
+}
+
+/// `CAST(expr AS JSON)`.
+pub(in crate::bind) fn cast(expr: Expr) -> Expr {
+    match expr.bound_type() {
+        SqlType::Enum(_) => value(expr),
+        from if from.is_text() => document(expr, 0, "cast_as_json"),
+        SqlType::Null => expr.converted(Conversion::Declare(SqlType::Json)),
+        _ => value(expr),
+    }
+}
+
+/// GROUP_CONCAT without `group_concat_max_len`.
+pub(in crate::bind) fn joined(item: Expr, separator: &[u8]) -> Aggregate {
+    // A list that is cut, even at the start of a character, is still too long for the function that reads it.
+    let max_bytes = VALUE_BYTES_MAX + char::MAX.len_utf8();
+    let concat = Concat { order: Vec::new(), separator: separator.to_vec(), max_bytes, parts: Vec::new() };
+    Aggregate {
+        kind: AggregateKind::GroupConcat,
+        argument: Some(item),
+        distinct: false,
+        collation: Collation::Binary,
+        concat: Some(concat.into()),
+    }
+}
+
+impl Binder<'_> {
+    /// `column -> path` and `column ->> path`.
+    #[inline(never)]
+    pub(in crate::bind) fn json_path(
+        &self,
+        column: &Ast,
+        operator: &ast::BinaryOperator,
+        path: &Ast,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let part = self.call_with(Function::JsonExtract, &[column, path], names)?;
+        if *operator == ast::BinaryOperator::LongArrow { self.unquoted(part, names) } else { Ok(part) }
+    }
+
+    /// JSON_UNQUOTE.
+    pub(in crate::bind) fn unquoted(&self, operand: Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let function =
+            if operand.bound_type() == SqlType::Json { Function::JsonText } else { Function::JsonUnquote };
+        self.call(function, vec![operand], names)
+    }
+
+    /// JSON_VALUE. The parser has turned its clauses into arguments, with the type as a cast of NULL.
+    pub(in crate::bind) fn json_value(
+        &self,
+        arguments: &[&Ast],
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let bind = |argument: &&Ast| self.expr(argument, names);
+        let [source, path, returning, clauses @ ..] = arguments else {
+            return Err(syntax_error("wrong arguments of json_value()"));
+        };
+        let to = match returning {
+            Ast::Cast { data_type: ast::DataType::JSON, .. } => SqlType::Json,
+            Ast::Cast { data_type, .. } => cast_type(data_type)?,
+            _ => JSON_VALUE_TYPE,
+        };
+        let source = match bind(source)? {
+            // Invalid text passes through, for the ON ERROR clause.
+            text if text.bound_type().is_text() && text.bound_type() != SqlType::Json => {
+                crate::rewrite::json_text::input(text)
+            }
+            other => other,
+        };
+        let mut bound = vec![source, bind(path)?, constant(&Datum::Text(to.to_string()))];
+        bound.extend(clauses.iter().map(bind).collect::<Result<Vec<_>, _>>()?);
+        self.call(Function::JsonScalar, bound, names)
+    }
+
+    /// JSON_ARRAYAGG or JSON_OBJECTAGG: GROUP_CONCAT joins the texts of the items, and a function encloses them.
+    pub(super) fn json_aggregate(
+        &self,
+        name: &str,
+        call: &ast::FunctionArgumentList,
+        over: Option<&ast::WindowType>,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let wrong = || syntax_error(format_args!("wrong arguments of {name}()"));
+        let (enclose, count) = if name == "json_arrayagg" {
+            (Function::JsonOfElements, 1)
+        } else {
+            (Function::JsonOfMembers, 2)
+        };
+        if call.args.len() != count
+            || !call.clauses.is_empty()
+            || call.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
+        {
+            return Err(wrong());
+        }
+        let bind = |names: &Names<'_>| {
+            let operand = |argument: &FunctionArg| match argument {
+                FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => self.expr(expr, names),
+                _ => Err(wrong()),
+            };
+            let mut operands = call.args.iter().map(operand).collect::<Result<Vec<Expr>, SqlError>>()?;
+            let item = match enclose {
+                Function::JsonOfMembers => self.call(Function::JsonMember, operands, names)?,
+                _ => Expr::Call(
+                    Function::IfNull,
+                    vec![value(names.as_geojson(operands.remove(0))), constant(&"null".into())],
+                ),
+            };
+            Ok(joined(item, b","))
+        };
+        let list = match over {
+            Some(over) => self.windowed(name, over, names, |names| {
+                bind(names).map(crate::bind::WindowFunction::Aggregate)
+            })?,
+            None => self.aggregated(names, bind)?,
+        };
+        Ok(Expr::Call(enclose, vec![list]))
+    }
+}

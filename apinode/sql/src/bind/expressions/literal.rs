@@ -1,0 +1,97 @@
+//! Literals.
+
+use sqlparser::ast::{self, DataType, Expr as Ast};
+
+use super::names::Names;
+use crate::{
+    bind::{Binder, constant},
+    charset::Charset,
+    error::{SqlError, codes},
+    expression::{Conversion, Expr, function::unhex},
+    parse::number::checked_number,
+    temporal, temporal_input,
+    types::SqlType,
+    value::Datum,
+};
+
+impl Binder<'_> {
+    pub(in crate::bind) fn value(&self, value: &ast::ValueWithSpan) -> Result<Expr, SqlError> {
+        use ast::Value::*;
+        Ok(match &value.value {
+            Number(text, _) => constant(&checked_number(text).ok_or_else(|| {
+                SqlError::new(
+                    codes::ILLEGAL_NUMBER,
+                    format!("Illegal number '{text:.100}' found during parsing: too large"),
+                )
+            })?),
+            SingleQuotedString(text) | DoubleQuotedString(text) | NationalStringLiteral(text) => {
+                constant(&Datum::Text(text.clone()))
+            }
+            HexStringLiteral(digits) | SingleQuotedByteStringLiteral(digits) => match unhex(digits) {
+                Some(bytes) => Expr::Convert(
+                    Box::new(constant(&Datum::Binary(bytes))),
+                    Conversion::HexLiteral { unsigned: matches!(value.value, HexStringLiteral(_)) },
+                ),
+                None => {
+                    return Err(SqlError::new(
+                        codes::SYNTAX,
+                        format!("You have an error in your SQL syntax: X'{digits}'"),
+                    ));
+                }
+            },
+            Boolean(value) => Expr::Constant((*value).into(), SqlType::Bool),
+            Null => Expr::NULL,
+            Placeholder(text) if text == "?" => match self.parsed.placeholder(value.span.start) {
+                Some(index) => self.placeholder(index, false),
+                None => return Err(SqlError::new(codes::INTERNAL, "a placeholder could not be resolved")),
+            },
+            other => return Err(SqlError::not_supported(format_args!("literal {other}"))),
+        })
+    }
+
+    pub(super) fn prefixed(&self, prefix: &str, value: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let bound = match self.expr(value, names)? {
+            Expr::Convert(bytes, Conversion::HexLiteral { .. }) => *bytes,
+            other => other,
+        };
+        match (prefix.to_lowercase().as_str(), bound) {
+            ("_utf8mb4" | "_utf8" | "_utf8mb3" | "n", bound @ Expr::Constant(Datum::Text(_), _)) => Ok(bound),
+            ("_utf8mb4" | "_utf8" | "_utf8mb3", Expr::Constant(Datum::Binary(bytes), _)) => {
+                let text = String::from_utf8(bytes);
+                let invalid = |_| SqlError::new(codes::NOT_UTF8, "Invalid utf8mb4 character string");
+                Ok(constant(&Datum::Text(text.map_err(invalid)?)))
+            }
+            (name @ ("_latin1" | "_ascii"), Expr::Constant(datum, _)) => {
+                let (charset, bytes) = (Charset::from_name(&name[1..])?, datum.into_bytes());
+                let invalid =
+                    || SqlError::new(codes::NOT_UTF8, format!("Invalid {} character string", charset.name()));
+                Ok(constant(&Datum::Text(charset.decode(&bytes).ok_or_else(invalid)?.into_owned())))
+            }
+            ("_binary", Expr::Constant(datum, _)) => Ok(constant(&Datum::Binary(datum.into_bytes()))),
+            (other, _) => {
+                Err(SqlError::not_supported(format_args!("character set {}", other.trim_start_matches('_'))))
+            }
+        }
+    }
+
+    /// Binds `DATE '…'`, `TIME '…'` or `TIMESTAMP '…'`, which has as many fractional digits as were written.
+    pub(super) fn temporal_literal(&self, typed: &ast::TypedString) -> Result<Expr, SqlError> {
+        let text = self.value(&typed.value)?.literal_value().unwrap_or_default().text();
+        let digits = text.rsplit_once('.').map_or(0, |(_, fraction)| fraction.trim().len().min(6) as u8);
+        let date = temporal_input::date_from_text(text.as_bytes())
+            .filter(|read| read.complete)
+            .map(|read| read.value);
+        let at = date.and_then(|date| date.local(self.session.time_zone()));
+        let (value, sql_type) = match typed.data_type {
+            DataType::Date => (at.map(|at| Datum::Date(temporal::split(at).0)), SqlType::Date),
+            DataType::Time(..) => (temporal::parse_span(&text).map(Datum::Time), SqlType::Time(digits)),
+            DataType::Timestamp(..) => {
+                (at.map(Datum::DateTime), SqlType::DateTime(date.map_or(0, |date| date.precision)))
+            }
+            _ => return Err(SqlError::not_supported(format_args!("{} literals", typed.data_type))),
+        };
+        let invalid =
+            || SqlError::new(codes::WRONG_LITERAL, format!("Incorrect {} value: '{text}'", typed.data_type));
+        Ok(Expr::Constant(value.ok_or_else(invalid)?, sql_type))
+    }
+}

@@ -1,0 +1,144 @@
+//! The variables of stored programs: their declared types, and their use in statements.
+
+use sqlparser::ast;
+use twofold_proto::{collation::Collator, schema::Column};
+
+use super::names::Names;
+use crate::{
+    bind::{Binder, Setting, definitions::column_def::Columns, syntax_error},
+    error::SqlError,
+    expression::{Conversion, Expr},
+    parse::{Syntax, VariableName, parse_in, text},
+    program::{CLOCK_SLOT, Locals, Program, Variable},
+    session::{Identity, Session},
+    types::SqlType,
+};
+
+/// The column that a variable with this name and declared type behaves like.
+pub(crate) fn variable_column(name: &str, data_type: &[u8], program: &Program) -> Result<Column, SqlError> {
+    let data_type = text::split_in(data_type, program.environment.sql_mode)?.concat();
+    let parsed = parse_in(
+        &format!("CREATE TABLE t ({} {data_type})", text::quoted(name)),
+        program.environment.sql_mode,
+    )?;
+    let mut columns = Columns { collation: Some(program.database_collator), ..Columns::default() };
+    if let Syntax::Tree(tree) = &parsed.statement
+        && let ast::Statement::CreateTable(create) = &**tree
+        && let [definition] = &create.columns[..]
+    {
+        Binder::new(&|_| None, &Session::new(0, Identity::root()), 0, &parsed)
+            .define_column(definition, &mut columns)?;
+    }
+    columns.list.pop().ok_or_else(|| syntax_error(format_args!("Expected: a data type, found: {data_type}")))
+}
+
+impl Variable {
+    /// The type that expressions give its values. An ENUM gets its numbers from [`Expr::member_number`].
+    pub fn value_type(&self) -> SqlType {
+        match self.sql_type {
+            SqlType::Enum(length) => SqlType::Varchar(length),
+            other => other,
+        }
+    }
+
+    /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
+    pub(in crate::bind) fn typed(&self, value: Expr) -> Expr {
+        let value = value.with_declaration(self.value_type(), &self.column.declared);
+        let collated = value.collated_by(Some(self.column.collator()));
+        let shown = match self.value_type() {
+            SqlType::DateTime(digits)
+                if matches!(SqlType::of_column(&self.column), SqlType::Timestamp(_)) =>
+            {
+                SqlType::Timestamp(digits)
+            }
+            other => other,
+        };
+        Expr::Convert(Box::new(collated), Conversion::Declare(shown))
+    }
+}
+
+/// The slot of the variable that an expression of [`Variable::typed`] reads.
+pub(crate) fn variable_slot(expr: &Expr) -> Option<usize> {
+    let Expr::Convert(collated, Conversion::Declare(_)) = expr else { return None };
+    let Expr::Collated(value, _) = &**collated else { return None };
+    if let Expr::Parameter(slot) = value.unmarked().without_declaration() { Some(*slot) } else { None }
+}
+
+/// The collation of an expression that is the result of a stored function.
+pub(super) fn result_collator(expr: &Expr) -> Option<Collator> {
+    let Expr::Convert(collated, Conversion::Declare(of)) = expr else { return None };
+    let is_result = of.is_text() && matches!(**collated, Expr::Collated(..)) && variable_slot(expr).is_none();
+    is_result.then(|| collated.split_collated().1)
+}
+
+/// An ENUM or SET variable stores its number in a numeric target, whereas a function's result stores its text.
+pub(in crate::bind) fn stored_member(expr: Expr) -> Expr {
+    variable_slot(&expr).and_then(|_| expr.member_number()).unwrap_or(expr)
+}
+
+impl Binder<'_> {
+    /// Prepares `operand`, which was bound from `written`, for a cast to a type that is not a string.
+    pub(super) fn cast_operand(
+        &self,
+        written: &ast::Expr,
+        operand: Expr,
+        to: SqlType,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let Some(number) = operand.member_number().filter(|_| to.is_number()) else {
+            return Ok(self.assigned(operand, to, names));
+        };
+        // A cast to an integer reads the text of an ENUM or SET, unless that is a column of a trigger's row.
+        let is_column = self.local_of(written)?.is_some_and(|variable| variable.row.is_some());
+        Ok(if to.is_integer() && !is_column { operand } else { number })
+    }
+
+    /// Prepares the first parameter, which holds a value of `from`, for a variable of type `to`.
+    pub(crate) fn copied_variable(&self, from: &Variable, to: SqlType) -> Expr {
+        self.assigned(from.typed(Expr::Parameter(0)), to, &Names::none("field list"))
+    }
+
+    /// The variable of the running program that a name means. It hides a column of the same name.
+    pub(in crate::bind) fn local(
+        &self,
+        qualifier: &[&str],
+        name: &str,
+    ) -> Result<Option<&Variable>, SqlError> {
+        self.locals.map_or(Ok(None), |locals| Ok(locals.find(qualifier, name)?.map(|variable| &**variable)))
+    }
+
+    /// The variable that an expression consists of.
+    pub(in crate::bind) fn local_of(&self, expr: &ast::Expr) -> Result<Option<&Variable>, SqlError> {
+        match super::names::unwrapped(expr) {
+            ast::Expr::Identifier(name) if name.quote_style != Some('"') => self.local(&[], &name.value),
+            ast::Expr::CompoundIdentifier(parts) if let [row, name] = &parts[..] => {
+                self.local(&[&row.value], &name.value)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// `NOW()` in a statement of a program.
+    pub(super) fn program_clock(&self) -> Option<Expr> {
+        self.locals.map(|_| {
+            Expr::Convert(Box::new(Expr::Parameter(CLOCK_SLOT)), Conversion::Widen(SqlType::DateTime(0)))
+        })
+    }
+
+    /// The setting that assigns to a variable of INTO or GET DIAGNOSTICS.
+    pub(in crate::bind) fn assign_to(&self, target: &VariableName, value: Expr) -> Result<Setting, SqlError> {
+        match target {
+            VariableName::User(name) => {
+                Ok(Setting::User(name.clone(), crate::bind::queries::delivery::variable_value(value)))
+            }
+            VariableName::Local(name) => {
+                let none = Locals::default();
+                let variable = self.locals.unwrap_or(&none).declared(name)?;
+                Ok(Setting::Local(
+                    variable.slot,
+                    self.assigned(value, variable.sql_type, &Names::none("field list")),
+                ))
+            }
+        }
+    }
+}

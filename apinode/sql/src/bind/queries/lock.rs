@@ -1,0 +1,130 @@
+//! Locking clauses and LOCK TABLES.
+
+use sqlparser::ast;
+use twofold_proto::message::WhenLocked;
+
+use crate::{
+    bind::{
+        Binder, BoundTable, Given, Lock, Made, Rows, Select, Source, TableName, Transaction, What,
+        identifiers,
+    },
+    error::{SqlError, codes},
+    parse::flush::Flush,
+    privilege::Privilege,
+};
+
+/// A table of LOCK TABLES.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TableLock {
+    /// A base table.
+    pub name: TableName,
+    /// WRITE, as opposed to READ.
+    pub is_write: bool,
+}
+
+impl Binder<'_> {
+    /// Applies FOR UPDATE or FOR SHARE to a query.
+    pub(super) fn locking_clause(
+        &self,
+        clause: &ast::LockClause,
+        select: &mut Select,
+    ) -> Result<(), SqlError> {
+        let lock = match clause.lock_type {
+            ast::LockType::Share => Lock::Shared,
+            ast::LockType::Update => Lock::Exclusive,
+        };
+        let when_locked = match clause.nonblock {
+            None => WhenLocked::Wait,
+            Some(ast::NonBlock::Nowait) => WhenLocked::Fail,
+            Some(ast::NonBlock::SkipLocked) => WhenLocked::Skip,
+        };
+        let check =
+            |source: &Source| if lock == Lock::Exclusive { self.require_locking(source) } else { Ok(()) };
+        let Some(name) = &clause.of else {
+            select.locked_sources().iter().try_for_each(check)?;
+            select.add_lock(lock, when_locked);
+            return Ok(());
+        };
+        let parts = identifiers(name)?;
+        let Some(source) = select.from.sources.iter_mut().find(|source| source.is_meant(&parts)) else {
+            let text = format!("Unresolved table name `{}` in locking clause.", parts.join("`.`"));
+            return Err(SqlError::new(codes::UNRESOLVED_TABLE_LOCK, text));
+        };
+        if source.lock != Lock::None {
+            let text = format!("Table `{}` appears in multiple locking clauses.", source.alias);
+            return Err(SqlError::new(codes::DUPLICATE_TABLE_LOCK, text));
+        }
+        check(source)?;
+        source.add_lock(lock, when_locked);
+        Ok(())
+    }
+
+    pub(in crate::bind) fn flush(&self, flush: &Flush) -> Result<Transaction, SqlError> {
+        self.session.require(Privilege::Reload)?;
+        let lock = |name: &ast::ObjectName| {
+            let name = self.table_name(name)?;
+            self.session.require_on_database(Privilege::LockTables, &name.database)?;
+            self.require(Privilege::Select, &name)?;
+            Ok(TableLock { name: self.table_of(name, None)?.name, is_write: false })
+        };
+        Ok(match &flush.tables[..] {
+            _ if !flush.locks => Transaction::Flush,
+            [] => Transaction::LockAllTables,
+            names => Transaction::LockBaseTables(names.iter().map(lock).collect::<Result<_, SqlError>>()?),
+        })
+    }
+
+    /// LOCK TABLES. A view stands for all tables that it reads.
+    pub(in crate::bind) fn lock_tables(&self, tables: &[ast::LockTable]) -> Result<Transaction, SqlError> {
+        let mut locks = Vec::new();
+        for (at, table) in tables.iter().enumerate() {
+            let database = self.parsed.mysql.locked_databases.get(at).into_iter().flatten();
+            let name = self.table_name(&Vec::from_iter(database.chain([&table.table]).cloned()).into())?;
+            if !self.has_temporary(&name) {
+                self.session.require_on_database(Privilege::LockTables, &name.database)?;
+            }
+            self.require(Privilege::Select, &name)?;
+            let is_write = matches!(table.lock_type, ast::LockTableType::Write { .. });
+            let Some(view) = self.expand_view(&name)? else {
+                locks.push(TableLock { name: self.table_of(name, None)?.name, is_write });
+                continue;
+            };
+            view.each_table(&mut |table| locks.push(TableLock { name: table.name.clone(), is_write }));
+        }
+        Ok(if locks.is_empty() { Transaction::LockTables } else { Transaction::LockBaseTables(locks) })
+    }
+}
+
+impl Made {
+    /// Visits the tables that it reads, including those of its subqueries.
+    fn each_table(&self, visit: &mut dyn FnMut(&BoundTable)) {
+        match &self.what {
+            What::Parts(parts) => parts.iter().for_each(|part| part.select.each_table(visit)),
+            What::Recursive(recursive) => {
+                let anchor = recursive.anchor.iter().map(|part| &part.select);
+                anchor.chain(&recursive.steps).for_each(|select| select.each_table(visit));
+            }
+            What::Redis(source) => source.databases.iter().for_each(|database| visit(&database.heads)),
+            What::View(_) | What::System(_) | What::Previous(_) | What::Json(..) => {}
+        }
+    }
+}
+
+impl Select {
+    fn each_table(&self, visit: &mut dyn FnMut(&BoundTable)) {
+        for source in &self.from.sources {
+            match &source.rows {
+                Rows::Table(table) => visit(table),
+                Rows::Made(made) => made.each_table(visit),
+            }
+        }
+        for given in &self.given {
+            if let Given::Subquery(subquery) = given {
+                subquery.select.each_table(visit);
+            }
+        }
+        for apply in self.applied.iter().chain(self.group.iter().flat_map(|group| &group.applied)) {
+            apply.subquery.select.each_table(visit);
+        }
+    }
+}

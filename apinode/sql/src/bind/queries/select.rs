@@ -1,0 +1,523 @@
+//! SELECT.
+
+use std::cell::RefCell;
+
+use sqlparser::ast;
+use twofold_proto::{collation::Collation, operation::LockMode};
+
+use super::{
+    expansion::{QUERY_DEPTH, QUERY_SIZE},
+    from::{From, Source},
+    group::{apply_grouping, check_distinct_order},
+};
+use crate::{
+    bind::{
+        Aggregate, Binder, Delivery, Window,
+        expressions::{
+            aggregate::misplaced_aggregate,
+            names::{GROUP_BY, HAVING, Names, ORDER_BY, uses_aggregate, uses_window},
+            subquery::{Apply, Frame, Given},
+            window::check_named_count,
+        },
+        refuse,
+    },
+    collation::Coercibility,
+    error::{Code, SqlError, codes},
+    expression::Expr,
+    sql_mode::SqlMode,
+    value::Datum,
+    wire::result::ResultColumn,
+};
+
+/// Columns that a query gives, as in MySQL.
+const OUTPUT_MAX: usize = 4096;
+/// The most keys of ROLLUP. Each adds a level of groups.
+const ROLLUP_KEYS_MAX: usize = 64;
+
+/// The lock that the rows of a SELECT are read with.
+pub type Lock = LockMode;
+
+/// A value that a SELECT gives for each row.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Output {
+    /// Its name.
+    pub name: String,
+    /// What it is, of a row of the source: a joined one, or one of groups.
+    pub expr: Expr,
+    /// The column of joined rows that it is, if it is one.
+    pub column: Option<usize>,
+    /// Why it compares as it does.
+    pub coercibility: Coercibility,
+}
+
+/// A key by which rows are sorted.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Order {
+    /// What it is, of a row of the source.
+    pub expr: Expr,
+    /// The largest first.
+    pub descending: bool,
+}
+
+/// How rows are grouped. A row of the groups is the keys' values, then the aggregates'.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Group {
+    /// Rows that are equal in these are one group; without any there is one group, be there rows or not.
+    pub keys: Vec<Expr>,
+    /// By what these compare.
+    pub collations: Vec<Collation>,
+    /// What is made of a group.
+    pub aggregates: Vec<Aggregate>,
+    /// Only groups for which this holds.
+    pub having: Option<Expr>,
+    /// WITH ROLLUP: each prefix of the keys forms groups too, in which the other keys are NULL.
+    pub rollup: bool,
+    /// Subqueries that are evaluated for each group. Their inputs read the group's row; see [`GROUP_ANSWERS`].
+    pub applied: Vec<Apply>,
+}
+
+/// In the select list and ORDER BY, column `WINDOWS + i` is the value of `Select::windows[i]`.
+pub const WINDOWS: usize = 2 << 20;
+/// In a group's row, column `GROUP_ANSWERS + i` is the answer of `Group::applied[i]`.
+pub const GROUP_ANSWERS: usize = 3 << 20;
+/// In a group's row, this column counts the keys that ROLLUP has not replaced by NULL.
+pub const ROLLUP_LEVEL: usize = 4 << 20;
+
+/// A SELECT.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Select {
+    /// Where its rows come from.
+    pub from: From,
+    /// What is known before it runs.
+    pub given: Vec<Given>,
+    /// Subqueries of each row. Their answers are columns behind those of `from`.
+    pub applied: Vec<Apply>,
+    /// Only rows for which this holds.
+    pub filter: Option<Expr>,
+    /// How they are grouped.
+    pub group: Option<Group>,
+    /// Window functions, computed after HAVING. They read the same rows as the select list; see [`WINDOWS`].
+    pub windows: Vec<Window>,
+    /// What is given of each.
+    pub output: Vec<Output>,
+    /// Equal ones once: by what their columns compare.
+    pub distinct: Option<Vec<Collation>>,
+    /// In which order.
+    pub order: Vec<Order>,
+    /// How many at most.
+    pub limit: Option<Expr>,
+    /// After how many others.
+    pub offset: Option<Expr>,
+    /// The lock on the rows.
+    pub lock: Lock,
+    /// What becomes of the rows, if it is a statement's outermost query.
+    pub delivery: Delivery,
+}
+
+impl Select {
+    /// A query of all rows of `from` that selects nothing.
+    pub(in crate::bind) fn of(from: From) -> Select {
+        Select {
+            from,
+            given: Vec::new(),
+            applied: Vec::new(),
+            filter: None,
+            group: None,
+            windows: Vec::new(),
+            output: Vec::new(),
+            distinct: None,
+            order: Vec::new(),
+            limit: None,
+            offset: None,
+            lock: LockMode::None,
+            delivery: Delivery::Send,
+        }
+    }
+
+    /// Adds a condition to the filter.
+    pub(in crate::bind) fn require(&mut self, condition: Expr) {
+        let conjuncts = |expr| if let Expr::All(list) = expr { list } else { vec![expr] };
+        let mut all = self.filter.take().map(conjuncts).unwrap_or_default();
+        all.extend(conjuncts(condition));
+        self.filter = if all.len() > 1 { Some(Expr::All(all)) } else { all.pop() };
+    }
+
+    /// Whether it has an order other than the ranking of its full-text search.
+    pub(in crate::bind) fn has_explicit_order(&self) -> bool {
+        let is_ranked =
+            |filter| crate::bind::expressions::search::by_relevance(filter, &self.from.sources) == self.order;
+        !self.order.is_empty() && !self.filter.as_ref().is_some_and(is_ranked)
+    }
+
+    /// The columns of its result.
+    pub fn columns(&self, parameters: &[Datum]) -> Vec<ResultColumn> {
+        self.output.iter().map(|output| self.column(output, parameters)).collect()
+    }
+
+    fn column(&self, output: &Output, parameters: &[Datum]) -> ResultColumn {
+        let sql_type = match &output.expr {
+            // Types of aggregates may depend on placeholders.
+            Expr::Column(index, sql_type) => match &self.group {
+                Some(group) if *index >= group.keys.len() && output.column.is_none() => {
+                    let aggregate = group.aggregates.get(index - group.keys.len());
+                    aggregate.map_or(*sql_type, |aggregate| aggregate.sql_type(parameters))
+                }
+                _ => *sql_type,
+            },
+            other => other.sql_type(parameters),
+        };
+        self.describe(output, sql_type)
+    }
+}
+
+impl Binder<'_> {
+    /// `parent`: what names mean around it.
+    pub(in crate::bind) fn query(
+        &self,
+        query: &ast::Query,
+        parent: Option<&Names<'_>>,
+    ) -> Result<Select, SqlError> {
+        let ast::Query {
+            with,
+            body,
+            order_by,
+            limit_clause,
+            fetch,
+            locks,
+            for_clause,
+            settings,
+            format_clause,
+            pipe_operators,
+        } = query;
+        refuse([
+            (fetch.is_some(), "FETCH"),
+            (for_clause.is_some(), "FOR in queries"),
+            (settings.is_some(), "SETTINGS"),
+            (format_clause.is_some(), "FORMAT"),
+            (!pipe_operators.is_empty(), "pipes"),
+        ])?;
+        let bind = |parent: Option<&Names<'_>>| match &**body {
+            ast::SetExpr::Select(select) => self.select(select, order_by.as_ref(), parent),
+            ast::SetExpr::Query(inner) if order_by.is_none() && limit_clause.is_none() => {
+                self.query(inner, parent)
+            }
+            ast::SetExpr::SetOperation { .. } | ast::SetExpr::Query(_) | ast::SetExpr::Values(_) => {
+                self.union(body, order_by.as_ref(), parent)
+            }
+
+            _ => Err(SqlError::not_supported("this form of query")),
+        };
+        let mut bound = self.deeper(QUERY_DEPTH, || self.with(with.as_ref(), parent, bind))?;
+        (bound.limit, bound.offset) = match limit_clause {
+            None => (bound.limit, bound.offset),
+            Some(ast::LimitClause::LimitOffset { limit, offset, limit_by }) => {
+                refuse([(!limit_by.is_empty(), "LIMIT BY")])?;
+                let offset = offset.as_ref().map(|offset| &offset.value);
+                (self.count(limit.as_ref())?, self.count(offset)?)
+            }
+            Some(ast::LimitClause::OffsetCommaLimit { offset, limit }) => {
+                (self.count(Some(limit))?, self.count(Some(offset))?)
+            }
+        };
+        for clause in locks {
+            self.locking_clause(clause, &mut bound)?;
+        }
+        Ok(bound)
+    }
+
+    /// A number of rows.
+    pub(in crate::bind) fn count(&self, count: Option<&ast::Expr>) -> Result<Option<Expr>, SqlError> {
+        let Some(count) = count else { return Ok(None) };
+        if let Some(variable) = self.local_of(count)?.filter(|variable| variable.sql_type.is_integer()) {
+            return Ok(Some(Expr::Parameter(variable.slot)));
+        }
+        match self.untyped(self.expr(count, &Names::none("limit clause"))?) {
+            bound @ (Expr::Parameter(_) | Expr::Constant(Datum::Int(0..) | Datum::UInt(_), _)) => {
+                Ok(Some(bound))
+            }
+            _ => Err(SqlError::new(
+                codes::SYNTAX,
+                format!("You have an error in your SQL syntax: LIMIT {count}"),
+            )),
+        }
+    }
+
+    pub(in crate::bind) fn select(
+        &self,
+        select: &ast::Select,
+        order_by: Option<&ast::OrderBy>,
+        parent: Option<&Names<'_>>,
+    ) -> Result<Select, SqlError> {
+        check_clauses(select)?;
+        self.check_found_rows(select)?;
+        let distinct = match &select.distinct {
+            None | Some(ast::Distinct::All) => false,
+            Some(ast::Distinct::Distinct) => true,
+            Some(ast::Distinct::On(_)) => return Err(SqlError::not_supported("DISTINCT ON")),
+        };
+        let frame = Frame { parent, ..Frame::default() };
+        let (mut from, conditions) = self.from(&select.from, &frame)?;
+        from.straight |= select.select_modifiers.as_ref().is_some_and(|modifiers| modifiers.straight_join);
+        let of = |clause| Names { frame: Some(&frame), ..Names::of(&from, clause) };
+        // WHERE is bound first so that its subqueries run first. MySQL reports errors of the select list first.
+        let filter = select
+            .selection
+            .as_ref()
+            .map(|filter| self.where_clause(filter, &from.items, &of("where clause")));
+        let filter_answers = frame.applied.borrow().len();
+        let (aggregates, windows) = (RefCell::new(Vec::new()), Some(&select.named_window[..]));
+        let fields = Names { aggregates: Some(&aggregates), windows, ..of("field list") };
+        let output = self.output(select, &from, &fields)?;
+        self.count_nodes(QUERY_SIZE + output.len() + from.width())?;
+        let filter = filter.transpose()?;
+        let (keys, rollup) =
+            self.group_keys(&select.group_by, &Names { selected: &output, ..of(GROUP_BY) })?;
+        let names = |clause| Names { clause, selected: &output, keys: &keys, ..fields };
+        let having = select
+            .having
+            .as_ref()
+            .map(|having| self.filter(having, &Names { windows: None, ..names(HAVING) }));
+        let having = having.transpose()?;
+        let is_grouped = !keys.is_empty() || !aggregates.borrow().is_empty();
+        let order = self.order(order_by, &names(ORDER_BY))?;
+        if !rollup && !frame.groupings.borrow().is_empty() {
+            return Err(misplaced_aggregate());
+        }
+        if !is_grouped && !aggregates.borrow().is_empty() {
+            let target = "the result of a non-aggregated query";
+            return Err(aggregate_in_order(&order, codes::AGGREGATE_ONLY_IN_ORDER, target));
+        }
+        self.check_windows(&select.named_window, &fields)?;
+        let collation = |key: &Expr| Ok(self.collation(of(GROUP_BY).derivation(key)?));
+        let collations = keys.iter().map(collation).collect::<Result<Vec<_>, SqlError>>()?;
+        // Groups are distinct already if all their keys are selected.
+        let is_selected = |key: &Expr| output.iter().any(|output| output.expr == *key);
+        let merges_rows = distinct && !(is_grouped && !rollup && keys.iter().all(is_selected));
+        let distinct = distinct
+            .then(|| output.iter().map(|output| self.collation(output.derivation()).base()).collect());
+        let (given, applied, windows) = (frame.given.take(), frame.applied.take(), frame.windows.take());
+        let mut bound = Select { given, applied, windows, output, distinct, order, ..Select::of(from) };
+        conditions.into_iter().chain(filter).for_each(|condition| bound.require(condition));
+        let is_checked = merges_rows && self.session.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY);
+        let ordered = if is_checked { check_distinct_order(&bound) } else { Ok(()) };
+        if is_grouped {
+            let group = Group {
+                keys,
+                collations: collations.iter().map(|collator| collator.base()).collect(),
+                aggregates: aggregates.take(),
+                having,
+                rollup,
+                applied: Vec::new(),
+            };
+            apply_grouping(&mut bound, group, &frame, filter_answers, self.session.is_grouping_lenient())?;
+            for (key, collator) in bound.group.iter_mut().flat_map(|group| &mut group.keys).zip(collations) {
+                *key = std::mem::replace(key, Expr::NULL).marked(collator);
+            }
+        } else if let Some(having) = having {
+            bound.require(having);
+        }
+        let is_plain = !is_grouped && bound.windows.is_empty();
+        if let Some(filter) = bound.filter.as_ref().filter(|_| is_plain && order_by.is_none()) {
+            bound.order = crate::bind::expressions::search::by_relevance(filter, &bound.from.sources);
+        }
+        if !is_grouped && bound.distinct.is_none() && !bound.order.is_empty() {
+            let mut keys: Vec<&mut Expr> = bound.order.iter_mut().map(|key| &mut key.expr).collect();
+            self.use_indexed_columns(&mut keys, &bound.from.items, &bound.from.sources)?;
+        }
+        ordered.map(|()| bound)
+    }
+
+    fn output(&self, select: &ast::Select, from: &From, names: &Names<'_>) -> Result<Vec<Output>, SqlError> {
+        let mut output = Vec::new();
+        for (index, item) in select.projection.iter().enumerate() {
+            check_width(output.len() + 1)?;
+            let (expr, alias) = match item {
+                ast::SelectItem::UnnamedExpr(expr) => (expr, None),
+                ast::SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias.value.clone())),
+                ast::SelectItem::Wildcard(_) => {
+                    output.extend(self.note_wildcard(item, from, self.all_columns(from, None, names)?));
+                    continue;
+                }
+                ast::SelectItem::QualifiedWildcard(
+                    ast::SelectItemQualifiedWildcardKind::ObjectName(name),
+                    _,
+                ) => {
+                    output.extend(self.note_wildcard(
+                        item,
+                        from,
+                        self.all_columns(from, Some(&crate::bind::identifiers(name)?), names)?,
+                    ));
+                    continue;
+                }
+                _ => return Err(SqlError::not_supported(item)),
+            };
+            let bound = self.expr(expr, &Names { selected: &output, ..*names })?;
+            let column = match &bound {
+                Expr::Column(index, _) if *index < from.width() => Some(*index),
+                _ => None,
+            };
+            let declared = || from.source_of(column?).and_then(|(source, at)| source.fixed_label(at));
+            let name = alias.or_else(declared).unwrap_or_else(|| self.parsed.label(select, index, expr));
+            let coercibility = names.derivation(&bound)?.into();
+            output.push(Output { name, expr: bound, column, coercibility });
+        }
+        check_width(output.len())?;
+        output.iter_mut().for_each(|output| output.coercibility = self.recorded(output.derivation()));
+        Ok(output)
+    }
+
+    /// The keys of GROUP BY, and whether it has ROLLUP.
+    fn group_keys(
+        &self,
+        group_by: &ast::GroupByExpr,
+        names: &Names<'_>,
+    ) -> Result<(Vec<Expr>, bool), SqlError> {
+        let ast::GroupByExpr::Expressions(list, modifiers) = group_by else {
+            return Err(SqlError::not_supported("GROUP BY ALL"));
+        };
+        refuse([(
+            modifiers.iter().any(|modifier| *modifier != ast::GroupByWithModifier::Rollup),
+            "CUBE and GROUPING SETS",
+        )])?;
+        let rollup = !modifiers.is_empty();
+        if rollup && list.len() > ROLLUP_KEYS_MAX {
+            return Err(SqlError::not_supported(format_args!("ROLLUP of more than {ROLLUP_KEYS_MAX} keys")));
+        }
+        let keys = list.iter().map(|key| self.sort_or_group_key(key, names));
+        Ok((keys.collect::<Result<_, _>>()?, rollup))
+    }
+
+    /// The keys of ORDER BY.
+    pub(in crate::bind) fn order(
+        &self,
+        order_by: Option<&ast::OrderBy>,
+        names: &Names<'_>,
+    ) -> Result<Vec<Order>, SqlError> {
+        let list = match order_by {
+            None => return Ok(Vec::new()),
+            Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(list), interpolate: None }) => list,
+            Some(_) => return Err(SqlError::not_supported("this form of ORDER BY")),
+        };
+        self.order_list(list, names)
+    }
+
+    /// The keys of ORDER BY.
+    pub(in crate::bind) fn order_list(
+        &self,
+        list: &[ast::OrderByExpr],
+        names: &Names<'_>,
+    ) -> Result<Vec<Order>, SqlError> {
+        let key = |order: &ast::OrderByExpr| {
+            refuse([
+                (order.options.nulls_first.is_some(), "NULLS FIRST"),
+                (order.with_fill.is_some(), "WITH FILL"),
+            ])?;
+            let descending = match &order.options.sort {
+                None | Some(ast::OrderBySort::Asc) => false,
+                Some(ast::OrderBySort::Desc) => true,
+                Some(_) => return Err(SqlError::not_supported("ORDER BY USING")),
+            };
+            let expr = self.sort_or_group_key(&order.expr, names)?;
+            let collation = self.collation(names.derivation(&expr)?);
+            let expr = names.sort_key(expr, collation);
+            Ok(Order { expr, descending })
+        };
+        list.iter().map(key).collect()
+    }
+}
+
+/// The error for an aggregate that ORDER BY must not have; `target` describes the rows that it sorts.
+pub(super) fn aggregate_in_order(order: &[Order], code: Code, target: &str) -> SqlError {
+    let index = order.iter().position(|order| uses_aggregate(&order.expr) || uses_window(&order.expr));
+    let position = index.unwrap_or(0) + 1;
+    SqlError::new(
+        code,
+        format!("Expression #{position} of ORDER BY contains aggregate function and applies to {target}"),
+    )
+}
+
+pub(in crate::bind) fn check_width(columns: usize) -> Result<(), SqlError> {
+    if columns <= OUTPUT_MAX {
+        return Ok(());
+    }
+    let text = format!("Too many columns; a query can have at most {OUTPUT_MAX}");
+    Err(SqlError::new(codes::TOO_MANY_COLUMNS, text))
+}
+
+impl Binder<'_> {
+    fn all_columns(
+        &self,
+        from: &From,
+        of: Option<&[&str]>,
+        names: &Names<'_>,
+    ) -> Result<Vec<Output>, SqlError> {
+        let meant = |source: &&Source| of.is_some_and(|of| source.is_meant(of));
+        let columns: Vec<usize> = match of {
+            None => from.star.clone(),
+            Some(_) => {
+                from.sources.iter().find(meant).map(|source| source.range().collect()).unwrap_or_default()
+            }
+        };
+        let output = |column: usize| {
+            let is_common =
+                || of.is_none() && names.frame.is_some_and(|frame| frame.common.borrow().contains(&column));
+            let (source, at) =
+                from.source_of(column).filter(|(source, at)| !source.is_hidden(*at) || is_common())?;
+            let expr = Expr::Column(column, source.sql_type(at));
+            let (name, coercibility) = (source.name(at).to_owned(), source.coercibility(at));
+            Some(Output { name, expr, column: Some(column), coercibility })
+        };
+        let output: Vec<Output> = columns.into_iter().filter_map(output).collect();
+        match (output.is_empty(), of) {
+            (false, _) => self.require_wildcard(from, &output).map(|()| output),
+            (true, None) => Err(SqlError::new(codes::NO_TABLES_USED, "No tables used")),
+            (true, Some(of)) => {
+                Err(SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{}'", of.join("."))))
+            }
+        }
+    }
+}
+
+/// Refuses what other dialects have, and MySQL's that is not supported.
+fn check_clauses(select: &ast::Select) -> Result<(), SqlError> {
+    let ast::Select {
+        select_token: _,
+        optimizer_hints: _,
+        distinct: _,
+        select_modifiers: _,
+        top,
+        top_before_distinct: _,
+        projection: _,
+        exclude,
+        into,
+        from: _,
+        lateral_views,
+        prewhere,
+        selection: _,
+        connect_by,
+        group_by: _,
+        cluster_by,
+        distribute_by,
+        sort_by,
+        having: _,
+        named_window,
+        qualify,
+        window_before_qualify: _,
+        value_table_mode,
+        flavor,
+    } = select;
+    check_named_count(named_window)?;
+    refuse([
+        (into.is_some(), "SELECT INTO"),
+        (
+            top.is_some() || exclude.is_some() || prewhere.is_some() || qualify.is_some(),
+            "this form of SELECT",
+        ),
+        (
+            !lateral_views.is_empty() || !connect_by.is_empty() || value_table_mode.is_some(),
+            "this form of SELECT",
+        ),
+        (!cluster_by.is_empty() || !distribute_by.is_empty() || !sort_by.is_empty(), "this form of SELECT"),
+        (*flavor != ast::SelectFlavor::Standard, "this form of SELECT"),
+    ])
+}

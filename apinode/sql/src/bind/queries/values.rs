@@ -1,0 +1,71 @@
+//! VALUES as a query.
+
+use sqlparser::ast;
+
+use super::{expansion::QUERY_SIZE, select::check_width};
+use crate::{
+    bind::{
+        Binder, From, Made, Output, Part, Select, SetOperation,
+        expressions::{names::Names, subquery::Frame},
+        value_count,
+    },
+    error::{SqlError, codes},
+};
+
+/// The rows of one VALUES. Each is planned as a query.
+const ROWS_MAX: usize = 10_000;
+
+impl Binder<'_> {
+    /// The UNION ALL of the rows. Its columns are `column_0`, `column_1` and so on.
+    pub(super) fn table_of_values(&self, values: &ast::Values, around: &Names<'_>) -> Result<Made, SqlError> {
+        if values.rows.len() > ROWS_MAX {
+            return Err(SqlError::not_supported(format_args!(
+                "VALUES of more than {ROWS_MAX} rows as a query"
+            )));
+        }
+        self.count_nodes(QUERY_SIZE)?;
+        let mut parts = Vec::with_capacity(values.rows.len());
+        for (number, row) in (1..).zip(&values.rows) {
+            if row.content.is_empty() {
+                let text = "Each row of a VALUES clause must have at least one column, unless when used as source in an INSERT statement.";
+                return Err(SqlError::new(codes::EMPTY_ROW, text));
+            }
+            if row.content.len() != values.rows[0].content.len() {
+                return Err(value_count(number));
+            }
+            parts.push(Part {
+                select: self.row_query(&row.content, around)?,
+                all: true,
+                operation: SetOperation::Union,
+            });
+        }
+        self.combined(parts)
+    }
+
+    fn row_query(&self, row: &[ast::Expr], around: &Names<'_>) -> Result<Select, SqlError> {
+        check_width(row.len())?;
+        let frame = Frame { parent: Some(around), ..Frame::default() };
+        frame.width.set(Some(0));
+        let names = Names { frame: Some(&frame), ..Names::none("field list") };
+        let output = |(at, value)| {
+            let text =
+                "A VALUES clause cannot use DEFAULT values, unless used as a source in an INSERT statement.";
+            let expr = self
+                .or_default(value, &names)?
+                .ok_or_else(|| SqlError::new(codes::MISPLACED_DEFAULT, text))?;
+            Ok(Output {
+                name: format!("column_{at}"),
+                coercibility: self.recorded(names.derivation(&expr)?),
+                expr,
+                column: None,
+            })
+        };
+        let output = row.iter().enumerate().map(output).collect::<Result<_, SqlError>>()?;
+        Ok(Select {
+            given: frame.given.take(),
+            applied: frame.applied.take(),
+            output,
+            ..Select::of(From::default())
+        })
+    }
+}

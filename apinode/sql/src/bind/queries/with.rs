@@ -1,0 +1,284 @@
+//! Common table expressions. Each reference is bound as a derived table of its own.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
+
+use sqlparser::ast;
+
+use super::union::{Operand, check_widths, made_of};
+use crate::{
+    bind::{
+        Binder, Item, Made, Part, Recursive, Rows, Select, SetOperation, Source, What,
+        expressions::names::Names, refuse,
+    },
+    collator::Derivation,
+    error::{Code, SqlError, codes},
+    expression::{Conversion, Expr},
+    types::SqlType,
+    value::Datum,
+};
+
+/// The visible part of a WITH clause.
+#[derive(Clone, Copy)]
+pub(in crate::bind) struct With<'n> {
+    tables: &'n [ast::Cte],
+    is_recursive: bool,
+    /// The expression that follows `tables`, while it is bound and may refer to itself.
+    current: Option<&'n Recursion<'n>>,
+    /// The clause of an enclosing query.
+    outer: Option<&'n With<'n>>,
+    /// The [`Names::depth`] around the clause. Its expressions see no columns of deeper queries.
+    depth: usize,
+}
+
+/// An expression of WITH RECURSIVE while it is bound.
+pub(super) struct Recursion<'n> {
+    id: usize,
+    table: &'n ast::Cte,
+    /// The table that a reference to itself reads; `None` until its first query is bound.
+    previous: RefCell<Option<Source>>,
+    /// The number of such references in the query that is being bound.
+    references: Cell<usize>,
+}
+
+impl Recursion<'_> {
+    fn error(&self, code: Code, problem: &str) -> SqlError {
+        SqlError::new(
+            code,
+            format!("Recursive Common Table Expression '{}' {problem}", self.table.alias.name.value),
+        )
+    }
+
+    fn misplaced(&self, code: Code, rule: &str) -> SqlError {
+        let table = &self.table.alias.name.value;
+        let text = format!(
+            "In recursive query block of Recursive Common Table Expression '{table}', the recursive table must {rule}"
+        );
+        SqlError::new(code, text)
+    }
+
+    fn without_union(&self) -> SqlError {
+        self.error(codes::RECURSION_WITHOUT_UNION, "should contain a UNION")
+    }
+
+    fn without_anchor(&self) -> SqlError {
+        let problem =
+            "should have one or more non-recursive query blocks followed by one or more recursive ones";
+        self.error(codes::RECURSION_WITHOUT_ANCHOR, problem)
+    }
+
+    /// Its query, without parentheses.
+    fn body(&self) -> &ast::SetExpr {
+        let mut query = &self.table.query;
+        while let (ast::SetExpr::Query(inner), None, None) =
+            (&*query.body, &query.order_by, &query.limit_clause)
+        {
+            query = inner;
+        }
+        &query.body
+    }
+
+    fn reference(&self) -> Result<Source, SqlError> {
+        self.references.update(|count| count + 1);
+        self.previous.borrow().clone().ok_or_else(|| match self.body() {
+            ast::SetExpr::SetOperation { op: ast::SetOperator::Union, .. } => self.without_anchor(),
+            _ => self.without_union(),
+        })
+    }
+
+    /// Takes the columns from the queries that do not refer to the expression.
+    fn set_anchor(&self, anchor: &[Part]) -> Result<(), SqlError> {
+        let mut made = Made { columns: super::union::columns_of(anchor), what: What::Previous(self.id) };
+        for (_, sql_type) in &mut made.columns {
+            *sql_type = match *sql_type {
+                SqlType::Null => SqlType::Varbinary(0),
+                SqlType::Enum(length) => SqlType::Varchar(length),
+                other => other,
+            };
+        }
+        let coercibility = |column| match super::from::derivation_of(anchor, column) {
+            Derivation::Explicit(collation) => Derivation::Implicit(collation),
+            other => other,
+        };
+        let coercibilities = (0..made.columns.len()).map(coercibility).map(Into::into).collect();
+        made.name_columns(&self.table.alias)?;
+        *self.previous.borrow_mut() =
+            Some(Source { coercibilities, ..Source::new(String::new(), 0, Rows::Made(made)) });
+        Ok(())
+    }
+
+    /// Checks MySQL's restrictions on a query that refers to the expression.
+    fn check_step(&self, operand: &Operand<'_>, step: &Select) -> Result<(), SqlError> {
+        if operand.operation != SetOperation::Union {
+            return Err(self.without_union());
+        }
+        if matches!(operand.query, ast::SetExpr::SetOperation { .. }) {
+            let text = "Recursive table reference in EXCEPT or INTERSECT operand is not allowed.";
+            return Err(SqlError::new(codes::RECURSION_IN_SET_OPERATION, text));
+        }
+        let is_previous = |source: &Source| matches!(source.rows, Rows::Made(Made { what: What::Previous(id), .. }) if id == self.id);
+        let position = step.from.sources.iter().position(is_previous).filter(|_| self.references.get() == 1);
+        let Some(position) = position else {
+            return Err(self
+                .misplaced(codes::RECURSION_REFERENCE, "be referenced only once, and not in any subquery"));
+        };
+        if step.group.is_some() || !step.windows.is_empty() {
+            let problem = "can contain neither aggregation nor window functions in recursive query block";
+            return Err(self.error(codes::RECURSION_AGGREGATES, problem));
+        }
+        if !step.from.items.contains(&Item::Source(position)) {
+            let rule = "not be in the right argument of a LEFT JOIN";
+            return Err(self.misplaced(codes::RECURSION_JOIN_ORDER, rule));
+        }
+        refuse([(
+            step.has_explicit_order() || step.limit.is_some() || step.distinct.is_some(),
+            "ORDER BY / LIMIT / SELECT DISTINCT in recursive query block of Common Table Expression",
+        )])
+    }
+}
+
+impl<'n> Names<'n> {
+    /// The innermost WITH clause.
+    fn with_clause(&self) -> Option<&'n With<'n>> {
+        self.with.or_else(|| self.frame?.parent?.with_clause())
+    }
+
+    /// The expression of WITH RECURSIVE whose whole query `body` is.
+    pub(super) fn recursion_of(&self, body: &ast::SetExpr) -> Option<&'n Recursion<'n>> {
+        let mut clauses = std::iter::successors(self.with_clause(), |with| with.outer);
+        clauses.find_map(|with| with.current).filter(|current| std::ptr::eq(current.body(), body))
+    }
+}
+
+impl Binder<'_> {
+    /// Calls `bind` with the names of `parent` and the expressions of a WITH clause.
+    pub(in crate::bind) fn with<T>(
+        &self,
+        clause: Option<&ast::With>,
+        parent: Option<&Names<'_>>,
+        bind: impl FnOnce(Option<&Names<'_>>) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let Some(clause) = clause else { return bind(parent) };
+        let mut seen = BTreeSet::new();
+        let mut defined = clause.cte_tables.iter().map(|table| &table.alias.name.value);
+        if let Some(name) = defined.find(|name| !seen.insert(*name)) {
+            return Err(SqlError::new(codes::SAME_ALIAS, format!("Not unique table/alias: '{name}'")));
+        }
+        let parent = parent.copied().unwrap_or(Names::none("field list"));
+        let with = With {
+            tables: &clause.cte_tables,
+            is_recursive: clause.recursive,
+            current: None,
+            outer: parent.with_clause(),
+            depth: parent.depth(),
+        };
+        bind(Some(&Names { with: Some(&with), ..parent }))
+    }
+
+    /// The common table expression that a table reference names, if any. The source's offset is not set.
+    pub(in crate::bind) fn common_table(
+        &self,
+        factor: &ast::TableFactor,
+        names: &Names<'_>,
+    ) -> Result<Option<Source>, SqlError> {
+        let ast::TableFactor::Table { name, alias, args: None, .. } = factor else { return Ok(None) };
+        let [name] = crate::bind::identifiers(name)?[..] else { return Ok(None) };
+        let is_named = |table: &ast::Cte| table.alias.name.value == name;
+        for with in std::iter::successors(names.with_clause(), |with| with.outer) {
+            let source = match (with.current, with.tables.iter().position(is_named)) {
+                (Some(current), _) if is_named(current.table) => current.reference()?,
+                (_, Some(index)) => {
+                    Source::new(String::new(), 0, Rows::Made(self.expand(with, index, names)?))
+                }
+                _ => continue,
+            };
+            super::from::check_table_options(factor)?;
+            let alias = alias.as_ref().map_or(name, |alias| &alias.name.value).to_owned();
+            return Ok(Some(Source { alias, ..source }));
+        }
+        Ok(None)
+    }
+
+    fn expand(&self, with: &With<'_>, index: usize, names: &Names<'_>) -> Result<Made, SqlError> {
+        let (table, id) = (&with.tables[index], self.expansion.references.get());
+        self.expansion.references.set(id + 1);
+        self.note_common_table(table);
+        let recursion = Recursion { id, table, previous: RefCell::new(None), references: Cell::new(0) };
+        let visible =
+            With { tables: &with.tables[..index], current: with.is_recursive.then_some(&recursion), ..*with };
+        let names = Names { with: Some(&visible), depth_max: with.depth, ..*names };
+        let mut select = self.copy(|| self.query(&table.query, Some(&names)))?;
+        if let [Source { rows: Rows::Made(Made { what: What::Recursive(recursive), .. }), .. }] =
+            &mut select.from.sources[..]
+            && let Some(limit) = &select.limit
+        {
+            // LIMIT ends the recursion, once the rows that OFFSET skips are there too.
+            let rows = |count: &Expr| crate::bind::table::rows::limit_value(&self.known_value(count)?).ok();
+            let total = [Some(limit), select.offset.as_ref()].into_iter().flatten().filter_map(rows);
+            recursive.limit = Some(crate::bind::constant(&Datum::UInt(total.fold(0, u64::saturating_add))));
+        }
+        let mut made = made_of(vec![Part { select, all: true, operation: SetOperation::Union }]);
+        made.name_columns(&table.alias)?;
+        Ok(made)
+    }
+
+    /// Binds the operands of an expression of WITH RECURSIVE, which need not be recursive.
+    pub(in crate::bind) fn recursive(
+        &self,
+        recursion: &Recursion<'_>,
+        operands: &[Operand<'_>],
+        around: &Names<'_>,
+    ) -> Result<Made, SqlError> {
+        let (mut anchor, mut steps, mut distinct) = (Vec::new(), Vec::new(), false);
+        for operand in operands {
+            let part = self.operand(operand, around)?;
+            check_widths(anchor.first().into_iter().chain([&part]))?;
+            if recursion.references.get() == 0 {
+                if !steps.is_empty() {
+                    let is_union = operand.operation == SetOperation::Union;
+                    return Err(if is_union {
+                        recursion.without_anchor()
+                    } else {
+                        recursion.without_union()
+                    });
+                }
+                anchor.push(part);
+                recursion.set_anchor(&anchor)?;
+                continue;
+            }
+            recursion.check_step(operand, &part.select)?;
+            recursion.references.set(0);
+            refuse([(
+                distinct && part.all,
+                "recursive query blocks with UNION DISTINCT then UNION ALL, in recursive Common Table Expression",
+            )])?;
+            distinct = !part.all;
+            steps.push(part.select);
+        }
+        let mut made = self.combined(anchor)?;
+        let (false, Some(previous), What::Parts(anchor)) =
+            (steps.is_empty(), recursion.previous.take(), &mut made.what)
+        else {
+            return Ok(made);
+        };
+        for (column, (_, sql_type)) in made.columns.iter_mut().enumerate() {
+            let to = previous.sql_type(column);
+            *sql_type = to;
+            for step in &mut steps {
+                step.convert_output(column, to, |expr, names| match expr.bound_type() {
+                    from if from == to && !matches!(to, SqlType::Decimal { .. }) => expr,
+                    _ => Expr::Convert(Box::new(self.assigned(expr, to, names)), Conversion::Store(to)),
+                });
+            }
+        }
+        // The plan depends on a session variable.
+        self.volatile.set(true);
+        let (id, anchor, depth_max) =
+            (recursion.id, std::mem::take(anchor), self.session.recursion_depth_max());
+        made.what =
+            What::Recursive(Box::new(Recursive { id, anchor, steps, distinct, limit: None, depth_max }));
+        Ok(made)
+    }
+}

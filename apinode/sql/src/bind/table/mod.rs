@@ -1,0 +1,79 @@
+//! A table as a statement uses it.
+
+pub mod rows;
+
+use std::sync::Arc;
+
+use twofold_proto::schema::Schema;
+
+use super::{TableName, Triggers};
+use crate::{
+    expression::Expr,
+    time_zone::TimeZone,
+    types::{Declared, SqlType},
+};
+
+/// A table that a statement uses.
+#[derive(Clone, PartialEq, Debug)]
+pub struct BoundTable {
+    /// Its name.
+    pub name: TableName,
+    /// The name that it has in the statement.
+    pub alias: String,
+    /// Its columns and keys.
+    pub schema: Arc<Schema>,
+    /// What SQL knows of its columns.
+    pub columns: Vec<Declared>,
+    /// In a table that the statement writes: the expressions of the generated columns and of the defaults that it needs, each
+    /// after those that it reads.
+    pub computed: Vec<(usize, Expr)>,
+    /// In such a table, the session's time zone, in which errors show TIMESTAMP values.
+    pub time_zone: TimeZone,
+    /// In such a table, the triggers that the statement can fire.
+    pub triggers: Triggers,
+}
+
+impl BoundTable {
+    /// The table of this name.
+    pub fn new(name: TableName, alias: Option<String>, schema: Arc<Schema>) -> BoundTable {
+        let columns = schema.columns.iter().map(Declared::of_column).collect();
+        BoundTable {
+            alias: alias.unwrap_or_else(|| name.table.clone()),
+            name,
+            schema,
+            columns,
+            computed: Vec::new(),
+            time_zone: TimeZone::default(),
+            triggers: Triggers::default(),
+        }
+    }
+
+    /// The type of a column.
+    pub fn sql_type(&self, column: usize) -> SqlType {
+        self.columns[column].sql_type
+    }
+
+    /// The column that counts by itself.
+    pub fn auto_increment(&self) -> Option<usize> {
+        self.columns.iter().position(|column| column.auto_increment)
+    }
+
+    /// The columns that a statement means when it lists none: all but the hidden and the invisible ones.
+    pub fn visible_columns(&self) -> impl Iterator<Item = usize> + '_ {
+        (0..self.columns.len()).filter(|&column| self.is_visible(column))
+    }
+
+    pub(super) fn is_visible(&self, column: usize) -> bool {
+        !self.columns[column].is_hidden && !self.schema.attributes().columns[column].is_invisible
+    }
+
+    /// Whether these assignments can change the primary key.
+    pub fn may_move(&self, assignments: &[(usize, Option<Expr>)]) -> bool {
+        self.schema.primary_key.iter().map(|&column| usize::from(column)).any(|column| {
+            let declared = self.columns[column];
+            declared.update_now
+                || declared.is_generated()
+                || assignments.iter().any(|(assigned, _)| *assigned == column)
+        })
+    }
+}

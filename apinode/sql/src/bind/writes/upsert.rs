@@ -1,0 +1,213 @@
+//! ON DUPLICATE KEY UPDATE.
+//!
+//! Its values read one row of three parts: the existing row, the row that was to be inserted, and those columns of a SELECT's
+//! sources that they name. The SELECT carries the latter as further items of its list.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+use twofold_proto::schema::Schema;
+
+use super::write::{reads, refuse_generated, refuse_reading};
+use crate::{
+    bind::{
+        Binder, BoundTable, From, Given, NewRows, Output, Rows, Select, Source,
+        expressions::{
+            names::{Names, same_name},
+            subquery::Frame,
+        },
+        refuse, syntax_error,
+    },
+    error::{SqlError, codes},
+    expression::Expr,
+    rewrite::conditions::contains,
+    types::SqlType,
+};
+
+/// The name under which subqueries find the row that was to be inserted. No statement can write it.
+const NEW_ROW: &str = "\0new row";
+
+type Assignments = Vec<(usize, Option<Expr>)>;
+
+impl Binder<'_> {
+    /// `from` has the table, and the row alias if there is one.
+    pub(in crate::bind) fn upsert(
+        &self,
+        table: &BoundTable,
+        list: &[ast::Assignment],
+        mut from: From,
+        source: &mut NewRows,
+        frame: &Frame<'_>,
+    ) -> Result<Assignments, SqlError> {
+        let (width, before) = (table.columns.len(), frame.given.borrow().len());
+        if self.parsed.has_select() {
+            from.sources.push(Source::new(NEW_ROW.to_owned(), width, Rows::Table(table.clone())));
+        }
+        // As in MySQL, the sources of a grouped query are not visible.
+        let mut select = match source {
+            NewRows::Select(select) if select.group.is_none() => Some(&mut **select),
+            _ => None,
+        };
+        select.iter().for_each(|select| add_sources(&mut from, &select.from, 2 * width));
+        let names = Names { frame: Some(frame), new_row: true, ..Names::of(&from, "field list") };
+        let mut assignments = self.assignments(list, &names)?;
+        refuse_generated(table, &assignments)?;
+        let given = &mut frame.given.borrow_mut()[before..];
+        refuse_reading(table, given, &[])?;
+        refuse_changing_subqueries(table, &assignments, given, before)?;
+        if let Some(select) = &mut select {
+            for (column, value) in &mut assignments {
+                // An ENUM or SET needs its definition, which only these names have.
+                if let Some(copied) = value
+                    .take_if(|value| matches!(value, Expr::Column(at, SqlType::Enum(_)) if *at >= 2 * width))
+                {
+                    *value =
+                        Some(self.assigned(copied, table.sql_type(*column), &Names::of(&from, "field list")));
+                }
+            }
+            let inputs = given.iter_mut().flat_map(|given| match given {
+                Given::Subquery(subquery) => subquery.select.outer_values_mut().collect(),
+                Given::Outer(_) => Vec::new(),
+            });
+            carry(
+                select,
+                assignments.iter_mut().filter_map(|(_, value)| value.as_mut()).chain(inputs).collect(),
+                2 * width,
+            )?;
+        }
+        Ok(assignments)
+    }
+
+    /// `VALUES(column)`; `None` outside ON DUPLICATE KEY UPDATE.
+    pub(in crate::bind) fn inserted_value(
+        &self,
+        arguments: &[&ast::Expr],
+        names: &Names<'_>,
+    ) -> Result<Option<Expr>, SqlError> {
+        let mut levels = std::iter::successors(Some(names), |names| names.frame?.parent);
+        let Some(upsert) = levels.find(|names| names.new_row) else { return Ok(None) };
+        let parts: Vec<&str> = match arguments {
+            [ast::Expr::Identifier(column)] => vec![&column.value],
+            [ast::Expr::CompoundIdentifier(parts)] => parts.iter().map(|part| part.value.as_str()).collect(),
+            _ => Vec::new(),
+        };
+        let (name, qualifier) = parts.split_last().ok_or_else(|| syntax_error("VALUES() takes a column"))?;
+        let of_table = Names { sources: &upsert.sources[..1], ..*upsert };
+        let (index, sql_type) =
+            of_table.own(qualifier, name)?.ok_or_else(|| of_table.unknown(qualifier, name))?;
+        Ok(Some(match names.new_row {
+            true => Expr::Column(upsert.sources[0].width() + index, sql_type),
+            false => self.column_reference(&[NEW_ROW], name, names)?,
+        }))
+    }
+}
+
+/// Makes the sources of a SELECT visible from `offset` on. Unlike in MySQL, a name that the table has too means the table.
+fn add_sources(from: &mut From, selected: &From, offset: usize) {
+    let own = from.sources.len();
+    for source in selected.sources.iter().filter(|source| !source.alias.is_empty()) {
+        let has_name = |name: &str| {
+            from.sources[..own].iter().any(|own| (0..own.width()).any(|at| same_name(own.name(at), name)))
+        };
+        let is_shown =
+            |column: &usize| selected.star.contains(column) && !has_name(source.name(column - source.offset));
+        let shown: Vec<usize> = source.range().filter(is_shown).map(|column| offset + column).collect();
+        from.star.extend(shown);
+        let mut source = Source { offset: offset + source.offset, ..source.clone() };
+        if from.sources[..own].iter().any(|own| own.alias == source.alias) {
+            source.alias.insert(0, '\0');
+        }
+        from.sources.push(source);
+    }
+}
+
+/// Adds the columns from `offset` on that `values` read to the select list, and makes them read those items.
+fn carry(select: &mut Select, values: Vec<&mut Expr>, offset: usize) -> Result<(), SqlError> {
+    let mut columns = Vec::new();
+    values
+        .iter()
+        .for_each(|value| value.each_column(&mut |column| columns.extend(column.checked_sub(offset))));
+    columns.sort_unstable();
+    columns.dedup();
+    for &column in &columns {
+        let Some((source, at)) = select.from.source_of(column) else { continue };
+        let (expr, coercibility) = (Expr::Column(column, source.sql_type(at)), source.coercibility(at));
+        if let Some(collations) = &mut select.distinct {
+            let same = select.output.iter().position(|output| output.expr == expr);
+            let what = "a column in ON DUPLICATE KEY UPDATE that SELECT DISTINCT does not select";
+            collations.push(collations[same.ok_or_else(|| SqlError::not_supported(what))?]);
+        }
+        select.output.push(Output { name: String::new(), expr, column: Some(column), coercibility });
+    }
+    for value in values {
+        *value = value.with_columns(&|column, sql_type| match (column.checked_sub(offset), sql_type) {
+            (None, _) => Expr::Column(column, sql_type),
+            (Some(column), _) => {
+                // The SELECT has converted a TIMESTAMP to local time.
+                let sql_type = if let SqlType::Timestamp(digits) = sql_type {
+                    SqlType::DateTime(digits)
+                } else {
+                    sql_type
+                };
+                Expr::Column(offset + columns.partition_point(|other| *other < column), sql_type)
+            }
+        });
+    }
+    Ok(())
+}
+
+/// A subquery that reads the row runs before that row's assignments, and after those of earlier rows. It must see neither.
+fn refuse_changing_subqueries(
+    table: &BoundTable,
+    assignments: &[(usize, Option<Expr>)],
+    given: &[Given],
+    first: usize,
+) -> Result<(), SqlError> {
+    for (slot, given) in (first..).zip(given).filter(|(_, given)| given.row_inputs().next().is_some()) {
+        let reads_table = matches!(given, Given::Subquery(subquery) if subquery.select.reads(table, true));
+        refuse([(reads_table, "a correlated subquery of the changed table in ON DUPLICATE KEY UPDATE")])?;
+        let is_answer = |part: &Expr| matches!(part, Expr::Given(at, _) | Expr::Among(_, at) if *at == slot);
+        let user = assignments
+            .iter()
+            .rposition(|(_, value)| value.as_ref().is_some_and(|value| contains(value, &is_answer)));
+        let is_assigned =
+            |column| assignments[..user.unwrap_or(0)].iter().any(|(assigned, _)| *assigned == column);
+        let is_stale = given.row_inputs().any(|input| reads(input, is_assigned));
+        refuse([(is_stale, "a subquery in SET that reads a column assigned before it")])?;
+    }
+    Ok(())
+}
+
+/// Adds the row alias of `INSERT … VALUES … AS alias` as a second source. It has only the inserted `columns`.
+pub(super) fn name_new_row(
+    from: &mut From,
+    table: &BoundTable,
+    columns: &[usize],
+    alias: &ast::InsertAliases,
+) -> Result<(), SqlError> {
+    let name = crate::bind::identifier(&alias.row_alias)?;
+    if name == table.alias {
+        return Err(SqlError::new(codes::SAME_ALIAS, format!("Not unique table/alias: '{name}'")));
+    }
+    let renamed = alias.col_aliases.as_deref().unwrap_or_default();
+    if !renamed.is_empty() && renamed.len() != columns.len() {
+        let text = "In definition of view, derived table or common table expression, SELECT list and column names list have \
+                    different column counts";
+        return Err(SqlError::new(codes::NAME_COUNT, text));
+    }
+    let mut definition = table.schema.table().clone();
+    for (at, column) in definition.columns.iter_mut().enumerate() {
+        match columns.iter().position(|listed| *listed == at) {
+            Some(listed) if let Some(new) = renamed.get(listed) => column.name.clone_from(&new.value),
+            Some(_) => {}
+            None => column.name = format!("\0{at}"),
+        }
+    }
+    let schema =
+        Schema::new(definition).map_err(|invalid| SqlError::new(codes::DUPLICATE_COLUMN, invalid.0))?;
+    let row = BoundTable::new(table.name.clone(), Some(name.clone()), Arc::new(schema));
+    let source = Source::new(name, from.width(), Rows::Table(row));
+    from.star.extend(source.range());
+    from.sources.push(source);
+    Ok(())
+}
