@@ -24,6 +24,7 @@ LIVE = (
 UPGRADE = ("upgrade", "db", CHART, "--reset-then-reuse-values")
 GOOD_VALUES = [
     "logLevel=info",
+    "data.storage=4608Mi",
     "mgm.count=1,data.replicas=1,api.count=1,api.requireTls=false",
     "api.redis=true,api.http=true,api.httpHosts={db.example.com},combined.enabled=true,data.groups=2",
     "mgm.count=5,data.groups=24,data.replicas=4,api.count=55,data.dataMemory=1Ti,data.memory=2Ti,data.storage=4Ti",
@@ -44,7 +45,7 @@ BAD_VALUES = {
     "combined.enabled=true,data.replicas=1": "a replica without frontends",
     "combined.enabled=true,data.workers=1,combined.memory=4455Mi": "need 4456Mi",
     "combined.enabled=true,api.memory=2Gi": "need 5488Mi",
-    "data.storage=1Gi": "data.storage is 1Gi",
+    "data.storage=4607Mi": "need at least 4608Mi",
     "data.redoBytes=1Mi": "at least 256Mi",
     "api.queryMemory=1Gi": "a quarter of api.memory",
     "settings.lease_ms=501": "at most failure_ms",

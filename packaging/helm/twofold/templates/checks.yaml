@@ -41,7 +41,8 @@
   {{- else if lt (include "twofold.mib" .memory | int) $memory }}
     {{- fail (printf "data.memory is %s, but dataMemory, transactionMemory, snapshotMemory and workers need %dMi" .memory $memory) }}
   {{- end }}
-  {{- $disk := add (mul 2 $rows) (include "twofold.mib" .redoBytes) (include "twofold.mib" .changeRetention) }}
+  {{- /* Checkpoints take up to 2.5 times the rows; see docs/operating/sizing.md. */}}
+  {{- $disk := add (div (add (mul 5 $rows) 1) 2) (include "twofold.mib" .redoBytes) (include "twofold.mib" .changeRetention) }}
   {{- /* Only at installation: the claims may have been expanded since. */}}
   {{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace (printf "%s-topology" $.Release.Name) }}
   {{- if and (not $installed) (lt (include "twofold.mib" .storage | int) $disk) }}
