@@ -39,13 +39,20 @@ const MISSING: [&str; 15] = [
 
 fn with_equivalents(line: &str) -> String {
     // MariaDB stores a string that follows the name of a character set without its escapes, and then cannot parse it.
-    let all = Vec::from_iter(pieces(line));
-    let is_redundant = |at: usize| match (all[at], all.get(at + 1).filter(|next| next.starts_with('\''))) {
-        ("_utf8mb4" | "_utf8mb3", Some(_)) => true,
-        ("_latin1" | "_ascii", Some(text)) => text.is_ascii(),
-        _ => false,
-    };
-    let line: String = (0..all.len()).filter(|&at| !is_redundant(at)).map(|at| all[at]).collect();
+    let (all, mut line) = (Vec::from_iter(pieces(line)), String::new());
+    let mut rest = &all[..];
+    while let [first, others @ ..] = rest {
+        rest = others;
+        match (*first, others) {
+            ("_utf8mb4" | "_utf8mb3", [text, ..]) if text.starts_with('\'') => {}
+            ("_latin1" | "_ascii", [text, ..]) if text.starts_with('\'') && text.is_ascii() => {}
+            ("_utf8mb4" | "_utf8mb3" | "_latin1" | "_ascii" | "_binary", [" ", "X", digits, after @ ..]) => {
+                line += &format!("convert(X{digits} using {})", &first[1..]);
+                rest = after;
+            }
+            _ => line += first,
+        }
+    }
     EQUIVALENTS.iter().fold(line, |line, (phrase, by)| replace(&line, phrase, by))
 }
 
@@ -178,6 +185,14 @@ mod tests {
         assert_eq!(
             without_conversions("CAST(cast(ANY_VALUE(a) as json) AS CHAR), (SELECT 1 AS json))"),
             "CAST(json_extract(coalesce(a) , '$') AS CHAR), (SELECT 1 AS json))"
+        );
+    }
+
+    #[test]
+    fn strings_lose_their_introducers() {
+        assert_eq!(
+            with_equivalents("(concat(_utf8mb4'a', _utf8mb4 X'5c', '_ascii X', _latin1'é'))"),
+            "(concat('a', convert(X'5c' using utf8mb4), '_ascii X', _latin1'é'))"
         );
     }
 

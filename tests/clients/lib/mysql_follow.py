@@ -123,6 +123,11 @@ def test_stored_generated_columns_keep_their_values():
         changes = [insert.format(3), "UPDATE t SET id = 9, at = at + INTERVAL 1 HOUR WHERE id = 1"]
         move.start().follow(changes, "SELECT id, h, n FROM t ORDER BY 1", "SELECT * FROM c")
         assert move.here("SELECT DISTINCT h FROM t ORDER BY 1") == [("12",), ("13",)]
+        before = copies()
+        partitioned = create.replace("TABLE t", "TABLE p") + " PARTITION BY LIST (id) (PARTITION a VALUES IN (1, 2))"
+        changes = [partitioned, create.replace("TABLE t", "TABLE u"), insert.format(1).replace("INTO t", "INTO p")]
+        move.follow([*changes, "ALTER TABLE p EXCHANGE PARTITION a WITH TABLE u"], "SELECT id, h, n FROM u ORDER BY 1")
+        assert copies() == before
 
 
 def test_partitions_are_dropped_truncated_and_exchanged():

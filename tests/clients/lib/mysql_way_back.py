@@ -128,6 +128,15 @@ def test_alterations_give_the_old_server_our_values():
             assert "CHANGE COLUMN `a`" in (text := read_log(start)) and "INSERT INTO" not in text, text
 
 
+def test_constraints_keep_the_stored_values_of_both_servers_equal():
+    create = "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED)"
+    insert = "INSERT INTO t (id, at) VALUES (1, '2024-07-01 12:00:00')"
+    other = "CREATE TABLE u LIKE t", "ALTER TABLE u ADD CONSTRAINT c CHECK (id > 0) NOT ENFORCED"
+    with moved("mysql", create, *other, "SET time_zone = '+05:00'", insert, insert.replace("INTO t", "INTO u")) as move:
+        move.back(["ALTER TABLE t ADD CHECK (id > 0)"], "SELECT h FROM t")
+        move.back(["ALTER TABLE u ALTER CHECK c ENFORCED"], "SELECT h FROM u")
+
+
 def test_partitions():
     setup = f"CREATE TABLE t (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) {RANGES}", TABLE[1]
     for kind in KINDS:
@@ -235,6 +244,7 @@ def test_mariadb_gets_its_own_dialect():
         )
         move.back(["ALTER TABLE k ADD j JSON AS (CAST(a AS JSON))"], "SELECT * FROM k")
         move.back([r"ALTER TABLE k ADD s TEXT DEFAULT ('it''s \\ é')"], "SELECT * FROM k")
+        move.back(["ALTER TABLE k ADD x TEXT DEFAULT (_utf8mb4 X'5c')"], "SELECT * FROM k")
         move.back(["CREATE VIEW w AS SELECT CAST(ANY_VALUE(a) AS JSON) AS j FROM k"], "SELECT * FROM w")
         start = position()
         move.back(

@@ -17,7 +17,7 @@ use super::{
     ddl::{define::ensure, rebuild::Rebuild},
 };
 use crate::{
-    bind::{is_keyless, keeps_meaning, show_create, shown_columns},
+    bind::{Alteration, is_keyless, keeps_meaning, show_create, shown_columns},
     charset::Charset,
     collation::UTF8MB4,
     collator,
@@ -143,10 +143,13 @@ impl Runner {
 
     /// Whether an ALTER TABLE must rebuild its table, so that the log can carry the rows. An old server computes stored generated
     /// columns again whenever it copies a table, which it does for many changes that are made in place here.
-    pub(crate) fn must_rebuild_for_log(&self, old: &Schema, new: &Table) -> bool {
+    pub(crate) fn must_rebuild_for_log(&self, alteration: &Alteration) -> bool {
+        let Alteration { old, new, .. } = alteration;
         let is_stored = |column: &Column| Declared::of_column(column).computed == Some(Computed::Stored);
         self.enters_way_back(old, new)
-            || old.has_way_back() && new.columns.iter().any(is_stored) && layout(old) != layout(new)
+            || old.has_way_back()
+                && new.columns.iter().any(is_stored)
+                && (alteration.may_validate_rows() || layout(old) != layout(new))
     }
 
     /// Whether the log has to carry the rows of a rebuilt table, because a replica that runs the same ALTER TABLE could get others.

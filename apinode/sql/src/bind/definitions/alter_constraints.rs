@@ -165,6 +165,15 @@ pub struct ConstraintPlan {
 }
 
 impl Alteration {
+    /// Whether it adds a constraint, or begins to enforce one.
+    pub(crate) fn may_validate_rows(&self) -> bool {
+        let before = &self.old.constraints().declared.checks;
+        let mut enforced = self.constraints.checks.iter().filter(|check| check.state == CheckState::Enforced);
+        self.adds_constraints()
+            || enforced
+                .any(|check| before.iter().any(|old| old.name == check.name && old.state != check.state))
+    }
+
     /// Completes the constraints once the columns have their final collations, and adds the indexes that they need to the new table.
     ///
     /// # Errors

@@ -21,6 +21,7 @@ use crate::{
     expression::Expr,
     parse::{Scanner, parse_expression},
     rewrite::{json_text::with_normal_columns, local_time::localized},
+    session::Duty,
     sql_mode::SqlMode,
     types::Computed,
     value::Datum,
@@ -95,14 +96,14 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// Lets the link from MySQL assign the STORED columns among these, whose values depend on the session that computed them.
-    /// Their expressions then act as defaults.
+    /// Lets the link from MySQL, and EXCHANGE PARTITION, assign the STORED columns among these, whose values depend on the session
+    /// that computed them. Their expressions then act as defaults.
     pub(in crate::bind) fn accept_stored_values(
         &self,
         table: &mut BoundTable,
         assigned: impl Iterator<Item = usize>,
     ) {
-        for column in assigned.filter(|_| self.session.is_replica) {
+        for column in assigned.filter(|_| self.session.is_replica || self.session.duty == Duty::Partitions) {
             let computed = &mut table.columns[column].computed;
             if *computed == Some(Computed::Stored) {
                 *computed = Some(Computed::Default);

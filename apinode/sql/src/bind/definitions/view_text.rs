@@ -46,7 +46,7 @@ pub(super) enum Style<'a> {
 pub(in crate::bind) struct ViewText<'a> {
     pub parsed: &'a Parsed,
     pub meanings: &'a Meanings,
-    pub style: Style<'a>,
+    pub(super) style: Style<'a>,
     /// Whether its literals have the default collation, so that naming their character set changes nothing.
     pub has_default_collation: bool,
 }

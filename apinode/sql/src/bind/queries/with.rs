@@ -225,7 +225,7 @@ impl Binder<'_> {
     }
 
     /// Binds the operands of an expression of WITH RECURSIVE, which need not be recursive.
-    pub(in crate::bind) fn recursive(
+    pub(super) fn recursive(
         &self,
         recursion: &Recursion<'_>,
         operands: &[Operand<'_>],

@@ -65,7 +65,7 @@ impl Merged {
 
 impl Binder<'_> {
     /// The query of the view `name`; `None` if its rows are not those of tables.
-    pub(in crate::bind) fn merged(&self, name: &TableName, made: &Made) -> Result<Option<Merged>, SqlError> {
+    pub(super) fn merged(&self, name: &TableName, made: &Made) -> Result<Option<Merged>, SqlError> {
         let (What::Parts(parts), Some(view)) = (&made.what, self.catalog_view(name)) else { return Ok(None) };
         let select = &parts[0].select;
         let has_dependent_item = select

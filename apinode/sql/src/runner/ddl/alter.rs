@@ -105,7 +105,7 @@ impl Runner {
         check_partition_values(&alteration.new, &self.session)?;
         record_coverage(&mut alteration.new, &self.session)?;
         self.check_row_size(&alteration.new)?;
-        if self.must_rebuild_for_log(&alteration.old, &alteration.new) {
+        if self.must_rebuild_for_log(&alteration) {
             alteration = alteration.rebuilding();
         }
         let ConstraintPlan { revision, adds, of_copy } =

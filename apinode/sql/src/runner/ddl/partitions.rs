@@ -53,8 +53,7 @@ impl Runner {
         match work {
             // A rebuild would wait for the assistant's lock.
             PartitionWork::Check(_)
-                if !is_checked_in_place(alteration)?
-                    || self.must_rebuild_for_log(&alteration.old, &alteration.new) =>
+                if !is_checked_in_place(alteration)? || self.must_rebuild_for_log(alteration) =>
             {
                 return self.alter(&alteration.rebuilding(), context).await;
             }
@@ -257,7 +256,8 @@ impl Runner {
             )
             .into());
         }
-        let stored = shown_columns(schema).filter(|(_, column)| column.attributes().generated.is_none());
+        let stored = shown_columns(schema)
+            .filter(|(_, column)| column.attributes().generated.is_none_or(|it| it.is_stored));
         let columns = stored.map(|(_, column)| quoted(&column.name)).collect::<Vec<_>>().join(",");
         let buffer = TableName { table: format!("exchange {:x}", self.handle().entropy()), ..other.clone() };
         let [table, other, buffer] = [&TableName::from_catalog(&schema.name), other, &buffer].map(qualified);
