@@ -1,6 +1,8 @@
 //! Hash aggregation. Workers build partial groups, and the API node merges them or aggregates rows itself.
 
 mod accumulator;
+#[doc(hidden)]
+pub mod aggregate;
 mod concat;
 mod state;
 mod sum;
@@ -9,33 +11,17 @@ mod tests;
 
 use std::{mem::take, ops::Range};
 
-pub use self::accumulator::Accumulator;
 use self::state::States;
+pub use self::{accumulator::Accumulator, aggregate::Grouping};
 use crate::{
-    aggregate::Aggregate,
     batch::Batch,
     budget::STATEMENT_MAX,
     error::{SqlError, codes},
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
+    group::aggregate::Aggregate,
     key::{self, Fold, Folding, KeyTable},
     value::Datum,
 };
-
-/// The keys and aggregates of GROUP BY.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Grouping {
-    /// The keys, and how their values are compared.
-    pub keys: Vec<(Expr, Folding)>,
-    /// The aggregates.
-    pub aggregates: Vec<Aggregate>,
-}
-
-impl Grouping {
-    /// The columns of a partial row: the keys, then the state of each aggregate.
-    pub fn partial_width(&self) -> usize {
-        self.keys.len() + self.aggregates.iter().map(|aggregate| state::width(aggregate.kind)).sum::<usize>()
-    }
-}
 
 /// The size of [`Groups::recent`].
 const RECENT: usize = 256;

@@ -10,7 +10,7 @@ use twofold_proto::collation::{Collation, Collator};
 
 use crate::{
     batch::Batch,
-    expression::{Conversion, Expr, json},
+    expression::{Conversion, json, tree::Expr},
     temporal,
     types::SqlType,
     value::Datum,

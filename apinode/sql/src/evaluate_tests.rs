@@ -4,9 +4,9 @@ use proptest::prelude::*;
 use twofold_proto::collation::Collation;
 
 use crate::{
-    bind::{Binder, Statement},
+    bind::{Binder, tree::Statement},
     decimal::Decimal,
-    expression::{Binary, Context, Expr, Unary, compare::compare, datum_type, evaluate::*},
+    expression::{Binary, Context, Unary, compare::compare, datum_type, evaluate::*, tree::Expr},
     parse::{parse, text},
     session::{Identity, Session},
     value::Datum,

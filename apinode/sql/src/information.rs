@@ -31,7 +31,7 @@ use super::{
         shown_indexes, table_collation_name, table_comment,
     },
     collation,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     session::OWN_DATABASE,
     system::System,
     types::{Declared, SqlType},

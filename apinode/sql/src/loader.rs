@@ -6,13 +6,17 @@
 use twofold_proto::{collation::Collation, stored_program::TriggerEvent, value::Value};
 
 use crate::{
-    bind::{BoundTable, Load, Statement, table::rows},
+    bind::{
+        table::rows,
+        tree::{BoundTable, Load, Statement},
+    },
     charset::Charset,
     delimited::{Line, Reader},
     error::{SqlError, codes},
     expression::{
-        Context, Expr, datum_type,
+        Context, datum_type,
         store::{implicit_value, store},
+        tree::Expr,
         variable::check_size,
     },
     file_charset::{FileCharset, Flaw},

@@ -10,8 +10,8 @@ use twofold_redis::{layout::KEY_BYTES_MAX, value::Type};
 
 use crate::{
     account::{LOCALHOST, ROOT},
-    bind::BoundTable,
-    expression::Expr,
+    bind::tree::BoundTable,
+    expression::tree::Expr,
     information,
     parse::text::quoted,
     rewrite::conditions::ColumnId,

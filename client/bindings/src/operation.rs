@@ -8,7 +8,7 @@ use std::{
 use smallvec::SmallVec;
 use twofold_client::{Comparison, Condition, Lock, Operation, ValueRef, assemble};
 use twofold_expr::{
-    expression::{Binary, Expr, typing::datum_type},
+    expression::{Binary, tree::Expr, typing::datum_type},
     program::RowExpressions,
     types::{Computed, SqlType, members},
     value::Datum,

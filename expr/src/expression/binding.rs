@@ -1,6 +1,6 @@
 //! Operations on expressions that the binder needs.
 
-use super::{Context, Conversion, Expr, Function, convert::read_date};
+use super::{Context, Conversion, Function, convert::read_date, tree::Expr};
 use crate::{types::SqlType, value::Datum};
 
 fn has_zone_offset(value: &Datum) -> bool {

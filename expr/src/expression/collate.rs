@@ -9,8 +9,11 @@
 
 use twofold_proto::collation::{Collation, Collator, Strength};
 
-use super::{Context, Expr, Quantified};
-use crate::aggregate::Aggregate;
+use super::{
+    Context,
+    tree::{Expr, Quantified},
+};
+use crate::group::aggregate::Aggregate;
 
 impl Expr {
     /// The operand, if it is a strength mark.

@@ -163,7 +163,7 @@ fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> Result<(), S
 
 pub(super) const JSON_INTEGER: &str = "+ json_integer";
 
-impl super::Expr {
+impl super::tree::Expr {
     /// Prepares a JSON document for an integer column. A string that is more than an integer warns, and keeps its leading digits.
     #[doc(hidden)]
     #[must_use]

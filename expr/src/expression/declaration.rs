@@ -6,9 +6,10 @@
 use twofold_proto::catalog::GEOMETRY_TYPES;
 
 use super::{
-    Conversion, Expr,
+    Conversion,
     function::Call,
     named_function::{NamedFunction, key},
+    tree::Expr,
 };
 use crate::{
     error::SqlError,

@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 
 use super::{
-    Binary, Context, Expr, Function, GivenValue, Unary, arithmetic, cast::cast, common_type,
-    compare::compare, predicate::truth, time,
+    Binary, Context, Function, GivenValue, Unary, arithmetic, cast::cast, common_type, compare::compare,
+    predicate::truth, time, tree::Expr,
 };
 pub use super::{convert::as_type, pattern::like};
 use crate::{error::SqlError, key::Fold, types::SqlType, value::Datum};

@@ -5,13 +5,14 @@
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
 use super::{
-    Expr, Function, convert, declaration,
+    Function, convert, declaration,
     function::{
         Argument, Call,
         cipher::{self, Direction},
     },
     json::{self, elements},
     stored_call::FIRST_ARGUMENT,
+    tree::Expr,
     vector, xml,
 };
 use crate::{error::SqlError, search, spatial, types::SqlType, value::Datum};

@@ -5,7 +5,7 @@ use std::fmt;
 use regex::RegexBuilder;
 use twofold_proto::collation::{Collation, Collator};
 
-use super::{Context, Expr, Function, regex_engine::Regex};
+use super::{Context, Function, regex_engine::Regex, tree::Expr};
 use crate::{
     error::{SqlError, codes},
     value::Datum,

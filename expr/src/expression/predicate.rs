@@ -3,10 +3,11 @@
 use std::cmp::Ordering;
 
 use super::{
-    Binary, Context, Expr, Unary,
+    Binary, Context, Unary,
     compare::{compare, to_float},
     evaluate::{compares_as_numbers, holds},
     pattern,
+    tree::Expr,
 };
 use crate::{error::SqlError, value::Datum};
 

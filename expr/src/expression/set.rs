@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use twofold_proto::collation::{Collation, Collator};
 
-use super::{Binary, Context, Quantified, evaluate::binary};
+use super::{Binary, Context, evaluate::binary, tree::Quantified};
 use crate::{
     budget::{Kept, KeptRows},
     error::{SqlError, codes},

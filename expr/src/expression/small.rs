@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU8;
 
-use super::{Binary, Conversion, Expr};
+use super::{Binary, Conversion, tree::Expr};
 use crate::{
     decimal::{Decimal, SCALE_MAX, power},
     types::SqlType,

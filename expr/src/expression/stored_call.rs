@@ -6,7 +6,7 @@
 
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
-use super::{Expr, Function, function::Call, named_function::NamedFunction};
+use super::{Function, function::Call, named_function::NamedFunction, tree::Expr};
 use crate::{
     error::{SqlError, codes},
     types::SqlType,

@@ -1,9 +1,10 @@
 //! Date and time functions.
 
 use super::{
-    Context, Expr, Function,
+    Context, Function,
     convert::{read_date, to_exact, to_integer, to_span, to_time, to_time_or_zero, warn_no_date},
     function::{Call, Typed},
+    tree::Expr,
     typing::{characters, decimal_type, second_digits, string_type, written_second_digits},
 };
 use crate::{

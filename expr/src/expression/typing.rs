@@ -1,8 +1,9 @@
 //! Result types of expressions.
 
 use super::{
-    Binary, Conversion, Expr, Function, Unary,
+    Binary, Conversion, Function, Unary,
     convert::{read_date, read_span},
+    tree::Expr,
 };
 use crate::{
     decimal::{self, SCALE_MAX},

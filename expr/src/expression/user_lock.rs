@@ -9,10 +9,11 @@
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use super::{
-    Context, Expr, Function,
+    Context, Function,
     convert::{escaped, to_count},
     function::Call,
     named_function, stored_call,
+    tree::Expr,
 };
 use crate::{
     error::{SqlError, codes},

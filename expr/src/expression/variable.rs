@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
-use super::{Expr, Function, function::Call};
+use super::{Function, function::Call, tree::Expr};
 use crate::{
     error::{SqlError, codes},
     value::Datum,

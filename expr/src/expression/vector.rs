@@ -3,9 +3,9 @@
 use twofold_proto::search::vector::{DIMENSIONS_MAX, Metric, components, dimensions};
 
 use super::{
-    Expr,
     function::{Argument, Call},
     named_function::NamedFunction,
+    tree::Expr,
 };
 use crate::{
     error::{SqlError, codes},

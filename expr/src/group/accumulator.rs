@@ -1,7 +1,7 @@
 //! One aggregate of one set of rows at a time.
 
 use super::state::States;
-use crate::{aggregate::Aggregate, error::SqlError, expression::Context, value::Datum};
+use crate::{error::SqlError, expression::Context, group::aggregate::Aggregate, value::Datum};
 
 /// The state of a single aggregate, for a caller that saves and combines partial states itself. It ignores
 /// [`Aggregate::distinct`].

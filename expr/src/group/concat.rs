@@ -6,11 +6,11 @@ use twofold_proto::wire::Reader;
 
 use super::malformed;
 use crate::{
-    aggregate::{Aggregate, Concat},
     batch::Batch,
     codec::{put_batch, read_batch},
     error::{SqlError, codes},
     expression::Context,
+    group::aggregate::{Aggregate, Concat},
     sort::merge_sort,
     value::Datum,
 };

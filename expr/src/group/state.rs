@@ -17,14 +17,16 @@ use super::{
     sum::{Moments, Sum},
 };
 use crate::{
-    aggregate::{Aggregate, AggregateKind},
+    aggregate::AggregateKind,
     error::SqlError,
     expression::{
-        Binary, Context, Conversion, Expr,
+        Binary, Context, Conversion,
         arithmetic::{bitwise, calculate},
         convert::to_float,
         json,
+        tree::Expr,
     },
+    group::aggregate::Aggregate,
     types::SqlType,
     value::Datum,
 };

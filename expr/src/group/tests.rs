@@ -3,11 +3,9 @@ use twofold_proto::collation::Collation;
 
 use super::*;
 use crate::{
-    aggregate::{
-        AggregateKind::{self, *},
-        Concat,
-    },
+    aggregate::AggregateKind::{self, *},
     expression::Binary,
+    group::aggregate::Concat,
     testing::{any_datum, number},
     types::SqlType,
 };

@@ -3,11 +3,15 @@
 use twofold_proto::{format::ClusterVersion, wire::Malformed};
 
 use super::{
-    Inner, JOINS_MAX, Join, JoinKind, Output, Program,
+    JOINS_MAX, JoinKind,
     cost::{KEY_GROWTH, Linear, Meter, UNIT, is_valid, longest_string},
     sink::ROW_BYTES_MAX,
+    tree::{Inner, Join, Output, Program},
 };
-use crate::{aggregate::AggregateKind, expression::Expr, group::Grouping, key::Folding, types::SqlType};
+use crate::{
+    aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Grouping, key::Folding,
+    types::SqlType,
+};
 
 /// Columns of the joined row.
 const WIDTH_MAX: usize = 8192;

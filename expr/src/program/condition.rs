@@ -12,7 +12,7 @@ use super::{
 use crate::{
     decimal::SCALE_MAX,
     error::SqlError,
-    expression::{Binary, Context, Expr, Unary},
+    expression::{Binary, Context, Unary, tree::Expr},
     temporal,
     types::SqlType,
     value::Datum,

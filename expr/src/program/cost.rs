@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use twofold_proto::{format::ClusterVersion, limits::ROW_BYTES_MAX};
 
 use crate::{
-    expression::{Conversion, Expr, Function, function::Size, json, typing},
+    expression::{Conversion, Function, function::Size, json, tree::Expr, typing},
     search::{self, TextQuery},
     types::SqlType,
     value::Datum,

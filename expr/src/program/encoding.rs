@@ -8,12 +8,16 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use super::{Inner, Join, JoinKind, KeyFilter, Output, PROGRAM_BYTES_MAX, Program, expr_codec::*};
+use super::{
+    JoinKind, PROGRAM_BYTES_MAX,
+    expr_codec::*,
+    tree::{Inner, Join, KeyFilter, Output, Program},
+};
 use crate::{
-    aggregate::{Aggregate, AggregateKind, Concat},
+    aggregate::AggregateKind,
     bloom::BloomFilter,
     codec::{put_batch, put_bytes, put_length, read_batch, read_bytes, read_text, read_unsigned},
-    group::Grouping,
+    group::aggregate::{Aggregate, Concat, Grouping},
     key::Folding,
     sort::SortKey,
     types::SqlType,

@@ -9,7 +9,7 @@ use twofold_proto::{
 use super::cost::DEPTH_MAX;
 use crate::{
     codec::{put_bytes, put_datum, put_length, read_datum, read_text},
-    expression::{Binary, Conversion, Expr, Function, Unary},
+    expression::{Binary, Conversion, Function, Unary, tree::Expr},
     types::SqlType,
 };
 

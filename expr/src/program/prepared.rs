@@ -9,16 +9,16 @@ use twofold_proto::{
 };
 
 use super::{
-    Inner, Join, Output, Program,
     check::{COST_MAX, require},
     condition::Condition,
     cost::{Linear, Meter, UNIT},
     source::{Form, Source},
     stored_test::StoredTest,
+    tree::{Inner, Join, Output, Program},
 };
 use crate::{
     batch::Batch,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     key::KeyTable,
     types::SqlType,
     value::Datum,

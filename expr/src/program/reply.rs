@@ -16,7 +16,7 @@ const LEVELS: [Level; 3] = [Level::Note, Level::Warning, Level::Error];
 /// The result of one step.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Reply {
-    /// Rows or partial groups, as [`super::Output`] specifies.
+    /// Rows or partial groups, as [`super::tree::Output`] specifies.
     pub rows: Batch,
     /// The warnings of the step's expressions.
     pub warnings: Warnings,

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Expr, Function, Unary, json::normal_column},
+    expression::{Context, Function, Unary, json::normal_column, tree::Expr},
     types::SqlType,
     value::Datum,
 };

@@ -20,7 +20,7 @@ use super::{
     source::Source,
 };
 use crate::{
-    expression::{Context, Expr, store::store},
+    expression::{Context, store::store, tree::Expr},
     types::SqlType,
     value::Datum,
 };

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     key,
     value::Datum,
 };
@@ -30,7 +30,7 @@ pub struct Limits {
     pub work: u64,
     /// The size of the result in bytes. Its encoding is no larger.
     pub bytes: usize,
-    /// The number of rows, for [`super::Output::Rows`] only.
+    /// The number of rows, for [`super::tree::Output::Rows`] only.
     pub rows: usize,
 }
 

@@ -2,14 +2,17 @@
 
 use std::{cmp::Ordering, mem::take};
 
-use super::Output;
+use super::tree::Output;
 use crate::{
-    aggregate::{Aggregate, AggregateKind},
+    aggregate::AggregateKind,
     batch::Batch,
     codec::{put_batch, put_datum, put_length},
     error::{SqlError, codes},
-    expression::{Context, Expr},
-    group::{Accumulator, Grouping, Groups},
+    expression::{Context, tree::Expr},
+    group::{
+        Accumulator, Groups,
+        aggregate::{Aggregate, Grouping},
+    },
     sort::{SortKey, compare_rows, merge_sort},
     value::Datum,
 };

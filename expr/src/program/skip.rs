@@ -15,12 +15,13 @@ use twofold_proto::{
 };
 
 use super::{
-    Output, Prepared, Runner,
+    Prepared, Runner,
     condition::{Domain, Test, direct},
     source::{Form, Source},
     stored_test::stored_bounds,
+    tree::Output,
 };
-use crate::{expression::Expr, group::Grouping, key::Fold};
+use crate::{expression::tree::Expr, group::aggregate::Grouping, key::Fold};
 
 /// The rejected rows after which the first place to seek to is computed. A seek follows once two of them agree.
 const GAP_MIN: u32 = 2;

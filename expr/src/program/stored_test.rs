@@ -9,7 +9,7 @@ use super::{
     text_test::TextTest,
 };
 use crate::{
-    expression::{Binary, Expr, Unary, evaluate::holds},
+    expression::{Binary, Unary, evaluate::holds, tree::Expr},
     temporal::DAY,
 };
 

@@ -7,8 +7,8 @@ use twofold_proto::collation::Collator;
 use super::cost::{UNIT, Usage};
 use crate::{
     expression::{
-        Expr,
         pattern::{has_literals, is_plain_pattern},
+        tree::Expr,
     },
     value::Datum,
 };

@@ -6,8 +6,8 @@ use twofold_binlog::{object::Kind, read::words::words};
 use twofold_proto::{schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql::{
     bind::{
-        Binder, Define, ProgramDefinition, Statement, TableName, Views, constraint, settle_default,
-        show_create_with_constraints,
+        Binder, Define, ProgramDefinition, TableName, Views, constraint, settle_default,
+        show_create_with_constraints, tree::Statement,
     },
     budget::Kept,
     collator,

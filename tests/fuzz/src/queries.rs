@@ -1,11 +1,14 @@
 //! Valid steps of query scans, as seeds.
 
 use twofold_expr::{
-    aggregate::{Aggregate, AggregateKind},
-    expression::{Binary, Expr},
-    group::Grouping,
+    aggregate::AggregateKind,
+    expression::{Binary, tree::Expr},
+    group::aggregate::{Aggregate, Grouping},
     key::Folding,
-    program::{Inner, Join, JoinKind, Output, Program},
+    program::{
+        JoinKind,
+        tree::{Inner, Join, Output, Program},
+    },
     sort::SortKey,
     types::SqlType,
 };

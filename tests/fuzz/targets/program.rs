@@ -2,17 +2,20 @@
 #![no_main]
 
 use twofold_expr::{
-    aggregate::{Aggregate, AggregateKind, Concat},
+    aggregate::AggregateKind,
     batch::Batch,
     bloom::BloomFilter,
     codec::{put_batch, read_batch},
     error::codes,
-    expression::{Binary, Context, Conversion, Expr, Function},
-    group::{Grouping, Groups},
+    expression::{Binary, Context, Conversion, Function, tree::Expr},
+    group::{
+        Groups,
+        aggregate::{Aggregate, Concat, Grouping},
+    },
     key::{self, Folding},
     program::{
-        Inner, Join, JoinKind, KeyFilter, Limits, Output, Partners, Prepared, Program, Pushed, Reply,
-        RowExpressions, Runner,
+        JoinKind, Limits, Partners, Prepared, Pushed, Reply, RowExpressions, Runner,
+        tree::{Inner, Join, KeyFilter, Output, Program},
     },
     sort::SortKey,
     types::SqlType,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use twofold_expr::{
-    expression::{Binary, Expr, Function},
+    expression::{Binary, Function, tree::Expr},
     program::routine::{
         Call, Frame, Instruction, Outcome, Procedure, Routine, RoutineCache, RowStatement, Run, Settings,
     },

@@ -4,7 +4,7 @@
 #![no_main]
 
 use twofold_expr::{
-    expression::{Context, Expr, named_function::NamedFunction},
+    expression::{Context, named_function::NamedFunction, tree::Expr},
     search::{MATCH, Syntax, TextQuery},
     types::SqlType,
     value::Datum,

@@ -2,7 +2,7 @@
 #![no_main]
 
 use twofold_expr::{
-    expression::{Context, Expr, named_function::NamedFunction},
+    expression::{Context, named_function::NamedFunction, tree::Expr},
     types::SqlType,
     value::Datum,
 };

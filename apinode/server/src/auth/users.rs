@@ -7,9 +7,8 @@ use twofold_apinode::{
     request,
     sql::{
         account::{Account, LOCALHOST, ROOT},
-        bind::{BoundTable, PRIMARY, TableName},
+        bind::{PRIMARY, TableName, table::rows, tree::BoundTable},
         error::SqlError,
-        plan::rows,
         role::RoleGraph,
         runner::accounts::user::{NAME_MAX, TABLE, User, users_of},
         session::Identity,

@@ -11,7 +11,7 @@ use tokio::{
 };
 use twofold_apinode::sql::{
     account::Account,
-    bind::{Delivery, Statement},
+    bind::tree::{Delivery, Statement},
     budget::Kept,
     charset::Encoding,
     error::{SqlError, codes},

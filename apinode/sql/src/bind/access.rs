@@ -5,12 +5,13 @@
 use twofold_proto::hidden::is_hidden;
 
 use super::{
-    Apply, Binder, BoundTable, From, Made, Order, Output, Rows, Source, TableName, What,
+    Binder, TableName,
     definitions::constraint::Declaration,
+    tree::{Apply, BoundTable, From, Made, Order, Output, Rows, Source, What},
 };
 use crate::{
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     information::{self, performance::Performance},
     privilege::{Privilege, Privileges},
     system::{System, api_memory, lock_waits, system_table},

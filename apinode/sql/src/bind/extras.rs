@@ -11,11 +11,11 @@ use twofold_proto::{
 use super::{Binder, TableName, expressions::variable_copies::VariableCopies};
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     value::Datum,
 };
 
-/// What the executor needs besides a [`Statement`](super::Statement).
+/// What the executor needs besides a [`Statement`](super::tree::Statement).
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Extras {

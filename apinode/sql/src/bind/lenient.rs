@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Binary, Expr, Level, Unary},
+    expression::{Binary, Level, Unary, tree::Expr},
     sql_mode::SqlMode,
     temporal::{ZERO, ZERO_DAY},
     types::SqlType,

@@ -8,9 +8,12 @@ pub(crate) mod expressions;
 mod extras;
 mod lenient;
 mod queries;
-pub(crate) mod table;
+#[doc(hidden)]
+pub mod table;
 #[cfg(test)]
 pub(crate) mod tests;
+#[doc(hidden)]
+pub mod tree;
 pub(crate) mod writes;
 
 use std::{
@@ -20,10 +23,7 @@ use std::{
 };
 
 use sqlparser::ast;
-pub use twofold_expr::{
-    aggregate::{Aggregate, AggregateKind},
-    expression::Quantified,
-};
+pub use twofold_expr::aggregate::AggregateKind;
 use twofold_proto::schema::Schema;
 
 #[doc(hidden)]
@@ -43,20 +43,24 @@ pub(crate) use self::expressions::local::{variable_column, variable_slot};
 pub use self::extras::Extras;
 pub(crate) use self::extras::purge_in_progress;
 pub(crate) use self::queries::delivery::needs_statement;
+pub use self::tree::{
+    Aggregate, Apply, BoundTable, Call, ColumnSource, Conflict, Conversion, Delete, Delivery, Diagnostics,
+    FrameBound, From, Given, Group, Insert, Item, Load, Made, Modify, NewRows, Order, Output, Part,
+    Quantified, Recursive, Rows, Select, Setting, Show, Signal, Source, Statement, Subquery, Target, Update,
+    What, Window, WindowFrame, WindowFunction,
+};
 #[doc(hidden)]
 pub use self::writes::row_defaults::RowDefaults;
 pub use self::{
     commands::{
-        command::{Setting, Transaction},
-        program_call::{Call, Diagnostics, Programs, Receiver, Signal, Triggers},
-        show::Show,
+        command::Transaction,
+        program_call::{Programs, Receiver, Triggers},
     },
     definitions::{
         alter::Alteration,
         alter_constraints::ConstraintPlan,
         alter_method::{Method, added_indexes},
         column_def::check_members,
-        conversion::{ColumnSource, Conversion},
         create_from::{Fill, HiddenCreation},
         define::{Define, PRIMARY},
         describe::{
@@ -70,29 +74,18 @@ pub use self::{
         rename::table_exists,
         view_statement::wrong_object,
     },
-    expressions::{
-        placeholder::PlaceholderTypes,
-        subquery::{Answer, Apply, Given, Subquery},
-        window::{Window, WindowFunction},
-        window_frame::{FrameBound, WindowFrame},
-    },
+    expressions::{placeholder::PlaceholderTypes, subquery::Answer},
     queries::{
-        delivery::Delivery,
-        from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
+        from::{IndexHints, SetOperation},
         lock::TableLock,
-        select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
+        select::{GROUP_ANSWERS, Lock, ROLLUP_LEVEL, WINDOWS},
         view::{Views, error_in_view},
     },
-    table::BoundTable,
-    writes::{
-        load::Load,
-        write::{Conflict, Delete, Insert, Modify, NewRows, Target, Update, value_count},
-    },
+    writes::write::value_count,
 };
 use super::{
-    account::AccountStatement,
     error::{SqlError, codes},
-    expression::{Expr, Level},
+    expression::{Level, tree::Expr},
     parse::{
         Parsed, Syntax,
         show::{CHECKSUM, QUICK_CHECKSUM, Subject},
@@ -108,103 +101,6 @@ pub use crate::{
     name::{NAME_MAX, TableName},
     parse::number::number,
 };
-
-/// A statement, its names resolved.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Statement {
-    /// Gives rows.
-    Select(Box<Select>),
-    /// Adds rows.
-    Insert(Box<Insert>),
-    /// Changes rows.
-    Update(Box<Update>),
-    /// Removes rows.
-    Delete(Box<Delete>),
-    /// Changes the catalog.
-    Define(Box<Define>),
-    /// Begins or ends a transaction, or a part of it.
-    Transaction(Transaction),
-    /// Sets variables.
-    Set(Vec<Setting>),
-    /// Uses this database from now on.
-    Use(String),
-    /// Tells about the server.
-    Show(Box<Show>),
-    /// Tells how the statement would be carried out.
-    Explain(Box<Statement>),
-    /// Is about users.
-    Account(Box<AccountStatement>),
-    /// Ends a connection, or its statement alone.
-    Kill {
-        /// Its number.
-        connection: u64,
-        /// The connection goes on.
-        statement_alone: bool,
-    },
-    /// Changes or removes rows of joined tables.
-    Modify(Box<Modify>),
-    /// EXPLAIN FORMAT=TREE, or EXPLAIN ANALYZE.
-    ExplainTree {
-        /// The statement.
-        statement: Box<Statement>,
-        /// Whether it is executed and measured.
-        analyze: bool,
-    },
-    /// ANALYZE TABLE. A table that does not exist has no schema.
-    Analyze(Vec<(TableName, Option<Arc<Schema>>)>),
-    /// Adds the rows of a client's file.
-    Load(Box<Load>),
-    /// Runs a stored procedure.
-    Call(Box<Call>),
-    /// Raises a condition.
-    Signal(Box<Signal>),
-    /// Reads the diagnostics area into variables.
-    Diagnostics(Box<Diagnostics>),
-}
-
-impl Statement {
-    /// Its assignments, if it is SET or SELECT … INTO.
-    pub fn settings(&self) -> &[Setting] {
-        match self {
-            Statement::Set(settings) => settings,
-            Statement::Select(select) if let Delivery::Assign(settings) = &select.delivery => settings,
-            _ => &[],
-        }
-    }
-
-    /// Whether it reads the diagnostics of the previous statement, and therefore keeps them.
-    pub fn is_diagnostic(&self) -> bool {
-        matches!(self, Statement::Diagnostics(_))
-            || matches!(self, Statement::Show(show) if show.is_diagnostic())
-    }
-
-    /// Whether it returns a result set. A CALL only passes on those of its statements.
-    pub fn returns_rows(&self) -> bool {
-        match self {
-            Statement::Select(select) => !matches!(select.delivery, Delivery::Assign(_)),
-            Statement::Define(define) => matches!(**define, Define::Optimize(_)),
-            Statement::Account(account) => {
-                matches!(**account, AccountStatement::Show(_) | AccountStatement::ShowCreate(_))
-            }
-            Statement::Show(_)
-            | Statement::Explain(_)
-            | Statement::ExplainTree { .. }
-            | Statement::Analyze(_) => true,
-            _ => false,
-        }
-    }
-
-    /// Whether it is a write with IGNORE.
-    pub fn has_ignore(&self) -> bool {
-        match self {
-            Statement::Insert(insert) => insert.conflict == Conflict::Ignore,
-            Statement::Update(update) => update.ignore,
-            Statement::Delete(delete) => delete.ignore,
-            Statement::Modify(modify) => modify.ignore,
-            _ => false,
-        }
-    }
-}
 
 /// Resolves the names of one statement.
 pub struct Binder<'a> {

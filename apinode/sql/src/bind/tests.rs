@@ -229,7 +229,7 @@ fn the_strongest_collation_decides() {
         let bound = bind(&format!("SELECT 1 FROM f WHERE {condition}"));
         let Ok(Statement::Select(select)) = bound else { panic!("{condition}: {bound:?}") };
         let found = match select.filter {
-            Some(crate::expression::Expr::Collated(_, collation)) => Some(collation),
+            Some(crate::expression::tree::Expr::Collated(_, collation)) => Some(collation),
             _ => None,
         };
         assert_eq!(found, expected, "{condition}");

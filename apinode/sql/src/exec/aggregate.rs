@@ -2,7 +2,7 @@
 
 use twofold_expr::{
     batch::Batch,
-    group::{Grouping, Groups},
+    group::{Groups, aggregate::Grouping},
     key::{self, Fold, Folding},
     program,
 };
@@ -18,13 +18,13 @@ use super::{
     spill::{Partitions, check_growth, must_spill},
 };
 use crate::{
-    bind::{Aggregate, AggregateKind},
+    bind::{AggregateKind, tree::Aggregate},
     budget::Kept,
     error::SqlError,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     plan::{
+        operators::{Aggregation, Node, Plan},
         sequence::follows_input,
-        tree::{Aggregation, Node, Plan},
     },
     types::SqlType,
     value::Datum,

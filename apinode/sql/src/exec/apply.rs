@@ -11,8 +11,8 @@ use super::{
 use crate::{
     bind::Answer,
     budget::{Kept, size},
-    expression::{GivenValue, Quantified, Set, set::decides},
-    plan::tree::{Apply, JoinKind, Node, Plan, Subquery},
+    expression::{GivenValue, Set, set::decides, tree::Quantified},
+    plan::operators::{Apply, JoinKind, Node, Plan, Subquery},
     value::Datum,
 };
 
@@ -55,7 +55,7 @@ pub(super) async fn answer<'e>(
     Ok((!gave_up).then(|| GivenValue::Set(Rc::new(set))))
 }
 
-/// Runs a derived table, and keeps its rows for [`Node::Previous`](crate::plan::tree::Node::Previous) with this ID.
+/// Runs a derived table, and keeps its rows for [`Node::Previous`](crate::plan::operators::Node::Previous) with this ID.
 pub(super) async fn spool<'e>(plan: &'e Plan, id: usize, env: &mut Env<'e>) -> Flow {
     let input = super::open(plan, env, Demand { visible: true, ..Demand::default() }).await?;
     let mut rows = Spool::new(env);

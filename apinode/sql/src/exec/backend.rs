@@ -25,10 +25,11 @@ use crate::{
     counter::Counter,
     error::SqlError,
     expression::{
-        Context, Expr,
+        Context,
         stored_call::{self, CallingView, Request},
+        tree::Expr,
     },
-    plan::{statistics::TableStatistics, tree::SystemSource},
+    plan::{operators::SystemSource, statistics::TableStatistics},
     value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
@@ -169,7 +170,7 @@ pub trait Backend {
     fn store_statistics(&mut self, statistics: Arc<TableStatistics>);
 
     /// Keeps a plan alive for [`super::PLAN_LIFETIME`], if there is room, so that its statement can use it again.
-    fn retain_plan(&mut self, _plan: &Rc<crate::plan::query::Query>) {}
+    fn retain_plan(&mut self, _plan: &Rc<crate::plan::statement::Query>) {}
 
     /// `auto_increment_increment` and `auto_increment_offset`, unless ids are consecutive.
     #[doc(hidden)]

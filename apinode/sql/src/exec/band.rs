@@ -5,8 +5,8 @@ use twofold_expr::batch::Batch;
 use super::Env;
 use crate::{
     error::SqlError,
-    expression::{Context, Expr, set::Class},
-    plan::{band::Band, tree::Join},
+    expression::{Context, set::Class, tree::Expr},
+    plan::{band_join::Band, operators::Join},
     value::Datum,
 };
 

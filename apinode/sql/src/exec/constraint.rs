@@ -10,7 +10,7 @@ use twofold_proto::{
 
 use super::{Env, isolation::ReadMode, transaction::head};
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     error::{SqlError, codes},
 };
 

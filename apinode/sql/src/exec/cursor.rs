@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use twofold_cluster_client::{request::Results, scan::Ranges};
-use twofold_expr::{batch::Batch, program::KeyFilter};
+use twofold_expr::{batch::Batch, program::tree::KeyFilter};
 use twofold_proto::{
     error::Error,
     ids::{PartitionId, Version},
@@ -31,8 +31,8 @@ use crate::{
     bind::table::rows,
     budget::Kept,
     error::SqlError,
-    expression::Expr,
-    plan::{range::is_indexed, tree::Scan},
+    expression::tree::Expr,
+    plan::{operators::Scan, range::is_indexed},
     value::Datum,
 };
 

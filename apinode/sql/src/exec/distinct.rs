@@ -13,7 +13,7 @@ use super::{
     seek,
     spill::{Partitions, check_growth, must_spill},
 };
-use crate::{budget::Kept, error::SqlError, expression::Expr, plan::tree::Plan, value::Datum};
+use crate::{budget::Kept, error::SqlError, expression::tree::Expr, plan::operators::Plan, value::Datum};
 
 /// With more distinct rows than this, one step of a scan finds too few duplicates to be worth hashing.
 const PUSHED_ROWS_MAX: f64 = 4096.0;

@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{BoundTable, PRIMARY, enforces_key_prefixes, table::rows},
+    bind::{PRIMARY, enforces_key_prefixes, table::rows, tree::BoundTable},
     error::SqlError,
 };
 

@@ -12,13 +12,13 @@ use super::{
     trace::{Report, Trace},
 };
 use crate::{
-    bind::{NewRows, Statement},
+    bind::tree::{NewRows, Statement},
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
-        band::Band,
-        query::Query,
-        tree::{ColumnId, JoinKind, JoinMethod, Node, Plan, Scan},
+        band_join::Band,
+        operators::{ColumnId, JoinKind, JoinMethod, Node, Plan, Scan},
+        statement::Query,
     },
     types::SqlType,
     value::Datum,
@@ -268,7 +268,7 @@ impl Explainer<'_> {
                     JoinMethod::HashLeft => "hash join (hashes the first input)",
                     JoinMethod::HashRight => "hash join (hashes the second input)",
                 };
-                let side = |key: &crate::plan::tree::JoinKey, side: usize| {
+                let side = |key: &crate::plan::operators::JoinKey, side: usize| {
                     self.show([&key.sides[side]], &join.inputs[side].columns)
                 };
                 let mut conditions: Vec<String> =

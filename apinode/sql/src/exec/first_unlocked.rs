@@ -17,12 +17,12 @@ use super::{
     spill::Spool,
 };
 use crate::{
-    bind::{BoundTable, Order},
+    bind::tree::{BoundTable, Order},
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
         Wish,
-        tree::{Bounds, Node, Plan, Scan, Sort},
+        operators::{Bounds, Node, Plan, Scan, Sort},
     },
     rewrite::conditions::integer,
     types::SqlType,

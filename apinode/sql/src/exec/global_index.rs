@@ -27,7 +27,7 @@ use super::{
     union::first_replies,
     unique::named,
 };
-use crate::{error::SqlError, plan::tree::Scan};
+use crate::{error::SqlError, plan::operators::Scan};
 
 /// With more values, or more rows in all, a lookup would reach most workers anyway.
 const VALUES_MAX: usize = 16;

@@ -14,8 +14,8 @@ use super::{
 use crate::{
     budget::Kept,
     error::SqlError,
-    expression::{Context, Expr},
-    plan::tree::JoinKey,
+    expression::{Context, tree::Expr},
+    plan::operators::JoinKey,
     value::Datum,
 };
 

@@ -33,12 +33,16 @@ use super::{
 };
 use crate::{
     auto_increment::{StatementIds, exhausted, type_max},
-    bind::{Conflict, Insert, NewRows, table::rows, value_count},
+    bind::{
+        table::rows,
+        tree::{Conflict, Insert, NewRows},
+        value_count,
+    },
     budget::Kept,
     error::{SqlError, codes},
-    expression::{Context, Expr, GivenValue, Level, store::store},
+    expression::{Context, GivenValue, Level, store::store, tree::Expr},
     plan::{
-        query::Query,
+        statement::Query,
         tally::{Effect, RowId, Tally},
     },
     value::Datum,

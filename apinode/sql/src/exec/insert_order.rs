@@ -20,7 +20,7 @@ use super::{
     unique::{entries_of, entry_read},
 };
 use crate::{
-    bind::{BoundTable, index_rank},
+    bind::{index_rank, tree::BoundTable},
     error::SqlError,
 };
 

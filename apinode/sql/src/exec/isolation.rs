@@ -8,11 +8,11 @@ use twofold_proto::{
     metadata_lock::Intent, operation::LockMode,
 };
 
-use super::{Backend, Consistency, Env, Snapshot};
+use super::{Consistency, Env, Snapshot, backend::Backend};
 use crate::{
     error::SqlError,
-    expression::Expr,
-    plan::{query::Footprint, tree::Scan},
+    expression::tree::Expr,
+    plan::{operators::Scan, statement::Footprint},
     rewrite::conditions::contains,
 };
 

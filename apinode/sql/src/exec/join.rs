@@ -20,8 +20,8 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Expr},
-    plan::tree::{Join, JoinKey, JoinKind, JoinMethod, Plan},
+    expression::{Context, tree::Expr},
+    plan::operators::{Join, JoinKey, JoinKind, JoinMethod, Plan},
     value::Datum,
 };
 

@@ -15,12 +15,12 @@ use twofold_proto::{
 
 use super::{Client, Flow, ResultWriter, rows::window_of, stored_row::Sent};
 use crate::{
-    bind::BoundTable,
-    expression::{Context, Expr},
+    bind::tree::BoundTable,
+    expression::{Context, tree::Expr},
     plan::{
+        operators::{Bounds, Node},
         point::{integer_key, integer_operands},
-        query::Query,
-        tree::{Bounds, Node},
+        statement::Query,
     },
     rewrite::conditions::column,
     wire::result::{DefinitionCache, ResultColumn},

@@ -9,15 +9,15 @@ use std::{
 use twofold_proto::ids::TableId;
 
 use super::{
-    Backend,
+    backend::Backend,
     isolation::{locks_plain_reads, needs_transaction},
 };
 use crate::{
-    expression::{Expr, datum_type},
+    expression::{datum_type, tree::Expr},
     plan::{
         estimate::{average_share, is_range},
-        query::Query,
-        tree::{Node, Plan, Preference, Scan},
+        operators::{Node, Plan, Preference, Scan},
+        statement::Query,
     },
     rewrite::conditions::all_columns,
     types::SqlType,

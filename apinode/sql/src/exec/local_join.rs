@@ -2,7 +2,7 @@
 
 use twofold_expr::{
     batch::Batch,
-    program::{self, Inner},
+    program::{self, tree::Inner},
 };
 
 use super::{
@@ -10,8 +10,8 @@ use super::{
     trace::AccessReport,
 };
 use crate::{
-    expression::{Binary, Expr},
-    plan::tree::{Join, JoinKey, JoinKind, JoinPushdown, Node, Plan, Scan},
+    expression::{Binary, tree::Expr},
+    plan::operators::{Join, JoinKey, JoinKind, JoinPushdown, Node, Plan, Scan},
 };
 
 /// The memory of the rows that are sent to the workers. Their encoding is several times smaller.

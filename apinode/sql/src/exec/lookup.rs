@@ -5,21 +5,20 @@ use std::rc::Rc;
 use twofold_expr::{
     batch::Batch,
     bloom::BloomFilter,
-    key,
-    key::{Fold, Folding},
-    program::KeyFilter,
+    key::{self, Fold, Folding},
+    program::tree::KeyFilter,
 };
 use twofold_proto::collation::Collator;
 
 use super::{Env, read::Path};
 use crate::{
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
-        access::has_collator,
+        access_path::has_collator,
         estimate,
         lookup::{Lookup, Places},
-        tree::{ColumnId, Scan},
+        operators::{ColumnId, Scan},
     },
     rewrite::conditions::column,
     value::Datum,

@@ -9,7 +9,8 @@
 
 mod aggregate;
 mod apply;
-mod backend;
+#[doc(hidden)]
+pub mod backend;
 mod band;
 mod client;
 mod constraint;
@@ -39,10 +40,10 @@ mod pushed_write;
 mod range_locks;
 mod range_write;
 mod read;
-mod rebuild;
+pub(crate) mod rebuild;
 mod recursive;
 mod redis;
-mod rows;
+pub(crate) mod rows;
 mod runs;
 mod sample;
 mod scan;
@@ -51,7 +52,8 @@ mod seek;
 mod short_range;
 mod sort;
 mod spill;
-mod statement;
+#[doc(hidden)]
+pub mod statement;
 mod stored_call;
 mod stored_row;
 mod subquery_chain;
@@ -93,13 +95,13 @@ pub use self::{
 use self::{client::Client, lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
 pub(crate) use self::{rebuild::uncovered_rows, unique::entry_table};
 use crate::{
-    bind::Order,
+    bind::tree::Order,
     error::SqlError,
     expression::Context,
     plan::{
         exact_range::KnownIndex,
-        query::Footprint,
-        tree::{Node, Plan},
+        operators::{Node, Plan},
+        statement::Footprint,
     },
 };
 #[doc(hidden)]
@@ -187,7 +189,7 @@ struct Env<'e> {
     /// Set while a query with one scan may take shortcuts.
     known_index: Option<&'e KnownIndex>,
     extras: crate::bind::Extras,
-    collators: &'e crate::plan::query::Collators,
+    collators: &'e crate::plan::statement::Collators,
 }
 
 impl Env<'_> {

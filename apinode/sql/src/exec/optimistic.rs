@@ -10,10 +10,10 @@ use twofold_proto::{
     format::ClusterVersion,
 };
 
-use super::{Backend, Consistency, Halt, Pending, ResultWriter};
+use super::{Consistency, Halt, Pending, ResultWriter, backend::Backend};
 use crate::{
     error::SqlError,
-    plan::query::Footprint,
+    plan::statement::Footprint,
     value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };

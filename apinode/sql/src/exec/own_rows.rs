@@ -14,7 +14,7 @@ use super::{
 use crate::{
     budget::{Kept, size},
     error::SqlError,
-    plan::tree::Scan,
+    plan::operators::Scan,
     value::Datum,
 };
 

@@ -3,9 +3,12 @@
 use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
-    group::Grouping,
+    group::aggregate::Grouping,
     key::Folding,
-    program::{KeyFilter, Output, PROGRAM_BYTES_MAX, Program, Reply},
+    program::{
+        PROGRAM_BYTES_MAX, Reply,
+        tree::{KeyFilter, Output, Program},
+    },
     sort::{SortKey, compare_rows},
 };
 use twofold_proto::format::ClusterVersion;
@@ -15,11 +18,11 @@ use super::{
 };
 use crate::{
     error::SqlError,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     plan::{
         estimate::matching_rows,
         nesting::index_led_by,
-        tree::{Plan, Scan},
+        operators::{Plan, Scan},
     },
     rewrite::conditions::{column, fold},
     value::Datum,
@@ -92,13 +95,7 @@ fn needs_time_zone(program: &Program) -> bool {
             grouping.keys.iter().map(|(key, _)| key).chain(arguments).collect()
         }
     };
-    program
-        .filter
-        .iter()
-        .chain(key_filters)
-        .chain(joins)
-        .chain(output)
-        .any(crate::plan::local_time::parses_dates)
+    program.filter.iter().chain(key_filters).chain(joins).chain(output).any(crate::plan::zones::parses_dates)
 }
 
 impl<'e> Pipeline<'e> {

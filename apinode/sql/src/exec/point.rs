@@ -14,10 +14,10 @@ use super::{
     stored_row::{Sent, StoredRows},
 };
 use crate::{
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
+        operators::{ColumnId, Node, Plan, Scan},
         point::Point,
-        tree::{ColumnId, Node, Plan, Scan},
     },
     rewrite::conditions::column,
 };

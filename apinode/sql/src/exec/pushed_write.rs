@@ -14,15 +14,20 @@ use twofold_proto::{
 
 use super::{Env, KEYS_AT_ONCE, scan::for_workers};
 use crate::{
-    bind::{Answer, BoundTable, Given, Statement, table::rows},
+    bind::{
+        Answer,
+        table::rows,
+        tree::{BoundTable, Given, Statement},
+    },
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
-        Access, Pushed, Wish, access,
+        Access, Pushed, Wish,
+        access_path::access,
         change::{simple_change, unknown_row},
-        local_time::parses_dates,
         point::Point,
         push,
+        zones::parses_dates,
     },
     rewrite::{
         conditions::{contains, fold},

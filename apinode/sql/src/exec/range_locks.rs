@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    plan::tree::Scan,
+    plan::operators::Scan,
 };
 
 /// The rows that a scan waits for singly. It then queues for the rest of its range, so that writers cannot starve it.

@@ -29,13 +29,13 @@ use super::{
 };
 use crate::{
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
         Access, Wish,
-        access::{Choice, choose},
+        access_path::{Choice, choose},
         estimate::without_effects,
+        operators::{Node, Plan, Scan},
         sequence::references_itself,
-        tree::{Node, Plan, Scan},
     },
 };
 

@@ -7,7 +7,7 @@ use twofold_cluster_client::{
     request::Results,
     scan::{self, Ranges},
 };
-use twofold_expr::{batch::Batch, key, program::KeyFilter};
+use twofold_expr::{batch::Batch, key, program::tree::KeyFilter};
 use twofold_proto::{
     error::Error,
     filter::FilterBuilder,
@@ -31,11 +31,11 @@ use super::{
     unique::entry_of,
 };
 use crate::{
-    bind::{BoundTable, table::rows},
+    bind::{table::rows, tree::BoundTable},
     budget::Kept,
     error::{SqlError, codes},
-    expression::{Context, Expr},
-    plan::{Unique, estimate::without_effects, tree::Scan},
+    expression::{Context, tree::Expr},
+    plan::{Unique, estimate::without_effects, operators::Scan},
     value::Datum,
 };
 

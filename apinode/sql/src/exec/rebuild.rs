@@ -26,9 +26,9 @@ use super::{
     transaction::{head, refused},
 };
 use crate::{
-    bind::{Conversion, is_keyless},
+    bind::{is_keyless, tree::Conversion},
     error::{SqlError, codes},
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
 };
 
 /// The rows, and their bytes, at which writes to the shadow are sent.

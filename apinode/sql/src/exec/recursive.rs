@@ -14,7 +14,7 @@ use super::{
 use crate::{
     budget::Kept,
     error::{SqlError, codes},
-    plan::tree::{Plan, Recursive},
+    plan::operators::{Plan, Recursive},
     value::Datum,
 };
 

@@ -6,10 +6,10 @@ use super::{Demand, Env, Flow, Halt, Opened, Output, Pending, Sink, finished, op
 use crate::{
     budget::KeptRows,
     error::SqlError,
-    expression::{Context, Expr, json::JsonTable},
+    expression::{Context, json::JsonTable, tree::Expr},
     plan::{
+        operators::{Bounds, ColumnId, Plan, SystemSource, UNREAD},
         sequence::uses_variables,
-        tree::{Bounds, ColumnId, Plan, SystemSource, UNREAD},
     },
     rewrite::conditions::{column, conjunction},
     value::Datum,
@@ -139,7 +139,7 @@ pub(super) fn filter<'e>(mut input: Opened<'e>, conditions: &'e [Expr], env: &En
 pub(super) fn project<'e>(mut input: Opened<'e>, exprs: &'e [(ColumnId, Expr)], env: &Env<'e>) -> Opened<'e> {
     if let Some(pipeline) = input.pipeline() {
         let values: Vec<Expr> = exprs.iter().map(|(_, expr)| pipeline.inline(expr, &env.context)).collect();
-        let output = twofold_expr::program::Output::Rows([&values[..], &pipeline.index_order].concat());
+        let output = twofold_expr::program::tree::Output::Rows([&values[..], &pipeline.index_order].concat());
         // Rows beyond a LIMIT must not cause warnings or errors.
         let is_safe = pipeline.rows.is_none() || values.iter().all(|value| column(value).is_some());
         if is_safe && pipeline.extend(|program| program.output = output) {

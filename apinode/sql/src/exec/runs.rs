@@ -6,7 +6,7 @@ use twofold_expr::{
 };
 
 use crate::{
-    plan::tree::{Node, Plan, Scan},
+    plan::operators::{Node, Plan, Scan},
     value::Datum,
 };
 

@@ -8,15 +8,18 @@ use twofold_cluster_client::{
 };
 use twofold_expr::{
     batch::Batch,
-    program::{Output, Program, Reply},
+    program::{
+        Reply,
+        tree::{Output, Program},
+    },
 };
 use twofold_proto::filter::FilterBuilder;
 
-use super::{Backend, IndexScan, read::decode};
+use super::{IndexScan, backend::Backend, read::decode};
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     plan::statistics::{TableStatistics, sample_shape},
 };
 

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use twofold_cluster_client::query::QuerySource;
-use twofold_expr::program::{KeyFilter, Output, Program, is_pushable_at};
+use twofold_expr::program::{
+    cost::is_pushable_at,
+    tree::{KeyFilter, Output, Program},
+};
 use twofold_proto::{
     error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash, message::WhenLocked,
     operation::LockMode,
@@ -23,18 +26,18 @@ use super::{
     trace::AccessReport,
 };
 use crate::{
-    bind::Order,
+    bind::tree::Order,
     error::{SqlError, codes},
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     plan::{
         Access, Pushed, Wish,
-        access::{Choice, choose},
+        access_path::{Choice, choose},
         estimate::{REQUEST, SHIP_ROW},
         exact_range::KnownIndex,
         index_choice::workers_skip,
+        operators::{Plan, Preference, Scan},
         push,
         range::{Ranges, columns_of, is_contradiction},
-        tree::{Plan, Preference, Scan},
     },
     rewrite::conditions::{contains, fold},
 };
@@ -490,7 +493,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         match for_workers(condition, context) {
             folded
                 if is_pushable_at(&folded, version)
-                    && (is_utc || !crate::plan::local_time::parses_dates(&folded)) =>
+                    && (is_utc || !crate::plan::zones::parses_dates(&folded)) =>
             {
                 program.filter.push(folded)
             }

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
-    program::{Output, Program, Reply},
+    program::{
+        Reply,
+        tree::{Output, Program},
+    },
     search::{MATCH, TextQuery},
 };
 use twofold_proto::{
@@ -28,10 +31,10 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     plan::{
+        operators::Scan,
         search::{Searchable, index_of, searchable, usable_indexes},
-        tree::Scan,
     },
     rewrite::conditions::column,
     types::SqlType,
@@ -187,7 +190,7 @@ impl Env<'_> {
     /// be the result of a subquery, so this runs again after each of those.
     pub(super) async fn weigh_searches(
         &mut self,
-        statement: &crate::plan::query::Query,
+        statement: &crate::plan::statement::Query,
     ) -> Result<(), SqlError> {
         for arguments in &statement.searches {
             let values = self.context.together(arguments.iter().map(|it| it.evaluate(&[], &self.context)))?;

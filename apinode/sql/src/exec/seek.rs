@@ -7,9 +7,9 @@
 use twofold_cluster_client::scan::{Ranges, program};
 use twofold_expr::{
     batch::Batch,
-    group::Grouping,
+    group::aggregate::Grouping,
     key::{self, Fold, Folding},
-    program::Output,
+    program::tree::Output,
     sort::{SortKey, compare_rows},
 };
 use twofold_proto::{
@@ -32,18 +32,18 @@ use super::{
     trace::{AccessReport, measured},
 };
 use crate::{
-    bind::{Aggregate, AggregateKind},
+    bind::{AggregateKind, tree::Aggregate},
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
         Access, Pushed, Wish,
-        access::{Choice, choose, has_collator},
+        access_path::{Choice, choose, has_collator},
         estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, matching_rows},
         index_choice::{WORKER_SKIP, skipped_index, workers_skip},
         intervals::Derivation,
+        operators::{Node, Plan, Scan},
         push,
         range::{RANGES_MAX, columns_of, direction, fixed_among},
-        tree::{Node, Plan, Scan},
     },
     rewrite::conditions::{all_columns, column},
 };

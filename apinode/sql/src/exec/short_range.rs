@@ -17,7 +17,8 @@ use twofold_proto::{
 };
 
 use super::{
-    Backend, Client, Env, Flow,
+    Client, Env, Flow,
+    backend::Backend,
     read::Reader,
     rows::window_of,
     scan::may_read_parts,
@@ -25,9 +26,9 @@ use super::{
     stored_row::{Sent, StoredRows},
 };
 use crate::{
-    bind::BoundTable,
-    expression::{Context, Expr},
-    plan::tree::{Node, Plan},
+    bind::tree::BoundTable,
+    expression::{Context, tree::Expr},
+    plan::operators::{Node, Plan},
     rewrite::conditions::column,
     value::Datum,
 };

@@ -18,8 +18,8 @@ use super::{
 use crate::{
     budget::Kept,
     error::SqlError,
-    expression::Expr,
-    plan::tree::{Node, Plan, Sort},
+    expression::tree::Expr,
+    plan::operators::{Node, Plan, Sort},
     rewrite::conditions::column,
     value::Datum,
 };

@@ -10,7 +10,9 @@ use std::{
 use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
-    Backend, Client, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert,
+    Client, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply,
+    backend::Backend,
+    explain, insert,
     isolation::needs_transaction,
     key_read::KeyRead,
     latest_plan::{LatestPlan, deciding_parameters, remote_tables},
@@ -24,12 +26,16 @@ use super::{
     write,
 };
 use crate::{
-    bind::{BoundTable, Statement, TableName, expressions::variable_copies::VariableCopies},
+    bind::{
+        TableName,
+        expressions::variable_copies::VariableCopies,
+        tree::{BoundTable, Statement},
+    },
     budget::Kept,
     counter::Counter,
     error::{SqlError, codes},
     expression::{Context, GivenValue},
-    plan::{exact_range::KnownIndex, optimize::Facts, query::Query, tree::Subquery},
+    plan::{exact_range::KnownIndex, operators::Subquery, optimize::Facts, statement::Query},
     sql_mode::SqlMode,
     types::SqlType,
     value::Datum,

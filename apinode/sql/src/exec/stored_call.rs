@@ -3,8 +3,8 @@
 use super::{Env, Opened, Output, rows::all_hold};
 use crate::{
     error::SqlError,
-    expression::{Context, Expr},
-    plan::tree::ColumnId,
+    expression::{Context, tree::Expr},
+    plan::operators::ColumnId,
 };
 
 impl Env<'_> {

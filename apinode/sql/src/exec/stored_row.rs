@@ -10,9 +10,9 @@ use twofold_proto::{
 
 use super::Halt;
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     charset::Charset,
-    plan::tree::Scan,
+    plan::operators::Scan,
     value::Datum,
     wire::{
         packet::{Packets, Put},

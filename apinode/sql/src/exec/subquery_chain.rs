@@ -23,10 +23,10 @@ use super::{
 use crate::{
     budget::Kept,
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     plan::{
+        operators::{ColumnId, Join, JoinKind, Node, Plan},
         sequence::uses_variables,
-        tree::{ColumnId, Join, JoinKind, Node, Plan},
     },
     value::Datum,
 };

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use twofold_expr::batch::Batch;
 
 use super::{Env, Flow, Opened, Pending, Sink};
-use crate::plan::tree::Plan;
+use crate::plan::operators::Plan;
 
 /// The reports of a statement's nodes.
 #[derive(Default)]

@@ -20,7 +20,7 @@ use super::{
     duplicate_entry::duplicate_entry, isolation::ReadMode,
 };
 use crate::{
-    bind::{BoundTable, table::rows},
+    bind::{table::rows, tree::BoundTable},
     error::{SqlError, codes},
     types::SqlType,
     value::Datum,
@@ -30,7 +30,7 @@ use crate::{
 pub(super) const LARGE_REQUEST_ROWS: usize = 2048;
 pub(super) const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 
-/// A statement of several requests; see [`super::Backend::enter`].
+/// A statement of several requests; see [`super::backend::Backend::enter`].
 #[derive(Clone, Copy, Debug)]
 pub struct Entered {
     /// The transaction is this statement's alone.

@@ -9,11 +9,15 @@ use twofold_proto::{
 
 use super::{Env, Firing, isolation::ReadMode, update::RowUpdate, write};
 use crate::{
-    bind::{BoundTable, Insert, table::rows},
+    bind::{
+        table::rows,
+        tree::{BoundTable, Insert},
+    },
     error::SqlError,
     expression::{
-        Context, Expr,
+        Context,
         store::{POSITION_ZERO, store},
+        tree::Expr,
     },
     time_zone::TimeZone,
     types::SqlType,

@@ -5,7 +5,7 @@ use std::{future::poll_fn, task::Poll};
 use twofold_proto::{failure::Failure, operation::LockMode};
 
 use super::{Demand, Env, Flow, Opened, Pending, Replies, Sink, open};
-use crate::plan::tree::{ColumnId, Node, Plan};
+use crate::plan::operators::{ColumnId, Node, Plan};
 
 type Input = (Plan, Vec<ColumnId>);
 type Reply = Result<Option<Vec<u8>>, Failure>;

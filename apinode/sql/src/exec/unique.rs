@@ -26,11 +26,15 @@ use super::{
     transaction::{duplicate, failed, lock_failed},
 };
 use crate::{
-    bind::{BoundTable, Conflict, Insert, index_rank, table::rows},
+    bind::{
+        index_rank,
+        table::rows,
+        tree::{BoundTable, Conflict, Insert},
+    },
     error::{SqlError, codes},
-    expression::{Expr, Level},
+    expression::{Level, tree::Expr},
     plan::{
-        access::{Held, held},
+        access_path::{Held, held},
         tally::Effect,
     },
     value::Datum,

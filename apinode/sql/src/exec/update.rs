@@ -10,7 +10,7 @@ use twofold_proto::{
 
 use super::{Env, transaction::LARGE_REQUEST_ROWS, write::update_of};
 use crate::{
-    bind::{BoundTable, table::rows},
+    bind::{table::rows, tree::BoundTable},
     error::{SqlError, codes},
 };
 

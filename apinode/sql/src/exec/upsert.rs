@@ -21,9 +21,9 @@ use super::{
     unique::entry_read,
 };
 use crate::{
-    bind::{BoundTable, index_rank, table::rows},
+    bind::{index_rank, table::rows, tree::BoundTable},
     error::SqlError,
-    expression::{Expr, Function},
+    expression::{Function, tree::Expr},
     plan::tally::{Effect, RowId},
     rewrite::conditions::contains,
     types::SqlType,

@@ -17,8 +17,8 @@ use self::{
 };
 use super::{Env, Flow, Opened, Output, Sink};
 use crate::{
-    bind::{FrameBound, Window, WindowFunction},
-    expression::Expr,
+    bind::tree::{FrameBound, Window, WindowFunction},
+    expression::tree::Expr,
     value::Datum,
 };
 

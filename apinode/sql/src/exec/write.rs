@@ -20,14 +20,17 @@ use super::{
     update::RowUpdate,
 };
 use crate::{
-    bind::{BoundTable, Statement, table::rows},
+    bind::{
+        table::rows,
+        tree::{BoundTable, Statement},
+    },
     counter::Counter,
     error::{SqlError, codes},
-    expression::{Context, Expr, Level, store::store},
+    expression::{Context, Level, store::store, tree::Expr},
     plan::{
-        query::{Query, Target},
         range::is_indexed,
         sequence::limit_after_cascades,
+        statement::{Query, Target},
     },
     rewrite::conditions::contains,
     types::SqlType,

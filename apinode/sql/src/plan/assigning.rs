@@ -5,13 +5,16 @@ use twofold_proto::collation::Collation;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope},
+    operators::{Block, Bounds, ColumnId, Node, Plan, Subquery},
     sequence::{ascending, in_order},
-    tree::{Block, Bounds, ColumnId, Node, Plan, Subquery},
 };
 use crate::{
-    bind::{Answer, Given, Made, Part},
+    bind::{
+        Answer,
+        tree::{Given, Made, Part},
+    },
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     rewrite::conditions::integer,
 };
 

@@ -3,9 +3,9 @@
 use twofold_proto::{operation::Change, value::ValueRef};
 
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     error::SqlError,
-    expression::{Binary, Context, Expr, store::store},
+    expression::{Binary, Context, store::store, tree::Expr},
     rewrite::conditions::all_columns,
     types::SqlType,
     value::Datum,

@@ -4,12 +4,15 @@ use twofold_proto::operation::LockMode;
 
 use super::{
     lower::{Lowering, sorted},
+    operators::{Bounds, ColumnId, Node, Plan, Subquery},
     subquery::is,
-    tree::{Bounds, ColumnId, Node, Plan, Subquery},
 };
 use crate::{
-    bind::{Answer, Order},
-    expression::{Binary, Expr, Quantified, Unary},
+    bind::{Answer, tree::Order},
+    expression::{
+        Binary, Unary,
+        tree::{Expr, Quantified},
+    },
     rewrite::conditions::{hash_equality, integer},
     types::SqlType,
 };

@@ -1,20 +1,23 @@
 //! Translates derived tables, set operations and recursive queries.
 
 use twofold_expr::{
-    group::Grouping,
+    group::aggregate::Grouping,
     key::{Fold, Folding},
 };
 use twofold_proto::collation::Collation;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
+    operators::{Block, Bounds, ColumnId, Node, Plan, Recursive, SystemSource},
     sequence::{aggregate_of, ascending, assigns_variables, in_order},
-    tree::{Block, Bounds, ColumnId, Node, Plan, Recursive, SystemSource},
 };
 use crate::{
-    bind::{self, Aggregate, AggregateKind, Made, Part, Select, SetOperation, What},
+    bind::{
+        self, AggregateKind, SetOperation,
+        tree::{Aggregate, Made, Part, Select, What},
+    },
     error::SqlError,
-    expression::{Binary, Expr, Function},
+    expression::{Binary, Function, tree::Expr},
     rewrite::conditions::integer,
     types::SqlType,
 };

@@ -4,18 +4,18 @@
 //! the API node, whereas an unordered scan can be reduced on the data nodes. So this pays only if the runs are short.
 
 use twofold_expr::{
-    group::Grouping,
+    group::aggregate::Grouping,
     key::{Fold, Folding},
 };
 use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
-    local_time::stored,
+    operators::{Aggregation, ColumnId, Node, Plan, Scan},
     optimize::{Optimizer, Want},
     range::columns_of,
-    tree::{Aggregation, ColumnId, Node, Plan, Scan},
+    zones::stored,
 };
-use crate::{bind::AggregateKind, expression::Expr, rewrite::conditions::column};
+use crate::{bind::AggregateKind, expression::tree::Expr, rewrite::conditions::column};
 
 /// The share of a table's runs that may be read.
 const SHARE_MAX: f64 = 1.0 / 8.0;

@@ -1,15 +1,15 @@
 //! Row estimates and costs. A cost is an approximate time in nanoseconds; only the ratios matter.
 
-use twofold_expr::program::is_pushable;
+use twofold_expr::program::cost::is_pushable;
 use twofold_proto::operation::LockMode;
 
 use super::{
     lookup::Lookup,
+    operators::{Preference, Scan},
     statistics::TableStatistics,
-    tree::{Preference, Scan},
 };
 use crate::{
-    expression::{Binary, Context, Expr, Unary},
+    expression::{Binary, Context, Unary, tree::Expr},
     rewrite::conditions::{column, contains, map_operands},
     value::Datum,
 };

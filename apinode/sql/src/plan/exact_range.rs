@@ -13,13 +13,13 @@ use twofold_proto::{
 };
 
 use super::{
-    access::Choice,
+    access_path::Choice,
+    operators::{Preference, Scan},
     point::is_value,
     range::{Ranges, columns_of, direction},
-    tree::{Preference, Scan},
 };
 use crate::{
-    expression::{Binary, Context, Expr},
+    expression::{Binary, Context, tree::Expr},
     types::SqlType,
     value::Datum,
 };

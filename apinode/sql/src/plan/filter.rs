@@ -5,11 +5,11 @@ use twofold_proto::{
     value::ValueRef,
 };
 
-use super::access::{Held, as_own, has_collator, held};
+use super::access_path::{Held, as_own, has_collator, held};
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     error::SqlError,
-    expression::{Binary, Context, Expr, Unary, evaluate::compares_as_numbers},
+    expression::{Binary, Context, Unary, evaluate::compares_as_numbers, tree::Expr},
     types::SqlType,
     value::Datum,
 };

@@ -4,12 +4,15 @@ use twofold_proto::operation::LockMode;
 
 use super::{
     lower::sorted,
+    operators::{Block, Bounds, Item, JoinKind, Node},
     per_row::lone_scan,
-    tree::{Block, Bounds, Item, JoinKind, Node},
 };
 use crate::{
-    bind::{Aggregate, AggregateKind, Order},
-    expression::Expr,
+    bind::{
+        AggregateKind,
+        tree::{Aggregate, Order},
+    },
+    expression::tree::Expr,
     rewrite::conditions::{column, correlating_equality, integer, reads_any, reads_only},
     value::Datum,
 };

@@ -7,20 +7,20 @@ use twofold_proto::{index::truncation, operation::LockMode};
 
 use super::{
     Access, Wish,
-    access::{Choice, KEYS_MAX, choose},
+    access_path::{Choice, KEYS_MAX, choose},
     estimate::{
         FETCH_ROW, REQUEST, SCAN_ROW, SEEK, UNKNOWN_ROWS, locking, matching_rows, selectivity,
         without_effects,
     },
     index_merge,
     intervals::{Derivation, Intervals},
+    operators::{Preference, Scan},
     range::{RANGES_MAX, columns_of, direction},
     span::Restrictor,
     statistics::TableStatistics,
-    tree::{Preference, Scan},
 };
 use crate::{
-    expression::{Binary, Context, Expr},
+    expression::{Binary, Context, tree::Expr},
     rewrite::conditions::{fold, implied, reads_column, reads_only},
 };
 

@@ -11,11 +11,11 @@ use super::{
     Wish,
     estimate::{REQUEST, locking, without_effects},
     index_choice::{Analysis, Candidate, estimate_with, includes},
+    operators::{JoinMethod, Node, Plan, Preference, Scan},
     sequence::{in_order, primary_key_order},
-    tree::{JoinMethod, Node, Plan, Preference, Scan},
 };
 use crate::{
-    expression::{Context, Expr, Unary},
+    expression::{Context, Unary, tree::Expr},
     rewrite::conditions::{conjunction, split},
 };
 

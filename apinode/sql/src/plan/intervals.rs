@@ -17,9 +17,9 @@ use super::{
     span::{Bounds, Restriction, Restrictor, Span, bound},
 };
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     error::SqlError,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     rewrite::conditions::reads_column,
 };
 

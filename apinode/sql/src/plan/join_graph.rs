@@ -8,13 +8,13 @@ use twofold_proto::{collation::Collator, operation::LockMode};
 use super::{
     estimate::REQUEST,
     join_order::{Method, Order, Step},
+    operators::{Apply, Block, Bounds, ColumnId, Item, Join, JoinKey, JoinKind, Node, Plan, Sort},
     optimize::{Optimizer, Planned, Want, wish},
     per_row,
     sort_ahead::SortAhead,
-    tree::{Apply, Block, Bounds, ColumnId, Item, Join, JoinKey, JoinKind, Node, Plan, Sort},
 };
 use crate::{
-    expression::{Binary, Expr, Unary},
+    expression::{Binary, Unary, tree::Expr},
     rewrite::conditions::{
         column, correlating_equality, hash_equality, implied, reads_any, reads_only, rejects_nulls, split,
     },
@@ -325,7 +325,7 @@ impl Optimizer<'_> {
                     let keys: Vec<JoinKey> = step.keys.iter().map(key).collect();
                     let kind = if step.is_converted { JoinKind::Inner } else { input.kind.clone() };
                     let ids: Vec<ColumnId> = keys.iter().filter_map(|key| key.ids[1]).collect();
-                    let is_keyed = !ids.is_empty() && *method != super::tree::JoinMethod::HashRight;
+                    let is_keyed = !ids.is_empty() && *method != super::operators::JoinMethod::HashRight;
                     let inputs =
                         [plan, self.right_input(input, step, &conditions, is_keyed.then_some((ids, rows)))];
                     let (on, method, pushdown) = (exprs(&step.on), *method, pushdown.clone());

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
-    access::{Choice, has_collator},
-    band::Band,
+    access_path::{Choice, has_collator},
+    band_join::Band,
     estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, SHIP_ROW, guess},
     index_choice::for_order,
     join_graph::{Equality, Graph, Inputs},
+    operators::{ColumnId, JoinKind, JoinMethod, JoinPushdown, Node, Preference, Scan},
     optimize::{Optimizer, Want, wish},
     range::columns_of,
     statistics::is_unique,
-    tree::{ColumnId, JoinKind, JoinMethod, JoinPushdown, Node, Preference, Scan},
 };
 use crate::rewrite::conditions::column;
 

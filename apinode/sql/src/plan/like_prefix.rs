@@ -5,7 +5,7 @@
 
 use twofold_proto::{collation::Collator, schema::ColumnType, value::Value};
 
-use crate::{bind::BoundTable, value::Datum};
+use crate::{bind::tree::BoundTable, value::Datum};
 
 /// A longer prefix would hardly narrow the search.
 const CHARS_MAX: usize = 128;
@@ -80,7 +80,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        expression::{Context, Expr},
+        expression::{Context, tree::Expr},
         types::SqlType,
     };
 

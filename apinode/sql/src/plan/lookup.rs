@@ -10,14 +10,14 @@ use twofold_proto::{
 };
 
 use super::{
-    access::{Choice, Held, Unique, held},
+    access_path::{Choice, Held, Unique, held},
+    operators::Scan,
     range::columns_of,
     span::{Bounds, Restrictor, bound},
-    tree::Scan,
 };
 use crate::{
     error::SqlError,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     value::Datum,
 };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_expr::{
-    group::Grouping,
+    group::aggregate::Grouping,
     key::{Fold, Folding},
 };
 use twofold_proto::{
@@ -17,25 +17,25 @@ use super::{
     assigning::Spooled,
     early_stop::keep_dependent_ids,
     first_match,
-    local_time::{indexed_times, localized, stored, use_instants},
     nesting::Nesting,
-    query::Collators,
+    operators::{
+        Aggregation, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan, Sort, Subquery,
+    },
     sequence::{
         SequenceKeys, ascending, assigns_variables, first_row_aggregates, follows_input, in_order,
         index_order, primary_key_order, sequenced_sources, sorted_with_ties, uses_variables,
         values_follow_input, without_merged_order,
     },
-    tree::{
-        Aggregation, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan, Sort, Subquery,
-    },
+    statement::Collators,
+    zones::{indexed_times, localized, stored, use_instants},
 };
 use crate::{
     bind::{
-        self, AggregateKind, Apply, BoundTable, GROUP_ANSWERS, Given, Group, IndexHints, Order, ROLLUP_LEVEL,
-        Rows, Select, WINDOWS, Window,
+        self, AggregateKind, GROUP_ANSWERS, IndexHints, ROLLUP_LEVEL, WINDOWS,
+        tree::{Apply, BoundTable, Given, Group, Order, Rows, Select, Window},
     },
     error::{SqlError, codes},
-    expression::{Binary, Conversion, Expr},
+    expression::{Binary, Conversion, tree::Expr},
     rewrite::{
         conditions::{column, integer, map_operands, split},
         json_text::normalized,

@@ -1,14 +1,16 @@
-//! Turns a bound statement into a [`tree::Plan`].
+//! Turns a bound statement into a [`operators::Plan`].
 //!
-//! [`query::Query`] drives three steps. Lowering (`lower`, `derived`, `subquery`) merges derived tables and turns subqueries into
+//! [`statement::Query`] drives three steps. Lowering (`lower`, `derived`, `subquery`) merges derived tables and turns subqueries into
 //! joins. [`optimize`] pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
 //! Where the order of a table's rows decides what is stored, `sequence` adds the sorts that give MySQL's.
-//! `resolve` drops unused columns. A scan's access path ([`mod@access`], [`range`], [`lookup`]) is chosen when it runs,
+//! `resolve` drops unused columns. A scan's access path ([`access_path`], [`range`], [`lookup`]) is chosen when it runs,
 //! from the `intervals` of each index and the preference that `index_choice` has recorded.
 
-pub mod access;
+#[doc(hidden)]
+pub mod access_path;
 mod assigning;
-pub mod band;
+#[doc(hidden)]
+pub mod band_join;
 pub mod change;
 mod deciding_values;
 mod derived;
@@ -23,14 +25,14 @@ pub(crate) mod intervals;
 mod join_graph;
 mod join_order;
 mod like_prefix;
-pub mod local_time;
 pub mod lookup;
 mod lower;
 pub(crate) mod nesting;
+#[doc(hidden)]
+pub mod operators;
 pub mod optimize;
 mod per_row;
 pub(crate) mod point;
-pub mod query;
 pub mod range;
 mod redis;
 mod resolve;
@@ -40,18 +42,42 @@ mod simplify;
 mod sort_ahead;
 mod span;
 mod spelling;
+#[doc(hidden)]
+pub mod statement;
 pub mod statistics;
 mod stored_calls;
 mod subquery;
 pub mod tally;
-pub mod tree;
+#[doc(hidden)]
+pub mod zones;
 
 #[cfg(test)]
 mod tests;
 
-pub use access::{Access, Unique, access};
+pub use access_path::{Access, Unique, access};
 pub use change::interpreted;
 pub use filter::{Pushed, push};
 pub use range::{Ranges, Wish};
 
 pub use crate::{bind::table::rows, rewrite::conditions};
+
+/// The released path of [`operators`].
+pub mod tree {
+    pub use super::operators::*;
+}
+/// The released path of [`statement`].
+pub mod query {
+    pub use super::statement::*;
+}
+/// The released path of [`zones`].
+pub mod local_time {
+    pub use super::zones::*;
+}
+/// The released path of [`band_join`].
+pub mod band {
+    pub use super::band_join::*;
+}
+/// The released path of [`access_path`].
+pub mod access {
+    pub use super::access_path::*;
+}

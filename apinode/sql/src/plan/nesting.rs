@@ -5,8 +5,8 @@ use twofold_proto::constraint::ReferentialAction;
 
 use super::statistics::is_unique;
 use crate::{
-    bind::{BoundTable, Given, Item, Modify, Select, Source, Target},
-    expression::{Binary, Expr},
+    bind::tree::{BoundTable, Given, Item, Modify, Select, Source, Target},
+    expression::{Binary, tree::Expr},
     rewrite::conditions::{all_columns, column},
 };
 

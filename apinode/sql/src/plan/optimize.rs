@@ -10,23 +10,23 @@ use twofold_proto::{ids::TableId, operation::LockMode};
 
 use super::{
     Access, Wish,
-    access::{Choice, choose, has_collator},
+    access_path::{Choice, choose, has_collator},
     early_stop::OrderKey,
     estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess, without_effects},
     index_choice, index_merge,
-    local_time::restated,
     lookup::Lookup,
     lower::INLINED_SIZE_MAX,
+    operators::{Aggregation, Bounds, ColumnId, JoinKind, Node, Plan, Preference, Scan, Sort},
     range::columns_of,
     sequence::{SequenceKeys, ascending},
     simplify::{normal_form, propagate_constants},
     sort_ahead::is_sorted_ahead,
     statistics::TableStatistics,
-    tree::{Aggregation, Bounds, ColumnId, JoinKind, Node, Plan, Preference, Scan, Sort},
+    zones::restated,
 };
 use crate::{
-    bind::{AggregateKind, Order},
-    expression::{Context, Expr},
+    bind::{AggregateKind, tree::Order},
+    expression::{Context, tree::Expr},
     rewrite::conditions::{all_columns, column, conjunction, reads_only, split},
 };
 

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use super::{
+    operators::{ColumnId, Item, JoinKind, Node, Plan, Scan},
     range::columns_of,
-    tree::{ColumnId, Item, JoinKind, Node, Plan, Scan},
 };
 use crate::{
-    expression::Expr,
+    expression::tree::Expr,
     rewrite::conditions::{all_columns, correlating_equality, reads_only},
     value::Datum,
 };

@@ -3,10 +3,10 @@
 use smallvec::SmallVec;
 use twofold_proto::key::encode_key;
 
-use super::access::{Held, as_own, held};
+use super::access_path::{Held, as_own, held};
 use crate::{
-    bind::BoundTable,
-    expression::{Binary, Context, Conversion, Expr},
+    bind::tree::BoundTable,
+    expression::{Binary, Context, Conversion, tree::Expr},
     value::Datum,
 };
 
@@ -21,7 +21,7 @@ pub(crate) struct Point {
 
 impl Point {
     /// The point of a filter that equates each column of the key with a value of its own kind. This has no side effects, and
-    /// finds a subset of what [`super::access`] finds.
+    /// finds a subset of what [`super::access_path::access`] finds.
     pub fn of(table: &BoundTable, filter: Option<&Expr>, context: &Context<'_>) -> Option<Point> {
         let (conditions, columns) = (filter?.conjuncts(), &table.schema.primary_key);
         let (mut values, mut is_exact) = (SmallVec::<[_; 4]>::new(), conditions.len() == columns.len());

@@ -11,16 +11,19 @@ use twofold_proto::{
 };
 
 use super::{
-    access::{Choice, KEYS_MAX, has_collator},
+    access_path::{Choice, KEYS_MAX, has_collator},
     estimate::without_effects,
     intervals::Derivation,
+    operators::Preference,
     span::Restrictor,
-    tree::Preference,
 };
 use crate::{
-    bind::{AggregateKind, BoundTable, Select},
+    bind::{
+        AggregateKind,
+        tree::{BoundTable, Select},
+    },
     error::SqlError,
-    expression::{Context, Expr, Unary},
+    expression::{Context, Unary, tree::Expr},
     rewrite::conditions::column,
 };
 

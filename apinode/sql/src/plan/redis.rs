@@ -4,12 +4,12 @@ use twofold_redis::value::{KeyType, Type};
 
 use super::{
     lower::{Lowered, Lowering},
-    tree::{ColumnId, Node, Plan},
+    operators::{ColumnId, Node, Plan},
 };
 use crate::{
     bind::IndexHints,
     error::SqlError,
-    expression::{Binary, Expr},
+    expression::{Binary, tree::Expr},
     redis::{Database, Decoding, RedisSource},
     rewrite::conditions::integer,
     value::Datum,

@@ -2,11 +2,11 @@
 
 use std::cell::{Cell, OnceCell};
 
-use super::tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan, UNREAD};
+use super::operators::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan, UNREAD};
 use crate::{
-    bind::{Window, WindowFunction},
+    bind::tree::{Window, WindowFunction},
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     rewrite::conditions::all_columns,
     types::SqlType,
 };

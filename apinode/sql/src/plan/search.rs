@@ -7,11 +7,11 @@ use twofold_proto::{
 };
 
 use super::{
-    query::Query,
-    tree::{Node, Plan, Scan},
+    operators::{Node, Plan, Scan},
+    statement::Query,
 };
 use crate::{
-    expression::Expr,
+    expression::tree::Expr,
     rewrite::conditions::{column, required_match},
     value::Datum,
 };

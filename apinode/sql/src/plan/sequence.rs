@@ -9,18 +9,21 @@ use std::{borrow::Cow, collections::BTreeSet};
 use twofold_proto::constraint::ReferentialAction;
 
 use super::{
-    local_time::stored,
     lower::{Lowered, Lowering, Purpose, sorted},
     nesting::{Nesting, index_led_by, is_transparent},
-    tree::{Block, Bounds, ColumnId, Node, Plan},
+    operators::{Block, Bounds, ColumnId, Node, Plan},
+    zones::stored,
 };
 use crate::{
     bind::{
-        Aggregate, AggregateKind, BoundTable, Conflict, Delete, FrameBound, Group, Insert, Made, Order,
-        Select, What, Window, WindowFrame, WindowFunction,
+        AggregateKind,
+        tree::{
+            Aggregate, BoundTable, Conflict, Delete, FrameBound, Group, Insert, Made, Order, Select, What,
+            Window, WindowFrame, WindowFunction,
+        },
     },
     error::SqlError,
-    expression::{Expr, Function},
+    expression::{Function, tree::Expr},
     rewrite::conditions::{column, contains},
     types::SqlType,
 };

@@ -1,7 +1,7 @@
 //! Restates a scan's conditions in forms from which index ranges can be derived. The results hold for any placeholder values.
 
 use crate::{
-    expression::{Binary, Expr, Unary},
+    expression::{Binary, Unary, tree::Expr},
     rewrite::conditions::column,
     types::SqlType,
     value::Datum,

@@ -3,11 +3,11 @@
 use super::{
     join_graph::Graph,
     join_order::{Method, Step, scan_of},
+    operators::{ColumnId, JoinMethod, Node, Plan},
     optimize::Want,
     sequence::ascending,
-    tree::{ColumnId, JoinMethod, Node, Plan},
 };
-use crate::{bind::Order, expression::Expr, rewrite::conditions::column, types::SqlType};
+use crate::{bind::tree::Order, expression::tree::Expr, rewrite::conditions::column, types::SqlType};
 use twofold_proto::operation::LockMode;
 
 /// The sort must be expected to spare so many lookups.

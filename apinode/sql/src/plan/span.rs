@@ -9,14 +9,14 @@ use twofold_proto::{
 };
 
 use super::{
-    access::{Held, as_own, values_of},
+    access_path::{Held, as_own, values_of},
     filter::{compared, comparison_of},
     like_prefix,
 };
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     error::SqlError,
-    expression::{Binary, Context, Expr, Unary, evaluate::compares_as_numbers},
+    expression::{Binary, Context, Unary, evaluate::compares_as_numbers, tree::Expr},
     rewrite::conditions::column,
     temporal,
     types::SqlType,

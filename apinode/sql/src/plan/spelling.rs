@@ -6,13 +6,13 @@ use twofold_expr::key::Fold;
 
 use super::{
     Access, Wish,
-    access::{Choice, choose},
+    access_path::{Choice, choose},
     estimate::without_effects,
-    tree::{Aggregation, Node, UNREAD},
+    operators::{Aggregation, Node, UNREAD},
 };
 use crate::{
-    bind::{Aggregate, AggregateKind},
-    expression::{Context, Expr},
+    bind::{AggregateKind, tree::Aggregate},
+    expression::{Context, tree::Expr},
     rewrite::conditions::column,
 };
 

@@ -6,7 +6,7 @@ use twofold_expr::{batch::Batch, key::KeyTable};
 use twofold_proto::schema::{ColumnType, Schema};
 
 use crate::{
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     rewrite::conditions::{all_columns, fold},
     value::Datum,
 };

@@ -1,8 +1,8 @@
 //! Moves calls of stored functions to where the executor can wait for them: into filters and projections.
 
-use super::tree::{ColumnId, Node, Plan};
+use super::operators::{ColumnId, Node, Plan};
 use crate::{
-    expression::Expr,
+    expression::tree::Expr,
     rewrite::conditions::{all_columns, map_operands},
     value::Datum,
 };

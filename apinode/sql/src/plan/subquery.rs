@@ -16,12 +16,18 @@ use twofold_expr::key::{Fold, Folding};
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope},
-    tree::{Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Subquery},
+    operators::{Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Subquery},
 };
 use crate::{
-    bind::{self, AggregateKind, Answer, Given, Select},
+    bind::{
+        self, AggregateKind, Answer,
+        tree::{Given, Select},
+    },
     error::{SqlError, codes},
-    expression::{Binary, Expr, Function, Quantified, Unary},
+    expression::{
+        Binary, Function, Unary,
+        tree::{Expr, Quantified},
+    },
     rewrite::conditions::{conjunction, correlating_equality, integer, reads_only},
     types::SqlType,
 };

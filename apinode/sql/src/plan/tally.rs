@@ -1,7 +1,7 @@
 //! The reply to an INSERT or REPLACE: affected rows, insert id and info string, by MySQL's rules.
 
 use crate::{
-    bind::{Conflict, Insert, NewRows},
+    bind::tree::{Conflict, Insert, NewRows},
     counter::Counter,
     error::{SqlError, codes},
     wire::result::Done,

@@ -9,9 +9,12 @@ use twofold_proto::{
 
 use super::*;
 use crate::{
-    bind::{BoundTable, Statement, tests::bind},
+    bind::{
+        tests::bind,
+        tree::{BoundTable, Statement},
+    },
     budget::Kept,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     value::Datum,
 };
 

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use twofold_expr::program::{
-    is_pushable_at,
+    cost::is_pushable_at,
     routine::{Assignments, Instruction, Procedure, Routine, RowStatement, is_variable_type},
 };
 use twofold_proto::{
@@ -18,12 +18,17 @@ use twofold_proto::{
 use super::{Action, CLOCK_SLOT, Program, Variable};
 use crate::{
     bind::{
-        BoundTable, Call, Conflict, Delete, Delivery, Insert, NewRows, Receiver, Rows, Select, Setting,
-        Statement, Update, table::rows, variable_slot,
+        Receiver,
+        table::rows,
+        tree::{
+            BoundTable, Call, Conflict, Delete, Delivery, Insert, NewRows, Rows, Select, Setting, Statement,
+            Update,
+        },
+        variable_slot,
     },
-    exec::Compiled,
-    expression::{Conversion, Expr},
-    plan::{access::as_own, local_time::parses_dates, point::equated},
+    exec::statement::Compiled,
+    expression::{Conversion, tree::Expr},
+    plan::{access_path::as_own, point::equated, zones::parses_dates},
     rewrite::{conditions::contains, json_text::normalized},
     types::{Declared, NumberFormat, SqlType},
     value::Datum,

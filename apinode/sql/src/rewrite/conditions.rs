@@ -6,7 +6,7 @@ use twofold_expr::search::MATCH;
 use twofold_proto::collation::{Collation, Collator};
 
 use crate::{
-    expression::{Binary, Context, Conversion, Expr, Function, Unary, set::Class},
+    expression::{Binary, Context, Conversion, Function, Unary, set::Class, tree::Expr},
     types::SqlType,
     value::Datum,
 };

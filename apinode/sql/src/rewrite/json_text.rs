@@ -8,7 +8,7 @@ use twofold_expr::expression::json::normal_input;
 use twofold_proto::schema::Schema;
 
 use crate::{
-    expression::{Expr, Function},
+    expression::{Function, tree::Expr},
     types::SqlType,
     value::Datum,
 };

@@ -1,6 +1,6 @@
 //! Rows and indexes hold a TIMESTAMP as an instant in UTC, whereas statements see it in the session's time zone.
 
-use crate::{expression::Expr, time_zone::TimeZone, types::SqlType};
+use crate::{expression::tree::Expr, time_zone::TimeZone, types::SqlType};
 
 /// An expression of stored rows that sees each TIMESTAMP as a local time.
 pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {

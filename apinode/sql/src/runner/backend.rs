@@ -24,18 +24,19 @@ use super::{
     transaction::metadata_locks::is_refusal,
 };
 use crate::{
-    bind::Statement,
+    bind::tree::Statement,
     budget::KeptRows,
     error::SqlError,
     exec::{
-        self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, LockUse,
-        Locked, Pending, Replies, Route, Snapshot, TempFile, Transaction,
+        self, ClusterState, Consistency, Entered, Execution, Halt, IndexScan, LockUse, Locked, Pending,
+        Replies, Route, Snapshot, TempFile, Transaction, backend::Backend, statement::Compiled,
     },
     expression::{
-        Context, Expr,
+        Context,
         stored_call::{CallingView, Request},
+        tree::Expr,
     },
-    plan::{query::Query as Plan, statistics::TableStatistics, tree::SystemSource},
+    plan::{operators::SystemSource, statement::Query as Plan, statistics::TableStatistics},
     value::Datum,
     wire::result::Done,
 };

@@ -8,10 +8,10 @@ use super::{
     run::{Outcome, Runner},
 };
 use crate::{
-    bind::{Delivery, Select, Setting},
+    bind::tree::{Delivery, Select, Setting},
     error::{SqlError, codes},
-    exec::{Compiled, Pending, row_count},
-    expression::{Context, Expr, Level},
+    exec::{Pending, rows::row_count, statement::Compiled},
+    expression::{Context, Level, tree::Expr},
     value::Datum,
     wire::result::{Done, ResultColumn},
 };

@@ -8,11 +8,11 @@ use super::{
     run::{Outcome, Runner},
 };
 use crate::{
-    bind::{Conflict, Load},
+    bind::tree::{Conflict, Load},
     delimited::Line,
     error::{SqlError, codes},
-    exec::{Backend, Compiled},
-    expression::{Context, Expr, Level, WARNINGS_MAX},
+    exec::{backend::Backend, statement::Compiled},
+    expression::{Context, Level, WARNINGS_MAX, tree::Expr},
     loader::{Assigned, Loader, Loading, Row},
     sql_mode::SqlMode,
     value::Datum,

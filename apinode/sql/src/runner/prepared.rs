@@ -8,7 +8,7 @@ use super::{Counter, Digest, Presence, Runner, cursor::Cursor};
 use crate::{
     bind::PlaceholderTypes,
     error::{SqlError, codes},
-    exec::Compiled,
+    exec::statement::Compiled,
     parse::{Parsed, Syntax, parse_in, text},
     session::{BindScope, PACKET_MAX},
     wire::command::Parameters,

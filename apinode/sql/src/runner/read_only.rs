@@ -10,7 +10,7 @@ use twofold_proto::{
 
 use super::{Runner, ddl::define::changed, table_locks::changed_tables};
 use crate::{
-    bind::{Setting, Statement},
+    bind::tree::{Setting, Statement},
     error::{SqlError, codes},
     expression::{Context, Level},
     privilege::Privilege,

@@ -31,10 +31,13 @@ use super::{
 };
 use crate::{
     account::AccountStatement,
-    bind::{Delivery, Given, PlaceholderTypes, Select, Setting, Show, Statement},
+    bind::{
+        PlaceholderTypes,
+        tree::{Delivery, Given, Select, Setting, Show, Statement},
+    },
     budget::Kept,
     error::{SqlError, codes},
-    exec::{Compiled, Pending},
+    exec::{Pending, statement::Compiled},
     expression::{Context, Level, Warnings, function::Generators, user_lock, variable},
     parse::Parsed,
     session::{Identity, OWN_DATABASE, Session},
@@ -61,9 +64,9 @@ pub struct Runner {
     pub watch: Option<Box<dyn Watch>>,
     /// The user has lost a privilege, and the work begun before that has not been rolled back yet.
     is_revoked: bool,
-    /// See [`Backend::note_rejected`](crate::exec::Backend::note_rejected).
+    /// See [`Backend::note_rejected`](crate::exec::backend::Backend::note_rejected).
     pub(super) rejected_rows: u64,
-    /// See [`Backend::note_skipped`](crate::exec::Backend::note_skipped).
+    /// See [`Backend::note_skipped`](crate::exec::backend::Backend::note_skipped).
     pub(super) skipped_rows: u64,
     /// What its user may take.
     pub share: Rc<dyn Quota>,

@@ -19,10 +19,10 @@ use super::{
     thread::Plan,
 };
 use crate::{
-    bind::{Binder, ImplicitCommit, Statement, TableName, Transaction, purge_in_progress},
+    bind::{Binder, ImplicitCommit, TableName, Transaction, purge_in_progress, tree::Statement},
     charset::Charset,
     error::{SqlError, codes},
-    exec::{Compiled, Pending},
+    exec::{Pending, statement::Compiled},
     parse::{Parsed, named::is_named, parse, parse_in, template::Template},
     session::Isolation,
     value::Datum,

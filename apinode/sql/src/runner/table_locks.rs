@@ -30,7 +30,7 @@ use super::{
     },
 };
 use crate::{
-    bind::{Define, Statement, TableLock, TableName},
+    bind::{Define, TableLock, TableName, tree::Statement},
     error::{SqlError, codes},
 };
 

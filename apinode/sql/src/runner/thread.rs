@@ -19,9 +19,9 @@ use twofold_proto::{
 use super::{Digest, Host, ddl::hidden::sweep_hidden_tables, handle::Handle, programs};
 use crate::{
     bind::PlaceholderTypes,
-    exec::{Compiled, Pending},
+    exec::{Pending, statement::Compiled},
     parse::{template, template_cache::TemplateCache},
-    plan::query::Query,
+    plan::statement::Query,
     session::{BindScope, ClusterSettings, ReplicationRole},
     value::Datum,
 };
@@ -126,7 +126,7 @@ impl Thread {
         plans.insert((text.len(), text.to_owned(), is_template, scope), plan);
     }
 
-    /// See [`Backend::entry_table`](crate::exec::Backend::entry_table).
+    /// See [`Backend::entry_table`](crate::exec::backend::Backend::entry_table).
     pub(super) fn entry_table(&self, index: &Index) -> Result<Rc<Schema>, Error> {
         let mut known = self.entry_tables.borrow_mut();
         if let Some((_, table)) = known.get(&index.id).filter(|(of, _)| of == index) {

@@ -13,9 +13,9 @@ use twofold_proto::time::Time;
 
 use super::{Outcome, Output, Runner, Stop, Writer};
 use crate::{
-    bind::Statement,
+    bind::tree::Statement,
     error::{SqlError, codes},
-    exec::Compiled,
+    exec::statement::Compiled,
     expression::Context,
     parse::hint,
     value::Datum,

@@ -2,8 +2,11 @@
 
 use twofold_expr::{
     batch::Batch,
-    expression::{Binary, Expr},
-    program::{Inner, Join, JoinKind, Output, Program, Reply},
+    expression::{Binary, tree::Expr},
+    program::{
+        JoinKind, Reply,
+        tree::{Inner, Join, Output, Program},
+    },
     types::SqlType,
     value::Datum,
 };

@@ -5,7 +5,7 @@ use twofold_proto::format::ClusterVersion;
 use super::{Call, Function};
 use crate::{
     error::SqlError,
-    expression::{Context, Expr, convert::to_count, typing},
+    expression::{Context, convert::to_count, tree::Expr, typing},
     types::SqlType,
     value::Datum,
 };

@@ -28,7 +28,7 @@ pub use self::{
     zone::Repeated,
 };
 pub use super::string::unhex;
-use super::{Context, Expr, evaluate::alternative};
+use super::{Context, evaluate::alternative, tree::Expr};
 use crate::{error::SqlError, types::SqlType, value::Datum};
 use definition::{Nulls, Returns};
 use twofold_proto::format::ClusterVersion;

@@ -416,9 +416,9 @@ functions! {
     TimeFormat = "time_format" => define(clock::format_time, &[Time, Text], TEMPORAL).pushed(V7, Times(1, 7));
     /// Converts between time zones. Nodes of different releases can have different rules, so only API nodes apply them.
     ConvertTz = "convert_tz" => define(zone::convert, &[Date, Text, Text], By(|call| SqlType::DateTime(call.date_digits(0))));
-    /// The local time of an instant; see [`crate::expression::Expr::from_utc`].
+    /// The local time of an instant; see [`crate::expression::tree::Expr::from_utc`].
     FromUtc = "+ from utc" => define(zone::shift, &[Any, Any], ZONED).pushed(V7, Size::Zoned);
-    /// The instant of a local time; see [`crate::expression::Expr::to_utc`].
+    /// The instant of a local time; see [`crate::expression::tree::Expr::to_utc`].
     ToUtc = "+ to utc" => define(zone::shift, &[Any, Any], ZONED).pushed(V7, Size::Zoned);
     /// A lower bound on the instants of a local time.
     ToUtcLower = "+ to utc lower" => define(zone::shift, &[Any, Any], ZONED);

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     error::codes,
     expression::datum_type,
-    program::{is_pushable, is_pushable_at},
+    program::cost::{is_pushable, is_pushable_at},
 };
 
 fn samples() -> Vec<Datum> {

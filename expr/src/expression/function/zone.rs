@@ -3,7 +3,7 @@
 use super::{Call, Function};
 use crate::{
     error::SqlError,
-    expression::{Expr, convert::to_time, time::TIMESTAMPS_END},
+    expression::{convert::to_time, time::TIMESTAMPS_END, tree::Expr},
     temporal,
     time_zone::TimeZone,
     types::SqlType,

@@ -8,7 +8,7 @@ use twofold_proto::search::{elements, put_element};
 use super::{arguments::Arguments, document::Json};
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Expr, cast::cast, function::Call, named_function::NamedFunction},
+    expression::{Context, cast::cast, function::Call, named_function::NamedFunction, tree::Expr},
     types::{Declared, SqlType},
     value::Datum,
 };

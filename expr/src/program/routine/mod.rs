@@ -21,7 +21,7 @@ pub use self::{
     prepared::{PreparedRoutine, RoutineCache, is_variable_type},
     run::{Run, Step},
 };
-use crate::{expression::Expr, types::SqlType, value::Datum};
+use crate::{expression::tree::Expr, types::SqlType, value::Datum};
 
 /// The length of an encoded routine.
 pub const ROUTINE_BYTES_MAX: usize = 128 << 10;

@@ -15,7 +15,7 @@ use twofold_proto::{
 use super::{Assignments, Call, Digest, Instruction, Procedure, Routine, RowStatement};
 use crate::{
     decimal::SCALE_MAX,
-    expression::Expr,
+    expression::tree::Expr,
     program::{
         check::require,
         cost::{Linear, Meter, UNIT, is_valid},

@@ -24,7 +24,7 @@ use super::{
     prepared::{PreparedRoutine, Table},
 };
 use crate::{
-    expression::{Context, Expr, store::store},
+    expression::{Context, store::store, tree::Expr},
     program::{check::require, cost::Linear},
     temporal,
     types::SqlType,

@@ -18,11 +18,12 @@ use super::{Runner, Stop, WORK_UNIT, evaluate_key, key_of};
 use crate::{
     codec::{put_bytes, read_bytes},
     program::{
-        Inner, JoinKind, Prepared,
+        JoinKind, Prepared,
         check::require,
         expr_codec::read_flag,
         prepared::Lookup,
         source::{Source, stored_form},
+        tree::Inner,
     },
     types::SqlType,
     value::Datum,
@@ -36,7 +37,7 @@ const ENTRY_COST: u64 = 6 * WORK_UNIT;
 
 /// The tables of [`Inner::Table`], restricted to the partition of the scanned row.
 ///
-/// `join` is a position in [`crate::program::Program::joins`]. `keys` are in stored form and never NULL. A key that does not fit
+/// `join` is a position in [`crate::program::tree::Program::joins`]. `keys` are in stored form and never NULL. A key that does not fit
 /// its column has no partners.
 pub trait Partners {
     /// The row with this primary key.

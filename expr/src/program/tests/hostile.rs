@@ -4,7 +4,7 @@ use super::{
     joins::{any_shapes, joined},
     *,
 };
-use crate::{aggregate::Concat, expression::Conversion};
+use crate::{expression::Conversion, group::aggregate::Concat};
 
 fn any_type() -> impl Strategy<Value = SqlType> + Clone {
     let decimal = (0u8..=81, 0u8..=81).prop_map(|(precision, scale)| SqlType::Decimal { precision, scale });

@@ -14,17 +14,26 @@ use twofold_proto::{
 
 use super::{
     condition::Condition,
+    cost::is_pushable,
     cost::{Linear, Usage},
     expr_codec::BINARY,
     source::stored_form,
+    tree::*,
     *,
 };
 use crate::{
-    aggregate::{Aggregate, AggregateKind},
-    expression::{Binary, Context, Function, Unary, evaluate::binary},
-    group::Groups,
+    aggregate::AggregateKind,
+    batch::Batch,
+    bloom::BloomFilter,
+    expression::{Binary, Context, Function, Unary, evaluate::binary, tree::Expr},
+    group::{
+        Groups,
+        aggregate::{Aggregate, Grouping},
+    },
     key::{self, Folding},
+    sort::SortKey,
     testing::{any_datum, number},
+    types::SqlType,
     value::Datum,
 };
 

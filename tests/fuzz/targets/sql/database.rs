@@ -12,8 +12,8 @@ use twofold_apinode::sql::{
     bind::*,
     budget::Kept,
     error::SqlError,
-    exec::{self, Execution, Halt, Pending, ResultWriter},
-    expression::{Context, Expr},
+    exec::{Execution, Halt, Pending, ResultWriter, statement::execute},
+    expression::{Context, tree::Expr},
     parse::{Parsed, parse, template::Template, template_cache::TemplateCache, text},
     session::{Identity, PACKET_MAX, Session},
     value::Datum,
@@ -133,7 +133,7 @@ impl Database {
         encoder.0.encoding = session.charsets.results;
         self.tables.pauses = 0;
         let execution = Execution { now: NOW_MICROS, literals: session.collation(), ..Execution::default() };
-        let running = pin!(exec::execute(&compiled, execution, context, &mut self.tables, &mut encoder));
+        let running = pin!(execute(&compiled, execution, context, &mut self.tables, &mut encoder));
         match running.poll(&mut task::Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(_)) => Ok(()),
             Poll::Ready(Err(Halt::Failed(error))) => {

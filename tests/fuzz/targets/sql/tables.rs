@@ -9,12 +9,15 @@ use twofold_apinode::{
     sql::{
         budget::KeptRows,
         error::{SqlError, codes},
-        exec::{Backend, ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction},
-        expression::{Context, Expr},
-        plan::{statistics::TableStatistics, tree::SystemSource},
+        exec::{
+            ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction,
+            backend::Backend,
+        },
+        expression::{Context, tree::Expr},
+        plan::{operators::SystemSource, statistics::TableStatistics},
     },
 };
-use twofold_expr::program::{Limits, NoPartners, Prepared, Program, Runner};
+use twofold_expr::program::{Limits, NoPartners, Prepared, Runner, tree::Program};
 use twofold_proto::{
     ids::{TableId, Version},
     operation::{BodyRef, Operation, OperationKind, OperationRef, ResultCode, ResultHead},

@@ -31,7 +31,7 @@ use twofold_apinode::{
     },
 };
 use twofold_datanode::mutation::Mutation;
-use twofold_expr::program::Program;
+use twofold_expr::program::tree::Program;
 use twofold_proto::{
     error::Error,
     format::ClusterVersion,

@@ -4,11 +4,11 @@ use sqlparser::ast;
 
 use crate::{
     bind::{
-        Binder, Statement, TableLock, expressions::names::Names, identifier,
-        queries::delivery::variable_value, refuse,
+        Binder, TableLock, expressions::names::Names, identifier, queries::delivery::variable_value, refuse,
+        tree::Statement,
     },
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     parse::CharsetSetting,
     session::{Isolation, variables::CHARACTER_SET},
     types::SqlType,

@@ -7,16 +7,17 @@ use twofold_proto::stored_program::{ProgramKey, ProgramKind, StoredProgram, Trig
 
 use crate::{
     bind::{
-        Answer, Binder, BoundTable, From, Output, Select, Setting, Statement,
+        Answer, Binder,
         expressions::{
             comparison::Construct,
             names::{Names, unwrapped},
         },
         identifiers,
+        tree::{BoundTable, From, Output, Select, Setting, Statement},
     },
     collation::Coercibility,
     error::SqlError,
-    expression::{Expr, Unary, named_function::NamedFunction},
+    expression::{Unary, named_function::NamedFunction, tree::Expr},
     parse::{
         VariableName,
         program::{ConditionName, ProgramName, ProgramSyntax, Purpose},

@@ -6,9 +6,13 @@ use sqlparser::ast;
 use twofold_proto::{schema::Table, stored_program::ProgramKind};
 
 use crate::{
-    bind::{Binder, From, Made, Rows, Source, TableName, What, expressions::names::Names},
+    bind::{
+        Binder, TableName,
+        expressions::names::Names,
+        tree::{From, Made, Rows, Source, What},
+    },
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     information::{self, View},
     parse::show::{LOG_FILES, LOG_STATUS, Listing, Subject},
     privilege::Privileges,

@@ -12,8 +12,8 @@ use twofold_proto::{
 use super::{alter_keys::DraftKeys, column_def::Columns, define::check_name, index::cannot_drop};
 use crate::{
     bind::{
-        Binder, BoundTable, expressions::names::same_name, key_expression, queries::select::check_width,
-        shown_columns, table::rows,
+        Binder, expressions::names::same_name, key_expression, queries::select::check_width, shown_columns,
+        table::rows, tree::BoundTable,
     },
     collator,
     error::{SqlError, codes},

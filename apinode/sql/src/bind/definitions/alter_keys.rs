@@ -15,7 +15,7 @@ use super::{
     key::{Indexed, Key, checked_prefix, declared_key, enforces_key_prefixes},
 };
 use crate::{
-    bind::{BoundTable, PRIMARY, expressions::names::same_name},
+    bind::{PRIMARY, expressions::names::same_name, tree::BoundTable},
     error::{SqlError, codes},
     parse::alter::Clause,
 };

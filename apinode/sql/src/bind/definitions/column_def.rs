@@ -25,7 +25,7 @@ use crate::{
     budget::Kept,
     collation, collator, decimal,
     error::{SqlError, codes},
-    expression::{Expr, store::store},
+    expression::{store::store, tree::Expr},
     parse::{
         column::{Attribute, expression_text},
         parse_expression,

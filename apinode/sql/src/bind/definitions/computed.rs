@@ -13,12 +13,15 @@ use twofold_proto::{
 
 use crate::{
     bind::{
-        Binder, BoundTable, Conflict, From, Insert, NewRows, Rows, Statement, TableName,
-        expressions::names::Names, syntax_error, table::rows,
+        Binder, TableName,
+        expressions::names::Names,
+        syntax_error,
+        table::rows,
+        tree::{BoundTable, Conflict, From, Insert, NewRows, Rows, Statement},
     },
     charset::Encoding,
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     parse::{Scanner, parse_expression},
     rewrite::{json_text::with_normal_columns, local_time::localized},
     session::Duty,

@@ -23,10 +23,11 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, BoundTable, TableName,
+        Binder, TableName,
         expressions::names::{Names, same_name},
         queries::from::From,
         refuse,
+        tree::BoundTable,
     },
     error::{SqlError, codes},
     expression::Context,

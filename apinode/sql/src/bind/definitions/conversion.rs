@@ -6,8 +6,12 @@ use twofold_proto::schema::Schema;
 
 use super::alter_method::geometry;
 use crate::{
-    bind::{Binder, BoundTable, From, TableName, expressions::names::Names},
-    expression::Expr,
+    bind::{
+        Binder, TableName,
+        expressions::names::Names,
+        tree::{BoundTable, From},
+    },
+    expression::tree::Expr,
     rewrite::{json_text::normalized, local_time::localized},
     types::{SqlType, members},
 };

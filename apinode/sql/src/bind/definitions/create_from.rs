@@ -10,13 +10,14 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, Define, NAME_MAX, PRIMARY, Select, TableName,
+        Binder, Define, NAME_MAX, PRIMARY, TableName,
         expressions::{float_scale::is_float, names::same_name},
         refuse,
+        tree::Select,
     },
     decimal::SCALE_MAX,
     error::{SqlError, codes},
-    expression::{Expr, typing::decimal_type},
+    expression::{tree::Expr, typing::decimal_type},
     parse::{Parsed, Syntax, create_as::CreateAs, syntax_error},
     privilege::{Privilege, Privileges},
     types::{Declared, NumberFormat, SqlType, declared_type},

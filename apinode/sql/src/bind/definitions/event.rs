@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     account::Who,
-    bind::{Binder, Show, Statement, refuse, syntax_error},
+    bind::{
+        Binder, refuse, syntax_error,
+        tree::{Show, Statement},
+    },
     error::{SqlError, codes},
     event::{self, Period, SECOND, Schedule},
     expression::Level,

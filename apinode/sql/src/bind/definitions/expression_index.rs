@@ -22,13 +22,15 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, BoundTable, From, Item, Source, TableName,
+        Binder, TableName,
         expressions::{names::Names, null_safe::with_plain_equalities},
         queries::select::check_width,
+        tree::{BoundTable, From, Item, Source},
     },
     error::{SqlError, codes},
     expression::{
-        Binary, Expr, Function,
+        Binary, Function,
+        tree::Expr,
         typing::{characters, integer_digits},
     },
     parse::parse_expression,

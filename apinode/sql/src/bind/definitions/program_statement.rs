@@ -11,7 +11,11 @@ use twofold_proto::{
 use super::define::check_name;
 use crate::{
     account::Who,
-    bind::{Binder, Define, Show, Statement, TableName, wrong_object},
+    bind::{
+        Binder, Define, TableName,
+        tree::{Show, Statement},
+        wrong_object,
+    },
     error::{SqlError, codes as common},
     information::programs::{create_row, is_definer, is_visible},
     parse::program::{Characteristics, Definition, ProgramName, TriggerClauses},

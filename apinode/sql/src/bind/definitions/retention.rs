@@ -9,7 +9,7 @@ use twofold_proto::{
 
 use super::{define::find_column, partition_values::key_column};
 use crate::{
-    bind::{Binder, BoundTable, TableName, expressions::names::Names},
+    bind::{Binder, TableName, expressions::names::Names, tree::BoundTable},
     budget::Kept,
     error::{Code, SqlError, codes},
     parse::{expiry::Expiry, logical_partitions::LogicalPartitions, parse_expression},

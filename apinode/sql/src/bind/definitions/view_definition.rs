@@ -18,11 +18,12 @@ use super::{
 use crate::{
     account::Grants,
     bind::{
-        Binder, Made, Source, TableName,
+        Binder, TableName,
         expressions::names::{Names, same_name},
+        tree::{Made, Source},
     },
     collator,
-    expression::Expr,
+    expression::tree::Expr,
     parse::{
         Parsed,
         view::{CheckOption, parse_query},

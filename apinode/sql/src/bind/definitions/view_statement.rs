@@ -7,8 +7,10 @@ use super::{define::check_name, view_text::Style};
 use crate::{
     account::{Account, Who},
     bind::{
-        Binder, Define, NAME_MAX, Show, Statement, TableName, expressions::names::same_name,
+        Binder, Define, NAME_MAX, TableName,
+        expressions::names::same_name,
         queries::view::definer,
+        tree::{Show, Statement},
     },
     collator,
     error::{SqlError, codes},

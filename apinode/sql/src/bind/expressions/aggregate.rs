@@ -1,14 +1,17 @@
 //! Aggregates, GROUPING() and ANY_VALUE().
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause};
-use twofold_expr::{aggregate::Concat, key::rounded};
+use twofold_expr::{group::aggregate::Concat, key::rounded};
 use twofold_proto::collation::Collation;
 
 use super::names::{AGGREGATES, GROUPINGS, Names, ORDER_BY};
 use crate::{
-    bind::{Aggregate, AggregateKind, Binder, Given, Output, constant, syntax_error},
+    bind::{
+        AggregateKind, Binder, constant, syntax_error,
+        tree::{Aggregate, Given, Output},
+    },
     error::{SqlError, codes},
-    expression::{Conversion, Expr, Function},
+    expression::{Conversion, Function, tree::Expr},
     types::SqlType,
     value::Datum,
 };

@@ -13,9 +13,10 @@ use crate::{
     collator::{self, Derivation},
     error::{SqlError, codes},
     expression::{
-        Binary, Conversion, Expr, Function, Unary,
+        Binary, Conversion, Function, Unary,
         function::{Argument, Strings},
         named_function::NamedFunction,
+        tree::Expr,
         typing,
     },
     session::VERSION,

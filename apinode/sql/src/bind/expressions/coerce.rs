@@ -13,12 +13,13 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, BoundTable, constant,
+        Binder, constant,
+        tree::BoundTable,
         writes::assign::{copied_column, takes_bytes},
     },
     collator::Derivation,
     error::SqlError,
-    expression::{Binary, Conversion, Expr, Function, function::Strings, typing},
+    expression::{Binary, Conversion, Function, function::Strings, tree::Expr, typing},
     sql_mode::SqlMode,
     temporal,
     types::{NumberFormat, SqlType, members},

@@ -8,14 +8,18 @@ use super::{
     subquery::Given,
 };
 use crate::{
-    bind::{Binder, Made, Output, Rows, Select, Source, Subquery, WINDOWS, What, WindowFunction},
+    bind::{
+        Binder, WINDOWS,
+        tree::{Made, Output, Rows, Select, Source, Subquery, What, WindowFunction},
+    },
     charset::{Charset, Encoding},
     collation::Coercibility,
     collator::{Derivation, binary_of, illegal},
     error::SqlError,
     expression::{
-        Conversion, Expr, Function,
+        Conversion, Function,
         function::{Argument, Strings},
+        tree::Expr,
     },
     types::SqlType,
 };

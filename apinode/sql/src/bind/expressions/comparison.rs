@@ -15,7 +15,7 @@ use super::names::Names;
 use crate::{
     bind::Binder,
     error::SqlError,
-    expression::{Binary, Conversion, Expr, Function, Unary},
+    expression::{Binary, Conversion, Function, Unary, tree::Expr},
     temporal_input::date_from_text,
     types::SqlType,
     value::Datum,

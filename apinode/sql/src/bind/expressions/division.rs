@@ -3,7 +3,7 @@
 use crate::{
     bind::{Binder, constant},
     decimal::Decimal,
-    expression::{Binary, Conversion, Expr, Function, typing::decimal_type},
+    expression::{Binary, Conversion, Function, tree::Expr, typing::decimal_type},
     types::SqlType,
     value::Datum,
 };

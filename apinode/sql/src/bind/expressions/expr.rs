@@ -7,7 +7,7 @@ use crate::{
     bind::{Binder, constant},
     collator,
     error::{SqlError, codes},
-    expression::{Binary, Conversion, Expr, Function, Unary, typing},
+    expression::{Binary, Conversion, Function, Unary, tree::Expr, typing},
     parse::in_list::unpacked,
     sql_mode::SqlMode,
     types::SqlType,

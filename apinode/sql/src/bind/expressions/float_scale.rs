@@ -6,11 +6,11 @@ use std::cell::Cell;
 use super::names::{AGGREGATES, Names};
 use crate::{
     bind::{
-        Aggregate, AggregateKind, Binder, GROUP_ANSWERS, Given, Made, Part, Rows, Select, Source, WINDOWS,
-        What, Window, WindowFunction, constant,
+        AggregateKind, Binder, GROUP_ANSWERS, WINDOWS, constant,
+        tree::{Aggregate, Given, Made, Part, Rows, Select, Source, What, Window, WindowFunction},
     },
     error::SqlError,
-    expression::{Binary, Context, Conversion, Expr, Function, Unary},
+    expression::{Binary, Context, Conversion, Function, Unary, tree::Expr},
     rewrite::conditions::contains,
     types::{NOT_FIXED, NumberFormat, SqlType},
     value::Datum,

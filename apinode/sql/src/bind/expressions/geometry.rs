@@ -4,8 +4,8 @@ use twofold_expr::spatial::column_kind;
 
 use super::names::Names;
 use crate::{
-    bind::{Given, Made, Rows, Select, Source, What},
-    expression::{Expr, Function, named_function::NamedFunction},
+    bind::tree::{Given, Made, Rows, Select, Source, What},
+    expression::{Function, named_function::NamedFunction, tree::Expr},
     types::SqlType,
 };
 
@@ -44,7 +44,7 @@ impl Source {
 }
 
 impl Select {
-    pub(in crate::bind) fn returns_geometry(&self, output: &crate::bind::Output) -> bool {
+    pub(in crate::bind) fn returns_geometry(&self, output: &crate::bind::tree::Output) -> bool {
         let of_column = |column: usize| match self.from.source_of(column) {
             Some((source, at)) => source.is_geometry(at),
             None => self

@@ -1,14 +1,14 @@
 //! Conversions to JSON, and the JSON functions that have their own syntax.
 
 use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
-use twofold_expr::{aggregate::Concat, kind::Kind};
+use twofold_expr::{group::aggregate::Concat, kind::Kind};
 use twofold_proto::{collation::Collation, limits::VALUE_BYTES_MAX};
 
 use super::{comparison::is_condition, data_type::cast_type, names::Names};
 use crate::{
-    bind::{Aggregate, AggregateKind, Binder, constant, syntax_error},
+    bind::{AggregateKind, Binder, constant, syntax_error, tree::Aggregate},
     error::SqlError,
-    expression::{Conversion, Expr, Function},
+    expression::{Conversion, Function, tree::Expr},
     types::SqlType,
     value::Datum,
 };
@@ -161,7 +161,7 @@ impl Binder<'_> {
         };
         let list = match over {
             Some(over) => self.windowed(name, over, names, |names| {
-                bind(names).map(crate::bind::WindowFunction::Aggregate)
+                bind(names).map(crate::bind::tree::WindowFunction::Aggregate)
             })?,
             None => self.aggregated(names, bind)?,
         };

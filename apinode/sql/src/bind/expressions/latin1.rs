@@ -12,7 +12,7 @@ use crate::{
     charset::Charset,
     collator::Derivation,
     error::SqlError,
-    expression::{Context, Expr, Function},
+    expression::{Context, Function, tree::Expr},
     value::Datum,
 };
 

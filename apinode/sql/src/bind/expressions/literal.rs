@@ -7,7 +7,7 @@ use crate::{
     bind::{Binder, constant},
     charset::Charset,
     error::{SqlError, codes},
-    expression::{Conversion, Expr, function::unhex},
+    expression::{Conversion, function::unhex, tree::Expr},
     parse::number::checked_number,
     temporal, temporal_input,
     types::SqlType,

@@ -5,9 +5,9 @@ use twofold_proto::{collation::Collator, schema::Column};
 
 use super::names::Names;
 use crate::{
-    bind::{Binder, Setting, definitions::column_def::Columns, syntax_error},
+    bind::{Binder, definitions::column_def::Columns, syntax_error, tree::Setting},
     error::SqlError,
-    expression::{Conversion, Expr},
+    expression::{Conversion, tree::Expr},
     parse::{Syntax, VariableName, parse_in, text},
     program::{CLOCK_SLOT, Locals, Program, Variable},
     session::{Identity, Session},

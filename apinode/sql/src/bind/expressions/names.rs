@@ -20,14 +20,15 @@ use super::{
 };
 use crate::{
     bind::{
-        Aggregate, Binder, BoundTable, GROUP_ANSWERS, Output, WINDOWS,
+        Binder, GROUP_ANSWERS, WINDOWS,
         queries::{
             from::{From, Source},
             with::With,
         },
+        tree::{Aggregate, BoundTable, Output},
     },
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     types::SqlType,
 };
 
@@ -162,7 +163,11 @@ impl<'n> Names<'n> {
     }
 
     /// Inspects the subquery whose answer an expression is.
-    pub fn of_subquery<T>(&self, expr: &Expr, inspect: impl FnOnce(&crate::bind::Select) -> T) -> Option<T> {
+    pub fn of_subquery<T>(
+        &self,
+        expr: &Expr,
+        inspect: impl FnOnce(&crate::bind::tree::Select) -> T,
+    ) -> Option<T> {
         let frame = self.frame?;
         match expr {
             Expr::Given(index, _)

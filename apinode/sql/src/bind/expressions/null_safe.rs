@@ -1,8 +1,8 @@
 //! Lets `<=>` use keys and indexes where it selects the same rows as `=`.
 
 use crate::{
-    bind::{Item, Source},
-    expression::{Binary, Expr},
+    bind::tree::{Item, Source},
+    expression::{Binary, tree::Expr},
     rewrite::conditions::map_operands,
     value::Datum,
 };

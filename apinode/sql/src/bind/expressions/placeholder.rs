@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     bind::Binder,
-    expression::{Conversion, Expr, convert::exact_number, datum_type, typing},
+    expression::{Conversion, convert::exact_number, datum_type, tree::Expr, typing},
     temporal,
     temporal_input::{date_from_number, date_from_text},
     types::SqlType,

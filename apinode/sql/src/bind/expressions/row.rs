@@ -9,10 +9,13 @@ use sqlparser::ast::{self, BinaryOperator, Expr as Ast};
 
 use super::{expr::operand_columns, latin1::is_from_client, names::Names, subquery::Frame};
 use crate::{
-    bind::{Answer, Binder, Given, Output, Select, constant},
+    bind::{
+        Answer, Binder, constant,
+        tree::{Given, Output, Select},
+    },
     collation::Coercibility,
     error::SqlError,
-    expression::{Binary, Expr, Function, Unary},
+    expression::{Binary, Function, Unary, tree::Expr},
     types::SqlType,
     value::Datum,
 };

@@ -14,12 +14,14 @@ use twofold_proto::search::{Method, words::Tokenizer};
 use super::{call::wrong_count, data_type::cast_type, json, names::Names};
 use crate::{
     bind::{
-        Answer, Binder, BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, SetOperation,
-        Source, What, constant, definitions::expression_index::INDEX_CLAUSE, key_expression,
+        Answer, Binder, SetOperation, constant,
+        definitions::expression_index::INDEX_CLAUSE,
+        key_expression,
+        tree::{BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, Source, What},
     },
     collation::Coercibility,
     error::{SqlError, codes},
-    expression::{Expr, Function},
+    expression::{Function, tree::Expr},
     parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_EXPANDED, MATCH_NATURAL},
     rewrite::conditions::contains,
     types::SqlType,
@@ -249,7 +251,7 @@ pub(super) fn specialized(function: &NamedFunction, mut values: Vec<Expr>) -> Re
 }
 
 /// The order of a query that states none: the rows that its full-text search ranks highest come first, and then the lowest keys.
-pub(in crate::bind) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<crate::bind::Order> {
+pub(in crate::bind) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<crate::bind::tree::Order> {
     let Some((score, arguments)) =
         filter.conjuncts().iter().find_map(crate::rewrite::conditions::required_match)
     else {
@@ -269,10 +271,10 @@ pub(in crate::bind) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<cr
         let is_part = |(of, column): (&BoundTable, usize)| std::ptr::eq(of, table) && column == at;
         let column = (0..source.range().len()).find(|column| source.origin(*column).is_some_and(is_part))?;
         let value = Expr::Column(source.offset + column, source.sql_type(column));
-        Some(crate::bind::Order {
+        Some(crate::bind::tree::Order {
             expr: value.sort_key_by(table.schema.columns[at].collator()),
             descending: false,
         })
     });
-    [crate::bind::Order { expr: score.clone(), descending: true }].into_iter().chain(key).collect()
+    [crate::bind::tree::Order { expr: score.clone(), descending: true }].into_iter().chain(key).collect()
 }

@@ -14,10 +14,17 @@ use super::{
     names::{Names, uses_window},
 };
 use crate::{
-    bind::{Binder, From, Item, Window, queries::select::Select},
+    bind::{
+        Binder,
+        queries::select::Select,
+        tree::{From, Item, Window},
+    },
     collator::Derivation,
     error::SqlError,
-    expression::{Binary, Expr, Quantified},
+    expression::{
+        Binary,
+        tree::{Expr, Quantified},
+    },
     types::SqlType,
     value::Datum,
 };

@@ -6,7 +6,7 @@ use super::{call::wrong_count, names::Names};
 use crate::{
     bind::{Binder, constant, syntax_error},
     error::SqlError,
-    expression::{Conversion, Expr, Function, function::Repeated},
+    expression::{Conversion, Function, function::Repeated, tree::Expr},
     interval::{self, Compound, Unit},
     session::Locale,
     types::SqlType,

@@ -7,9 +7,12 @@ use super::{
     names::Names,
 };
 use crate::{
-    bind::{Binder, Given, Select, Statement},
+    bind::{
+        Binder,
+        tree::{Given, Select, Statement},
+    },
     error::SqlError,
-    expression::{Expr, Function, user_lock},
+    expression::{Function, tree::Expr, user_lock},
 };
 
 impl Binder<'_> {

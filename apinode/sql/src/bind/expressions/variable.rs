@@ -6,7 +6,7 @@ use super::names::Names;
 use crate::{
     bind::{Binder, constant, queries::delivery::variable_value},
     error::SqlError,
-    expression::{Expr, Function, datum_type},
+    expression::{Function, datum_type, tree::Expr},
     types::SqlType,
     value::Datum,
 };

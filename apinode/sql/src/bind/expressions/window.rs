@@ -7,9 +7,12 @@ use super::{
     window_frame::WindowFrame,
 };
 use crate::{
-    bind::{Aggregate, AggregateKind, Binder, Order, WINDOWS, refuse, syntax_error},
+    bind::{
+        AggregateKind, Binder, WINDOWS, refuse, syntax_error,
+        tree::{Aggregate, Order},
+    },
     error::{SqlError, codes},
-    expression::{Expr, typing},
+    expression::{tree::Expr, typing},
     types::SqlType,
     value::Datum,
 };

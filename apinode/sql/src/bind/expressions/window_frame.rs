@@ -7,9 +7,9 @@ use super::{
     window::{Definition, whole_number},
 };
 use crate::{
-    bind::{Binder, Order, constant, syntax_error},
+    bind::{Binder, constant, syntax_error, tree::Order},
     error::{Code, SqlError, codes},
-    expression::{Binary, Conversion, Expr, convert::exact_number, typing},
+    expression::{Binary, Conversion, convert::exact_number, tree::Expr, typing},
     types::SqlType,
     value::Datum,
 };

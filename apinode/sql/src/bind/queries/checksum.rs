@@ -3,7 +3,7 @@
 use sqlparser::ast;
 
 use crate::{
-    bind::{Binder, Statement, shown_columns},
+    bind::{Binder, shown_columns, tree::Statement},
     error::{SqlError, codes},
     expression::Level,
     parse::{parse, text::quoted},

@@ -5,12 +5,13 @@ use twofold_expr::search::MATCH;
 
 use crate::{
     bind::{
-        AggregateKind, Binder, From, Output, Select, Setting, Statement,
+        AggregateKind, Binder,
         expressions::{local::stored_member, names::Names, subquery::Frame},
+        tree::{From, Output, Select, Setting, Statement},
     },
     collation::Coercibility,
     error::{SqlError, codes},
-    expression::{Expr, Function},
+    expression::{Function, tree::Expr},
     parse::{Syntax, VariableName},
 };
 

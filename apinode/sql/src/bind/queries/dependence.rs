@@ -4,8 +4,8 @@ use std::{borrow::Cow, cell::Cell, collections::BTreeSet};
 
 use super::from::{From, Item, Made, Rows, Source, What};
 use crate::{
-    bind::Select,
-    expression::{Binary, Expr, Unary},
+    bind::tree::Select,
+    expression::{Binary, Unary, tree::Expr},
 };
 
 /// How often one check follows the conditions of derived tables. Without a limit, nested ones would take exponential time.

@@ -11,18 +11,19 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, BoundTable, TableName,
+        Binder, TableName,
         expressions::{
             names::{Names, column_of},
             subquery::Frame,
         },
         identifiers, refuse,
+        tree::BoundTable,
         writes::partition_rows::selection_of,
     },
     collation::Coercibility,
     collator::Derivation,
     error::{SqlError, codes},
-    expression::{Binary, Expr, json::JsonTable},
+    expression::{Binary, json::JsonTable, tree::Expr},
     information::{
         DATABASE, View,
         added::Added,

@@ -7,15 +7,15 @@ use twofold_proto::collation::Collation;
 use super::dependence::{column, determined_by};
 use crate::{
     bind::{
-        Aggregate, AggregateKind, Apply, From, GROUP_ANSWERS, Group, Output, ROLLUP_LEVEL, Select, WINDOWS,
-        constant,
+        AggregateKind, GROUP_ANSWERS, ROLLUP_LEVEL, WINDOWS, constant,
         expressions::{
             names::{AGGREGATES, GROUPINGS, uses_aggregate, uses_window},
             subquery::Frame,
         },
+        tree::{Aggregate, Apply, From, Group, Output, Select},
     },
     error::{SqlError, codes},
-    expression::{Binary, Expr},
+    expression::{Binary, tree::Expr},
     types::SqlType,
     value::Datum,
 };

@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, TableIndexHintForClause, TableIndexHintType};
 
 use crate::{
-    bind::{IndexHints, Source},
+    bind::{IndexHints, tree::Source},
     error::{SqlError, codes},
 };
 

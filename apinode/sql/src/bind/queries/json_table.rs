@@ -6,10 +6,11 @@ use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableF
 
 use crate::{
     bind::{
-        Binder, Made, What,
+        Binder,
         definitions::{charset::CharsetClauses, check_text, view_text::ViewText},
         expressions::{data_type::column_type, json, names::Names},
         syntax_error,
+        tree::{Made, What},
     },
     collation::Coercibility,
     collator::Derivation,

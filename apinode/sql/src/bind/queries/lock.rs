@@ -5,8 +5,8 @@ use twofold_proto::message::WhenLocked;
 
 use crate::{
     bind::{
-        Binder, BoundTable, Given, Lock, Made, Rows, Select, Source, TableName, Transaction, What,
-        identifiers,
+        Binder, Lock, TableName, Transaction, identifiers,
+        tree::{BoundTable, Given, Made, Rows, Select, Source, What},
     },
     error::{SqlError, codes},
     parse::flush::Flush,

@@ -2,11 +2,12 @@
 
 use crate::{
     bind::{
-        AggregateKind, BoundTable, Item, Made, Output, Rows, Select, Source, WINDOWS, What, WindowFunction,
+        AggregateKind, WINDOWS,
         expressions::float_scale::{computed_format, is_float},
+        tree::{BoundTable, Item, Made, Output, Rows, Select, Source, What, WindowFunction},
     },
     collator::Derivation,
-    expression::{Binary, Conversion, Expr, Function, Unary},
+    expression::{Binary, Conversion, Function, Unary, tree::Expr},
     types::SqlType,
     value::Datum,
     wire::{

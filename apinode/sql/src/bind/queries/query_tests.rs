@@ -5,7 +5,7 @@ use crate::{
         tests::{bind, number, refused},
         *,
     },
-    expression::Expr,
+    expression::tree::Expr,
 };
 
 fn select(query: &str) -> Select {

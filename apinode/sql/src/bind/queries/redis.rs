@@ -4,7 +4,10 @@ use twofold_proto::{message::WhenLocked, operation::LockMode};
 use twofold_redis::layout::{DATABASES, check_tables, heads_name, pages_name};
 
 use crate::{
-    bind::{Binder, BoundTable, Made, TableName, What},
+    bind::{
+        Binder, TableName,
+        tree::{BoundTable, Made, What},
+    },
     error::SqlError,
     privilege::{Privilege, Privileges},
     redis::{DATABASE, Database, PREFIX, RedisSource, Relation},

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     bind::{
-        Aggregate, Binder, Delivery, Window,
+        Binder,
         expressions::{
             aggregate::misplaced_aggregate,
             names::{GROUP_BY, HAVING, Names, ORDER_BY, uses_aggregate, uses_window},
@@ -20,10 +20,11 @@ use crate::{
             window::check_named_count,
         },
         refuse,
+        tree::{Aggregate, Delivery, Window},
     },
     collation::Coercibility,
     error::{Code, SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     sql_mode::SqlMode,
     value::Datum,
     wire::result::ResultColumn,

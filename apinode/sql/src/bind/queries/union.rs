@@ -11,16 +11,17 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, BoundTable, Given, Output,
+        Binder,
         expressions::{
             names::{Names, ORDER_BY},
             subquery::Frame,
         },
         refuse, syntax_error,
+        tree::{BoundTable, Given, Output},
     },
     collator::Derivation,
     error::{SqlError, codes},
-    expression::{Expr, common_type},
+    expression::{common_type, tree::Expr},
     types::SqlType,
 };
 

@@ -5,8 +5,9 @@ use sqlparser::ast;
 use super::{expansion::QUERY_SIZE, select::check_width};
 use crate::{
     bind::{
-        Binder, From, Made, Output, Part, Select, SetOperation,
+        Binder, SetOperation,
         expressions::{names::Names, subquery::Frame},
+        tree::{From, Made, Output, Part, Select},
         value_count,
     },
     error::{SqlError, codes},

@@ -17,9 +17,10 @@ use twofold_proto::{schema::Column, sql_view::SqlView};
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
     bind::{
-        Binder, From, Made, Output, Source, TableName, What,
+        Binder, TableName,
         definitions::{create_from::within_decimal_limits, view_definition::Meanings},
         expressions::names::Names,
+        tree::{From, Made, Output, Source, What},
     },
     charset::Encoding,
     error::{SqlError, codes},

@@ -10,12 +10,14 @@ use sqlparser::ast;
 use super::union::{Operand, check_widths, made_of};
 use crate::{
     bind::{
-        Binder, Item, Made, Part, Recursive, Rows, Select, SetOperation, Source, What,
-        expressions::names::Names, refuse,
+        Binder, SetOperation,
+        expressions::names::Names,
+        refuse,
+        tree::{Item, Made, Part, Recursive, Rows, Select, Source, What},
     },
     collator::Derivation,
     error::{Code, SqlError, codes},
-    expression::{Conversion, Expr},
+    expression::{Conversion, tree::Expr},
     types::SqlType,
     value::Datum,
 };

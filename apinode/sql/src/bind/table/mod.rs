@@ -8,7 +8,7 @@ use twofold_proto::schema::Schema;
 
 use super::{TableName, Triggers};
 use crate::{
-    expression::Expr,
+    expression::tree::Expr,
     time_zone::TimeZone,
     types::{Declared, SqlType},
 };

@@ -10,11 +10,12 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Apply, BoundTable, Select},
+    bind::tree::{Apply, BoundTable, Select},
     error::{SqlError, codes},
     expression::{
-        Context, Expr,
+        Context,
         store::{missing_value, store},
+        tree::Expr,
     },
     time_zone::TimeZone,
     types::{Declared, SqlType, members},

@@ -4,8 +4,7 @@ use twofold_proto::collation::Repertoire;
 
 use crate::{
     bind::{
-        Binder, BoundTable, Conflict, From, Given, Made, NewRows, Select, SetOperation, Statement, What,
-        constant,
+        Binder, SetOperation, constant,
         expressions::{
             coerce::enum_position,
             comparison::{Construct, Counterpart},
@@ -14,9 +13,10 @@ use crate::{
             names::Names,
             subquery::Frame,
         },
+        tree::{BoundTable, Conflict, From, Given, Made, NewRows, Select, Statement, What},
     },
     collator::Derivation,
-    expression::{Expr, Function, store::POSITION_ZERO},
+    expression::{Function, store::POSITION_ZERO, tree::Expr},
     rewrite::{json_text::normalized, local_time::localized},
     types::{SqlType, members},
 };

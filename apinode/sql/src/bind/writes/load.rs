@@ -6,16 +6,19 @@ use twofold_proto::collation::Collation;
 use super::write::{column, refuse_reading};
 use crate::{
     bind::{
-        Answer, Apply, Binder, BoundTable, Conflict, From, Given, Insert, Made, NewRows, Output, Rows,
-        Select, Source, Statement, What, constant,
+        Answer, Binder, constant,
         expressions::{names::Names, subquery::Frame},
         table::rows,
+        tree::{
+            Apply, BoundTable, Conflict, From, Given, Insert, Made, NewRows, Output, Rows, Select, Source,
+            Statement, What,
+        },
     },
     charset::Charset,
     collation::{self, Coercibility},
     delimited::{Format, Line},
     error::{SqlError, codes},
-    expression::{Context, Conversion, Expr, Level},
+    expression::{Context, Conversion, Level, tree::Expr},
     file_charset::FileCharset,
     information::View,
     loader::{Assigned, Loader, Usage, Variable},

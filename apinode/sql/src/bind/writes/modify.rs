@@ -8,9 +8,10 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, BoundTable, From, Modify, Select, Source, Statement, Target,
+        Binder,
         expressions::{names::Names, subquery::Frame},
         identifiers,
+        tree::{BoundTable, From, Modify, Select, Source, Statement, Target},
     },
     error::{SqlError, codes},
     privilege::Privilege,

@@ -12,14 +12,15 @@ use twofold_proto::{
 
 use crate::{
     bind::{
-        Binder, BoundTable, Rows, Source, TableName,
+        Binder, TableName,
         definitions::partition_values::for_conditions,
         expressions::names::same_name,
         extras::{PartitionCheck, PartitionRule},
         queries::delivery::first_select,
+        tree::{BoundTable, Rows, Source},
     },
     error::{SqlError, codes},
-    expression::{Expr, function::Repeated},
+    expression::{function::Repeated, tree::Expr},
     parse::{Syntax, logical_partitions::LogicalPartitions, parse, view::parse_query},
     session::{Duty, Session},
     types::SqlType,

@@ -8,7 +8,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Binder, BoundTable, TableName, table::rows},
+    bind::{Binder, TableName, table::rows, tree::BoundTable},
     budget::Kept,
     error::SqlError,
     expression::function::{Generators, Host},

@@ -11,15 +11,16 @@ use twofold_proto::schema::Schema;
 use super::write::{reads, refuse_generated, refuse_reading};
 use crate::{
     bind::{
-        Binder, BoundTable, From, Given, NewRows, Output, Rows, Select, Source,
+        Binder,
         expressions::{
             names::{Names, same_name},
             subquery::Frame,
         },
         refuse, syntax_error,
+        tree::{BoundTable, From, Given, NewRows, Output, Rows, Select, Source},
     },
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     rewrite::conditions::contains,
     types::SqlType,
 };

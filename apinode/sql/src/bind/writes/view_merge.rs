@@ -1,9 +1,12 @@
 //! Merges views into one query on their tables, so that a statement can write those tables.
 
 use crate::{
-    bind::{Binder, Given, Item, Made, Rows, Select, TableName, What},
+    bind::{
+        Binder, TableName,
+        tree::{Given, Item, Made, Rows, Select, What},
+    },
     error::SqlError,
-    expression::Expr,
+    expression::tree::Expr,
     parse::view::CheckOption,
 };
 
@@ -121,7 +124,7 @@ impl Binder<'_> {
         let expressions = (outer.output.iter_mut().map(|item| &mut item.expr))
             .chain(&mut outer.filter)
             .chain(outer.order.iter_mut().map(|key| &mut key.expr))
-            .chain(outer.applied.iter_mut().flat_map(crate::bind::Apply::inputs_mut))
+            .chain(outer.applied.iter_mut().flat_map(crate::bind::tree::Apply::inputs_mut))
             .chain(of_given.flatten());
         for expr in expressions {
             let mut copies = Ok(());

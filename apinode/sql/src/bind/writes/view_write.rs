@@ -19,18 +19,21 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, BoundTable, Delete, From, Made, Modify, Output, Rows, Select, Source, Statement, TableName,
-        Target, Update, What,
+        Binder, TableName,
         access::row_expressions,
         expressions::{
             names::{Names, same_name},
             subquery::Frame,
         },
         queries::view::invalid,
+        tree::{
+            BoundTable, Delete, From, Made, Modify, Output, Rows, Select, Source, Statement, Target, Update,
+            What,
+        },
     },
     collation::Coercibility,
     error::{SqlError, codes},
-    expression::Expr,
+    expression::tree::Expr,
     privilege::{Privilege, Privileges},
     rewrite::{json_text::normalized, local_time::localized},
 };

@@ -7,14 +7,15 @@ use sqlparser::ast;
 use super::{modify::not_updatable, partition_rows::selection_of, upsert::name_new_row};
 use crate::{
     bind::{
-        Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName,
+        Binder, TableName,
         access::row_expressions,
         expressions::{names::Names, subquery::Frame},
         refuse, syntax_error,
         table::rows,
+        tree::{Apply, BoundTable, From, Given, Order, Select, Statement},
     },
     error::{SqlError, codes},
-    expression::{Conversion, Expr},
+    expression::{Conversion, tree::Expr},
     parse::rows::PlainRows,
     privilege::{Privilege, Privileges},
     types::SqlType,
@@ -491,7 +492,9 @@ impl Binder<'_> {
     ) -> Result<Meant, SqlError> {
         let names = |clause| Names { clause, ..*names };
         let filter = selection
-            .map(|filter| self.where_clause(filter, &[crate::bind::Item::Source(0)], &names("where clause")))
+            .map(|filter| {
+                self.where_clause(filter, &[crate::bind::tree::Item::Source(0)], &names("where clause"))
+            })
             .transpose()?;
         let order = self.order_list(order_by, &names("order clause"))?;
         Ok((filter, order, self.count(limit)?))

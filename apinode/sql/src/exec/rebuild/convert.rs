@@ -6,7 +6,7 @@ use twofold_expr::expression::json::normal_input;
 use twofold_proto::{collation::Repertoire, schema::Column, value::Value};
 
 use crate::{
-    bind::{BoundTable, table::rows},
+    bind::{table::rows, tree::BoundTable},
     charset::Charset,
     collator,
     error::{SqlError, codes},

@@ -12,11 +12,15 @@ use twofold_proto::{
 use super::convert::{Change, Side};
 use crate::{
     auto_increment::{exhausted, type_max},
-    bind::{ColumnSource, Conversion, table::rows},
+    bind::{
+        table::rows,
+        tree::{ColumnSource, Conversion},
+    },
     error::SqlError,
     expression::{
-        Context, Expr,
+        Context,
         store::{missing_value, store},
+        tree::Expr,
     },
     value::Datum,
 };

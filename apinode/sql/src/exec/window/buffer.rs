@@ -5,14 +5,14 @@ use std::{collections::VecDeque, mem::take};
 use twofold_expr::{batch::Batch, key};
 
 use crate::{
-    bind::Window,
+    bind::tree::Window,
     budget::Kept,
     error::SqlError,
     exec::{
         Env,
         spill::{Block, SpillFile, block_bytes, reserve},
     },
-    expression::Expr,
+    expression::tree::Expr,
     value::Datum,
 };
 

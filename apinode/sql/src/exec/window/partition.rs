@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::buffer::{Boundary, Buffer};
 use crate::{
-    bind::{FrameBound, Order, Window},
+    bind::tree::{FrameBound, Order, Window},
     error::SqlError,
     exec::Env,
     value::Datum,

@@ -10,7 +10,7 @@ use twofold_expr::group::Accumulator;
 
 use super::buffer::Buffer;
 use crate::{
-    bind::Aggregate,
+    bind::tree::Aggregate,
     budget::{Kept, size},
     error::SqlError,
     exec::Env,

@@ -31,16 +31,17 @@ use twofold_proto::{
 use super::partitions::purged_tables;
 use crate::{
     bind::{
-        BoundTable, Define, TableName, check_members,
+        Define, TableName, check_members,
         definitions::{partition_change::PartitionWork, partition_values::check_partition_values},
         inherit_collator, purge_in_progress, settle_default,
         table::rows,
         table_exists,
+        tree::BoundTable,
         writes::partition_rows::record_coverage,
     },
     collator,
     error::{SqlError, codes},
-    exec::{Compiled, IndexScan},
+    exec::{IndexScan, statement::Compiled},
     expression::{Context, Level},
     information::DATABASE as INFORMATION,
     privilege::Privilege,

@@ -18,7 +18,7 @@ use crate::{
         shown_columns,
     },
     error::{SqlError, codes},
-    exec::Compiled,
+    exec::statement::Compiled,
     expression::Context,
     parse::text::quoted,
     runner::{Runner, Severity, Stop, scheduler::expiry::BATCH_ROWS},

@@ -20,7 +20,7 @@ use twofold_proto::{
 use crate::{
     bind::{Binder, TableName},
     error::{SqlError, codes},
-    exec::{self, Backend, DatedSnapshot, Pending, Progress, RebuildHost, Snapshot},
+    exec::{self, DatedSnapshot, Pending, Progress, RebuildHost, Snapshot, backend::Backend},
     expression::Context,
     parse::parse,
     runner::{

@@ -7,9 +7,13 @@ use twofold_proto::{error::ErrorCode, message::CatalogChange, sql_view::SqlView}
 use super::define::{changed, check_database};
 use crate::{
     account::{Account, Grants},
-    bind::{Binder, PlaceholderTypes, Show, Statement, TableName, Views, wrong_object},
+    bind::{
+        Binder, PlaceholderTypes, TableName, Views,
+        tree::{Show, Statement},
+        wrong_object,
+    },
     error::{SqlError, codes},
-    exec::{Compiled, Origin},
+    exec::{Origin, statement::Compiled},
     expression::{Context, Level},
     information::{self, View},
     parse::{Parsed, parse, text::quoted},

@@ -15,7 +15,8 @@ use twofold_proto::{
 
 use super::translation::Translated;
 use crate::{
-    bind::Programs, error::SqlError, exec::Compiled, program::Program, runner::Tables, session::BindScope,
+    bind::Programs, error::SqlError, exec::statement::Compiled, program::Program, runner::Tables,
+    session::BindScope,
 };
 
 /// Bytes of the definitions whose compiled forms a thread keeps.

@@ -10,9 +10,12 @@ use twofold_proto::{
 use super::cache::Loaded;
 use crate::{
     account::Account,
-    bind::{Call, Receiver, Statement, TableName, error_in_view},
+    bind::{
+        Receiver, TableName, error_in_view,
+        tree::{Call, Statement},
+    },
     error::{SqlError, codes as common},
-    exec::{Backend, Compiled, Firing},
+    exec::{Firing, backend::Backend, statement::Compiled},
     expression::{
         Context,
         stored_call::{CallingView, Request},

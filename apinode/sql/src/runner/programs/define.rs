@@ -14,7 +14,7 @@ use crate::{
     bind::{ProgramDefinition, TableName, wrong_trigger_database},
     collator,
     error::SqlError,
-    exec::Backend,
+    exec::backend::Backend,
     expression::{Context, Level},
     information::{View, programs},
     program::{Program, codes},

@@ -1,7 +1,7 @@
 //! SIGNAL, RESIGNAL and GET DIAGNOSTICS.
 
 use crate::{
-    bind::{Diagnostics, Signal},
+    bind::tree::{Diagnostics, Signal},
     error::SqlError,
     expression::{Context, Level},
     program::{codes, condition},

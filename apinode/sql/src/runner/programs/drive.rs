@@ -10,12 +10,15 @@ use super::{
     remote::Remainder,
 };
 use crate::{
-    bind::{Setting, Statement, needs_statement},
+    bind::{
+        needs_statement,
+        tree::{Setting, Statement},
+    },
     budget::Kept,
     counter::Counter,
     error::{SqlError, codes as common},
-    exec::{Backend, Compiled},
-    expression::{Context, Expr, Level, Warnings},
+    exec::{backend::Backend, statement::Compiled},
+    expression::{Context, Level, Warnings, tree::Expr},
     program::{self, Machine, Task, Values, codes},
     rewrite::conditions::contains,
     runner::{

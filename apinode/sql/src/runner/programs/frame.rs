@@ -6,11 +6,14 @@ use twofold_proto::{collation::Collator, stored_program::ProgramKind};
 
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
-    bind::{NewRows, Setting, Statement, Transaction},
+    bind::{
+        Transaction,
+        tree::{NewRows, Setting, Statement},
+    },
     budget::Kept,
     charset::Encoding,
     error::{SqlError, codes as common},
-    exec::{Compiled, Entered},
+    exec::{Entered, statement::Compiled},
     expression::Warnings,
     information::programs::definer,
     program::{self, Program, codes, condition::Caught},

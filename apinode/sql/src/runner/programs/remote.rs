@@ -18,10 +18,10 @@ use super::{
     translation::{Sendable, Translated},
 };
 use crate::{
-    bind::Statement,
+    bind::tree::Statement,
     counter::Counter,
     error::SqlError,
-    exec::{Compiled, Consistency},
+    exec::{Consistency, statement::Compiled},
     expression::{Level, Warnings},
     program::{Machine, Values},
     runner::{

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use twofold_cluster_client::query::{Query, QuerySource};
-use twofold_expr::program::{Output, Program, Reply};
+use twofold_expr::program::{
+    Reply,
+    tree::{Output, Program},
+};
 use twofold_proto::{
     ids::IndexId,
     key_part::KeyPart,
@@ -13,8 +16,8 @@ use twofold_proto::{
 
 use super::kmeans::{Training, shape};
 use crate::{
-    bind::definitions::search_index::REPLACEMENT_SUFFIX, error::SqlError, expression::Expr, runner::Runner,
-    types::SqlType,
+    bind::definitions::search_index::REPLACEMENT_SUFFIX, error::SqlError, expression::tree::Expr,
+    runner::Runner, types::SqlType,
 };
 
 /// The vector indexes of a table that queries know.

@@ -3,7 +3,7 @@
 use crate::{
     bind::{TableName, with_local_defaults},
     error::SqlError,
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     information::{
         Catalog, View,
         added::{GLOBAL_STATUS, TIME_ZONE_NAME},

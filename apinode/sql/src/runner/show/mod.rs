@@ -16,7 +16,7 @@ use super::{
     run::Runner,
 };
 use crate::{
-    bind::{Extras, Show, TableName, show_create_with_constraints, with_local_defaults},
+    bind::{Extras, TableName, show_create_with_constraints, tree::Show, with_local_defaults},
     collator,
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},

@@ -9,9 +9,9 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{BoundTable, TableName, writes::partition_rows::partitions_of},
+    bind::{TableName, tree::BoundTable, writes::partition_rows::partitions_of},
     error::SqlError,
-    exec::{Backend, table_statistics},
+    exec::{backend::Backend, table_statistics},
     information::sizes::{self, TableSize},
     runner::{ddl::partitions::qualified, run::Runner},
     system::table_usage,

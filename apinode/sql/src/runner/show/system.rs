@@ -9,7 +9,7 @@ use twofold_proto::{
 use crate::{
     budget::KeptRows,
     error::SqlError,
-    expression::{Context, Expr, Level},
+    expression::{Context, Level, tree::Expr},
     privilege::Privilege,
     runner::run::Runner,
     system::{System, lock_waits},

@@ -14,9 +14,9 @@ use twofold_proto::{format::ClusterVersion, ids::TableSet};
 
 use super::{metadata_locks::WantedTable, open::EarlyHold};
 use crate::{
-    bind::{Lock, Statement},
+    bind::{Lock, tree::Statement},
     error::SqlError,
-    exec::{self, Compiled, Execution, Halt, Pending, StoredRow},
+    exec::{self, Execution, Halt, Pending, StoredRow, statement::Compiled},
     expression::Context,
     runner::{
         handle::{Early, Handle},

@@ -19,11 +19,14 @@ use twofold_proto::{
 
 use super::{ahead::Ahead, open::Open};
 use crate::{
-    bind::{BoundTable, Lock, NewRows, Rows, Statement},
+    bind::{
+        Lock,
+        tree::{BoundTable, NewRows, Rows, Statement},
+    },
     error::SqlError,
-    exec::Compiled,
-    expression::{Context, Expr},
-    plan::{Access, Wish, access, estimate::without_effects},
+    exec::statement::Compiled,
+    expression::{Context, tree::Expr},
+    plan::{Access, Wish, access_path::access, estimate::without_effects},
     runner::{
         Presence,
         handle::Handle,
@@ -45,7 +48,7 @@ pub(crate) struct Metadata {
     pub binding: Option<Binding>,
     /// Holds the tables of a statement that has no transaction.
     pub holder: Option<Open>,
-    /// See [`Backend::has_deferred_hold`](crate::exec::Backend::has_deferred_hold).
+    /// See [`Backend::has_deferred_hold`](crate::exec::backend::Backend::has_deferred_hold).
     pub deferred: Vec<WantedTable>,
     /// Whether the statement has yet to hold its table, because it [expects a lookup to do so](Runner::holds_by_entry).
     pub holds_by_entry: bool,

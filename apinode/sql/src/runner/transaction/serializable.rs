@@ -2,7 +2,7 @@
 
 use super::metadata_locks::is_by_key;
 use crate::{
-    bind::{NewRows, Statement},
+    bind::tree::{NewRows, Statement},
     expression::Context,
     runner::run::{Runner, has_sources},
 };

@@ -17,9 +17,9 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::Statement,
+    bind::tree::Statement,
     error::{SqlError, codes},
-    exec::{Compiled, Consistency, IndexScan, Pending, Replies, Snapshot},
+    exec::{Consistency, IndexScan, Pending, Replies, Snapshot, statement::Compiled},
     runner::{handle::Handle, run::Runner},
     session::Isolation,
 };

@@ -20,7 +20,7 @@ use self::{
 use super::{Outcome, Output, Runner, Stop};
 use crate::{
     error::{SqlError, codes},
-    exec::Compiled,
+    exec::statement::Compiled,
     expression::{
         Context,
         user_lock::{Calls, Request},

@@ -9,7 +9,10 @@ mod step;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use twofold_expr::program::{Inner, Prepared, Program};
+use twofold_expr::program::{
+    Prepared,
+    tree::{Inner, Program},
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::PartitionId,

@@ -10,7 +10,11 @@ use twofold_apinode::{
     request::{Answer, Options, Request},
 };
 use twofold_expr::{
-    budget::Kept, expression::Context, group::Grouping, group::Groups, program::Reply, value::Datum,
+    budget::Kept,
+    expression::Context,
+    group::{Groups, aggregate::Grouping},
+    program::Reply,
+    value::Datum,
 };
 use twofold_proto::{
     error::{ErrorClass, ErrorCode},

@@ -4,12 +4,15 @@ use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use twofold_apinode::query::{Query, QuerySource};
 use twofold_expr::{
-    aggregate::{Aggregate, AggregateKind},
+    aggregate::AggregateKind,
     batch::Batch,
-    expression::{Binary, Expr},
-    group::Grouping,
+    expression::{Binary, tree::Expr},
+    group::aggregate::{Aggregate, Grouping},
     key::Folding,
-    program::{Inner, Join, JoinKind, Output, Program},
+    program::{
+        JoinKind,
+        tree::{Inner, Join, Output, Program},
+    },
     types::SqlType,
     value::Datum,
 };

@@ -10,8 +10,11 @@ use twofold_apinode::{
     request::{Answer, Failure, Options, Request},
 };
 use twofold_expr::{
-    expression::Expr,
-    program::{Inner, Join, JoinKind, Output, Program, Reply},
+    expression::tree::Expr,
+    program::{
+        JoinKind, Reply,
+        tree::{Inner, Join, Output, Program},
+    },
     types::SqlType,
 };
 use twofold_proto::{

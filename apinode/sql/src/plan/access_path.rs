@@ -10,15 +10,15 @@ use twofold_proto::{
 };
 
 use super::{
+    operators::Preference,
     range::{Ranges, Wish, best_ranges},
-    tree::Preference,
 };
 use crate::{
-    bind::BoundTable,
+    bind::tree::BoundTable,
     budget::STATEMENT_MAX,
     decimal::Decimal,
     error::SqlError,
-    expression::{Binary, Context, Expr},
+    expression::{Binary, Context, tree::Expr},
     temporal,
     types::SqlType,
     value::{Datum, number_prefix},

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use twofold_expr::{group::Grouping, key::Folding};
+use twofold_expr::{group::aggregate::Grouping, key::Folding};
 use twofold_proto::{
     collation::{Collation, Collator},
     message::WhenLocked,
@@ -15,9 +15,11 @@ use twofold_proto::{
 use super::{Wish, statistics::TableStatistics};
 pub use crate::rewrite::conditions::ColumnId;
 use crate::{
-    bind::{Answer, BoundTable, IndexHints, Order, Quantified, Window},
-    expression::Expr,
-    expression::json::JsonTable,
+    bind::{
+        Answer, IndexHints,
+        tree::{BoundTable, Order, Quantified, Window},
+    },
+    expression::{json::JsonTable, tree::Expr},
     information::View,
     redis::Decoding,
     system::System,

@@ -6,10 +6,11 @@
 use super::range::is_indexed;
 pub use crate::rewrite::local_time::localized;
 use crate::{
-    bind::From,
+    bind::tree::From,
     expression::{
-        Binary, Conversion, Expr,
+        Binary, Conversion,
         function::{Argument, Repeated},
+        tree::Expr,
     },
     rewrite::conditions::{conjunction, contains},
     time_zone::TimeZone,

@@ -12,9 +12,9 @@ use twofold_proto::{
 
 use super::{
     assigning::Spooled,
-    local_time::stored,
     lower::{Lowered, Lowering, Purpose, Scope},
     nesting::{Deletion, Nesting, is_transparent},
+    operators::{Block, Bounds, ColumnId, Node, Plan, Scan, Subquery},
     optimize::{Facts, Optimizer},
     range::is_indexed,
     resolve::resolve_exactly,
@@ -23,12 +23,15 @@ use super::{
         primary_key_order, sequenced_sources, sorted_with_ties, uses_variables,
     },
     stored_calls::Hoisting,
-    tree::{Block, Bounds, ColumnId, Node, Plan, Scan, Subquery},
+    zones::stored,
 };
 use crate::{
-    bind::{Answer, Apply, BoundTable, Given, IndexHints, Modify, NewRows, Order, Statement},
+    bind::{
+        Answer, IndexHints,
+        tree::{Apply, BoundTable, Given, Modify, NewRows, Order, Statement},
+    },
     error::{SqlError, codes},
-    expression::{Context, Expr},
+    expression::{Context, tree::Expr},
     rewrite::{
         conditions::{all_columns, column, integer},
         json_text,

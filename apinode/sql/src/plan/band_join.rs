@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    expression::{Binary, Expr, set::Class},
+    expression::{Binary, set::Class, tree::Expr},
     rewrite::conditions::all_columns,
     value::Datum,
 };
