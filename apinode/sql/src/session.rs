@@ -27,6 +27,8 @@ use super::{
     time_zone::TimeZone,
     value::Datum,
 };
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::session::{PlanScope, Scope};
 use twofold_cluster_client::request::Durability;
 use twofold_proto::mysql_replication::BinaryLog;
 
@@ -38,6 +40,8 @@ pub const PACKET_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
 pub const OWN_DATABASE: &str = "twofold";
 /// The database that describes all others.
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
+/// The system variables whose values come from the writer of the binary log.
+pub(crate) const GTID_VARIABLES: [&str; 2] = ["gtid_executed", "gtid_purged"];
 /// See [`crate::information::ENGINE`].
 pub(crate) const ENGINE: &str = "InnoDB";
 /// The highest value of `query_memory`, in bytes.
@@ -104,21 +108,23 @@ impl Identity {
     }
 }
 
-/// What decides how a text is bound, beside the catalog: the database that is used, by what literals compare, and what may be used.
-pub type Scope = (Option<String>, Collation, Arc<Grants>);
-
-/// What a plan holds for, beside the catalog.
-pub type PlanScope = (Scope, TimeZone, SqlMode, TemporaryNames);
-
-/// A [`PlanScope`] with the strength of its collation. Sessions in which it is equal can share bound statements.
+/// All that a session contributes to a bound statement. Sessions in which it is equal can share bound statements.
 #[doc(hidden)]
-pub type BindScope = (PlanScope, BindSettings);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct BindScope {
+    database: Option<String>,
+    grants: Arc<Grants>,
+    time_zone: TimeZone,
+    temporary_tables: TemporaryNames,
+    settings: BindSettings,
+}
 
-/// The settings that affect binding and have no place in a [`PlanScope`].
-#[doc(hidden)]
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct BindSettings {
-    strength: Strength,
+/// The parts of a [`BindScope`] that are cheap to copy.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct BindSettings {
+    collator: Collator,
+    sql_mode: SqlMode,
+    locale: Option<Locale>,
     duty: Duty,
     functions: FunctionSettings,
     is_replica: bool,
@@ -570,41 +576,29 @@ impl Session {
         self.number("sql_notes") != Some(0)
     }
 
-    /// What plans of its statements hold for.
-    pub fn scope(&self) -> Scope {
-        (self.database.clone(), self.collation(), self.identity.grants.clone())
-    }
-
-    /// The sessions that can share plans with this one have the same.
-    pub fn plan_scope(&self) -> PlanScope {
-        let mut names = self.temporary_tables.clone();
-        // The released type has no place for the locale, so it takes the empty name, which no table has.
-        if let Some(locale) = self.locale {
-            Arc::make_mut(names.get_or_insert_default()).insert(String::new(), locale.name().to_owned());
-        }
-        (self.scope(), self.time_zone.clone(), self.sql_mode, names)
-    }
-
     /// See [`BindScope`].
     #[doc(hidden)]
     pub fn bind_scope(&self) -> BindScope {
-        (self.plan_scope(), self.bind_settings())
+        BindScope {
+            database: self.database.clone(),
+            grants: self.identity.grants.clone(),
+            time_zone: self.time_zone.clone(),
+            temporary_tables: self.temporary_tables.clone(),
+            settings: self.bind_settings(),
+        }
     }
 
     fn bind_settings(&self) -> BindSettings {
-        let (duty, functions, is_replica) = (self.duty, self.functions, self.is_replica);
-        BindSettings { strength: self.collator().strength(), duty, functions, is_replica }
+        let Session { sql_mode, locale, duty, functions, is_replica, .. } = *self;
+        BindSettings { collator: self.collator(), sql_mode, locale, duty, functions, is_replica }
     }
 
     /// Whether this equals [`Session::bind_scope`], which allocates.
     pub(crate) fn has_bind_scope(&self, scope: &BindScope) -> bool {
-        if self.locale.is_some() {
-            return *scope == self.bind_scope();
-        }
-        let (((database, collation, grants), time_zone, sql_mode, names), settings) = scope;
-        (database, grants, time_zone, names)
+        let BindScope { database, grants, time_zone, temporary_tables, settings } = scope;
+        (database, grants, time_zone, temporary_tables)
             == (&self.database, &self.identity.grants, &self.time_zone, &self.temporary_tables)
-            && (*collation, *sql_mode, *settings) == (self.collation(), self.sql_mode, self.bind_settings())
+            && *settings == self.bind_settings()
     }
 
     /// The time that `SET timestamp` has given all statements, in microseconds since 1970.

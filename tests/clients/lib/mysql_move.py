@@ -329,6 +329,19 @@ def test_a_dump_seeds_a_replica():
         sums = dict(here("CHECKSUM TABLE audit, reloaded.audit, tally, reloaded.tally, missing"))
         assert sums["seeded.audit"] == sums["reloaded.audit"] > 0 and sums["seeded.tally"] != sums["reloaded.tally"]
         assert sums["seeded.missing"] is None
+
+        # However a statement asks for the GTIDs, they include the session's latest commit.
+        here("CREATE PROCEDURE reloaded.executed() SELECT @@GLOBAL.gtid_executed")
+        for query in [
+            "CALL reloaded.executed()",
+            f"SELECT @@gtid_executed FROM DUAL WHERE '{'x' * 2000}' <> ''",
+            "SHOW VARIABLES LIKE 'gtid_exec%'",
+            "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'gtid_exec%'",
+            "SELECT * FROM performance_schema.global_variables WHERE VARIABLE_NAME = 'gtid_executed'",
+        ]:
+            before = here("SELECT @@gtid_executed")[0][0]
+            here("UPDATE reloaded.tally SET n = n + 1")
+            assert here(query)[0][-1] != before, query
         here("DROP DATABASE reloaded")
     finally:
         reset(mysql, "seeded")

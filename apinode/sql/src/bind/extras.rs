@@ -1,6 +1,6 @@
 //! The clauses of a bound statement that the released types have no place for.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use twofold_proto::{
     collation::Strength,
@@ -29,6 +29,8 @@ pub struct Extras {
     pub(crate) shares_sources: bool,
     /// Whether EXPLAIN has FORMAT=JSON.
     pub(crate) explains_as_json: bool,
+    /// The hint MAX_EXECUTION_TIME.
+    pub(crate) time_limit: Option<Duration>,
     /// Whether SHOW STATUS has GLOBAL.
     pub(crate) shows_global: bool,
     /// The strength of the collation of CREATE DATABASE or ALTER DATABASE.
@@ -119,6 +121,10 @@ impl Binder<'_> {
     /// Takes those of the statement that has been bound.
     #[doc(hidden)]
     pub fn take_extras(&self) -> Extras {
-        Extras { variable_copies: self.variable_copies.take(), ..self.extras.take() }
+        Extras {
+            variable_copies: self.variable_copies.take(),
+            time_limit: self.parsed.time_limit,
+            ..self.extras.take()
+        }
     }
 }

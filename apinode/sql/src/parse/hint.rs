@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Scanner, lexer::is_name_byte};
+use super::lexer::is_name_byte;
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::hint::max_execution_time;
 
 const NAME: &str = "MAX_EXECUTION_TIME";
 /// The start of the hint as [`keep`] writes it.
@@ -26,25 +28,16 @@ fn argument(hints: &[u8]) -> Option<u32> {
     str::from_utf8(digits.trim_ascii()).ok()?.parse().ok()
 }
 
-/// The time limit of a query, given as [`text::cut`](super::text::cut) returns it. As in MySQL, the hint counts only after the first
-/// SELECT of the outermost query, and 0 means no hint.
-pub fn max_execution_time(query: &str) -> Option<Duration> {
-    if !query.contains('+') || !query.contains(PREFIX) {
-        return None;
-    }
-    let mut depth = 0;
-    let select = Scanner::of(query).tokens().skip_while(|token| token.is("(")).find(|token| {
-        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
-        depth == 0 && token.is("SELECT")
-    })?;
-    let (digits, _) = query[select.end..].strip_prefix(PREFIX)?.split_once(')')?;
-    digits.parse::<u32>().ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.into()))
+/// The time limit in the text between SELECT and the next token, as [`keep`] has written it. As in MySQL, 0 means no hint.
+pub(crate) fn time_limit(gap: &[u8]) -> Option<Duration> {
+    let milliseconds = argument(gap.strip_prefix(b" /*+")?)?;
+    (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parse::text::split;
+    use crate::parse::{parse, text::split};
 
     #[test]
     fn the_hint_counts_after_the_outermost_select() {
@@ -58,11 +51,13 @@ mod tests {
             ("SELECT /* MAX_EXECUTION_TIME(5) */ 1", None),
             ("SELECT 1 /*+ MAX_EXECUTION_TIME(5) */", None),
             ("SELECT (SELECT /*+ MAX_EXECUTION_TIME(5) */ 1)", None),
+            ("SELECT 1 UNION SELECT /*+ MAX_EXECUTION_TIME(5) */ 2", None),
+            ("WITH c AS (SELECT /*+ MAX_EXECUTION_TIME(5) */ 1) SELECT * FROM c", None),
             ("SELECT 'SELECT /*+ MAX_EXECUTION_TIME(5) */'", None),
         ] {
             let statements = split(query.as_bytes()).unwrap();
             assert_eq!(
-                max_execution_time(&statements[0]),
+                parse(&statements[0]).unwrap().time_limit,
                 milliseconds.map(Duration::from_millis),
                 "{query}"
             );

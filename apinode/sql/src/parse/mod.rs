@@ -178,6 +178,10 @@ pub struct Parsed {
     pub(crate) assigned: BTreeSet<String>,
     /// Whether it reads or writes rows of any source but DUAL.
     pub(crate) uses_rows: bool,
+    /// Whether it reads `@@gtid_executed` or `@@gtid_purged`, whose values take a request.
+    pub(crate) reads_gtids: bool,
+    /// The hint MAX_EXECUTION_TIME.
+    pub(crate) time_limit: Option<std::time::Duration>,
     pub(crate) mysql: MysqlClauses,
     /// Counts its executions. `None` for a part of a statement or program.
     pub(crate) kind: Option<crate::counter::Counter>,
@@ -198,6 +202,8 @@ impl Parsed {
             locals: None,
             assigned: BTreeSet::new(),
             uses_rows: false,
+            reads_gtids: false,
+            time_limit: None,
             mysql: MysqlClauses::default(),
             kind: None,
         }

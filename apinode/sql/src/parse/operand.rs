@@ -6,7 +6,7 @@ use sqlparser::ast::{
 };
 
 use super::{Parse, Parser, call::function, lexer::Kind};
-use crate::{charset, error::SqlError};
+use crate::{charset, error::SqlError, session::GTID_VARIABLES};
 
 /// Functions that need no parentheses.
 const NILADIC: [&str; 9] = [
@@ -52,6 +52,9 @@ impl Parser<'_> {
                 while self.take(".") {
                     name.extend([".", &self.name_or_string()?]);
                 }
+                let variable = name.rsplit(['.', '@']).next().unwrap_or_default();
+                self.parsed.reads_gtids |=
+                    GTID_VARIABLES.iter().any(|known| known.eq_ignore_ascii_case(variable));
                 Ok(Expr::Identifier(Ident::with_span(span, name)))
             }
             Kind::Sign if self.take("{") => self.odbc_escape(),

@@ -42,6 +42,8 @@ pub(crate) struct Parser<'t> {
     pub(super) counts: Counts,
     /// Whether the current query can have INTO.
     pub(super) allows_into: bool,
+    /// Whether the next SELECT is the first of the outermost query, after which MySQL accepts a time limit.
+    pub(super) allows_time_limit: bool,
     /// The variables of LOAD DATA that receive fields, in lower case.
     pub(super) field_variables: BTreeSet<String>,
     depth: usize,
@@ -111,6 +113,7 @@ impl<'t> Parser<'t> {
             nesting: Nesting::default(),
             counts: Counts::default(),
             allows_into: false,
+            allows_time_limit: true,
             field_variables: BTreeSet::new(),
             depth: 0,
             query_depth: 0,

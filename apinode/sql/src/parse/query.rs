@@ -201,9 +201,9 @@ impl Parser<'_> {
 
     /// `(query)` in an expression, in FROM or in WITH.
     pub(super) fn subquery(&mut self) -> Parse<Box<Query>> {
-        let outer = std::mem::take(&mut self.allows_into);
+        let outer = (std::mem::take(&mut self.allows_into), std::mem::take(&mut self.allows_time_limit));
         let query = self.nested_query(Self::query);
-        self.allows_into = outer;
+        (self.allows_into, self.allows_time_limit) = outer;
         query
     }
 
@@ -312,6 +312,9 @@ impl Parser<'_> {
 
     /// The rest of a SELECT whose keyword has this span, up to ORDER BY.
     fn select(&mut self, span: Span) -> Parse<Box<ast::Select>> {
+        if std::mem::take(&mut self.allows_time_limit) {
+            self.parsed.time_limit = super::hint::time_limit(self.gap());
+        }
         let mut select = select_of(span, Vec::new());
         self.select_modifiers(&mut select)?;
         let mut texts = Vec::new();

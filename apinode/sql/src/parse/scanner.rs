@@ -120,6 +120,11 @@ impl<'t> Scanner<'t> {
         &self.text[start..self.passed.max(start)]
     }
 
+    /// The spaces and comments before the current token.
+    pub fn gap(&self) -> &'t [u8] {
+        &self.text[self.passed..self.start]
+    }
+
     /// The current token without quotes, escapes and prefixes. That of a hexadecimal or bit literal is hexadecimal digits.
     pub(super) fn value(&self) -> String {
         let token = match self.kind {

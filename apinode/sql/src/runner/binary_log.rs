@@ -22,30 +22,17 @@ use crate::{
     collation::UTF8MB4,
     collator,
     error::{SqlError, codes},
-    expression::Context,
+    expression::{Context, tree::Expr},
     parse::show::{LOG_FILES, LOG_STATUS},
     privilege::Privilege,
+    session::GTID_VARIABLES,
     sql_mode::SqlMode,
     types::{Computed, Declared, SqlType},
     value::Datum,
 };
 
-/// Only a statement of at most this length is searched for the GTID variables.
-const GTID_STATEMENT_BYTES: usize = 1024;
 /// How long the description of a rebuild is kept, in milliseconds.
 const REBUILD_NOTE_MS: u64 = 30 * 86_400_000;
-
-/// Whether a statement may read `gtid_executed` or `gtid_purged`, whose values take a request.
-pub(super) fn names_gtids(text: &str) -> bool {
-    let names = |at: usize, name: &str| {
-        text.as_bytes()
-            .get(at..at + name.len())
-            .is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
-    };
-    text.len() <= GTID_STATEMENT_BYTES
-        && memchr::memchr2_iter(b'g', b'G', text.as_bytes())
-            .any(|at| names(at, "gtid_executed") || names(at, "gtid_purged"))
-}
 
 fn rebuilds_table() -> Table {
     let columns = vec![
@@ -204,6 +191,19 @@ impl Runner {
             self.log_status(if is_exact { self.own_log_point() } else { LogPoint::End }).await?;
         }
         Ok(())
+    }
+
+    /// Updates them exactly if a condition on rows of names and values asks for one of them.
+    pub(super) async fn read_selected_gtids(
+        &mut self,
+        filter: &Expr,
+        context: &Context<'_>,
+    ) -> Result<(), SqlError> {
+        let is_selected = |name: &&str| filter.holds(&[(*name).into(), "".into()], context).unwrap_or(false);
+        match self.session.binary_log.is_some() && GTID_VARIABLES.iter().any(is_selected) {
+            true => Box::pin(self.read_gtids(true)).await,
+            false => Ok(()),
+        }
     }
 
     /// The rows of [`LOG_STATUS`] or [`LOG_FILES`].

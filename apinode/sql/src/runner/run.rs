@@ -228,6 +228,9 @@ impl Runner {
         values: &[Datum],
     ) -> Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError> {
         self.update_grants()?;
+        if parsed.reads_gtids {
+            Box::pin(self.read_gtids(true)).await?;
+        }
         match self.bind_now(parsed, values) {
             // It may have been granted since the client came.
             Err(error) if is_denial(&error) && self.learn_grants().await? => {

@@ -11,7 +11,6 @@ use twofold_proto::{
 use super::{
     Counter, Digest, Executed, Presence, Stop,
     accounts::revoked,
-    binary_log::names_gtids,
     ddl::{alter::was_overtaken, views::Bound},
     output::{Collected, Output},
     prepared::Prepared,
@@ -45,15 +44,6 @@ pub enum Source<'s> {
     Text(&'s str),
     /// What was prepared.
     Prepared(&'s mut Prepared),
-}
-
-impl Source<'_> {
-    fn text(&self) -> &str {
-        match self {
-            Source::Text(text) => text,
-            Source::Prepared(prepared) => &prepared.text,
-        }
-    }
 }
 
 /// A statement that may have to be bound anew.
@@ -137,9 +127,6 @@ impl Runner {
             return Err(error.into());
         }
         self.update_settings(running.began).await;
-        if self.session.binary_log.is_some() && names_gtids(source.text()) {
-            Box::pin(self.read_gtids(true)).await?;
-        }
         let (version, in_transaction) = (self.version(), self.transaction.is_open());
         let mut attempt = Attempt::new(version, in_transaction, self);
         let template = match &source {
@@ -177,7 +164,7 @@ impl Runner {
             if self.programs.depth() == 0 {
                 self.presence.begins(running.began, command, &self.session.database, shown);
                 self.yielded = running.began;
-                self.time_limit = self.time_allowed(&statement, text).map(|time| running.began + time);
+                self.time_limit = self.time_allowed(&statement).map(|time| running.began + time);
                 self.programs.forget_statement();
             }
             let round_trips = self.handle().round_trips();

@@ -17,7 +17,6 @@ use crate::{
     error::{SqlError, codes},
     exec::statement::Compiled,
     expression::Context,
-    parse::hint,
     value::Datum,
     wire::result::ResultColumn,
 };
@@ -28,12 +27,10 @@ fn exceeded() -> SqlError {
 }
 
 impl Runner {
-    /// How long the statement with this text may run, if that is limited.
-    pub(super) fn time_allowed(&self, statement: &Statement, text: &str) -> Option<Duration> {
-        match statement {
-            Statement::Select(_) => {
-                hint::max_execution_time(text).or_else(|| self.session.max_execution_time())
-            }
+    /// How long a statement may run, if that is limited.
+    pub(super) fn time_allowed(&self, statement: &Compiled) -> Option<Duration> {
+        match **statement {
+            Statement::Select(_) => statement.extras.time_limit.or_else(|| self.session.max_execution_time()),
             _ => None,
         }
     }

@@ -11,7 +11,7 @@ const LOCALES: &str = include_str!("locales.txt");
 const SPECIFIERS: [char; 4] = ['M', 'b', 'W', 'a'];
 
 /// A line of [`LOCALES`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Locale(&'static str);
 
 impl Locale {

@@ -7,6 +7,7 @@ use crate::{
     information::{
         Catalog, View,
         added::{GLOBAL_STATUS, TIME_ZONE_NAME},
+        performance::Performance,
         privileges, schemata_row, sizes,
     },
     runner::{counters, run::Runner},
@@ -32,7 +33,15 @@ impl Runner {
                 let names = twofold_expr::time_zone::names().into_iter().zip(1..);
                 return Ok(names.map(|(name, id)| vec![Datum::Text(name), Datum::UInt(id)]).collect());
             }
-            View::Performance(table) => return self.performance_rows(table),
+            View::Performance(table) => {
+                if matches!(table, Performance::SessionVariables | Performance::GlobalVariables) {
+                    Box::pin(self.read_gtids(false)).await?;
+                    if let Some(filter) = filter {
+                        self.read_selected_gtids(filter, context).await?;
+                    }
+                }
+                return self.performance_rows(table);
+            }
             View::Routines | View::Parameters | View::Triggers => {
                 return self.rows_about_programs(view).await;
             }

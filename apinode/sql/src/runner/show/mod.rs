@@ -27,6 +27,7 @@ use crate::{
         text::quoted,
     },
     privilege::Privilege,
+    session::GTID_VARIABLES,
     session::Session,
     types::SqlType,
     value::Datum,
@@ -119,6 +120,9 @@ impl Runner {
             |name: &str, statement: String| vec![name.into(), Datum::Text(quoting.shown(statement))];
         Ok(match show {
             Show::Where(show, condition) => {
+                if matches!(**show, Show::Variables(_) | Show::GlobalVariables(_)) {
+                    self.read_selected_gtids(condition, context).await?;
+                }
                 let mut rows = Vec::new();
                 for row in Box::pin(self.shown_rows(show, extras, context)).await? {
                     rows.extend(condition.holds(&row, context)?.then_some(row));
@@ -197,9 +201,10 @@ impl Runner {
             },
             Show::Variables(pattern) | Show::GlobalVariables(pattern) => {
                 if self.session.binary_log.is_some()
-                    && ["gtid_executed", "gtid_purged"].iter().any(|name| is_like(name, pattern))
+                    && GTID_VARIABLES.iter().any(|name| is_like(name, pattern))
                 {
-                    Box::pin(self.read_gtids(false)).await?;
+                    // Drivers list all variables when they connect, and must not wait for an epoch.
+                    Box::pin(self.read_gtids(pattern.is_some())).await?;
                 }
                 match show {
                     Show::Variables(_) => named_values(self.session.shown_variables(), pattern),

@@ -1,0 +1,6 @@
+//! Released items that have an internal successor. Our programs do not use them.
+
+#![allow(deprecated, reason = "these items are defined in terms of each other")]
+
+pub(crate) mod hint;
+pub(crate) mod session;
