@@ -1,7 +1,7 @@
 //! Placement: one MD5 of the distribution key, one map from partitions to nodes and workers.
 //!
 //! The map is a pure function of config and view, the same everywhere. Replicas of a partition are the nodes of
-//! its group; with i the partition's rank in its group of R nodes, their order starts at `i % R`, and the worker is
+//! its group; with i the partition's position in its group of R nodes, their order starts at `i % R`, and the worker is
 //! `(i / R) % workers`, whatever the role. The first `up` node in that order is the primary. While a partition
 //! [moves](crate::topology), the nodes of the other group follow, and none of them is `up` for it. If R is changed, the workers
 //! keep following the original R. In a group with a home node, the order of every partition starts there.
@@ -190,14 +190,13 @@ impl PartitionMap {
     pub fn new(config: &ClusterConfig, view: &View) -> PartitionMap {
         let topology = view.full_topology(config);
         let replicas = |slot: Slot, at_most: MemberState| {
-            let nodes = topology.nodes(slot.group);
+            let (place, nodes) = (slot.place(), topology.nodes(slot.group));
             (0..nodes.len())
                 .filter_map(move |step| {
-                    view.member(nodes[(slot.first_node(nodes.len()) + step) % nodes.len()])
+                    view.member(nodes[(place.first_node(nodes.len()) + step) % nodes.len()])
                 })
                 .map(move |member| {
-                    let worker = usize::from(slot.position()) / slot.stride(nodes.len())
-                        % usize::from(member.workers.max(1));
+                    let worker = place.worker(nodes.len(), member.workers.max(1).into());
                     Replica {
                         endpoint: Endpoint::new(member.node, WorkerId(worker as u16)),
                         state: member.state.min(at_most),

@@ -2,8 +2,12 @@
 //!
 //! A view has no explicit topology until the first change. Its groups and placement then follow from the configuration.
 
+mod place;
+
 use minicbor::{Decode, Encode};
 
+#[doc(hidden)]
+pub use self::place::Place;
 use crate::{
     config::ClusterConfig,
     ids::{Epoch, GroupId, NodeId, PartitionId},
@@ -13,10 +17,6 @@ use crate::{
 
 /// The write sets that a partition can number between two moves are 2 to this power.
 const NUMBER_BITS: u32 = 44;
-/// See [`Slot::position`].
-const POSITIONS: u16 = 1 << 12;
-/// The ranks from this one on prefer the first node of their group, which is its home. Requires cluster version 24.
-const HOME_RANKS: u16 = 1 << 15;
 /// The batches that a cluster can move in its lifetime.
 pub const SWITCHES_MAX: u32 = (1 << (u64::BITS - NUMBER_BITS)) - 1;
 
@@ -86,14 +86,14 @@ pub struct History {
     pub through: Option<Epoch>,
 }
 
-/// A place for a partition. The rank selects its primary and its workers, as [`crate::placement`] describes.
+/// A partition's place in a group, as it is stored and sent. It selects the primary and the workers, as [`crate::placement`]
+/// describes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Encode, Decode)]
 pub struct Slot {
     /// The group.
     #[n(0)]
     pub group: GroupId,
-    /// Unique within the group. From cluster version 17, the bits above the twelfth can hold the size that the group had
-    /// before its number of replicas was changed. From cluster version 24, the upper half of the ranks is for groups with a home.
+    /// Unique within the group. It encodes the other fields of the internal `Place`.
     #[n(1)]
     pub rank: u16,
 }
@@ -245,53 +245,6 @@ impl Goal {
     }
 }
 
-impl Slot {
-    /// Its number within the group.
-    #[doc(hidden)]
-    pub fn position(self) -> u16 {
-        self.rank % POSITIONS
-    }
-
-    /// How many consecutive positions share a worker, in a group of so many nodes. Rows cannot move between the workers of a
-    /// running node, so this outlasts changes of the group's size.
-    #[doc(hidden)]
-    pub fn stride(self, nodes: usize) -> usize {
-        match self.rank % HOME_RANKS / POSITIONS {
-            0 => nodes,
-            stride => stride.into(),
-        }
-    }
-
-    /// The slot with the same position and workers after the group has changed its size.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn resized(self, nodes_before: usize, nodes: usize) -> Slot {
-        let stride = Some(self.stride(nodes_before)).filter(|stride| *stride != nodes);
-        Slot { rank: self.position() + stride.unwrap_or(0) as u16 * POSITIONS, ..self }
-            .with_home(self.has_home())
-    }
-
-    fn has_home(self) -> bool {
-        self.rank >= HOME_RANKS
-    }
-
-    /// The slot with the same position and workers, in a group with or without a home.
-    fn with_home(self, has_home: bool) -> Slot {
-        Slot { rank: self.rank % HOME_RANKS + if has_home { HOME_RANKS } else { 0 }, ..self }
-    }
-
-    /// Which of so many nodes is its preferred primary.
-    pub(crate) fn first_node(self, nodes: usize) -> usize {
-        /// 2¹⁶ divided by the golden ratio. Its multiples are spread evenly even among the positions of one worker.
-        const SCATTER: u16 = 40_503;
-        match self.stride(nodes) == nodes {
-            _ if self.has_home() => 0,
-            true => usize::from(self.position()) % nodes,
-            false => (usize::from(self.position().wrapping_mul(SCATTER)) * nodes) >> u16::BITS,
-        }
-    }
-}
-
 impl Run {
     /// Its partitions with their slots.
     pub fn iter(self) -> impl Iterator<Item = (PartitionId, Slot)> {
@@ -301,7 +254,7 @@ impl Run {
     /// The run without its first `count` partitions.
     #[must_use]
     pub fn skip(self, count: u16) -> Run {
-        let slot = Slot { rank: self.slot.rank + count, ..self.slot };
+        let slot = self.slot.advanced(count);
         Run { first: PartitionId(self.first.0 + count), count: self.count - count, slot }
     }
 
@@ -350,8 +303,8 @@ impl Topology {
         for (partitions, id) in
             partitions_of_groups(config.groups(), config.partitions).iter().zip((0..).map(GroupId))
         {
-            for (partition, rank) in partitions.iter().zip(0..) {
-                slots[usize::from(partition.0)] = Slot { group: id, rank };
+            for (partition, position) in partitions.iter().zip(0..) {
+                slots[usize::from(partition.0)] = Place { position, ..Place::first(id) }.slot();
             }
             groups.push(Group {
                 id,
@@ -389,7 +342,7 @@ impl Topology {
     /// The node that is the primary of all partitions of a group whenever it is `up`. A group without partitions has none.
     #[doc(hidden)]
     pub fn home(&self, id: GroupId) -> Option<NodeId> {
-        self.owners.iter().find(|run| run.slot.group == id).filter(|run| run.slot.has_home())?;
+        self.owners.iter().find(|run| run.slot.group == id).filter(|run| run.slot.place().has_home)?;
         self.nodes(id).first().copied()
     }
 
@@ -400,7 +353,7 @@ impl Topology {
             group.nodes.sort_by_key(|&node| (Some(node) != home, node));
         }
         for run in self.owners.iter_mut().chain(&mut self.copy_layout).filter(|run| run.slot.group == id) {
-            run.slot = run.slot.with_home(home.is_some());
+            run.slot = Place { has_home: home.is_some(), ..run.slot.place() }.slot();
         }
     }
 
@@ -450,7 +403,7 @@ impl Topology {
     /// Whether its runs are consistent with a cluster of so many partitions.
     pub(crate) fn fits(&self, partitions: u16) -> bool {
         let is_within = |run: &Run| {
-            [run.first.0, run.slot.position()]
+            [run.first.0, run.slot.place().position]
                 .iter()
                 .all(|start| start.checked_add(run.count).is_some_and(|end| end <= partitions))
         };

@@ -10,7 +10,7 @@ use std::{
 
 use twofold_proto::{
     ids::{GroupId, PartitionId},
-    topology::{Goal, Move, Run, Slot, Topology},
+    topology::{Goal, Move, Place, Run, Slot, Topology},
 };
 
 /// The fewest moves that reach a goal, with partitions in proportion to each group's capacity. The goal's groups and its partition
@@ -23,7 +23,7 @@ pub(super) fn moves(topology: &Topology, goal: Goal, capacity: impl Fn(GroupId) 
     let mut held: BTreeMap<GroupId, BTreeMap<u16, PartitionId>> =
         topology.groups.iter().map(|group| (group.id, BTreeMap::new())).collect();
     for (slot, number) in slots.iter().zip(0..) {
-        held.entry(slot.group).or_default().insert(slot.rank, PartitionId(number));
+        held.entry(slot.group).or_default().insert(slot.place().position, PartitionId(number));
     }
     let mut counts: BTreeMap<GroupId, usize> =
         held.iter().map(|(&group, ranks)| (group, ranks.len())).collect();
@@ -39,14 +39,15 @@ pub(super) fn placed(slots: &[Slot], mut destinations: Vec<(PartitionId, GroupId
         (slots.iter().copied().collect(), BTreeMap::new());
     destinations.sort_by_key(|(partition, _)| slots[usize::from(partition.0)]);
     let single = |(first, group): (PartitionId, GroupId)| {
-        // All slots of a group have the same stride.
-        let lowest =
-            || taken.iter().find(|slot| slot.group == group).map_or(0, |slot| slot.rank - slot.position());
-        let ranks = next.entry(group).or_insert_with(|| lowest()..);
-        let slot = ranks.map(|rank| Slot { group, rank }).find(|slot| !taken.contains(slot));
+        let like = |group| {
+            taken.iter().find(|slot| slot.group == group).map_or(Place::first(group), |slot| slot.place())
+        };
+        let (like, positions) = next.entry(group).or_insert_with(|| (like(group), 0..));
+        let slot =
+            positions.map(|position| Place { position, ..*like }.slot()).find(|slot| !taken.contains(slot));
         Move {
             from: slots[usize::from(first.0)].group,
-            to: Run { first, count: 1, slot: slot.expect("ranks do not end") },
+            to: Run { first, count: 1, slot: slot.expect("positions do not end") },
         }
     };
     merged(destinations.into_iter().map(single).collect())

@@ -76,7 +76,7 @@ impl Situation<'_> {
             ));
         }
         for run in topology.owners.iter_mut().chain(&mut topology.copy_layout) {
-            run.slot = run.slot.resized(before.into(), after.into());
+            run.slot = run.slot.place().resized(before.into(), after.into()).slot();
         }
         Ok((topology, format!("the cluster has {} after {event}", counted(after.into(), "replica"))))
     }
