@@ -284,12 +284,14 @@ pub fn open_transactions(client: &Local<Client, ClientOwner>) -> BTreeMap<Transa
     origins.filter_map(|(transaction, origin)| Some((transaction, holder(origin)?))).collect()
 }
 
-/// Cancels the commits in flight of the accounts that `is_chosen` accepts. See [`Input::cancel_commit`].
+/// Cancels the commits in flight of the accounts that `is_chosen` accepts. See [`Client::cancel_commit`].
 #[doc(hidden)]
 pub fn cancel_commits(client: &Local<Client, ClientOwner>, is_chosen: impl Fn(&dyn Holder) -> bool) {
     let waiting = client.owner().waiting.clone();
     let chosen =
         |(token, reply): (&u64, &Reply)| is_chosen(reply.handed_out.holder.as_deref()?).then_some(*token);
     let tokens: Vec<u64> = waiting.borrow().iter().filter_map(chosen).collect();
-    tokens.into_iter().for_each(|token| client.step(Input::cancel_commit(token)));
+    for token in tokens {
+        client.step_after(|client| client.cancel_commit(token), Input::Timer);
+    }
 }

@@ -146,6 +146,13 @@ impl<M: Linked, O: Owner<M>> Local<M, O> {
         }
     }
 
+    /// Like [`Local::step`], after a change of the machine that has no effects of its own.
+    #[doc(hidden)]
+    pub fn step_after(&self, change: impl FnOnce(&mut M), input: M::Input<'_>) {
+        change(&mut self.0.borrow_mut().machine);
+        self.step(input);
+    }
+
     /// Looks at the machine.
     pub fn machine(&self) -> Ref<'_, M> {
         Ref::map(self.0.borrow(), |core| &*core.machine)

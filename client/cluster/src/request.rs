@@ -2,6 +2,8 @@
 //!
 //! Each request is submitted with a token that its frontend chose, and is answered exactly once under that token.
 
+mod extension;
+
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 pub use twofold_proto::failure::{Failure, TransactionToken};
@@ -19,6 +21,9 @@ use twofold_proto::{
     time::Duration,
     view::View,
 };
+
+#[doc(hidden)]
+pub use self::extension::{Extension, SnapshotDescription};
 
 /// Operations, encoded one after the other as `proto::operation` lays them out, each with its hash.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -205,9 +210,6 @@ pub enum Scope {
     Locking(Locking),
 }
 
-/// Marks a [blind transaction](Request::blind_transaction). No other transaction can run in a snapshot.
-pub(crate) const BLIND_SCOPE: Scope = Scope::Snapshot(u64::MAX);
-
 /// What a frontend asks.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
@@ -279,31 +281,6 @@ pub enum Request {
     Stream(Box<StreamRequest>),
     /// The client's catalog. [`Answer::Schema`] or [`Answer::Failed`]. Requires cluster version 10.
     Schema,
-}
-
-impl Request {
-    /// Opens an optimistic snapshot, which takes no round trip. Its reads fail with `SnapshotTooOld` if they meet a later change.
-    /// Otherwise it is like [`Request::OpenSnapshot`], which it becomes where the cluster has no such snapshots.
-    #[doc(hidden)]
-    pub fn optimistic_snapshot(handle: u64, tables: TableSet, is_exact: bool) -> Request {
-        Request::Within(Scope::Snapshot(handle), Box::new(Request::OpenSnapshot { handle, tables, is_exact }))
-    }
-
-    /// Like [`Request::Transaction`], for writes whose results do not matter, in one round trip less. It fails instead of waiting,
-    /// and is not retried. Requires cluster version 20.
-    #[doc(hidden)]
-    pub fn blind_transaction(operations: Operations) -> Request {
-        let (isolation, options) = Default::default();
-        Request::Within(BLIND_SCOPE, Box::new(Request::Transaction { operations, isolation, options }))
-    }
-
-    /// Asks for the optimistic snapshot that shows the same moment as an open one. It takes no round trip, and is answered with
-    /// [`Answer::Operations`], whose first result is that snapshot's encoding. The second is one byte: the round trips that opening
-    /// has taken.
-    #[doc(hidden)]
-    pub fn snapshot_moment(handle: u64) -> Request {
-        Request::Within(Scope::Snapshot(handle), Box::new(Request::Schema))
-    }
 }
 
 /// What a frontend is told.

@@ -10,7 +10,7 @@ mod disk_tables;
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::request::{Answer, Request};
+use twofold_apinode::request::{Answer, Extension, Request};
 use twofold_proto::{
     access::{Grant, Scope},
     error::ErrorCode,
@@ -621,8 +621,10 @@ impl Run<'_> {
                 self.go_on(place, Step::Rest);
             }
             Step::Ask(request) => {
-                let inner = if let Request::Within(_, inner) = &request { inner } else { &request };
-                if let Request::OpenSnapshot { handle, .. } = *inner {
+                if let (&Request::OpenSnapshot { handle, .. }, _)
+                | (_, Some(Extension::OpenOptimisticSnapshot { handle, .. })) =
+                    (&request, Extension::of(&request))
+                {
                     user.snapshots.push(handle);
                 }
                 user.busy = true;

@@ -15,7 +15,10 @@ use std::{
 use twofold_cluster_client::{
     client::DEFAULT_DEADLINE,
     query::Query,
-    request::{Answer, Durability, Failure, Isolation, Operations, Options, Request, Results, Scope},
+    request::{
+        Answer, Durability, Extension, Failure, Isolation, Operations, Options, Request, Results, Scope,
+        SnapshotDescription,
+    },
     tables::Awaited,
 };
 use twofold_proto::{
@@ -151,14 +154,14 @@ impl Handle {
         early
     }
 
-    /// Likewise for a [`Request::optimistic_snapshot`], which the cluster client answers itself.
+    /// Likewise for [`Extension::OpenOptimisticSnapshot`], which the cluster client answers itself.
     pub async fn open_optimistic_snapshot(
         &self,
         tables: TableSet,
         is_exact: bool,
     ) -> Result<Handle, Failure> {
         let name = self.new_transaction();
-        let request = Request::optimistic_snapshot(name.handle, tables, is_exact);
+        let request = Extension::OpenOptimisticSnapshot { handle: name.handle, tables, is_exact }.into();
         let answer = InFlight { host: &*self.host, ticket: Some(self.host.start(request, Admission::Wait)) };
         Ok(self.in_snapshot(name, answer.await)?.0)
     }
@@ -212,24 +215,21 @@ impl Handle {
         }
     }
 
-    /// See [`Request::snapshot_moment`]. `None` if it has no open snapshot.
+    /// See [`SnapshotDescription::moment`]. `None` if it has no open snapshot.
     pub async fn moment(&self) -> Option<Optimistic> {
-        Some(Optimistic::split(self.describe_snapshot().await?.get(0).ok()?).ok()?.0)
+        Some(self.describe_snapshot().await?.moment)
     }
 
     /// The round trips that opening its snapshot has taken. Only an optimistic one takes none.
     pub(super) async fn opening_round_trips(&self) -> u8 {
-        match self.describe_snapshot().await.as_ref().map(|all| all.get(1)) {
-            Some(Ok(&[round_trips])) => round_trips,
-            _ => 1,
-        }
+        self.describe_snapshot().await.map_or(1, |description| description.round_trips)
     }
 
-    async fn describe_snapshot(&self) -> Option<Results> {
-        let request = Request::snapshot_moment(self.snapshot.as_ref()?.handle);
+    async fn describe_snapshot(&self) -> Option<SnapshotDescription> {
+        let request = Extension::DescribeSnapshot(self.snapshot.as_ref()?.handle).into();
         let answer =
             InFlight { host: &*self.host, ticket: Some(self.host.start(request, Admission::Bypass)) };
-        Some(results(2, answer.await))
+        SnapshotDescription::of(&answer.await)
     }
 
     fn send(&self, request: Request, admission: Admission) -> InFlight<'_> {

@@ -86,7 +86,7 @@ use twofold_proto::{
 };
 
 pub use self::origins::Origin;
-use crate::request::{Answer, CatalogVersion, Durability, HandedOut, Request, Scope};
+use crate::request::{Answer, CatalogVersion, Durability, Extension, HandedOut, Request, Scope};
 use calls::{Calls, Terms, Within};
 use catalog::Change;
 use cluster::{Peer, Routes};
@@ -555,9 +555,6 @@ impl Client {
     fn resolve(&self, scope: Scope, request: &Request) -> Result<Within, Error> {
         use Request::{Independent, Primaries, QueryStep, RangeStep, ScanStep, Statement, Transaction};
         match (scope, request) {
-            (crate::request::BLIND_SCOPE, Transaction { .. }) => {
-                self.require(ClusterVersion::V20, "blind transactions").map(|()| Within::Blind)
-            }
             (
                 Scope::Snapshot(handle),
                 Independent { .. } | ScanStep { .. } | RangeStep(_) | Primaries | QueryStep(_),
@@ -591,25 +588,38 @@ impl Client {
             return self.answer_error(token, Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
         let (within, request) = match request {
-            Request::Within(Scope::Snapshot(_), request)
-                if let Request::OpenSnapshot { handle, tables, is_exact } = *request =>
-            {
-                let optimistic = self.optimistic_snapshot();
-                return self.submit_snapshot(token, (handle, tables, is_exact), optimistic);
-            }
-            Request::Within(Scope::Snapshot(handle), request) if matches!(*request, Request::Schema) => {
-                return self.report_moment(token, handle);
-            }
-            Request::Within(scope, request) => match (self.resolve(scope, &request), *request) {
-                (Ok(within), request) => (within, request),
-                (Err(error), Request::Statement(statement)) => {
-                    return self.refuse_statement(token, &statement, error);
-                }
-                (Err(error), _) => return self.answer_error(token, error),
+            Request::Within(scope, request) => match Extension::decode(scope, request) {
+                Ok(extension) => return self.submit_extension(token, extension),
+                Err(request) => match (self.resolve(scope, &request), *request) {
+                    (Ok(within), request) => (within, request),
+                    (Err(error), Request::Statement(statement)) => {
+                        return self.refuse_statement(token, &statement, error);
+                    }
+                    (Err(error), _) => return self.answer_error(token, error),
+                },
             },
             request => (Within::Nothing, request),
         };
         self.submit_within(token, request, within);
+    }
+
+    fn submit_extension(&mut self, token: u64, extension: Extension) {
+        match extension {
+            Extension::BlindTransaction(operations) => {
+                match self.require(ClusterVersion::V20, "blind transactions") {
+                    Ok(()) => {
+                        let (isolation, options) = Default::default();
+                        self.submit_transaction(token, operations, isolation, &options, Within::Blind);
+                    }
+                    Err(error) => self.answer_error(token, error),
+                }
+            }
+            Extension::OpenOptimisticSnapshot { handle, tables, is_exact } => {
+                let optimistic = self.optimistic_snapshot();
+                self.submit_snapshot(token, (handle, tables, is_exact), optimistic);
+            }
+            Extension::DescribeSnapshot(handle) => self.describe_snapshot(token, handle),
+        }
     }
 
     #[inline]
@@ -721,9 +731,6 @@ impl Machine for Client {
             Input::Submit { token, request } => self.submit(token, request),
             Input::Operation { token, durability, operation } => {
                 self.submit_single(token, durability, &operation)
-            }
-            Input::Abandon { handle } if origins::CANCELLED.contains(&handle) => {
-                self.cancel_commit(handle - origins::CANCELLED.start);
             }
             Input::Abandon { handle } => {
                 self.jobs.abandon(handle);

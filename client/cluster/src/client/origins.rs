@@ -1,12 +1,10 @@
 //! Finds the request or the handle behind each open transaction, so that a lock can be traced to a connection, and a
 //! connection's commit cancelled.
 
-use std::ops::Range;
-
 use twofold_proto::{ids::TransactionId, message::COMMIT};
 
 use super::{
-    Client, Input,
+    Client,
     calls::{Call, Owner, Work},
 };
 
@@ -18,17 +16,6 @@ pub enum Origin {
     Request(u64),
     /// The handle of an interactive transaction.
     Handle(u64),
-}
-
-/// [`Input`] cannot get another variant, so a token is cancelled by abandoning this handle plus the token. No job's ID is as high.
-pub(super) const CANCELLED: Range<u64> = (1 << 63) + (1 << 47)..(1 << 63) + (1 << 48);
-
-impl Input<'_> {
-    /// Refuses what a request would commit, unless it is too late for that. The request is answered either way.
-    #[doc(hidden)]
-    pub fn cancel_commit(token: u64) -> Input<'static> {
-        Input::Abandon { handle: CANCELLED.start + token }
-    }
 }
 
 impl Client {
@@ -46,8 +33,10 @@ impl Client {
         })
     }
 
-    /// See [`Input::cancel_commit`].
-    pub(super) fn cancel_commit(&mut self, request: u64) {
+    /// Refuses what the request with this token would commit, unless it is too late for that. The request is answered either way.
+    /// It takes effect at the next [`Input::Timer`](super::Input::Timer).
+    #[doc(hidden)]
+    pub fn cancel_commit(&mut self, request: u64) {
         let commits = |call: &Call| match call.work {
             // A job commits its own transaction without asking the frontend again.
             Work::Statement(statement) => {

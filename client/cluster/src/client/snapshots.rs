@@ -24,7 +24,7 @@ use super::{
     calls::{Owner, Within},
     cluster::{Peer, Routes},
 };
-use crate::request::{Answer, Results};
+use crate::request::{Answer, SnapshotDescription};
 
 /// The pause before a refused pin is requested again.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
@@ -245,19 +245,19 @@ impl Client {
         }
     }
 
-    /// Answers a [`Request::snapshot_moment`](crate::request::Request::snapshot_moment).
-    pub(super) fn report_moment(&mut self, token: u64, handle: u64) {
+    /// Answers a [`DescribeSnapshot`](crate::request::Extension::DescribeSnapshot).
+    pub(super) fn describe_snapshot(&mut self, token: u64, handle: u64) {
         let number =
             self.snapshots.number(handle).and_then(|number| self.snapshots.reading(number).map(|_| number));
         match number {
             Ok(number) => {
-                let (mut results, mut bytes) = (Results::new(0), Vec::new());
                 let snapshot = &self.snapshots.by_number[&number];
-                snapshot.moment.expect("it is open").encode(&mut bytes);
-                results.push(&bytes);
                 let is_pinned = matches!(snapshot.stage, Stage::Open);
-                results.push(&[u8::from(is_pinned) + u8::from(snapshot.has_awaited_seals)]);
-                self.answer(token, Answer::Operations(results));
+                let description = SnapshotDescription {
+                    moment: snapshot.moment.expect("it is open"),
+                    round_trips: u8::from(is_pinned) + u8::from(snapshot.has_awaited_seals),
+                };
+                self.answer(token, description.into());
             }
             Err(error) => self.answer_error(token, error),
         }

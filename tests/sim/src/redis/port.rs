@@ -12,7 +12,7 @@ use std::{
 
 use twofold_apinode::{
     redis::{Cluster, Pending},
-    request::{Answer, CatalogVersion, End, Request},
+    request::{Answer, CatalogVersion, End, Extension, Request},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -151,7 +151,7 @@ impl Cluster for Port {
     fn submit(&self, request: Request) -> Pending<'_, Answer> {
         Box::pin(async move {
             let slot = Slot::default();
-            let is_blind = matches!(&request, Request::Within(_, inner) if matches!(**inner, Request::Transaction { .. }));
+            let is_blind = matches!(Extension::of(&request), Some(Extension::BlindTransaction(_)));
             self.exchange.borrow_mut().commands.push(Command::Submit(Box::new(request), slot.clone()));
             let answer = poll_fn(|_| slot.take().map_or(Poll::Pending, Poll::Ready)).await;
             let has_failed = match &answer {

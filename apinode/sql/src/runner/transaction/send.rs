@@ -8,7 +8,7 @@ use crate::{
     expression::Context,
     runner::Runner,
 };
-use twofold_cluster_client::request::{Answer, End, Failure, Isolation, Operations, Request, Results};
+use twofold_cluster_client::request::{Answer, End, Extension, Failure, Isolation, Operations, Results};
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
     format::ClusterVersion,
@@ -135,7 +135,7 @@ impl Runner {
     async fn commit_blind(&mut self, inserts: &[Operation]) -> Result<Option<Results>, Failure> {
         let operations =
             Encoder { binding: self.metadata.binding, ..Encoder::default() }.encode(inserts.iter(), &[]);
-        let result = match self.handle.submit(Request::blind_transaction(operations)).await {
+        let result = match self.handle.submit(Extension::BlindTransaction(operations).into()).await {
             Answer::Statement { results, .. } => Ok(Some(results)),
             Answer::Failed(failure) if failure.error.code.class() != ErrorClass::Unknown => return Ok(None),
             Answer::Failed(failure) => Err(failure),
