@@ -1,6 +1,5 @@
 //! The parts of an API node that perform no I/O: the memcached and Redis protocols, and re-exports of the cluster client and SQL.
 
-#[allow(deprecated, reason = "it is frozen")]
 mod compat;
 pub mod memcached;
 pub mod redis;
@@ -14,5 +13,6 @@ pub use twofold_cluster_client::{client, query, request};
 pub mod sql {
     pub use twofold_sql::*;
 
+    #[expect(deprecated, reason = "released paths")]
     pub use crate::compat::{gather, join, plan};
 }

@@ -8,6 +8,7 @@
 //! | `file`, `manifest`, `segment` | The stored format |
 //! | `location` | Directories and S3 |
 
+mod compat;
 mod control;
 mod create;
 mod error;
@@ -27,6 +28,8 @@ pub mod time;
 mod verify;
 mod writer;
 
+#[expect(deprecated, reason = "a released path")]
+pub use compat::restore;
 pub use control::{Observer, Stop};
 pub use create::create;
 pub use error::Error;
@@ -36,5 +39,5 @@ pub use location::Location;
 pub use manifest::Manifest;
 pub use plan::{Plan, Target};
 pub use prune::{Pruned, prune};
-pub use restore::{Restored, restore, restore_as};
+pub use restore::{Restored, restore_as};
 pub use verify::verify;

@@ -24,24 +24,11 @@ pub struct Restored {
     pub time: ClusterTime,
 }
 
-/// Verifies all files of the plan, and then restores the chosen objects.
+/// Verifies all files of the plan, and then restores the chosen objects. The one chosen table or database gets `new_name`, if that is
+/// given.
 ///
 /// # Errors
-/// If a file is damaged, the cluster refuses, or a stop is requested before the last file is loaded.
-pub async fn restore(
-    host: &impl Host,
-    plan: &Plan,
-    choice: Choice,
-    observer: &dyn Observer,
-    stop: &Stop,
-) -> Result<Restored, Error> {
-    restore_as(host, plan, choice, None, observer, stop).await
-}
-
-/// Like [`restore`], but the one chosen table or database gets `new_name`, if that is given.
-///
-/// # Errors
-/// As [`restore`], and if the name is invalid.
+/// If the name is invalid, a file is damaged, the cluster refuses, or a stop is requested before the last file is loaded.
 #[doc(hidden)]
 pub async fn restore_as(
     host: &impl Host,

@@ -2,6 +2,7 @@
 //! log's bytes and all connections are effects.
 
 pub mod choice;
+mod compat;
 pub mod config;
 pub mod events;
 mod format;

@@ -78,13 +78,6 @@ pub struct Proposal {
     pub events: Vec<Event>,
 }
 
-impl Proposal {
-    /// The entry's bytes in the format of release 0.1.0. [`format::encode`] writes any version.
-    pub fn encode(&self) -> Vec<u8> {
-        format::encode(ClusterVersion::V3, self)
-    }
-}
-
 /// A change of the register.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, Encode, Decode)]
 #[expect(clippy::large_enum_variant, reason = "commands are rare, and the variants are public")]

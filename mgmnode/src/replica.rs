@@ -119,16 +119,10 @@ impl std::fmt::Debug for Replica {
 }
 
 impl Replica {
-    /// Goes on with what is stored; also gives the state of the stored snapshot, if there is one.
+    /// Goes on with what is stored; also gives the state of the stored snapshot, if there is one. That snapshot overrides `members`.
     ///
     /// # Errors
     /// If what is stored cannot be used.
-    pub fn new(id: NodeId, voters: &[NodeId], stored: &Stored) -> Result<(Replica, Option<Vec<u8>>), Error> {
-        let voters = voters.iter().map(|voter| u64::from(voter.0));
-        Replica::with_members(id, ConfState::from((voters, Vec::new())), stored)
-    }
-
-    /// Like [`Replica::new`], with learners. A stored snapshot overrides `members`.
     pub(crate) fn with_members(
         id: NodeId,
         members: ConfState,
@@ -404,7 +398,8 @@ mod tests {
 
     #[test]
     fn a_follower_answers_heartbeats_while_it_writes_a_snapshot() {
-        let (mut follower, _) = Replica::new(NodeId(2), &[1, 2, 3].map(NodeId), &Stored::default()).unwrap();
+        let members = ConfState::from(([1, 2, 3], []));
+        let (mut follower, _) = Replica::with_members(NodeId(2), members, &Stored::default()).unwrap();
         follower.begin(Standing { voter: true, term: 0, last: Position::default(), log: 1 });
         let mut message = Message { from: 1, to: 2, term: 1, commit: SNAPSHOT_EVERY, ..Message::default() };
         message.set_msg_type(MessageType::MsgAppend);

@@ -94,7 +94,7 @@ pub(crate) struct Before {
 
 impl Before {
     pub fn new(value: &Value<'_>, events: usize) -> Before {
-        Before { exists: value.kind().is_some(), expiry: value.expiry(), events }
+        Before { exists: value.key_type().is_some(), expiry: value.expiry(), events }
     }
 
     /// Adds the events of a command that has changed the key to those that its handler has reported.

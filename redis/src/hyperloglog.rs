@@ -173,7 +173,7 @@ fn tau(mut x: f64) -> f64 {
 
 /// The key's string, as far as a HyperLogLog can reach, or `None` if it is absent.
 fn stored(value: &mut Value<'_>) -> Result<Option<Vec<u8>>> {
-    let (exists, string) = (value.kind().is_some(), value.string()?);
+    let (exists, string) = (value.key_type().is_some(), value.string()?);
     exists.then(|| string.read(0..(HEADER_BYTES + 2 * REGISTERS + 1) as u64).map(Into::into)).transpose()
 }
 

@@ -1,6 +1,7 @@
 //! Redis data types and the commands on a single key. Data nodes and API nodes share this crate. See `docs/internals/redis-storage.md`.
 
 pub mod commands;
+mod compat;
 #[doc(hidden)]
 pub mod event;
 pub mod fault;

@@ -279,7 +279,7 @@ impl<'a> Program<'a> {
             }
             let (command, protocol) = parse_command(&mut reader, key)?;
             misses = misses.saturating_add(
-                (options.counts_misses && value.kind().is_none() && !command.spec.writes()).into(),
+                (options.counts_misses && value.key_type().is_none() && !command.spec.writes()).into(),
             );
             out.protocol = protocol;
             out.bytes.put_u32(0);

@@ -2,6 +2,7 @@
 
 pub mod arena;
 pub mod cold;
+mod compat;
 pub mod disk;
 pub mod evaluate;
 pub mod fragment;

@@ -281,13 +281,8 @@ impl LockTable {
         lock.map_or((true, None), |lock| (lock.admits(owner, mode), lock.mode_of(owner)))
     }
 
-    /// Notes that the owner has put a lock that it holds on its list. Returns false if it had done so before.
-    #[inline]
-    pub fn list(&mut self, id: LockId, owner: Owner) -> bool {
-        self.list_at(id, owner, 0)
-    }
-
-    /// Like [`LockTable::list`], and the first call also records a position in the owner's transaction.
+    /// Notes that the owner has put a lock that it holds on its list. Returns false if it had done so before. The first call also records
+    /// a position in the owner's transaction.
     #[doc(hidden)]
     #[inline]
     pub fn list_at(&mut self, id: LockId, owner: Owner, position: u64) -> bool {

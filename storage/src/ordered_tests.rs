@@ -162,8 +162,17 @@ impl Tested {
                 limit: limit(rows),
             };
             let count;
-            (left, count) =
-                self.store.scan_range(&self.schema, &step, &serves, ClusterTime(8), &mut out).unwrap();
+            (left, count) = self
+                .store
+                .scan_range_as_of(
+                    crate::versions::AsOf::LATEST,
+                    &self.schema,
+                    &step,
+                    &serves,
+                    ClusterTime(8),
+                    &mut out,
+                )
+                .unwrap();
             assert!(count == rows || left.is_none() && count < rows, "{count} of {rows}");
             let mut reader = Reader::new(&out, "rows");
             for _ in 0..count {
@@ -279,9 +288,14 @@ fn an_index_that_is_being_built_is_not_asked() {
         limit: limit(9),
     };
     let mut steps = 0;
-    while let Err(refusal) =
-        tested.store.scan_range(&schema, &step, |_| true, ClusterTime(0), &mut Vec::new())
-    {
+    while let Err(refusal) = tested.store.scan_range_as_of(
+        crate::versions::AsOf::LATEST,
+        &schema,
+        &step,
+        |_| true,
+        ClusterTime(0),
+        &mut Vec::new(),
+    ) {
         assert_eq!(refusal, None);
         tested.store.build_indexes(10);
         steps += 1;
@@ -289,7 +303,14 @@ fn an_index_that_is_being_built_is_not_asked() {
     assert!((10..=12).contains(&steps), "built in {steps} steps");
     tested.store.check_indexes();
     let unknown = RangeStep { index: IndexId(1), ..step };
-    let refused = tested.store.scan_range(&schema, &unknown, |_| true, ClusterTime(0), &mut Vec::new());
+    let refused = tested.store.scan_range_as_of(
+        crate::versions::AsOf::LATEST,
+        &schema,
+        &unknown,
+        |_| true,
+        ClusterTime(0),
+        &mut Vec::new(),
+    );
     assert_eq!(refused, Err(None));
 }
 

@@ -156,18 +156,7 @@ impl RangeLocks {
     }
 
     /// Asks for rows of a table. Says whether the owner has them locked already; else they are to be [granted](Self::grant) once no other
-    /// transaction has an undecided write among them.
-    pub fn request(
-        &mut self,
-        table: TableId,
-        owner: (Owner, Age),
-        partition: PartitionId,
-        rows: Rows,
-    ) -> (RangeId, bool) {
-        self.request_with(table, owner, partition, rows, false)
-    }
-
-    /// Likewise, possibly for update. Such a request must also wait for its [rivals](Self::rivals).
+    /// transaction has an undecided write among them. A request for update must also wait for its [rivals](Self::rivals).
     pub fn request_with(
         &mut self,
         table: TableId,
@@ -478,7 +467,8 @@ mod tests {
     #[test]
     fn a_row_that_is_in_a_range_or_comes_to_be_is_barred() {
         let (schema, mut locks) = (schema(), RangeLocks::default());
-        let (id, had) = locks.request(TableId(1), (4, age(4)), PARTITION, from_to(&schema, 10, 20));
+        let (id, had) =
+            locks.request_with(TableId(1), (4, age(4)), PARTITION, from_to(&schema, 10, 20), false);
         assert!(!had);
         assert_eq!(barring(&locks, &schema, 9, &[15]), [4], "it is asked for, and the writer is younger");
         assert_eq!(barring(&locks, &schema, 1, &[15]), [], "the writer is older, and may be first");
@@ -487,7 +477,7 @@ mod tests {
             assert_eq!(barring(&locks, &schema, 1, values), vec![4; barred.into()], "{values:?}");
         }
         assert_eq!(barring(&locks, &schema, 4, &[15]), [], "its own");
-        let again = locks.request(TableId(1), (4, age(4)), PARTITION, from_to(&schema, 12, 20));
+        let again = locks.request_with(TableId(1), (4, age(4)), PARTITION, from_to(&schema, 12, 20), false);
         assert_eq!(again, (id, true), "a part of what it has");
         let mut woken = Woken::default();
         locks.observe(id, 77);
@@ -502,8 +492,9 @@ mod tests {
     #[test]
     fn what_is_asked_for_can_be_taken_back() {
         let (schema, mut locks, mut woken) = (schema(), RangeLocks::default(), Woken::default());
-        let mut request =
-            |from, to| locks.request(TableId(1), (4, age(4)), PARTITION, from_to(&schema, from, to)).0;
+        let mut request = |from, to| {
+            locks.request_with(TableId(1), (4, age(4)), PARTITION, from_to(&schema, from, to), false).0
+        };
         let (had, asked) = (request(10, 20), request(30, 40));
         locks.grant(had);
         for (id, ticket) in [(had, 75), (asked, 76), (asked, 77)] {
@@ -524,8 +515,13 @@ mod tests {
     fn many_ranges_become_the_table() {
         let (schema, mut locks) = (schema(), RangeLocks::default());
         for n in 0..2 * RANGES_OF_OWNER_MAX as u64 {
-            let (id, _) =
-                locks.request(TableId(1), (4, age(4)), PARTITION, from_to(&schema, 10 * n, 10 * n + 1));
+            let (id, _) = locks.request_with(
+                TableId(1),
+                (4, age(4)),
+                PARTITION,
+                from_to(&schema, 10 * n, 10 * n + 1),
+                false,
+            );
             locks.grant(id);
         }
         locks.check();

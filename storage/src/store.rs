@@ -1078,7 +1078,8 @@ mod tests {
             scanned.clear();
             let step =
                 ScanStep { schema_version: 1, partition: PARTITION, cursor: 0, program: &program, limit };
-            let result = store.scan(&schema, &step, ClusterTime(0), &mut scanned);
+            let result =
+                store.scan_as_of(crate::versions::AsOf::LATEST, &schema, &step, ClusterTime(0), &mut scanned);
             match n {
                 0..16 => assert_eq!(result, Ok((None, n + 1))),
                 _ => assert_eq!(result.unwrap_err().code, ResultCode::RowTooBig),

@@ -5,6 +5,7 @@
 
 pub mod auth;
 pub mod cluster;
+mod compat;
 pub mod durations;
 mod evictions;
 pub mod grpc;

@@ -322,7 +322,7 @@ fn start(
             .redis_announce_host
             .clone()
             .unwrap_or_else(|| config.api_node(section.id).unwrap_or(section).host.clone());
-        redis.enable_discovery_with(
+        redis.enable_discovery(
             redis::Member { id: section.id.0, host, port, redis_port },
             data_node.is_some(),
             arguments.redis_sentinel_names.clone(),
@@ -488,8 +488,7 @@ async fn serve(
             spawn_local(replication::supervise_with_sql(
                 handle.clone(),
                 node,
-                servers.sql.clone(),
-                for_leases,
+                Some((servers.sql.clone(), for_leases)),
             ));
         }
         let access = Access::new(servers.auth, handle.clone());

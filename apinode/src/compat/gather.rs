@@ -1,5 +1,7 @@
 //! What becomes of a SELECT's rows at the API node: they are grouped, sorted, and cut off. What has to be kept for that is bounded.
 
+#![deprecated(note = "use `sql::exec`")]
+
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet, btree_map::Entry},

@@ -1,5 +1,7 @@
 //! Which rows of two sides go together.
 
+#![deprecated(note = "use `sql::exec`")]
+
 use std::collections::BTreeMap;
 
 use super::{

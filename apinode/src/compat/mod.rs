@@ -1,9 +1,12 @@
-//! The executor parts that release 0.1.0 made public, kept so that programs written against it still compile.
+//! Released items that Twofold no longer uses. See "Change an interface" in `docs/internals/development.md`.
 //!
-//! Twofold does not use this code, and it understands only that release's SQL. It is frozen: do not extend it or import from it.
+//! `gather`, `join` and `plan` are the executor of release 0.1.0, which understands only that release's SQL.
+
+#![allow(deprecated, reason = "these items use each other")]
 
 pub mod gather;
 pub mod join;
 pub mod plan;
+pub mod redis;
 
 use twofold_sql::*;

@@ -11,8 +11,8 @@ pub mod keyspace;
 mod lanes;
 pub mod multikey;
 mod pipeline;
-mod stop;
-mod transaction;
+pub(crate) mod stop;
+pub(crate) mod transaction;
 
 pub use twofold_redis::layout::{DATABASES, INTERNAL};
 

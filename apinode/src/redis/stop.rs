@@ -108,7 +108,7 @@ pub(super) fn results(answer: Answer) -> Result<Results, Stop> {
 
 /// Paces the attempts of one request or transaction.
 #[derive(Debug, Default)]
-pub(super) struct Retries {
+pub(crate) struct Retries {
     first_failure: Option<u64>,
     pause: Duration,
 }

@@ -12,6 +12,7 @@
 //! | [`host`], [`rows`] | Requests with retries |
 
 pub mod backups;
+mod compat;
 mod copy;
 mod erasure;
 mod event;

@@ -185,18 +185,11 @@ pub struct Restore<H: Host> {
 
 impl<H: Host> Restore<H> {
     /// Creates empty hidden tables. `source` is the catalog at the stream's last applied epoch. The caller must hold the
-    /// [lease](twofold_proto::hidden) `owner` until the restore ends; if it dies, API nodes drop the tables.
+    /// [lease](twofold_proto::hidden) `owner` until the restore ends; if it dies, API nodes drop the tables. The objects can get other
+    /// names.
     ///
     /// # Errors
     /// `TableExists` if something would be overwritten without permission, and `NoSuchTable` if a chosen table is not in `source`.
-    pub async fn begin(host: H, source: &Catalog, choice: Choice, owner: u64) -> Result<Restore<H>, Error> {
-        Restore::begin_as(host, source, choice, None, owner).await
-    }
-
-    /// Like [`Restore::begin`], but the objects can get other names.
-    ///
-    /// # Errors
-    /// As [`Restore::begin`].
     #[doc(hidden)]
     pub async fn begin_as(
         host: H,
@@ -260,7 +253,7 @@ impl<H: Host> Restore<H> {
     /// first checkpoint. Returns warnings about other tables.
     ///
     /// # Errors
-    /// As [`Restore::begin`] and [`Restore::apply`], and `NoSuchTable` if the stream lacked a chosen database.
+    /// As [`Restore::begin_as`] and [`Restore::apply`], and `NoSuchTable` if the stream lacked a chosen database.
     pub async fn finish(&mut self) -> Result<Vec<String>, Error> {
         self.check_databases()?;
         self.loader.flush(&mut self.mirror).await?;

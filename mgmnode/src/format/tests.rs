@@ -223,6 +223,7 @@ fn recordings_of_every_version_decode() {
 }
 
 #[test]
+#[expect(deprecated, reason = "the released encoder writes that version")]
 fn version_3_is_written_exactly_as_release_0_1_0_wrote_it() {
     let mut written = vec![register().encode()];
     written.extend(proposals().iter().map(Proposal::encode));

@@ -87,7 +87,7 @@ fn pieces(
 }
 
 pub(crate) fn bitcount(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    let exists = value.kind().is_some();
+    let exists = value.key_type().is_some();
     let string = value.string()?;
     let bits = match args.len() {
         _ if !exists => 0..0,
@@ -113,7 +113,7 @@ pub(crate) fn bitpos(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) ->
         bit @ (0 | 1) => bit == 1,
         _ => return Err(Fault::reply("ERR The bit argument must be 1 or 0.")),
     };
-    if value.kind().is_none() {
+    if value.key_type().is_none() {
         out.integer(if wanted { -1 } else { 0 });
         return Ok(());
     }

@@ -58,13 +58,13 @@ pub(super) fn invalid_time(command: &[u8]) -> Fault {
 }
 
 pub(crate) fn del(value: &mut Value<'_>, _: &[&[u8]], out: &mut Output) -> Result<()> {
-    out.count(value.kind().is_some().into());
+    out.count(value.key_type().is_some().into());
     value.delete();
     Ok(())
 }
 
 pub(crate) fn exists(value: &mut Value<'_>, _: &[&[u8]], out: &mut Output) -> Result<()> {
-    out.count(value.kind().is_some().into());
+    out.count(value.key_type().is_some().into());
     Ok(())
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn memory_usage(value: &mut Value<'_>, args: &[&[u8]], out: &mut Outp
         };
     }
     let ((bytes, pages), row) = (value.estimated_size(samples)?, ROW_OVERHEAD + args[1].len() as u64);
-    match value.kind() {
+    match value.key_type() {
         Some(_) => out.count(bytes + row + pages * (row + PAGE_KEY_BYTES)),
         None => out.null(),
     }
@@ -132,7 +132,7 @@ fn change_expiry(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, format
     let time = format.to_unix(number::integer(args[2])?, value.now()).ok_or_else(|| invalid_time(args[0]))?;
     let is_skipped = match value.expiry() {
         Some(old) => nx || (gt && time <= old) || (lt && time >= old),
-        None => xx || gt || value.kind().is_none(),
+        None => xx || gt || value.key_type().is_none(),
     };
     if !is_skipped {
         value.set_expiry(Some(time));
@@ -173,7 +173,7 @@ pub(crate) fn pexpiretime(value: &mut Value<'_>, _: &[&[u8]], out: &mut Output) 
 
 fn report_expiry(value: &Value<'_>, out: &mut Output, format: TimeFormat) -> Result<()> {
     let unit = format.unit_ms as u64;
-    match (value.kind(), value.expiry()) {
+    match (value.key_type(), value.expiry()) {
         (None, _) => out.integer(-2),
         (_, None) => out.integer(-1),
         (_, Some(time)) => {

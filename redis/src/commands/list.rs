@@ -26,11 +26,11 @@ pub(crate) fn rpush(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> 
 }
 
 pub(crate) fn lpushx(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    if value.kind().is_some() { lpush(value, args, out) } else { llen(value, args, out) }
+    if value.key_type().is_some() { lpush(value, args, out) } else { llen(value, args, out) }
 }
 
 pub(crate) fn rpushx(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    if value.kind().is_some() { rpush(value, args, out) } else { llen(value, args, out) }
+    if value.key_type().is_some() { rpush(value, args, out) } else { llen(value, args, out) }
 }
 
 fn push(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, end: End) -> Result<()> {

@@ -31,7 +31,7 @@ impl<'a> Scan<'a> {
         let cursor = number::cursor(args[2])?;
         let (mut count, mut pattern) = (DEFAULT_COUNT, &b"*"[..]);
         let (mut options, mut omits_values) =
-            (if value.kind() == Some(kind) { &args[3..] } else { &[] }, false);
+            (if value.key_type() == Some(kind.into()) { &args[3..] } else { &[] }, false);
         while let Some(first) = options.first() {
             let is_flag = kind == Type::Hash && is(first, "novalues");
             let option = options.split_off(..if is_flag { 1 } else { 2 }).ok_or(Fault::SYNTAX)?;

@@ -54,7 +54,7 @@ impl<'a> Options<'a> {
 }
 
 pub(crate) fn get(value: &mut Value<'_>, _: &[&[u8]], out: &mut Output) -> Result<()> {
-    if value.kind().is_none() {
+    if value.key_type().is_none() {
         out.null();
         return Ok(());
     }
@@ -90,7 +90,7 @@ pub(crate) fn getex(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> 
     get(value, args, out)?;
     if options.persist {
         remove_expiry(value);
-    } else if value.kind().is_some() && options.expiry.is_some() {
+    } else if value.key_type().is_some() && options.expiry.is_some() {
         value.set_expiry(options.expiry_time(value.now(), args[0])?);
     }
     Ok(())
@@ -111,7 +111,7 @@ pub(crate) fn set(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Re
         return Err(Fault::SYNTAX);
     }
     let expiry = if options.keep_ttl { value.expiry() } else { options.expiry_time(value.now(), args[0])? };
-    let applies = options.must_exist.is_none_or(|must_exist| must_exist == value.kind().is_some());
+    let applies = options.must_exist.is_none_or(|must_exist| must_exist == value.key_type().is_some());
     match (options.get, applies) {
         (true, _) => get(value, args, out)?,
         (false, true) => out.ok(),
@@ -121,7 +121,7 @@ pub(crate) fn set(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Re
 }
 
 pub(crate) fn setnx(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    let is_new = value.kind().is_none();
+    let is_new = value.key_type().is_none();
     out.count(is_new.into());
     if is_new { value.set_string(args[2]) } else { Ok(()) }
 }
@@ -200,7 +200,7 @@ pub(crate) fn incrbyfloat(value: &mut Value<'_>, args: &[&[u8]], out: &mut Outpu
 
 /// A missing key is zero. Of a long string, this reads just enough for `parse` to refuse it.
 fn stored_number<T>(value: &mut Value<'_>, parse: fn(&[u8]) -> Result<T>) -> Result<T> {
-    if value.kind().is_none() {
+    if value.key_type().is_none() {
         return parse(b"0");
     }
     parse(&value.string()?.read(0..LongDouble::MAX_TEXT as u64 + 1)?)

@@ -105,7 +105,7 @@ fn add(value: &mut Value<'_>, piece: Piece<'_>) -> Result<()> {
 pub fn restore(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
     let [_, _, ttl, payload, options @ ..] = args else { return Err(Fault::SYNTAX) };
     let options = Options::parse(options)?;
-    if !options.replaces && value.kind().is_some() {
+    if !options.replaces && value.key_type().is_some() {
         return Err(Fault::reply("BUSYKEY Target key name already exists."));
     }
     let ttl = number::integer(ttl)?;

@@ -97,23 +97,6 @@ impl Piece<'_> {
     }
 }
 
-/// Reads a value for a visitor of items, to which a value with other pieces is unsupported.
-fn read_items<E>(
-    read: impl FnOnce(&mut dyn FnMut(Piece<'_>) -> Result<(), E>) -> Result<Option<Unsupported>, E>,
-    mut visit: impl FnMut(Item<'_>) -> Result<(), E>,
-) -> Result<Option<Unsupported>, E> {
-    let mut unsupported = None;
-    let other = read(&mut |piece| {
-        unsupported = match piece {
-            Piece::Item(item) => return visit(item),
-            Piece::ExpiringField(..) => Some("expiring hash fields"),
-            Piece::Entry(..) | Piece::Stream(_) | Piece::Group(_) => Some("streams"),
-        };
-        Ok(())
-    })?;
-    Ok(unsupported.or(other))
-}
-
 /// A feature that a reader lacks, as a plural noun: "arrays". The input remains readable after it.
 pub type Unsupported = &'static str;
 

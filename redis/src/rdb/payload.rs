@@ -5,7 +5,7 @@ use super::{
     checksum::crc64,
     format::{Difference, Format},
     input::{Input, VALKEY_VERSION_MIN},
-    object, read_items,
+    object,
     stream::StreamWriter,
 };
 
@@ -29,25 +29,16 @@ impl<'a> Payload<'a> {
             .then(|| Payload { body, version: u16::from_le_bytes(*version) })
     }
 
-    /// Visits the items. If the value is unsupported, discard them.
-    ///
-    /// # Errors
-    /// Those of `visit`, or if the value is damaged, or decompresses to more than `bytes_max`.
-    pub fn read<E: From<Error>>(
-        &self,
-        bytes_max: usize,
-        visit: impl FnMut(Item<'_>) -> Result<(), E>,
-    ) -> Result<Option<Unsupported>, E> {
-        read_items(|visit| self.read_pieces(bytes_max, visit), visit)
-    }
-
     /// Whether it is in an encoding of streams or of expiring fields, which cluster versions before 19 cannot store.
     #[doc(hidden)]
     pub fn has_pieces(&self) -> bool {
         self.body.first().is_some_and(|code| object::STREAMS.contains(code) || *code > object::STREAMS[2])
     }
 
-    /// Like [`Payload::read`], for all kinds of values.
+    /// Visits the pieces. If the value is unsupported, discard them.
+    ///
+    /// # Errors
+    /// Those of `visit`, or if the value is damaged, or decompresses to more than `bytes_max`.
     #[doc(hidden)]
     pub fn read_pieces<E: From<Error>>(
         &self,

@@ -3,13 +3,13 @@
 use std::io::Read;
 
 use super::{
-    Error, Item, PayloadWriter, Piece, Unsupported,
+    Error, PayloadWriter, Piece, Unsupported,
     checksum::crc64,
     format::{Difference, Format},
     input::Input,
     object,
     payload::{write_length, write_string},
-    read_items, skip,
+    skip,
 };
 use crate::spec::MAX_EXCERPT;
 
@@ -38,7 +38,7 @@ pub struct Snapshot<R> {
 /// An entry of a snapshot.
 #[derive(Debug)]
 pub enum Record {
-    /// A key. The next call must be [`Snapshot::value`].
+    /// A key. The next call must be `Snapshot::pieces`.
     Key(Key),
     /// The name and value of a property, such as `redis-ver`.
     Property(Vec<u8>, Vec<u8>),
@@ -115,19 +115,10 @@ impl<R: Read> Snapshot<R> {
         }
     }
 
-    /// Visits the items of the key that was just returned. If the value is unsupported, discard them.
+    /// Visits the pieces of the key that was just returned. If the value is unsupported, discard them.
     ///
     /// # Errors
     /// Those of `visit` and of [`Snapshot::record`].
-    pub fn value<E: From<Error>>(
-        &mut self,
-        key: &Key,
-        visit: impl FnMut(Item<'_>) -> Result<(), E>,
-    ) -> Result<Option<Unsupported>, E> {
-        read_items(|visit| self.pieces(key, visit), visit)
-    }
-
-    /// Like [`Snapshot::value`], for all kinds of values.
     #[doc(hidden)]
     pub fn pieces<E: From<Error>>(
         &mut self,

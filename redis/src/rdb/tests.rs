@@ -29,6 +29,7 @@ fn snapshot_of(payload: &[u8]) -> Vec<u8> {
     )
 }
 
+#[expect(deprecated, reason = "it also tests the released reader")]
 fn content_of(bytes: &[u8]) -> Result<String, Error> {
     let (mut snapshot, mut items) = (Snapshot::open(bytes)?, Vec::new());
     let Some(Record::Key(key)) = snapshot.record()? else { panic!("no key") };
@@ -81,7 +82,7 @@ fn a_refused_payload_leaves_the_old_value() {
                 &[b"restore", b"k", b"0", &sealed(&damaged), b"replace"],
                 &mut Output::default(),
             ) {
-                Ok(()) => assert!(value.kind().is_some()),
+                Ok(()) => assert!(value.key_type().is_some()),
                 Err(_) => assert_eq!(*value.string().unwrap().read(0..9).unwrap(), *b"old"),
             }
         }
@@ -91,7 +92,7 @@ fn a_refused_payload_leaves_the_old_value() {
 #[test]
 fn decompression_is_limited_before_it_begins() {
     let payload = sealed(b"\0\xC3\x02\x80\x10\0\0\0\0a\x09\0");
-    let result = Payload::new(&payload).unwrap().read(1 << 20, |_| Ok(()));
+    let result = Payload::new(&payload).unwrap().read_pieces(1 << 20, |_| Ok(()));
     assert!(matches!(result, Err(Error::TooLarge(0x1000_0000))));
 }
 

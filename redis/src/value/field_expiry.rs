@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 
-use super::{Dictionary, KeyType, Value, head::Head};
+use super::{Dictionary, KeyType, Value, head::KeyHead};
 use crate::{
     event::Event,
     fault::{Fault, Result},
@@ -44,7 +44,7 @@ impl State {
     #[inline]
     pub fn of_body(body: &[u8]) -> Option<State> {
         let (code, value) = parse_head_body(body).ok().filter(|(code, _)| *code == KeyType::Hash as u8)?;
-        State::parse(Head::with_state(code, value).ok()?.1).ok()
+        State::parse(KeyHead::with_state(code, value).ok()?.1).ok()
     }
 
     pub(super) fn to_bytes(self) -> Vec<u8> {

@@ -22,6 +22,8 @@
 
 use twofold_proto::wire::{Reader, Writer};
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::Head;
 use crate::{
     fault::{Fault, Result},
     layout::{STRING_BYTES_MAX, parse_head_body, put_head_body},
@@ -35,7 +37,7 @@ const IS_INDEXED: u8 = 2;
 const HAS_STATE: u8 = 4;
 const CHUNKED: u8 = 5;
 
-/// The type of a key. A stream appears as a list.
+/// The type of a key other than a stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Type {
@@ -52,15 +54,10 @@ pub enum Type {
 }
 
 impl Type {
-    /// The type that a `kind` column stands for.
+    /// The type that a `kind` column stands for. A stream appears as a list.
     #[inline]
     pub fn of_kind(kind: u8) -> Option<Type> {
         KeyType::of_kind(kind).map(KeyType::nearest)
-    }
-
-    /// Its name in the reply to TYPE.
-    pub fn name(self) -> &'static str {
-        KeyType::from(self).name()
     }
 }
 
@@ -96,7 +93,7 @@ impl KeyType {
     }
 
     #[inline]
-    pub(super) fn nearest(self) -> Type {
+    pub(crate) fn nearest(self) -> Type {
         match self {
             KeyType::String => Type::String,
             KeyType::List | KeyType::Stream => Type::List,
@@ -115,12 +112,12 @@ impl From<Type> for KeyType {
 }
 
 /// A decoded head row.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-pub struct Head<'a> {
+pub struct KeyHead<'a> {
     /// The key's type.
-    pub kind: Type,
-    /// Whether a string is chunked, or a collection other than a list has outgrown its small form. A stream appears as an
-    /// indexed list.
+    pub kind: KeyType,
+    /// Whether a string is chunked, or a collection other than a list has outgrown its small form. A stream always is.
     pub is_indexed: bool,
     /// The generation of its pages; 0 if it has none.
     pub generation: u64,
@@ -134,20 +131,19 @@ pub struct Head<'a> {
     pub member_root: &'a [u8],
 }
 
-impl<'a> Head<'a> {
+impl<'a> KeyHead<'a> {
     /// Decodes the `kind` and `value` columns.
     #[inline]
-    pub fn parse(code: u8, value: &'a [u8]) -> Result<Head<'a>> {
-        Ok(Head::with_state(code, value)?.0)
+    pub fn parse(code: u8, value: &'a [u8]) -> Result<KeyHead<'a>> {
+        Ok(KeyHead::with_state(code, value)?.0)
     }
 
     /// Decodes the `kind` and `value` columns, and also returns the state.
-    #[doc(hidden)]
     #[inline]
-    pub fn with_state(code: u8, value: &'a [u8]) -> Result<(Head<'a>, &'a [u8])> {
-        let (kind, len) = (Type::of_kind(code).ok_or(Fault::Corrupt)?, value.len() as u64);
-        if code == Type::String as u8 {
-            let head = Head {
+    pub fn with_state(code: u8, value: &'a [u8]) -> Result<(KeyHead<'a>, &'a [u8])> {
+        let (kind, len) = (KeyType::of_kind(code).ok_or(Fault::Corrupt)?, value.len() as u64);
+        if code == KeyType::String as u8 {
+            let head = KeyHead {
                 kind,
                 is_indexed: false,
                 generation: 0,
@@ -169,39 +165,31 @@ impl<'a> Head<'a> {
         let is_valid = match code {
             CHUNKED => is_indexed && (1..=STRING_BYTES_MAX).contains(&len),
             _ if code == KeyType::Stream as u8 => is_indexed && !state.is_empty(),
-            _ => len > 0 && !(kind == Type::List && is_indexed),
+            _ => len > 0 && !(kind == KeyType::List && is_indexed),
         };
-        let head = Head { kind, is_indexed, generation, last_page, len, root, member_root: reader.rest() };
+        let head = KeyHead { kind, is_indexed, generation, last_page, len, root, member_root: reader.rest() };
         if is_valid { Ok((head, state)) } else { Err(Fault::Corrupt) }
-    }
-
-    /// The key's type.
-    #[doc(hidden)]
-    #[inline]
-    pub fn key_type(&self) -> KeyType {
-        if self.kind == Type::List && self.is_indexed { KeyType::Stream } else { self.kind.into() }
     }
 
     /// Decodes the body of a head row.
     #[inline]
-    pub fn of_body(body: &'a [u8]) -> Result<Head<'a>> {
+    pub fn of_body(body: &'a [u8]) -> Result<KeyHead<'a>> {
         let (kind, value) = parse_head_body(body)?;
-        Head::parse(kind, value)
+        KeyHead::parse(kind, value)
     }
 
     /// Appends the body of a head row that differs from `body` only in the generation of its pages.
-    #[doc(hidden)]
     pub fn put_with_generation(body: &[u8], generation: u64, out: &mut Vec<u8>) -> Result<()> {
         let (code, value) = parse_head_body(body)?;
-        let (head, state) = Head::with_state(code, value)?;
-        Head { generation, ..head }.encode(state, out);
+        let (head, state) = KeyHead::with_state(code, value)?;
+        KeyHead { generation, ..head }.encode(state, out);
         Ok(())
     }
 
-    /// The generation in the body of a head row; 0 if it has no pages. Needs only [`Head::GENERATION_BYTES`] of `value`.
+    /// The generation in the body of a head row; 0 if it has no pages. Needs only [`KeyHead::GENERATION_BYTES`] of `value`.
     pub fn generation_of(body: &[u8]) -> u64 {
         match parse_head_body(body) {
-            Ok((code, [flags, rest @ ..])) if code != Type::String as u8 && flags & HAS_PAGES != 0 => {
+            Ok((code, [flags, rest @ ..])) if code != KeyType::String as u8 && flags & HAS_PAGES != 0 => {
                 Reader::new(rest, "head").u64().unwrap_or(0)
             }
             _ => 0,
@@ -215,9 +203,9 @@ impl<'a> Head<'a> {
     #[inline]
     pub(super) fn encode(&self, state: &[u8], out: &mut Vec<u8>) {
         let code = match self.kind {
-            Type::String if self.is_indexed => CHUNKED,
-            Type::String => return put_head_body(Type::String as u8, &[self.root], out),
-            _ => self.key_type() as u8,
+            KeyType::String if self.is_indexed => CHUNKED,
+            KeyType::String => return put_head_body(KeyType::String as u8, &[self.root], out),
+            _ => self.kind as u8,
         };
         let mut fields = Scratch::default();
         fields.put_u8(
@@ -243,7 +231,7 @@ impl<'a> Head<'a> {
         let mut numbers = Vec::new();
         match self.kind {
             _ if self.generation == 0 => {}
-            Type::String => numbers.extend(0..self.len.div_ceil(CHUNK_BYTES)),
+            KeyType::String => numbers.extend(0..self.len.div_ceil(CHUNK_BYTES)),
             _ => {
                 for root in [self.root, self.member_root].into_iter().filter(|root| !root.is_empty()) {
                     numbers.extend(page::children(root)?.iter().map(|child| child.page));

@@ -24,7 +24,7 @@ use twofold_proto::{format::ClusterVersion, random::Random};
 #[doc(hidden)]
 pub use self::head::KeyType;
 pub use self::{dictionary::Dictionary, head::Type, list::List, sorted_set::SortedSet, string::ByteString};
-use self::{head::Head, stream::Stream};
+use self::{head::KeyHead, stream::Stream};
 use crate::{
     event::{self, Event},
     fault::{Fault, Result},
@@ -162,8 +162,8 @@ impl<'a> Value<'a> {
     #[inline]
     fn open_head(&mut self, body: &'a [u8], source: Option<&'a dyn PageSource>) -> Result<()> {
         let (code, value) = parse_head_body(body)?;
-        let (head, state) = Head::with_state(code, value)?;
-        (self.kind, self.is_indexed) = (Some(head.key_type()), head.is_indexed);
+        let (head, state) = KeyHead::with_state(code, value)?;
+        (self.kind, self.is_indexed) = (Some(head.kind), head.is_indexed);
         self.main = Tree { root: head.root.into(), len: head.len };
         if self.has_member_tree() {
             self.members = Tree { root: head.member_root.into(), len: head.len };
@@ -189,7 +189,7 @@ impl<'a> Value<'a> {
         if self.changes != changes && result.is_ok() && self.has_expiring_fields() {
             result = self.purge_some_fields();
         }
-        if self.kind().is_none() && (self.kind.is_some() || self.expiry.is_some()) {
+        if self.key_type().is_none() && (self.kind.is_some() || self.expiry.is_some()) {
             self.reset(None);
             self.expiry = None;
         }
@@ -239,7 +239,7 @@ impl<'a> Value<'a> {
     /// Appends the body of the head row, or returns false if the key is absent. New pages get their generation here.
     #[inline]
     pub fn encode(&mut self, out: &mut Vec<u8>) -> Result<bool> {
-        let Some(kind) = self.kind() else { return Ok(false) };
+        let Some(kind) = self.key_type() else { return Ok(false) };
         if self.pages.generation == 0 && !self.pages.changed.is_empty() {
             self.pages.generation = 1 + self.random(u64::MAX);
         }
@@ -253,9 +253,9 @@ impl<'a> Value<'a> {
             return Err(Fault::Corrupt);
         }
         let (generation, last_page) = (self.pages.generation, self.pages.last);
-        Head {
+        KeyHead {
             kind,
-            is_indexed: self.is_indexed || self.kind == Some(KeyType::Stream),
+            is_indexed: self.is_indexed || kind == KeyType::Stream,
             generation,
             last_page,
             len: self.main.len,
@@ -285,12 +285,6 @@ impl<'a> Value<'a> {
     /// A counter that grows with every change.
     pub fn changes(&self) -> u64 {
         self.changes
-    }
-
-    /// Its type, or `None` if the key is absent.
-    #[inline]
-    pub fn kind(&self) -> Option<Type> {
-        self.key_type().map(KeyType::nearest)
     }
 
     /// Its type, or `None` if the key is absent.
@@ -349,13 +343,13 @@ impl<'a> Value<'a> {
         if expiry.is_some_and(|time| time <= self.now) {
             return self.delete();
         }
-        self.changes += u64::from(self.kind().is_some());
+        self.changes += u64::from(self.key_type().is_some());
         self.expiry = expiry;
     }
 
     /// Deletes the key in constant time.
     pub fn delete(&mut self) {
-        self.changes += u64::from(self.kind().is_some());
+        self.changes += u64::from(self.key_type().is_some());
         self.reset(None);
         self.expiry = None;
     }

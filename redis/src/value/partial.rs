@@ -7,7 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{KeyType, Limits, Value, head::Head};
+use super::{KeyType, Limits, Value, head::KeyHead};
 use crate::{
     event::Event,
     resp::Output,
@@ -23,10 +23,9 @@ const ENDS_BYTES: usize = 16 << 10;
 const CHANGED_BYTES: usize = 256 << 10;
 
 /// The numbers and contents of the pages at both ends of a list or a stream, as far as they are small.
-pub fn ends<'p>(head: &Head<'_>, source: &'p dyn PageSource) -> Vec<(u64, &'p [u8])> {
+pub fn ends<'p>(head: &KeyHead<'_>, source: &'p dyn PageSource) -> Vec<(u64, &'p [u8])> {
     let (mut found, mut bytes) = (Vec::<(u64, &[u8])>::new(), 0);
-    for is_last in
-        [false, true].into_iter().filter(|_| matches!(head.key_type(), KeyType::List | KeyType::Stream))
+    for is_last in [false, true].into_iter().filter(|_| matches!(head.kind, KeyType::List | KeyType::Stream))
     {
         let mut above = head.root;
         for height in (0..page::height(head.root).unwrap_or(0)).rev() {
@@ -80,7 +79,7 @@ impl PageSource for PartialValue {
 impl PartialValue {
     /// `head` is the decoded form of `body`.
     pub fn new(
-        head: &Head<'_>,
+        head: &KeyHead<'_>,
         body: &[u8],
         expiry: Option<u64>,
         pages: BTreeMap<u64, Vec<u8>>,

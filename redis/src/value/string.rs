@@ -45,7 +45,7 @@ impl ByteString<'_, '_> {
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<()> {
         let len = self.len().max(offset.saturating_add(bytes.len() as u64));
         check_string(len)?;
-        if self.0.kind().is_none() {
+        if self.0.key_type().is_none() {
             self.0.set_string(&[])?;
         }
         (self.0.main.len, self.0.changes) = (len, self.0.changes + 1);

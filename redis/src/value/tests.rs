@@ -44,7 +44,7 @@ impl Rows {
 
     /// The bytes in the buffers of all trees.
     fn buffered_bytes(&self) -> usize {
-        let head = Head::of_body(self.head.as_ref().unwrap()).unwrap();
+        let head = KeyHead::of_body(self.head.as_ref().unwrap()).unwrap();
         let pages = self.pages.values().map(Vec::as_slice).chain([head.root]).filter(|page| page[0] > 0);
         pages.flat_map(page::entries).map(|entry| entry.unwrap().buffer().len()).sum()
     }
@@ -60,7 +60,7 @@ impl Rows {
 
     /// The sweeper frees only whole generations, so the current one must have no unreachable page.
     fn assert_no_leak(&self) {
-        let Some(head) = self.head.as_deref().map(|body| Head::of_body(body).unwrap()) else { return };
+        let Some(head) = self.head.as_deref().map(|body| KeyHead::of_body(body).unwrap()) else { return };
         let (mut open, mut reached) = (head.pages().unwrap(), BTreeSet::new());
         while let Some(number) = open.pop() {
             assert!(reached.insert(number));

@@ -112,11 +112,6 @@ impl Manifest {
         self.branches.iter().filter(|branch| end <= branch.at).map(|branch| branch.limit).min()
     }
 
-    /// The file in the format of release 0.1.0.
-    pub fn encode(&self) -> Vec<u8> {
-        self.encode_for(ClusterVersion::V3)
-    }
-
     /// The file: a u32 checksum of the rest, the u16 version, and the body. Every version keeps this header.
     pub fn encode_for(&self, version: ClusterVersion) -> Vec<u8> {
         let mut out = vec![0; 4];

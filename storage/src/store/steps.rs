@@ -20,25 +20,11 @@ use crate::{
 };
 
 impl Store {
-    /// One step of a scan over a fragment: appends the results of the rows that the program lets through, each with
-    /// its length. Returns where to go on, and how many.
+    /// One step of a scan over a fragment: appends the results of the rows that the program lets through, each with its length. Returns
+    /// where to go on, and how many. `as_of` selects a snapshot.
     ///
     /// # Errors
     /// If the program is no Read's body, or does not fit the table.
-    pub fn scan(
-        &self,
-        schema: &Schema,
-        step: &ScanStep<'_>,
-        now: ClusterTime,
-        out: &mut Vec<u8>,
-    ) -> Result<(Option<u64>, u32), Refusal> {
-        self.scan_as_of(AsOf::LATEST, schema, step, now, out)
-    }
-
-    /// [`Store::scan`] in a snapshot.
-    ///
-    /// # Errors
-    /// As there.
     pub fn scan_as_of(
         &self,
         as_of: AsOf<'_>,
@@ -81,27 +67,12 @@ impl Store {
         Ok((None, taken.end(false)))
     }
 
-    /// One step of a scan of an ordered index over the partitions that `serves` names: appends, in the index's order, of each row
-    /// that the program lets through its entry and its result, each with its length; groups have an empty entry. Returns what is left
-    /// of the range, and how many.
+    /// One step of a scan of an ordered index over the partitions that `serves` names: appends, in the index's order, of each row that
+    /// the program lets through its entry and its result, each with its length; groups have an empty entry. Returns what is left of the
+    /// range, and how many. `as_of` selects a snapshot.
     ///
     /// # Errors
-    /// `None` if there is no such index here, or it is not built yet; else as [`Store::scan`].
-    pub fn scan_range(
-        &self,
-        schema: &Schema,
-        step: &RangeStep<'_>,
-        serves: impl Fn(PartitionId) -> bool,
-        now: ClusterTime,
-        out: &mut Vec<u8>,
-    ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
-        self.scan_range_as_of(AsOf::LATEST, schema, step, serves, now, out)
-    }
-
-    /// [`Store::scan_range`] in a snapshot.
-    ///
-    /// # Errors
-    /// As there.
+    /// `None` if there is no such index here, or it is not built yet; else as [`Store::scan_as_of`].
     pub fn scan_range_as_of(
         &self,
         as_of: AsOf<'_>,
@@ -157,7 +128,7 @@ impl Store {
         }
     }
 
-    /// Like [`Store::scan_range`], but passes over the rows that `is_read` rejects.
+    /// Like [`Store::scan_range_as_of`], but passes over the rows that `is_read` rejects.
     ///
     /// # Errors
     /// As there.

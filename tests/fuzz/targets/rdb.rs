@@ -106,6 +106,7 @@ fn read_file(input: &[u8]) -> Result<(), Error> {
 }
 
 /// The items of a valid payload that has any, and their plain encoding.
+#[expect(deprecated, reason = "it also tests the released reader")]
 fn copy(payload: &Payload<'_>) -> Option<(Vec<String>, Vec<u8>)> {
     let (mut items, mut writer) = (Vec::new(), PayloadWriter::default());
     let unsupported = payload.read(DECODED_BYTES_MAX, |item: Item<'_>| {

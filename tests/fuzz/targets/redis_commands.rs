@@ -11,7 +11,7 @@ use twofold_redis::{
     resp::{Output, Protocol, Reply},
     spec::{self, Command},
     tree::{PageSource, page},
-    value::{Limits, Type, Value, head::Head},
+    value::{KeyType, Limits, Value, head::KeyHead},
 };
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));
@@ -128,8 +128,8 @@ impl Rows {
 
     /// A collection has exactly the pages that its head leads to.
     fn check(&self) {
-        let head = self.head.as_ref().map(|(body, _)| Head::of_body(body).unwrap());
-        let Some(head) = head.filter(|head| head.kind != Type::String && head.generation != 0) else {
+        let head = self.head.as_ref().map(|(body, _)| KeyHead::of_body(body).unwrap());
+        let Some(head) = head.filter(|head| head.kind != KeyType::String && head.generation != 0) else {
             return;
         };
         let (mut open, mut reached) = (head.pages().unwrap(), BTreeSet::new());

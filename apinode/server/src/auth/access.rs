@@ -22,6 +22,8 @@ use super::{
     Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
     logins::AccountWatch, tokens::Signer, users::identify,
 };
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::Known;
 use crate::memory;
 
 /// How a client has come.
@@ -52,15 +54,6 @@ impl Way {
 /// A name and a password.
 pub type Login = (String, Vec<u8>);
 type Answer = oneshot::Sender<Result<Principal, Error>>;
-
-/// A client that is known.
-#[derive(Clone, Debug)]
-pub struct Known {
-    /// Who it is.
-    pub identity: Identity,
-    /// What it may take.
-    pub share: Share,
-}
 
 /// An authenticated gRPC or memcached client.
 #[derive(Debug)]
@@ -137,15 +130,6 @@ impl Access {
         accept(stream, self.auth.settings.certificate.as_deref(), protocol).await
     }
 
-    /// Who this is. One who says nothing is `root`, if that has no password and comes from this machine.
-    ///
-    /// # Errors
-    /// [`ErrorCode::NotKnown`]; why the users could not be read.
-    pub async fn identify(&self, login: Option<Login>, way: Way) -> Result<Arc<Known>, Error> {
-        let principal = self.check(login, way).await?;
-        Ok(Arc::new(Known { identity: principal.identity, share: principal.share }))
-    }
-
     /// Full access that does not depend on any account.
     fn root(&self) -> Principal {
         let identity = Identity::root();
@@ -154,7 +138,8 @@ impl Access {
         Principal { identity, share, handle: self.handle.clone(), watch, signer }
     }
 
-    /// Like [`Access::identify`], but the result follows later changes of the account, and charges memory to `connection`.
+    /// Authenticates a client. A local one without credentials is `root`, unless that has a password. The result follows later
+    /// changes of the account, and charges memory to `connection`.
     pub(crate) async fn authenticate(
         &self,
         login: Option<Login>,
@@ -196,7 +181,7 @@ impl Access {
         Ok(Arc::new(Principal { share, handle, ..principal }))
     }
 
-    async fn check(&self, login: Option<Login>, way: Way) -> Result<Principal, Error> {
+    pub(crate) async fn check(&self, login: Option<Login>, way: Way) -> Result<Principal, Error> {
         let settings = &self.auth.settings;
         let (is_local, refused) = (way.peer.ip().to_canonical().is_loopback(), |text: &str| {
             Err(Error::new(ErrorCode::NotKnown, text))

@@ -2,11 +2,11 @@
 
 use smallvec::SmallVec;
 use twofold_apinode::{
-    request::{Durability, Failure, Isolation, Options},
+    request::{Durability, Isolation, Options},
     sql::privilege::{Privilege, Privileges},
 };
 use twofold_client::{
-    assemble::{self, Assembled, Assembly, column},
+    assemble::{self, Assembly, column},
     draft::Draft,
 };
 use twofold_grpc::v1 as pb;
@@ -14,7 +14,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
     ids::{Epoch, Version},
-    operation::{Change, Columns, LockMode, OperationKind},
+    operation::{Change, LockMode, OperationKind},
     schema::{ColumnType, Schema},
     time::{ClusterTime, Duration},
     value::ValueRef,
@@ -26,6 +26,8 @@ use super::{
     resolver::Resolver,
 };
 use crate::access::Permitted;
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::grpc::{independent, operations};
 
 fn error<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Error> {
     Err(Error::new(code, text))
@@ -176,7 +178,7 @@ fn needed(held: Privileges, given: &Operation<'_>) -> Privileges {
 }
 
 /// Without `automatic`, only constant defaults apply. A read that names no columns returns a [whole row](twofold_client::whole_rows).
-pub(super) fn operation(
+pub(crate) fn operation(
     tables: &mut Resolver<'_>,
     now: ClusterTime,
     given: &Operation<'_>,
@@ -238,49 +240,9 @@ pub(super) fn operation(
     Ok(Draft::Assembly(assembly))
 }
 
-/// Assembles operations for callers outside this crate, which expect every shape to list its columns.
-fn with_listed_columns(
-    tables: &Permitted<'_>,
-    now: ClusterTime,
-    given: &[pb::Operation],
-) -> impl ExactSizeIterator<Item = Result<Draft, Error>> {
-    let mut tables = Resolver::new(tables);
-    given.iter().map(move |given| {
-        let mut assembly = operation(&mut tables, now, &given.into(), None)?.into_assembly()?;
-        if assembly.operation.before == Columns::All {
-            assembly.before(&[])?;
-        }
-        Ok(Draft::Assembly(assembly))
-    })
-}
-
-/// The operations of a request, with constant defaults only.
-///
-/// # Errors
-/// The first one that is wrong, and how.
-pub fn operations(
-    tables: &Permitted<'_>,
-    now: ClusterTime,
-    given: &[pb::Operation],
-) -> Result<Assembled, Failure> {
-    Assembled::of_drafts(with_listed_columns(tables, now, given))
-}
-
-/// Those of independent operations that are right, and for each of the request what is wrong with it.
-///
-/// # Errors
-/// That they are too many or too large together.
-pub fn independent(
-    tables: &Permitted<'_>,
-    now: ClusterTime,
-    given: &[pb::Operation],
-) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
-    Assembled::of_independent_drafts(with_listed_columns(tables, now, given).map(|one| one.and_then(alone)))
-}
-
 /// Checks that an operation can run outside a transaction.
 #[inline]
-pub(super) fn alone(draft: Draft) -> Result<Draft, Error> {
+pub(crate) fn alone(draft: Draft) -> Result<Draft, Error> {
     match draft.locks() {
         true => {
             error(ErrorCode::Malformed, "an independent read cannot take a lock; run it in a TRANSACTION")

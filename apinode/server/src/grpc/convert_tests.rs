@@ -1,3 +1,5 @@
+#![expect(deprecated, reason = "the released `operations` is the shortest way to `operation`")]
+
 use std::collections::BTreeMap;
 
 use twofold_proto::{
@@ -9,8 +11,8 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use twofold_apinode::sql::session::Identity;
-use twofold_client::handle::Tables;
+use twofold_apinode::{request::Failure, sql::session::Identity};
+use twofold_client::{assemble::Assembled, handle::Tables};
 
 use super::*;
 use pb::{operation::Kind, value::Kind as ValueKind};

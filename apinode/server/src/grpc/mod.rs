@@ -58,6 +58,8 @@ use twofold_proto::{
     message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
 };
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::grpc::services;
 use crate::{
     access::{Access, Permitted, Principal, permit, require},
     auth::lock,
@@ -103,15 +105,7 @@ pub struct Twofold {
 ///
 /// # Errors
 /// If the descriptors are damaged, which a build cannot bring about.
-pub async fn services(
-    handle: Handle,
-    statements: Arc<sql::Server>,
-    access: Access,
-) -> Result<Routes, tonic_reflection::server::Error> {
-    routes(Twofold::new(handle, statements), access)
-}
-
-fn routes(service: Twofold, access: Access) -> Result<Routes, tonic_reflection::server::Error> {
+pub(crate) fn routes(service: Twofold, access: Access) -> Result<Routes, tonic_reflection::server::Error> {
     let (handle, calls) = (service.handle.clone(), service.calls.clone());
     let (health, health_service) = tonic_health::server::health_reporter();
     spawn(health::report(health, handle.serving().subscribe()));

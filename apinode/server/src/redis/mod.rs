@@ -130,13 +130,7 @@ impl Server {
 
     /// Makes this node a member of the emulated Redis Cluster, and a Sentinel for masters with these names.
     #[doc(hidden)]
-    pub fn enable_discovery(&self, own: Member, master_names: Vec<String>) {
-        self.enable_discovery_with(own, false, master_names, MasterChoice::default());
-    }
-
-    /// Like [`Server::enable_discovery`], for a node that may be combined, and with a choice of the master.
-    #[doc(hidden)]
-    pub fn enable_discovery_with(
+    pub fn enable_discovery(
         &self,
         own: Member,
         is_combined: bool,
@@ -146,18 +140,7 @@ impl Server {
         self.discovery.get_or_init(|| Discovery::new(own, is_combined, master_names, choice));
     }
 
-    /// Serves the connections of thread number `place`. See [`Seats::serve`].
-    pub async fn serve(
-        self: Arc<Server>,
-        place: usize,
-        listener: TcpListener,
-        handle: Handle,
-        access: Access,
-    ) {
-        self.serve_ports(place, (listener, None), handle, access).await;
-    }
-
-    /// Like [`Server::serve`], with an optional listener on the discovery port.
+    /// Serves the connections of thread number `place`. See [`Seats::serve`]. The second listener is that of the discovery port.
     #[doc(hidden)]
     pub async fn serve_ports(
         self: Arc<Server>,

@@ -12,4 +12,7 @@ mod supervisor;
 
 pub use receiver::decrypt_with;
 pub(crate) use service::service;
-pub use supervisor::{supervise, supervise_with_sql};
+pub use supervisor::supervise_with_sql;
+
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::supervise;

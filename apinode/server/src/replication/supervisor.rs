@@ -37,18 +37,11 @@ impl Drop for Task {
     }
 }
 
-/// Runs forever, on one thread of the API node with this ID.
-pub async fn supervise(handle: Handle, node: NodeId) {
-    run(handle, node, None, None).await;
-}
-
-/// Like [`supervise`], and also for the links from MySQL and the binary log. `connect` is for a client that renews the leases.
+/// Runs forever, on one thread of the API node with this ID. With `sql`, it also runs the links from MySQL and the binary log,
+/// and connects a separate client that renews the leases.
 #[doc(hidden)]
-pub async fn supervise_with_sql(handle: Handle, node: NodeId, server: Arc<Server>, connect: Connect) {
-    run(handle, node, Some(Rc::new(Sql::new(server))), Some(connect)).await;
-}
-
-async fn run(handle: Handle, node: NodeId, sql: Option<Rc<Sql>>, connect: Option<Connect>) {
+pub async fn supervise_with_sql(handle: Handle, node: NodeId, sql: Option<(Arc<Server>, Connect)>) {
+    let (sql, connect) = sql.map(|(server, connect)| (Rc::new(Sql::new(server)), connect)).unzip();
     let candidate = Candidate { node, process: random_seed() };
     let leases = Leases::new(candidate, handle.clone(), connect);
     let _purger = Task(spawn_local(purge_regularly(handle.clone(), candidate)));

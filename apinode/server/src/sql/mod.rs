@@ -88,12 +88,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// For so many connections at most.
-    pub fn new(threads: usize, connections_max: usize, settings: Settings) -> Arc<Server> {
-        Server::with_resources(threads, connections_max, Authenticator::new(settings), Resources::default())
-    }
-
-    /// Like [`Server::new`], with an authenticator that other frontends share, and with these resources.
+    /// For so many connections at most. Other frontends can share the authenticator.
     pub fn with_resources(
         threads: usize,
         connections_max: usize,

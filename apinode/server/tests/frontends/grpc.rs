@@ -14,7 +14,7 @@ use tonic::{
 };
 use tonic_types::StatusExt;
 use twofold_apinode::request::{Answer, End, HandedOut as _, Request, Results, Statement};
-use twofold_apinode_server::{grpc, sql};
+use twofold_apinode_server::grpc;
 use twofold_client::handle::{HandedOut, Handle, Reply, Submission};
 use twofold_grpc::v1::{
     self as pb, operation::Kind, twofold_client::TwofoldClient, value::Kind as ValueKind,
@@ -31,7 +31,7 @@ type Client = TwofoldClient<Channel>;
 pub(crate) async fn serve(handle: Handle) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let statements = sql::Server::new(1, 10, sql::Settings::default());
+    let statements = crate::common::sql_server(10);
     let access = access(&handle);
     tokio::task::spawn_local(grpc::Server::new(handle, statements, access).unwrap().serve(listener));
     Endpoint::try_from(format!("http://{address}")).unwrap().connect().await.unwrap()

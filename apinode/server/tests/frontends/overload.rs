@@ -24,7 +24,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use twofold_apinode::request::Request;
-use twofold_apinode_server::{grpc, memcached, sql};
+use twofold_apinode_server::{grpc, memcached};
 use twofold_client::{
     admission::Admission,
     handle::{HandedOut, Handle, Submission},
@@ -176,7 +176,7 @@ fn calls_beyond_what_can_be_done_are_refused() {
         let (handle, most) = slow_cluster();
         let (listener, address) = listen().await;
         let access = access(&handle);
-        let statements = sql::Server::new(1, 1, sql::Settings::default());
+        let statements = crate::common::sql_server(1);
         spawn_local(grpc::Server::new(handle, statements, access).unwrap().serve(listener));
         let mut clients = Vec::new();
         for _ in 0..10 {

@@ -20,7 +20,7 @@ use crate::common::{
     mysql::{Client, Heard},
 };
 use twofold_apinode::request::Request;
-use twofold_apinode_server::sql::{Server, Settings};
+use twofold_apinode_server::sql::Server;
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::CatalogChange,
@@ -30,7 +30,7 @@ use twofold_storage::store::ScanLimit;
 
 /// Serves from a thread of its own, which ends with the test's process.
 fn serve(fake: Fake, connections_max: usize) -> SocketAddr {
-    serve_with(Server::new(1, connections_max, Settings::default()), fake)
+    serve_with(crate::common::sql_server(connections_max), fake)
 }
 
 fn serve_with(server: Arc<Server>, fake: Fake) -> SocketAddr {

@@ -13,8 +13,8 @@ use twofold_redis::{
     layout::put_page_key,
     tree::{buffer::with_buffer, page},
     value::{
-        Type,
-        head::{CHUNK_BYTES, Head, split_hashed, split_scored},
+        KeyType,
+        head::{CHUNK_BYTES, KeyHead, split_hashed, split_scored},
     },
 };
 
@@ -134,7 +134,7 @@ fn damaged(key: &[u8]) -> SqlError {
 /// The key that is being decoded.
 struct Key<'k> {
     name: &'k [u8],
-    head: Head<'k>,
+    head: KeyHead<'k>,
     expiry: u64,
     /// The rows that it has produced.
     rows: u64,
@@ -177,7 +177,7 @@ impl<'e> Decoder<'e, '_> {
                 let (expiry, values) = parse(result?)?;
                 // Without a snapshot, the key can have expired since the scan.
                 let [ValueRef::UInt(kind), ValueRef::Binary(value)] = &values[..] else { continue };
-                let head = Head::parse(*kind as u8, value).map_err(|_| damaged(name))?;
+                let head = KeyHead::parse(*kind as u8, value).map_err(|_| damaged(name))?;
                 self.key(&mut Key { name, head, expiry, rows: 0 }, env).await?;
             }
         }
@@ -259,10 +259,10 @@ impl<'e> Decoder<'e, '_> {
         Ok(())
     }
 
-    fn element<'p>(&self, head: &Head<'_>, entry: page::Entry<'p>) -> Option<Element<'p>> {
+    fn element<'p>(&self, head: &KeyHead<'_>, entry: page::Entry<'p>) -> Option<Element<'p>> {
         let (score, member) = match head.kind {
-            Type::SortedSet => split_scored(entry.key).ok().filter(|(score, _)| !score.is_nan())?,
-            Type::Hash | Type::Set if head.is_indexed => (0.0, split_hashed(entry.key).ok()?.1),
+            KeyType::SortedSet => split_scored(entry.key).ok().filter(|(score, _)| !score.is_nan())?,
+            KeyType::Hash | KeyType::Set if head.is_indexed => (0.0, split_hashed(entry.key).ok()?.1),
             _ => (0.0, entry.key),
         };
         let value = if self.wants_value() { Datum::Binary(entry.value.to_vec()) } else { Datum::Null };
@@ -271,7 +271,7 @@ impl<'e> Decoder<'e, '_> {
 
     async fn emit(&mut self, key: &mut Key<'_>, mut element: Element<'_>, env: &mut Env<'e>) -> Flow {
         let fields = self.decoding.fields.iter().map(|(_, field)| match field {
-            Field::Type => key.head.key_type().name().into(),
+            Field::Type => key.head.kind.name().into(),
             Field::Length => Datum::Int(key.head.len as i64),
             Field::Position => Datum::Int(key.rows as i64),
             Field::Member => Datum::Binary(element.member.to_vec()),

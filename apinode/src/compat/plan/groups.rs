@@ -1,5 +1,7 @@
 //! Groups that data nodes make of a table's rows, so that the rows need not be sent.
 
+#![deprecated(note = "use `sql::exec`")]
+
 use twofold_proto::{
     aggregate::Aggregate,
     operation::ResultRef,

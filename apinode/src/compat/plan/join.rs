@@ -4,6 +4,8 @@
 //! a key or index with values of the rows so far, then those that an equality ties to them. What an outer join adds comes after
 //! all that is written before it. Each condition is looked at as soon as all that it reads is known.
 
+#![deprecated(note = "use `sql::exec`")]
+
 use twofold_proto::collation::Collation;
 
 use super::{

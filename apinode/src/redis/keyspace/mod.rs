@@ -3,7 +3,7 @@
 
 mod flush;
 mod snapshot;
-mod walk;
+pub(crate) mod walk;
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,11 @@ pub use self::flush::flush;
 pub use self::snapshot::Dump;
 use self::walk::{Heads, Key, Walk, count_live, count_rows};
 use super::{
-    Engine, Stop, Transaction,
+    Stop, Transaction,
     multikey::support::{Budget, is, kind, on_each, pause},
-    stop::Retries,
 };
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::redis::size;
 
 /// A larger COUNT of SCAN is reduced to this.
 const COUNT_MAX: u32 = 10_000;
@@ -30,26 +31,6 @@ const STEP_KEYS: u32 = 1024;
 const CANDIDATES: u32 = 16;
 /// Steps of pattern matching between pauses. A single key may take no more.
 const MATCH_STEPS: usize = 16 << 20;
-
-/// The number of keys in a database. In a large one it can include expired keys, as in Redis.
-pub async fn size(engine: &Engine, db: u8) -> Result<u64, Stop> {
-    let mut retries = Retries::default();
-    while let Some(database) = engine.existing(db) {
-        let cluster = engine.cluster();
-        match count_live(&Heads {
-            cluster,
-            schema: database.heads.clone(),
-            now: cluster.time(),
-            snapshot: None,
-        })
-        .await
-        {
-            Ok(count) => return Ok(count),
-            Err(stop) => retries.after(engine.cluster(), stop).await?,
-        }
-    }
-    Ok(0)
-}
 
 /// The current type of each key that the transaction may have changed.
 async fn own_keys(tx: &mut Transaction<'_>, db: u8) -> Result<BTreeMap<Vec<u8>, Option<KeyType>>, Stop> {

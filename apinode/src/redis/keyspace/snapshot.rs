@@ -11,7 +11,7 @@ use twofold_proto::{
 };
 use twofold_redis::{
     rdb::{SnapshotWriter, serialize},
-    value::{Value, head::Head},
+    value::{Value, head::KeyHead},
 };
 
 use super::walk::{Heads, Walk};
@@ -125,7 +125,7 @@ impl<'e> Dump<'e> {
         for (key, result) in self.keys.split_off(first).into_iter().zip(found.iter()) {
             let Some((expiry, body)) = whole_row(result?)? else { continue };
             let (mut value, head) =
-                (Value::copy_of(body, (expiry != 0).then_some(expiry), self.now), Head::of_body(body)?);
+                (Value::copy_of(body, (expiry != 0).then_some(expiry), self.now), KeyHead::of_body(body)?);
             let (mut pages, mut reservations) =
                 (PageReader::new(database.pages.id, &key, &head)?, Vec::new());
             while let Some(operations) = pages.next_request() {

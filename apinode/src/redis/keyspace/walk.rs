@@ -50,7 +50,7 @@ impl Key {
 }
 
 /// The head table of a database, without the keys that have expired by `now`.
-pub(super) struct Heads<'e> {
+pub(crate) struct Heads<'e> {
     pub cluster: &'e dyn Cluster,
     pub schema: Arc<Schema>,
     /// The time that commands on single keys use too, so that they agree on which keys exist.
@@ -168,7 +168,7 @@ pub(super) async fn count_rows(heads: &Heads<'_>, source: QuerySource) -> Result
 }
 
 /// The number of committed keys.
-pub(super) async fn count_live(heads: &Heads<'_>) -> Result<u64, Stop> {
+pub(crate) async fn count_live(heads: &Heads<'_>) -> Result<u64, Stop> {
     match count_rows(heads, QuerySource::Sample { rows: 0 }).await? {
         1..=EXACT_COUNT_MAX => count_rows(heads, QuerySource::Table).await,
         stored => Ok(stored),

@@ -169,7 +169,7 @@ pub async fn store_result(
     value: OwnedValue,
     command: &str,
 ) -> Result<(), Stop> {
-    let event = Event::of_command(command).filter(|_| value.kind().is_some());
+    let event = Event::of_command(command).filter(|_| value.key_type().is_some());
     tx.replace(db, key, value, event.unwrap_or(Event::Del)).await
 }
 

@@ -286,7 +286,7 @@ impl Transaction<'_> {
                     || command.spec.name == "restore";
                 let (backup, changes, bytes) =
                     (may_fail_halfway.then(|| value.clone()), value.changes(), value.bytes());
-                let is_absent = value.kind().is_none();
+                let is_absent = value.key_type().is_none();
                 if records_events {
                     value.record_events();
                 }

@@ -11,7 +11,7 @@ use twofold_proto::{
 use twofold_redis::{
     layout,
     operation::{Options, Outcome, Program, Task},
-    value::{Type, partial::PartialValue},
+    value::{KeyType, partial::PartialValue},
 };
 
 use super::{Locked, Name, STATEMENT_KEYS, Transaction};
@@ -123,7 +123,7 @@ impl Transaction<'_> {
         }
         Ok(match self.copy_of(row) {
             (value, None) => Locked { local: Some(value), ..Locked::default() },
-            (_, Some(head)) if has_ends && head.kind != Type::String => {
+            (_, Some(head)) if has_ends && head.kind != KeyType::String => {
                 let ((expiry, body), mut pages) = (row.unwrap_or_default(), BTreeMap::new());
                 while !reader.is_empty() {
                     pages.insert(reader.u64()?, reader.block()?.to_vec());

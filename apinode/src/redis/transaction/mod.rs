@@ -38,14 +38,14 @@ const RESERVED_STEP: usize = 256 << 10;
 
 /// A key. Keys are locked in this order.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Name {
+pub(crate) struct Name {
     db: u8,
     hash: KeyHash,
     key: Rc<[u8]>,
 }
 
 impl Name {
-    fn new(db: u8, key: &[u8]) -> Name {
+    pub(crate) fn new(db: u8, key: &[u8]) -> Name {
         Name { db, hash: KeyHash::of(key), key: key.into() }
     }
 }
@@ -57,10 +57,10 @@ fn quick_hash(key: &[u8]) -> u64 {
 
 /// A locked key.
 #[derive(Debug, Default)]
-struct Locked {
+pub(crate) struct Locked {
     is_exclusive: bool,
     /// Its current value, unless only the primary has it.
-    local: Option<OwnedValue>,
+    pub local: Option<OwnedValue>,
     /// Whether `local` must be written.
     is_changed: bool,
     /// Whether the transaction has given it a value that `local` may no longer show.
@@ -77,7 +77,7 @@ struct Locked {
 
 impl Locked {
     fn is_absent(&self) -> bool {
-        self.local.as_ref().is_some_and(|value| value.kind().is_none())
+        self.local.as_ref().is_some_and(|value| value.key_type().is_none())
     }
 
     fn has_changes(&self) -> bool {
@@ -276,7 +276,7 @@ impl<'e> Transaction<'e> {
         self.keys.find(quick_hash(key), |(name, _)| name.db == db && *name.key == *key)
     }
 
-    fn state(&self, name: &Name) -> &Locked {
+    pub(crate) fn state(&self, name: &Name) -> &Locked {
         &self.find(name.db, &name.key).expect("the key is locked").1
     }
 

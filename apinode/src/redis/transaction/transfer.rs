@@ -15,7 +15,7 @@ use twofold_redis::{
     operation::{self, Program, Task, put_command, put_events},
     resp::Protocol,
     tree::page,
-    value::{OwnedValue, Type, Value, head::Head},
+    value::{KeyType, OwnedValue, Value, head::KeyHead},
 };
 
 use super::{Locked, Name, Transaction};
@@ -108,8 +108,8 @@ pub(in crate::redis) struct PageReader<'k> {
 }
 
 impl<'k> PageReader<'k> {
-    pub fn new(table: TableId, key: &'k [u8], head: &Head<'_>) -> Result<PageReader<'k>, Stop> {
-        let (generation, is_string, unread) = (head.generation, head.kind == Type::String, head.pages()?);
+    pub fn new(table: TableId, key: &'k [u8], head: &KeyHead<'_>) -> Result<PageReader<'k>, Stop> {
+        let (generation, is_string, unread) = (head.generation, head.kind == KeyType::String, head.pages()?);
         Ok(PageReader {
             table,
             key,
@@ -164,25 +164,8 @@ impl<'k> PageReader<'k> {
 }
 
 impl Transaction<'_> {
-    /// A copy of a key's value. This takes time in proportion to its size.
-    pub async fn load(&mut self, db: u8, key: &[u8]) -> Result<OwnedValue, Stop> {
-        layout::check_key(key)?;
-        self.lock([(db, key, false)]).await?;
-        let name = Name::new(db, key);
-        match &self.state(&name).local {
-            Some(value) => Ok(value.clone()),
-            None => Box::pin(self.read_value(&name)).await,
-        }
-    }
-
-    /// Replaces a key's value and expiry time. An absent value deletes the key.
-    pub async fn store(&mut self, db: u8, key: &[u8], value: OwnedValue) -> Result<(), Stop> {
-        let event = if value.kind().is_some() { Event::Restore } else { Event::Del };
-        self.replace(db, key, value, event).await
-    }
-
-    /// Like [`Transaction::store`], with this keyspace event. Deleting an absent key has none.
-    pub(in crate::redis) async fn replace(
+    /// Replaces a key's value and expiry time. An absent value deletes the key. That has no keyspace event if the key is absent too.
+    pub(crate) async fn replace(
         &mut self,
         db: u8,
         key: &[u8],
@@ -193,7 +176,7 @@ impl Transaction<'_> {
         self.lock([(db, key, true)]).await?;
         self.hold(value.bytes())?;
         value.reseed(self.engine.random());
-        let locked = self.overwrite(&Name::new(db, key), value.kind().is_some(), event);
+        let locked = self.overwrite(&Name::new(db, key), value.key_type().is_some(), event);
         (locked.local, locked.is_changed) = (Some(value), true);
         Ok(())
     }
@@ -245,7 +228,7 @@ impl Transaction<'_> {
                 }
             }
         };
-        if value.kind().is_none() {
+        if value.key_type().is_none() {
             Ok(false)
         } else {
             self.replace(to.0, to.1, value, event).await.map(|()| true)
@@ -255,7 +238,7 @@ impl Transaction<'_> {
     async fn copy_pages(
         &mut self,
         source: &Name,
-        ((expiry, body), head): ((u64, &[u8]), Head<'_>),
+        ((expiry, body), head): ((u64, &[u8]), KeyHead<'_>),
         target: &Name,
         event: Event,
     ) -> Result<(), Stop> {
@@ -281,7 +264,7 @@ impl Transaction<'_> {
             }
         }
         let mut row = Vec::new();
-        Head::put_with_generation(body, generation, &mut row)?;
+        KeyHead::put_with_generation(body, generation, &mut row)?;
         let events = std::mem::take(&mut self.overwrite(target, true, event).events);
         self.write_head(
             target,
@@ -305,10 +288,10 @@ impl Transaction<'_> {
     }
 
     /// The value in a head row with this expiry time and body, and its head if it has pages that are still to be read.
-    pub(super) fn copy_of<'h>(&self, row: Option<(u64, &'h [u8])>) -> (OwnedValue, Option<Head<'h>>) {
+    pub(super) fn copy_of<'h>(&self, row: Option<(u64, &'h [u8])>) -> (OwnedValue, Option<KeyHead<'h>>) {
         let (mut value, head) = match row {
             Some((expiry, body)) if expiry == 0 || expiry > self.now => {
-                (Value::copy_of(body, (expiry != 0).then_some(expiry), self.now), Head::of_body(body).ok())
+                (Value::copy_of(body, (expiry != 0).then_some(expiry), self.now), KeyHead::of_body(body).ok())
             }
             _ => (Value::empty(self.now), None),
         };
@@ -333,7 +316,7 @@ impl Transaction<'_> {
         Ok(fetched)
     }
 
-    async fn read_value(&mut self, name: &Name) -> Result<OwnedValue, Stop> {
+    pub(crate) async fn read_value(&mut self, name: &Name) -> Result<OwnedValue, Stop> {
         let fetched = self.fetch_head(name).await?;
         let (mut value, head) = self.copy_of(head_row(&fetched)?);
         let Some(head) = head else { return Ok(value) };
@@ -434,7 +417,7 @@ impl Transaction<'_> {
         // Inserting a head row checks its absence without a further request.
         let is_inserted = |name| {
             self.state(name).local.as_ref().is_some_and(|value| {
-                value.kind().is_some() && !value.is_paged() && value.bytes() < UNSTAGED_BYTES_MAX
+                value.key_type().is_some() && !value.is_paged() && value.bytes() < UNSTAGED_BYTES_MAX
             })
         };
         if !self.assumed.iter().all(is_inserted) {

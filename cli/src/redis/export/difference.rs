@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use twofold_redis::value::{KeyType, Type};
+use twofold_redis::value::KeyType;
 
 use super::{
     list, stream,
@@ -17,15 +17,16 @@ const COMPARED_BYTES_MAX: usize = 64 << 20;
 pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<()> {
     let form = |value: &Value<'_>| (value.head.kind, value.head.generation, value.head.is_indexed);
     // Redis removes fields by its own clock, so one whose life was extended may be gone there.
-    let has_expiring_fields = new.head.kind == Type::Hash && !(old.state.is_empty() && new.state.is_empty());
+    let has_expiring_fields =
+        new.head.kind == KeyType::Hash && !(old.state.is_empty() && new.state.is_empty());
     if form(old) != form(new) || has_expiring_fields {
         return new.copy(out);
     }
     let changed = new.store.changed_pages(new.name, new.head.generation)?;
-    if new.head.key_type() == KeyType::Stream {
+    if new.head.kind == KeyType::Stream {
         return stream::update(old, new, &changed, out);
     }
-    if new.head.kind == Type::String {
+    if new.head.kind == KeyType::String {
         // Within a generation, a string and its chunks only grow.
         if new.head.len > old.head.len {
             out.extend_to(new.head.len)?;
@@ -38,10 +39,10 @@ pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<
         return new.copy(out);
     };
     let removal = match new.head.kind {
-        Type::Hash => "HDEL",
-        Type::Set => "SREM",
-        Type::SortedSet => "ZREM",
-        Type::List | Type::String => return list::update(old, new, &changed, out),
+        KeyType::Hash => "HDEL",
+        KeyType::Set => "SREM",
+        KeyType::SortedSet => "ZREM",
+        KeyType::List | KeyType::String | KeyType::Stream => return list::update(old, new, &changed, out),
     };
     // An entry that a split or merge has moved is in a changed page on both sides.
     let (before, after) = (elements(old, &old_pages)?, elements(new, &new_pages)?);

@@ -15,7 +15,7 @@ use sled::{IVec, Tree};
 use tempfile::TempDir;
 use twofold_redis::{
     fault::Fault,
-    value::{Type, field_expiry, head::Head},
+    value::{KeyType, field_expiry, head::KeyHead},
 };
 
 use crate::redis::stop::{Result, Stop};
@@ -75,7 +75,7 @@ impl HeadRow {
     /// The key's own expiry time. The row of a hash can expire earlier, with its last field.
     pub fn key_expiry(&self) -> Option<u64> {
         match self.head() {
-            Ok((head, state @ [_, ..])) if head.kind == Type::Hash => {
+            Ok((head, state @ [_, ..])) if head.kind == KeyType::Hash => {
                 field_expiry::State::parse(state).ok()?.key_expiry
             }
             _ => self.expiry(),
@@ -83,9 +83,9 @@ impl HeadRow {
     }
 
     /// The head and its state.
-    pub fn head(&self) -> Result<(Head<'_>, &[u8])> {
+    pub fn head(&self) -> Result<(KeyHead<'_>, &[u8])> {
         let Some([kind, value @ ..]) = self.0.get(8..) else { return Err(Fault::Corrupt.into()) };
-        Ok(Head::with_state(*kind, value)?)
+        Ok(KeyHead::with_state(*kind, value)?)
     }
 }
 

@@ -6,8 +6,8 @@ use twofold_redis::{
     fault::Fault,
     tree::page::{self, Child, Entry},
     value::{
-        KeyType, Type, field_expiry,
-        head::{CHUNK_BYTES, Head, split_hashed, split_scored},
+        KeyType, field_expiry,
+        head::{CHUNK_BYTES, KeyHead, split_hashed, split_scored},
     },
 };
 
@@ -22,7 +22,7 @@ pub struct Value<'a> {
     pub store: &'a Store,
     pub side: Side,
     pub name: &'a Name,
-    pub head: Head<'a>,
+    pub head: KeyHead<'a>,
     /// Empty except in a stream, and in a hash with expiring fields.
     pub state: &'a [u8],
 }
@@ -96,7 +96,7 @@ impl Value<'_> {
     }
 
     fn is_large_sorted_set(&self) -> bool {
-        self.head.kind == Type::SortedSet && self.head.is_indexed
+        self.head.kind == KeyType::SortedSet && self.head.is_indexed
     }
 
     /// Whether a leaf entry with this value is under [`Value::element_root`]. A sorted set's main tree has no values.
@@ -107,8 +107,8 @@ impl Value<'_> {
     /// The member or field in the key of an element.
     pub fn member<'k>(&self, key: &'k [u8]) -> Result<&'k [u8]> {
         Ok(match self.head.kind {
-            Type::Set | Type::Hash | Type::SortedSet if self.head.is_indexed => split_hashed(key)?.1,
-            Type::SortedSet => split_scored(key)?.1,
+            KeyType::Set | KeyType::Hash | KeyType::SortedSet if self.head.is_indexed => split_hashed(key)?.1,
+            KeyType::SortedSet => split_scored(key)?.1,
             _ => key,
         })
     }
@@ -123,20 +123,20 @@ impl Value<'_> {
         for (key, value) in entries {
             let member = self.member(key)?.to_vec();
             match self.head.kind {
-                Type::Set => args.push(member),
-                Type::SortedSet => {
+                KeyType::Set => args.push(member),
+                KeyType::SortedSet => {
                     let (score, _) = split_scored(if self.head.is_indexed { value } else { key })?;
                     args.extend([score_text(score), member]);
                 }
-                Type::Hash => args.extend([member, value.into()]),
-                Type::List | Type::String => args.push(value.into()),
+                KeyType::Hash => args.extend([member, value.into()]),
+                KeyType::List | KeyType::String | KeyType::Stream => args.push(value.into()),
             }
         }
         let command = match self.head.kind {
-            Type::Set => "SADD",
-            Type::SortedSet => "ZADD",
-            Type::Hash => "HSET",
-            Type::List | Type::String => "RPUSH",
+            KeyType::Set => "SADD",
+            KeyType::SortedSet => "ZADD",
+            KeyType::Hash => "HSET",
+            KeyType::List | KeyType::String | KeyType::Stream => "RPUSH",
         };
         out.send_all(command, &args)
     }
@@ -153,15 +153,15 @@ impl Value<'_> {
 
     /// Replaces the key by this value, without an expiry time.
     pub fn copy(&self, out: &mut Writer<'_>) -> Result<()> {
-        if self.head.kind == Type::String && !self.head.is_indexed {
+        if self.head.kind == KeyType::String && !self.head.is_indexed {
             return out.send("SET", &[self.head.root]);
         }
         out.send("UNLINK", &[])?;
-        if self.head.kind == Type::String {
+        if self.head.kind == KeyType::String {
             out.extend_to(self.head.len)?;
             return self.write_chunks(&self.head.pages()?, out);
         }
-        if self.head.key_type() == KeyType::Stream {
+        if self.head.kind == KeyType::Stream {
             return stream::copy(self, out);
         }
         self.add(leaf_entries(self.element_root())?, out)?;

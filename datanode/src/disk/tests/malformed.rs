@@ -38,7 +38,13 @@ fn a_huge_range_of_checkpoint_parts_is_reported_as_missing_files() {
     let mut tested = written(1);
     let (mut manifest, _) = manifest(&mut tested);
     manifest.checkpoints[0].parts.end = u64::MAX;
-    tested.files.carry_out(&Request::Replace(MANIFEST.into(), manifest.encode())).unwrap();
+    tested
+        .files
+        .carry_out(&Request::Replace(
+            MANIFEST.into(),
+            manifest.encode_for(twofold_proto::format::ClusterVersion::V3),
+        ))
+        .unwrap();
     let word = tested.start(2);
     assert!(matches!(&word, Word::Damaged(text) if text.contains("missing")), "{word:?}");
 }
@@ -48,7 +54,13 @@ fn new_redo_is_never_written_before_the_start_in_the_manifest() {
     let mut tested = written(1);
     let redo = Position::new(1_000_000, 0);
     let manifest = Manifest { redo, checkpoints: Vec::new(), ..manifest(&mut tested).0 };
-    tested.files.carry_out(&Request::Replace(MANIFEST.into(), manifest.encode())).unwrap();
+    tested
+        .files
+        .carry_out(&Request::Replace(
+            MANIFEST.into(),
+            manifest.encode_for(twofold_proto::format::ClusterVersion::V3),
+        ))
+        .unwrap();
     tested.start(2);
     tested.restore(Some(Horizon::default()));
     assert!(tested.disk.log.end() >= redo);

@@ -29,7 +29,7 @@ use twofold_proto::{
     schema::{ColumnType, Schema},
     time::{Duration, Time},
 };
-use twofold_redis::value::head::Head;
+use twofold_redis::value::head::KeyHead;
 
 pub(super) use self::fetch::Waiter;
 use self::{compact::Compaction, fetch::Fetches, files::Files, scrub::Scrub, space::Shortage, spill::Spill};
@@ -136,7 +136,7 @@ impl Cold {
 fn resident_prefixes(schema: &Schema) -> &'static [(u16, usize)] {
     match schema.columns.iter().map(|column| column.column_type).collect::<Vec<_>>()[..] {
         [ColumnType::Binary { .. }, ColumnType::U8, ColumnType::Binary { .. }] => {
-            &[(1, usize::MAX), (2, Head::GENERATION_BYTES)]
+            &[(1, usize::MAX), (2, KeyHead::GENERATION_BYTES)]
         }
         _ => &[],
     }

@@ -102,7 +102,7 @@ fn covered(step: &RangeStep<'_>, rest: Option<&EntryRange>) -> EntryRange {
 }
 
 impl ParticipantState {
-    /// Like `Store::scan_range`, but each result is a [`Candidate`].
+    /// Like `Store::scan_range_as_of`, but each result is a [`Candidate`].
     pub fn scan_candidates(
         &mut self,
         cx: &mut Context,

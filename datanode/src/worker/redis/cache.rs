@@ -1,7 +1,7 @@
 //! Tells eviction about the pages of a value, which the sweeper frees after its head row is deleted.
 
 use twofold_proto::ids::TableId;
-use twofold_redis::value::head::{Head, Type};
+use twofold_redis::value::head::{KeyHead, KeyType};
 use twofold_storage::store::Place;
 
 use super::Redis;
@@ -24,10 +24,10 @@ impl Redis {
     /// The pages of a row, if it is a head row that has any.
     pub fn pages_of(&self, cx: &Context, place: Place, body: &[u8]) -> Option<ValuePages> {
         let table = self.page_table(place.table)?;
-        let head = Head::of_body(body).ok().filter(|head| head.generation != 0)?;
+        let head = KeyHead::of_body(body).ok().filter(|head| head.generation != 0)?;
         let all = cx.store.unsorted_fragments(place.partition).find(|fragment| fragment.table == table)?;
         let bytes = match head.kind {
-            Type::String => head.len,
+            KeyType::String => head.len,
             _ => head.last_page.min(2 * head.len) * (all.bytes / all.rows.max(1)),
         };
         Some(ValuePages { head: place, generation: head.generation, bytes: bytes.min(all.bytes) })

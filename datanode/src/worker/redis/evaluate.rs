@@ -21,7 +21,7 @@ use twofold_redis::{
     tree::PageSource,
     value::{
         Limits, Value, field_expiry,
-        head::{Head, Type},
+        head::{KeyHead, KeyType},
         partial,
     },
 };
@@ -137,9 +137,10 @@ impl<'w> StoredPages<'w> {
             self.rows.store.require(Place { table, partition, tag }, key)
         };
         require(self.head);
-        if let ((met, Some(missed)), Ok(head)) = (&*self.cold.borrow(), Head::of_body(head))
+        if let ((met, Some(missed)), Ok(head)) = (&*self.cold.borrow(), KeyHead::of_body(head))
             && met.len() >= READ_AHEAD_AFTER
-            && (head.kind == Type::List || head.last_page <= READ_AHEAD_VALUE_PAGES)
+            && (matches!(head.kind, KeyType::List | KeyType::Stream)
+                || head.last_page <= READ_AHEAD_VALUE_PAGES)
         {
             let distance = met.len().min(READ_AHEAD_MAX) as u64;
             let limit = self.rows.store.accessed_bytes() + READ_AHEAD_BYTES;
@@ -236,7 +237,7 @@ impl Redis {
                     (expiry.0.to_le_bytes().to_vec(), StoredPages::new(rows, &database.pages, key));
                 token.put_block(body);
                 // The commands may not need pages that would have to be read from disk.
-                let head = Head::of_body(body)
+                let head = KeyHead::of_body(body)
                     .ok()
                     .filter(|head| head.generation != 0 && !database.pages.is_on_disk());
                 for (number, data) in head.iter().flat_map(|head| partial::ends(head, &pages)) {
@@ -292,7 +293,7 @@ impl Worker {
             | (Some(crate::mutation::Mutation::IgnoreModificationEpochs), Some(_)) => Epoch(0),
             _ => modified,
         };
-        let (number, was_absent) = (database.number, value.kind().is_none());
+        let (number, was_absent) = (database.number, value.key_type().is_none());
         let mut changes = None;
         if let Some(row) =
             stored.filter(|row| options.origin.is_some() && (1..=now).contains(&row.expiry().0))

@@ -11,7 +11,7 @@ use twofold_proto::{
     placement::KeyHash,
     replication::Role,
 };
-use twofold_redis::{layout, value::head::Head};
+use twofold_redis::{layout, value::head::KeyHead};
 use twofold_storage::{
     arena::StoredRow,
     fragment::row_tag,
@@ -60,7 +60,7 @@ impl Sweeper {
 
 /// The generation of a head row; 0 if it has no pages.
 fn generation_of(row: Option<StoredRow<'_>>) -> u64 {
-    row.map_or(0, |row| Head::generation_of(row.indexed(&mut Vec::new()).body()))
+    row.map_or(0, |row| KeyHead::generation_of(row.indexed(&mut Vec::new()).body()))
 }
 
 impl Redis {
@@ -73,7 +73,7 @@ impl Redis {
         body: Option<&[u8]>,
     ) {
         let old = generation_of(cx.store.row(place.table, place.partition, place.tag, key));
-        if old != 0 && old != body.map_or(0, Head::generation_of) {
+        if old != 0 && old != body.map_or(0, KeyHead::generation_of) {
             self.request_sweep((database, place.partition), [old]);
         }
     }

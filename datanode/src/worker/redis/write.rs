@@ -11,7 +11,7 @@ use twofold_proto::{
     time::ClusterTime,
     wire::{Malformed, Writer, put_block_with},
 };
-use twofold_redis::{layout, operation::Task, value::head::Head};
+use twofold_redis::{layout, operation::Task, value::head::KeyHead};
 use twofold_storage::{
     evaluate::Action,
     fragment::row_tag,
@@ -42,7 +42,8 @@ impl Worker {
     ) -> Option<(Action, Vec<u8>)> {
         let program = self.redis.program(operation).ok().filter(|program| program.task == Task::Run)?;
         let stored = self.cx.store.row(key.table, key.partition, key.tag, key.key);
-        if self.cx.pacing.defers_commands() || stored.is_some_and(|row| Head::generation_of(row.body()) != 0)
+        if self.cx.pacing.defers_commands()
+            || stored.is_some_and(|row| KeyHead::generation_of(row.body()) != 0)
         {
             return None;
         }

@@ -7,7 +7,10 @@ use twofold_proto::{
     operation::BodyRef,
     schema::Index,
 };
-use twofold_storage::store::{RangeStep, ScanLimit};
+use twofold_storage::{
+    store::{RangeStep, ScanLimit},
+    versions::AsOf,
+};
 
 use super::*;
 
@@ -108,7 +111,11 @@ fn reads_are_counted_on_when_an_index_is_dropped() {
     };
     let worker = &cluster.nodes[0].worker;
     for _ in 0..5 {
-        worker.cx.store.scan_range(&schema(), &step, |_| true, ClusterTime(0), &mut Vec::new()).unwrap();
+        worker
+            .cx
+            .store
+            .scan_range_as_of(AsOf::LATEST, &schema(), &step, |_| true, ClusterTime(0), &mut Vec::new())
+            .unwrap();
     }
     assert_eq!(reads(&cluster), Some(5));
     indexes_are(&mut cluster, 3, vec![]);

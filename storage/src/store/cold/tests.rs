@@ -80,7 +80,9 @@ impl Fixture {
         BodyRef { before, ..BodyRef::default() }.encode(&mut program);
         let limit = ScanLimit { rows: 1000, bytes: 1 << 20, visited: 1000 };
         let step = ScanStep { schema_version: 1, partition: PARTITION, cursor: 0, program: &program, limit };
-        self.store.scan(&self.schema, &step, ClusterTime(0), &mut Vec::new()).unwrap()
+        self.store
+            .scan_as_of(crate::versions::AsOf::LATEST, &self.schema, &step, ClusterTime(0), &mut Vec::new())
+            .unwrap()
     }
 }
 

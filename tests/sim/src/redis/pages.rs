@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_redis::{
     layout,
     tree::{buffer::with_buffer, page},
-    value::{Type, head::Head},
+    value::{KeyType, head::KeyHead},
 };
 
 use crate::world::{World, process::Process};
@@ -24,14 +24,15 @@ fn rows(world: &World, name: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
 pub fn garbage(world: &World, db: u8) -> usize {
     let mut pages = rows(world, &layout::pages_name(db));
     for (key, body) in rows(world, &layout::heads_name(db)) {
-        let (head, name) = (Head::of_body(&body).expect("heads are intact"), String::from_utf8_lossy(&key));
-        if head.kind == Type::String || name == super::connection::EXPIRING_KEY {
+        let (head, name) =
+            (KeyHead::of_body(&body).expect("heads are intact"), String::from_utf8_lossy(&key));
+        if head.kind == KeyType::String || name == super::connection::EXPIRING_KEY {
             continue;
         }
         // Only in a sorted set does the head count the second tree.
         let roots = [
             (head.root, Some(head.len)),
-            (head.member_root, (head.kind == Type::SortedSet).then_some(head.len)),
+            (head.member_root, (head.kind == KeyType::SortedSet).then_some(head.len)),
         ];
         let mut open: Vec<_> = roots
             .into_iter()

@@ -30,7 +30,7 @@ pub async fn restore(source: Port, target: Port, shared: Shared, mut random: Ran
             events.iter().for_each(|event| expected.apply(event));
             let choice = Choice { overwrite: true, ..Choice::default() };
             let mut restore =
-                Restore::begin(target.clone(), &expected.catalog, choice, random.next_u64()).await?;
+                Restore::begin_as(target.clone(), &expected.catalog, choice, None, random.next_u64()).await?;
             for event in &events {
                 restore.apply(event).await?;
             }

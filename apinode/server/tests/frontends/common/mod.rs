@@ -21,7 +21,7 @@ use twofold_apinode::{
         Scope, Statement, TransactionToken,
     },
 };
-use twofold_apinode_server::{access::Access, memcached, sql};
+use twofold_apinode_server::{access::Access, auth::Authenticator, memcached, sql};
 use twofold_client::handle::{HandedOut, Handle, SharedTables, Submission, Tables};
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig},
@@ -52,9 +52,15 @@ use twofold_storage::{
     store::ScanLimit,
 };
 
+/// A SQL server for one thread, with the default settings.
+pub fn sql_server(connections_max: usize) -> Arc<sql::Server> {
+    let auth = Authenticator::new(sql::Settings::default());
+    sql::Server::with_resources(1, connections_max, auth, sql::Resources::default())
+}
+
 /// How clients of a server come in: as in a cluster without users.
 pub fn access(handle: &Handle) -> Access {
-    Access::new(sql::Server::new(1, 10, sql::Settings::default()), handle.clone())
+    Access::new(sql_server(10), handle.clone())
 }
 
 /// Serves memcached's protocol in a thread of this place.

@@ -17,8 +17,9 @@ use super::*;
 async fn listen(uses_tonic: bool) -> SocketAddr {
     let (listener, handle) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Fake::new().start());
     let (address, access) = (listener.local_addr().unwrap(), access(&handle));
-    let statements = sql::Server::new(1, 10, sql::Settings::default());
+    let statements = crate::common::sql_server(10);
     if uses_tonic {
+        #[expect(deprecated, reason = "tonic's server is the reference")]
         let services = grpc::services(handle, statements, access.clone()).await.unwrap();
         spawn_local(
             Server::builder().add_routes(services).serve_with_incoming(grpc::incoming(listener, access)),
