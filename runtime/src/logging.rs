@@ -5,6 +5,7 @@ use std::{
     fs::File,
     io::{self, Write},
     os::{fd::AsFd, unix::fs::MetadataExt},
+    process::ExitCode,
     str::FromStr,
 };
 
@@ -64,6 +65,23 @@ pub fn init(format: Format, filter: &str) -> Result<(), String> {
         }
         Format::Json => builder.json().flatten_event(true).finish().with(filter).init(),
     }
+    Ok(())
+}
+
+/// Sets up the log, the flight recorder and the panic hook of a node's process.
+///
+/// # Errors
+/// The exit code, after reporting that the filter cannot be read.
+#[doc(hidden)]
+pub fn init_node(format: Format, filter: &str) -> Result<(), ExitCode> {
+    if let Err(error) = init(format, filter) {
+        eprintln!(
+            "--log '{filter}': {error}; specify a level (info) or per-module levels (twofold_runtime=debug)"
+        );
+        return Err(ExitCode::from(crate::EXIT_DO_NOT_RESTART));
+    }
+    crate::recorder::install();
+    crate::panics::install();
     Ok(())
 }
 

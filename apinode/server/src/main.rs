@@ -38,14 +38,13 @@ use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
 };
 use twofold_runtime::{
-    Credentials, Directory, EXIT_DO_NOT_RESTART, Mailbox, Metrics, bootstrap, descriptors, http, listener,
-    logging,
+    Credentials, Directory, Mailbox, Metrics, bootstrap, descriptors, http, listener, logging,
     memory::{
         self, Limit,
         sizing::{API_NODE_MIN, ApiBudgets},
     },
     metrics::DriverMetrics,
-    panics, recorder,
+    panics,
     signals::StopRequests,
     thread, tls,
 };
@@ -66,13 +65,9 @@ const STOP_TIME: Duration = Duration::from_secs(10);
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
-    if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
-        let hint = "specify a level (info) or per-module levels (twofold_runtime=debug)";
-        eprintln!("--log '{}': {error}; {hint}", arguments.log);
-        return ExitCode::from(EXIT_DO_NOT_RESTART);
+    if let Err(code) = logging::init_node(arguments.log_format, &arguments.log) {
+        return code;
     }
-    recorder::install();
-    panics::install();
     let Some(data_node) = arguments.combined.data_node else {
         // The exit codes of an API node do not distinguish a port that is in use.
         let report = |failure| match failure {

@@ -39,9 +39,12 @@ pub fn find(config: &ClusterConfig, text: &str) -> Result<(String, NodeKind), Fa
 }
 
 /// Like [`find`], for a command on the node's process. That of a combined node goes by the name of its data node.
-pub fn find_process(directory: &Directory, text: &str) -> Result<(String, NodeKind), Failure> {
-    let config = directory.config()?;
-    find(&config, directory.placement().host_of(&find(&config, text)?.0))
+pub fn find_process(
+    directory: &Directory,
+    config: &ClusterConfig,
+    text: &str,
+) -> Result<(String, NodeKind), Failure> {
+    find(config, directory.placement().host_of(&find(config, text)?.0))
 }
 
 /// Its processes, the node's own and its angel's; an error unless it runs.
@@ -129,7 +132,7 @@ pub async fn stop_all(directory: &Directory, config: &ClusterConfig) -> Result<(
 /// Kills a node, or its host.
 pub async fn kill(path: &Path, node: &str, host: bool) -> Result<(), Failure> {
     let directory = Directory::open(path)?;
-    let (name, kind) = find_process(&directory, node)?;
+    let (name, kind) = find_process(&directory, &directory.config()?, node)?;
     let mut processes = running(&directory, &name, kind)?;
     if kind == NodeKind::Data && !host {
         // The angel stays.
@@ -157,7 +160,7 @@ pub async fn kill(path: &Path, node: &str, host: bool) -> Result<(), Failure> {
 /// Has a node hang.
 pub fn pause(path: &Path, node: &str) -> Result<(), Failure> {
     let directory = Directory::open(path)?;
-    let (name, kind) = find_process(&directory, node)?;
+    let (name, kind) = find_process(&directory, &directory.config()?, node)?;
     for process in running(&directory, &name, kind)? {
         process.signal(Signal::STOP)?;
     }
@@ -168,7 +171,7 @@ pub fn pause(path: &Path, node: &str) -> Result<(), Failure> {
 /// Lets it go on.
 pub fn resume(path: &Path, node: &str) -> Result<(), Failure> {
     let directory = Directory::open(path)?;
-    let (name, kind) = find_process(&directory, node)?;
+    let (name, kind) = find_process(&directory, &directory.config()?, node)?;
     let processes = running(&directory, &name, kind)?;
     if processes.iter().all(|process| process.activity() != Activity::Paused) {
         return Err(Failure(format!("{name} is not paused")));
@@ -184,7 +187,7 @@ pub fn resume(path: &Path, node: &str) -> Result<(), Failure> {
 /// Prints a log.
 pub fn logs(path: &Path, node: &str, lines: Option<u32>, follow: bool) -> Result<(), Failure> {
     let directory = Directory::look(path)?;
-    let (name, _) = find_process(&directory, node)?;
+    let (name, _) = find_process(&directory, &directory.config()?, node)?;
     let log = directory.log(&name);
     if !log.exists() {
         return Err(Failure(format!("{name} has no log because it has never been started")));

@@ -225,7 +225,7 @@ pub async fn restart(
 ) -> Result<(), Failure> {
     let mut directory = Directory::open(path)?;
     let config = directory.config()?;
-    let (name, kind) = find_process(&directory, node)?;
+    let (name, kind) = find_process(&directory, &config, node)?;
     if layout.is_some() && kind != NodeKind::Data {
         return Err(Failure(format!("cannot use --combined or --separate: {name} is not a data node")));
     }
@@ -240,17 +240,18 @@ pub async fn restart(
             "{name} cannot join because no management node is running; `cluster start` starts all nodes"
         )));
     }
-    if kind == NodeKind::Data && directory.process(&name).is_some() {
-        guard_last(&current(&directory, &config).await, &name)?;
+    let stops_data_node = kind == NodeKind::Data && directory.process(&name).is_some();
+    let nodes =
+        if stops_data_node || layout.is_some() { current(&directory, &config).await } else { Vec::new() };
+    if stops_data_node {
+        guard_last(&nodes, &name)?;
     }
     let former = directory.placement().combined.get(&name).cloned();
     if matches!(layout, Some(Layout::Separate)) && former.is_none() {
         return Err(Failure(format!("cannot use --separate: {name} is not a combined node")));
     }
     let frontends = match layout {
-        Some(layout) => {
-            frontends_for(&directory, &config, &current(&directory, &config).await, &name, layout)?
-        }
+        Some(layout) => frontends_for(&directory, &config, &nodes, &name, layout)?,
         None => former.clone(),
     };
     for name in frontends.iter().chain([&name]) {

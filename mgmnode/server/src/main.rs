@@ -35,7 +35,7 @@ use twofold_runtime::{
     audit::{self, Peer},
     clock, http, listener, logging,
     memory::{exit_before_oom, require, sizing},
-    panics, recorder, resolver, signals, thread,
+    resolver, signals, thread,
 };
 
 use crate::{
@@ -116,12 +116,9 @@ fn failure(error: impl Display) -> Failure {
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
-    if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
-        eprintln!("--log {}: {error}", arguments.log);
-        return ExitCode::from(EXIT_DO_NOT_RESTART);
+    if let Err(code) = logging::init_node(arguments.log_format, &arguments.log) {
+        return code;
     }
-    recorder::install();
-    panics::install();
     match run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { code, text }) => {

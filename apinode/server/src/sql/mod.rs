@@ -98,8 +98,8 @@ impl Server {
         let has_tls = auth.settings.certificate.is_some();
         let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname");
         let [high, low] = [(); 2].map(|()| twofold_runtime::clock::random_seed());
-        let digits = format!("{high:016x}{low:016x}");
-        let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-");
+        let uuid =
+            twofold_proto::mysql_replication::uuid_text(u128::from(high) << u64::BITS | u128::from(low));
         let long_query_time = crate::durations::slow_threshold().unwrap_or(LONG_QUERY_TIME);
         let variables = [
             ("have_ssl", if has_tls { "YES" } else { "DISABLED" }.into()),

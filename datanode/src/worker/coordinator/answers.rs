@@ -55,6 +55,12 @@ impl CoordinatorState {
     }
 }
 
+/// Answers a request of one operation, whose transaction stays open.
+pub(super) fn answer_open(cx: &mut Context, client: LinkId, request: u32, result: Vec<u8>) {
+    let conf = TransactionConf { request, state: TransactionState::Open, epoch: cx.epoch, results: 1 };
+    answer_transaction(cx, client, &conf, &[Some(result)]);
+}
+
 pub(super) fn answer_transaction(
     cx: &mut Context,
     client: LinkId,

@@ -7,7 +7,6 @@ use twofold_proto::{
     ids::{Endpoint, TransactionId},
     limits::TRANSACTION_BYTES_MAX,
     links::LinkId,
-    message::{TransactionConf, TransactionState},
     metadata_lock::{Binding, Intent},
     operation::OperationRef,
     placement::KeyHash,
@@ -15,7 +14,7 @@ use twofold_proto::{
     wire::{Malformed, Writer},
 };
 
-use super::{Coordinated, CoordinatorState, Statement, answers::answer_transaction, by_worker::ByWorker};
+use super::{Coordinated, CoordinatorState, Statement, answers::answer_open, by_worker::ByWorker};
 use crate::worker::context::Context;
 
 /// A request is declined if its keys or its cursors exceed this size.
@@ -37,8 +36,7 @@ impl Collected {
     pub fn decline(self, cx: &mut Context, client: LinkId, request: u32) {
         let mut result = Vec::new();
         RangeResult { is_declined: true, rest: Rest::default(), ..self.result }.encode(&mut result);
-        let conf = TransactionConf { request, state: TransactionState::Open, epoch: cx.epoch, results: 1 };
-        answer_transaction(cx, client, &conf, &[Some(result)]);
+        answer_open(cx, client, request, result);
     }
 
     /// Why a request that all workers have answered cannot succeed. One that commits is refused with this error.

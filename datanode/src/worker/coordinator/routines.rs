@@ -7,14 +7,14 @@ use twofold_proto::{
     error::Error,
     ids::TransactionId,
     links::LinkId,
-    message::{COMMIT, LockOptions, TransactionConf, TransactionReq, TransactionState, WhenLocked},
+    message::{COMMIT, LockOptions, TransactionReq, WhenLocked},
     metadata_lock::Binding,
     routine::Writes,
     time::Time,
     wire::Malformed,
 };
 
-use super::{CoordinatorState, Statement, answers::answer_transaction};
+use super::{CoordinatorState, Statement, answers::answer_open};
 use crate::worker::context::{BYTES_PER_UNIT, Context};
 
 /// A routine, and the request that has started it.
@@ -28,15 +28,10 @@ pub(super) struct Running {
     pub bytes: usize,
 }
 
-fn answer(cx: &mut Context, client: LinkId, request: u32, result: Vec<u8>) {
-    let conf = TransactionConf { request, state: TransactionState::Open, epoch: cx.epoch, results: 1 };
-    answer_transaction(cx, client, &conf, &[Some(result)]);
-}
-
 impl Running {
     /// Tells the client how far it has come.
     pub fn answer(&self, cx: &mut Context, client: LinkId) {
-        answer(cx, client, self.request.request, self.run.to_result());
+        answer_open(cx, client, self.request.request, self.run.to_result());
     }
 
     /// Likewise, after its step has failed and has been undone.
@@ -65,7 +60,7 @@ impl CoordinatorState {
         let Some(routine) = self.routines.find(&call, &|table| cx.tables.get(table).cloned()) else {
             let ending = if call.routine.is_empty() { Ending::UnknownRoutine } else { Ending::Exit };
             let outcome = Outcome { ending, held: call.held, ..Outcome::default() };
-            answer(cx, coordinated.client, request.request, outcome.to_result(&Writes::default()));
+            answer_open(cx, coordinated.client, request.request, outcome.to_result(&Writes::default()));
             return Ok(());
         };
         let run = Run::new(routine, call, binding, coordinated.serializable)?;
