@@ -30,7 +30,7 @@ def expand(tree: str) -> Iterator[str]:
 
 def paths_in(module: Module, source: str) -> Iterator[Module]:
     """The absolute paths that a module's code mentions, without those of its tests and comments."""
-    code = re.sub(r"^\s*//.*", "", re.split(r"#\[cfg\(test\)\]\s*mod \w+ \{", source)[0], flags=re.M)
+    code = re.sub(r"^\s*//.*", "", re.split(r"#\[cfg\(test\)\]\s*mod \w+ \{", source)[0], flags=re.MULTILINE)
     used = [path for tree in re.findall(r"\buse ([\w:\s{},*]+);", code) for path in expand(tree)]
     for path in used + re.findall(r"\b(?:crate|super|self)(?:::\w+)+", code):
         parts, base = path.split("::"), module

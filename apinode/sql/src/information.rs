@@ -1,9 +1,8 @@
 //! `information_schema`: what the catalog has, as rows.
 
-pub(crate) mod added;
 mod constraints;
 mod keywords;
-mod layout;
+pub(crate) mod layout;
 mod partitions;
 pub mod performance;
 pub mod privileges;
@@ -21,7 +20,6 @@ use twofold_proto::{
 };
 
 use self::{
-    added::Added,
     layout::{ALL, GRANT_TABLES},
     performance::Performance,
 };
@@ -33,7 +31,7 @@ use super::{
     collation,
     expression::{Context, tree::Expr},
     session::OWN_DATABASE,
-    system::System,
+    system::table::SystemTable,
     types::{Declared, SqlType},
     value::Datum,
 };
@@ -141,14 +139,6 @@ impl View {
         ALL.iter().map(|(name, ..)| *name).collect()
     }
 
-    /// The same, with the tables that have no view of their own.
-    pub(crate) fn listed_names() -> Vec<&'static str> {
-        let mut names = View::names();
-        names.extend(Added::listed().map(|table| table.name));
-        names.sort_unstable();
-        names
-    }
-
     /// Whether it never has a row.
     pub fn is_empty(self) -> bool {
         use View::*;
@@ -199,12 +189,11 @@ impl View {
     /// The rows that describe the tables of `information_schema` itself and the system tables.
     pub fn own_column_rows(is_wanted: impl Fn(&TableName) -> bool) -> Vec<Vec<Datum>> {
         let name = |database: &str, table: &str| TableName { database: database.into(), table: table.into() };
-        let own = ALL.iter().map(|(table, view, _)| (name(DATABASE, table), view.columns()));
-        let own = own.chain(Added::listed().map(|table| (name(DATABASE, table.name), table.columns())));
-        let system = System::names()
-            .filter_map(|table| Some((name(OWN_DATABASE, table), System::definition(table)?.1)));
-        let wanted = own.chain(system).filter(|(name, _)| is_wanted(name));
-        wanted.flat_map(|(name, columns)| computed_column_rows(&name, &columns)).collect()
+        let tables = [DATABASE, OWN_DATABASE].into_iter().flat_map(|database| {
+            SystemTable::listed(database).into_iter().map(move |(own, table)| (name(database, own), table))
+        });
+        let wanted = tables.filter(|(name, _)| is_wanted(name));
+        wanted.flat_map(|(name, table)| computed_column_rows(&name, &table.columns())).collect()
     }
 
     /// Its rows, without AUTO_INCREMENT counters.
@@ -222,10 +211,13 @@ impl View {
                 catalog.databases.iter().map(|(name, own)| schemata_row(name, (*own).into())).collect()
             }
             View::Tables => {
-                let own = View::listed_names().into_iter().map(|name| own_table_row(DATABASE, name));
+                let listed = |database| {
+                    SystemTable::listed(database)
+                        .into_iter()
+                        .map(move |(name, _)| own_table_row(database, name))
+                };
                 let is_told = catalog.databases.iter().any(|(name, _)| name == OWN_DATABASE);
-                let system =
-                    System::names().filter(|_| is_told).map(|name| own_table_row(OWN_DATABASE, name));
+                let (own, system) = (listed(DATABASE), listed(OWN_DATABASE).filter(|_| is_told));
                 own.chain(system)
                     .chain(
                         catalog

@@ -38,6 +38,8 @@ pub const VERSION: &str = concat!("8.0.36-twofold-", env!("CARGO_PKG_VERSION"));
 pub const PACKET_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
 /// The database of tables whose names in the catalog have no database.
 pub const OWN_DATABASE: &str = "twofold";
+/// The database of accounts and other internal tables.
+pub(crate) const SYSTEM_DATABASE: &str = "mysql";
 /// The database that describes all others.
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
 /// The system variables whose values come from the writer of the binary log.

@@ -1,10 +1,11 @@
 //! The system tables: how the cluster is, as rows of the database `twofold` (`docs/reference/system-tables.md`). NDB has `ndbinfo` for it.
 
-pub(crate) mod api_memory;
 mod disk_tables;
 mod fit;
 #[doc(hidden)]
 pub mod lock_waits;
+#[doc(hidden)]
+pub mod table;
 
 pub use fit::check_fit;
 
@@ -23,9 +24,7 @@ use twofold_proto::{
     unique::entry_text,
 };
 
-use crate::{
-    bind::PRIMARY, error::SqlError, name::TableName, session::OWN_DATABASE, types::SqlType, value::Datum,
-};
+use crate::{bind::PRIMARY, error::SqlError, name::TableName, types::SqlType, value::Datum};
 use twofold_cluster_client::request::Inspected;
 
 const TEXT: SqlType = SqlType::Varchar(255);
@@ -65,15 +64,13 @@ pub enum System {
     DiskUsage,
 }
 
-const ALL: [(&str, System); 16] = [
-    (api_memory::NAME, System::Connections),
+const ALL: [(&str, System); 14] = [
     ("backups", System::Backups),
     ("connections", System::Connections),
     ("disk_tables", System::DiskTables),
     ("disk_usage", System::DiskUsage),
     ("epochs", System::Epochs),
     ("fragments", System::Fragments),
-    (lock_waits::NAME, System::Locks),
     ("locks", System::Locks),
     ("memory", System::Memory),
     ("nodes", System::Nodes),
@@ -84,36 +81,10 @@ const ALL: [(&str, System); 16] = [
     ("views", System::Views),
 ];
 
-/// The name of the system table that `name` can mean.
-pub(crate) fn system_table(name: &TableName) -> Option<&str> {
-    (name.database == OWN_DATABASE).then_some(&*name.table).or_else(|| lock_waits::of_sys(name))
-}
-
 /// What takes rows, one after the other.
 pub type Take<'t> = dyn FnMut(Vec<Datum>) -> Result<(), SqlError> + 't;
 
 impl System {
-    /// By its name, in whatever case.
-    pub fn from_name(name: &str) -> Option<System> {
-        ALL.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, system)| *system)
-    }
-
-    /// The source and the columns of the table with this name.
-    pub(crate) fn definition(name: &str) -> Option<(System, Vec<(String, SqlType)>)> {
-        let system = System::from_name(name)?;
-        let columns = match name {
-            _ if api_memory::is_named(name) => owned(api_memory::COLUMNS),
-            _ if lock_waits::is_named(name) => owned(lock_waits::COLUMNS),
-            _ => system.columns(),
-        };
-        Some((system, columns))
-    }
-
-    /// All names, ascending.
-    pub fn names() -> impl Iterator<Item = &'static str> {
-        ALL.iter().map(|(name, _)| *name)
-    }
-
     /// Names and types of its columns.
     pub fn columns(self) -> Vec<(String, SqlType)> {
         const AT: SqlType = SqlType::DateTime(3);
@@ -746,8 +717,7 @@ mod tests {
 
     #[test]
     fn names_are_in_order_and_known() {
-        assert!(System::names().is_sorted());
-        assert!(ALL.iter().all(|(name, system)| System::from_name(&name.to_uppercase()) == Some(*system)));
+        assert!(ALL.is_sorted_by_key(|(name, _)| name));
         for (_, system) in ALL {
             told(system, &[], false);
         }

@@ -12,9 +12,9 @@ use super::{
 use crate::{
     error::{SqlError, codes},
     expression::tree::Expr,
-    information::{self, performance::Performance},
+    information::{self},
     privilege::{Privilege, Privileges},
-    system::{System, api_memory, lock_waits, system_table},
+    system::table::SystemTable,
 };
 
 impl Binder<'_> {
@@ -36,16 +36,8 @@ impl Binder<'_> {
 
     /// Whether a name means a system table whose rows depend on the reader, and which therefore needs no privilege.
     pub(super) fn is_public(&self, name: &TableName) -> bool {
-        let is_public = |table| {
-            api_memory::is_named(table)
-                || lock_waits::is_named(table)
-                || matches!(
-                    System::from_name(table),
-                    Some(System::Tables | System::Fragments | System::DiskUsage)
-                )
-        };
-        Performance::named(name).is_some()
-            || system_table(name).is_some_and(is_public) && !self.is_taken(name)
+        let table = SystemTable::named(name).filter(|table| table.is_public());
+        table.is_some_and(|table| table.is_from_mysql() || !self.is_taken(name))
     }
 
     /// Checks for some privilege in a database.

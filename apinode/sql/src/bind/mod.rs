@@ -86,14 +86,10 @@ pub use self::{
 use super::{
     error::{SqlError, codes},
     expression::{Level, tree::Expr},
-    parse::{
-        Parsed, Syntax,
-        show::{CHECKSUM, QUICK_CHECKSUM, Subject},
-        syntax_error,
-    },
+    parse::{Parsed, Syntax, command::Command, syntax_error},
     privilege::Privilege,
     session::{OWN_DATABASE, Session},
-    system::System,
+    system::table::SystemTable,
     types::SqlType,
     value::Datum,
 };
@@ -184,6 +180,7 @@ impl<'a> Binder<'a> {
             self.check_maintained(table, names.as_deref())?;
         }
         match &self.parsed.statement {
+            _ if let Some(command) = &self.parsed.command => self.bind_command(command),
             Syntax::Tree(statement) => {
                 let mut bound = self.statement(statement)?;
                 self.bind_computed(&mut bound)?;
@@ -210,14 +207,6 @@ impl<'a> Binder<'a> {
                 };
                 names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
             }
-            Syntax::Listing(listing)
-                if let Subject::Maintenance {
-                    operation: operation @ (CHECKSUM | QUICK_CHECKSUM),
-                    tables,
-                } = &listing.subject =>
-            {
-                self.checksum(tables, *operation == CHECKSUM)
-            }
             Syntax::Listing(listing) => {
                 let bound = Statement::Show(Box::new(self.listing(listing)?));
                 self.check_user_locks(&bound).map(|()| bound)
@@ -238,6 +227,18 @@ impl<'a> Binder<'a> {
                 self.extras.borrow_mut().account = Some(std::rc::Rc::new(self.parsed.mysql.account.clone()));
                 Ok(Statement::Account(Box::new(statement.clone())))
             }
+        }
+    }
+
+    fn bind_command(&self, command: &Command) -> Result<Statement, SqlError> {
+        let show = |show| Ok(Statement::Show(Box::new(show)));
+        match command {
+            Command::Checksum { tables, is_quick } => self.checksum(tables, !is_quick),
+            Command::ShowLogStatus => show(tree::Show::LogStatus),
+            Command::ShowLogFiles => show(tree::Show::LogFiles),
+            Command::DefineEvent(definition) => self.define_event(definition),
+            Command::DropEvent { name, if_exists } => self.drop_event(name, *if_exists),
+            Command::ShowCreateEvent(name) => self.show_create_event(name),
         }
     }
 
@@ -368,7 +369,7 @@ impl<'a> Binder<'a> {
         match self.schema_of(&name) {
             Some(schema) => Ok(BoundTable::new(name, alias, schema)),
             None if self.stored_view(&name).is_some() => Err(wrong_object(&name, "BASE TABLE")),
-            None if name.database == OWN_DATABASE && System::from_name(&name.table).is_some() => {
+            None if name.database == OWN_DATABASE && SystemTable::named(&name).is_some() => {
                 let text = format!("Table '{name}' is read only: it is a system table");
                 Err(SqlError::new(codes::READ_ONLY_TABLE, text))
             }

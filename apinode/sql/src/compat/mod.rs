@@ -4,3 +4,5 @@
 
 pub(crate) mod hint;
 pub(crate) mod session;
+mod syntax;
+mod system;

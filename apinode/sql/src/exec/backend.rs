@@ -30,6 +30,7 @@ use crate::{
         tree::Expr,
     },
     plan::{operators::SystemSource, statistics::TableStatistics},
+    system::table::SystemTable,
     value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
@@ -274,12 +275,12 @@ pub trait Backend {
     #[doc(hidden)]
     fn system_columns<'a>(
         &'a mut self,
-        source: SystemSource,
+        table: SystemTable,
         _is_read: &'a [bool],
         filter: Option<&'a Expr>,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<KeptRows, SqlError>> {
-        self.system_rows(source, filter, context)
+        self.system_rows(table.into(), filter, context)
     }
 }
 

@@ -8,10 +8,11 @@ use crate::{
     error::SqlError,
     expression::{Context, json::JsonTable, tree::Expr},
     plan::{
-        operators::{Bounds, ColumnId, Plan, SystemSource, UNREAD},
+        operators::{Bounds, ColumnId, Plan, UNREAD},
         sequence::uses_variables,
     },
     rewrite::conditions::{column, conjunction},
+    system::table::SystemTable,
     value::Datum,
 };
 
@@ -69,7 +70,7 @@ pub(super) fn single<'e>() -> Opened<'e> {
     })
 }
 
-pub(super) fn system<'e>(plan: &'e Plan, source: &'e SystemSource, filter: &'e [Expr]) -> Opened<'e> {
+pub(super) fn system<'e>(plan: &'e Plan, source: &'e SystemTable, filter: &'e [Expr]) -> Opened<'e> {
     Opened::new(async move |env, sink| {
         let filter = conjunction(filter.to_vec());
         let mut is_read: Vec<bool> = plan.columns.iter().map(|id| *id != UNREAD).collect();

@@ -4,7 +4,7 @@ use super::View;
 use crate::types::SqlType;
 
 /// By name, ascending. A column is a short text unless a type follows its name; see [`column`].
-pub(super) const ALL: [(&str, View, &str); 30] = [
+pub(crate) const ALL: [(&str, View, &str); 30] = [
     (
         "APPLICABLE_ROLES",
         View::ApplicableRoles,
@@ -172,7 +172,7 @@ pub(super) const ALL: [(&str, View, &str); 30] = [
 ];
 
 /// The tables of the database `mysql` that are computed in the same way. Connector/J reads them.
-pub(super) const GRANT_TABLES: [(&str, View, &str); 2] = [
+pub(crate) const GRANT_TABLES: [(&str, View, &str); 2] = [
     (
         "columns_priv",
         View::ColumnsPriv,
@@ -186,7 +186,7 @@ pub(super) const GRANT_TABLES: [(&str, View, &str); 2] = [
 ];
 
 /// The name and type of an entry in a list of columns.
-pub(super) fn column(entry: &str) -> (&str, SqlType) {
+pub(crate) fn column(entry: &str) -> (&str, SqlType) {
     let (name, kind) = entry.split_once(':').unwrap_or((entry, ""));
     let sql_type = match kind {
         "unsigned" => SqlType::UNSIGNED,

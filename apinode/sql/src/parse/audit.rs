@@ -72,7 +72,7 @@ impl Audited {
         let statement = match &parsed.statement {
             Syntax::Account(statement) => statement,
             _ if !parsed.is_schema_change() => return None,
-            Syntax::Program(_) => {
+            statement if parsed.command.is_some() || matches!(statement, Syntax::Program(_)) => {
                 return Some(Audited { event: "ddl", text: before_passwords(as_written()) });
             }
             _ => return Some(Audited { event: "ddl", text: as_written() }),

@@ -1,37 +1,36 @@
-//! The clauses of CREATE EVENT and ALTER EVENT. A [`Definition`] holds their text, from which the binder reads them again.
+//! CREATE EVENT and ALTER EVENT.
 
-use super::{
-    Parse, Parser,
-    program::{Characteristics, Definition, ProgramName},
-    scanner::{Scanner, string},
-};
-use crate::{account::Who, error::SqlError, sql_mode::SqlMode};
+use super::{Parse, Parser, Syntax, command::Command, program::ProgramName, scanner::string};
+use crate::account::Who;
 
-/// The values of [`Definition::returns`] that mark an event.
-pub(crate) const CREATE_EVENT: &str = "CREATE EVENT";
-pub(crate) const ALTER_EVENT: &str = "ALTER EVENT";
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct EventDefinition {
+    pub is_alter: bool,
+    pub definer: Option<Who>,
+    pub if_not_exists: bool,
+    pub name: ProgramName,
+    pub clauses: EventClauses,
+    /// The same as they were written.
+    pub clauses_text: String,
+    /// The statement after DO.
+    pub body: Option<String>,
+}
 
 /// ON SCHEDULE. Expressions are SQL text.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub(crate) enum When {
     At(String),
     Every { count: String, unit: String, starts: Option<String>, ends: Option<String> },
 }
 
 /// Each is `None` if the statement omits it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Debug)]
 pub(crate) struct EventClauses {
     pub when: Option<When>,
     pub is_preserved: Option<bool>,
     pub new_name: Option<ProgramName>,
     pub is_enabled: Option<bool>,
     pub comment: Option<String>,
-}
-
-impl EventClauses {
-    pub fn parse(text: &str, mode: SqlMode) -> Result<EventClauses, SqlError> {
-        Parser::new(Scanner::new(text.as_bytes(), mode.into()), mode).event_clauses(true)
-    }
 }
 
 impl Parser<'_> {
@@ -67,28 +66,18 @@ impl Parser<'_> {
     }
 
     /// The rest of CREATE EVENT or ALTER EVENT.
-    pub(super) fn event(&mut self, definer: Option<Who>, is_alter: bool) -> Parse<Definition> {
+    pub(super) fn event(&mut self, definer: Option<Who>, is_alter: bool) -> Parse<Syntax> {
         let (if_not_exists, name) = (!is_alter && self.take("IF NOT EXISTS"), self.program_name()?);
         let start = self.start;
-        self.event_clauses(is_alter)?;
-        let parameters = if self.start > start { string(self.since(start)) } else { String::new() };
-        let mut body = String::new();
-        if self.is("DO") || !is_alter || parameters.is_empty() {
+        let (clauses, clauses_text) = (self.event_clauses(is_alter)?, string(self.since(start)));
+        let mut body = None;
+        if self.is("DO") || !is_alter || clauses_text.is_empty() {
             self.expect("DO")?;
             let start = self.start;
             self.body_statement(0)?;
-            body = string(self.since(start));
+            body = Some(string(self.since(start)));
         }
-        Ok(Definition {
-            kind: twofold_proto::stored_program::ProgramKind::Procedure,
-            definer,
-            if_not_exists,
-            name,
-            parameters,
-            returns: if is_alter { ALTER_EVENT } else { CREATE_EVENT }.to_owned(),
-            characteristics: Characteristics::default(),
-            trigger: None,
-            body,
-        })
+        let event = EventDefinition { is_alter, definer, if_not_exists, name, clauses, clauses_text, body };
+        Ok(self.command(Command::DefineEvent(Box::new(event))))
     }
 }

@@ -3,7 +3,7 @@
 use sqlparser::ast::{SetExpr, Statement};
 use twofold_proto::stored_program::ProgramKind;
 
-use super::{Syntax, program::ProgramSyntax, scanner::Scanner, show::Subject};
+use super::{Parsed, Syntax, program::ProgramSyntax, scanner::Scanner, show::Subject};
 use crate::counter::Counter;
 
 /// The first words of the statements whose syntax tree does not decide. The first match counts.
@@ -100,9 +100,10 @@ const FIRST_WORDS: &[(&str, Counter)] = &[
 ];
 
 /// The counter of a valid statement with this text.
-pub(super) fn of(text: &str, syntax: &Syntax) -> Option<Counter> {
+pub(super) fn of(text: &str, parsed: &Parsed) -> Option<Counter> {
     let by_words = || Scanner::of(text).choose(FIRST_WORDS);
-    Some(match syntax {
+    Some(match &parsed.statement {
+        _ if parsed.command.is_some() => return by_words(),
         // Some forms of SHOW are parsed into queries.
         Syntax::Tree(_) if Scanner::of(text).is("SHOW") => return by_words(),
         Syntax::Tree(statement) => return of_tree(statement).or_else(by_words),

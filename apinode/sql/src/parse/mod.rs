@@ -8,7 +8,7 @@
 //! | Expressions | `expression`, `operand`, `in_list`, `call`, `data_type` |
 //! | Queries and writes | `query`, `tables`, `label`, `write`, `rows`, `template`, `load` |
 //! | Definitions | `define`, `column`, `key`, `partition`, `create_as`, `alter`, `view`, `program` |
-//! | Other statements | `session`, `show`, `flush`, `account`, `grant`, `named` |
+//! | Other statements | `session`, `show`, `command`, `flush`, `account`, `grant`, `named` |
 //!
 //! To add a statement, write its rule as a method of `Parser` in the file of its area, and list its first words in
 //! `statement::STATEMENTS` and `kind::FIRST_WORDS`. A clause that the tree cannot hold goes into `MysqlClauses`. Valid MySQL that
@@ -21,6 +21,7 @@ pub mod alter;
 pub(crate) mod audit;
 mod call;
 pub(crate) mod column;
+pub(crate) mod command;
 pub mod create_as;
 mod data_type;
 mod define;
@@ -158,6 +159,8 @@ pub(crate) struct MysqlClauses {
 pub struct Parsed {
     /// What it says.
     pub statement: Syntax,
+    /// Set for a statement that has no variant of [`Syntax`]. `statement` is then only a view for released programs.
+    pub(crate) command: Option<command::Command>,
     /// Where its placeholders are, in their order.
     placeholders: Vec<Location>,
     /// The texts of what it selects.
@@ -192,6 +195,7 @@ impl Parsed {
     fn plain(statement: Syntax) -> Parsed {
         Parsed {
             statement,
+            command: None,
             placeholders: Vec::new(),
             items: Vec::new(),
             select_lists: Vec::new(),
@@ -246,10 +250,10 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
 pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
     let text = text.trim_ascii_start();
     let mut parsed = match program::definition(text, mode)? {
-        Some(definition) => Parsed::plain(definition),
+        Some(definition) => definition,
         None => Parser::whole(text, mode, Parser::statement)?,
     };
-    parsed.kind = kind::of(text, &parsed.statement);
+    parsed.kind = kind::of(text, &parsed);
     Ok(parsed)
 }
 

@@ -2,14 +2,8 @@
 
 use sqlparser::ast::{Expr, ObjectName, ShowCreateObject, Statement};
 
-use super::{Parse, Parser, Syntax, program::ProgramSyntax, statement::tree};
+use super::{Parse, Parser, Syntax, command::Command, program::ProgramSyntax, statement::tree};
 use crate::error::SqlError;
-
-// [`Subject`] is a released type, so these statements are further operations of [`Subject::Maintenance`].
-pub(crate) const CHECKSUM: &str = "checksum";
-pub(crate) const QUICK_CHECKSUM: &str = "quick checksum";
-pub(crate) const LOG_STATUS: &str = "binary log status";
-pub(crate) const LOG_FILES: &str = "binary logs";
 
 /// What a statement lists.
 #[derive(Clone, PartialEq, Debug)]
@@ -89,14 +83,11 @@ impl Parser<'_> {
             let range = self.after("LIMIT", Self::shown_range)?.unwrap_or(0..u64::MAX);
             return Ok(unfiltered(Subject::Diagnostics { errors_only, range }));
         }
-        let of_log = [
-            ("BINARY LOG STATUS", LOG_STATUS),
-            ("MASTER STATUS", LOG_STATUS),
-            ("BINARY LOGS", LOG_FILES),
-            ("MASTER LOGS", LOG_FILES),
-        ];
-        if let Some(operation) = self.choose(&of_log) {
-            return Ok(unfiltered(Subject::Maintenance { operation, tables: Vec::new() }));
+        if self.take_any(&["BINARY LOG STATUS", "MASTER STATUS"]) {
+            return Ok(self.command(Command::ShowLogStatus));
+        }
+        if self.take_any(&["BINARY LOGS", "MASTER LOGS"]) {
+            return Ok(self.command(Command::ShowLogFiles));
         }
         self.refuse(&["EXTENDED"], "SHOW EXTENDED")?;
         let full = self.take("FULL");
@@ -147,8 +138,8 @@ impl Parser<'_> {
             return self.show_create_user();
         }
         if self.take("EVENT") {
-            let kind = twofold_proto::stored_program::ProgramKind::Procedure;
-            return Ok(ProgramSyntax::ShowCreate(kind, self.event_name()?).into_syntax());
+            let name = self.program_name()?;
+            return Ok(self.command(Command::ShowCreateEvent(name)));
         }
         if let Some(kind) = self.program_kind() {
             return Ok(ProgramSyntax::ShowCreate(kind, self.program_name()?).into_syntax());
@@ -210,8 +201,8 @@ impl Parser<'_> {
 
     pub(super) fn checksum_tables(&mut self) -> Parse<Syntax> {
         let tables = self.table_list()?;
-        let operation = self.choose(&[("QUICK", QUICK_CHECKSUM), ("EXTENDED", CHECKSUM)]).unwrap_or(CHECKSUM);
-        Ok(unfiltered(Subject::Maintenance { operation, tables }))
+        let is_quick = self.take_one(&["QUICK", "EXTENDED"]) == Some("QUICK");
+        Ok(self.command(Command::Checksum { tables, is_quick }))
     }
 
     pub(super) fn repair_tables(&mut self) -> Parse<Syntax> {

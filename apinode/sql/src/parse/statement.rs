@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, Statement};
 
-use super::{Parse, Parser, Syntax, program::ProgramSyntax};
+use super::{Parse, Parser, Syntax, command::Command, program::ProgramSyntax};
 use crate::error::{SqlError, codes};
 
 /// The first words of MySQL's statements that Twofold does not have.
@@ -211,9 +211,8 @@ impl Parser<'_> {
     fn drop_other(&mut self) -> Parse<Syntax> {
         self.refuse_named("DROP ", &REFUSED_OBJECTS)?;
         if self.take("EVENT") {
-            let (if_exists, kind) =
-                (self.take("IF EXISTS"), twofold_proto::stored_program::ProgramKind::Procedure);
-            return Ok(ProgramSyntax::Drop(kind, self.event_name()?, if_exists).into_syntax());
+            let (if_exists, name) = (self.take("IF EXISTS"), self.program_name()?);
+            return Ok(self.command(Command::DropEvent { name, if_exists }));
         }
         let Some(kind) = self.program_kind() else { return self.drop_objects() };
         let if_exists = self.take("IF EXISTS");

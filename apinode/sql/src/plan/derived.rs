@@ -8,7 +8,7 @@ use twofold_proto::collation::Collation;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
-    operators::{Block, Bounds, ColumnId, Node, Plan, Recursive, SystemSource},
+    operators::{Block, Bounds, ColumnId, Node, Plan, Recursive},
     sequence::{aggregate_of, ascending, assigns_variables, in_order},
 };
 use crate::{
@@ -74,12 +74,7 @@ impl Lowering<'_> {
             Ok::<_, SqlError>((Plan { columns: columns.clone(), ..node.into() }, columns))
         };
         let (plan, ids) = match &made.what {
-            What::View(view) => {
-                leaf(Node::System { source: SystemSource::Information(*view), filter: Vec::new() })?
-            }
-            What::System(system) => {
-                leaf(Node::System { source: SystemSource::Cluster(*system), filter: Vec::new() })?
-            }
+            What::System(table) => leaf(Node::System { source: *table, filter: Vec::new() })?,
             What::Redis(source) => self.redis(source)?,
             What::Previous(id) => leaf(Node::Previous { id: *id })?,
             What::Json(document, table) => {

@@ -22,7 +22,7 @@ use crate::{
     expression::{json::JsonTable, tree::Expr},
     information::View,
     redis::Decoding,
-    system::System,
+    system::{System, table::SystemTable},
 };
 
 /// Replaces the ID of a column that no other operator reads, in a system table or among aggregates.
@@ -49,7 +49,7 @@ pub enum Node {
     /// The rows of a system table.
     System {
         /// The table.
-        source: SystemSource,
+        source: SystemTable,
         /// Conditions on its columns, by their positions.
         filter: Vec<Expr>,
     },

@@ -83,7 +83,7 @@ impl Compiler {
             return Err(syntax_error("a stored program cannot contain placeholders"));
         }
         let mut targets: Vec<&VariableName> = parsed.into.iter().collect();
-        if let Syntax::Program(syntax) = &mut parsed.statement {
+        if let (None, Syntax::Program(syntax)) = (&parsed.command, &mut parsed.statement) {
             match &mut **syntax {
                 ProgramSyntax::Diagnostics { items, .. } => {
                     targets.extend(items.iter().map(|(target, _)| target))
@@ -95,7 +95,6 @@ impl Compiler {
                     };
                     *name = ConditionName::Value(state);
                 }
-                ProgramSyntax::Drop(_, name, _) if crate::event::name_of(&name.name).is_some() => {}
                 ProgramSyntax::Alter(kind, ..) | ProgramSyntax::Drop(kind, ..)
                     if *kind != ProgramKind::Trigger =>
                 {

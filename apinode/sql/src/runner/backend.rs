@@ -37,6 +37,7 @@ use crate::{
         tree::Expr,
     },
     plan::{operators::SystemSource, statement::Query as Plan, statistics::TableStatistics},
+    system::table::SystemTable,
     value::Datum,
     wire::result::Done,
 };
@@ -424,32 +425,18 @@ impl Backend for Runner {
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<KeptRows, SqlError>> {
         Box::pin(async move {
-            let width = if let SystemSource::Information(view) = source { view.columns().len() } else { 0 };
-            self.system_columns(source, &vec![true; width], filter, context).await
+            let table = SystemTable::from(source);
+            self.system_columns(table, &vec![true; table.columns().len()], filter, context).await
         })
     }
 
     fn system_columns<'a>(
         &'a mut self,
-        source: SystemSource,
+        table: SystemTable,
         is_read: &'a [bool],
         filter: Option<&'a Expr>,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<KeptRows, SqlError>> {
-        Box::pin(async move {
-            let view = match source {
-                SystemSource::Cluster(system) => {
-                    return self.system(system, is_read.len(), filter, context).await;
-                }
-                SystemSource::Information(view) => view,
-            };
-            let mut rows = KeptRows::new(context.keep());
-            for row in self.view_rows(view, is_read, filter, context).await? {
-                if filter.map_or(Ok(true), |filter| filter.holds(&row, context))? {
-                    rows.push(row)?;
-                }
-            }
-            Ok(rows)
-        })
+        Box::pin(self.system_table_rows(table, is_read, filter, context))
     }
 }

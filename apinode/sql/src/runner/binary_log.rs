@@ -23,7 +23,6 @@ use crate::{
     collator,
     error::{SqlError, codes},
     expression::{Context, tree::Expr},
-    parse::show::{LOG_FILES, LOG_STATUS},
     privilege::Privilege,
     session::GTID_VARIABLES,
     sql_mode::SqlMode,
@@ -206,23 +205,27 @@ impl Runner {
         }
     }
 
-    /// The rows of [`LOG_STATUS`] or [`LOG_FILES`].
-    pub(super) async fn log_rows(&mut self, listing: &str) -> Result<Vec<Vec<Datum>>, SqlError> {
-        let Some(log) = self.session.binary_log else {
-            return match listing {
-                LOG_STATUS => Ok(Vec::new()),
-                _ => Err(SqlError::new(codes::NO_BINARY_LOG, "You are not using binary logging")),
-            };
-        };
-        if !self.session.identity.grants.has(Privilege::Super) {
-            self.session.require(Privilege::ReplicationClient)?;
+    fn require_log_access(&self) -> Result<(), SqlError> {
+        match self.session.identity.grants.has(Privilege::Super) {
+            true => Ok(()),
+            false => self.session.require(Privilege::ReplicationClient),
         }
-        if listing == LOG_FILES {
-            let files = self.log_status(LogPoint::Acknowledged).await?.files.into_iter();
-            return Ok(files
-                .map(|(name, size)| vec![Datum::Text(name), Datum::UInt(size), "No".into()])
-                .collect());
+    }
+
+    /// The rows of SHOW BINARY LOGS.
+    pub(super) async fn log_file_rows(&mut self) -> Result<Vec<Vec<Datum>>, SqlError> {
+        if self.session.binary_log.is_none() {
+            return Err(SqlError::new(codes::NO_BINARY_LOG, "You are not using binary logging"));
         }
+        self.require_log_access()?;
+        let files = self.log_status(LogPoint::Acknowledged).await?.files.into_iter();
+        Ok(files.map(|(name, size)| vec![Datum::Text(name), Datum::UInt(size), "No".into()]).collect())
+    }
+
+    /// The rows of SHOW BINARY LOG STATUS.
+    pub(super) async fn log_status_rows(&mut self) -> Result<Vec<Vec<Datum>>, SqlError> {
+        let Some(log) = self.session.binary_log else { return Ok(Vec::new()) };
+        self.require_log_access()?;
         let LogStatus { file, offset, executed, .. } = self.log_status(self.own_log_point()).await?;
         let executed = Datum::Text(log.gtids_through(executed));
         Ok(vec![vec![Datum::Text(file), Datum::UInt(offset), "".into(), "".into(), executed]])

@@ -68,7 +68,7 @@ pub use crate::{
 };
 
 /// The database of our own tables.
-pub const SYSTEM_DATABASE: &str = "mysql";
+pub const SYSTEM_DATABASE: &str = crate::session::SYSTEM_DATABASE;
 /// The table of memcached's items, which every API node needs in order to start.
 pub const MEMCACHED_TABLE: &str = "memcached";
 

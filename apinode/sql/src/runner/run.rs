@@ -436,7 +436,7 @@ impl Runner {
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Show(show) => {
-                if matches!(&**show, Show::Maintenance(_, tables) if !tables.is_empty()) {
+                if matches!(&**show, Show::Maintenance(..)) {
                     self.commit().await?;
                 }
                 output.limit = self.select_limit().unwrap_or(u64::MAX);

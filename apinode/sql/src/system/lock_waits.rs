@@ -1,6 +1,4 @@
 //! `twofold.lock_waits`, which is also `sys.innodb_lock_waits`: who waits for whom.
-//!
-//! Like `api_memory`, it is planned as a released source, [`System::Locks`], and recognized by its number of columns.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,10 +6,9 @@ use serde::{Deserialize, Serialize};
 use twofold_cluster_client::{request::Inspected, tables::Tables};
 use twofold_proto::{ids::TransactionId, message::LockReport, schema::Schema};
 
-use super::{LONG, NUMBER, System, TEXT, locked_key, owners};
+use super::{LONG, NUMBER, TEXT, locked_key, owners};
 use crate::{name::TableName, types::SqlType, value::Datum};
 
-pub(super) const NAME: &str = "lock_waits";
 const SECOND: i64 = 1_000_000;
 
 /// Those that MySQL's view has too keep their names there.
@@ -68,21 +65,6 @@ pub struct Clients {
     pub by_transaction: BTreeMap<String, Client>,
     /// Why nodes are missing.
     pub problems: Vec<String>,
-}
-
-impl System {
-    pub(crate) fn is_lock_waits(self, width: usize) -> bool {
-        self == System::Locks && width == COLUMNS.len()
-    }
-}
-
-pub(crate) fn is_named(name: &str) -> bool {
-    name.eq_ignore_ascii_case(NAME)
-}
-
-/// The system table that a name in MySQL's database `sys` stands for.
-pub(crate) fn of_sys(name: &TableName) -> Option<&'static str> {
-    (name.database == "sys" && name.table.trim_start_matches("x$") == "innodb_lock_waits").then_some(NAME)
 }
 
 /// The tables of a catalog, with their SQL names.

@@ -72,6 +72,7 @@ impl Parsed {
     /// Whether it creates, changes or drops a database or an object in one, other than a temporary table.
     pub(crate) fn is_schema_change(&self) -> bool {
         match &self.statement {
+            _ if let Some(command) = &self.command => command.is_schema_change(),
             Syntax::Tree(statement) => match &**statement {
                 Ast::CreateTable(create) => !create.temporary,
                 Ast::Drop { temporary, .. } => !temporary,
@@ -99,13 +100,14 @@ impl ImplicitCommit {
     pub fn of(parsed: &Parsed, error: &SqlError) -> ImplicitCommit {
         let commits = match &parsed.statement {
             _ if is_from_parser(parsed, error) => false,
+            _ if let Some(command) = &parsed.command => command.is_schema_change(),
             Syntax::Tree(statement) if matches!(**statement, Ast::LockTables { .. }) => {
                 return ImplicitCommit::CommitAndUnlock;
             }
             Syntax::CreateAs(create) => return ImplicitCommit::of(&create.create, error),
             Syntax::Analyze(_) | Syntax::Flush(_) => true,
             Syntax::Listing(listing) => {
-                matches!(listing.subject, Subject::Maintenance { operation: "check" | "repair", .. })
+                matches!(listing.subject, Subject::Maintenance { .. })
             }
             _ => parsed.is_schema_change(),
         };

@@ -14,8 +14,9 @@ use crate::{
     error::SqlError,
     expression::tree::Expr,
     information::{self, View},
-    parse::show::{LOG_FILES, LOG_STATUS, Listing, Subject},
+    parse::show::{Listing, Subject},
     privilege::Privileges,
+    system::table::SystemTable,
     types::SqlType,
     wire::result::ResultColumn,
 };
@@ -83,6 +84,12 @@ pub enum Show {
     Where(Box<Show>, Expr),
     /// SHOW CREATE PROCEDURE, FUNCTION or TRIGGER, with its row.
     CreateProgram(ProgramKind, Vec<crate::value::Datum>),
+    /// SHOW CREATE EVENT, with its row.
+    CreateEvent(Vec<crate::value::Datum>),
+    /// SHOW BINARY LOG STATUS.
+    LogStatus,
+    /// SHOW BINARY LOGS.
+    LogFiles,
 }
 
 impl Show {
@@ -127,8 +134,7 @@ impl Show {
             Show::CreateView { .. } => {
                 &["View", "Create View", "character_set_client", "collation_connection"]
             }
-            // Only the row of an event has this many values.
-            Show::CreateProgram(ProgramKind::Procedure, row) if row.len() == EVENT_COLUMNS.len() => {
+            Show::CreateEvent(_) => {
                 return EVENT_COLUMNS
                     .map(|name| ResultColumn::computed(name, SqlType::Varchar(1024)))
                     .to_vec();
@@ -165,10 +171,8 @@ impl Show {
             ],
             Show::Variables(_) | Show::GlobalVariables(_) | Show::Status(_) => &["Variable_name", "Value"],
             Show::Warnings | Show::Diagnostics { .. } => &["Level", "Code", "Message"],
-            Show::Maintenance(LOG_STATUS, _) => {
-                &["File", "Position", "Binlog_Do_DB", "Binlog_Ignore_DB", "Executed_Gtid_Set"]
-            }
-            Show::Maintenance(LOG_FILES, _) => &["Log_name", "File_size", "Encrypted"],
+            Show::LogStatus => &["File", "Position", "Binlog_Do_DB", "Binlog_Ignore_DB", "Executed_Gtid_Set"],
+            Show::LogFiles => &["Log_name", "File_size", "Encrypted"],
             Show::Maintenance(..) => &["Table", "Op", "Msg_type", "Msg_text"],
             Show::Processes(_) => &["Id", "User", "Host", "db", "Command", "Time", "State", "Info"],
         };
@@ -235,7 +239,7 @@ impl Binder<'_> {
         let Some(condition) = &listing.condition else { return Ok(show) };
         let columns = show.columns().into_iter().map(|column| (column.name, column.sql_type)).collect();
         // Only the columns matter: the condition is evaluated on the listed rows.
-        let made = Made { columns, what: What::View(View::Tables) };
+        let made = Made { columns, what: What::System(SystemTable::Information(View::Tables)) };
         let from =
             From::of_source(self.with_system_collation(Source::new(String::new(), 0, Rows::Made(made))));
         Ok(Show::Where(Box::new(show), self.condition(condition, &Names::of(&from, "where clause"))?))

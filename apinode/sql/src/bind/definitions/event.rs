@@ -22,8 +22,8 @@ use crate::{
     event::{self, Period, SECOND, Schedule},
     expression::Level,
     parse::{
-        event::{ALTER_EVENT, EventClauses, When},
-        program::{Characteristics, Definition, ProgramName},
+        event::{EventDefinition, When},
+        program::{Characteristics, ProgramName},
     },
     privilege::Privilege,
     temporal,
@@ -32,14 +32,10 @@ use crate::{
 
 impl Binder<'_> {
     /// The key of an event's procedure, and that procedure if it exists.
-    fn event(
-        &self,
-        database: &ProgramName,
-        name: &str,
-    ) -> Result<(ProgramKey, Option<Arc<StoredProgram>>), SqlError> {
-        let database = self.database_of(database)?;
+    fn event(&self, name: &ProgramName) -> Result<(ProgramKey, Option<Arc<StoredProgram>>), SqlError> {
+        let database = self.database_of(name)?;
         self.session.require_on_database(Privilege::Event, &database)?;
-        let key = ProgramKey::new(ProgramKind::Procedure, &database, &event::procedure_name(name));
+        let key = ProgramKey::new(ProgramKind::Procedure, &database, &event::procedure_name(&name.name));
         let stored = self.stored_program(&key);
         Ok((key, stored))
     }
@@ -48,14 +44,13 @@ impl Binder<'_> {
         self.warnings.borrow_mut().push((Level::Note, error));
     }
 
-    pub(super) fn define_event(&self, definition: &Definition) -> Result<Statement, SqlError> {
-        let (session, name, is_alter) =
-            (self.session, &definition.name.name, definition.returns == ALTER_EVENT);
+    pub(in crate::bind) fn define_event(&self, definition: &EventDefinition) -> Result<Statement, SqlError> {
+        let (session, name, is_alter) = (self.session, &definition.name.name, definition.is_alter);
         if session.cluster_version < ClusterVersion::V21 {
             return Err(session.cluster_version.unsupported("an event", ClusterVersion::V21).into());
         }
         check_name(name)?;
-        let (key, old) = self.event(&definition.name, name)?;
+        let (key, old) = self.event(&definition.name)?;
         self.check_changeable(&key.database)?;
         let nothing = || {
             defining(ProgramDefinition::Drop {
@@ -83,7 +78,7 @@ impl Binder<'_> {
         if *definer != session.identity.account {
             session.require(Privilege::Super)?;
         }
-        let clauses = EventClauses::parse(&definition.parameters, session.sql_mode)?;
+        let clauses = &definition.clauses;
         let mut schedule = old
             .as_deref()
             .and_then(Schedule::of)
@@ -119,13 +114,15 @@ impl Binder<'_> {
         }
         (program.definer_user, program.definer_host) = (definer.user.clone(), definer.host.clone());
         (program.data_access, program.altered) = (schedule.stored(), self.now);
-        if !definition.body.is_empty() {
-            (program.body, program.sql_mode) = (definition.body.clone(), session.sql_mode.to_string());
+        if let Some(body) = &definition.body {
+            (program.body, program.sql_mode) = (body.clone(), session.sql_mode.to_string());
             session.charsets.client.name().clone_into(&mut program.client_charset);
             session.charsets.connection.name.clone_into(&mut program.collation);
         }
-        let program =
-            apply(&Characteristics { comment: clauses.comment, ..Characteristics::default() }, program)?;
+        let program = apply(
+            &Characteristics { comment: clauses.comment.clone(), ..Characteristics::default() },
+            program,
+        )?;
         Ok(defining(match old {
             Some(old) => {
                 crate::program::Program::compile(Arc::new(program.clone()), None)?;
@@ -147,7 +144,7 @@ impl Binder<'_> {
             return Err(version.unsupported("ALTER EVENT … RENAME TO", ClusterVersion::V23).into());
         }
         check_name(&name.name)?;
-        match self.event(name, &name.name)? {
+        match self.event(name)? {
             (key, _) if key == *old => {
                 Err(SqlError::new(codes::SAME_EVENT_NAME, "Same old and new event name"))
             }
@@ -187,22 +184,18 @@ impl Binder<'_> {
         Ok(())
     }
 
-    pub(super) fn drop_event(
+    pub(in crate::bind) fn drop_event(
         &self,
-        database: &ProgramName,
-        name: &str,
+        name: &ProgramName,
         if_exists: bool,
     ) -> Result<Statement, SqlError> {
-        let (key, _) = self.event(database, name)?;
-        Ok(defining(ProgramDefinition::Drop { key, missing: event::unknown(name), if_exists }))
+        let (key, _) = self.event(name)?;
+        Ok(defining(ProgramDefinition::Drop { key, missing: event::unknown(&name.name), if_exists }))
     }
 
-    pub(super) fn show_create_event(
-        &self,
-        database: &ProgramName,
-        name: &str,
-    ) -> Result<Statement, SqlError> {
-        let stored = self.event(database, name)?.1.ok_or_else(|| event::unknown(name))?;
+    pub(in crate::bind) fn show_create_event(&self, event: &ProgramName) -> Result<Statement, SqlError> {
+        let name = &*event.name;
+        let stored = self.event(event)?.1.ok_or_else(|| event::unknown(name))?;
         let (zone, text) = Schedule::of(&stored)
             .map(|it| it.time_zone)
             .zip(event::create_statement(&stored))
@@ -216,10 +209,7 @@ impl Binder<'_> {
             &stored.collation,
             &stored.database_collation,
         ];
-        Ok(Statement::Show(Box::new(Show::CreateProgram(
-            ProgramKind::Procedure,
-            row.map(Datum::from).to_vec(),
-        ))))
+        Ok(Statement::Show(Box::new(Show::CreateEvent(row.map(Datum::from).to_vec()))))
     }
 }
 

@@ -73,6 +73,14 @@ pub(in crate::bind) fn apply(
     Ok(program)
 }
 
+/// As in MySQL, a name cannot end in a space. The catalog has such names only for events.
+fn check_program_name(name: &str) -> Result<(), SqlError> {
+    match name.is_empty() || name.ends_with(' ') {
+        true => Err(SqlError::new(codes::WRONG_NAME, format!("Incorrect routine name '{name:.100}'"))),
+        false => Ok(()),
+    }
+}
+
 /// Error 1435.
 pub fn wrong_trigger_database() -> SqlError {
     SqlError::new(codes::WRONG_TRIGGER_DATABASE, "Trigger in wrong schema")
@@ -111,17 +119,12 @@ impl Binder<'_> {
     }
 
     pub(in crate::bind) fn create_program(&self, definition: &Definition) -> Result<Statement, SqlError> {
-        if definition.kind == ProgramKind::Procedure && !definition.returns.is_empty() {
-            return self.define_event(definition);
-        }
         let (session, name) = (self.session, &definition.name.name);
         if session.cluster_version < ClusterVersion::V9 {
             let feature = "a stored procedure, function or trigger";
             return Err(session.cluster_version.unsupported(feature, ClusterVersion::V9).into());
         }
-        if name.is_empty() || name.ends_with(' ') {
-            return Err(SqlError::new(codes::WRONG_NAME, format!("Incorrect routine name '{name:.100}'")));
-        }
+        check_program_name(name)?;
         check_name(name)?;
         let database = self.database_of(&definition.name)?;
         let definer = match &definition.definer {
@@ -253,9 +256,7 @@ impl Binder<'_> {
         name: &ProgramName,
         if_exists: bool,
     ) -> Result<Statement, SqlError> {
-        if let Some(event) = crate::event::name_of(&name.name) {
-            return self.drop_event(name, event, if_exists);
-        }
+        check_program_name(&name.name)?;
         let (key, _) = self.changed_program(kind, name)?;
         let missing = program::missing(kind, format_args!("{}.{}", key.database, name.name));
         Ok(defining(ProgramDefinition::Drop { key, missing, if_exists }))
@@ -266,9 +267,7 @@ impl Binder<'_> {
         kind: ProgramKind,
         name: &ProgramName,
     ) -> Result<Statement, SqlError> {
-        if let Some(event) = crate::event::name_of(&name.name) {
-            return self.show_create_event(name, event);
-        }
+        check_program_name(&name.name)?;
         let stored = self.stored_program(&ProgramKey::new(kind, &self.database_of(name)?, &name.name));
         let stored = stored.filter(|stored| is_visible(&self.session.identity, stored));
         let row = create_row(&*stored.ok_or_else(|| program::missing(kind, &name.name))?, self.session);

@@ -120,7 +120,8 @@ impl Names<'_> {
     /// Whether it is a cast, or a column of JSON_TABLE or a system view. These take precedence over literals of any collation.
     fn is_connection_text(&self, expr: &Expr) -> bool {
         let is_computed = |source: &Source| {
-            matches!(source.rows, Rows::Made(Made { what: What::View(_) | What::Json(..), .. }))
+            source.is_mysql_system_table()
+                || matches!(source.rows, Rows::Made(Made { what: What::Json(..), .. }))
         };
         // A lateral JSON_TABLE is bound as a derived table.
         let is_lateral = |source: &Source| {
@@ -166,9 +167,7 @@ impl Binder<'_> {
 
     /// Keeps the columns of a system view case-insensitive where the connection's literals are not.
     pub(in crate::bind) fn with_system_collation(&self, mut source: Source) -> Source {
-        if self.session.collator().is_case_sensitive()
-            && matches!(source.rows, Rows::Made(Made { what: What::View(_), .. }))
-        {
+        if self.session.collator().is_case_sensitive() && source.is_mysql_system_table() {
             let of_column = |at| match source.derivation(at) {
                 Derivation::LITERAL => Coercibility::Implicit(Collation::Mb3GeneralCi),
                 other => other.into(),

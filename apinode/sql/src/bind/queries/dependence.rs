@@ -85,7 +85,7 @@ impl<'s> Determined<'s> {
                 is_key(&schema.primary_key) || unique.any(|index| is_key(&index.columns))
             }
             // `mariadb-dump` selects ungrouped columns of a view that never has rows.
-            Rows::Made(Made { what: What::View(view), .. }) => view.is_empty(),
+            Rows::Made(Made { what: What::System(table), .. }) => table.is_empty(),
             Rows::Made(_) => false,
         };
         if has_key {

@@ -24,15 +24,10 @@ use crate::{
     collator::Derivation,
     error::{SqlError, codes},
     expression::{Binary, json::JsonTable, tree::Expr},
-    information::{
-        DATABASE, View,
-        added::Added,
-        performance::{self, Performance},
-    },
+    information::DATABASE,
     privilege::Privilege,
     redis::RedisSource,
-    session::OWN_DATABASE,
-    system::{System, system_table},
+    system::table::SystemTable,
     types::SqlType,
 };
 
@@ -108,7 +103,9 @@ impl Made {
             What::Parts(parts) => parts,
             What::Recursive(recursive) => &recursive.anchor,
             // Names of databases and tables are case-sensitive.
-            What::View(_) if ["_SCHEMA", "SCHEMA_NAME", "TABLE_NAME"].iter().any(is_name) => {
+            What::System(table)
+                if table.is_from_mysql() && ["_SCHEMA", "SCHEMA_NAME", "TABLE_NAME"].iter().any(is_name) =>
+            {
                 return Derivation::Implicit(Collation::Mb3Binary.into());
             }
             _ => return Derivation::LITERAL,
@@ -160,10 +157,8 @@ pub(super) fn derivation_of(parts: &[Part], column: usize) -> Derivation {
 pub enum What {
     /// A derived table or a UNION.
     Parts(Vec<Part>),
-    /// What `information_schema` tells.
-    View(View),
-    /// How the cluster is.
-    System(System),
+    /// A table whose rows the API node computes.
+    System(SystemTable),
     /// A recursive common table expression.
     Recursive(Box<Recursive>),
     /// The rows that the previous iteration of the [`Recursive`] with this ID produced.
@@ -308,13 +303,16 @@ impl Source {
         source.origin(at)
     }
 
+    pub(in crate::bind) fn is_mysql_system_table(&self) -> bool {
+        matches!(self.rows, Rows::Made(Made { what: What::System(table), .. }) if table.is_from_mysql())
+    }
+
     pub(in crate::bind) fn database(&self) -> &str {
         match &self.rows {
             _ if let Some(view) = &self.view => &view.database,
             Rows::Table(table) => &table.name.database,
-            Rows::Made(Made { what: What::View(View::Performance(_)), .. }) => performance::DATABASE,
-            Rows::Made(Made { what: What::View(_) | What::Redis(_), .. }) => DATABASE,
-            Rows::Made(Made { what: What::System(_), .. }) => OWN_DATABASE,
+            Rows::Made(Made { what: What::System(table), .. }) => table.database(),
+            Rows::Made(Made { what: What::Redis(_), .. }) => DATABASE,
             Rows::Made(_) => "",
         }
     }
@@ -592,30 +590,17 @@ impl Binder<'_> {
         if let Some(made) = self.expand_view(name)? {
             return Ok(Some(made));
         }
-        if let Some(table) = system_table(name)
-            && self.schema_of(name).is_none()
+        if let Some(table) = SystemTable::named(name)
+            && (table.is_from_mysql() || self.schema_of(name).is_none())
         {
-            let system = System::definition(table);
-            return Ok(system.map(|(system, columns)| Made { columns, what: What::System(system) }));
-        }
-        if let Some(table) = Added::named(name) {
-            return Ok(Some(Made { columns: table.columns(), what: What::View(table.carrier) }));
-        }
-        if name.database == "mysql" {
-            let view = View::grant_table(&name.table);
-            return Ok(view.map(|view| Made { columns: view.columns(), what: What::View(view) }));
+            return Ok(Some(Made { columns: table.columns(), what: What::System(table) }));
         }
         if !name.database.eq_ignore_ascii_case(DATABASE) {
-            let view = Performance::named(name).map(View::Performance);
-            return Ok(view.map(|view| Made { columns: view.columns(), what: What::View(view) }));
-        }
-        if let Some(made) = self.redis_source(&name.table)? {
-            return Ok(Some(made));
+            return Ok(None);
         }
         let unknown =
             || SqlError::new(codes::UNKNOWN_TABLE, format!("Unknown table '{}' in {DATABASE}", name.table));
-        let view = View::from_name(&name.table).ok_or_else(unknown)?;
-        Ok(Some(Made { columns: view.columns(), what: What::View(view) }))
+        self.redis_source(&name.table)?.ok_or_else(unknown).map(Some)
     }
 
     fn join(

@@ -24,6 +24,7 @@ use crate::{
     loader::{Assigned, Loader, Usage, Variable},
     parse::{load::LoadData, rows::PlainRows},
     privilege::{Privilege, Privileges},
+    system::table::SystemTable,
     types::SqlType,
     value::Datum,
 };
@@ -189,7 +190,8 @@ impl Binder<'_> {
         }
 
         let variables = loader.variables.iter().map(|variable| (format!("@{}", variable.name), TEXT));
-        let made = Made { columns: variables.collect(), what: What::View(View::Tables) };
+        let made =
+            Made { columns: variables.collect(), what: What::System(SystemTable::Information(View::Tables)) };
         let mut line = of_table.clone();
         line.sources.push(Source::new(table.alias.clone(), width, Rows::Made(made)));
         line.star.extend(width..line.width());

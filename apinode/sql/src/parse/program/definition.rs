@@ -6,7 +6,7 @@ use super::{ProgramName, ProgramSyntax, body::Text};
 use crate::{
     account::Who,
     error::SqlError,
-    parse::{Parser, Scanner, Syntax, quoting::Quoting, scanner::string, text},
+    parse::{Parsed, Parser, Scanner, Syntax, quoting::Quoting, scanner::string, text},
     program::Mode,
     sql_mode::SqlMode,
 };
@@ -79,7 +79,7 @@ impl Scanner<'_> {
 }
 
 impl<'t> Parser<'t> {
-    fn definition(&mut self) -> Result<Definition, SqlError> {
+    fn definition(&mut self) -> Result<Syntax, SqlError> {
         let is_alter = self.is("ALTER");
         let (definer, kind) = self.definition_head().ok_or_else(|| self.wanted("CREATE"))?;
         let Some(kind) = super::kind_of(kind) else { return self.event(definer, is_alter) };
@@ -106,7 +106,7 @@ impl<'t> Parser<'t> {
         let start = self.start;
         self.body_statement(0)?;
         let body = string(self.since(start));
-        Ok(Definition {
+        let definition = Definition {
             kind,
             definer,
             if_not_exists,
@@ -116,7 +116,8 @@ impl<'t> Parser<'t> {
             characteristics,
             trigger,
             body,
-        })
+        };
+        Ok(ProgramSyntax::Create(Box::new(definition)).into_syntax())
     }
 
     fn trigger_clauses(&mut self) -> Result<TriggerClauses, SqlError> {
@@ -176,13 +177,14 @@ impl<'t> Parser<'t> {
 }
 
 /// Parses a statement if it defines a stored program. Unlike other statements, that is still in the quoting of `mode`.
-pub(in crate::parse) fn definition(text: &str, mode: SqlMode) -> Result<Option<Syntax>, SqlError> {
+pub(in crate::parse) fn definition(text: &str, mode: SqlMode) -> Result<Option<Parsed>, SqlError> {
     if Scanner::new(text.as_bytes(), mode.into()).definition_kind().is_none() {
         return Ok(None);
     }
     let mut parser = Parser::of_program(text.as_bytes(), mode);
-    let definition = Box::new(parser.definition()?);
-    parser.expect_end().map(|()| Some(ProgramSyntax::Create(definition).into_syntax()))
+    let statement = parser.definition()?;
+    parser.expect_end()?;
+    Ok(Some(Parsed { command: parser.parsed.command, ..Parsed::plain(statement) }))
 }
 
 /// If a definition begins `query`, copies it to `out` and returns its length. Its quotes and comments stay as they were written;

@@ -114,11 +114,6 @@ impl Parser<'_> {
         })
     }
 
-    /// The name of an event, as that of its procedure.
-    pub(super) fn event_name(&mut self) -> Parse<ProgramName> {
-        self.program_name().map(|name| ProgramName { name: crate::event::procedure_name(&name.name), ..name })
-    }
-
     /// `name [characteristics]`
     pub(super) fn alter_program(&mut self, kind: ProgramKind) -> Parse<Syntax> {
         if kind == ProgramKind::Trigger {

@@ -20,12 +20,9 @@ use crate::{
     privilege::{Level, Object, Privilege, Privileges, privilege_needed},
     program,
     role::AccountClauses,
-    runner::{
-        SYSTEM_DATABASE, Stop,
-        run::{Runner, is_own},
-    },
+    runner::{SYSTEM_DATABASE, Stop, run::Runner},
     session::Identity,
-    system::System,
+    system::table::SystemTable,
 };
 
 /// A GRANT or REVOKE that its user may run.
@@ -215,8 +212,7 @@ impl Runner {
         }
         let name = TableName { database: object.database.clone(), table: object.name.clone() };
         let (tables, stored) = (self.handle().tables(), name.catalog());
-        let is_system = is_own(&name.database) && System::from_name(&name.table).is_some()
-            || information::added::Added::named(&name).is_some();
+        let is_system = SystemTable::named(&name).is_some();
         match tables.table(&stored).is_ok() || tables.view(&stored).is_some() || is_system {
             true => Ok(()),
             false => Err(SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"))),

@@ -4,12 +4,7 @@ use crate::{
     bind::{TableName, with_local_defaults},
     error::SqlError,
     expression::{Context, tree::Expr},
-    information::{
-        Catalog, View,
-        added::{GLOBAL_STATUS, TIME_ZONE_NAME},
-        performance::Performance,
-        privileges, schemata_row, sizes,
-    },
+    information::{Catalog, View, performance::Performance, privileges, schemata_row, sizes},
     runner::{counters, run::Runner},
     session::OWN_DATABASE,
     value::Datum,
@@ -28,11 +23,6 @@ impl Runner {
         let identity = &self.session.identity;
         match view {
             _ if view.is_empty() => return Ok(Vec::new()),
-            _ if GLOBAL_STATUS.is_source(view, is_read.len()) => return Ok(self.status_rows(true, &None)),
-            _ if TIME_ZONE_NAME.is_source(view, is_read.len()) => {
-                let names = twofold_expr::time_zone::names().into_iter().zip(1..);
-                return Ok(names.map(|(name, id)| vec![Datum::Text(name), Datum::UInt(id)]).collect());
-            }
             View::Performance(table) => {
                 if matches!(table, Performance::SessionVariables | Performance::GlobalVariables) {
                     Box::pin(self.read_gtids(false)).await?;

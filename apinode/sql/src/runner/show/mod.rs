@@ -21,14 +21,11 @@ use crate::{
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
     information::{self, View, performance::Performance, privileges::restrict_columns},
-    parse::{
-        quoting::Quoting,
-        show::{LOG_FILES, LOG_STATUS},
-        text::quoted,
-    },
+    parse::{quoting::Quoting, text::quoted},
     privilege::Privilege,
     session::GTID_VARIABLES,
     session::Session,
+    system::table::SystemTable,
     types::SqlType,
     value::Datum,
     wire::result::ResultColumn,
@@ -164,7 +161,7 @@ impl Runner {
                 row.extend([information::views::CLIENT_CHARSET, collation].map(Datum::from));
                 vec![row]
             }
-            Show::CreateProgram(_, row) => vec![row.clone()],
+            Show::CreateProgram(_, row) | Show::CreateEvent(row) => vec![row.clone()],
             Show::CreateTable(name) => {
                 let schema = self.schema(name)?;
                 let counters = counters::next_ids(self.handle(), [&*schema]).await?;
@@ -217,9 +214,8 @@ impl Runner {
                 let numbered = diagnostics(&self.session, *errors_only).zip(0..);
                 numbered.filter(|(_, position)| range.contains(position)).map(|(row, _)| row).collect()
             }
-            Show::Maintenance(listing @ (LOG_STATUS | LOG_FILES), _) => {
-                Box::pin(self.log_rows(listing)).await?
-            }
+            Show::LogStatus => Box::pin(self.log_status_rows()).await?,
+            Show::LogFiles => Box::pin(self.log_file_rows()).await?,
             Show::Maintenance(operation, tables) => maintenance_rows(operation, tables),
             Show::Processes(full) => self.handle().processes(&self.session.identity, *full),
         })
@@ -253,7 +249,10 @@ impl Runner {
             .collect();
         names.sort_unstable();
         if database == information::DATABASE {
-            let own = View::listed_names().into_iter().filter(|name| is_like(name, pattern));
+            let own = SystemTable::listed(information::DATABASE)
+                .into_iter()
+                .map(|(name, _)| name)
+                .filter(|name| is_like(name, pattern));
             names.extend(own.map(|name| (name.to_owned(), "SYSTEM VIEW")));
         }
         let row = |(name, kind): (String, &str)| {

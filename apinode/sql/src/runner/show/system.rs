@@ -12,7 +12,7 @@ use crate::{
     expression::{Context, Level, tree::Expr},
     privilege::Privilege,
     runner::run::Runner,
-    system::{System, lock_waits},
+    system::{System, Take, lock_waits, table::SystemTable},
     value::Datum,
 };
 
@@ -29,73 +29,106 @@ impl Runner {
         }
     }
 
-    /// The rows of a system table, but for those for which `own` does not hold: there may be far more than a statement keeps.
-    pub(crate) async fn system(
+    /// The rows of a system table for which `filter` holds. There may be far more of the others than a statement can keep.
+    /// A column for which `is_read` is false may have any value.
+    pub(crate) async fn system_table_rows(
         &mut self,
-        system: System,
-        width: usize,
-        own: Option<&Expr>,
+        table: SystemTable,
+        is_read: &[bool],
+        filter: Option<&Expr>,
         context: &Context<'_>,
     ) -> Result<KeptRows, SqlError> {
-        // What is shown goes by them, and nothing is refused by which they would be learned.
-        self.learn_grants().await?;
+        let mut kept = KeptRows::new(context.keep());
+        let mut take =
+            |row: Vec<Datum>| match filter.map_or(Ok(true), |filter| filter.holds(&row, context))? {
+                true => kept.push(row),
+                false => Ok(()),
+            };
+        if !table.is_from_mysql() {
+            // These filter their rows by the privileges, and no denial would make the session read those again.
+            self.learn_grants().await?;
+        }
+        let rows = match table {
+            SystemTable::Information(view) => self.view_rows(view, is_read, filter, context).await?,
+            SystemTable::Cluster(system) => {
+                self.cluster_rows(system, &mut take, context).await.map(|()| Vec::new())?
+            }
+            SystemTable::ApiMemory => {
+                let node = self.inspect(None).await?.own;
+                self.handle().memory_rows(node, &self.session.identity)
+            }
+            SystemTable::LockWaits => self.lock_wait_rows(context).await?,
+            SystemTable::GlobalStatus => self.status_rows(true, &None),
+            SystemTable::TimeZoneNames => {
+                let names = twofold_expr::time_zone::names().into_iter().zip(1..);
+                names.map(|(name, id)| vec![Datum::Text(name), Datum::UInt(id)]).collect()
+            }
+            SystemTable::Compression | SystemTable::CompressionMemory => Vec::new(),
+        };
+        rows.into_iter().try_for_each(take)?;
+        Ok(kept)
+    }
+
+    /// Like [`Runner::inspect`], with a warning for each worker that does not respond.
+    async fn inspect_all(
+        &self,
+        subject: Option<Subject>,
+        context: &Context<'_>,
+    ) -> Result<Box<Inspected>, SqlError> {
+        let inspected = self.inspect(subject).await?;
+        for (worker, _) in inspected.reports.iter().filter(|(_, report)| report.is_none()) {
+            warn_incomplete(&format!("{worker} did not respond"), context);
+        }
+        Ok(inspected)
+    }
+
+    async fn lock_wait_rows(&mut self, context: &Context<'_>) -> Result<Vec<Vec<Datum>>, SqlError> {
+        // As in MySQL, PROCESS is enough to see the waits in all tables.
+        self.session.require(Privilege::Process)?;
+        let inspected = self.inspect_all(Some(Subject::LOCK_WAITS), context).await?;
+        let (handle, waits) = (self.handle().clone(), lock_waits::waits(&inspected));
+        if waits.is_empty() {
+            return Ok(Vec::new());
+        }
+        let clients = self.patiently(handle.transaction_clients(&inspected.config)).await?;
+        clients.problems.iter().for_each(|problem| warn_incomplete(problem, context));
+        let open = self.inspect(System::Transactions.subject()).await?;
+        let open = open.reports.values().flatten().flat_map(|report| &report.transactions);
+        let ages = open.map(|open| (open.transaction, open.age_us / 1_000_000)).collect();
+        let (tables, now) = (lock_waits::all_tables(&handle.tables()), handle.wall_clock());
+        Ok(lock_waits::rows(&waits, &tables, &clients, (&ages, now)))
+    }
+
+    async fn cluster_rows(
+        &mut self,
+        system: System,
+        take: &mut Take<'_>,
+        context: &Context<'_>,
+    ) -> Result<(), SqlError> {
         // Who knows a transaction's name can ask what became of it, which ends one that is open.
         // Backup locations and link errors name other hosts.
         if matches!(system, System::Transactions | System::Locks | System::Backups | System::Replication) {
             self.session.require(Privilege::Process)?;
         }
-        let subject = if system.is_lock_waits(width) { Some(Subject::LOCK_WAITS) } else { system.subject() };
-        let inspected = self.inspect(subject).await?;
-        let warn = |problem: String| {
-            let warning = Error::new(ErrorCode::NotServing, format!("{problem}; results are incomplete"));
-            context.warnings.borrow_mut().push(Level::Warning, warning.into());
-        };
-        for (worker, _) in inspected.reports.iter().filter(|(_, report)| report.is_none()) {
-            warn(format!("{worker} did not respond"));
-        }
-        let mut rows = KeptRows::new(context.keep());
-        let mut take = |row: Vec<Datum>| -> Result<(), SqlError> {
-            match own.map_or(Ok(true), |own| own.holds(&row, context))? {
-                true => rows.push(row),
-                false => Ok(()),
+        let (inspected, handle) = (self.inspect_all(system.subject(), context).await?, self.handle().clone());
+        match system {
+            System::Connections => {
+                for mut row in handle.processes(&self.session.identity, true) {
+                    row.insert(0, Datum::UInt(inspected.own.0.into()));
+                    // A state, which none of them has.
+                    row.remove(7);
+                    take(row)?;
+                }
+                Ok(())
             }
-        };
-        if system.is_lock_waits(width) {
-            let (handle, waits) = (self.handle().clone(), lock_waits::waits(&inspected));
-            if !waits.is_empty() {
-                let clients = self.patiently(handle.transaction_clients(&inspected.config)).await?;
-                let open = self.inspect(System::Transactions.subject()).await?;
-                let open = open.reports.values().flatten().flat_map(|report| &report.transactions);
-                let ages = open.map(|open| (open.transaction, open.age_us / 1_000_000)).collect();
-                // As in MySQL, PROCESS is enough to see the waits in all tables.
-                let (tables, now) = (lock_waits::all_tables(&handle.tables()), handle.wall_clock());
-                lock_waits::rows(&waits, &tables, &clients, (&ages, now)).into_iter().try_for_each(take)?;
-                clients.problems.into_iter().for_each(warn);
-            }
-            return Ok(rows);
+            System::Backups => self.patiently(handle.backup_rows()).await??.into_iter().try_for_each(take),
+            System::Replication => self.patiently(handle.link_rows()).await??.into_iter().try_for_each(take),
+            _ => system.rows(&inspected, &self.permitted_tables(), handle.wall_clock(), take),
         }
-        if system.is_api_memory(width) {
-            self.handle()
-                .memory_rows(inspected.own, &self.session.identity)
-                .into_iter()
-                .try_for_each(&mut take)?;
-        } else if system == System::Connections {
-            for mut row in self.handle().processes(&self.session.identity, true) {
-                row.insert(0, Datum::UInt(inspected.own.0.into()));
-                // A state, which none of them has.
-                row.remove(7);
-                take(row)?;
-            }
-        }
-        let handle = self.handle().clone();
-        let monitored = match system {
-            System::Backups => self.patiently(handle.backup_rows()).await??,
-            System::Replication => self.patiently(handle.link_rows()).await??,
-            _ => Vec::new(),
-        };
-        monitored.into_iter().try_for_each(&mut take)?;
-        let tables = self.permitted_tables();
-        system.rows(&inspected, &tables, self.handle().wall_clock(), &mut take)?;
-        Ok(rows)
     }
+}
+
+fn warn_incomplete(problem: &str, context: &Context<'_>) {
+    let warning = Error::new(ErrorCode::NotServing, format!("{problem}; results are incomplete"));
+    context.warnings.borrow_mut().push(Level::Warning, warning.into());
 }
