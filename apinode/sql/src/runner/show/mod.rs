@@ -20,7 +20,7 @@ use crate::{
     collator,
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
-    information::{self, View, performance::Performance, privileges::restrict_columns},
+    information::{self, performance::Performance, privileges::restrict_columns},
     parse::{quoting::Quoting, text::quoted},
     privilege::Privilege,
     session::GTID_VARIABLES,
