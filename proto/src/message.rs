@@ -24,6 +24,7 @@ mod scan;
 mod snapshot;
 mod stream;
 mod transaction;
+mod waits;
 
 pub use catalog::{Catalog, CatalogChange, CatalogConf, CatalogReq, FailedBuild, Swap};
 #[doc(hidden)]
@@ -56,6 +57,8 @@ pub use transaction::{
     StatusReq, TABLE_LOCK_TIMESTAMP, TransactionConf, TransactionRef, TransactionReq, TransactionState, UNDO,
     operation_ref, put_operation_ref, put_transaction, transaction,
 };
+#[doc(hidden)]
+pub use waits::{AwaitedLock, WaitReport};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {

@@ -24,13 +24,6 @@ pub enum Subject {
     DiskTables,
 }
 
-impl Subject {
-    /// Only the requests that wait, each followed by the transactions that block it, which count as `granted`. A lock without a key
-    /// is on the whole table if it is `exclusive`, and otherwise on a range. Workers of release 0.1.1 report none.
-    #[doc(hidden)]
-    pub const LOCK_WAITS: Subject = Subject::Locks(u32::MAX);
-}
-
 /// The question.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct InspectReq {

@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use twofold_cluster_client::{request::Inspected, tables::Tables};
-use twofold_proto::{ids::TransactionId, message::LockReport, schema::Schema};
+use twofold_proto::{
+    ids::TransactionId,
+    message::{AwaitedLock, WaitReport},
+    schema::Schema,
+};
 
 use super::{LONG, NUMBER, TEXT, locked_key, owners};
 use crate::{name::TableName, types::SqlType, value::Datum};
@@ -74,17 +78,17 @@ pub fn all_tables(catalog: &Tables) -> Vec<(TableName, Arc<Schema>)> {
 }
 
 /// Each waiting request with each transaction that blocks it, from the answers to `Subject::LOCK_WAITS`.
-pub fn waits(inspected: &Inspected) -> Vec<(&LockReport, &LockReport)> {
+pub fn waits(inspected: &Inspected) -> Vec<(Arc<WaitReport>, TransactionId)> {
     let mut pairs = BTreeMap::new();
-    for report in inspected.reports.values().flatten() {
-        for wait in report.locks.chunk_by(|_, next| next.granted) {
-            // A lock on a range or a table is awaited at several workers.
-            pairs.extend(
-                wait[1..]
-                    .iter()
-                    .map(|blocker| ((wait[0].transaction, blocker.transaction), (&wait[0], blocker))),
-            );
-        }
+    for wait in inspected
+        .reports
+        .values()
+        .flatten()
+        .flat_map(|report| WaitReport::decode(&report.locks))
+        .map(Arc::new)
+    {
+        // A lock on a range or a table is awaited at several workers.
+        pairs.extend(wait.blockers.iter().map(|&blocker| ((wait.waiter, blocker), (wait.clone(), blocker))));
     }
     pairs.into_values().collect()
 }
@@ -92,7 +96,7 @@ pub fn waits(inspected: &Inspected) -> Vec<(&LockReport, &LockReport)> {
 /// The rows for those `waits` that concern `tables`. `ages` has the seconds for which transactions have been open, and `now` is in
 /// microseconds since 1970.
 pub fn rows(
-    waits: &[(&LockReport, &LockReport)],
+    waits: &[(Arc<WaitReport>, TransactionId)],
     tables: &[(TableName, Arc<Schema>)],
     clients: &Clients,
     (ages, now): (&BTreeMap<TransactionId, u64>, i64),
@@ -104,12 +108,12 @@ pub fn rows(
         Some(age) => [Datum::DateTime(now / SECOND * SECOND - age), Datum::Time(age)],
         None => [Datum::Null, Datum::Null],
     };
-    let describe = |lock: &LockReport| {
-        let id = format!("{:?}", lock.transaction);
+    let describe = |transaction: &TransactionId| {
+        let id = format!("{transaction:?}");
         let client = clients.by_transaction.get(&id).unwrap_or(&unknown);
         let texts = [&client.protocol, &client.user, &client.host, &client.statement].map(text);
         // A single-row autocommit write is as old as its statement.
-        let [started, age] = start_and_age(ages.get(&lock.transaction).copied().or(client.seconds));
+        let [started, age] = start_and_age(ages.get(transaction).copied().or(client.seconds));
         (
             client,
             [Datum::Text(id), started, age, number(client.connection.map(u64::from))]
@@ -117,23 +121,23 @@ pub fn rows(
                 .chain(texts),
         )
     };
-    let row = |&(request, blocking): &(&LockReport, &LockReport)| {
-        let (table, part) = owners.get(&request.table)?;
+    let row = |(wait, blocking): &(Arc<WaitReport>, TransactionId)| {
+        let (table, part) = owners.get(&wait.table)?;
         let (name, schema) = &tables[*table];
-        let ((waiter, waiter_columns), (blocker, blocker_columns)) = (describe(request), describe(blocking));
+        let ((waiter, waiter_columns), (blocker, blocker_columns)) =
+            (describe(&wait.waiter), describe(blocking));
         let quoted =
             [&name.database, &name.table].map(|name| format!("`{}`", name.replace('`', "``"))).join(".");
         let mut row = Vec::from(start_and_age(waiter.seconds));
         row.extend([number(waiter.seconds), Datum::Text(quoted)]);
         row.extend(super::names(name));
-        row.extend(locked_key(schema, part, request));
-        row.push(match request {
-            LockReport { key: Some(_), .. } => "RECORD".into(),
-            LockReport { exclusive: true, .. } => "TABLE".into(),
-            LockReport { .. } => "RANGE".into(),
-        });
-        let mode =
-            request.key.as_ref().map_or(Datum::Null, |_| if request.exclusive { "X" } else { "S" }.into());
+        let (kind, mode) = match wait.lock {
+            AwaitedLock::Key { is_exclusive, .. } => ("RECORD", if is_exclusive { "X" } else { "S" }.into()),
+            AwaitedLock::Range => ("RANGE", Datum::Null),
+            AwaitedLock::Table => ("TABLE", Datum::Null),
+        };
+        row.extend(locked_key(schema, part, &wait.request()));
+        row.push(kind.into());
         row.extend(waiter_columns.chain([mode]).chain(blocker_columns).chain([number(blocker.seconds)]));
         row.extend(
             ["KILL QUERY", "KILL"].map(|kill| text(&blocker.connection.map(|id| format!("{kill} {id}")))),

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TransactionId,
-    message::LockReport,
+    message::{AwaitedLock, WaitReport},
     operation::{LockMode, OperationKind},
     time::{Duration, Time},
 };
@@ -232,51 +232,34 @@ impl ParticipantState {
         }
     }
 
-    /// The answer to [`Subject::LOCK_WAITS`](twofold_proto::message::Subject::LOCK_WAITS), cut off at `most` entries.
-    pub fn report_waits(&self, cx: &Context, most: usize) -> Vec<LockReport> {
-        let waits = self
-            .lock_waits
-            .deadlines
-            .iter()
-            .filter_map(|&(_, slot)| Some((slot, self.requested_lock(cx, slot)?)));
-        let with_blockers = waits.flat_map(|(slot, request)| {
-            let blockers = self.blockers(slot).into_iter().filter_map(|blocker| self.locals.get(blocker));
-            let blocking = LockReport { key: None, granted: true, ..request };
-            std::iter::once(request).chain(
-                blockers.map(move |blocker| LockReport { transaction: blocker.id, ..blocking.clone() }),
-            )
-        });
-        with_blockers.take(most).collect()
+    /// The answer to [`Subject::LOCK_WAITS`](twofold_proto::message::Subject::LOCK_WAITS).
+    pub fn report_waits(&self, cx: &Context) -> impl Iterator<Item = WaitReport> {
+        self.lock_waits.deadlines.iter().filter_map(|&(_, slot)| self.report_wait(cx, slot))
     }
 
-    /// The lock that a transaction waits for.
-    fn requested_lock(&self, cx: &Context, slot: u32) -> Option<LockReport> {
+    /// The lock that a transaction waits for, and its blockers.
+    fn report_wait(&self, cx: &Context, slot: u32) -> Option<WaitReport> {
         let local = self.locals.get(slot)?;
         let operation = local.waiting_operation()?;
-        let mut request = LockReport {
-            table: operation.table,
-            partition: operation.hash.partition(cx.config.partitions),
-            key: Some(operation.key.to_vec()),
-            exclusive: operation.lock == LockMode::Exclusive || operation.writes(),
-            granted: false,
-            transaction: local.id,
-        };
-        match local.waiting()?.wait {
+        let is_exclusive = operation.lock == LockMode::Exclusive || operation.writes();
+        let (table, partition, lock) = match local.waiting()?.wait {
             Wait::Lock(lock) => {
                 let key = self.locks.key(lock);
-                (request.table, request.partition, request.key) =
-                    (key.table, key.partition, Some(key.key.to_vec()));
+                (key.table, key.partition, AwaitedLock::Key { key: key.key.to_vec(), is_exclusive })
             }
             Wait::Decision(ticket) => {
-                let is_metadata =
-                    matches!(self.lock_waits.blocked.get(&ticket)?.blockers[0].0, Blocker::Transaction(_));
-                if is_metadata || operation.kind == OperationKind::LockRange {
-                    (request.key, request.exclusive) = (None, is_metadata);
-                }
+                let lock = match self.lock_waits.blocked.get(&ticket)?.blockers[0].0 {
+                    Blocker::Transaction(_) => AwaitedLock::Table,
+                    _ if operation.kind == OperationKind::LockRange => AwaitedLock::Range,
+                    _ => AwaitedLock::Key { key: operation.key.to_vec(), is_exclusive },
+                };
+                (operation.table, operation.hash.partition(cx.config.partitions), lock)
             }
             Wait::Turn | Wait::Memory | Wait::Rows(_) => return None,
-        }
-        Some(request)
+        };
+        let blockers =
+            self.blockers(slot).into_iter().filter_map(|blocker| Some(self.locals.get(blocker)?.id));
+        Some(WaitReport { table, partition, lock, waiter: local.id, blockers: blockers.collect() })
     }
 
     fn owner(&self, blocker: Blocker) -> Option<Owner> {

@@ -6,7 +6,7 @@ use twofold_proto::{
     ids::{NodeId, PartitionId},
     limits::SCAN_BATCH_BYTES,
     links::LinkId,
-    message::{InspectConf, InspectReq, Kind, LockReport, Report, Subject, WorkerReport},
+    message::{InspectConf, InspectReq, Kind, LockReport, Report, Subject, WaitReport, WorkerReport},
     operation::{LockMode, OperationKind},
 };
 use twofold_storage::lock::Mode;
@@ -40,7 +40,8 @@ impl Worker {
             }
             Subject::Fragments(from) => report_fragments(&self.cx, from, &mut report),
             Subject::LOCK_WAITS => {
-                report.locks = self.participant.report_waits(&self.cx, VISITED_MAX);
+                let waits = self.participant.report_waits(&self.cx);
+                report.locks = waits.flat_map(WaitReport::encode).take(VISITED_MAX).collect();
                 None
             }
             Subject::Locks(from) => report_locks(&self.cx, &self.participant, from, &mut report),
