@@ -161,11 +161,17 @@ impl fmt::Display for Settings {
     }
 }
 
+/// The source has chosen a statement as the victim of a deadlock. Reading a definition can conflict with a schema change.
+pub(super) const DEADLOCK: u16 = 1213;
+/// The errors of a source that is busy or shutting down, or that has interrupted a statement.
+const TEMPORARY: [u16; 5] = [1040, 1053, 1205, DEADLOCK, 1317];
+
 impl From<mysql_async::Error> for Error {
     fn from(error: mysql_async::Error) -> Error {
         match error {
             mysql_async::Error::Server(error) => Error {
                 number: error.code,
+                is_temporary: TEMPORARY.contains(&error.code),
                 ..Error::new(format!("the source reports error {}: {}", error.code, error.message))
             },
             other => {
@@ -375,6 +381,15 @@ impl Session for Source {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deadlock_at_the_source_is_no_reason_to_give_up() {
+        let of_server = |code| {
+            let error = mysql_async::ServerError { code, message: String::new(), state: String::new() };
+            Error::from(mysql_async::Error::Server(error))
+        };
+        assert!(of_server(DEADLOCK).is_temporary && !of_server(DENIED[0]).is_temporary);
+    }
 
     #[test]
     fn a_url_is_decoded() {

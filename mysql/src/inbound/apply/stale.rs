@@ -24,6 +24,7 @@ use crate::{
         marks::{self, Mark},
         objects, recopy,
         snapshot::Snapshots,
+        source::DEADLOCK,
     },
 };
 
@@ -167,7 +168,7 @@ impl Applier<'_> {
             }
         };
         result.map_err(|error| match error.code {
-            code if code == superseded().code => superseded(),
+            code if code == superseded().code || error.number == DEADLOCK => superseded(),
             _ => Error {
                 backoff: (3 * start.elapsed()).clamp(BACKOFF[0], BACKOFF[1]),
                 ..Error::new(format!(
