@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, fmt, fmt::Write as _};
 use twofold_expr::{
     charset::Charset,
     collator,
-    types::{Computed, Declared, SqlType, members},
+    types::{Computed, Declared, SqlType},
 };
-use twofold_proto::schema::{self, ColumnType};
-use twofold_sql::{
-    bind::{TableName, declared_key, index_rank, shown_columns, shown_indexes},
-    parse::text::quoted,
+use twofold_proto::{
+    catalog::{ColumnDef, TableDef},
+    schema::ColumnType,
 };
+use twofold_sql::{bind::TableName, parse::text::quoted};
 
 /// A statement that writes rows takes no further one once it has this length.
 pub const STATEMENT_BYTES: usize = 512 << 10;
@@ -61,12 +61,12 @@ pub(crate) fn collation_id(name: &str) -> Option<u16> {
 }
 
 impl Column {
-    fn new(stored: usize, column: &schema::Column) -> Column {
-        let declared = Declared::of_column(column);
+    fn new(stored: usize, column: &ColumnDef) -> Column {
+        let declared = Declared::of(column);
         let is_text = matches!(column.column_type, ColumnType::Text { .. });
         let id =
-            collation_id(collator::name(column.collator())).filter(|_| is_text).unwrap_or(BINARY_COLLATION);
-        let charset = Charset::from_name(collator::charset(column.collator()).name).ok().filter(|_| is_text);
+            collation_id(collator::name(column.collator)).filter(|_| is_text).unwrap_or(BINARY_COLLATION);
+        let charset = Charset::from_name(collator::charset(column.collator).name).ok().filter(|_| is_text);
         let charset = charset.unwrap_or(Charset::Binary);
         // Tables of other protocols can have longer columns than MySQL's VARCHAR, which MySQL converts likewise.
         let sql_type = match declared.sql_type {
@@ -86,8 +86,8 @@ impl Column {
             charset,
             collation: id,
             is_set: declared.is_set,
-            geometry: twofold_expr::spatial::column_kind(column),
-            members: members(column.sql_type_text()),
+            geometry: column.geometry_type().map(|of| of as usize),
+            members: column.members().to_vec(),
         }
     }
 
@@ -99,13 +99,14 @@ impl Column {
 
 impl Table {
     /// Describes a stored table.
-    pub fn new(table: &schema::Table) -> Table {
-        let columns: Vec<Column> = shown_columns(table).map(|(at, column)| Column::new(at, column)).collect();
+    pub fn new(table: &TableDef) -> Table {
+        let columns: Vec<Column> =
+            table.shown_columns().map(|(at, column)| Column::new(at, column)).collect();
         let shown = |stored: &[u16]| -> Option<Vec<usize>> {
             stored.iter().map(|stored| columns.iter().position(|column| column.stored == *stored)).collect()
         };
-        let substitutes = shown_indexes(table).filter(|index| index_rank(table, index) == 0);
-        let mut keys = [declared_key(table)].into_iter().chain(substitutes.map(|index| &index.columns[..]));
+        let substitutes = table.shown_indexes().filter(|index| table.index_rank(index) == 0);
+        let mut keys = [table.declared_key()].into_iter().chain(substitutes.map(|index| &index.columns[..]));
         let key = keys.find_map(|key| shown(key).filter(|key| !key.is_empty())).unwrap_or_default();
         // An index on an expression can depend on any column.
         let unique = table.indexes.iter().filter(|index| index.is_unique());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::TableDef,
     ids::TableId,
     message::Catalog,
     mysql_replication::BinaryLog,
@@ -86,7 +87,7 @@ fn outcome(upstream: Upstream, status: &[u8], database: &str, text: &str) -> Str
 }
 
 fn change(events: &mut Events, kind: RowsKind, rows: &[[i64; 2]]) {
-    let (encoder, mut images) = (TableEncoder::new(&table()), Vec::new());
+    let (encoder, mut images) = (TableEncoder::new(&TableDef::from_stored(&table())), Vec::new());
     rows.iter().for_each(|row| encoder.put_row(&row.map(Value::Int), &mut images));
     events.rows(&encoder, kind, &images);
 }

@@ -403,7 +403,7 @@ impl Assembly {
             self.bytes += value.as_bytes().map_or(0, <[u8]>::len);
         }
         if let Change::Set(value) = &change {
-            let fits = schema.columns[usize::from(index)].fit(value.borrowed());
+            let fits = schema.column(index).fit(value.borrowed());
             fits.map_err(|code| Refusal::of_column(index)(code).error_of_value(schema, value))?;
         }
         self.fits()?;

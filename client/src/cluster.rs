@@ -477,7 +477,7 @@ impl Cluster {
         let pages = redis_pages_of(table).and_then(|name| self.table(&name).ok());
         let convert = |table: Table| {
             let old = table.definition();
-            (!old.is_on_disk()).then(|| Redefinition {
+            (!table.schema().is_on_disk()).then(|| Redefinition {
                 old: old.clone(),
                 new: old.clone().on_disk(),
                 constraints: None,

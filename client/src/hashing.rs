@@ -71,15 +71,14 @@ impl Unhashed {
 mod tests {
     use std::sync::Arc;
 
-    use twofold_proto::{ids::TableId, value::ValueRef};
+    use twofold_proto::{catalog::ColumnDef, ids::TableId, value::ValueRef};
 
     use super::*;
     use crate::assemble::{self, Assembled, Assembly};
 
     #[test]
     fn a_request_is_the_same_as_with_keys_hashed_one_by_one() {
-        let mut spread = Column::new("a", ColumnType::U32);
-        spread.edit_attributes(|attributes| attributes.is_spread = true);
+        let spread = ColumnDef { is_spread: true, ..ColumnDef::new("a", ColumnType::U32) }.to_stored();
         let plain = Column::new("a", ColumnType::U32);
         let text = Column::new("b", ColumnType::Text { max_chars: 100 });
         let keys = [

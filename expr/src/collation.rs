@@ -3,14 +3,16 @@
 //! The released types here cannot express an accent-sensitive collation. The module `collator` extends them.
 
 use twofold_proto::{
+    catalog::ColumnDef,
     collation::{Collation, Repertoire},
-    schema::Column,
 };
 
 use super::{
     collator::{self, Derivation},
     error::{SqlError, codes},
 };
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::columns::check_repertoire;
 
 /// A collation that there is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -126,9 +128,10 @@ pub fn charset_by_name(name: &str) -> Result<ColumnCharset, SqlError> {
 ///
 /// # Errors
 /// 1366, which quotes the first offending bytes.
-pub fn check_repertoire(text: &str, column: &Column, row: usize) -> Result<(), SqlError> {
+#[doc(hidden)]
+pub fn check_characters(text: &str, column: &ColumnDef, row: usize) -> Result<(), SqlError> {
     const QUOTED_BYTES: usize = 6;
-    let Some(start) = column.collation.first_unsupported(text.as_bytes()) else { return Ok(()) };
+    let Some(start) = column.collator.base().first_unsupported(text.as_bytes()) else { return Ok(()) };
     let rest = &text.as_bytes()[start..];
     let quote = |&byte: &u8| match byte {
         b' '..=b'~' => char::from(byte).to_string(),

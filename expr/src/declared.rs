@@ -1,26 +1,21 @@
-//! What SQL has declared about a column, and how [`Column::declared`] stores it.
-//!
-//! This module reads and writes the type, as SHOW CREATE TABLE does. The catalog's codec handles the attributes.
-
-use std::fmt;
+//! The types and attributes of columns, as expressions and statements need them.
 
 use twofold_proto::{
-    catalog::{ColumnAttributes, GEOMETRY_TYPES, Generated, split_declaration},
-    schema::Column,
+    catalog::{ColumnDef, DeclaredType, LongSize, NumberFlags},
+    search::vector::COMPONENT_BYTES,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::columns::{HIDDEN, declared_type, enum_of, is_set, list_of, members};
 use crate::{
     types::{SqlType, SqlType::*},
     value::Datum,
 };
 
-/// The annotation of the generated key of a table without a primary key.
-pub const HIDDEN: &str = "hidden";
-
 const UNSIGNED: &str = " unsigned";
 const ZEROFILL: &str = " zerofill";
 
-/// The declaration of a column.
+/// The facts of a [`ColumnDef`] that can be copied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Declared {
     /// The type. That of a SET is [`SqlType::Enum`].
@@ -53,25 +48,12 @@ pub enum Computed {
 }
 
 impl Computed {
-    /// The name of the annotation that holds the expression's text.
-    pub fn annotation(self) -> &'static str {
-        match self {
-            Computed::Default => "default",
-            Computed::Virtual => twofold_proto::annotation::VIRTUAL,
-            Computed::Stored => twofold_proto::annotation::STORED,
-        }
-    }
-
-    /// The role and text of a column's expression.
-    pub fn of_column(column: &Column) -> Option<(Computed, String)> {
-        Computed::of(column.attributes())
-    }
-
-    fn of(attributes: ColumnAttributes) -> Option<(Computed, String)> {
-        match attributes.generated {
-            Some(Generated { expression, is_stored: true }) => Some((Computed::Stored, expression)),
-            Some(Generated { expression, is_stored: false }) => Some((Computed::Virtual, expression)),
-            None => attributes.default_expression.map(|text| (Computed::Default, text)),
+    /// The role of a column's [expression](ColumnDef::expression).
+    #[doc(hidden)]
+    pub fn of(column: &ColumnDef) -> Option<Computed> {
+        match &column.generated {
+            Some(generated) => Some(if generated.is_stored { Computed::Stored } else { Computed::Virtual }),
+            None => column.default_expression.as_ref().map(|_| Computed::Default),
         }
     }
 }
@@ -88,6 +70,20 @@ pub struct NumberFormat {
 }
 
 impl NumberFormat {
+    /// That of a declared type.
+    #[doc(hidden)]
+    pub fn of(declared: &DeclaredType) -> NumberFormat {
+        let (NumberFlags { unsigned, zerofill }, digits) = match *declared {
+            DeclaredType::Integer { zerofill: Some(width), .. } => {
+                (NumberFlags { unsigned: false, zerofill: true }, Some((width, 0)))
+            }
+            DeclaredType::Decimal { flags, .. } => (flags, None),
+            DeclaredType::Float(digits, flags) | DeclaredType::Double(digits, flags) => (flags, digits),
+            _ => return NumberFormat::default(),
+        };
+        NumberFormat { unsigned, zerofill, digits }
+    }
+
     /// The display width of a column of this type.
     pub fn width(self, sql_type: SqlType) -> u32 {
         let has_no_sign = self.unsigned && matches!(sql_type, Decimal { .. });
@@ -120,43 +116,53 @@ impl Declared {
     }
 
     /// The declaration of any column, also of one that another frontend has created.
-    pub fn of_column(column: &Column) -> Declared {
-        let (text, attributes) = split_declaration(&column.declared);
-        let declared = Declared::with_type(text, &attributes)
-            .unwrap_or_else(|| Declared::new(SqlType::of_column(column)));
+    #[doc(hidden)]
+    pub fn of(column: &ColumnDef) -> Declared {
+        let is_sql = column.declared_type.is_sql();
         Declared {
-            is_hidden: attributes.is_hidden,
-            computed: Computed::of(attributes).map(|(role, _)| role),
-            ..declared
+            sql_type: SqlType::of(column),
+            auto_increment: column.auto_increment && is_sql,
+            default_now: column.default_now && is_sql,
+            update_now: column.update_now && is_sql,
+            format: NumberFormat::of(&column.declared_type),
+            is_set: matches!(column.declared_type, DeclaredType::Set(_)),
+            is_hidden: column.is_hidden,
+            computed: Computed::of(column),
         }
     }
 
-    /// Reads what [`Declared`] displays, and ignores annotations; `None` for anything else.
-    pub fn parse(text: &str) -> Option<Declared> {
-        let (text, attributes) = split_declaration(text);
-        Declared::with_type(text, &attributes)
-    }
-
-    fn with_type(mut rest: &str, attributes: &ColumnAttributes) -> Option<Declared> {
-        let ColumnAttributes { auto_increment, default_now, update_now, .. } = *attributes;
-        let mut ends_with = |part: &str| rest.strip_suffix(part).map(|before| rest = before).is_some();
-        let [zerofill, unsigned] = [ZEROFILL, UNSIGNED].map(&mut ends_with);
-        let (name, arguments) = match rest.strip_suffix(')') {
-            Some(open) => open.split_once('(')?,
-            None => (rest, ""),
-        };
-        let sql_type = match name {
-            "enum" | "set" => list_type(&members(rest), name == "set")?,
-            _ => parse_type(name, arguments, unsigned)?,
-        };
-        let digits = match sql_type {
-            Float | Double => pair(arguments),
-            Integer { .. } if zerofill => Some((arguments.parse().ok()?, 0)),
-            _ => None,
-        };
-        let format = NumberFormat { unsigned: unsigned && !sql_type.is_integer(), zerofill, digits };
-        let is_set = name == "set";
-        Some(Declared { auto_increment, default_now, update_now, format, is_set, ..Declared::new(sql_type) })
+    /// Its type in the catalog. An ENUM or SET has these members.
+    #[doc(hidden)]
+    pub fn declared_type(self, members: Vec<String>) -> DeclaredType {
+        use DeclaredType as To;
+        let NumberFormat { unsigned, zerofill, digits } = self.format;
+        let flags = NumberFlags { unsigned, zerofill };
+        match self.sql_type {
+            Null => To::Unknown(self.type_text()),
+            Enum(_) if members.is_empty() => To::Unknown(self.type_text()),
+            Enum(_) if self.is_set => To::Set(members),
+            Enum(_) => To::Enum(members),
+            Bool => To::Bool,
+            Integer { bytes, unsigned } => {
+                To::Integer { bytes, unsigned, zerofill: digits.filter(|_| zerofill).map(|(width, _)| width) }
+            }
+            Bit(bits) => To::Bit(bits),
+            Decimal { precision, scale } => To::Decimal { precision, scale, flags },
+            Float => To::Float(digits, flags),
+            Double => To::Double(digits, flags),
+            Char(length) => To::Char(length),
+            Varchar(length) => To::Varchar(length),
+            Text(bytes) => To::Text(LongSize::holding(bytes)),
+            Binary(length) => To::Binary(length),
+            Varbinary(length) => To::Varbinary(length),
+            Blob(bytes) => To::Blob(LongSize::holding(bytes)),
+            Json => To::Json,
+            Year => To::Year,
+            Time(digits) => To::Time(digits),
+            Date => To::Date,
+            DateTime(digits) => To::DateTime(digits),
+            Timestamp(digits) => To::Timestamp(digits),
+        }
     }
 
     /// Whether it is a generated column.
@@ -181,22 +187,60 @@ fn when(condition: bool, text: &str) -> &str {
     if condition { text } else { "" }
 }
 
-/// The text for [`Column::declared`], without members and annotations.
-impl fmt::Display for Declared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let flags = ColumnAttributes::flags_text(self.auto_increment, self.default_now, self.update_now);
-        write!(f, "{}{flags}", self.type_text())
+impl SqlType {
+    /// The type of a column's values.
+    #[doc(hidden)]
+    pub fn of(column: &ColumnDef) -> SqlType {
+        SqlType::of_declared(&column.declared_type).unwrap_or_else(|| SqlType::of_native(column.column_type))
+    }
+
+    /// `None` for a type that SQL has not declared.
+    #[doc(hidden)]
+    pub fn of_declared(declared: &DeclaredType) -> Option<SqlType> {
+        use DeclaredType as From;
+        Some(match *declared {
+            From::Native | From::Unknown(_) => return None,
+            From::Bool => Bool,
+            From::Integer { bytes, unsigned, .. } => Integer { bytes, unsigned },
+            From::Bit(bits) => Bit(bits),
+            From::Decimal { precision, scale, .. } => Decimal { precision, scale },
+            From::Float(..) => Float,
+            From::Double(..) => Double,
+            From::Char(length) => Char(length),
+            From::Varchar(length) => Varchar(length),
+            From::Text(size) => Text(size.bytes()),
+            From::Binary(length) => Binary(length),
+            From::Varbinary(length) => Varbinary(length),
+            From::Blob(size) => Blob(size.bytes()),
+            From::Enum(ref members) => list_type(members, false)?,
+            From::Set(ref members) => list_type(members, true)?,
+            From::Json => Json,
+            From::Year => Year,
+            From::Time(digits) => Time(digits),
+            From::Date => Date,
+            From::DateTime(digits) => DateTime(digits),
+            From::Timestamp(digits) => Timestamp(digits),
+            From::Vector(dimensions) => Varbinary(dimensions.checked_mul(COMPONENT_BYTES as u32)?),
+            From::Geometry(_) => crate::spatial::GEOMETRY,
+        })
+    }
+
+    /// A NOT NULL column of this type, without further attributes.
+    #[doc(hidden)]
+    pub fn column(self, name: impl Into<String>) -> ColumnDef {
+        ColumnDef {
+            declared_type: Declared::new(self).declared_type(Vec::new()),
+            ..ColumnDef::new(name, self.column_type())
+        }
     }
 }
 
 /// The type of a column as SHOW CREATE TABLE writes it.
-pub fn declared_type(column: &Column) -> String {
-    match Declared::of_column(column) {
-        Declared { sql_type: Enum(_), .. } => column.sql_type_text().to_owned(),
-        _ if column.vector_dimensions().is_some() || crate::spatial::column_kind(column).is_some() => {
-            column.sql_type_text().to_owned()
-        }
-        other => other.type_text(),
+#[doc(hidden)]
+pub fn type_text(column: &ColumnDef) -> String {
+    match &column.declared_type {
+        declared if declared.is_sql() => declared.to_string(),
+        _ => SqlType::of(column).to_string(),
     }
 }
 
@@ -204,90 +248,4 @@ pub fn declared_type(column: &Column) -> String {
 pub fn list_type(members: &[String], is_set: bool) -> Option<SqlType> {
     let lengths = members.iter().map(|member| member.chars().count() as u32);
     lengths.reduce(|all, next| if is_set { all + 1 + next } else { all.max(next) }).map(Enum)
-}
-
-/// The declaration of an ENUM or SET with these members.
-pub fn list_of(members: &[String], is_set: bool) -> String {
-    let quoted: Vec<String> =
-        members.iter().map(|member| format!("'{}'", member.replace('\'', "''"))).collect();
-    format!("{}({})", if is_set { "set" } else { "enum" }, quoted.join(","))
-}
-
-/// The declaration of an ENUM with these members.
-#[deprecated = "use `list_of`"]
-pub fn enum_of(members: &[String]) -> String {
-    list_of(members, false)
-}
-
-/// Whether a declaration is that of a SET.
-pub fn is_set(declared: &str) -> bool {
-    declared.starts_with("set(")
-}
-
-/// The members in the declaration of an ENUM or SET.
-pub fn members(declared: &str) -> Vec<String> {
-    let mut members = Vec::new();
-    let mut rest = declared.strip_prefix("enum(").or(declared.strip_prefix("set(")).unwrap_or_default();
-    while let Some(quoted) = rest.strip_prefix('\'') {
-        let mut member = String::new();
-        rest = quoted;
-        while let Some((part, behind)) = rest.split_once('\'') {
-            member += part;
-            rest = behind;
-            match rest.strip_prefix('\'') {
-                Some(more) => {
-                    member.push('\'');
-                    rest = more;
-                }
-                None => break,
-            }
-        }
-        members.push(member);
-        rest = rest.strip_prefix(',').unwrap_or_default();
-    }
-    members
-}
-
-fn pair(arguments: &str) -> Option<(u8, u8)> {
-    let (first, second) = arguments.split_once(',')?;
-    Some((first.parse().ok()?, second.parse().ok()?))
-}
-
-fn parse_type(name: &str, arguments: &str, unsigned: bool) -> Option<SqlType> {
-    let one = || arguments.parse::<u32>().ok();
-    let digits = || if arguments.is_empty() { Some(0) } else { arguments.parse::<u8>().ok() };
-    let integer = |bytes| Some(Integer { bytes, unsigned });
-    match name {
-        "tinyint" if arguments == "1" && !unsigned => Some(Bool),
-        "tinyint" => integer(1),
-        "smallint" => integer(2),
-        "mediumint" => integer(3),
-        "int" => integer(4),
-        "bigint" => integer(8),
-        "bit" => Some(Bit(digits().filter(|bits| (1..=64).contains(bits))?)),
-        "decimal" => pair(arguments).map(|(precision, scale)| Decimal { precision, scale }),
-        "float" => Some(Float),
-        "double" => Some(Double),
-        "char" => Some(Char(one()?)),
-        "varchar" => Some(Varchar(one()?)),
-        "binary" => Some(Binary(one()?)),
-        "varbinary" => Some(Varbinary(one()?)),
-        "tinytext" => Some(Text(0xff)),
-        "text" => Some(Text(0xffff)),
-        "mediumtext" => Some(Text(0xff_ffff)),
-        "longtext" => Some(Text(u32::MAX)),
-        "tinyblob" => Some(Blob(0xff)),
-        "blob" => Some(Blob(0xffff)),
-        "mediumblob" => Some(Blob(0xff_ffff)),
-        "longblob" => Some(Blob(u32::MAX)),
-        "vector" => Some(Varbinary(one()?.checked_mul(4)?)),
-        _ if GEOMETRY_TYPES.contains(&name) => Some(Blob(u32::MAX)),
-        "json" => Some(Json),
-        "year" => Some(Year),
-        "time" => Some(Time(digits()?)),
-        "date" => Some(Date),
-        "datetime" => Some(DateTime(digits()?)),
-        "timestamp" => Some(Timestamp(digits()?)),
-        _ => None,
-    }
 }

@@ -10,6 +10,7 @@ pub mod codec;
 pub mod collation;
 #[doc(hidden)]
 pub mod collator;
+mod compat;
 pub mod date_format;
 pub mod decimal;
 pub mod declared;

@@ -2,15 +2,14 @@
 
 use std::fmt;
 
-use twofold_proto::{
-    limits::ROW_BYTES_MAX,
-    schema::{Column, ColumnType},
-};
+use twofold_proto::{limits::ROW_BYTES_MAX, schema::ColumnType};
 
 use super::{decimal, kind::Kind, wide};
-#[expect(deprecated, reason = "a released path")]
-pub use crate::declared::enum_of;
-pub use crate::declared::{Computed, Declared, NumberFormat, declared_type, list_of, members};
+#[doc(hidden)]
+pub use crate::declared::type_text;
+pub use crate::declared::{Computed, Declared, NumberFormat};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::declared::{declared_type, enum_of, list_of, members};
 
 /// The most digits of a DECIMAL column in release 0.1.0.
 #[deprecated = "a column can have `wide::PRECISION_MAX` digits"]
@@ -60,7 +59,7 @@ pub enum SqlType {
     Varbinary(u32),
     /// TINYBLOB, BLOB, MEDIUMBLOB or LONGBLOB, by the bytes that it may have there.
     Blob(u32),
-    /// ENUM or SET: one of some texts, of so many characters at most. Which they are, is told by the column's declaration ([`members`]).
+    /// ENUM or SET: one of some texts, of so many characters at most. Which they are, is told by the column's definition.
     Enum(u32),
     /// JSON, as it was written.
     Json,
@@ -84,13 +83,10 @@ impl SqlType {
     /// BIGINT UNSIGNED.
     pub const UNSIGNED: SqlType = Integer { bytes: 8, unsigned: true };
 
-    /// The type of a column of the cluster; what SQL has declared of it says more than the cluster knows.
-    pub fn of_column(column: &Column) -> SqlType {
-        if let Some(declared) = Declared::parse(&column.declared) {
-            return declared.sql_type;
-        }
+    /// The type of a column that SQL has not declared.
+    pub(crate) fn of_native(column_type: ColumnType) -> SqlType {
         let integer = |bytes, unsigned| Integer { bytes, unsigned };
-        match column.column_type {
+        match column_type {
             ColumnType::Bool => Bool,
             ColumnType::I8 => integer(1, false),
             ColumnType::I16 => integer(2, false),
@@ -347,48 +343,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_declared_survives_the_catalog() {
-        for sql_type in all() {
-            for bits in 0..8 {
-                let flag = |bit: u8| bits & bit != 0;
-                let (auto_increment, default_now, update_now) = (flag(1), flag(2), flag(4));
-                let declared =
-                    Declared { auto_increment, default_now, update_now, ..Declared::new(sql_type) };
-                assert_eq!(Declared::parse(&declared.to_string()), Some(declared));
-            }
-            let column = Column::new("c", sql_type.column_type());
-            let column = Column { declared: Declared::new(sql_type).to_string(), ..column };
-            assert_eq!(SqlType::of_column(&column), sql_type);
-        }
-        assert_eq!(Declared::parse(""), None);
-        assert_eq!(Declared::parse("circle"), None);
-    }
-
-    #[test]
-    fn numeric_attributes_survive_the_catalog() {
-        for text in [
-            "tinyint(1) unsigned zerofill",
-            "float(7,3) unsigned",
-            "decimal(65,30) unsigned zerofill",
-            "bit(64)",
-        ] {
-            assert_eq!(Declared::parse(text).unwrap().to_string(), text);
-        }
-    }
-
-    #[test]
-    fn members_survive_their_declaration() {
-        let all: Vec<String> = ["a", "b,c", ""].map(str::to_owned).into();
-        let column = Column { declared: list_of(&all, false), ..Column::new("c", ColumnType::Bool) };
-        assert_eq!(members(&column.declared), all);
-        assert_eq!(SqlType::of_column(&column), Enum(3));
-        assert_eq!(declared_type(&column), "enum('a','b,c','')");
-        assert_eq!(members("enum('a").len(), 1);
-    }
-
-    #[test]
     fn columns_of_other_frontends_have_types_too() {
-        let of = |column_type| SqlType::of_column(&Column::new("c", column_type)).to_string();
+        let of = |column_type| SqlType::of_native(column_type).to_string();
         assert_eq!(of(ColumnType::U32), "int unsigned");
         assert_eq!(of(ColumnType::Text { max_chars: 7 }), "varchar(7)");
         assert_eq!(of(ColumnType::Timestamp), "timestamp(6)");

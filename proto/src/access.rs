@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use crate::{
-    catalog::{Definitions, Purpose, TableDef},
+    catalog::{CatalogTable, Definitions, Purpose},
     constraint::split_name,
     error::{Error, ErrorCode},
     ids::{Endpoint, Incarnation, NodeId},
@@ -144,8 +144,8 @@ impl Grant {
 
     /// The part of a catalog that its holder may see. The SQL settings decide how clients encode JSON.
     pub fn visible(&self, catalog: &Definitions) -> Definitions {
-        catalog.with_only(|table: &TableDef| {
-            table.attributes.purpose == Purpose::User && self.permits(Right::Read, &table.name)
+        catalog.with_only(|table: &CatalogTable| {
+            table.purpose == Purpose::User && self.permits(Right::Read, &table.name)
                 || table.name == SQL_SETTINGS_TABLE
         })
     }

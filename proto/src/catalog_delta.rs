@@ -8,7 +8,7 @@ use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
 use minicbor::{Decode, Encode};
 
 use crate::{
-    catalog::{Definitions, TableDef},
+    catalog::{CatalogTable, Definitions},
     constraint::Constraints,
     ids::TableId,
     message::{Catalog, CatalogChange},
@@ -216,7 +216,7 @@ impl Definitions {
             to: new.version,
             next_table: new.next_table,
             removed: changed.iter().copied().filter(|&id| new.table_by_id(id).is_none()).collect(),
-            tables: changed.iter().filter_map(|&id| new.table_by_id(id)).map(TableDef::entry).collect(),
+            tables: changed.iter().filter_map(|&id| new.table_by_id(id)).map(CatalogTable::entry).collect(),
             views,
             programs,
             replication: (self.replication != new.replication).then(|| (*new.replication).clone()),

@@ -8,13 +8,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::definitions::{are_comparable, child_index, positions, supports};
 use crate::{
-    catalog::Definitions,
+    catalog::{Definitions, IndexDef, TableDef},
     error::{Error, ErrorCode},
     ids::{IndexId, TableId},
     message::Catalog,
     result::ResultRef,
-    schema::{Column, Index, Table},
+    schema::Index,
     wire::{Malformed, Reader, Writer},
 };
 
@@ -158,7 +160,8 @@ impl Constraints {
     ///
     /// # Errors
     /// [`ErrorCode::BadTable`].
-    pub fn check(&self, table: &Table) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn check_for(&self, table: &TableDef) -> Result<(), Error> {
         let fail =
             |what: String| Err(Error::new(ErrorCode::BadTable, format!("table `{}`: {what}", table.name)));
         if self.foreign_keys.len() > FOREIGN_KEYS_MAX || self.checks.len() > CHECKS_MAX {
@@ -173,7 +176,7 @@ impl Constraints {
                     key.name
                 ));
             }
-            if positions(table, &key.columns).and_then(|columns| child_index(table, &columns)).is_none() {
+            if table.positions(&key.columns).and_then(|columns| table.child_index(&columns)).is_none() {
                 return fail(format!(
                     "foreign key `{}` needs an index that begins with its columns",
                     key.name
@@ -252,27 +255,35 @@ impl Check {
     }
 }
 
-/// The positions of these columns; `None` if one does not exist.
-pub fn positions(table: &Table, names: &[String]) -> Option<Vec<u16>> {
-    names.iter().map(|name| table.column_index(name)).collect()
-}
+impl TableDef {
+    /// The positions of these columns; `None` if one does not exist.
+    pub fn positions(&self, names: &[String]) -> Option<Vec<u16>> {
+        names.iter().map(|name| self.column_index(name)).collect()
+    }
 
-/// Whether an index can find the rows that have given values in these columns.
-pub fn supports(table: &Table, index: &Index, columns: &[u16]) -> bool {
-    table.key_columns(index).starts_with(columns)
-        && table.search_method(index).is_none()
-        && table.key_parts(index).iter().take(columns.len()).all(|part| part.prefix.is_none())
-}
+    /// Whether an index can find the rows that have given values in these columns.
+    pub fn supports(&self, index: &IndexDef, columns: &[u16]) -> bool {
+        self.key_columns(index).starts_with(columns)
+            && index.search_method().is_none()
+            && index.parts.iter().take(columns.len()).all(|part| part.prefix.is_none())
+    }
 
-/// The index that finds the child rows of a foreign key with these columns.
-pub fn child_index<'t>(table: &'t Table, columns: &[u16]) -> Option<&'t Index> {
-    table.indexes.iter().find(|index| index.is_public() && supports(table, index, columns))
-}
+    /// The index that finds the child rows of a foreign key with these columns.
+    pub fn child_index(&self, columns: &[u16]) -> Option<&IndexDef> {
+        self.indexes.iter().find(|index| index.is_public() && self.supports(index, columns))
+    }
 
-/// Whether equal values of the two columns are stored alike.
-pub fn are_comparable(child: &Column, parent: &Column) -> bool {
-    std::mem::discriminant(&child.column_type) == std::mem::discriminant(&parent.column_type)
-        && child.collator() == parent.collator()
+    /// The primary or unique key that has exactly these columns.
+    pub fn parent_key(&self, columns: Vec<u16>) -> Option<ParentKey> {
+        let is_match = |index: &&IndexDef| {
+            index.is_unique() && index.is_public() && index.columns == columns && !index.has_prefix()
+        };
+        let index = match self.primary_key == columns {
+            true => None,
+            false => Some(self.indexes.iter().find(is_match)?.index.clone()),
+        };
+        Some(ParentKey { table: self.id, columns, index })
+    }
 }
 
 /// A foreign key whose names are resolved.
@@ -303,32 +314,18 @@ pub struct ParentKey {
     pub index: Option<Index>,
 }
 
-impl ParentKey {
-    /// The primary or unique key that has exactly these columns.
-    pub fn find(table: &Table, columns: Vec<u16>) -> Option<ParentKey> {
-        let is_match = |index: &&Index| {
-            index.is_unique() && index.is_public() && index.columns == columns && !table.has_prefix(index)
-        };
-        let index = match table.primary_key == columns {
-            true => None,
-            false => Some(table.indexes.iter().find(is_match)?.clone()),
-        };
-        Some(ParentKey { table: table.id, columns, index })
-    }
-}
-
 impl Relation {
     /// Resolves a foreign key of `child`; `None` if that lacks one of its columns.
-    pub fn new(key: &ForeignKey, child: &Table, parent: Option<&Table>) -> Option<Relation> {
-        let columns = positions(child, &key.columns)?;
+    #[doc(hidden)]
+    pub fn resolve(key: &ForeignKey, child: &TableDef, parent: Option<&TableDef>) -> Option<Relation> {
+        let columns = child.positions(&key.columns)?;
         let parent = parent.and_then(|parent| {
-            let referenced = positions(parent, &key.parent_columns)?;
-            let is_comparable = |(own, other): (&u16, &u16)| {
-                are_comparable(&child.columns[usize::from(*own)], &parent.columns[usize::from(*other)])
-            };
-            columns.iter().zip(&referenced).all(is_comparable).then(|| ParentKey::find(parent, referenced))?
+            let referenced = parent.positions(&key.parent_columns)?;
+            let is_comparable =
+                |(own, other): (&u16, &u16)| child.column(*own).is_comparable_to(parent.column(*other));
+            columns.iter().zip(&referenced).all(is_comparable).then(|| parent.parent_key(referenced))?
         });
-        let index = child_index(child, &columns).map(|index| index.id);
+        let index = child.child_index(&columns).map(|index| index.id);
         Some(Relation {
             key: key.clone(),
             child: child.id,
@@ -398,12 +395,13 @@ impl TableConstraints {
     }
 
     /// Whether a foreign key would be left without an index if `table` lost this one.
-    pub fn need_index(&self, table: &Table, index: &Index) -> bool {
+    #[doc(hidden)]
+    pub fn depend_on(&self, table: &TableDef, index: &Index) -> bool {
         let mut rest = table.clone();
         rest.indexes.retain(|other| other.name != index.name);
         let mut keys = self.from_children.iter().flat_map(|relation| &relation.parent);
-        keys.any(|key| ParentKey::find(&rest, key.columns.clone()).is_none())
-            || self.to_parents.iter().any(|relation| child_index(&rest, &relation.columns).is_none())
+        keys.any(|key| rest.parent_key(key.columns.clone()).is_none())
+            || self.to_parents.iter().any(|relation| rest.child_index(&relation.columns).is_none())
     }
 }
 

@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalog::{Definitions, legacy},
+    catalog::{ColumnDef, Definitions, TableDef, legacy},
     error::Error,
     message::Catalog,
-    schema::{Column, Table},
 };
 
 /// Where a table's rows are kept.
@@ -19,36 +18,7 @@ pub enum Storage {
     Disk,
 }
 
-impl Table {
-    /// Whether its cold rows are kept on disk.
-    #[inline]
-    pub fn is_on_disk(&self) -> bool {
-        self.storage() == Storage::Disk
-    }
-
-    /// The same table as a disk table.
-    #[must_use]
-    pub fn on_disk(self) -> Table {
-        self.with_storage(Storage::Disk)
-    }
-
-    /// Where its rows are kept.
-    pub fn storage(&self) -> Storage {
-        legacy::split_storage(&self.comment).0
-    }
-
-    /// The same table with this storage. [`Table::comment`] records it, so assign that field first.
-    #[must_use]
-    pub fn with_storage(mut self, storage: Storage) -> Table {
-        self.edit_options(|options| options.storage = storage);
-        self
-    }
-
-    /// [`Table::comment`] without the mark of a disk table.
-    pub fn comment_without_storage(&self) -> &str {
-        legacy::split_storage(&self.comment).1
-    }
-
+impl TableDef {
     /// Whether every row's value of this column is in memory.
     pub fn is_resident(&self, column: u16) -> bool {
         !self.is_on_disk()
@@ -64,9 +34,8 @@ impl Table {
             || self.indexed_columns().any(|at| at == column)
     }
 
-    /// Like [`Table::can_index`], for a column of a later definition.
-    #[doc(hidden)]
-    pub fn can_index_later(&self, new: &Table, column: u16) -> bool {
+    /// Like [`TableDef::can_index`], for a column of a later definition.
+    pub fn can_index_later(&self, new: &TableDef, column: u16) -> bool {
         let own = || new.positions_in(self).get(usize::from(column)).copied().flatten();
         !self.is_on_disk() || own().is_some_and(|own| self.can_index(own))
     }
@@ -76,7 +45,7 @@ impl Table {
     }
 
     /// A column that `new`, a later definition of this table, indexes although its values may be on disk.
-    pub fn nonresident_indexed<'a>(&self, new: &'a Table) -> Option<&'a Column> {
+    pub fn nonresident_indexed<'a>(&self, new: &'a TableDef) -> Option<&'a ColumnDef> {
         new.columns
             .get(usize::from(new.indexed_columns().find(|&column| !self.can_index_later(new, column))?))
     }
@@ -84,7 +53,7 @@ impl Table {
 
 /// For the head table of a Redis database, the name of its page table. A change of storage applies to both.
 pub fn redis_pages_of(table: &str) -> Option<String> {
-    legacy::redis_pages_of(table)
+    legacy::names::redis_pages_of(table)
 }
 
 impl Catalog {

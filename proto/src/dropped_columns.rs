@@ -1,9 +1,9 @@
 //! Columns that a table has dropped without rewriting its rows. See `docs/internals/schema-changes.md`. Requires cluster version 23.
 //!
 //! The definition has no trace of them but their places in older rows, so the remaining columns are renumbered. A request names
-//! columns by number, and is therefore refused if its schema version precedes the [latest drop](Table::oldest_version).
+//! columns by number, and is therefore refused if its schema version precedes the [latest drop](TableDef::oldest_version).
 
-use crate::schema::{Column, Table};
+use crate::catalog::{ColumnDef, TableDef};
 
 /// The most columns that a table can drop before it has to be rebuilt.
 pub const DROPPED_COLUMNS_MAX: usize = 256;
@@ -24,7 +24,7 @@ pub struct DroppedColumn {
 /// One of the columns that a table has ever had.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum StoredColumn<'t> {
-    Present(&'t Column),
+    Present(&'t ColumnDef),
     Dropped(DroppedColumn),
 }
 
@@ -42,10 +42,10 @@ impl StoredColumn<'_> {
     }
 }
 
-impl Table {
-    /// Its columns in the order of their values in rows, given its [dropped](Table::dropped_columns) ones.
-    pub(crate) fn stored_columns(&self, dropped: &[DroppedColumn]) -> impl Iterator<Item = StoredColumn<'_>> {
-        let (mut present, mut dropped) = (self.columns.iter(), dropped.iter().peekable());
+impl TableDef {
+    /// Its columns in the order of their values in rows, including the dropped ones.
+    pub(crate) fn stored_columns(&self) -> impl Iterator<Item = StoredColumn<'_>> {
+        let (mut present, mut dropped) = (self.columns.iter(), self.dropped_columns.iter().peekable());
         (0..).map_while(move |ordinal| match dropped.next_if(|column| column.ordinal == ordinal) {
             Some(&column) => Some(StoredColumn::Dropped(column)),
             None => present.next().map(StoredColumn::Present),
@@ -54,56 +54,52 @@ impl Table {
 
     /// The [ordinal](DroppedColumn::ordinal) of each column.
     fn ordinals(&self) -> Vec<u16> {
-        let dropped = self.dropped_columns();
-        let all = (0..).zip(self.stored_columns(&dropped));
+        let all = (0..).zip(self.stored_columns());
         all.filter_map(|(ordinal, column)| matches!(column, StoredColumn::Present(_)).then_some(ordinal))
             .collect()
     }
 
     /// The oldest schema version whose columns have their present numbers.
-    #[doc(hidden)]
     pub fn oldest_version(&self) -> u32 {
-        self.dropped_columns().iter().map(|column| column.until).max().unwrap_or(1)
+        self.dropped_columns.iter().map(|column| column.until).max().unwrap_or(1)
     }
 
     /// The position of each column in another definition of the same table, if that has the column.
-    #[doc(hidden)]
-    pub fn positions_in(&self, other: &Table) -> Vec<Option<u16>> {
+    pub fn positions_in(&self, other: &TableDef) -> Vec<Option<u16>> {
         let others = other.ordinals();
         self.ordinals().iter().map(|ordinal| others.binary_search(ordinal).ok().map(|at| at as u16)).collect()
     }
 
     /// The positions of the columns that a later definition lacks.
-    #[doc(hidden)]
-    pub fn columns_dropped_by(&self, later: &Table) -> Vec<u16> {
+    pub fn columns_dropped_by(&self, later: &TableDef) -> Vec<u16> {
         (0..).zip(self.positions_in(later)).filter_map(|(at, kept)| kept.is_none().then_some(at)).collect()
     }
 
     /// Its next version, without the columns at these ascending positions. Without any, it stays as it is.
     ///
     /// Returns `None` if something refers to such a column by its number, or the table has dropped too many.
-    #[doc(hidden)]
-    pub fn without_columns(&self, positions: &[u16]) -> Option<Table> {
+    pub fn without_columns(&self, positions: &[u16]) -> Option<TableDef> {
         let mut table = self.clone();
         if positions.is_empty() {
             return Some(table);
         }
-        let (mut dropped, ordinals) = (self.dropped_columns(), self.ordinals());
+        let (mut dropped, ordinals) = (self.dropped_columns.clone(), self.ordinals());
         if dropped.len() + positions.len() > DROPPED_COLUMNS_MAX
             || self.newest_version() > self.version
-            || self.options().purge.is_some()
+            || self.purge.is_some()
         {
             return None;
         }
         table.version += 1;
         for at in positions.iter().rev().map(|&at| usize::from(at)) {
-            let (ordinal, Column { column_type, since, .. }) = (*ordinals.get(at)?, table.columns.remove(at));
+            let (ordinal, ColumnDef { column_type, since, .. }) =
+                (*ordinals.get(at)?, table.columns.remove(at));
             let width = column_type.width().map(|width| width as u8);
             dropped.push(DroppedColumn { ordinal, width, since, until: table.version });
         }
         dropped.sort_unstable_by_key(|column| column.ordinal);
-        table.set_dropped_columns(&dropped);
-        let keys = table.indexes.iter_mut().map(|index| &mut index.columns);
+        table.dropped_columns = dropped;
+        let keys = table.indexes.iter_mut().map(|index| &mut index.index.columns);
         for column in keys.chain([&mut table.primary_key, &mut table.distribution_key]).flatten() {
             *column -= positions.binary_search(column).err()? as u16;
         }
@@ -112,7 +108,7 @@ impl Table {
 
     /// Whether its dropped columns can be laid out among the others.
     pub(crate) fn has_valid_drops(&self) -> bool {
-        let dropped = self.dropped_columns();
+        let dropped = &self.dropped_columns;
         let is_valid = |column: &DroppedColumn| {
             (1..column.until).contains(&column.since)
                 && column.until <= self.version
@@ -120,8 +116,8 @@ impl Table {
         };
         dropped.len() <= DROPPED_COLUMNS_MAX
             && dropped.iter().all(is_valid)
-            && self.stored_columns(&dropped).count() == self.columns.len() + dropped.len()
-            && self.stored_columns(&dropped).map(StoredColumn::since).is_sorted()
+            && self.stored_columns().count() == self.columns.len() + dropped.len()
+            && self.stored_columns().map(StoredColumn::since).is_sorted()
     }
 }
 
@@ -139,17 +135,17 @@ mod tests {
 
     const TEXT: ColumnType = ColumnType::Text { max_chars: 5000 };
 
-    fn table() -> Table {
+    fn table() -> TableDef {
         let types = [TEXT, ColumnType::I64, ColumnType::I32, TEXT, ColumnType::F64, TEXT];
-        let columns = (0..).zip(types).map(|(at, kind)| match Column::new(format!("c{at}"), kind) {
+        let columns = (0..).zip(types).map(|(at, kind)| match ColumnDef::new(format!("c{at}"), kind) {
             key if at == 2 => key,
-            other => other.nullable(),
+            other => ColumnDef { nullable: true, ..other },
         });
-        Table::new("t", columns.collect(), vec![2])
+        TableDef::new("t", columns.collect(), vec![2])
     }
 
     /// A value that tells its column, and is NULL if the column's bit of `nulls` is set.
-    fn value_of(column: &Column, nulls: u32) -> Value {
+    fn value_of(column: &ColumnDef, nulls: u32) -> Value {
         let number: u32 = column.name[1..].parse().unwrap();
         match column.column_type {
             _ if column.nullable && nulls >> (number % 32) & 1 == 1 => Value::Null,
@@ -168,19 +164,19 @@ mod tests {
             let (mut table, mut rows) = (table(), Vec::new());
             for (number, (adds, at)) in (6..).zip(steps) {
                 let values: Vec<Value> = table.columns.iter().map(|column| value_of(column, nulls)).collect();
-                rows.push((table.version, encode_row(&Schema::new(table.clone()).unwrap(), &values).unwrap()));
+                rows.push((table.version, encode_row(&Schema::of(&table).unwrap(), &values).unwrap()));
                 if adds {
                     table.version += 1;
-                    let column = Column::new(format!("c{number}"), [TEXT, ColumnType::I32][usize::from(at % 2)]);
-                    table.columns.push(Column { since: table.version, ..column.nullable() });
+                    let column = ColumnDef::new(format!("c{number}"), [TEXT, ColumnType::I32][usize::from(at % 2)]);
+                    table.columns.push(ColumnDef { since: table.version, nullable: true, ..column });
                 } else {
                     table = table.without_columns(&[at]).unwrap_or(table);
                 }
             }
-            let schema = Schema::new(table).unwrap();
+            let schema = Schema::of(&table).unwrap();
             for (version, (key, body)) in rows {
-                let value = |column: &Column| if column.since > version { Value::Null } else { value_of(column, nulls) };
-                let expected: Vec<Value> = schema.columns.iter().map(value).collect();
+                let value = |column: &ColumnDef| if column.since > version { Value::Null } else { value_of(column, nulls) };
+                let expected: Vec<Value> = schema.def().columns.iter().map(value).collect();
                 let row = check_row(&schema, version, &key, &body).unwrap();
                 prop_assert_eq!(row.check_readable(), Ok(()));
                 prop_assert_eq!(&row.values().unwrap(), &expected);
@@ -204,10 +200,10 @@ mod tests {
 
     #[test]
     fn references_survive_in_a_row_with_dropped_values() {
-        let old = Schema::new(table()).unwrap();
-        let values: Vec<Value> = old.columns.iter().map(|column| value_of(column, 0)).collect();
+        let old = Schema::of(&table()).unwrap();
+        let values: Vec<Value> = old.def().columns.iter().map(|column| value_of(column, 0)).collect();
         let (key, body) = encode_row(&old, &values).unwrap();
-        let schema = Schema::new(old.without_columns(&[0, 5]).unwrap()).unwrap();
+        let schema = Schema::of(&old.def().without_columns(&[0, 5]).unwrap()).unwrap();
         let reference = Reference { session: 1, number: 2, length: 3 };
         let body = RowRef::new(&schema, 1, &key, &body).unwrap().with_references(&[(2, reference)]).unwrap();
         let mut erased = Vec::new();
@@ -218,7 +214,7 @@ mod tests {
 
     #[test]
     fn keys_are_renumbered_and_keep_their_columns() {
-        let old = Table { indexes: vec![Index::new("i", vec![4, 1])], ..table() };
+        let old = TableDef { indexes: vec![Index::new("i", vec![4, 1]).into()], ..table() };
         for used in [1, 2, 4, 6] {
             assert_eq!(old.without_columns(&[used]), None);
         }
@@ -227,6 +223,6 @@ mod tests {
         assert_eq!((new.version, new.oldest_version(), old.columns_dropped_by(&new)), (2, 2, vec![0, 3]));
         let newest = new.without_columns(&[3]).unwrap();
         assert_eq!(newest.positions_in(&old), [Some(1), Some(2), Some(4)]);
-        assert!(Table { version: 2, ..newest }.check().is_err());
+        assert!(TableDef { version: 2, ..newest }.check().is_err());
     }
 }

@@ -491,8 +491,8 @@ fn condition_holds(
             let order = match (&get(*column)?, value) {
                 (ValueRef::Text(text), ValueRef::Text(other)) => {
                     let definition =
-                        current.and_then(|row| row.row.schema().columns.get(usize::from(*column)));
-                    let collation = definition.map_or(Collator::BINARY, |column| column.collator());
+                        current.and_then(|row| row.row.schema().def().columns.get(usize::from(*column)));
+                    let collation = definition.map_or(Collator::BINARY, |column| column.collator);
                     Some(collation.compare(text, other))
                 }
                 (found, value) => found.compare(value).map_err(Refusal::of_column(*column))?,

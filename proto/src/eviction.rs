@@ -1,21 +1,9 @@
 //! Cache tables, whose rows data nodes delete when memory runs low. See `docs/reference/eviction.md`.
 
-use crate::{
-    catalog::{Definitions, legacy},
-    error::Error,
-    message::Catalog,
-    schema::Table,
-};
+use crate::{catalog::Definitions, error::Error, message::Catalog};
 
 /// The table comment that makes a cache table, from cluster version 12. Earlier releases refuse it in SQL.
 pub const EVICT_LRU: &str = "twofold=EVICT_LRU";
-
-impl Table {
-    /// Whether its least recently used rows may be evicted.
-    pub fn is_cache(&self) -> bool {
-        legacy::is_cache(&self.comment)
-    }
-}
 
 impl Catalog {
     /// Checks that a worker can delete any row of a cache table without changing another row.

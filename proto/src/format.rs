@@ -18,13 +18,13 @@ use std::{any::type_name, fmt};
 use minicbor::{Decode, Decoder, Encode};
 
 use crate::{
+    catalog::{ColumnDef, IndexDef, TableDef},
     catalog_delta::CatalogDelta,
-    collation::{Collation, Strength},
+    collation::{Collator, Strength},
     error::{Error, ErrorCode},
     limits::KEY_BYTES_MAX,
     link::{Link, PROTOCOL_VERSION},
     message::{CatalogChange, Kind},
-    schema::{Column, Index, Table},
     wire::{Malformed, Reader, Writer},
 };
 
@@ -104,7 +104,8 @@ impl ClusterVersion {
     }
 
     /// The reason to refuse a valid table definition that a rolled-back node would take for invalid.
-    pub fn objection_to_table(self, table: &Table) -> Option<Error> {
+    #[doc(hidden)]
+    pub fn objection_to_definition(self, table: &TableDef) -> Option<Error> {
         if let Some((feature, since)) = self.missing_option(table) {
             return Some(self.unsupported(feature, since));
         }
@@ -116,12 +117,14 @@ impl ClusterVersion {
         if self >= ClusterVersion::V9 {
             return None;
         }
-        let column = |at: &u16| &table.columns[usize::from(*at)];
+        let column = |at: &u16| table.column(*at);
         // Earlier versions count four bytes for a character of any character set.
-        let is_long = |index: &Index| {
-            let columns = index.columns.iter().map(column);
-            let wide = columns.map(|column| Column { collation: Collation::Binary, ..column.clone() });
-            wide.map(|column| column.key_bytes(column.key_part(&index.name).prefix)).sum::<usize>()
+        let is_long = |index: &IndexDef| {
+            let wide =
+                index.columns.iter().map(|at| ColumnDef { collator: Collator::BINARY, ..column(at).clone() });
+            wide.enumerate()
+                .map(|(position, wide)| wide.key_bytes(index.part(position).prefix))
+                .sum::<usize>()
                 > KEY_BYTES_MAX
         };
         let feature = if table.primary_key.iter().any(|at| column(at).column_type.is_float()) {
@@ -144,17 +147,17 @@ impl ClusterVersion {
     }
 
     /// Names an option of `table` that this version lacks, with the version that introduced it.
-    fn missing_option(self, table: &Table) -> Option<(&'static str, ClusterVersion)> {
-        if self < ClusterVersion::V23 && table.options().purge.is_some() {
+    fn missing_option(self, table: &TableDef) -> Option<(&'static str, ClusterVersion)> {
+        if self < ClusterVersion::V23 && table.purge.is_some() {
             return Some(("an unfinished DROP PARTITION", ClusterVersion::V23));
         }
-        if self < ClusterVersion::V23 && table.options().pending_index.is_some() {
+        if self < ClusterVersion::V23 && table.pending_index.is_some() {
             return Some(("an unfinished ADD FOREIGN KEY", ClusterVersion::V23));
         }
         if self < ClusterVersion::V23 && table.oldest_version() > 1 {
             return Some(("a column that was dropped without a rebuild", ClusterVersion::V23));
         }
-        let has_strength = |column: &Column| column.collator().strength() > Strength::Primary;
+        let has_strength = |column: &ColumnDef| column.collator.strength() > Strength::Primary;
         if self < ClusterVersion::V22 && table.columns.iter().any(has_strength) {
             return Some(("an accent-sensitive collation", ClusterVersion::V22));
         }
@@ -174,10 +177,10 @@ impl ClusterVersion {
     fn missing_feature(self, change: &CatalogChange) -> Option<(String, ClusterVersion)> {
         let option = match change {
             CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
-                self.missing_option(table)
+                self.missing_option(&TableDef::from_stored(table))
             }
             CatalogChange::Redefine { tables, .. } => {
-                tables.iter().find_map(|change| self.missing_option(&change.new))
+                tables.iter().find_map(|change| self.missing_option(&TableDef::from_stored(&change.new)))
             }
             _ if self < ClusterVersion::V23 && CatalogDelta::drops_of(change).is_some() => {
                 Some(("dropping several objects at once", ClusterVersion::V23))
@@ -185,7 +188,7 @@ impl ClusterVersion {
             // Every replica applies a patch, and an older one would ignore these options.
             CatalogChange::Patch(delta) if self < ClusterVersion::V23 => {
                 let mut entries = CatalogDelta::parse(delta).into_iter().flat_map(|delta| delta.tables);
-                entries.find_map(|entry| self.missing_option(&entry.table))
+                entries.find_map(|entry| self.missing_option(&TableDef::from_stored(&entry.table)))
             }
             _ => None,
         };
@@ -236,10 +239,10 @@ impl ClusterVersion {
             | CatalogChange::Advance { .. } => return None,
         };
         columns.iter().find_map(|column| {
-            if self < ClusterVersion::V8 && column.annotations().next().is_some() {
+            if self < ClusterVersion::V8 && column.has_annotations() {
                 return Some((format!("the definition of column `{}`", column.name), ClusterVersion::V8));
             }
-            let since = column.collator().since();
+            let since = ColumnDef::from_stored(column).collator.since();
             let feature = || format!("the collation of column `{}`", column.name);
             (since > self).then(|| (feature(), since))
         })

@@ -5,10 +5,10 @@
 //! [unique index](crate::unique). Requires cluster version 17.
 
 use crate::{
+    catalog::{IndexDef, TableDef},
     ids::TableId,
-    index::{EntryRange, NULL, encode_column, successor, truncation},
+    index::{EntryRange, NULL, encode_column, successor},
     key::{encode_value, hash_distribution_key, split_value},
-    key_part::KeyPart,
     limits::KEY_BYTES_MAX,
     placement::KeyHash,
     row::RowRef,
@@ -18,50 +18,16 @@ use crate::{
     wire::Malformed,
 };
 
-/// The [`KeyPart::method`] of a global index.
+/// The name of the index method in SQL.
 pub const METHOD: &str = "GLOBAL";
 /// The longest encoded primary key of a row that has an entry.
 pub const ROW_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 32;
 const DIGEST_BYTES: usize = 8;
 
-impl KeyPart {
-    /// Whether it belongs to a global index.
-    #[doc(hidden)]
-    pub fn is_global(&self) -> bool {
-        self.plain_method() == METHOD
-    }
-}
-
-impl Table {
-    /// Whether this index of the table is [global](crate::global_index). [`Schema::is_global`] is faster.
-    #[doc(hidden)]
-    pub fn is_global(&self, index: &Index) -> bool {
-        let first = index.columns.first().and_then(|&at| self.columns.get(usize::from(at)));
-        !index.is_unique() && first.is_some_and(|column| column.key_part(&index.name).is_global())
-    }
-
-    /// Whether any of its indexes is global.
-    #[doc(hidden)]
-    pub fn has_global_index(&self) -> bool {
-        self.indexes.iter().any(|index| self.is_global(index))
-    }
-
-    /// The ID of the entry table of a unique or global index.
-    #[doc(hidden)]
-    pub fn entry_table_id(&self, index: &Index) -> Option<TableId> {
-        index.entries.or_else(|| self.is_global(index).then_some(TableId(index.id.0)))
-    }
-
-    /// The IDs of all its entry tables.
-    #[doc(hidden)]
-    pub fn entry_table_ids(&self) -> impl Iterator<Item = TableId> {
-        self.indexes.iter().filter_map(|index| self.entry_table_id(index))
-    }
-
-    /// The definition of the entry table of a unique or global index.
-    #[doc(hidden)]
-    pub fn entry_table(&self, index: &Index) -> Option<Table> {
-        if self.is_global(index) { Some(entry_table(index)) } else { unique::entries_table(index) }
+impl IndexDef {
+    /// The stored form of the entry table of a unique or global index.
+    pub fn entry_table(&self) -> Option<Table> {
+        if self.is_global() { Some(entry_table(self)) } else { unique::entries_table(self) }
     }
 }
 
@@ -80,9 +46,9 @@ pub fn entry_table(index: &Index) -> Table {
     }
 }
 
-/// Whether an index could be global. Equal values must have equal entries, which a [truncated](truncation) index does not ensure.
-pub fn is_possible(table: &Table, index: &Index) -> bool {
-    !index.is_unique() && !index.columns.is_empty() && truncation(table, index).is_none()
+/// Whether an index could be global. Equal values must have equal entries, which a [truncated](crate::index::truncation) index does not ensure.
+pub fn is_possible(table: &TableDef, index: &Index) -> bool {
+    !index.is_unique() && !index.columns.is_empty() && table.truncation(index).is_none()
 }
 
 fn digest(values: &[u8]) -> [u8; DIGEST_BYTES] {
@@ -103,7 +69,7 @@ pub fn encode_digest(
     for &at in &index.columns {
         match row.get(at)? {
             ValueRef::Null => return Ok(false),
-            value => encode_column(&schema.columns[usize::from(at)], &value, out),
+            value => encode_column(schema.column(at), &value, out),
         }
     }
     let digest = digest(out);
@@ -125,7 +91,7 @@ impl<'r> Equality<'r> {
     /// Recognizes such a range of an index that [could be global](is_possible).
     pub fn of(schema: &Schema, index: &Index, range: &'r EntryRange) -> Option<Equality<'r>> {
         let mut from = &range.from[..];
-        for column in index.columns.iter().map(|&at| &schema.columns[usize::from(at)]) {
+        for column in index.columns.iter().map(|&at| schema.column(at)) {
             if column.nullable {
                 from = from.split_first().filter(|(mark, _)| **mark != NULL)?.1;
             }
@@ -141,7 +107,7 @@ impl<'r> Equality<'r> {
     pub fn entries(&self, entry_table: &Schema) -> Option<(EntryRange, KeyHash)> {
         let (digest, mut start) = (digest(self.values), Vec::new());
         let digest = ValueRef::from(&digest[..]);
-        encode_value(&entry_table.columns[0], &digest, false, &mut start);
+        encode_value(entry_table.column(0u16), &digest, false, &mut start);
         let to = self.to.map(|to| [&start, to].concat()).or_else(|| successor(&start));
         start.extend(self.from);
         Some((EntryRange { from: start, to }, hash_distribution_key(entry_table, &[digest]).ok()?))
@@ -153,15 +119,14 @@ mod tests {
     use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
     use super::*;
-    use crate::{index::encode_entry, key::distribution_hash, row::encode_row};
+    use crate::{catalog::IndexMethod, index::encode_entry, key::distribution_hash, row::encode_row};
 
     fn schema() -> Schema {
         let text = Column::new("a", ColumnType::Text { max_chars: 9 }).nullable();
         let columns = vec![Column::new("k", ColumnType::U8), text, Column::new("b", ColumnType::U8)];
-        let mut table = Table::new("t", columns, vec![0]);
-        let part = KeyPart { method: METHOD.into(), ..KeyPart::default() };
-        table.add_index(Index::new("g", vec![1, 2]), &[part.clone(), part]);
-        Schema::new(table).unwrap()
+        let mut table = TableDef::from_stored(&Table::new("t", columns, vec![0]));
+        table.indexes.push(IndexDef { method: IndexMethod::Global, ..Index::new("g", vec![1, 2]).into() });
+        Schema::of(&table).unwrap()
     }
 
     fn range(equal: &[ValueRef<'_>], lower: Bound<u64>, upper: Bound<u64>) -> EntryRange {
@@ -173,7 +138,7 @@ mod tests {
     fn the_entries_of_a_range_are_those_of_its_rows() {
         let schema = schema();
         let index = &schema.indexes[0];
-        let entries = Schema::new(schema.entry_table(index).unwrap()).unwrap();
+        let entries = Schema::new(schema.def().indexes[0].entry_table().unwrap()).unwrap();
         let values = [("", 0), ("x", 7), ("x", 255), ("x\0", 7)].map(|(a, b)| [a.into(), ValueRef::UInt(b)]);
         let bounds = [(Unbounded, Unbounded), (Excluded(0), Included(255)), (Included(5), Excluded(6))];
         for (wanted, (lower, upper)) in values.iter().flat_map(|values| bounds.map(|bounds| (values, bounds)))

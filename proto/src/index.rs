@@ -16,11 +16,12 @@
 use std::ops::Bound;
 
 use crate::{
+    catalog::{ColumnDef, TableDef},
     key::encode_value,
     limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX},
     result::{Refusal, ResultCode},
     row::RowRef,
-    schema::{Column, Index, Schema, Table},
+    schema::{ColumnType, Index, Schema, Table},
     value::ValueRef,
     wire::{Malformed, Reader, Writer},
 };
@@ -33,19 +34,29 @@ const TRUNCATED_BYTES_MAX: usize = 256;
 /// How many bytes of each string's sort key the entries of an index have; `None` unless the index is truncated.
 #[inline]
 pub fn truncation(table: &Table, index: &Index) -> Option<usize> {
-    let lengths =
-        index.columns.iter().map(|&at| table.columns[usize::from(at)].column_type.index_bytes_max());
-    (lengths.sum::<usize>() > KEY_BYTES_MAX)
-        .then(|| TRUNCATED_BYTES_MAX.min(KEY_BYTES_MAX / index.columns.len()))
+    truncation_of(index, |at| table.columns[usize::from(at)].column_type)
+}
+
+impl TableDef {
+    /// See [`truncation`].
+    pub fn truncation(&self, index: &Index) -> Option<usize> {
+        truncation_of(index, |at| self.column(at).column_type)
+    }
+}
+
+#[inline]
+fn truncation_of(index: &Index, type_of: impl Fn(u16) -> ColumnType) -> Option<usize> {
+    let bytes: usize = index.columns.iter().map(|&at| type_of(at).index_bytes_max()).sum();
+    (bytes > KEY_BYTES_MAX).then(|| TRUNCATED_BYTES_MAX.min(KEY_BYTES_MAX / index.columns.len()))
 }
 
 /// A value as an index with this [`truncation`] holds it.
-fn truncated<'v>(column: &Column, value: ValueRef<'v>, truncation: Option<usize>) -> ValueRef<'v> {
+fn truncated<'v>(column: &ColumnDef, value: ValueRef<'v>, truncation: Option<usize>) -> ValueRef<'v> {
     let Some(length) = truncation else { return value };
     let mut key = match &value {
         ValueRef::Text(text) => {
             // The end of a text affects only the end of its primary weights, so a long text need not be read in full.
-            let (mut read, collator) = (4 * length, column.collator());
+            let (mut read, collator) = (4 * length, column.collator);
             loop {
                 let key = collator.sort_key(&text[..text.floor_char_boundary(read)]);
                 if read >= text.len() || collator.primary_part(&key).len() >= length + TRUNCATED_BYTES_MAX {
@@ -78,7 +89,7 @@ pub fn encode_entry(
 ) -> Result<(), Malformed> {
     let truncation = truncation(schema, index);
     for &at in &index.columns {
-        let column = &schema.columns[usize::from(at)];
+        let column = schema.column(at);
         let value = match row.get(at) {
             Err(crate::large::IN_PARTS) => in_parts(),
             value => truncated(column, value?, truncation),
@@ -90,7 +101,7 @@ pub fn encode_entry(
 }
 
 /// Appends a value that the column has given, or has taken.
-pub(crate) fn encode_column(column: &Column, value: &ValueRef<'_>, out: &mut Vec<u8>) {
+pub(crate) fn encode_column(column: &ColumnDef, value: &ValueRef<'_>, out: &mut Vec<u8>) {
     if column.nullable {
         out.push(if value.is_null() { NULL } else { NOT_NULL });
     }
@@ -174,7 +185,7 @@ impl EntryRange {
     /// As [`EntryRange::new`].
     pub fn in_parts(schema: &Schema, index: &Index, equal: &[ValueRef<'_>]) -> Result<EntryRange, Refusal> {
         let mut from = EntryRange::new(schema, index, equal, Bound::Unbounded, Bound::Unbounded)?.from;
-        let column = index.columns.get(equal.len()).map(|&at| &schema.columns[usize::from(at)]);
+        let column = index.columns.get(equal.len()).map(|&at| schema.column(at));
         let column = column.filter(|column| column.column_type.is_large()).ok_or(ResultCode::WrongType)?;
         encode_column(column, &in_parts(), &mut from);
         Ok(EntryRange { to: successor(&from), from })
@@ -283,7 +294,7 @@ impl Columns<'_> {
     /// Appends a value of the next column.
     fn encode(&mut self, value: &ValueRef<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let (index, raw) = self.next().ok_or(ResultCode::WrongType)?;
-        let column = &self.schema.columns[usize::from(index)];
+        let column = self.schema.column(index);
         let value = column.fit_key(value.borrowed()).map_err(Refusal::of_column(index))?;
         if raw {
             encode_value(column, &value, true, out);
@@ -325,10 +336,11 @@ mod tests {
 
     use super::*;
     use crate::{
+        catalog::{IndexDef, PartOptions},
         collation::{Collation, Collator},
         ids::TableId,
-        key_part::KeyPart,
         row::encode_row,
+        schema::Column,
         schema::{
             ColumnType,
             tests::{FOLDED, column, comparable, fitting_value},
@@ -492,9 +504,10 @@ mod tests {
             start in proptest::sample::select(vec![0, 250, 2000]), run in "[aß \u{301}]", ends in ["[asß \t]{0,9}", "[asß \t]{0,9}"],
         ) {
             let text = Column::new("v", ColumnType::Text { max_chars: 9000 }).with_collator(collation);
-            let mut table = Table::new("t", vec![text, Column::new("k", ColumnType::U8)], vec![1]);
-            table.add_index(Index::new("i", vec![0]), &[KeyPart { prefix: Some(5), ..KeyPart::default() }]);
-            let schema = Schema::new(table).unwrap();
+            let mut table = TableDef::from_stored(&Table::new("t", vec![text, Column::new("k", ColumnType::U8)], vec![1]));
+            let parts = vec![PartOptions { prefix: Some(5), descending: false }];
+            table.indexes.push(IndexDef { parts, ..Index::new("i", vec![0]).into() });
+            let schema = Schema::of(&table).unwrap();
             let [row, bound] = ends.map(|end| run.repeat(start) + &end);
             let order = collation.compare(&row, &bound);
             let bound = Value::from(bound);

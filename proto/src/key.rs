@@ -8,10 +8,11 @@
 use std::{borrow::Cow, ops::Range};
 
 use crate::{
+    catalog::ColumnDef,
     limits::KEY_BYTES_MAX,
     placement::KeyHash,
     result::{Refusal, ResultCode},
-    schema::{Column, ColumnType, Distribution, Family, Schema},
+    schema::{ColumnType, Distribution, Family, Schema},
     value::{Value, ValueRef},
     wire::Malformed,
 };
@@ -69,7 +70,7 @@ pub fn distribution_hash(schema: &Schema, key: &[u8]) -> Result<KeyHash, Malform
                 let value = value?;
                 if schema.distribution_key.contains(index) {
                     left -= 1;
-                    encode_value(&schema.columns[usize::from(*index)], &value, left == 0, &mut bytes);
+                    encode_value(schema.column(*index), &value, left == 0, &mut bytes);
                 }
             }
             Ok(hash(schema, &bytes))
@@ -79,8 +80,9 @@ pub fn distribution_hash(schema: &Schema, key: &[u8]) -> Result<KeyHash, Malform
 
 /// The values of the key's columns, in the primary key's order; of text of which it has only the sort key, a text that is equal.
 pub fn decode_key(schema: &Schema, key: &[u8]) -> Result<Vec<Value>, Malformed> {
-    let columns = schema.primary_key.iter().map(|&index| &schema.columns[usize::from(index)]);
-    let value = |(column, value): (&Column, Result<ValueRef<'_>, _>)| Ok(shown(column, value?).into_owned());
+    let columns = schema.primary_key.iter().map(|&index| schema.column(index));
+    let value =
+        |(column, value): (&ColumnDef, Result<ValueRef<'_>, _>)| Ok(shown(column, value?).into_owned());
     columns.zip(KeyReader::new(schema, key)).map(value).collect()
 }
 
@@ -113,8 +115,8 @@ pub fn check_key(schema: &Schema, key: &[u8]) -> Result<(), Refusal> {
     }
     for (&index, value) in schema.primary_key.iter().zip(KeyReader::new(schema, key)) {
         let value = value?;
-        let column = &schema.columns[usize::from(index)];
-        if let Some(bytes) = value.as_bytes().filter(|_| column.collation.is_binary()) {
+        let column = schema.column(index);
+        if let Some(bytes) = value.as_bytes().filter(|_| column.collator.is_binary()) {
             column.column_type.fit_length(bytes).map_err(Refusal::of_column(index))?;
         } else if matches!(value, ValueRef::Float(float) if float == 0.0 && float.is_sign_negative()) {
             return Err(BAD_KEY.into());
@@ -132,7 +134,7 @@ fn encode_columns(
 ) -> Result<(), Refusal> {
     let start = out.len();
     for (position, (&index, value)) in columns.iter().zip(values).enumerate() {
-        let column = &schema.columns[usize::from(index)];
+        let column = schema.column(index);
         let raw = last_is_raw && position + 1 == columns.len();
         let encoded = match (column.column_type.family(), value.as_integer()) {
             (Family::Int | Family::UInt, Some(integer)) => column
@@ -155,7 +157,7 @@ fn encode_columns(
 
 /// Appends one value, no NULL, which [`ColumnType::fit`] gave: bytes that compare as the values do. A binary value in place of text
 /// is its sort key.
-pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out: &mut Vec<u8>) {
+pub(crate) fn encode_value(column: &ColumnDef, value: &ValueRef<'_>, raw: bool, out: &mut Vec<u8>) {
     let column_type = column.column_type;
     if let (Family::Int | Family::UInt, Some(integer)) = (column_type.family(), value.as_integer()) {
         return encode_integer(column_type, integer as u64, out);
@@ -163,9 +165,7 @@ pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out
     let Some(width) = column_type.width() else {
         let start = out.len();
         match value {
-            ValueRef::Text(text) if !column.collation.is_binary() => {
-                column.collator().put_sort_key(text, out)
-            }
+            ValueRef::Text(text) if !column.collator.is_binary() => column.collator.put_sort_key(text, out),
             _ => out.extend_from_slice(
                 value
                     .as_bytes()
@@ -284,9 +284,9 @@ impl<'a> KeyReader<'a> {
 
     /// The next column, and its encoded bytes.
     #[inline]
-    fn take_column(&mut self) -> Result<(&'a Column, &'a [u8]), Malformed> {
+    fn take_column(&mut self) -> Result<(&'a ColumnDef, &'a [u8]), Malformed> {
         let index = *self.schema.primary_key.get(self.position).ok_or(BAD_KEY)?;
-        let column = &self.schema.columns[usize::from(index)];
+        let column = self.schema.column(index);
         self.position += 1;
         let last = self.position == self.schema.primary_key.len();
         let length = match column.column_type.width() {
@@ -329,7 +329,7 @@ impl<'a> Iterator for KeyReader<'a> {
 
 /// The value of a column that stands escaped at the beginning, for people, and what is behind it.
 pub(crate) fn split_value<'a>(
-    column: &Column,
+    column: &ColumnDef,
     bytes: &'a [u8],
 ) -> Result<(ValueRef<'a>, &'a [u8]), Malformed> {
     let length = column.column_type.width().map_or_else(|| escaped_length(bytes), Ok)?;
@@ -342,17 +342,17 @@ pub(crate) fn split_value<'a>(
 }
 
 /// A text that has this sort key, if the value is one.
-fn shown<'a>(column: &Column, value: ValueRef<'a>) -> ValueRef<'a> {
+fn shown<'a>(column: &ColumnDef, value: ValueRef<'a>) -> ValueRef<'a> {
     match value {
         ValueRef::Binary(key) if column.column_type.family() == Family::Text => {
-            ValueRef::from(column.collator().text_of_key(&key))
+            ValueRef::from(column.collator.text_of_key(&key))
         }
         value => value,
     }
 }
 
-fn decode_bytes<'a>(column: &Column, bytes: Cow<'a, [u8]>) -> Result<ValueRef<'a>, Malformed> {
-    if column.column_type.family() == Family::Binary || !column.collation.is_binary() {
+fn decode_bytes<'a>(column: &ColumnDef, bytes: Cow<'a, [u8]>) -> Result<ValueRef<'a>, Malformed> {
+    if column.column_type.family() == Family::Binary || !column.collator.is_binary() {
         return Ok(ValueRef::Binary(bytes));
     }
     let not_text = Malformed("key: text is not UTF-8");
@@ -522,7 +522,8 @@ mod tests {
     #[test]
     fn partition_by_hash_spreads_consecutive_ids() {
         let mut table = key_table(&[ColumnType::I32, ColumnType::I8], Some(vec![0])).table().clone();
-        table.columns[0].annotate(crate::annotation::SPREAD, Some(""));
+        table.columns[0] =
+            ColumnDef { is_spread: true, ..ColumnDef::from_stored(&table.columns[0]) }.to_stored();
         let schema = Schema::new(table).unwrap();
         let partition = |id: i64| {
             let hash = distribution_hash(&schema, &key(&schema, &[Value::Int(id), Value::Int(7)])).unwrap();

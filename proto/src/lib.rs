@@ -4,12 +4,12 @@
 #[doc(hidden)]
 pub mod access;
 pub mod aggregate;
-pub mod annotation;
 #[doc(hidden)]
 pub mod catalog;
 pub mod catalog_delta;
 pub mod change;
 pub mod collation;
+mod compat;
 pub mod config;
 pub mod constraint;
 pub mod copies;
@@ -31,7 +31,6 @@ pub mod hidden;
 pub mod ids;
 pub mod index;
 pub mod key;
-pub mod key_part;
 pub mod large;
 pub mod limits;
 pub mod link;
@@ -78,3 +77,5 @@ pub mod view;
 #[doc(hidden)]
 pub mod way_back;
 pub mod wire;
+
+pub use compat::{annotation, key_part};

@@ -135,11 +135,11 @@ impl Definitions {
     /// The binary log, if it is enabled.
     #[doc(hidden)]
     pub fn binary_log(&self) -> Option<BinaryLog> {
-        BinaryLog::of(self.table(LOG_TABLE)?)
+        BinaryLog::of(&self.table(LOG_TABLE)?.stored)
     }
 
     pub(crate) fn link_targets(&self) -> Option<&[u8]> {
-        default_bytes(self.table(TARGETS_TABLE)?)
+        default_bytes(&self.table(TARGETS_TABLE)?.stored)
     }
 
     /// Whether only the link from MySQL may write the tables of a database.

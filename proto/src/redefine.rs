@@ -6,9 +6,11 @@
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::definitions::keeps_values;
 use crate::{
-    index::truncation,
-    schema::{Column, ColumnType, Index, Table},
+    catalog::{ColumnDef, IndexDef, TableDef},
+    schema::{ColumnType, Table},
     search::SearchIndex,
     sql_view::SqlView,
 };
@@ -19,7 +21,7 @@ pub struct Redefinition {
     /// The definition that the catalog must still have.
     #[n(0)]
     pub old: Table,
-    /// Its replacement. The old columns that stay keep their order, and must satisfy [`keeps_values`]. Further columns form the
+    /// Its replacement. The old columns that stay keep their order, and must keep their values. Further columns form the
     /// table's next version. Indexes are identified by their IDs: missing ones are dropped, and those with ID 0 are built.
     #[n(1)]
     pub new: Table,
@@ -45,40 +47,6 @@ impl Redefinition {
         Redefinition { old: old.clone(), new: Table { name, ..old.clone() }, constraints: None }
     }
 
-    /// The old definition without the columns that the change drops; `None` if they cannot be dropped in place.
-    #[doc(hidden)]
-    pub fn narrowed(&self) -> Option<Table> {
-        self.old.without_columns(&self.old.columns_dropped_by(&self.new))
-    }
-
-    /// Whether the rows and index entries of the old table are valid for the new one.
-    pub fn keeps_rows(&self) -> bool {
-        let (Some(old), new) = (&self.narrowed(), &self.new) else { return false };
-        let keeps_index = |index: &Index| {
-            let before = old.indexes.iter().find(|before| before.id == index.id);
-            index.id.0 == 0
-                || before.is_some_and(|before| {
-                    let prefixes = |table: &Table, index: &Index| {
-                        let parts = table.key_parts(index).into_iter().filter(|_| index.is_unique());
-                        parts.map(|part| part.prefix).collect::<Vec<_>>()
-                    };
-                    (&before.columns, old.entry_table_id(before))
-                        == (&index.columns, new.entry_table_id(index))
-                        && truncation(old, before) == truncation(new, index)
-                        && SearchIndex::of(old, before) == SearchIndex::of(new, index)
-                        && prefixes(old, before) == prefixes(new, index)
-                })
-        };
-        (old.id, old.version, old.copies) == (new.id, new.version, new.copies)
-            && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
-            && old.dropped_columns() == new.dropped_columns()
-            && old.reads_backups() == new.reads_backups()
-            && old.columns.len() <= new.columns.len()
-            && old.columns.iter().zip(&new.columns).all(|(old, new)| keeps_values(old, new))
-            && new.columns[old.columns.len()..].iter().all(|column| column.since == self.old.version + 1)
-            && new.indexes.iter().all(keeps_index)
-    }
-
     /// Whether `table` looks like the result of this change.
     pub fn has_made(&self, table: &Table) -> bool {
         let Redefinition { new, .. } = self;
@@ -92,20 +60,55 @@ impl Redefinition {
     }
 }
 
-/// Whether every value of `old` is a value of `new`, with the same bytes in rows, keys and indexes. That includes the value
-/// in rows that predate the column.
-pub fn keeps_values(old: &Column, new: &Column) -> bool {
-    let is_wider = match (old.column_type, new.column_type) {
-        (ColumnType::Text { .. }, ColumnType::Text { .. })
-        | (ColumnType::Binary { .. }, ColumnType::Binary { .. }) => {
-            old.column_type.length_max() <= new.column_type.length_max()
-                && old.column_type.is_large() == new.column_type.is_large()
-        }
-        (old, new) => old == new,
-    };
-    is_wider
-        && (old.collator(), old.nullable, old.since) == (new.collator(), new.nullable, new.since)
-        && old.vector_dimensions() == new.vector_dimensions()
-        && old.attributes().is_spread == new.attributes().is_spread
-        && (old.since == 1 || old.initial_value() == new.initial_value())
+impl TableDef {
+    /// This definition without the columns that a later one drops; `None` if they cannot be dropped in place.
+    pub fn narrowed_for(&self, new: &TableDef) -> Option<TableDef> {
+        self.without_columns(&self.columns_dropped_by(new))
+    }
+
+    /// Whether its rows and index entries are valid for a later definition.
+    pub fn keeps_rows_in(&self, new: &TableDef) -> bool {
+        let Some(old) = &self.narrowed_for(new) else { return false };
+        let unique_prefixes = |index: &IndexDef| {
+            let count = if index.is_unique() { index.columns.len() } else { 0 };
+            (0..count).map(|position| index.part(position).prefix).collect::<Vec<_>>()
+        };
+        let keeps_index = |index: &IndexDef| {
+            index.id.0 == 0
+                || old.index(index.id).is_some_and(|before| {
+                    (&before.columns, before.entry_table_id()) == (&index.columns, index.entry_table_id())
+                        && old.truncation(before) == new.truncation(index)
+                        && SearchIndex::of(old, before) == SearchIndex::of(new, index)
+                        && unique_prefixes(before) == unique_prefixes(index)
+                })
+        };
+        (old.id, old.version, old.copies) == (new.id, new.version, new.copies)
+            && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
+            && old.dropped_columns == new.dropped_columns
+            && old.reads_backups() == new.reads_backups()
+            && old.columns.len() <= new.columns.len()
+            && old.columns.iter().zip(&new.columns).all(|(old, new)| old.keeps_values_in(new))
+            && new.columns[old.columns.len()..].iter().all(|column| column.since == self.version + 1)
+            && new.indexes.iter().all(keeps_index)
+    }
+}
+
+impl ColumnDef {
+    /// Whether every value of it is a value of `new`, with the same bytes in rows, keys and indexes. That includes the value
+    /// in rows that predate the column.
+    pub fn keeps_values_in(&self, new: &ColumnDef) -> bool {
+        let is_wider = match (self.column_type, new.column_type) {
+            (ColumnType::Text { .. }, ColumnType::Text { .. })
+            | (ColumnType::Binary { .. }, ColumnType::Binary { .. }) => {
+                self.column_type.length_max() <= new.column_type.length_max()
+                    && self.column_type.is_large() == new.column_type.is_large()
+            }
+            (old, new) => old == new,
+        };
+        is_wider
+            && (self.collator, self.nullable, self.since) == (new.collator, new.nullable, new.since)
+            && self.vector_dimensions() == new.vector_dimensions()
+            && self.is_spread == new.is_spread
+            && (self.since == 1 || self.initial_value() == new.initial_value())
+    }
 }

@@ -344,7 +344,7 @@ pub fn check_row<'a>(
     let folds = |&column: &u16| !schema.columns[usize::from(column)].collation.is_binary();
     if schema.primary_key.iter().any(folds) {
         for (position, &column) in schema.primary_key.iter().enumerate().filter(|(_, column)| folds(column)) {
-            let collation = schema.columns[usize::from(column)].collator();
+            let collation = schema.column(column).collator;
             let (in_key, text) = (key_column(schema, key, position)?, row.get(column)?);
             if !matches!(text, ValueRef::Text(text) if in_key.as_bytes() == Some(&collation.sort_key(&text)))
             {
@@ -388,7 +388,7 @@ fn check_column(
     fixed: &[u8],
     variable: &mut Reader<'_>,
 ) -> Result<(), Refusal> {
-    let column = &schema.columns[usize::from(index)];
+    let column = schema.column(index);
     let refuse = Refusal::of_column(index);
     let null = match layout.places[usize::from(index)] {
         Place::Key(_) => return Ok(()),
@@ -494,7 +494,7 @@ pub fn encode_columns_with<'v>(
 #[doc(hidden)]
 pub fn integer_offset(schema: &Schema, column: u16) -> Option<usize> {
     let (index, places) = (usize::from(column), &schema.newest_layout().places);
-    let (column, &Place::Fixed { offset, .. }) = (&schema.columns[index], places.get(index)?) else {
+    let (column, &Place::Fixed { offset, .. }) = (schema.column(index), places.get(index)?) else {
         return None;
     };
     (!column.nullable && matches!(column.column_type.family(), Family::Int | Family::UInt)).then_some(offset)
@@ -510,7 +510,7 @@ fn encode_layout<'v>(
     let start = out.len();
     out.resize(start + layout.variable_start, 0);
     for index in columns {
-        let (column, place) = (&schema.columns[usize::from(index)], &layout.places[usize::from(index)]);
+        let (column, place) = (schema.column(index), &layout.places[usize::from(index)]);
         if let Place::Key(_) = place {
             continue;
         }
@@ -589,12 +589,12 @@ impl<'a> RowEditor<'a> {
         let refuse = Refusal::of_column(index);
         let layout = schema.newest_layout();
         let place = *layout.places.get(usize::from(index)).ok_or_else(|| refuse(ResultCode::Malformed))?;
-        let column = &schema.columns[usize::from(index)];
+        let column = schema.column(index);
         let value = column.fit(value).map_err(&refuse)?;
         match place {
             Place::Key(_) => return Err(refuse(ResultCode::Malformed)),
             // Its sort key is in the key.
-            _ if !column.collation.is_binary() && schema.primary_key.contains(&index) => {
+            _ if !column.collator.is_binary() && schema.primary_key.contains(&index) => {
                 return Err(refuse(ResultCode::Malformed));
             }
             Place::Fixed { bit, offset, width } => {

@@ -1,6 +1,6 @@
 //! Tables: their columns, keys, and how their rows are laid out.
 //!
-//! A [`Table`] is a definition, as the catalog keeps it and as it travels. A [`Schema`] is a table that was checked,
+//! A [`Table`] is a definition in the form in which it is stored and sent. A [`Schema`] is a table that was decoded and checked,
 //! with the layout of its rows worked out: keys, rows and operations are read and written by it.
 
 use std::{collections::BTreeSet, fmt, ops, sync::Arc};
@@ -9,12 +9,12 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalog::{Purpose, TableAttributes},
-    collation::{Collation, Repertoire},
+    catalog::{ColumnDef, IndexDef, Purpose, TableDef},
+    collation::Collation,
     constraint::TableConstraints,
     dropped_columns::{DroppedColumn, StoredColumn},
     ids::{IndexId, TableId},
-    limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
+    limits::{KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     replication::Role,
     result::ResultCode,
     search::SearchIndex,
@@ -24,8 +24,6 @@ use crate::{
 
 /// Bytes of the name of a table or a column.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Bytes of what columns that were added later hold in rows of before, together: each row gets them when it is changed.
-const INITIAL_BYTES_MAX: usize = 1 << 16;
 /// Versions of a table's schema: rows in memory keep theirs in 16 bits.
 pub const SCHEMA_VERSIONS_MAX: u32 = u16::MAX as u32;
 
@@ -134,7 +132,7 @@ impl ColumnType {
     }
 
     /// What values count in the length of a key: their bytes, of text its characters.
-    fn bytes_max(self) -> usize {
+    pub(crate) fn bytes_max(self) -> usize {
         match self {
             ColumnType::Text { max_chars: max } | ColumnType::Binary { max_bytes: max } => max as usize,
             fixed => fixed.width().unwrap_or(0),
@@ -314,7 +312,7 @@ pub struct Column {
     #[n(1)]
     pub column_type: ColumnType,
     /// By what its values compare, if they are text: in conditions, keys and indexes. It lacks the strength of an
-    /// accent-sensitive collation, so code that compares values uses `Column::collator`.
+    /// accent-sensitive collation, which [`Column::declared`] holds.
     #[n(2)]
     pub collation: Collation,
     /// Whether it may be NULL.
@@ -329,8 +327,7 @@ pub struct Column {
     /// The first version of the schema that has it.
     #[n(6)]
     pub since: u32,
-    /// What SQL has declared of it beyond its type, in SQL's own words; empty for columns that were made otherwise. Only the
-    /// SQL frontend reads it, except for some [annotations](crate::annotation).
+    /// What SQL has declared of it beyond its type, in SQL's own words; empty for columns that were made otherwise.
     #[n(7)]
     pub declared: String,
     /// What people say of it.
@@ -359,59 +356,9 @@ impl Column {
         Column { nullable: true, ..self }
     }
 
-    /// The same column of text, that compares so.
-    pub fn with_collation(self, collation: Collation) -> Column {
-        self.with_collator(collation.into())
-    }
-
     /// The same column, with a default.
     pub fn with_default(self, default: impl Into<Value>) -> Column {
         Column { default: Some(default.into()), ..self }
-    }
-
-    /// The value for this column in a key that is looked for. Text may be longer than the column takes: shorter ones may be equal to it.
-    ///
-    /// # Errors
-    /// As [`Column::fit`].
-    pub(crate) fn fit_key<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
-        match value {
-            ValueRef::Text(_) if !self.collation.is_binary() => Ok(value),
-            value => self.fit(value),
-        }
-    }
-
-    /// The value for this column, if it takes it.
-    ///
-    /// # Errors
-    /// [`ResultCode::NullValue`], [`ResultCode::WrongType`] for a character outside the column's character set, and those of [`ColumnType::fit`].
-    #[inline]
-    pub fn fit<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
-        if value.is_null() && !self.nullable {
-            return Err(ResultCode::NullValue);
-        }
-        if let ValueRef::Text(text) = &value
-            && self.collation.first_unsupported(text.as_bytes()).is_some()
-        {
-            return Err(ResultCode::WrongType);
-        }
-        if value.as_bytes().is_some_and(|bytes| !self.fits_vector(bytes)) {
-            return Err(ResultCode::WrongType);
-        }
-        self.column_type.fit(value)
-    }
-
-    /// The values that the column takes, for error messages.
-    pub fn domain(&self) -> String {
-        if let Some(dimensions) = self.vector_dimensions() {
-            return format!("{dimensions} finite 32-bit floats, little-endian");
-        }
-        let repertoire = match self.collation.repertoire() {
-            Repertoire::Ascii => " in ASCII",
-            Repertoire::Latin1 => " in Windows-1252 (latin1)",
-            Repertoire::Mb3 => " up to U+FFFF (utf8mb3)",
-            Repertoire::Unicode => "",
-        };
-        self.column_type.domain() + repertoire
     }
 
     /// What the column holds where nothing is said.
@@ -463,7 +410,7 @@ pub struct Table {
     /// Its ordered indexes, by ascending id.
     #[n(7)]
     pub indexes: Vec<Index>,
-    /// Its SQL comment, with the marks of its [storage](Table::storage) and default collation.
+    /// Its SQL comment, with its encoded storage, default collation and other options.
     #[n(8)]
     pub comment: String,
 }
@@ -581,19 +528,18 @@ impl Table {
 
     /// The index of the column of this name, whatever the case of its letters.
     pub fn column_index(&self, name: &str) -> Option<u16> {
-        // No two differ by case alone, and most programs write a name as it is: that takes no memory.
-        let exactly = self.columns.iter().position(|column| column.name == name);
-        let found = exactly.or_else(|| {
-            let name = name.to_lowercase();
-            self.columns.iter().position(|column| column.name.to_lowercase() == name)
-        });
-        found.map(|index| index as u16)
+        position_of_name(self.columns.iter().map(|column| &*column.name), name).map(|at| at as u16)
     }
 
     /// The place of the index of this name, whatever the case of its letters.
     pub fn index_named(&self, name: &str) -> Option<usize> {
         let name = name.to_lowercase();
         self.indexes.iter().position(|index| index.name.to_lowercase() == name)
+    }
+
+    /// The columns that an index was declared with. Those of the index that orders the primary key are the key's.
+    pub fn key_columns<'t>(&'t self, index: &'t Index) -> &'t [u16] {
+        if index.columns.is_empty() { &self.primary_key } else { &index.columns }
     }
 
     /// The version of its newest column: the next one of the table, if that is to come.
@@ -606,173 +552,20 @@ impl Table {
     /// # Errors
     /// What is wrong with it, and what would be right.
     pub fn check(&self) -> Result<(), InvalidTable> {
-        let fail = |what: String| Err(InvalidTable(format!("table `{}`: {what}", self.name)));
-        if self.name.is_empty() || self.name.len() > NAME_BYTES_MAX {
-            return fail(format!(
-                "the name must be 1 to {NAME_BYTES_MAX} bytes long, not {}",
-                self.name.len()
-            ));
-        }
-        let mut versions = [self.version, self.newest_version()].into_iter();
-        if let Some(wrong) = versions.find(|version| !(1..=SCHEMA_VERSIONS_MAX).contains(version)) {
-            return fail(format!("the schema version must be 1 to {SCHEMA_VERSIONS_MAX}, not {wrong}"));
-        }
-        if self.columns.is_empty() || self.columns.len() > COLUMNS_MAX {
-            return fail(format!("a table must have 1 to {COLUMNS_MAX} columns, not {}", self.columns.len()));
-        }
-        let mut names = BTreeSet::new();
-        let mut since = 1;
-        for column in &self.columns {
-            if !names.insert(column.name.to_lowercase()) {
-                return fail(format!("duplicate column `{}`; rename one of them", column.name));
-            }
-            if column.since < since || column.since > self.version + 1 {
-                return fail(format!(
-                    "column `{}` has schema version {}; it must be between {since} (that of the previous \
-                     column) and {} (the table's next version)",
-                    column.name,
-                    column.since,
-                    self.version + 1
-                ));
-            }
-            since = column.since;
-            if let Err(what) = check_column(column) {
-                return fail(format!("column `{}`: {what}", column.name));
-            }
-        }
-        if !self.has_valid_drops() {
-            return fail("its record of dropped columns does not fit its columns and version".to_owned());
-        }
-        let later = self.columns.iter().filter(|column| column.since > 1);
-        let initial: usize =
-            later.map(|column| column.initial_value().as_bytes().map_or(0, <[u8]>::len)).sum();
-        if initial > INITIAL_BYTES_MAX {
-            return fail(format!(
-                "the defaults of added columns total {initial} bytes per row; the maximum is \
-                 {INITIAL_BYTES_MAX}"
-            ));
-        }
-        self.check_keys().and_then(|()| self.check_indexes()).or_else(fail)
-    }
-
-    fn check_indexes(&self) -> Result<(), String> {
-        if self.indexes.len() > INDEXES_MAX {
-            return Err(format!("{} indexes; the maximum is {INDEXES_MAX}", self.indexes.len()));
-        }
-        let mut names = BTreeSet::new();
-        for index in &self.indexes {
-            let fault = |what: String| Err(format!("index `{}`: {what}", index.name));
-            if index.name.is_empty() || index.name.len() > NAME_BYTES_MAX {
-                return fault(format!(
-                    "the name must be 1 to {NAME_BYTES_MAX} bytes long, not {}",
-                    index.name.len()
-                ));
-            }
-            if !names.insert(index.name.to_lowercase()) {
-                return fault("duplicate index name; rename one of them".to_owned());
-            }
-            if index.is_unique() && index.columns.is_empty() {
-                return fault("a unique index needs at least one column".to_owned());
-            }
-            let mut bytes = 0;
-            for (position, &column) in index.columns.iter().enumerate() {
-                let present = self.columns.iter().take_while(|column| column.since <= self.version);
-                let Some(found) = present.clone().nth(usize::from(column)) else {
-                    return fault(format!(
-                        "refers to column {column}, but the column count is {}",
-                        present.count()
-                    ));
-                };
-                if index.columns[..position].contains(&column) {
-                    return fault(format!("column `{}` is listed twice; list it once", found.name));
-                }
-                bytes += found.key_bytes(found.key_part(&index.name).prefix);
-            }
-            match SearchIndex::of(self, index) {
-                Err(what) => return fault(what.to_owned()),
-                Ok(Some(_)) => continue,
-                Ok(None) => {}
-            }
-            if bytes > KEY_BYTES_MAX {
-                return fault(format!(
-                    "its columns can be up to {bytes} bytes long; the maximum is {KEY_BYTES_MAX}"
-                ));
-            }
-            if self.is_global(index) && !crate::global_index::is_possible(self, index) {
-                return fault(format!(
-                    "the whole columns of a global index must fit {KEY_BYTES_MAX} bytes, at 4 bytes per character"
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    fn check_keys(&self) -> Result<(), String> {
-        if self.primary_key.is_empty() {
-            return Err("no primary key; specify at least one column".to_owned());
-        }
-        let mut bytes = 0;
-        for (position, &index) in self.primary_key.iter().enumerate() {
-            let Some(column) = self.columns.get(usize::from(index)) else {
-                return Err(format!(
-                    "the primary key refers to column {index}, but the column count is {}",
-                    self.columns.len()
-                ));
-            };
-            let fault = if self.primary_key[..position].contains(&index) {
-                "is listed twice; list it once"
-            } else if column.nullable {
-                "is nullable; declare it NOT NULL"
-            } else if column.since > 1 {
-                "was added later; only the table's original columns can be part of the key"
-            } else if column.column_type.is_float() && column.declared.is_empty() {
-                // SQL declares the types of its columns, and accepts such keys because MySQL does.
-                "is a float, for which equality is unreliable; use an integer, text or binary column"
-            } else {
-                bytes += column.column_type.bytes_max();
-                continue;
-            };
-            return Err(format!("primary key: column `{}` {fault}", column.name));
-        }
-        if bytes > KEY_BYTES_MAX {
-            return Err(format!(
-                "the primary key can be up to {bytes} bytes long; the maximum is {KEY_BYTES_MAX}"
-            ));
-        }
-        if self.distribution_key.is_empty() {
-            return Err("no distribution key; specify one or more primary key columns".to_owned());
-        }
-        let mut rest = self.primary_key.iter();
-        for &index in &self.distribution_key {
-            if !rest.any(|&column| column == index) {
-                return Err(format!(
-                    "the distribution key must list primary key columns, each once and in key order, but \
-                     has column {index} out of place"
-                ));
-            }
-        }
-        Ok(())
+        TableDef::from_stored(self).check()
     }
 }
 
-fn check_column(column: &Column) -> Result<(), String> {
-    if column.name.is_empty() || column.name.len() > NAME_BYTES_MAX {
-        return Err(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long, not {}", column.name.len()));
-    }
-    for default in column.default.iter().chain(&column.initial) {
-        match column.fit(default.borrowed()) {
-            Ok(fitted) if fitted == *default => {}
-            Ok(fitted) => return Err(format!("the default {default:?} has to be given as {fitted:?}")),
-            Err(code) => return Err(format!("the default {default:?}: {code}")),
-        }
-    }
-    if !column.collation.is_binary() && column.column_type.family() != Family::Text {
-        return Err(format!("a collation applies only to text, not to {:?}", column.column_type));
-    }
-    if column.since > 1 && column.initial_value().is_null() && !column.nullable {
-        return Err("an added column needs a default or must be nullable".to_owned());
-    }
-    Ok(())
+/// The position of a name among some that differ by more than the case of their letters.
+pub(crate) fn position_of_name<'n>(
+    mut names: impl Iterator<Item = &'n str> + Clone,
+    name: &str,
+) -> Option<usize> {
+    // Most programs write a name as it is, and that takes no memory.
+    names.clone().position(|own| own == name).or_else(|| {
+        let name = name.to_lowercase();
+        names.position(|own| own.to_lowercase() == name)
+    })
 }
 
 /// Where a column's value is.
@@ -813,10 +606,10 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    fn new(table: &Table, dropped: &[DroppedColumn], since: u32) -> Layout {
+    fn new(table: &TableDef, since: u32) -> Layout {
         let columns: Vec<StoredColumn<'_>> =
-            table.stored_columns(dropped).filter(|column| column.is_in(since)).collect();
-        let in_key = |column: u16| table.columns[usize::from(column)].collation.is_binary();
+            table.stored_columns().filter(|column| column.is_in(since)).collect();
+        let in_key = |column: u16| table.column(column).collator.is_binary();
         let bits = columns.len() - table.primary_key.iter().filter(|&&column| in_key(column)).count();
         let bitmap = bits.div_ceil(8);
         let mut layout = Layout {
@@ -894,7 +687,7 @@ pub(crate) enum Distribution {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Schema {
     table: Table,
-    attributes: TableAttributes,
+    def: TableDef,
     /// With the columns of the next version, if that is to come.
     next: Option<Arc<Schema>>,
     /// By ascending `since`.
@@ -929,42 +722,54 @@ impl Schema {
     /// # Errors
     /// Those of [`Table::check`].
     pub fn new(table: Table) -> Result<Schema, InvalidTable> {
-        table.check()?;
-        let mut table = table;
-        let version = table.newest_version();
-        let next = match version > table.version {
-            true => Some(Arc::new(Schema::new(Table { version, ..table.clone() })?)),
-            false => None,
-        };
+        Schema::with_def(TableDef::from_stored(&table), table)
+    }
+
+    /// Like [`Schema::new`], for a definition that has been built or changed.
+    ///
+    /// # Errors
+    /// Those of [`Table::check`].
+    #[doc(hidden)]
+    pub fn of(def: &TableDef) -> Result<Schema, InvalidTable> {
+        // Decoding brings the facts that follow from names up to date.
+        Schema::new(def.to_stored())
+    }
+
+    /// `table` is the stored form of `def`.
+    pub(crate) fn with_def(mut def: TableDef, mut table: Table) -> Result<Schema, InvalidTable> {
+        def.check()?;
+        let version = def.newest_version();
+        let next =
+            || Schema::with_def(TableDef { version, ..def.clone() }, Table { version, ..table.clone() });
+        let next = (version > def.version).then(next).transpose()?.map(Arc::new);
         table.columns.retain(|column| column.since <= table.version);
-        let (dropped, oldest_version) = (table.dropped_columns(), table.oldest_version());
-        let mut versions: BTreeSet<u32> = table.columns.iter().map(|column| column.since.max(1)).collect();
-        versions.extend(dropped.iter().flat_map(|column| [column.since, column.until]));
-        let layouts = versions.into_iter().map(|version| Layout::new(&table, &dropped, version)).collect();
+        def.columns.truncate(table.columns.len());
+        let oldest_version = def.oldest_version();
+        let mut versions: BTreeSet<u32> = def.columns.iter().map(|column| column.since.max(1)).collect();
+        versions.extend(def.dropped_columns.iter().flat_map(|column| [column.since, column.until]));
+        let layouts = versions.into_iter().map(|version| Layout::new(&def, version)).collect();
         let distribution = distribution(&table);
         let has_unique = table.indexes.iter().any(Index::is_unique);
         let global_indexes =
-            table.indexes.iter().filter(|index| table.is_global(index)).map(|index| index.id).collect();
+            def.indexes.iter().filter(|index| index.is_global()).map(|index| index.id).collect();
         let search_indexes =
-            table.indexes.iter().filter_map(|index| SearchIndex::of(&table, index).ok().flatten()).collect();
-        let invisible = table.indexes.iter().filter(|index| table.is_invisible(index));
+            def.indexes.iter().filter_map(|index| SearchIndex::of(&def, index).ok().flatten()).collect();
+        let invisible = def.indexes.iter().filter(|index| index.is_invisible && !index.columns.is_empty());
         let invisible_indexes = invisible.map(|index| index.name.clone()).collect();
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
         let (parts, row_bytes_max, constraints) = (None, ROW_BYTES_MAX, None);
-        let attributes = TableAttributes::of(&table);
-        let is_spread = matches!(table.distribution_key[..], [only] if {
-            let only = usize::from(only);
-            table.columns[only].column_type.width().is_some() && attributes.columns[only].is_spread
+        let is_spread = matches!(def.distribution_key[..], [only] if {
+            def.column(only).column_type.width().is_some() && def.column(only).is_spread
         });
         let mut unique_prefixes = Vec::new();
-        for index in table.indexes.iter().filter(|index| index.is_unique()) {
-            for (&column, part) in index.columns.iter().zip(table.key_parts(index)) {
+        for index in def.indexes.iter().filter(|index| index.is_unique()) {
+            for (&column, part) in index.columns.iter().zip(&index.parts) {
                 unique_prefixes.extend(part.prefix.map(|length| (index.name.clone(), column, length)));
             }
         }
         Ok(Schema {
             table,
-            attributes,
+            def,
             next,
             layouts,
             oldest_version,
@@ -988,35 +793,54 @@ impl Schema {
         })
     }
 
-    /// Its purpose, its options and the attributes of its columns.
+    /// Its typed definition, without the columns that are to come.
     #[doc(hidden)]
     #[inline]
-    pub fn attributes(&self) -> &TableAttributes {
-        &self.attributes
+    pub fn def(&self) -> &TableDef {
+        &self.def
+    }
+
+    /// The column of [`Schema::def`] at this position.
+    #[doc(hidden)]
+    #[inline]
+    pub fn column(&self, position: impl Into<usize>) -> &ColumnDef {
+        &self.def.columns[position.into()]
+    }
+
+    /// The definition of one of its indexes.
+    #[doc(hidden)]
+    pub fn index_def(&self, index: &Index) -> Option<&IndexDef> {
+        self.def.indexes.iter().find(|own| own.name == index.name)
+    }
+
+    /// Whether one of its indexes covers only a prefix of some column.
+    #[doc(hidden)]
+    pub fn has_prefix(&self, index: &Index) -> bool {
+        self.index_def(index).is_some_and(IndexDef::has_prefix)
     }
 
     /// The same schema for an internal table, whose name does not tell its purpose.
     #[must_use]
     pub(crate) fn with_purpose(self, purpose: Purpose) -> Schema {
-        self.changed(|schema| schema.attributes.purpose = purpose)
+        self.changed(|schema| schema.def.purpose = purpose)
     }
 
     /// Whether its cold rows are kept on disk.
     #[inline]
     pub fn is_on_disk(&self) -> bool {
-        self.attributes.is_on_disk()
+        self.def.is_on_disk()
     }
 
     /// Whether its least recently used rows may be evicted.
     #[inline]
     pub fn is_cache(&self) -> bool {
-        self.attributes.is_cache
+        self.def.is_cache()
     }
 
     /// Whether it is a [hidden](crate::hidden) table.
     #[doc(hidden)]
     pub fn is_hidden(&self) -> bool {
-        self.attributes.purpose.is_hidden()
+        self.def.purpose.is_hidden()
     }
 
     /// Whether rows are placed by [`KeyHash::spread`](crate::placement::KeyHash::spread), as PARTITION BY HASH asks.
@@ -1205,7 +1029,7 @@ impl Schema {
         if self.newest_layout().large.is_empty() { ROW_BYTES_MAX } else { LARGE_ROW_BYTES_MAX }
     }
 
-    /// [`Table::oldest_version`], which is decoded once.
+    /// [`TableDef::oldest_version`], which is computed once.
     #[doc(hidden)]
     #[inline]
     pub fn oldest_version(&self) -> u32 {
@@ -1229,13 +1053,13 @@ impl Schema {
         self.has_unique
     }
 
-    /// Like [`Table::is_global`], for a table that the catalog has numbered.
+    /// Like [`IndexDef::is_global`], for a table that the catalog has numbered.
     #[doc(hidden)]
     pub fn is_global(&self, index: &Index) -> bool {
         self.global_indexes.contains(&index.id)
     }
 
-    /// Like [`Table::entry_table_id`], for a table that the catalog has numbered.
+    /// Like [`IndexDef::entry_table_id`], for a table that the catalog has numbered.
     #[doc(hidden)]
     pub fn entry_table_id(&self, index: &Index) -> Option<TableId> {
         index.entries.or(self.is_global(index).then_some(TableId(index.id.0)))

@@ -4,7 +4,7 @@
 //! As with the key for transaction tokens, the values are the column defaults of an empty, hidden table.
 
 use crate::{
-    catalog::{Definitions, Purpose, TableDef},
+    catalog::{CatalogTable, Definitions, Purpose},
     error::{Error, ErrorCode},
     ids::TableId,
     message::Catalog,
@@ -71,13 +71,13 @@ pub fn refused_as_read_only(what: &str) -> Error {
 impl Definitions {
     /// The settings that it holds.
     pub fn sql_settings(&self) -> SqlSettings {
-        self.table(SQL_SETTINGS_TABLE).map(|table| SqlSettings::in_table(table)).unwrap_or_default()
+        self.table(SQL_SETTINGS_TABLE).map(|table| SqlSettings::in_table(&table.stored)).unwrap_or_default()
     }
 
     /// Whether `read_only` is set and covers this table. Temporary tables, the cluster's own records and Redis subscriptions
     /// and scripts are exempt.
-    pub fn is_frozen(&self, table: &TableDef) -> bool {
-        let is_exempt = matches!(table.attributes.purpose, Purpose::ClusterLocal | Purpose::Hidden { .. })
+    pub fn is_frozen(&self, table: &CatalogTable) -> bool {
+        let is_exempt = matches!(table.purpose, Purpose::ClusterLocal | Purpose::Hidden { .. })
             || ["redis.internal", "redis.internal_pages"].contains(&&*table.name);
         self.sql_settings().is_read_only && !is_exempt
     }

@@ -58,7 +58,7 @@ pub fn encode_entry_key<'v>(
         if value.is_null() {
             return Ok(false);
         }
-        let definition = &schema.columns[usize::from(column)];
+        let definition = schema.column(column);
         let fault = Refusal::of_column(column);
         let value = definition.fit_key(value).map_err(&fault)?;
         match schema.unique_prefix(index, column) {
@@ -203,7 +203,7 @@ pub fn entry_text(schema: &Schema, index: &Index, entry: &[u8]) -> String {
     let mut rest = entry;
     let mut texts = Vec::new();
     for &column in &index.columns {
-        let column = &schema.columns[usize::from(column)];
+        let column = schema.column(column);
         let value = rest.get(usize::from(column.nullable)..).ok_or(Malformed("entry"));
         match value.and_then(|value| split_value(column, value)) {
             Ok((value, behind)) => {

@@ -5,12 +5,12 @@ use std::{collections::BTreeSet, ops::Range};
 use minicbor::{Decode, Encode};
 
 use crate::{
-    catalog::{Definitions, TableDef},
+    catalog::{CatalogTable, ColumnDef, Definitions, TableDef},
     constraint::split_name,
     error::{Error, ErrorCode},
     message::Catalog,
     mysql_replication::{default_bytes, is_logged, set_record},
-    schema::{Column, ColumnType, Table},
+    schema::{ColumnType, Table},
     value::ValueRef,
 };
 
@@ -92,14 +92,13 @@ pub fn is_mysql_timestamp(value: &ValueRef<'_>) -> bool {
 }
 
 /// The TIMESTAMP columns that users see, with their positions.
-pub fn timestamp_columns(table: &Table) -> impl Iterator<Item = (u16, &Column)> {
-    let is_shown =
-        |column: &Column| column.column_type == ColumnType::Timestamp && !column.attributes().is_hidden;
+pub fn timestamp_columns(table: &TableDef) -> impl Iterator<Item = (u16, &ColumnDef)> {
+    let is_shown = |column: &ColumnDef| column.column_type == ColumnType::Timestamp && !column.is_hidden;
     (0..).zip(&table.columns).filter(move |(_, column)| is_shown(column))
 }
 
 /// The error for a value that is not [`is_mysql_timestamp`].
-pub fn refused_timestamp(table: &Table, column: &Column) -> Error {
+pub fn refused_timestamp(table: &TableDef, column: &ColumnDef) -> Error {
     let text = format!(
         "column `{}` of table `{}` takes only TIMESTAMP values from 1970-01-01 00:00:01 to 2038-01-19 03:14:07 UTC \
          while its database has a way back to MySQL",
@@ -112,7 +111,7 @@ impl Definitions {
     /// The old servers that replicate from this cluster.
     #[doc(hidden)]
     pub fn way_backs(&self) -> WayBacks {
-        WayBacks::described_by(self.table(WAY_BACK_TABLE).map(|table| &table.table))
+        WayBacks::described_by(self.table(WAY_BACK_TABLE).map(|table| &table.stored))
     }
 
     /// Checks that the way back can carry a table, which had the definition `old`.
@@ -120,14 +119,14 @@ impl Definitions {
     /// # Errors
     /// If it has a default that MySQL lacks, or has been renamed into a moved database.
     #[doc(hidden)]
-    pub fn check_way_back(&self, old: Option<&TableDef>, table: &TableDef) -> Result<(), Error> {
+    pub fn check_way_back(&self, old: Option<&CatalogTable>, table: &CatalogTable) -> Result<(), Error> {
         let way_backs = self.way_backs();
-        if old.is_some_and(|old| old.table == table.table)
+        if old.is_some_and(|old| old.stored == table.stored)
             || way_backs.carrier(split_name(&table.name).0).is_none()
         {
             return Ok(());
         }
-        let is_shown = |old: &&TableDef| !old.attributes.purpose.is_hidden();
+        let is_shown = |old: &&CatalogTable| !old.purpose.is_hidden();
         if let Some(old) = old.filter(is_shown).filter(|old| way_backs.is_entered_by(&old.name, &table.name))
         {
             let text = format!(

@@ -324,7 +324,7 @@ impl Total {
         if let Total::Best(best) = self {
             let order = match (&value, &*best) {
                 (ValueRef::Text(text), ValueRef::Text(best)) => {
-                    row.schema().columns[usize::from(column)].collator().compare(text, best)
+                    row.schema().column(column).collator.compare(text, best)
                 }
                 (value, best) => value.compare(best).map_err(refuse)?.expect("neither is NULL"),
             };

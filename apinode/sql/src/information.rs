@@ -11,12 +11,15 @@ pub mod programs;
 pub mod sizes;
 pub mod views;
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::definitions::table_column_rows;
 use std::{collections::BTreeMap, iter, sync::Arc};
 
 use twofold_proto::{
+    catalog::{ColumnDef, IndexDef, TableDef},
     collation::{Collation, Collator},
     ids::TableId,
-    schema::{Column, Schema, Table},
+    schema::Schema,
 };
 
 use self::{
@@ -24,10 +27,7 @@ use self::{
     performance::Performance,
 };
 use super::{
-    bind::{
-        PRIMARY, TableName, declared_key, describe, key_expression, listed_expression, shown_columns,
-        shown_indexes, table_collation_name, table_comment,
-    },
+    bind::{PRIMARY, TableName, default_collation_name, escaped_expression, shown_comment},
     collation,
     expression::{Context, tree::Expr},
     session::OWN_DATABASE,
@@ -35,7 +35,7 @@ use super::{
     types::{Declared, SqlType},
     value::Datum,
 };
-use crate::collator;
+use crate::{bind::described_columns, collator, types::type_text};
 
 /// The database's name.
 pub const DATABASE: &str = crate::session::INFORMATION_SCHEMA;
@@ -317,35 +317,35 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
     row.extend(iter::repeat_n(Datum::Null, 6));
     row.push(number(counter));
     row.extend(iter::repeat_n(Datum::Null, 3));
-    let collation = table_collation_name(schema);
-    let options = match (schema.is_on_disk(), schema.attributes().options.partitioning.is_some()) {
+    let collation = default_collation_name(schema.def());
+    let options = match (schema.is_on_disk(), schema.def().partitioning.is_some()) {
         (true, true) => "storage=DISK partitioned",
         (true, false) => "storage=DISK",
         (false, true) => "partitioned",
         (false, false) => "",
     };
-    row.extend([collation.into(), Datum::Null, options.into(), table_comment(schema).into()]);
+    row.extend([collation.into(), Datum::Null, options.into(), shown_comment(schema.def()).into()]);
     row
 }
 
 /// The columns of a table, as the view `COLUMNS` has them.
 pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
-    table_column_rows(name, schema)
+    defined_column_rows(name, schema.def())
 }
 
 /// Like [`column_rows`], for a definition that need not be that of a valid table.
-pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
+pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec<Datum>> {
     let described =
-        describe(schema).into_iter().zip(shown_columns(schema).map(|(_, column)| column)).enumerate();
-    let row = |(place, (described, column)): (usize, (Vec<Datum>, &Column))| {
-        let declared = Declared::of_column(column);
-        let (sql_type, words) = (declared.sql_type, twofold_expr::declared::declared_type(column));
-        let generation = declared.is_generated().then(|| listed_expression(column));
+        described_columns(table).into_iter().zip(table.shown_columns().map(|(_, column)| column)).enumerate();
+    let row = |(place, (described, column)): (usize, (Vec<Datum>, &ColumnDef))| {
+        let declared = Declared::of(column);
+        let (sql_type, words) = (declared.sql_type, type_text(column));
+        let generation = declared.is_generated().then(|| escaped_expression(column));
         let data_type = words.split(['(', ' ']).next().unwrap_or_default();
         let text = sql_type.is_text() && sql_type != SqlType::Json;
-        let charset = collator::charset(column.collator());
-        let chars = (text || sql_type.is_binary() && twofold_expr::spatial::column_kind(column).is_none())
-            .then(|| match sql_type {
+        let charset = collator::charset(column.collator);
+        let chars =
+            (text || sql_type.is_binary() && column.geometry_type().is_none()).then(|| match sql_type {
                 SqlType::Text(bytes) | SqlType::Blob(bytes) => u64::from(bytes),
                 SqlType::Char(many) | SqlType::Varchar(many) | SqlType::Enum(many) => many.into(),
                 SqlType::Binary(many) | SqlType::Varbinary(many) => many.into(),
@@ -387,14 +387,14 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
             number(scale.filter(|_| precision.is_some())),
             number(time.then(|| sql_type.decimals().into())),
             if text { charset.name.into() } else { Datum::Null },
-            if text { collator::name(column.collator()).into() } else { Datum::Null },
+            if text { collator::name(column.collator).into() } else { Datum::Null },
             column_type.clone(),
             key.clone(),
             extra.clone(),
             "select,insert,update,references".into(),
             column.comment.as_str().into(),
             Datum::Text(generation.unwrap_or_default()),
-            number(column.attributes().srid.map(u64::from)),
+            number(column.srid.map(u64::from)),
         ]
     };
     described.map(row).collect()
@@ -403,39 +403,43 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
 /// Like [`column_rows`], for a table whose rows are computed.
 pub fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> Vec<Vec<Datum>> {
     let column = |(name, sql_type): &(String, SqlType)| {
-        let collation = if sql_type.is_text() { collation::DEFAULT } else { Collation::Binary };
-        Column {
-            declared: sql_type.to_string(),
-            collation,
-            ..Column::new(name, sql_type.column_type()).nullable()
-        }
+        let collator = if sql_type.is_text() { collator::DEFAULT } else { Collator::BINARY };
+        ColumnDef { collator, nullable: true, ..sql_type.column(name) }
     };
-    let mut rows = table_column_rows(
+    let mut rows = defined_column_rows(
         name,
-        &Table::new(name.catalog(), columns.iter().map(column).collect(), Vec::new()),
+        &TableDef::new(name.catalog(), columns.iter().map(column).collect(), Vec::new()),
     );
     rows.iter_mut().for_each(|row| row[privileges::COLUMN_PRIVILEGES] = "select".into());
     rows
 }
 
-/// The keys of a table: name, columns, whether it is unique, kind.
-fn keys(schema: &Schema) -> Vec<(&str, &[u16], bool, &'static str)> {
+/// The keys of a table: name, columns, whether it is unique, kind, and the index with its options.
+fn keys(schema: &Schema) -> Vec<(&str, &[u16], bool, &'static str, Option<&IndexDef>)> {
     let ordered = schema.indexes.iter().any(|index| index.columns.is_empty());
-    let primary = (PRIMARY, declared_key(schema), true, if ordered { "BTREE" } else { "HASH" });
-    let others = shown_indexes(schema)
-        .map(|index| (index.name.as_str(), &index.columns[..], index.is_unique(), "BTREE"));
+    let primary = (
+        PRIMARY,
+        schema.def().declared_key(),
+        true,
+        if ordered { "BTREE" } else { "HASH" },
+        schema.def().primary_index(),
+    );
+    let others = schema
+        .def()
+        .shown_indexes()
+        .map(|index| (index.name.as_str(), &index.columns[..], index.is_unique(), "BTREE", Some(index)));
     iter::once(primary).filter(|(_, columns, ..)| !columns.is_empty()).chain(others).collect()
 }
 
 /// The columns of a table's keys, as the view `STATISTICS` has them.
 pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
-    let rows = keys(schema).into_iter().flat_map(|(key, columns, unique, kind)| {
+    let rows = keys(schema).into_iter().flat_map(|(key, columns, unique, kind, index)| {
         columns.iter().enumerate().map(move |(place, &column)| {
-            let column = &schema.columns[usize::from(column)];
-            let (part, is_expression) = (column.key_part(key), key_expression(column).is_some());
-            let search = crate::bind::search_kind(part.search_method());
-            let method =
-                Some(part.plain_method()).filter(|it| !it.is_empty() && part.search_method().is_none());
+            let column = schema.column(column);
+            let part = index.map(|index| index.part(place)).unwrap_or_default();
+            let is_expression = column.key_expression().is_some();
+            let search = crate::bind::search_kind(index.and_then(IndexDef::search_method));
+            let method = index.and_then(|index| index.method.name());
             vec![
                 "def".into(),
                 name.database.as_str().into(),
@@ -455,9 +459,9 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
                 if column.nullable { "YES" } else { "" }.into(),
                 search.or(method).unwrap_or(kind).into(),
                 "".into(),
-                part.comment.as_str().into(),
-                if part.is_invisible() { "NO" } else { "YES" }.into(),
-                if is_expression { Datum::Text(listed_expression(column)) } else { Datum::Null },
+                index.map_or("", |index| &index.comment).into(),
+                if index.is_some_and(|index| index.is_invisible) { "NO" } else { "YES" }.into(),
+                if is_expression { Datum::Text(escaped_expression(column)) } else { Datum::Null },
             ]
         })
     });
@@ -465,24 +469,25 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
 }
 
 fn usage_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
-    let rows = keys(schema).into_iter().filter(|(_, _, unique, _)| *unique).flat_map(|(key, columns, ..)| {
-        let is_shown =
-            move |(_, at): &(usize, &u16)| key_expression(&schema.columns[usize::from(**at)]).is_none();
-        columns.iter().enumerate().filter(is_shown).map(move |(place, &column)| {
-            let (database, table) = (name.database.as_str(), name.table.as_str());
-            let column = schema.columns[usize::from(column)].name.as_str();
-            let mut row = ["def", database, key, "def", database, table, column].map(Datum::from).to_vec();
-            row.push(Datum::UInt(place as u64 + 1));
-            row.extend(iter::repeat_n(Datum::Null, 4));
-            row
-        })
-    });
+    let rows =
+        keys(schema).into_iter().filter(|(_, _, unique, ..)| *unique).flat_map(|(key, columns, ..)| {
+            let is_shown = move |(_, at): &(usize, &u16)| schema.column(**at).key_expression().is_none();
+            columns.iter().enumerate().filter(is_shown).map(move |(place, &column)| {
+                let (database, table) = (name.database.as_str(), name.table.as_str());
+                let column = schema.columns[usize::from(column)].name.as_str();
+                let mut row =
+                    ["def", database, key, "def", database, table, column].map(Datum::from).to_vec();
+                row.push(Datum::UInt(place as u64 + 1));
+                row.extend(iter::repeat_n(Datum::Null, 4));
+                row
+            })
+        });
     rows.collect()
 }
 
 fn constraint_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
     let (database, table) = (name.database.as_str(), name.table.as_str());
-    let rows = keys(schema).into_iter().filter(|(_, _, unique, _)| *unique).map(|(key, ..)| {
+    let rows = keys(schema).into_iter().filter(|(_, _, unique, ..)| *unique).map(|(key, ..)| {
         let kind = if key == PRIMARY { "PRIMARY KEY" } else { "UNIQUE" };
         ["def", database, key, database, table, kind, "YES"].map(Datum::from).to_vec()
     });

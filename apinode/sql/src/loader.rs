@@ -15,13 +15,13 @@ use crate::{
     error::{SqlError, codes},
     expression::{
         Context, datum_type,
-        store::{implicit_value, store},
+        store::{implicit_value, stored_value},
         tree::Expr,
         variable::check_size,
     },
     file_charset::{FileCharset, Flaw},
     rewrite::json_text,
-    types::{SqlType, members},
+    types::SqlType,
     value::Datum,
 };
 
@@ -295,7 +295,7 @@ impl<'l> Loading<'l> {
         }
         let (table, warnings) = (self.table(), context.warnings.borrow().count);
         let stored =
-            store(&value, &table.schema.columns[column], table.sql_type(column), row.number, context)?;
+            stored_value(&value, table.schema.column(column), table.sql_type(column), row.number, context)?;
         self.put(row, column, self.datum(column, stored, context));
         // A local time can mean two instants, between which an offset in the original decides.
         if matches!(table.sql_type(column), SqlType::Timestamp(_))
@@ -341,7 +341,7 @@ impl<'l> Loading<'l> {
             codes::TOO_FEW_FIELDS,
             format!("Row {} doesn't contain data for all columns", row.number),
         )?;
-        let (declared, definition) = (self.table().columns[column], &self.table().schema.columns[column]);
+        let (declared, definition) = (self.table().columns[column], self.table().schema.column(column));
         let value = match self.clock(column, context) {
             _ if declared.is_generated() => return Ok(()),
             Some(now) => now,
@@ -363,7 +363,7 @@ impl<'l> Loading<'l> {
     }
 
     fn null_error(&self, column: usize) -> SqlError {
-        let name = &self.table().schema.columns[column].name;
+        let name = &self.table().schema.column(column).name;
         SqlError::new(codes::NULL_VALUE, format!("Column '{name}' cannot be null"))
     }
 
@@ -381,17 +381,15 @@ impl<'l> Loading<'l> {
             Ok(Some(value)) => Ok(self.datum(column, value, context)),
             Ok(None) => Ok(if declared.auto_increment { Datum::Int(0) } else { Datum::Null }),
             Err(error) if declared.is_set => Err(error),
-            Err(error) => members(&table.schema.columns[column].declared)
-                .into_iter()
-                .next()
-                .map(Datum::Text)
-                .ok_or(error),
+            Err(error) => {
+                table.schema.column(column).members().first().cloned().map(Datum::Text).ok_or(error)
+            }
         }
     }
 
     fn implicit(&self, column: usize, context: &Context<'_>) -> Result<Datum, SqlError> {
         let value =
-            implicit_value(&self.table().schema.columns[column], self.table().sql_type(column), context)?;
+            implicit_value(self.table().schema.column(column), self.table().sql_type(column), context)?;
         Ok(self.datum(column, value, context))
     }
 

@@ -7,7 +7,9 @@ pub mod lock_waits;
 #[doc(hidden)]
 pub mod table;
 
-pub use fit::check_fit;
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::definitions::check_fit;
+pub(crate) use fit::check_room;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

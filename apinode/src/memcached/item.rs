@@ -141,7 +141,7 @@ impl Items {
         if schema.primary_key != [key] {
             return Err(wrong(format!("needs `{}` to be its only primary key column", config.key)));
         }
-        if !schema.columns[usize::from(key)].collation.is_exact() {
+        if !schema.column(key).collator.is_exact() {
             return Err(wrong(format!(
                 "needs `{}` to compare by code points: declare it COLLATE utf8mb4_bin",
                 config.key
@@ -247,7 +247,7 @@ impl Items {
 
     fn encode_key<'k>(&self, text: &[u8], encoded: &'k mut Vec<u8>) -> Result<&'k [u8], Box<str>> {
         let index = self.schema.primary_key[0];
-        let column = &self.schema.columns[usize::from(index)];
+        let column = self.schema.column(index);
         let value = column.fit(self.parse(index, text)?).map_err(|code| self.unfit(index, text, code))?;
         encoded.clear();
         encode_key(&self.schema, &[value], encoded)
@@ -276,7 +276,7 @@ impl Items {
         }
         (0..count).try_for_each(|place| {
             let part = self.part(value, place);
-            let column = &self.schema.columns[usize::from(self.values[place])];
+            let column = self.schema.column(self.values[place]);
             let fits = column.fit(self.parse(self.values[place], part)?).map(|_| ());
             fits.map_err(|code| self.unfit(self.values[place], part, code))
         })
@@ -318,7 +318,7 @@ impl Items {
 
     fn parse<'v>(&self, index: u16, text: &'v [u8]) -> Result<ValueRef<'v>, Box<str>> {
         use ColumnType::*;
-        let column = &self.schema.columns[usize::from(index)];
+        let column = self.schema.column(index);
         if text.is_empty() && column.nullable {
             return Ok(ValueRef::Null);
         }
@@ -336,7 +336,7 @@ impl Items {
     }
 
     fn unfit(&self, index: u16, text: &[u8], code: ResultCode) -> Box<str> {
-        let (table, column) = (&self.schema.name, &self.schema.columns[usize::from(index)]);
+        let (table, column) = (&self.schema.name, self.schema.column(index));
         let text = String::from_utf8_lossy(&text[..text.len().min(40)]).replace(['\r', '\n'], " ");
         let (name, domain) = (&column.name, column.domain());
         format!("CLIENT_ERROR table `{table}`, column `{name}`, '{text}': {code}, which takes {domain}")

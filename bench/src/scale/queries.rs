@@ -10,10 +10,10 @@ use std::{
 use twofold_apinode::request::{Answer, Operations, RangeStep, Request, Results};
 use twofold_client::handle::Handle;
 use twofold_proto::{
+    catalog::{IndexDef, IndexMethod, TableDef},
     global_index::{self, Equality},
     ids::PartitionId,
     index::EntryRange,
-    key_part::KeyPart,
     limits::PARTITIONS,
     message::CatalogChange,
     operation::{BodyRef, Columns, Operation, OperationKind, Projection, ResultRef},
@@ -44,12 +44,10 @@ fn definition() -> Table {
         vec![Column::new("id", ColumnType::U64), Column::new("value", ColumnType::U64), text],
         vec![0],
     );
-    table.add_index(Index::new("key", Vec::new()), &[]);
-    table.add_index(
-        Index::new("value", vec![1]),
-        &[KeyPart { method: global_index::METHOD.into(), ..KeyPart::default() }],
-    );
-    table
+    table.indexes.push(Index::new("key", Vec::new()));
+    let mut table = TableDef::from_stored(&table);
+    table.indexes.push(IndexDef { method: IndexMethod::Global, ..Index::new("value", vec![1]).into() });
+    table.to_stored()
 }
 
 /// One client thread's access to the table.

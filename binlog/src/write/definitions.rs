@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog_delta::TableEntry,
+    catalog::{CatalogTable, ColumnDef, DeclaredType},
     constraint::split_name,
     hidden::is_hidden,
     ids::TableId,
     message::Catalog,
-    schema::Column,
     value::Value,
     way_back::{WayBack, WayBacks},
 };
 use twofold_sql::{
-    bind::{TableName, declared_key, show_create_with_constraints, shown_columns},
+    bind::{TableName, create_statement},
     parse::text::quoted,
 };
 
@@ -86,8 +85,8 @@ pub fn parents(catalog: &Catalog) -> BTreeSet<String> {
 }
 
 /// Whether a table is the child or one of these parents of a foreign key.
-pub fn has_foreign_keys(entry: &TableEntry, parents: &BTreeSet<String>) -> bool {
-    !entry.constraints.foreign_keys.is_empty() || parents.contains(&entry.table.name)
+pub fn has_foreign_keys(entry: &CatalogTable, parents: &BTreeSet<String>) -> bool {
+    !entry.constraints.foreign_keys.is_empty() || parents.contains(&entry.name)
 }
 
 /// What the statements for a change must know about the catalog before it.
@@ -111,7 +110,7 @@ impl Before {
     /// The statements that lead to a catalog: those that precede the rows of its new tables, and those that follow them.
     pub fn statements(&self, changes: &[TableChange], catalog: &Catalog) -> [Vec<(Audience, Statement)>; 2] {
         let created = changes.iter().filter_map(|change| match change {
-            TableChange::Created(entry) => Some(&*entry.table.name),
+            TableChange::Created(entry) => Some(&*entry.name),
             _ => None,
         });
         let (created, way_backs, parents): (Vec<_>, _, _) =
@@ -132,17 +131,17 @@ impl Before {
 #[derive(Debug)]
 pub enum TableChange {
     /// It is new, and empty so far.
-    Created(TableEntry),
+    Created(CatalogTable),
     /// It is gone.
-    Dropped(TableEntry),
+    Dropped(CatalogTable),
     /// It has lost all rows.
-    Truncated(TableEntry),
+    Truncated(CatalogTable),
     /// It keeps its rows.
     Altered {
         /// The former definition.
-        old: Box<TableEntry>,
+        old: Box<CatalogTable>,
         /// The present one.
-        new: Box<TableEntry>,
+        new: Box<CatalogTable>,
         /// For each column of `new` that `old` had, its position there.
         sources: BTreeMap<u16, u16>,
     },
@@ -151,19 +150,20 @@ pub enum TableChange {
 /// The parts of SHOW CREATE TABLE, without the clauses that only Twofold has.
 struct Shown<'a> {
     name: TableName,
-    columns: Vec<(u16, &'a Column, String)>,
+    columns: Vec<(u16, &'a ColumnDef, String)>,
     keys: Vec<String>,
     constraints: Vec<String>,
     options: String,
 }
 
 impl<'a> Shown<'a> {
-    fn of(entry: &'a TableEntry, replica: Replica<'_>) -> Shown<'a> {
-        let text = show_create_with_constraints("", &entry.table, None, &entry.constraints);
+    fn of(entry: &'a CatalogTable, replica: Replica<'_>) -> Shown<'a> {
+        let text = create_statement("", entry, None, &entry.constraints);
         let (body, options) =
             text.split_once("(\n  ").and_then(|(_, rest)| rest.rsplit_once("\n) ")).unwrap_or_default();
         let mut lines = body.split(SEPARATOR).map(String::from);
-        let columns = shown_columns(&entry.table)
+        let columns = entry
+            .shown_columns()
             .zip(lines.by_ref())
             .map(|((at, column), line)| (at as u16, column, portable(column, line)));
         let mut columns: Vec<_> = columns.collect();
@@ -174,8 +174,8 @@ impl<'a> Shown<'a> {
             for (at, _, line) in &mut columns {
                 let is_stored = find(line, " STORED").is_some()
                     || keys.iter().any(|key| key.contains(first_name(line).0));
-                let is_plain = declared_key(&entry.table).contains(at)
-                    || is_stored && mariadb::depends_on_mode(line, &lines);
+                let is_plain =
+                    entry.declared_key().contains(at) || is_stored && mariadb::depends_on_mode(line, &lines);
                 *line = mariadb::column(line, is_plain);
             }
             keys = keys.iter().filter_map(|line| mariadb::key(line)).collect();
@@ -188,7 +188,7 @@ impl<'a> Shown<'a> {
             .and_then(|rest| rest.split("\nPARTITION BY").next())
             .unwrap_or_default();
         Shown {
-            name: TableName::from_catalog(&entry.table.name),
+            name: TableName::from_catalog(&entry.name),
             columns,
             keys,
             constraints,
@@ -238,15 +238,14 @@ fn with_default(line: &str, default: &str) -> String {
 }
 
 /// The line of SHOW CREATE TABLE rounds a FLOAT default, which existing rows get, and can have a type that MySQL 8 lacks.
-fn portable(column: &Column, line: String) -> String {
+fn portable(column: &ColumnDef, line: String) -> String {
     match (&column.default, column.vector_dimensions()) {
         (_, Some(dimensions)) => replace(
             &line,
             &format!(" vector({dimensions})"),
             &format!(" varbinary({})", 4 * dimensions as u64),
         ),
-        (Some(Value::Float(value)), _)
-            if column.sql_type_text() == "float" || column.sql_type_text() == "float unsigned" =>
+        (Some(Value::Float(value)), _) if matches!(column.declared_type, DeclaredType::Float(None, flags) if !flags.zerofill) =>
         {
             let shortest = (*value as f32).to_string();
             if line.contains(&format!("'{shortest}'")) {
@@ -291,7 +290,7 @@ fn alterations(old: &Shown<'_>, new: &Shown<'_>, sources: &BTreeMap<u16, u16>) -
     for (at, column, line) in &new.columns {
         match source(*at) {
             Some((_, before, old_line))
-                if old_line != line || before.collator() != column.collator() || !kept.is_sorted() =>
+                if old_line != line || before.collator != column.collator || !kept.is_sorted() =>
             {
                 clauses.push(format!("CHANGE COLUMN {} {line} {place}", quoted(&before.name)));
             }
@@ -340,8 +339,8 @@ fn kept_key_names(old: &Shown<'_>, new: &Shown<'_>) -> Vec<String> {
 }
 
 /// The line of a new column with the value that existing rows have got as its default, if a replica would give them another.
-fn with_initial_value(column: &Column, line: &str) -> Option<String> {
-    let (initial, sql_type) = (column.initial.as_ref()?, SqlType::of_column(column));
+fn with_initial_value(column: &ColumnDef, line: &str) -> Option<String> {
+    let (initial, sql_type) = (column.initial.as_ref()?, SqlType::of(column));
     let text = Datum::from_column(initial.borrowed(), column.column_type, sql_type).text();
     match sql_type {
         SqlType::Json if column.default.is_none() => {
@@ -349,7 +348,7 @@ fn with_initial_value(column: &Column, line: &str) -> Option<String> {
         }
         // A MariaDB replica without `explicit_defaults_for_timestamp` would take the current time.
         SqlType::Timestamp(_) if column.default.is_none() => Some(with_default(line, &literal(&text))),
-        _ if column.attributes().default_now => Some(with_default(line, &literal(&text))),
+        _ if column.default_now => Some(with_default(line, &literal(&text))),
         _ => None,
     }
 }
@@ -371,11 +370,11 @@ fn renaming(pairs: &[(TableId, &TableName, &TableName)]) -> Option<Statement> {
 }
 
 /// The statements for a clause that changes a table's partitions. MySQL refuses to partition a table with a generated invisible key.
-fn partitioning(entry: &TableEntry, clause: Option<String>, replica: Replica<'_>) -> Vec<Statement> {
-    let (Some(clause), name) = (clause, TableName::from_catalog(&entry.table.name)) else {
+fn partitioning(entry: &CatalogTable, clause: Option<String>, replica: Replica<'_>) -> Vec<Statement> {
+    let (Some(clause), name) = (clause, TableName::from_catalog(&entry.name)) else {
         return Vec::new();
     };
-    let clauses: &[&str] = match has_generated_key(&entry.table) && !replica.is_mariadb() {
+    let clauses: &[&str] = match has_generated_key(entry) && !replica.is_mariadb() {
         true => &["ALTER my_row_id SET VISIBLE", &clause, "ALTER my_row_id SET INVISIBLE"],
         false => &[&clause],
     };
@@ -392,13 +391,13 @@ fn of_tables(
     let (mut unpartition, mut partition) = (Vec::new(), Vec::new());
     let (mut first, mut middle, mut last) = (Vec::new(), Vec::new(), Vec::new());
     let (mut renames, mut databases) = (Vec::new(), BTreeSet::new());
-    let on = |verb: &str, entry: &TableEntry| {
-        let name = TableName::from_catalog(&entry.table.name);
+    let on = |verb: &str, entry: &CatalogTable| {
+        let name = TableName::from_catalog(&entry.name);
         Statement::new(&name.database, format!("{verb} {}", qualified(&name)))
     };
     let partitions_of =
-        |entry: &TableEntry, parents| Replicated::of(&entry.table, has_foreign_keys(entry, parents));
-    let has = |entry: &TableEntry| replica.has(split_name(&entry.table.name).0);
+        |entry: &CatalogTable, parents| Replicated::of(entry, has_foreign_keys(entry, parents));
+    let has = |entry: &CatalogTable| replica.has(split_name(&entry.name).0);
     for change in changes {
         match change {
             TableChange::Dropped(entry) => first.push(on("DROP TABLE IF EXISTS", entry)),
@@ -436,7 +435,7 @@ fn of_tables(
                 last.extend(new.alteration(&added.collect::<Vec<_>>()));
                 if old.name != new.name {
                     databases.insert(new.name.database.clone());
-                    renames.push((entry.table.id, old.name, new.name));
+                    renames.push((entry.id, old.name, new.name));
                 }
             }
         }

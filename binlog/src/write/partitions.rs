@@ -1,6 +1,6 @@
 //! Keeps the partitions of replicas equal to those of this cluster, as far as MySQL allows them.
 
-use twofold_proto::schema::Table;
+use twofold_proto::catalog::TableDef;
 use twofold_sql::bind::portable_partitions::PortablePartitions;
 
 /// The partitions that replicas have for a table.
@@ -15,14 +15,16 @@ pub(super) struct Replicated {
 
 impl Replicated {
     /// `None` if replicas have none.
-    pub fn of(table: &Table, has_foreign_keys: bool) -> Option<Replicated> {
-        let options = table.options();
+    pub fn of(table: &TableDef, has_foreign_keys: bool) -> Option<Replicated> {
         let declared =
-            PortablePartitions::new(table, options.partitioning.as_deref().filter(|_| !has_foreign_keys)?)?;
-        let is_certain = options.coverage.is_some();
+            PortablePartitions::new(table, table.partitioning.as_deref().filter(|_| !has_foreign_keys)?)?;
+        let is_certain = table.coverage.is_some();
         // The purge is logged as deletions, whose rows must still be there.
         Some(
-            match options.purge.and_then(|purge| PortablePartitions::new(table, &purge.former_partitioning?))
+            match table
+                .purge
+                .as_ref()
+                .and_then(|purge| PortablePartitions::new(table, purge.former_partitioning.as_ref()?))
             {
                 Some(former) => Replicated { partitions: former, is_certain, after_purge: Some(declared) },
                 None => Replicated { partitions: declared, is_certain, after_purge: None },
@@ -32,7 +34,7 @@ impl Replicated {
 }
 
 /// Whether replicas have partitions for a table.
-pub fn is_partitioned(table: &Table, has_foreign_keys: bool) -> bool {
+pub fn is_partitioned(table: &TableDef, has_foreign_keys: bool) -> bool {
     Replicated::of(table, has_foreign_keys).is_some()
 }
 

@@ -3,8 +3,7 @@
 use twofold_expr::{
     charset::Charset, expression::json::normal_column, temporal, types::SqlType, value::Datum,
 };
-use twofold_proto::{schema, value::ValueRef, way_back::is_mysql_timestamp};
-use twofold_sql::bind::{declared_key, shown_columns};
+use twofold_proto::{catalog::TableDef, value::ValueRef, way_back::is_mysql_timestamp};
 
 use crate::{
     bytes::Write,
@@ -53,14 +52,13 @@ pub struct TableEncoder {
 }
 
 /// Whether an unpartitioned table has what MySQL takes for a generated invisible primary key, whoever has declared it.
-pub(super) fn has_generated_key(stored: &schema::Table) -> bool {
-    shown_columns(stored).next().is_some_and(|(at, first)| {
-        let attributes = first.attributes();
+pub(super) fn has_generated_key(stored: &TableDef) -> bool {
+    stored.shown_columns().next().is_some_and(|(at, first)| {
         first.name.eq_ignore_ascii_case("my_row_id")
-            && SqlType::of_column(first) == SqlType::UNSIGNED
-            && attributes.auto_increment
-            && attributes.is_invisible
-            && declared_key(stored) == [at as u16]
+            && SqlType::of(first) == SqlType::UNSIGNED
+            && first.auto_increment
+            && first.is_invisible
+            && stored.declared_key() == [at as u16]
     })
 }
 
@@ -227,19 +225,19 @@ fn put_field(kind: u8, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 
 impl TableEncoder {
     /// The encoder for a stored table that replicas have without partitions.
-    pub fn new(stored: &schema::Table) -> TableEncoder {
+    pub fn new(stored: &TableDef) -> TableEncoder {
         let flags = if has_generated_key(stored) { HAS_GENERATED_KEY } else { 0 };
         TableEncoder::describing(stored, Table::new(stored), flags)
     }
 
     /// Likewise with partitions. MySQL takes no key of such a table for a generated one.
-    pub fn partitioned(stored: &schema::Table) -> TableEncoder {
+    pub fn partitioned(stored: &TableDef) -> TableEncoder {
         TableEncoder::describing(stored, Table::new(stored), 0)
     }
 
     /// The encoder for MariaDB, whose JSON is LONGTEXT; `None` for a table without JSON. `has_normal_json` is whether SQL shows
     /// documents in their normal form.
-    pub fn for_mariadb(stored: &schema::Table, has_normal_json: bool) -> Option<TableEncoder> {
+    pub fn for_mariadb(stored: &TableDef, has_normal_json: bool) -> Option<TableEncoder> {
         let (mut table, mut documents) = (Table::new(stored), Vec::new());
         for column in table.columns.iter_mut().filter(|column| column.sql_type == SqlType::Json) {
             column.sql_type = SqlType::Text(u32::MAX);
@@ -253,8 +251,8 @@ impl TableEncoder {
 
     /// The same for an old MySQL server; `None` unless the table has generated columns and no key. That server would compute those
     /// again in an old image, and then miss a row whose values came from a session with other settings.
-    pub fn for_mysql(&self, stored: &schema::Table) -> Option<TableEncoder> {
-        let is_generated = |at: &u16| stored.columns[usize::from(*at)].attributes().generated.is_some();
+    pub fn for_mysql(&self, stored: &TableDef) -> Option<TableEncoder> {
+        let is_generated = |at: &u16| stored.columns[usize::from(*at)].generated.is_some();
         let omitted: Vec<u16> =
             self.table.columns.iter().map(|column| column.stored).filter(is_generated).collect();
         let is_needed = self.table.key.is_empty() && (1..self.table.columns.len()).contains(&omitted.len());
@@ -281,7 +279,7 @@ impl TableEncoder {
         }
     }
 
-    fn describing(stored: &schema::Table, table: Table, flags: u64) -> TableEncoder {
+    fn describing(stored: &TableDef, table: Table, flags: u64) -> TableEncoder {
         let (mut map, mut metadata) = (Vec::new(), Vec::new());
         map.little(stored.id.0.into(), TABLE_ID_BYTES);
         map.little(HAS_EXACT_BIT_LENGTHS | flags, 2);

@@ -5,16 +5,17 @@ use std::borrow::Cow;
 use twofold_client::{ColumnType, ValueRef, schema::Schema};
 use twofold_expr::{
     budget::Kept,
-    declared::declared_type,
+    declared::type_text,
     expression::{
         Context,
         json::{normal_column, normal_input},
-        store::store,
+        store::stored_value,
     },
     temporal::{self, DAY},
     types::{Declared, SqlType},
     value::{Datum, split_number},
 };
+use twofold_proto::catalog::ColumnDef;
 
 use crate::{Error, Result};
 
@@ -68,14 +69,14 @@ impl Value<'_> {
 /// A column of a table.
 #[derive(Clone, Debug)]
 pub struct Column {
-    pub(crate) stored: twofold_client::Column,
+    pub(crate) stored: ColumnDef,
     pub(crate) declared: Declared,
     has_normal_json: bool,
 }
 
 impl Column {
-    pub(crate) fn new(schema: &Schema, stored: &twofold_client::Column) -> Column {
-        let declared = Declared::of_column(stored);
+    pub(crate) fn new(schema: &Schema, stored: &ColumnDef) -> Column {
+        let declared = Declared::of(stored);
         let has_normal_json = declared.sql_type == SqlType::Json && schema.has_normal_json();
         Column { stored: stored.clone(), declared, has_normal_json }
     }
@@ -87,7 +88,7 @@ impl Column {
 
     /// Its type, as in SHOW CREATE TABLE.
     pub fn sql_type(&self) -> String {
-        declared_type(&self.stored)
+        type_text(&self.stored)
     }
 
     /// Whether it holds integers that a JavaScript number cannot.
@@ -173,7 +174,7 @@ impl Column {
     }
 
     fn store_as(&self, datum: &Datum, sql_type: SqlType) -> Result<twofold_client::Value> {
-        store(datum, &self.stored, sql_type, 1, &Context::new(&[], Kept::default()))
+        stored_value(datum, &self.stored, sql_type, 1, &Context::new(&[], Kept::default()))
             .map_err(|error| Error::bad_value(error.text.trim_end_matches(" at row 1")))
     }
 

@@ -10,7 +10,7 @@ use twofold_client::{Comparison, Condition, Lock, Operation, ValueRef, assemble}
 use twofold_expr::{
     expression::{Binary, tree::Expr, typing::datum_type},
     program::RowExpressions,
-    types::{Computed, SqlType, members},
+    types::{Computed, SqlType},
     value::Datum,
 };
 use twofold_proto::{error::counted, format::ClusterVersion, limits::REQUEST_OPERATIONS_MAX};
@@ -269,9 +269,7 @@ fn new_row<'t>(table: &'t Table, terms: &[Term<'t>]) -> Result<Vec<(&'t str, Val
         } else if stored.default.is_some() {
             row.push((column.name(), stored.default_value()));
         } else if matches!(declared.sql_type, SqlType::Enum(_)) && !declared.is_set && !stored.nullable {
-            row.extend(
-                members(&stored.declared).into_iter().next().map(|first| (column.name(), first.into())),
-            );
+            row.extend(stored.members().first().map(|first| (column.name(), first.as_str().into())));
         }
     }
     Ok(row)

@@ -26,11 +26,12 @@ impl Table {
         // The catalog omits the default database.
         let stored = connection.live()?.cluster.table(name.strip_prefix("twofold.").unwrap_or(name))?;
         let schema = stored.schema();
-        let all: Vec<Column> = schema.columns.iter().map(|column| Column::new(schema, column)).collect();
+        let all: Vec<Column> =
+            schema.def().columns.iter().map(|column| Column::new(schema, column)).collect();
         let mut positions: Vec<usize> =
             assemble::columns(schema, columns)?.into_iter().map(usize::from).collect();
         if columns.is_empty() {
-            positions.retain(|&at| !all[at].declared.is_hidden && !all[at].stored.attributes().is_invisible);
+            positions.retain(|&at| !all[at].declared.is_hidden && !all[at].stored.is_invisible);
         }
         let selected = positions.iter().map(|&at| all[at].clone()).collect();
         let is_whole = positions.into_iter().eq(0..all.len());

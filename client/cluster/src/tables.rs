@@ -10,7 +10,6 @@ use twofold_proto::{
     ids::TableId,
     message::Catalog,
     mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, TARGETS_TABLE},
-    redefine::keeps_values,
     schema::Schema,
     sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
     sql_view::SqlView,
@@ -130,7 +129,7 @@ impl Tables {
 
     /// Whether the table with this ID has generated columns.
     pub fn has_generated_columns(&self, table: TableId) -> bool {
-        self.definitions.table_by_id(table).is_some_and(|table| table.attributes.has_generated_columns())
+        self.definitions.table_by_id(table).is_some_and(|table| table.has_generated_columns())
     }
 
     /// The key with which API nodes sign transaction tokens, once one of them has created it.
@@ -252,7 +251,12 @@ impl Tables {
             (&old.primary_key, &old.distribution_key) == (&present.primary_key, &present.distribution_key)
                 && old.version >= present.oldest_version()
                 && old.columns.len() <= present.columns.len()
-                && old.columns.iter().zip(&present.columns).all(|(old, new)| keeps_values(old, new))
+                && old
+                    .def()
+                    .columns
+                    .iter()
+                    .zip(&present.def().columns)
+                    .all(|(old, new)| old.keeps_values_in(new))
         };
         ((first..present.id).contains(&old.id) && fits()).then_some(present)
     }

@@ -168,7 +168,7 @@ fn an_untyped_row_decodes_on_access_but_fails_at_the_read() {
         let row = outcome(&table, &key, &result).unwrap().row.unwrap();
         let unused = row.clone();
         for (name, value) in named(&record).chain(named(&record)) {
-            let column = &table.0.columns[usize::from(table.0.column_index(name).unwrap())];
+            let column = table.0.column(table.0.column_index(name).unwrap());
             assert_eq!(row[name], column.fit(value).unwrap(), "{name}");
         }
         assert!(unused.borrowed_values().eq(row.values().iter().cloned()));

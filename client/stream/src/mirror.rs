@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    catalog::TableDef,
     catalog_delta::TableEntry,
     constraint::{CheckState, Constraints, split_name},
     error::Error,
@@ -34,7 +35,7 @@ pub fn everything(catalog: &Catalog) -> BTreeSet<TableId> {
     let wanted =
         catalog.tables.iter().filter(|table| !is_cluster_local(&table.name) || table.name == COUNTERS_TABLE);
     let with_internal = |table: &Table| {
-        table
+        TableDef::from_stored(table)
             .entry_table_ids()
             .chain(catalog.parts.get(&table.id).copied())
             .chain([table.id])
@@ -50,9 +51,9 @@ pub(crate) fn is_built_in(name: &str) -> bool {
 
 /// A source table without the parts of unfinished statements, except for indexes that are being built.
 pub(crate) fn settled(source: &Catalog, table: &Table) -> TableEntry {
-    let mut entry = TableEntry { first_id: None, ..source.entry(table) };
-    entry.table.version = table.newest_version();
-    entry.table.retain_indexes(|index| !index.state.is_going());
+    let mut def = TableDef { version: table.newest_version(), ..TableDef::from_stored(table) };
+    def.indexes.retain(|index| !index.state.is_going());
+    let mut entry = TableEntry { table: def.to_stored(), first_id: None, ..source.entry(table) };
     let Constraints { checks, foreign_keys, .. } = &mut entry.constraints;
     foreign_keys.retain(|key| !key.is_pending);
     checks.retain(|check| check.state != CheckState::Adding);

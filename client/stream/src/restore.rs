@@ -8,6 +8,7 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::TableDef,
     catalog_delta::TableEntry,
     change::row_changes,
     constraint::split_name,
@@ -16,7 +17,7 @@ use twofold_proto::{
     ids::TableId,
     message::Catalog,
     replication::{COUNTERS_TABLE, is_cluster_local, read_only},
-    schema::{Index, Schema},
+    schema::Schema,
     sql_profile::{SqlSettings, refused_as_read_only},
     sql_view::SqlView,
     stored_program::StoredProgram,
@@ -96,7 +97,11 @@ impl Objects {
             views: source.views.iter().filter(|view| is_chosen(&view.name)).cloned().collect(),
             programs: source.programs.iter().filter(has_program).cloned().collect(),
         };
-        objects.tables.iter_mut().for_each(|entry| entry.table.retain_indexes(Index::is_public));
+        for entry in &mut objects.tables {
+            let mut table = TableDef::from_stored(&entry.table);
+            table.indexes.retain(|index| index.is_public());
+            entry.table = table.to_stored();
+        }
         let found: BTreeSet<(&str, &str)> = objects.names().into_iter().map(split_name).collect();
         if let Some(table) = choice.tables.iter().find(|name| !found.contains(&split_name(name))) {
             return Err(Error::new(

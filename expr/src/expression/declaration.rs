@@ -3,7 +3,7 @@
 //! The binder finds a column's declaration in its table. A program's variable or result carries its own, in a call that returns
 //! the value unchanged.
 
-use twofold_proto::catalog::GEOMETRY_TYPES;
+use twofold_proto::catalog::DeclaredType;
 
 use super::{
     Conversion,
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     error::SqlError,
-    types::{Declared, NumberFormat, SqlType, members},
+    types::{NumberFormat, SqlType},
     value::Datum,
 };
 
@@ -25,16 +25,14 @@ impl Expr {
     /// Attaches a declaration to a value of type `of`, if it has members, a format or a spatial type.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_declaration(self, of: SqlType, declaration: &str) -> Expr {
-        let is_needed = |Declared { sql_type, format, .. }| {
-            matches!(sql_type, SqlType::Enum(_)) || format.zerofill || format.digits.is_some()
-        };
-        if !Declared::parse(declaration).is_some_and(is_needed)
-            && !GEOMETRY_TYPES.contains(&declaration.split(['\0', ' ']).next().unwrap_or_default())
-        {
+    pub fn with_declaration(self, of: SqlType, declared: &DeclaredType) -> Expr {
+        let format = NumberFormat::of(declared);
+        let has_details =
+            matches!(declared, DeclaredType::Enum(_) | DeclaredType::Set(_) | DeclaredType::Geometry(_));
+        if !has_details && !format.zerofill && format.digits.is_none() {
             return self;
         }
-        let declaration = Expr::Constant(declaration.into(), SqlType::Text(u32::MAX));
+        let declaration = Expr::Constant(Datum::Text(declared.to_string()), SqlType::Text(u32::MAX));
         Expr::stored_call(&key(DECLARED), of, vec![self, declaration])
     }
 
@@ -47,7 +45,7 @@ impl Expr {
     /// The format in the declaration of a variable or result.
     #[doc(hidden)]
     pub fn declared_format(&self) -> Option<NumberFormat> {
-        Some(Declared::parse(&self.declaration()?)?.format)
+        Some(NumberFormat::of(&self.declaration()?))
     }
 
     /// The position of an ENUM variable's value, or the bits of a SET variable's.
@@ -59,8 +57,8 @@ impl Expr {
 
     /// The declared type of a variable or result, if [`Expr::with_declaration`] has attached it.
     #[doc(hidden)]
-    pub fn declaration(&self) -> Option<String> {
-        Some(self.value_and_declaration()?[1].literal_value()?.text())
+    pub fn declaration(&self) -> Option<DeclaredType> {
+        Some(DeclaredType::named(&self.value_and_declaration()?[1].literal_value()?.text()))
     }
 
     fn value_and_declaration(&self) -> Option<&[Expr]> {
@@ -71,10 +69,10 @@ impl Expr {
 }
 
 pub(super) fn member_number(call: &Call<'_>) -> Result<Datum, SqlError> {
-    let (value, declaration) = (call.text(0), call.text(1));
-    let members = members(&declaration);
+    let (value, declaration) = (call.text(0), DeclaredType::named(&call.text(1)));
+    let members = declaration.members();
     let index = |name: &str| members.iter().position(|member| member == name);
-    Ok(Datum::UInt(if declaration.starts_with("set(") {
+    Ok(Datum::UInt(if matches!(declaration, DeclaredType::Set(_)) {
         value.split_terminator(',').filter_map(index).fold(0, |bits, index| bits | 1 << index)
     } else {
         index(&value).map_or(0, |index| index as u64 + 1)

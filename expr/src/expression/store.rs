@@ -2,8 +2,9 @@
 
 use serde::de::IgnoredAny;
 use twofold_proto::{
+    catalog::{ColumnDef, DeclaredType},
     collation::Repertoire,
-    schema::{Column, ColumnType},
+    schema::ColumnType,
     value::Value,
 };
 
@@ -12,13 +13,14 @@ use super::{
     Context, Level,
     convert::{escaped, hex_number, read_date, read_span, to_year},
 };
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::columns::{missing_value, store};
 use crate::{
     charset::Charset,
-    declared::is_set,
     error::{Code, SqlError, codes},
     sql_mode::SqlMode,
     temporal,
-    types::{Declared, NumberFormat, SqlType, members},
+    types::{NumberFormat, SqlType},
     value::{Datum, double_text_within, split_number},
     wide::Wide,
 };
@@ -28,9 +30,10 @@ use crate::{
 ///
 /// # Errors
 /// 1048, 1264, 1265, 1292, 1366, 1406, 3140 or 3144, by what is wrong.
-pub fn store(
+#[doc(hidden)]
+pub fn stored_value(
     datum: &Datum,
-    column: &Column,
+    column: &ColumnDef,
     sql_type: SqlType,
     row: usize,
     context: &Context<'_>,
@@ -43,7 +46,7 @@ pub fn store(
             if context.rejects_null.get() && context.loaded_rows.is_none() {
                 Err(error)
             } else {
-                missing_value(error, column, sql_type, context)
+                value_for_missing(error, column, sql_type, context)
             }
         }
         SqlType::Null => Ok(Value::Null),
@@ -57,7 +60,7 @@ pub fn store(
         SqlType::Binary(length) | SqlType::Varbinary(length) | SqlType::Blob(length) => {
             target.binary(datum, length as usize)
         }
-        SqlType::Enum(_) if is_set(&column.declared) => target.set(datum),
+        SqlType::Enum(_) if matches!(column.declared_type, DeclaredType::Set(_)) => target.set(datum),
         SqlType::Enum(_) => target.member(datum),
         SqlType::Json => target.json(datum),
         SqlType::Time(digits) => target.time(datum, digits),
@@ -67,7 +70,7 @@ pub fn store(
 
 /// The value that a column of a recursive common table expression holds after `datum` is stored in it.
 pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>) -> Result<Datum, SqlError> {
-    let column = Column::new("(recursive)", sql_type.column_type());
+    let column = ColumnDef::new("(recursive)", sql_type.column_type());
     match sql_type {
         // The value stays a local time.
         SqlType::Timestamp(digits) => as_stored(datum, SqlType::DateTime(digits), context),
@@ -76,7 +79,7 @@ pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>)
             cast(datum.clone(), sql_type, context)
         }
         _ => {
-            let value = store(datum, &column, sql_type, 1, context)?;
+            let value = stored_value(datum, &column, sql_type, 1, context)?;
             Ok(Datum::from_column(value.borrowed(), column.column_type, sql_type))
         }
     }
@@ -86,9 +89,10 @@ pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>)
 ///
 /// # Errors
 /// `error` if the statement does not have IGNORE.
-pub fn missing_value(
+#[doc(hidden)]
+pub fn value_for_missing(
     error: SqlError,
-    column: &Column,
+    column: &ColumnDef,
     sql_type: SqlType,
     context: &Context<'_>,
 ) -> Result<Value, SqlError> {
@@ -106,7 +110,11 @@ pub fn missing_value(
 /// # Errors
 /// 1235 for a date, if the cluster cannot store zero dates yet.
 #[doc(hidden)]
-pub fn implicit_value(column: &Column, sql_type: SqlType, context: &Context<'_>) -> Result<Value, SqlError> {
+pub fn implicit_value(
+    column: &ColumnDef,
+    sql_type: SqlType,
+    context: &Context<'_>,
+) -> Result<Value, SqlError> {
     let implicit = match sql_type {
         _ if sql_type.is_temporal() => return stored_date(temporal::ZERO, sql_type, context),
         SqlType::Enum(_) => return Ok(String::new().into()),
@@ -114,7 +122,7 @@ pub fn implicit_value(column: &Column, sql_type: SqlType, context: &Context<'_>)
         string if string.is_string() => "".into(),
         _ => Datum::Int(0),
     };
-    store(&implicit, column, sql_type, 1, context)
+    stored_value(&implicit, column, sql_type, 1, context)
 }
 
 /// The [`position`] of an ENUM's empty value, in a spelling that is unlikely to be a member.
@@ -138,7 +146,7 @@ fn stored_date(at: i64, sql_type: SqlType, context: &Context<'_>) -> Result<Valu
 }
 
 struct Target<'a> {
-    column: &'a Column,
+    column: &'a ColumnDef,
     sql_type: SqlType,
     row: usize,
     context: &'a Context<'a>,
@@ -246,7 +254,7 @@ impl Target<'_> {
     }
 
     fn format(&self) -> NumberFormat {
-        Declared::parse(&self.column.declared).map(|declared| declared.format).unwrap_or_default()
+        NumberFormat::of(&self.column.declared_type)
     }
 
     fn decimal(&self, datum: &Datum, precision: u8, scale: u8) -> Result<Value, SqlError> {
@@ -323,7 +331,7 @@ impl Target<'_> {
     }
 
     fn text(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
-        let repertoire = self.column.collation.repertoire();
+        let repertoire = self.column.collator.repertoire();
         let mut text = match datum {
             Datum::Binary(bytes) if repertoire == Repertoire::Latin1 => {
                 Charset::Latin1.decode(bytes).unwrap_or_default().into_owned()
@@ -342,7 +350,7 @@ impl Target<'_> {
             Datum::Double(value) => self.double_text(*value, length),
             other => other.text(),
         };
-        if let Err(error) = crate::collation::check_repertoire(&text, self.column, self.row) {
+        if let Err(error) = crate::collation::check_characters(&text, self.column, self.row) {
             self.misfit(error)?;
             text = text.replace(|char: char| !repertoire.contains(char), "?");
         }
@@ -394,7 +402,7 @@ impl Target<'_> {
                 &format!("Incorrect vector value: {wanted} dimensions expected, found {found}"),
             ));
         }
-        if let Some(kind) = crate::spatial::column_kind(self.column) {
+        if let Some(kind) = self.column.geometry_type() {
             crate::spatial::check_stored(&bytes, self.column, kind)?;
         }
         if bytes.len() > length {
@@ -407,13 +415,13 @@ impl Target<'_> {
     }
 
     fn member(&self, datum: &Datum) -> Result<Value, SqlError> {
-        let (text, members) = (datum.text(), members(&self.column.declared));
+        let (text, members) = (datum.text(), self.column.members());
         let text = text.trim_end_matches(' ');
         let numbered = |number: usize| members.get(number.checked_sub(1)?);
         let member = if super::datum_type(datum).is_number() {
             numbered(datum.to_f64() as usize)
         } else {
-            let collator = self.column.collator();
+            let collator = self.column.collator;
             let named = members.iter().find(|member| collator.compare(member, text).is_eq());
             named.or_else(|| numbered(position(text)?))
         };
@@ -429,7 +437,7 @@ impl Target<'_> {
 
     /// The members that a text lists or a number's bits select, in the order of the declaration.
     fn set(&self, datum: &Datum) -> Result<Value, SqlError> {
-        let (text, members) = (datum.text(), members(&self.column.declared));
+        let (text, members) = (datum.text(), self.column.members());
         let (mut chosen, mut is_valid) = (0u128, true);
         if super::datum_type(datum).is_number() {
             chosen = match datum {
@@ -438,7 +446,7 @@ impl Target<'_> {
             }
             .into();
         } else if !text.trim_end_matches(' ').is_empty() {
-            let collator = self.column.collator();
+            let collator = self.column.collator;
             for item in text.trim_end_matches(' ').split(',') {
                 match members.iter().position(|member| collator.compare(member, item).is_eq()) {
                     Some(position) => chosen |= 1 << position.min(127),

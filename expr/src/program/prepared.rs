@@ -263,11 +263,9 @@ impl Compiler {
                 let key_columns = key_columns
                     .filter(|columns| columns.len() == join.keys.len())
                     .ok_or(Malformed("program: the join keys do not fit the index"))?;
-                let key_columns = key_columns.iter().map(|column| &schema.columns[usize::from(*column)]);
+                let key_columns = key_columns.iter().map(|column| schema.column(*column));
                 Lookup::Table {
-                    key_types: key_columns
-                        .map(|column| (column.column_type, SqlType::of_column(column)))
-                        .collect(),
+                    key_types: key_columns.map(|column| (column.column_type, SqlType::of(column))).collect(),
                     sources: Source::all(schema, columns, start)?,
                     by_index: index.is_some(),
                 }

@@ -20,7 +20,7 @@ use super::{
     source::Source,
 };
 use crate::{
-    expression::{Context, store::store, tree::Expr},
+    expression::{Context, store::stored_value, tree::Expr},
     types::SqlType,
     value::Datum,
 };
@@ -57,7 +57,7 @@ impl Compiled {
         };
         meter.measure(&expr, &|column, sql_type| position(column, sql_type).map(|_| sql_type.is_string()))?;
         let sql_type = match column {
-            Some(column) => SqlType::of_column(schema.columns.get(usize::from(column))?),
+            Some(column) => SqlType::of(schema.def().columns.get(usize::from(column))?),
             None => SqlType::Bool,
         };
         if !is_valid(sql_type) || !columns.iter().all(|(_, sql_type)| is_valid(*sql_type)) {
@@ -154,7 +154,7 @@ impl Expressions for RowExpressions {
     fn value(&self, expression: &[u8], row: &RowRef<'_>, column: u16) -> Option<Value> {
         self.evaluate(expression, row, Some(column), |compiled, values, context| {
             let value = compiled.expr.evaluate(values, context).ok()?;
-            store(&value, &row.schema().columns[usize::from(column)], compiled.sql_type, 1, context).ok()
+            stored_value(&value, row.schema().column(column), compiled.sql_type, 1, context).ok()
         })
     }
 }

@@ -63,7 +63,7 @@ fn distinct_depth(prepared: &Prepared, schema: &Schema, index: &Index) -> Option
         let (Expr::Column(at, _), fold) = Fold::split(key) else { return None };
         let &(column, sql_type) = program.columns.get(*at)?;
         let position = schema.key_columns(index).iter().position(|own| *own == column)?;
-        (fold == Fold::of(sql_type, schema.columns[usize::from(column)].collator())).then_some(position + 1)
+        (fold == Fold::of(sql_type, schema.column(column).collator)).then_some(position + 1)
     };
     keys.iter().try_fold(0, |deepest, key| Some(depth(key)?.max(deepest))).filter(|depth| *depth > 0)
 }

@@ -5,7 +5,7 @@ use geo::{
     HasDimensions,
     dimensions::Dimensions::{TwoDimensional, ZeroDimensional},
 };
-use twofold_proto::catalog::GEOMETRY_TYPES;
+use twofold_proto::catalog::GeometryType;
 
 use super::{
     GEOMETRY, Shape, WGS_84, binary, check_degrees, check_srid, collection, coord, geojson, kind_of, line,
@@ -252,7 +252,7 @@ fn derived(call: &Call<'_>, compute: fn(&Geometry) -> Option<Geometry>) -> Outco
 }
 
 fn type_name(shape: &Shape) -> String {
-    GEOMETRY_TYPES[kind_of(&shape.geometry)].to_uppercase()
+    GeometryType::ALL[kind_of(&shape.geometry)].name().to_uppercase()
 }
 
 fn wrong_type(call: &Call<'_>, wanted: &str, found: &Shape) -> SqlError {

@@ -12,7 +12,7 @@ mod text;
 mod transform;
 
 use geo::{Coord, CoordsIter, Geometry, LineString, MapCoordsInPlace, Polygon};
-use twofold_proto::{catalog::GEOMETRY_TYPES, schema::Column};
+use twofold_proto::catalog::{ColumnDef, GeometryType};
 
 use crate::{
     error::{SqlError, codes},
@@ -53,12 +53,6 @@ pub fn check_srid(srid: i128) -> Result<u32, SqlError> {
     })
 }
 
-/// The number of a column's spatial type in [`GEOMETRY_TYPES`].
-pub fn column_kind(column: &Column) -> Option<usize> {
-    let declared = column.declared.split(['\0', ' ']).next()?;
-    GEOMETRY_TYPES.iter().position(|name| *name == declared)
-}
-
 /// The levels of collections in a geometry.
 fn depth(geometry: &Geometry) -> usize {
     match geometry {
@@ -69,9 +63,10 @@ fn depth(geometry: &Geometry) -> usize {
 }
 
 /// Checks a value for a spatial column of this kind.
-pub(crate) fn check_stored(bytes: &[u8], column: &Column, kind: usize) -> Result<(), SqlError> {
+pub(crate) fn check_stored(bytes: &[u8], column: &ColumnDef, kind: GeometryType) -> Result<(), SqlError> {
     let shape = Shape::decode(bytes).filter(|shape| {
-        kind == 0 || kind_of(&shape.geometry) == kind || kind == 7 && kind_of(&shape.geometry) > 3
+        let (own, kind) = (kind_of(&shape.geometry), kind as usize);
+        kind == 0 || own == kind || kind == 7 && own > 3
     });
     let shape = shape.ok_or_else(|| {
         SqlError::new(
@@ -79,7 +74,7 @@ pub(crate) fn check_stored(bytes: &[u8], column: &Column, kind: usize) -> Result
             "Cannot get geometry object from data you send to the GEOMETRY field",
         )
     })?;
-    match column.attributes().srid {
+    match column.srid {
         Some(srid) if srid != shape.srid => {
             let text = format!(
                 "The SRID of the geometry does not match the SRID of the column '{}'. The SRID of the geometry is {}, but the \
@@ -92,7 +87,7 @@ pub(crate) fn check_stored(bytes: &[u8], column: &Column, kind: usize) -> Result
     }
 }
 
-/// Its number in [`GEOMETRY_TYPES`].
+/// The number of its [`GeometryType`].
 fn kind_of(geometry: &Geometry) -> usize {
     match geometry {
         Geometry::Point(_) => 1,

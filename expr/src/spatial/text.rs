@@ -1,7 +1,7 @@
 //! Well-known text. The `wkt` crate reads it; numbers are written as MySQL writes them.
 
 use geo::{Coord, Geometry, LineString, Point, Polygon};
-use twofold_proto::catalog::GEOMETRY_TYPES;
+use twofold_proto::catalog::GeometryType;
 use wkt::{Wkt, types};
 
 use super::{DEPTH_MAX, collection, coord, kind_of, line, members, polygon, rings};
@@ -55,7 +55,7 @@ pub(super) fn write(geometry: &Geometry) -> String {
     match geometry {
         Geometry::GeometryCollection(all) if all.is_empty() => "GEOMETRYCOLLECTION EMPTY".to_owned(),
         Geometry::GeometryCollection(all) => format!("GEOMETRYCOLLECTION{}", list(all.iter().map(write))),
-        other => GEOMETRY_TYPES[kind_of(other)].to_uppercase() + &coordinates(other),
+        other => GeometryType::ALL[kind_of(other)].name().to_uppercase() + &coordinates(other),
     }
 }
 

@@ -63,11 +63,7 @@ impl ManagementNode {
             // A follower's catalog can be behind.
             _ if self.leading.is_none() => Some(self.no_leader()),
             None => Some(Error::new(ErrorCode::NoSuchTable, format!("table number {id} was dropped"))),
-            Some(table)
-                if table.attributes.purpose == Purpose::User && grant.permits(Right::Write, &table.name) =>
-            {
-                None
-            }
+            Some(table) if table.purpose == Purpose::User && grant.permits(Right::Write, &table.name) => None,
             Some(_) => Some(grant.denial(format_args!("write to table number {id}"))),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::CatalogTable,
     config::Address,
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
@@ -354,8 +354,8 @@ impl ManagementNode {
     fn next_step(&self) -> Option<CatalogChange> {
         let catalog = self.register.definitions();
         let waits = |index: &Index| !matches!(index.state, IndexState::Building { .. } | IndexState::Public);
-        let is_to_come = |table: &TableDef| {
-            (table.newest_version() > table.version || table.indexes.iter().any(waits))
+        let is_to_come = |table: &CatalogTable| {
+            (table.newest_version() > table.version || table.indexes.iter().any(|index| waits(index)))
                 && !catalog.is_read_only(table)
         };
         if !catalog.changing_tables().any(is_to_come) && catalog.closed.values().all(Option::is_some) {
@@ -373,8 +373,10 @@ impl ManagementNode {
     fn end_of_build(&self) -> Option<CatalogChange> {
         let (catalog, view) = (self.register.definitions(), self.register.view());
         let indexes = catalog.changing_tables().flat_map(|table| &table.indexes);
-        let unbuilt: Vec<&Index> =
-            indexes.filter(|index| !index.is_public() && !index.state.is_going()).collect();
+        let unbuilt: Vec<&Index> = indexes
+            .filter(|index| !index.is_public() && !index.state.is_going())
+            .map(|index| &index.index)
+            .collect();
         let newest = unbuilt.iter().max_by_key(|index| index.id)?;
         let end =
             |index: &Index, failure| CatalogChange::EndBuild { index: index.id, view: view.number, failure };
@@ -400,8 +402,9 @@ impl ManagementNode {
     fn is_built(&self, index: &Index) -> bool {
         let IndexState::Building { since } = index.state else { return false };
         let (view, mut tables) = (self.register.view(), self.register.definitions().changing_tables());
-        let has_entries =
-            tables.any(|table| table.indexes.contains(index) && table.entry_table_id(index).is_some());
+        let has_entries = tables.any(|table| {
+            table.indexes.iter().any(|own| own.index == *index && own.entry_table_id().is_some())
+        });
         view.members.iter().all(|member| {
             let is_syncing = member.state == MemberState::Syncing;
             let Some(report) = self.report_of(member) else { return is_syncing && !has_entries };

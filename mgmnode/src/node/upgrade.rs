@@ -113,7 +113,7 @@ impl ManagementNode {
             let text = format!("cannot finalize cluster version {target}: {}", blockers.join(", "));
             return refuse(Error::new(ErrorCode::NotRunning, text));
         }
-        let hidden = self.register.definitions().tables().find(|table| table.attributes.purpose.is_hidden());
+        let hidden = self.register.definitions().tables().find(|table| table.purpose.is_hidden());
         if let Some(name) = hidden.map(|table| &table.name).filter(|_| versions.active < ClusterVersion::V8) {
             let text = format!(
                 "cannot finalize cluster version {target}: the name of table `{name}` is now reserved for \

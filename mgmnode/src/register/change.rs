@@ -91,7 +91,7 @@ impl Register {
         let after = &self.catalog;
         if is_by_user {
             check_writable(before, after)?;
-            let settings = |catalog| Definitions::table(catalog, SQL_SETTINGS_TABLE).map(|it| &it.table);
+            let settings = |catalog| Definitions::table(catalog, SQL_SETTINGS_TABLE).map(|it| &it.stored);
             if self.version >= ClusterVersion::V14 && settings(before) != settings(after) {
                 let text = format!("table `{SQL_SETTINGS_TABLE}` is reserved for the setting `sql_profile`");
                 return Err(Error::new(ErrorCode::NotSupported, text));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{CatalogTable, TableDef},
     constraint::{Constraints, Revision, rename_columns},
     error::{Error, ErrorCode},
     ids::TableId,
@@ -25,7 +25,7 @@ impl Register {
         table: Table,
         constraints: Constraints,
     ) -> Result<u64, Error> {
-        constraints.check(&table)?;
+        constraints.check_for(&TableDef::from_stored(&table))?;
         let name = table.name.clone();
         let changed = self.create(table)?;
         self.store_constraints(self.named(&name)?.id, constraints)?;
@@ -49,7 +49,7 @@ impl Register {
         if table.constraints != *old {
             return Err(changed_concurrently(&table.name));
         }
-        new.check(table)?;
+        new.check_for(table)?;
         self.store_constraints(id, new)?;
         Ok(self.changed())
     }
@@ -57,14 +57,14 @@ impl Register {
     /// Gives `new`, which replaces `old`, its constraints.
     pub(super) fn revise_constraints(
         &mut self,
-        old: &Table,
-        new: &Table,
+        old: &TableDef,
+        new: &TableDef,
         revision: Revision,
     ) -> Result<(), Error> {
         if self.catalog.table_by_id(old.id).is_none_or(|table| table.constraints != revision.old) {
             return Err(changed_concurrently(&old.name));
         }
-        revision.new.check(new)?;
+        revision.new.check_for(new)?;
         self.store_constraints(new.id, revision.new)?;
         let others: Vec<TableId> = self.catalog.children_of(&old.name).map(|child| child.id).collect();
         for id in others.into_iter().filter(|id| *id != new.id) {
@@ -117,11 +117,11 @@ impl Register {
     }
 
     /// Fails if a foreign key needs this index.
-    pub(super) fn check_index_unneeded(&self, table: &TableDef, index: &Index) -> Result<(), Error> {
+    pub(super) fn check_index_unneeded(&self, table: &CatalogTable, index: &Index) -> Result<(), Error> {
         if self
             .catalog
             .resolved_constraints(table)
-            .is_some_and(|constraints| constraints.need_index(table, index))
+            .is_some_and(|constraints| constraints.depend_on(table, index))
         {
             let text = format!("index `{}` of table `{}` is needed by a foreign key", index.name, table.name);
             return Err(Error::new(ErrorCode::NeededByConstraint, text));

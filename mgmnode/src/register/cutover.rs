@@ -1,10 +1,10 @@
 //! The catalog changes that replace a table by its rebuilt copy. See `docs/internals/schema-changes.md`.
 
 use twofold_proto::{
+    catalog::TableDef,
     error::{Error, ErrorCode},
     ids::TableId,
     message::Swap,
-    schema::Table,
 };
 
 use super::{Register, tables::check};
@@ -40,17 +40,17 @@ impl Register {
         if self.catalog.closed.get(&old.id) != Some(&Some(shadow)) {
             return Err(changed_concurrently("the table was reopened"));
         }
-        if from.table != old {
+        if from.stored != old {
             return Err(changed_concurrently("another statement altered the table"));
         }
         if name != old.name && (self.catalog.table(&name).is_some() || self.catalog.view(&name).is_some()) {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{name}` already exists")));
         }
-        let renamed = Table { name, ..to.table.clone() };
+        let (before, renamed) = (from.def.clone(), TableDef { name, ..to.def.clone() });
         check(&renamed, self.version)?;
-        self.revise_constraints(&old, &renamed, constraints)?;
+        self.revise_constraints(&before, &renamed, constraints)?;
         self.follow_renames(&[(shadow, old.name, renamed.name.clone())]);
-        self.catalog.edit(shadow, |entry| entry.table = renamed);
+        self.catalog.edit(shadow, |entry| entry.table.name = renamed.name);
         self.catalog.remove(old.id);
         // A worker that has not heard of the swap still answers reads of the old table, so the rows must not change yet.
         self.catalog.closed.insert(shadow, None);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::{IndexDef, TableDef},
     error::{Error, ErrorCode},
     format::ClusterVersion,
     redefine::{Redefinition, ViewRename},
@@ -28,7 +29,7 @@ impl Register {
             .map(|change| (change.old.id, change.old.name.clone(), change.new.name.clone()))
             .collect();
         for change in tables {
-            if self.catalog.table_by_id(change.old.id).is_none_or(|table| table.table != change.old) {
+            if self.catalog.table_by_id(change.old.id).is_none_or(|table| table.stored != change.old) {
                 return Err(changed(&change.old.name));
             }
             self.redefine_table(change)?;
@@ -54,15 +55,15 @@ impl Register {
     }
 
     fn redefine_table(&mut self, change: Redefinition) -> Result<(), Error> {
-        let Some(mut old) = change.narrowed().filter(|_| change.keeps_rows()) else {
+        let (before, mut new) = (TableDef::from_stored(&change.old), TableDef::from_stored(&change.new));
+        let Some(mut old) = before.narrowed_for(&new).filter(|_| before.keeps_rows_in(&new)) else {
             let text =
                 format!("table `{}`: the new definition does not fit the stored rows", change.old.name);
             return Err(Error::new(ErrorCode::BadTable, text));
         };
         if old.version > change.old.version {
-            self.close_for_drop(&change)?;
+            self.close_for_drop(&before, &new, change.constraints.is_some())?;
         }
-        let Redefinition { mut new, constraints, .. } = change;
         let wanted = std::mem::take(&mut new.indexes);
         let kept = |id| wanted.iter().find(|index| index.id == id);
         for at in (0..old.indexes.len()).rev() {
@@ -73,35 +74,42 @@ impl Register {
         let mut table = new;
         for index in &old.indexes {
             match kept(index.id) {
-                Some(kept) => table.indexes.push(Index { name: kept.name.clone(), ..index.clone() }),
+                Some(kept) => {
+                    let index = Index { name: kept.name.clone(), ..index.index.clone() };
+                    table.indexes.push(IndexDef { index, ..kept.clone() });
+                }
                 // A withdrawn index keeps its options until it is gone.
-                None => table.add_index(index.clone(), &old.key_parts(index)),
+                None => table.indexes.push(index.clone()),
             }
         }
         if self.version >= ClusterVersion::V23 && table.indexes.iter().all(|index| kept(index.id).is_some()) {
             table.indexes.sort_by_key(|index| wanted.iter().position(|own| own.id == index.id));
         }
-        for index in wanted.into_iter().filter(|index| index.id.0 == 0) {
-            let (index, next) = self.new_index(&table, index);
-            self.catalog.next_table = next;
+        for mut index in wanted.into_iter().filter(|index| index.id.0 == 0) {
+            self.catalog.next_table = self.begin_index(&mut index);
             self.catalog
                 .failed_builds
                 .retain(|failed| (failed.table, &failed.index) != (table.id, &index.name));
             table.indexes.push(index);
         }
         check(&table, self.version)?;
-        constraints.map_or(Ok(()), |revision| self.revise_constraints(&old, &table, revision))?;
+        change.constraints.map_or(Ok(()), |revision| self.revise_constraints(&old, &table, revision))?;
         self.catalog.edit(table.id, |entry| {
             // Clients find the successor of a truncated table by its name.
             entry.first_id = entry.first_id.filter(|_| table.name == old.name);
-            entry.table = table;
+            entry.table = table.to_stored();
         });
         Ok(())
     }
 
     /// Closes a table that drops columns, so that no row lacks them before all data nodes know that.
-    fn close_for_drop(&mut self, Redefinition { old, new, constraints }: &Redefinition) -> Result<(), Error> {
-        if constraints.is_none() {
+    fn close_for_drop(
+        &mut self,
+        old: &TableDef,
+        new: &TableDef,
+        revises_constraints: bool,
+    ) -> Result<(), Error> {
+        if !revises_constraints {
             let text = format!("table `{}`: dropping a column must revise its constraints", old.name);
             return Err(Error::new(ErrorCode::BadTable, text));
         }
@@ -231,7 +239,9 @@ mod tests {
         let id = register.catalog().tables[0].id;
         register.add_parts(id).unwrap();
         let without = |at| {
-            let change = edit(&register, "t", |table| *table = table.without_columns(&[at]).unwrap());
+            let change = edit(&register, "t", |table| {
+                *table = TableDef::from_stored(table).without_columns(&[at]).unwrap().to_stored()
+            });
             let tables = vec![Redefinition { constraints: Some(Default::default()), ..change }];
             CatalogChange::Redefine { tables, views: Vec::new() }
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::{Definitions, Purpose, TableDef},
+    catalog::{CatalogTable, Definitions, Purpose, TableDef},
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
     ids::TableId,
@@ -29,8 +29,9 @@ impl Register {
         self.catalog.next_table =
             self.catalog.next_table.max(next_table).max(first_table(self.view().number));
         for entry in &delta.tables {
-            check(&entry.table, self.version)?;
-            entry.constraints.check(&entry.table)?;
+            let table = TableDef::from_stored(&entry.table);
+            check(&table, self.version)?;
+            entry.constraints.check_for(&table)?;
         }
         let catalog = &self.catalog;
         check_count(catalog.table_count())?;
@@ -39,7 +40,7 @@ impl Register {
             |table: &Table| table.id.0 < catalog.next_table && table.check().is_ok() && ids.insert(table.id);
         if !catalog
             .tables()
-            .all(|table| is_valid(table) && catalog.internal_tables(table).iter().all(&mut is_valid))
+            .all(|table| is_valid(&table.stored) && catalog.internal_tables(table).iter().all(&mut is_valid))
             || catalog.replication.site > SITES_MAX
         {
             return Err(Error::new(
@@ -69,8 +70,8 @@ pub(super) fn check_writable(before: &Definitions, after: &Definitions) -> Resul
     let changed = after.changed_tables(before).into_iter().chain(closing.copied());
     let mut tables = changed.flat_map(|id| [before.table_by_id(id), after.table_by_id(id)]).flatten();
     // Even a read creates the empty tables of a Redis database.
-    let is_new_for_redis = |table: &TableDef| {
-        matches!(table.attributes.purpose, Purpose::RedisKeys | Purpose::RedisInternal)
+    let is_new_for_redis = |table: &CatalogTable| {
+        matches!(table.purpose, Purpose::RedisKeys | Purpose::RedisInternal)
             && before.table(&table.name).is_none()
     };
     match tables
@@ -93,13 +94,13 @@ pub(super) fn check_active(
         let old = before
             .table_by_id(*id)
             .ok_or_else(|| Error::new(ErrorCode::Malformed, "unknown active-active table"))?;
-        let keeps_names = |new: &Table| {
+        let keeps_names = |new: &TableDef| {
             old.name == new.name
                 && old.columns.iter().zip(&new.columns).all(|(old, new)| old.name == new.name)
         };
         // Each site would fill the existing rows from its own clock.
         let adds_time =
-            |new: &TableDef| new.attributes.columns.iter().skip(old.columns.len()).any(|it| it.default_now);
+            |new: &CatalogTable| new.columns.iter().skip(old.columns.len()).any(|it| it.default_now);
         let obstacle = match after.table_by_id(*id).filter(|_| !after.closed.contains_key(id)) {
             Some(new) if adds_time(new) => Some("a column with DEFAULT CURRENT_TIMESTAMP is added"),
             Some(new) if keeps_names(new) => after.obstacle_to_convergence(new),
@@ -190,7 +191,10 @@ mod tests {
             let patch = CatalogChange::Patch(CatalogDelta::between(before.catalog(), &wanted).to_bytes());
             let tables = vec![Redefinition { old: old.clone(), new: new.clone(), constraints: None }];
             for refused in [patch, CatalogChange::Redefine { tables, views: Vec::new() }] {
-                assert_eq!(ClusterVersion::V12.objection(&refused).is_some(), new.is_on_disk());
+                assert_eq!(
+                    ClusterVersion::V12.objection(&refused).is_some(),
+                    TableDef::from_stored(&new).is_on_disk()
+                );
                 assert_eq!(change(&mut register, refused), Err(ErrorCode::NotSupported));
             }
         }

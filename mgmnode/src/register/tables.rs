@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{CatalogTable, IndexDef, TableDef},
     catalog_delta::TableEntry,
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -19,16 +19,16 @@ use super::{Register, first_table};
 const FAILED_BUILDS_MAX: usize = 32;
 
 impl Register {
-    pub(super) fn named(&self, name: &str) -> Result<&TableDef, Error> {
+    pub(super) fn named(&self, name: &str) -> Result<&CatalogTable, Error> {
         let missing = || Error::new(ErrorCode::NoSuchTable, format!("there is no table `{name}`"));
         self.catalog.table(name).ok_or_else(missing)
     }
 
     pub(super) fn create(&mut self, table: Table) -> Result<u64, Error> {
         let id = TableId(self.catalog.next_table.max(first_table(self.view().number)));
-        let mut table = Table { id, version: 1, ..table };
         // The definition may be a copy of another table's.
-        table.set_dropped_columns(&[]);
+        let mut table =
+            TableDef { id, version: 1, dropped_columns: Vec::new(), ..TableDef::from_stored(&table) };
         let next = number_parts(&mut table);
         check(&table, self.version)?;
         if self.catalog.table(&table.name).is_some() {
@@ -40,7 +40,7 @@ impl Register {
         check_count(self.catalog.table_count() + 1)?;
         let what = format!("table `{}`", table.name);
         self.catalog.insert(TableEntry {
-            table,
+            table: table.to_stored(),
             first_id: None,
             parts: None,
             constraints: Default::default(),
@@ -67,25 +67,25 @@ impl Register {
             return Err(Error::new(ErrorCode::IndexExists, text));
         }
         let (id, name) = (entry.table.id, index.name.clone());
-        let (index, next) = self.new_index(&entry.table, index);
+        // The stored columns can already have options for the index.
         entry.table.indexes.push(index);
-        check(&entry.table, self.version)?;
-        self.catalog.insert(entry);
+        let mut table = TableDef::from_stored(&entry.table);
+        let next = self.begin_index(table.indexes.last_mut().expect("it has been added"));
+        check(&table, self.version)?;
+        self.catalog.insert(TableEntry { table: table.to_stored(), ..entry });
         self.check_size(&format!("index `{name}`"))?;
         self.catalog.next_table = next;
         self.catalog.failed_builds.retain(|failed| (failed.table, &failed.index) != (id, &name));
         Ok(self.changed())
     }
 
-    /// Numbers an index for a table that may have rows, and gives it its first state. Also returns the next free ID.
-    pub(super) fn new_index(&self, table: &Table, index: Index) -> (Index, u32) {
-        let state = match table.entry_table_id(&index).is_some() {
+    /// Numbers an index for a table that may have rows, and gives it its first state. Returns the next free ID.
+    pub(super) fn begin_index(&self, index: &mut IndexDef) -> u32 {
+        index.state = match index.entry_table_id().is_some() {
             true => IndexState::Announced,
             false => IndexState::Building { since: self.catalog.version + 1 },
         };
-        let mut index = Index { state, ..index };
-        let next = number_index(self.catalog.next_table, &mut index);
-        (index, next)
+        number_index(self.catalog.next_table, index)
     }
 
     pub(super) fn drop_index(&mut self, table: &str, name: &str) -> Result<u64, Error> {
@@ -94,9 +94,10 @@ impl Register {
             return Err(Error::new(ErrorCode::NoSuchIndex, format!("table `{table}` has no index `{name}`")));
         };
         self.check_index_unneeded(old, &old.indexes[place])?;
-        let mut entry = old.entry();
+        let mut table = old.def.clone();
+        withdraw(&mut table, place);
+        let mut entry = old.entry_with(&table);
         entry.constraints.implicit_indexes.retain(|name| *name != old.indexes[place].name);
-        withdraw(&mut entry.table, place);
         self.catalog.insert(entry);
         Ok(self.changed())
     }
@@ -109,7 +110,7 @@ impl Register {
         }
         let since = entry.table.version + 1;
         entry.table.columns.extend(columns.into_iter().map(|column| Column { since, ..column }));
-        check(&entry.table, self.version)?;
+        check(&TableDef::from_stored(&entry.table), self.version)?;
         self.catalog.insert(entry);
         self.check_size(&format!("the new columns of table `{table}`"))?;
         Ok(self.changed())
@@ -125,10 +126,10 @@ impl Register {
         }
         self.catalog.closed.retain(|_, shadow| shadow.is_some());
         let own = self.catalog.changing_tables().filter(|table| !self.catalog.is_read_only(table));
-        for mut entry in own.map(TableDef::entry).collect::<Vec<_>>() {
-            let table = &mut entry.table;
+        for old in own.cloned().collect::<Vec<_>>() {
+            let mut table = old.def.clone();
             table.version = table.newest_version();
-            table.retain_indexes(|index| index.state != IndexState::Leaving);
+            table.indexes.retain(|index| index.state != IndexState::Leaving);
             for index in &mut table.indexes {
                 index.state = match index.state {
                     IndexState::Announced => IndexState::DeleteOnly,
@@ -137,7 +138,7 @@ impl Register {
                     other => other,
                 };
             }
-            self.catalog.insert(entry);
+            self.catalog.insert(old.entry_with(&table));
         }
         Ok(self.changed())
     }
@@ -152,12 +153,13 @@ impl Register {
         if view != self.view().number {
             return Err(Error::new(ErrorCode::StaleSchema, "the membership view changed concurrently"));
         }
-        let is_meant = |index: &Index| index.id == id && !index.is_public() && !index.state.is_going();
-        let find = |table: &TableDef| table.indexes.iter().position(is_meant).map(|at| (at, table.entry()));
-        let Some((place, mut entry)) = self.catalog.changing_tables().find_map(find) else {
+        let is_meant = |index: &IndexDef| index.id == id && !index.is_public() && !index.state.is_going();
+        let find =
+            |table: &CatalogTable| table.indexes.iter().position(is_meant).map(|at| (at, table.clone()));
+        let Some((place, old)) = self.catalog.changing_tables().find_map(find) else {
             return Err(Error::new(ErrorCode::NoSuchIndex, format!("no index number {id} is being built")));
         };
-        let table = &mut entry.table;
+        let mut table = old.def.clone();
         match failure {
             None => table.indexes[place].state = IndexState::Public,
             Some(error) => {
@@ -166,10 +168,10 @@ impl Register {
                     failed.remove(0);
                 }
                 failed.push(FailedBuild { table: table.id, index: table.indexes[place].name.clone(), error });
-                withdraw(table, place);
+                withdraw(&mut table, place);
             }
         }
-        self.catalog.insert(entry);
+        self.catalog.insert(old.entry_with(&table));
         Ok(self.changed())
     }
 }
@@ -182,7 +184,7 @@ pub(super) fn check_count(tables: usize) -> Result<(), Error> {
 }
 
 /// Gives a table's indexes and internal tables the IDs that follow its own. Returns the next free ID.
-pub(super) fn number_parts(table: &mut Table) -> u32 {
+pub(super) fn number_parts(table: &mut TableDef) -> u32 {
     let mut next = table.indexes.iter_mut().fold(table.id.0 + 1, number_index);
     if let Some(copies) = &mut table.copies {
         *copies = TableId(next);
@@ -192,7 +194,7 @@ pub(super) fn number_parts(table: &mut Table) -> u32 {
 }
 
 /// Numbers an index, and the table of its entries, from this number on; the next one.
-fn number_index(number: u32, index: &mut Index) -> u32 {
+fn number_index(number: u32, index: &mut IndexDef) -> u32 {
     index.id = IndexId(number);
     match &mut index.entries {
         Some(entries) => {
@@ -204,9 +206,9 @@ fn number_index(number: u32, index: &mut Index) -> u32 {
 }
 
 /// Takes an index out of its table. One with an entry table goes in steps: as long as some data node uses its entries, all keep them.
-pub(super) fn withdraw(table: &mut Table, place: usize) {
-    if table.entry_table_id(&table.indexes[place]).is_none() {
-        table.remove_index(place);
+pub(super) fn withdraw(table: &mut TableDef, place: usize) {
+    if table.indexes[place].entry_table_id().is_none() {
+        table.indexes.remove(place);
         return;
     }
     let index = &mut table.indexes[place];
@@ -215,11 +217,10 @@ pub(super) fn withdraw(table: &mut Table, place: usize) {
         IndexState::Announced | IndexState::DeleteOnly | IndexState::Leaving => IndexState::Leaving,
     };
     // Another one may have its name at once.
-    let name = format!("dropped {}", index.id);
-    table.rename_index(place, name);
+    index.rename(format!("dropped {}", index.id));
 }
 
-pub(super) fn check(table: &Table, version: ClusterVersion) -> Result<(), Error> {
+pub(super) fn check(table: &TableDef, version: ClusterVersion) -> Result<(), Error> {
     table.check().map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.to_string()))?;
-    version.objection_to_table(table).map_or(Ok(()), Err)
+    version.objection_to_definition(table).map_or(Ok(()), Err)
 }

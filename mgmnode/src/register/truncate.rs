@@ -1,30 +1,27 @@
 //! TRUNCATE TABLE. Data nodes see one table dropped and another created, in the same version of the catalog.
 
 use twofold_proto::{
-    catalog_delta::TableEntry,
-    error::Error,
-    format::ClusterVersion,
-    ids::TableId,
-    schema::{IndexState, Table},
+    catalog::TableDef, catalog_delta::TableEntry, error::Error, format::ClusterVersion, ids::TableId,
+    schema::IndexState,
 };
 
 use super::{Register, tables::number_parts};
 
 impl Register {
     pub(super) fn truncate(&mut self, name: &str) -> Result<u64, Error> {
-        let old = self.named(name)?.entry();
+        let old = self.named(name)?.clone();
         let id = TableId(self.catalog.next_table);
-        let mut table = Table { id, ..old.table.clone() };
+        let mut table = TableDef { id, ..old.def.clone() };
         // No row predates the new table's indexes, so unfinished builds and drops need no further steps.
-        table.retain_indexes(|index| !index.state.is_going());
+        table.indexes.retain(|index| !index.state.is_going());
         table.indexes.iter_mut().for_each(|index| index.state = IndexState::Public);
         let next = number_parts(&mut table);
 
-        let first_id = Some(old.first_id.unwrap_or(old.table.id));
-        self.catalog.remove(old.table.id);
-        self.catalog.insert(TableEntry { table, first_id, parts: None, constraints: old.constraints });
+        let first_id = Some(old.first_id.unwrap_or(old.id));
+        self.catalog.remove(old.id);
+        self.catalog.insert(TableEntry { first_id, parts: None, ..old.entry_with(&table) });
         self.check_size(&format!("the new IDs of table `{name}`"))?;
-        for failed in self.catalog.failed_builds.iter_mut().filter(|failed| failed.table == old.table.id) {
+        for failed in self.catalog.failed_builds.iter_mut().filter(|failed| failed.table == old.id) {
             failed.table = id;
         }
         // FLUSHDB must take effect at one instant, and no page may be swept while a node still serves its old head.
@@ -41,7 +38,7 @@ mod tests {
     use twofold_proto::{
         error::ErrorCode,
         message::CatalogChange,
-        schema::{Column, ColumnType, Index},
+        schema::{Column, ColumnType, Index, Table},
     };
 
     use super::*;

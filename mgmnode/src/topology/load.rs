@@ -79,7 +79,7 @@ impl Situation<'_> {
         partitions.truncate(HOT_KEYS_MAX);
         let named = |key: HotKey| {
             let table = catalog.owner_of(key.table)?;
-            let index = table.indexes.iter().find(|index| table.entry_table_id(index) == Some(key.table));
+            let index = table.indexes.iter().find(|index| index.entry_table_id() == Some(key.table));
             Some((
                 index.map_or(table.name.clone(), |index| format!("{}, index {}", table.name, index.name)),
                 key,

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_binlog::{object::Kind, read::words::words};
-use twofold_proto::{schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
+use twofold_proto::{catalog::TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql::{
     bind::{
-        Binder, Define, ProgramDefinition, TableName, Views, constraint, settle_default,
-        show_create_with_constraints, tree::Statement,
+        Binder, Define, ProgramDefinition, TableName, Views, constraint, create_statement, settle_default,
+        tree::Statement,
     },
     budget::Kept,
     collator,
@@ -71,7 +71,7 @@ impl Draft {
     pub fn has_certain_values(&self, database: &str, sql_mode: &str, text: &str) -> bool {
         match self.session(database, sql_mode).and_then(|session| self.bind(&session, text)) {
             Ok(Some(Define::Alter(alteration))) => {
-                alteration.has_certain_values(sql_mode.contains("STRICT_"))
+                alteration.decoded().has_certain_values(sql_mode.contains("STRICT_"))
             }
             _ => false,
         }
@@ -94,18 +94,18 @@ impl Draft {
             _ => text.into(),
         };
         let line = match self.bind(&session, &text)? {
-            Some(Define::CreateTable { mut table, constraints, .. }) => {
+            Some(Define::CreateTable { table, constraints, .. }) => {
+                let mut table = TableDef::from_stored(&table);
                 settle_default(&mut table, collator::DEFAULT);
-                let constraints =
-                    constraint::Scope { session: &session, tables: &[] }.declare(&mut table, &constraints)?;
-                let lines =
-                    table_lines(&show_create_with_constraints(&name.table, &table, None, &constraints));
+                let constraints = constraint::Scope { session: &session, tables: &[] }
+                    .declare_for(&mut table, &constraints)?;
+                let lines = table_lines(&create_statement(&name.table, &table, None, &constraints));
                 let cascading = constraints
                     .foreign_keys
                     .iter()
                     .filter(|key| key.on_delete.writes() || key.on_update.writes());
                 let schema =
-                    Schema::new(table).map_err(|invalid| SqlError::new(codes::NOT_SUPPORTED, invalid.0))?;
+                    Schema::of(&table).map_err(|invalid| SqlError::new(codes::NOT_SUPPORTED, invalid.0))?;
                 self.tables.insert(schema.name.clone(), Arc::new(schema));
                 return Ok(Canonical {
                     lines,

@@ -9,7 +9,7 @@ use crate::{Error, Result};
 
 /// This cluster's table.
 pub(super) fn describe(handle: &Handle, name: &TableName) -> Result<Table> {
-    Ok(Table::new(handle.tables().newest().table(&name.catalog())?))
+    Ok(Table::new(handle.tables().newest().table(&name.catalog())?.def()))
 }
 
 /// A query for these columns of all rows.

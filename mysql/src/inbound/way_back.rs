@@ -9,6 +9,7 @@ use mysql_async::prelude::Queryable;
 use twofold_binlog::table::{literal, qualified};
 use twofold_client::handle::Handle;
 use twofold_proto::{
+    catalog::TableDef,
     format::ClusterVersion,
     ids::Epoch,
     mysql_replication::{BinaryLog, LogPoint, LogStatus},
@@ -75,11 +76,11 @@ async fn set_record(handle: &Handle, user: &str, record: Option<&way_back::WayBa
 
 /// A table that was imported before cluster version 24 lacks the condition by which data nodes check its partitions.
 async fn add_coverage(handle: &Handle, session: &mut (dyn Session + 'static), origin: &Origin) -> Result<()> {
-    for table in &host::catalog(handle).await?.tables {
-        let (name, options) = (TableName::from_catalog(&table.name), table.options());
+    for table in host::catalog(handle).await?.tables.iter().map(TableDef::from_stored) {
+        let name = TableName::from_catalog(&table.name);
         if origin.databases.contains(&name.database)
-            && options.partitioning.is_some()
-            && options.coverage.is_none()
+            && table.partitioning.is_some()
+            && table.coverage.is_none()
         {
             session.execute(format!("ALTER TABLE {} ALGORITHM = DEFAULT", qualified(&name))).await?;
         }

@@ -5,7 +5,7 @@ use std::{cell::Cell, rc::Rc};
 use twofold_binlog::write::{Audience, RowsKind, TableEncoder, partitions::is_partitioned};
 use twofold_client::handle::Handle;
 use twofold_proto::{
-    catalog_delta::TableEntry,
+    catalog::CatalogTable,
     constraint::split_name,
     ids::{Epoch, TableId},
     large::{Reference, parts_table},
@@ -14,7 +14,6 @@ use twofold_proto::{
     value::{Value, ValueRef},
     way_back::WayBack,
 };
-use twofold_sql::bind::auto_increment_column;
 use twofold_stream::{feed, rows};
 
 use super::{
@@ -40,12 +39,12 @@ pub(super) struct Logged {
 
 impl Logged {
     pub fn new(
-        entry: &TableEntry,
+        entry: &CatalogTable,
         has_foreign_keys: bool,
         way_back: Option<&WayBack>,
         has_normal_json: bool,
     ) -> Result<Logged> {
-        let (table, schema) = (&entry.table, rows::schema(entry.table.clone())?);
+        let (table, schema) = (&entry.def, rows::schema(entry.stored.clone())?);
         let ordinary = if is_partitioned(table, has_foreign_keys) {
             TableEncoder::partitioned(table)
         } else {
@@ -60,7 +59,7 @@ impl Logged {
             None => vec![(Audience::All, ordinary)],
         };
         Ok(Logged {
-            id_column: auto_increment_column(&schema),
+            id_column: table.auto_increment_column(),
             schema,
             parts: entry.parts,
             encoders,

@@ -166,7 +166,7 @@ impl Store {
         });
         let schema = |name| {
             Ok::<_, Error>(rows::schema(
-                tables.definitions().table(name).ok_or_else(disabled)?.table.clone(),
+                tables.definitions().table(name).ok_or_else(disabled)?.stored.clone(),
             )?)
         };
         let log = tables.binary_log().ok_or_else(disabled)?;

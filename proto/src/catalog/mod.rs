@@ -2,16 +2,20 @@
 //!
 //! [`Catalog`] is its stored and transmitted form.
 
-mod attributes;
 mod checks;
+mod column;
+mod declared_type;
 mod index;
 pub(crate) mod legacy;
+mod name_index;
 mod objects;
 mod schemas;
 mod stored;
+mod table;
 #[cfg(test)]
 mod tests;
 mod update;
+mod validity;
 
 use std::{
     collections::BTreeMap,
@@ -22,15 +26,17 @@ use std::{
 
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 
+pub(crate) use self::stored::internal_tables;
 pub use self::{
-    attributes::{
-        ColumnAttributes, Coverage, GEOMETRY_TYPES, Generated, Purge, Purpose, TableAttributes, TableOptions,
-    },
-    legacy::split_declaration,
+    column::{ColumnDef, Generated},
+    declared_type::{DeclaredType, GeometryType, LongSize, NumberFlags},
+    index::{IndexDef, IndexMethod, IndexRole, PartOptions},
+    legacy::{ColumnRemainder, IndexRemainder, TableComment, TableRemainder},
+    table::{Coverage, DefaultCollation, PRIMARY, Purge, Purpose, TableDef},
     update::{CatalogReceiver, Update},
 };
 use self::{
-    index::NameIndex,
+    name_index::NameIndex,
     objects::{Programs, Views},
 };
 use crate::{
@@ -40,16 +46,16 @@ use crate::{
     ids::TableId,
     message::{Catalog, FailedBuild},
     replication::Replication,
-    schema::{Index, Table},
+    schema::Table,
 };
 
 /// Everything that the catalog holds about one table.
-#[derive(Debug)]
-pub struct TableDef {
-    /// Its columns, keys and indexes.
-    pub table: Table,
-    /// Its purpose, its storage and the attributes of its columns.
-    pub attributes: TableAttributes,
+#[derive(Clone, Debug)]
+pub struct CatalogTable {
+    /// Its definition.
+    pub def: TableDef,
+    /// The same in the form in which it was received.
+    pub stored: Table,
     /// The ID with which it was created, if it has been truncated.
     pub first_id: Option<TableId>,
     /// The table of its large values.
@@ -60,21 +66,31 @@ pub struct TableDef {
     bytes: usize,
 }
 
-impl TableDef {
+impl CatalogTable {
     /// A copy that can be changed and [inserted](Definitions::insert).
     pub fn entry(&self) -> TableEntry {
-        let TableDef { table, first_id, parts, constraints, .. } = self;
+        let CatalogTable { stored, first_id, parts, constraints, .. } = self;
         TableEntry {
-            table: table.clone(),
+            table: stored.clone(),
             first_id: *first_id,
             parts: *parts,
             constraints: constraints.clone(),
         }
     }
 
+    /// The same with another definition.
+    pub fn entry_with(&self, def: &TableDef) -> TableEntry {
+        TableEntry {
+            table: def.to_stored(),
+            first_id: self.first_id,
+            parts: self.parts,
+            constraints: self.constraints.clone(),
+        }
+    }
+
     /// Whether a new version of its columns, or the build or removal of an index, is in progress.
     fn is_changing(&self) -> bool {
-        self.newest_version() > self.version || !self.indexes.iter().all(Index::is_public)
+        self.newest_version() > self.version || !self.indexes.iter().all(|index| index.is_public())
     }
 
     /// The tables of its unique indexes, copies and large values.
@@ -93,22 +109,30 @@ impl TableDef {
     }
 }
 
-impl Deref for TableDef {
-    type Target = Table;
-
-    fn deref(&self) -> &Table {
-        &self.table
+impl From<TableEntry> for CatalogTable {
+    fn from(entry: TableEntry) -> CatalogTable {
+        let bytes = stored::entry_bytes(&entry);
+        let TableEntry { table: stored, first_id, parts, constraints } = entry;
+        CatalogTable { def: TableDef::from_stored(&stored), stored, first_id, parts, constraints, bytes }
     }
 }
 
-impl PartialEq for TableDef {
-    fn eq(&self, other: &TableDef) -> bool {
-        (&self.table, self.first_id, self.parts, &self.constraints)
-            == (&other.table, other.first_id, other.parts, &other.constraints)
+impl Deref for CatalogTable {
+    type Target = TableDef;
+
+    fn deref(&self) -> &TableDef {
+        &self.def
     }
 }
 
-impl Eq for TableDef {}
+impl PartialEq for CatalogTable {
+    fn eq(&self, other: &CatalogTable) -> bool {
+        (&self.stored, self.first_id, self.parts, &self.constraints)
+            == (&other.stored, other.first_id, other.parts, &other.constraints)
+    }
+}
+
+impl Eq for CatalogTable {}
 
 /// The parts of a catalog whose size does not depend on the number of tables. [`Catalog`] describes each.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -129,7 +153,7 @@ pub struct Header {
 #[derive(Clone, Default)]
 pub struct Definitions {
     header: Header,
-    tables: OrdMap<TableId, Arc<TableDef>>,
+    tables: OrdMap<TableId, Arc<CatalogTable>>,
     views: Arc<Views>,
     programs: Arc<Programs>,
 
@@ -155,17 +179,17 @@ impl Definitions {
     }
 
     /// All tables, by ascending ID.
-    pub fn tables(&self) -> impl Iterator<Item = &TableDef> {
+    pub fn tables(&self) -> impl Iterator<Item = &CatalogTable> {
         self.tables.values().map(Arc::as_ref)
     }
 
     /// The table with this ID. Internal tables are not found.
-    pub fn table_by_id(&self, id: TableId) -> Option<&TableDef> {
+    pub fn table_by_id(&self, id: TableId) -> Option<&CatalogTable> {
         self.tables.get(&id).map(Arc::as_ref)
     }
 
     /// The table with this name.
-    pub fn table(&self, name: &str) -> Option<&TableDef> {
+    pub fn table(&self, name: &str) -> Option<&CatalogTable> {
         self.tables_in(self.by_name.get(name)).next()
     }
 
@@ -175,24 +199,24 @@ impl Definitions {
     }
 
     /// The table with this ID, or the one to which that internal table belongs.
-    pub fn owner_of(&self, id: TableId) -> Option<&TableDef> {
+    pub fn owner_of(&self, id: TableId) -> Option<&CatalogTable> {
         let stamped = || self.replication.active.iter().find(|(_, active)| active.stamps == id);
         let owner = || self.owners.get(&id).or_else(|| stamped().map(|(table, _)| table));
         self.table_by_id(id).or_else(|| self.table_by_id(*owner()?))
     }
 
     /// The tables with a foreign key that references this name, by ascending ID.
-    pub fn children_of(&self, parent: &str) -> impl Iterator<Item = &TableDef> + use<'_> {
+    pub fn children_of(&self, parent: &str) -> impl Iterator<Item = &CatalogTable> + use<'_> {
         self.tables_in(self.by_parent.get(parent))
     }
 
     /// The tables with a CHECK constraint or foreign key of this name, whatever its case.
-    pub fn with_constraint(&self, name: &str) -> impl Iterator<Item = &TableDef> + use<'_> {
+    pub fn with_constraint(&self, name: &str) -> impl Iterator<Item = &CatalogTable> + use<'_> {
         self.tables_in(self.by_constraint.get(&name.to_lowercase()))
     }
 
     /// The tables whose new columns or indexes are not final yet, by ascending ID.
-    pub fn changing_tables(&self) -> impl Iterator<Item = &TableDef> {
+    pub fn changing_tables(&self) -> impl Iterator<Item = &CatalogTable> {
         self.changing.iter().map(|id| &*self.tables[id])
     }
 
@@ -202,7 +226,7 @@ impl Definitions {
         self.failed_builds.iter().rfind(is_meant).map(|failed| &failed.error)
     }
 
-    fn tables_in<'a>(&'a self, ids: &'a [TableId]) -> impl Iterator<Item = &'a TableDef> {
+    fn tables_in<'a>(&'a self, ids: &'a [TableId]) -> impl Iterator<Item = &'a CatalogTable> {
         ids.iter().map(|id| &*self.tables[id])
     }
 
@@ -215,7 +239,7 @@ impl Definitions {
     }
 
     /// The same version with only the chosen tables, and without views, stored programs and the state of replication.
-    pub(crate) fn with_only(&self, is_chosen: impl Fn(&TableDef) -> bool) -> Definitions {
+    pub(crate) fn with_only(&self, is_chosen: impl Fn(&CatalogTable) -> bool) -> Definitions {
         let mut part = Definitions::default();
         for table in self.tables.values().filter(|table| is_chosen(table)) {
             part.index(table);
@@ -228,20 +252,22 @@ impl Definitions {
 
     /// Adds a table, or replaces the one with the same ID.
     pub fn insert(&mut self, entry: TableEntry) {
-        let bytes = stored::entry_bytes(&entry);
-        let TableEntry { table, first_id, parts, constraints } = entry;
-        let attributes = TableAttributes::of(&table);
-        let new = Arc::new(TableDef { table, attributes, first_id, parts, constraints, bytes });
-        if self.tables.get(&new.id) != Some(&new) {
-            self.remove(new.id);
-            self.index(&new);
-            self.tables.insert(new.id, new);
+        let is_same = |old: &CatalogTable| {
+            (&old.stored, old.first_id, old.parts, &old.constraints)
+                == (&entry.table, entry.first_id, entry.parts, &entry.constraints)
+        };
+        if self.table_by_id(entry.table.id).is_some_and(is_same) {
+            return;
         }
+        let new = Arc::new(CatalogTable::from(entry));
+        self.remove(new.id);
+        self.index(&new);
+        self.tables.insert(new.id, new);
     }
 
     /// Changes the table with this ID, if there is one.
     pub fn edit(&mut self, id: TableId, change: impl FnOnce(&mut TableEntry)) {
-        if let Some(mut entry) = self.table_by_id(id).map(TableDef::entry) {
+        if let Some(mut entry) = self.table_by_id(id).map(CatalogTable::entry) {
             change(&mut entry);
             self.insert(entry);
         }
@@ -255,7 +281,7 @@ impl Definitions {
         }
     }
 
-    fn index(&mut self, table: &TableDef) {
+    fn index(&mut self, table: &CatalogTable) {
         self.by_name.insert(&table.name, table.id);
         table.parent_names().for_each(|name| self.by_parent.insert(name, table.id));
         table.constraint_names().for_each(|name| self.by_constraint.insert(&name, table.id));
@@ -264,7 +290,7 @@ impl Definitions {
         self.table_bytes += table.bytes;
     }
 
-    fn unindex(&mut self, table: &TableDef) {
+    fn unindex(&mut self, table: &CatalogTable) {
         self.by_name.remove(&table.name, table.id);
         table.parent_names().for_each(|name| self.by_parent.remove(name, table.id));
         table.constraint_names().for_each(|name| self.by_constraint.remove(&name, table.id));

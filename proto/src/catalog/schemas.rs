@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Definitions, Purpose, TableDef};
+use super::{CatalogTable, Definitions, Purpose};
 use crate::{
     constraint::{ForeignKey, Relation, TableConstraints},
-    copies::copies_table,
     ids::TableId,
-    large::parts_table,
-    replication::{Role, stamps_table},
+    replication::Role,
     schema::{InvalidTable, Schema, Table},
     sql_profile::SqlProfile,
     value::Value,
@@ -60,13 +58,13 @@ impl Definitions {
     ///
     /// # Errors
     /// Those of [`Table::check`].
-    pub fn schema(&self, table: &TableDef) -> Result<Schema, InvalidTable> {
-        Ok(Schema::new(table.table.clone())?
+    pub fn schema(&self, table: &CatalogTable) -> Result<Schema, InvalidTable> {
+        Ok(Schema::with_def(table.def.clone(), table.stored.clone())?
             .with_constraints(self.resolved_constraints(table))
             .with_role(self.role(table))
             .with_frozen(self.is_frozen(table))
             .with_link_target(
-                table.attributes.purpose == Purpose::User
+                table.purpose == Purpose::User
                     && self.is_link_target(crate::constraint::split_name(&table.name).0),
             )
             .with_way_back(self.way_backs().of_table(&table.name).is_some())
@@ -76,18 +74,15 @@ impl Definitions {
     }
 
     /// The internal tables of a table: those of its indexes, its copies, its large values and its stamps.
-    pub fn internal_tables(&self, table: &TableDef) -> Vec<Table> {
-        let entries = table.indexes.iter().filter_map(|index| table.entry_table(index));
-        let parts = table.parts.map(|id| parts_table(id).with_storage(table.attributes.options.storage));
-        let stamps = self.replication.active.get(&table.id).map(|active| stamps_table(table, active.stamps));
-        entries.chain(copies_table(table)).chain(parts).chain(stamps).collect()
+    pub fn internal_tables(&self, table: &CatalogTable) -> Vec<Table> {
+        super::stored::internal_tables(table, &table.stored, table.parts, &self.replication)
     }
 
     /// The schemas of a table and of its internal tables.
     ///
     /// # Errors
     /// Those of [`Table::check`].
-    pub fn stored_schemas(&self, table: &TableDef) -> Result<Vec<Schema>, InvalidTable> {
+    pub fn stored_schemas(&self, table: &CatalogTable) -> Result<Vec<Schema>, InvalidTable> {
         // Like the table, its copies must have no row without a dropped column until all data nodes can read one.
         let is_closed = self.closed.get(&table.id) == Some(&None);
         let internal = self.internal_tables(table).into_iter().map(|internal| {
@@ -119,18 +114,18 @@ impl Definitions {
     }
 
     /// Whether only replication may change a table.
-    pub fn is_read_only(&self, table: &TableDef) -> bool {
-        self.replication.is_read_only(table.attributes.purpose)
+    pub fn is_read_only(&self, table: &CatalogTable) -> bool {
+        self.replication.is_read_only(table.purpose)
     }
 
-    fn role(&self, table: &TableDef) -> Role {
+    fn role(&self, table: &CatalogTable) -> Role {
         self.replication.role(table.id, self.is_read_only(table) || self.is_frozen(table))
     }
 
     /// The constraints of a table and the foreign keys that reference it; `None` if there are none.
-    pub fn resolved_constraints(&self, table: &TableDef) -> Option<Arc<TableConstraints>> {
-        let relation = |child: &TableDef, key: &ForeignKey| {
-            Relation::new(key, child, self.table(&key.parent).map(|parent| &parent.table)).map(Arc::new)
+    pub fn resolved_constraints(&self, table: &CatalogTable) -> Option<Arc<TableConstraints>> {
+        let relation = |child: &CatalogTable, key: &ForeignKey| {
+            Relation::resolve(key, child, self.table(&key.parent).map(|parent| &parent.def)).map(Arc::new)
         };
         let mut to_parents: Vec<_> =
             table.constraints.foreign_keys.iter().filter_map(|key| relation(table, key)).collect();

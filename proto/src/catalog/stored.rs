@@ -5,12 +5,16 @@ use std::{convert::Infallible, sync::Arc};
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Definitions, Header};
+use super::{Definitions, Header, IndexDef, TableDef};
 use crate::{
     catalog_delta::TableEntry,
+    copies::copies_table,
     format::v3::Layout,
     ids::TableId,
+    large::parts_table,
     message::Catalog,
+    replication::{Replication, stamps_table},
+    schema::Table,
     wire::{Malformed, Reader},
 };
 
@@ -34,6 +38,19 @@ pub(super) fn encoded_len(value: &impl Encode<()>) -> usize {
 /// A [`Catalog`] repeats the table's ID as the key of up to three maps.
 pub(super) fn entry_bytes(entry: &TableEntry) -> usize {
     encoded_len(entry) + 3 * encoded_len(&entry.table.id)
+}
+
+/// The tables of a table's indexes, copies, large values and stamps. `stored` is the stored form of `table`.
+pub(crate) fn internal_tables(
+    table: &TableDef,
+    stored: &Table,
+    parts: Option<TableId>,
+    replication: &Replication,
+) -> Vec<Table> {
+    let entries = table.indexes.iter().filter_map(IndexDef::entry_table);
+    let parts = parts.map(|id| parts_table(id).with_storage(table.storage));
+    let stamps = replication.active.get(&table.id).map(|active| stamps_table(stored, active.stamps));
+    entries.chain(copies_table(stored)).chain(parts).chain(stamps).collect()
 }
 
 impl Definitions {

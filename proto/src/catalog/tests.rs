@@ -4,12 +4,9 @@ use super::*;
 use crate::{
     catalog_delta::CatalogDelta,
     constraint::{ForeignKey, ReferentialAction},
-    disk_table::Storage,
-    eviction::EVICT_LRU,
     format::{self, ClusterVersion},
-    key_part::KeyPart,
     replication::Standby,
-    schema::{Column, ColumnType, Schema},
+    schema::{Column, ColumnType},
     sql_view::SqlView,
     wire::Malformed,
 };
@@ -114,60 +111,6 @@ proptest! {
             prop_assert!(affected.contains(&id) || schema(&old, id) == schema(&new, id), "{}", id);
         }
     }
-
-    #[test]
-    fn column_attributes_survive_any_text(text in "[a%=,\\x0003D25]{0,12}", flags in any::<[bool; 6]>()) {
-        let [auto_increment, default_now, update_now, is_hidden, is_spread, is_stored] = flags;
-        let part = KeyPart { prefix: Some(3), descending: is_stored, method: "HASH".into(), comment: text.clone() };
-        let attributes = ColumnAttributes {
-            strength: crate::collation::Strength::Tertiary,
-            auto_increment,
-            default_now,
-            update_now,
-            is_hidden,
-            is_spread,
-            default_expression: Some(text.clone()),
-            generated: Some(Generated { expression: text.clone(), is_stored }),
-            key_parts: [(text, part)].into(),
-            is_invisible: is_spread,
-            srid: is_hidden.then_some(4326),
-        };
-        let sql_type = "enum('\0a=b\0',' default now')";
-        let mut column = Column { declared: sql_type.into(), ..Column::new("c", ColumnType::Bool) };
-        column.annotate("unknown", Some("kept"));
-        let plain = column.clone();
-        column.edit_attributes(|all| *all = attributes.clone());
-        prop_assert_eq!((column.sql_type_text(), column.attributes()), (sql_type, attributes));
-        column.edit_attributes(|all| *all = ColumnAttributes::default());
-        prop_assert_eq!(column, plain);
-    }
-}
-
-#[test]
-fn attributes_have_their_released_encodings() {
-    let mut table = table(1, "redis.db3").table;
-    table.edit_options(|options| {
-        *options = TableOptions {
-            storage: Storage::Disk,
-            comment: EVICT_LRU.into(),
-            default_collation: Some("binary".into()),
-            ..TableOptions::default()
-        };
-    });
-    table.columns[0].set_sql_type_text("int");
-    table.columns[0].edit_attributes(|all| {
-        (all.auto_increment, all.is_spread, all.is_hidden) = (true, true, true);
-        all.key_parts.insert("k=".into(), KeyPart { descending: true, ..KeyPart::default() });
-    });
-    assert_eq!(table.comment, "\0twofold=DISK\0twofold=EVICT_LRU\0collate=binary");
-    assert_eq!(table.columns[0].declared, "int auto_increment\0hidden=\0\0key k%3D=,desc,,\0\0spread=\0");
-    let schema = Schema::new(table).unwrap();
-    assert!(schema.is_on_disk() && schema.is_cache() && schema.is_spread());
-    assert_eq!(schema.attributes().purpose, Purpose::RedisKeys);
-    let purposes = ["redis.db3_pages", "mysql.replication_links", "mysql.user", "d.#sql-000000000000000a-1"];
-    let expected =
-        [Purpose::RedisInternal, Purpose::ClusterLocal, Purpose::User, Purpose::Hidden { owner: 10 }];
-    assert_eq!(purposes.map(Purpose::of), expected);
 }
 
 #[test]

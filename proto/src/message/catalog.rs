@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    copies::copies_table,
+    catalog::{TableDef, internal_tables},
     error::Error,
     ids::{IndexId, TableId, ViewNumber},
     schema::{Column, Index, Table},
@@ -83,12 +83,8 @@ impl Catalog {
     /// All tables that have rows, including the internal ones for unique indexes, copies, large values and stamps.
     pub fn stored(&self) -> impl Iterator<Item = Cow<'_, Table>> {
         self.tables.iter().flat_map(|table| {
-            let entries = table.indexes.iter().filter_map(|index| table.entry_table(index));
-            let parts = self.parts.get(&table.id).copied().map(crate::large::parts_table);
-            let parts = parts.map(|parts| parts.with_storage(table.storage()));
-            let active = self.replication.active.get(&table.id);
-            let stamps = active.map(|active| crate::replication::stamps_table(table, active.stamps));
-            let internal = entries.chain(copies_table(table)).chain(parts).chain(stamps);
+            let (def, parts) = (TableDef::from_stored(table), self.parts.get(&table.id).copied());
+            let internal = internal_tables(&def, table, parts, &self.replication).into_iter();
             std::iter::once(Cow::Borrowed(table)).chain(internal.map(Cow::Owned))
         })
     }

@@ -130,6 +130,11 @@ impl Centroids {
         text
     }
 
+    /// Whether they can serve an index with these properties.
+    pub fn suit(&self, dimensions: usize, metric: Metric) -> bool {
+        dimensions > 0 && (self.dimensions, self.metric) == (dimensions, metric)
+    }
+
     /// The number of lists.
     pub fn lists(&self) -> usize {
         self.sizes.len().max(1)

@@ -1,6 +1,6 @@
 //! Search indexes: inverted indexes from terms to rows. See `docs/internals/search-indexes.md`.
 //!
-//! An [`Index`] is a search index if the [method](KeyPart::method) of its key parts is a [`Method`]. [`SearchIndex`] derives a row's
+//! An index is a search index if its [method](IndexDef::method) is a [`Method`]. [`SearchIndex`] derives a row's
 //! terms from its values. Workers and API nodes share this code, so both find the same terms.
 
 pub mod centroids;
@@ -18,10 +18,10 @@ use self::{
     words::{Parser, Tokenizer},
 };
 use crate::{
+    catalog::{DeclaredType, IndexDef, LongSize, TableDef},
     ids::IndexId,
-    key_part::KeyPart,
     row::RowRef,
-    schema::{ColumnType, Index, Table},
+    schema::ColumnType,
     value::ValueRef,
     wire::Reader,
 };
@@ -42,7 +42,7 @@ pub enum Method {
     Vector {
         /// The distance that it serves.
         metric: Metric,
-        /// Names its centroids among the [table's](Table::centroids); 0 if it has none yet.
+        /// Names its centroids among the [table's](TableDef::centroids); 0 if it has none yet.
         generation: u32,
     },
     /// SPATIAL. It has no entries.
@@ -67,7 +67,7 @@ impl Method {
     }
 }
 
-/// The text for [`KeyPart::method`].
+/// Its text in the stored form of an index.
 impl fmt::Display for Method {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -77,22 +77,6 @@ impl fmt::Display for Method {
             Method::Spatial => f.write_str("SPATIAL"),
             Method::Vector { metric, generation } => write!(f, "VECTOR {} {generation}", metric.name()),
         }
-    }
-}
-
-impl KeyPart {
-    /// The method of its index, if that is a search index.
-    #[doc(hidden)]
-    pub fn search_method(&self) -> Option<Method> {
-        Method::parse(&self.method)
-    }
-}
-
-impl Table {
-    /// The method of an index, if it is a search index.
-    #[doc(hidden)]
-    pub fn search_method(&self, index: &Index) -> Option<Method> {
-        self.columns.get(usize::from(*index.columns.first()?))?.key_part(&index.name).search_method()
     }
 }
 
@@ -126,9 +110,9 @@ impl SearchIndex {
     ///
     /// # Errors
     /// What is wrong with its definition.
-    pub fn of(table: &Table, index: &Index) -> Result<Option<SearchIndex>, &'static str> {
-        let Some(method) = table.search_method(index) else { return Ok(None) };
-        let column = |at: &u16| &table.columns[usize::from(*at)];
+    pub fn of(table: &TableDef, index: &IndexDef) -> Result<Option<SearchIndex>, &'static str> {
+        let Some(method) = index.search_method() else { return Ok(None) };
+        let column = |at: &u16| table.column(*at);
         let (mut columns, first) = (index.columns.clone(), column(&index.columns[0]));
         if index.is_unique() && method != Method::Array {
             return Err("this kind of index cannot be unique");
@@ -137,15 +121,15 @@ impl SearchIndex {
             Method::Words(parser) => {
                 let is_alike = |at: &u16| {
                     matches!(column(at).column_type, ColumnType::Text { .. })
-                        && column(at).collator() == first.collator()
+                        && column(at).collator == first.collator
                 };
                 if !columns.iter().all(is_alike) {
                     return Err("a full-text index needs text columns with one collation");
                 }
-                Terms::Words(Tokenizer { parser, collation: first.collator() })
+                Terms::Words(Tokenizer { parser, collation: first.collator })
             }
             Method::Array => {
-                columns.retain(|at| column(at).sql_type_text() == ELEMENTS_TYPE);
+                columns.retain(|at| column(at).declared_type == ELEMENTS_TYPE);
                 if columns.len() != 1 {
                     return Err("a multi-valued index needs exactly one array");
                 }
@@ -155,10 +139,12 @@ impl SearchIndex {
                 let dimensions = first.vector_dimensions().filter(|_| columns.len() == 1);
                 let dimensions = dimensions.ok_or("a vector index needs one VECTOR column")?;
                 // Without centroids there is one list. That also covers an index that is copied to a table without them.
-                let text = table.centroids(generation).unwrap_or_default();
-                Terms::Nearest(Arc::new(
-                    Centroids::parse(text, dimensions, metric).ok_or("invalid centroids")?,
-                ))
+                let stored = table.centroids.get(&generation).cloned();
+                let centroids = stored.unwrap_or_else(|| Arc::new(Centroids::new(dimensions, metric)));
+                if !centroids.suit(dimensions, metric) || table.has_invalid_centroids(generation) {
+                    return Err("invalid centroids");
+                }
+                Terms::Nearest(centroids)
             }
             Method::Spatial => Terms::None,
         };
@@ -238,7 +224,7 @@ impl SearchIndex {
 }
 
 /// The declared type of the hidden column of a multi-valued index. No other key part can have it without a prefix.
-pub const ELEMENTS_TYPE: &str = "mediumblob";
+pub const ELEMENTS_TYPE: DeclaredType = DeclaredType::Blob(LongSize::Medium);
 
 /// Appends an element to a value of that column.
 pub fn put_element(element: &[u8], out: &mut Vec<u8>) {

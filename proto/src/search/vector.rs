@@ -1,28 +1,11 @@
 //! Values of `VECTOR(n)`, and their distances. A value is `n` finite 32-bit floats, little-endian.
 
-use crate::schema::Column;
-
 /// The most dimensions of a vector, as in MySQL and MariaDB.
 pub const DIMENSIONS_MAX: usize = 16_383;
 /// Bytes of one component.
 pub const COMPONENT_BYTES: usize = size_of::<f32>();
 /// Independent sums, which the compiler keeps in SIMD registers. The number fixes the order of additions, and so the results.
 const LANES: usize = 16;
-
-impl Column {
-    /// The `n` of a `VECTOR(n)` column.
-    #[doc(hidden)]
-    #[inline]
-    pub fn vector_dimensions(&self) -> Option<usize> {
-        self.declared.strip_prefix("vector(")?.split_once(')')?.0.parse().ok()
-    }
-
-    /// Whether it takes these bytes, as far as a `VECTOR` declaration restricts them.
-    #[inline]
-    pub(crate) fn fits_vector(&self, bytes: &[u8]) -> bool {
-        self.vector_dimensions().is_none_or(|wanted| dimensions(bytes) == Some(wanted))
-    }
-}
 
 /// The components of a vector.
 #[inline]

@@ -3,9 +3,9 @@
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
+    catalog::{IndexDef, IndexMethod, TableDef},
     collation::Collator,
     ids::{Epoch, IndexId, PartitionId, TableId, Version},
-    key_part::KeyPart,
     message::{ALL_TAGS, Image, QueryReq, QueryTarget, StepSource},
     random::Random,
     row::encode_row,
@@ -57,12 +57,12 @@ fn schema(is_indexed: bool) -> Arc<Schema> {
         text.with_collator(TOKENIZER.collation),
         Column::new("filler", ColumnType::Binary { max_bytes: 900 }),
     ];
-    let mut table = Table { id: TableId(1), ..Table::new("t", columns, vec![0]) };
+    let mut table = TableDef::from_stored(&Table { id: TableId(1), ..Table::new("t", columns, vec![0]) });
     if is_indexed {
-        let part = KeyPart { method: Method::Words(TOKENIZER.parser).to_string(), ..KeyPart::default() };
-        table.add_index(Index { id: INDEX, ..Index::new("words", vec![1]) }, &[part]);
+        let method = IndexMethod::Search(Method::Words(TOKENIZER.parser));
+        table.indexes.push(IndexDef { method, ..Index { id: INDEX, ..Index::new("words", vec![1]) }.into() });
     }
-    Arc::new(Schema::new(table).unwrap())
+    Arc::new(Schema::of(&table).unwrap())
 }
 
 /// The first rows share their tags in fours. Those tags include the lowest and the highest.

@@ -86,9 +86,9 @@ fn add_tests<'a>(schema: &Schema, filter: Filter<'a>, depth: usize, tests: &mut 
         match condition.ok()? {
             Condition::All(list) => add_tests(schema, list, depth.checked_sub(1)?, tests)?,
             Condition::Column { column, comparison, value } if tests.len() < TESTS_MAX => {
-                let definition = schema.columns.get(usize::from(column))?;
+                let definition = schema.def().columns.get(usize::from(column))?;
                 let operand = match (definition.column_type, value) {
-                    (Text { .. }, ValueRef::Text(text)) => Operand::Text(text, definition.collator()),
+                    (Text { .. }, ValueRef::Text(text)) => Operand::Text(text, definition.collator),
                     (I8 | I16 | I32 | I64 | Date | DateTime | Timestamp, value) => {
                         Operand::Signed(value.as_integer()?.try_into().ok()?)
                     }

@@ -3,10 +3,10 @@
 use std::sync::{Arc, LazyLock};
 
 use twofold_proto::{
+    catalog::{IndexDef, IndexMethod, TableDef},
     collation::Collation,
     config::{Address, ClusterConfig, DataNodeConfig},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
-    key_part::KeyPart,
     message::Catalog,
     row::encode_row,
     schema::{Column, ColumnType, Index, IndexState, Schema, Table},
@@ -38,9 +38,10 @@ pub static SCHEMAS: LazyLock<[Arc<Schema>; 4]> = LazyLock::new(|| {
         ..Index::new(format!("i{id}"), columns)
     };
     let unique = Index { entries: Some(TableId(8)), ..index(7, vec![2]) };
-    let mut searched = Table { indexes: vec![unique], ..table(3, vec![0]) };
-    let words = KeyPart { method: Method::Words(Parser::Default).to_string(), ..KeyPart::default() };
-    searched.add_index(index(10, vec![1]), &[words]);
+    let mut searched = TableDef::from_stored(&Table { indexes: vec![unique], ..table(3, vec![0]) });
+    let method = IndexMethod::Search(Method::Words(Parser::Default));
+    searched.indexes.push(IndexDef { method, ..index(10, vec![1]).into() });
+    let searched = searched.to_stored();
     [
         table(1, vec![0]),
         Table {

@@ -32,7 +32,7 @@ use crate::{
 
 /// Programs with each kind of output. They join another table by its primary key and by an index.
 fn programs(schema: &Schema) -> [Vec<u8>; 3] {
-    let sql_type = |index: usize| SqlType::of_column(&schema.columns[index]);
+    let sql_type = |index: usize| SqlType::of(schema.column(index));
     let column = |index| Expr::Column(index, sql_type(index));
     let columns: Vec<_> = (0..schema.columns.len()).map(|index| (index as u16, sql_type(index))).collect();
     let join = |kind, key, table: &Schema| {

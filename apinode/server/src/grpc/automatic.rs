@@ -87,7 +87,7 @@ impl<'a> Automatic<'a> {
         let mut values = vec![None; schema.columns.len()];
         for field in given.part(Part::Row) {
             let (index, value) = (assemble::column(schema, field.name)?, value_of(field)?);
-            let (at, column) = (usize::from(index), &schema.columns[usize::from(index)]);
+            let (at, column) = (usize::from(index), schema.column(index));
             if values[at].is_some() {
                 let text = format!("column `{}` of table `{}` is specified twice", column.name, schema.name);
                 return Err(Error::new(ErrorCode::BadColumn, text));

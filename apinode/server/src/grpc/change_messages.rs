@@ -3,21 +3,18 @@
 use std::sync::Arc;
 
 use twofold_apinode::sql::{
-    bind::show_create_with_constraints,
+    bind::create_statement,
     information::{programs, views},
     parse::text::quoted,
     privilege::Privilege,
     session::Identity,
-    types::{SqlType, declared_type},
+    types::{SqlType, type_text},
     value::Datum,
 };
 use twofold_grpc::v1::{self as pb, row_change, schema_change as kinds, value::Kind};
 use twofold_proto::{
-    constraint::split_name,
-    error::Error,
-    schema::{Column, ColumnType},
-    stored_program::ProgramKind,
-    value::ValueRef,
+    catalog::ColumnDef, constraint::split_name, error::Error, schema::ColumnType,
+    stored_program::ProgramKind, value::ValueRef,
 };
 use twofold_stream::subscription::{Action, ChangedRow, Field, Object, RowKind, SchemaChange, StreamTable};
 
@@ -27,8 +24,8 @@ use crate::access::held;
 /// A column's stored and declared types.
 type Types = (ColumnType, SqlType);
 
-fn types(column: &Column) -> Types {
-    (column.column_type, SqlType::of_column(column))
+fn types(column: &ColumnDef) -> Types {
+    (column.column_type, SqlType::of(column))
 }
 
 fn value(stored: ValueRef<'_>, (column_type, sql_type): Types) -> pb::Value {
@@ -49,7 +46,10 @@ pub(super) struct RowEncoder {
 
 impl RowEncoder {
     pub fn new(table: Arc<StreamTable>) -> RowEncoder {
-        let (key, columns) = (table.key_columns().map(types).collect(), table.columns().map(types).collect());
+        let (key, columns) = (
+            table.schema.primary_key.iter().map(|&at| types(table.schema.column(at))).collect(),
+            table.column_defs().map(types).collect(),
+        );
         RowEncoder { table, key, columns }
     }
 
@@ -84,10 +84,9 @@ impl RowEncoder {
 fn definition(change: &SchemaChange, identity: &Identity) -> Option<(kinds::Object, String)> {
     let name = split_name(&change.name).1;
     match &change.object {
-        Object::Table(table) => Some((
-            kinds::Object::Table,
-            show_create_with_constraints(name, &table.schema, None, &table.constraints),
-        )),
+        Object::Table(table) => {
+            Some((kinds::Object::Table, create_statement(name, table.schema.def(), None, &table.constraints)))
+        }
         Object::View(view) => {
             let is_shown = held(identity, &view.name).contains(Privilege::Select | Privilege::ShowView);
             is_shown.then(|| (kinds::Object::View, views::create_statement(view, quoted(name), &view.query)))
@@ -127,17 +126,17 @@ pub(super) fn schema_change(change: &SchemaChange, identity: &Identity) -> Optio
     if change.action != Action::Dropped {
         message.definition = definition;
         if let Object::Table(table) = &change.object {
-            message.columns = table.columns().map(column).collect();
+            message.columns = table.column_defs().map(column).collect();
             message.primary_key = table.key_columns().map(|column| column.name.clone()).collect();
         }
     }
     Some(message)
 }
 
-fn column(column: &Column) -> kinds::Column {
+fn column(column: &ColumnDef) -> kinds::Column {
     kinds::Column {
         name: column.name.clone(),
-        r#type: declared_type(column),
+        r#type: type_text(column),
         nullable: column.nullable,
         initial_value: (column.since > 1).then(|| value(column.initial_value(), types(column))),
     }

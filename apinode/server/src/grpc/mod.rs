@@ -508,7 +508,7 @@ impl twofold_server::Twofold for Twofold {
         let identity = identity(&known)?;
         let tables = Permitted { tables: &tables, identity: &identity };
         let schema = tables.table(&request.get_ref().name).map_err(error_status)?;
-        let table = Some(results::definition(schema));
+        let table = Some(results::definition(schema.def()));
         let storage = if schema.is_on_disk() { pb::Storage::Disk } else { pb::Storage::Memory };
         Ok(Response::new(pb::DescribeTableResponse {
             table,

@@ -8,10 +8,11 @@ use twofold_apinode::{
 use twofold_client::assemble::{self, Shape};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
+    catalog::{ColumnDef, IndexDef, TableDef},
     collation::Collator,
     error::{Error, ErrorCode},
     operation::{OperationKind, Refusal, ResultCode, ResultRef, ReturnedRow},
-    schema::{Column, ColumnType, Index, Table},
+    schema::{ColumnType, Table},
     value::ValueRef,
     wire::{Malformed, Reader},
 };
@@ -99,7 +100,7 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
     let mut columns = Vec::new();
     for given in &definition.columns {
         let column_type = convert::column_type(given).map_err(|error| bad(error.text))?;
-        let mut column = Column { nullable: given.nullable, ..Column::new(&given.name, column_type) };
+        let mut column = ColumnDef { nullable: given.nullable, ..ColumnDef::new(&given.name, column_type) };
         if !given.collation.is_empty() {
             let collator = collator::by_name(&given.collation).map_err(|_| {
                 let mut known = Collator::ALL;
@@ -108,7 +109,7 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
                 let (name, said) = (&given.name, &given.collation);
                 bad(format!("column `{name}`: unknown collation {said}; supported collations: {known}"))
             })?;
-            column.set_collator(collator);
+            column.collator = collator;
         }
         if let Some(default) = &given.default_value {
             let value = convert::value(default)?.into_owned();
@@ -117,7 +118,7 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
             // NULL is what a column without a default holds.
             column.default = (!fitted.is_null()).then_some(fitted);
         }
-        columns.push(column);
+        columns.push(column.to_stored());
     }
     let name = definition.name.clone();
     let index = |index: &pb::IndexDefinition| (index.name.clone(), index.columns.clone(), index.unique);
@@ -128,10 +129,10 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
 }
 
 /// The definition of a table.
-pub fn definition(table: &Table) -> pb::TableDefinition {
+pub fn definition(table: &TableDef) -> pb::TableDefinition {
     let names =
         |places: &[u16]| places.iter().map(|&place| table.columns[usize::from(place)].name.clone()).collect();
-    let index = |index: &Index| pb::IndexDefinition {
+    let index = |index: &IndexDef| pb::IndexDefinition {
         name: index.name.clone(),
         columns: names(&index.columns),
         unique: index.is_unique(),
@@ -146,7 +147,7 @@ pub fn definition(table: &Table) -> pb::TableDefinition {
     }
 }
 
-fn column(column: &Column) -> pb::ColumnDefinition {
+fn column(column: &ColumnDef) -> pb::ColumnDefinition {
     use pb::ColumnType as Type;
     let (kind, max_length) = match column.column_type {
         ColumnType::Bool => (Type::Bool, 0),
@@ -172,7 +173,7 @@ fn column(column: &Column) -> pb::ColumnDefinition {
         max_length,
         nullable: column.nullable,
         default_value: column.default.as_ref().map(value),
-        collation: match column.collator() {
+        collation: match column.collator {
             Collator::BINARY => String::new(),
             other => collator::name(other).into(),
         },

@@ -16,10 +16,7 @@ use twofold_client::{
     whole_rows::visit_columns,
 };
 use twofold_proto::{
-    ids::TableId,
-    operation::ReturnedRow,
-    schema::{Column, Schema},
-    value::ValueRef,
+    catalog::ColumnDef, ids::TableId, operation::ReturnedRow, schema::Schema, value::ValueRef,
     wire::Malformed,
 };
 use twofold_runtime::http::JSON;
@@ -171,11 +168,11 @@ struct Members {
 impl Members {
     fn new(schema: &Schema) -> Members {
         let mut names = Output::default();
-        let prepare = |column: &Column| {
+        let prepare = |column: &ColumnDef| {
             let start = names.bytes.len();
-            (SqlType::of_column(column), start..names.name(&column.name).bytes.len())
+            (SqlType::of(column), start..names.name(&column.name).bytes.len())
         };
-        let columns = schema.columns.iter().map(prepare).collect();
+        let columns = schema.def().columns.iter().map(prepare).collect();
         Members { names: names.bytes, columns }
     }
 }

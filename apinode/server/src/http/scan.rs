@@ -68,7 +68,7 @@ fn range(schema: &Schema, given: Json<'_>) -> Result<pb::IndexRange, Error> {
         let column = index.columns.iter().chain(&schema.primary_key).nth(position);
         let column = column
             .ok_or_else(|| malformed(format!("the range has more values than index `{name}` has columns")))?;
-        let column = &schema.columns[usize::from(*column)];
+        let column = schema.column(*column);
         operand(column, value.scalar(&column.name)?)
     };
     let equal: Vec<pb::Value> = match equal {

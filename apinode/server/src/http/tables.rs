@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use serde_json::json;
-use twofold_apinode::sql::types::declared_type;
+use twofold_apinode::sql::types::type_text;
 
 use super::{call::Call, operation::catalog_name, output, problem::Problem};
 use crate::{
@@ -21,10 +21,11 @@ pub(super) async fn describe(call: Call) -> Result<Response, Problem> {
     call.parameters(&[])?;
     let (tables, identity) = (call.service().handle.tables().newest(), call.user.current_identity()?);
     let schema = Permitted { tables: &tables, identity: &identity }.table(catalog_name(&call.subject()?))?;
-    let table = definition(schema);
-    let columns = schema.columns.iter().map(
-        |column| json!({ "name": column.name, "type": declared_type(column), "nullable": column.nullable }),
-    );
+    let table = definition(schema.def());
+    let columns =
+        schema.def().columns.iter().map(
+            |column| json!({ "name": column.name, "type": type_text(column), "nullable": column.nullable }),
+        );
     let indexes = table
         .indexes
         .iter()

@@ -2,9 +2,8 @@
 
 use sqlparser::ast;
 use twofold_proto::{
-    key_part::KeyPart,
+    catalog::{IndexDef, TableDef},
     limits::KEY_BYTES_MAX,
-    schema::{Index, Table},
 };
 
 use super::{
@@ -67,11 +66,7 @@ impl Binder<'_> {
     }
 
     /// The index of a key. A non-unique one on a single column that is too long can get the longest prefix that fits.
-    pub(super) fn lenient_index(
-        &self,
-        mut key: Key,
-        table: &Table,
-    ) -> Result<(Index, Vec<KeyPart>), SqlError> {
+    pub(super) fn lenient_index(&self, mut key: Key, table: &TableDef) -> Result<IndexDef, SqlError> {
         match (key.index(table), &mut key.parts[..]) {
             (Err(error), [(Indexed::Column(name), part)])
                 if error.code == codes::KEY_TOO_LONG && !key.unique =>

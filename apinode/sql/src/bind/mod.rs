@@ -29,14 +29,20 @@ use twofold_proto::schema::Schema;
 #[doc(hidden)]
 pub use self::commands::implicit_commit::ImplicitCommit;
 pub(crate) use self::definitions::alter_method::keeps_meaning;
-pub(crate) use self::definitions::charset::inherit_collator;
-#[doc(hidden)]
-pub use self::definitions::charset::settle_default;
-#[allow(deprecated, reason = "released paths")]
-pub use self::definitions::charset::{inherit_collation, settle_default_collation};
-pub(crate) use self::definitions::describe::search_kind;
 #[doc(hidden)]
 pub use self::definitions::portable_partitions;
+#[doc(hidden)]
+pub use self::definitions::{
+    alter::TableAlteration, alter_method::AlterMethod, charset::settle_default, describe::create_statement,
+};
+pub(crate) use self::definitions::{
+    charset::inherit_collator,
+    column_def::check_values,
+    describe::{
+        FULLY_REPLICATED, default_collation_name, described_columns, escaped_expression, search_kind,
+        shown_comment, table_collator,
+    },
+};
 pub use self::definitions::{constraint, index};
 pub(crate) use self::expressions::local::{variable_column, variable_slot};
 #[doc(hidden)]
@@ -57,19 +63,12 @@ pub use self::{
         program_call::{Programs, Receiver, Triggers},
     },
     definitions::{
-        alter::Alteration,
         alter_constraints::ConstraintPlan,
-        alter_method::{Method, added_indexes},
-        column_def::check_members,
+        alteration::Alteration,
         create_from::{Fill, HiddenCreation},
         define::{Define, PRIMARY},
-        describe::{
-            describe, index_rank, listed_expression, show_create, show_create_with_constraints,
-            show_create_with_counter, shown_columns, shown_indexes, table_collation, table_collation_name,
-            table_comment, with_local_defaults,
-        },
-        expression_index::key_expression,
-        key::{ROW_ID, auto_increment_column, declared_key, enforces_key_prefixes, is_keyless},
+        describe::with_local_defaults,
+        key::ROW_ID,
         program_statement::{ProgramDefinition, wrong_trigger_database},
         rename::table_exists,
         view_statement::wrong_object,
@@ -92,6 +91,13 @@ use super::{
     system::table::SystemTable,
     types::SqlType,
     value::Datum,
+};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::definitions::{
+    Method, added_indexes, auto_increment_column, check_members, declared_key, describe,
+    enforces_key_prefixes, index_rank, inherit_collation, is_keyless, key_expression, listed_expression,
+    settle_default_collation, show_create, show_create_with_constraints, show_create_with_counter,
+    shown_columns, shown_indexes, table_collation, table_collation_name, table_comment,
 };
 pub use crate::{
     name::{NAME_MAX, TableName},

@@ -1,3 +1,5 @@
+#![expect(deprecated, reason = "the released functions are tested together with their successors")]
+
 use super::*;
 use crate::{
     parse::{parse, text},
@@ -42,7 +44,7 @@ fn texts() -> Arc<Schema> {
 fn table_of(text: &str) -> Arc<Schema> {
     let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
     let Define::CreateTable { mut table, .. } = *define else { panic!("{text}") };
-    settle_default(&mut table, crate::collator::DEFAULT);
+    settle_default_collation(&mut table, crate::collation::DEFAULT);
     (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
     let id = twofold_proto::ids::TableId(5);
     Arc::new(Schema::new(twofold_proto::schema::Table { id, ..table }).unwrap())

@@ -2,6 +2,7 @@
 
 #![allow(deprecated, reason = "these items are defined in terms of each other")]
 
+pub(crate) mod definitions;
 pub(crate) mod hint;
 pub(crate) mod session;
 mod syntax;

@@ -1,6 +1,7 @@
 //! Error 1062 for unique indexes. An index holds only sort keys, so the message takes its values from the write that failed.
 
 use twofold_proto::{
+    catalog::IndexRole,
     operation::{Change, Operation, OperationRef},
     row::RowRef,
     schema::{Index, Schema},
@@ -9,7 +10,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{PRIMARY, enforces_key_prefixes, table::rows, tree::BoundTable},
+    bind::{PRIMARY, table::rows, tree::BoundTable},
     error::SqlError,
 };
 
@@ -26,7 +27,7 @@ pub(super) fn duplicate_entry(
     let listed: Vec<&str> = listed.split(", ").collect();
     let text = |(at, &column): (usize, &u16)| {
         if let Some(value) = written.get_mut(usize::from(column)).and_then(Option::take) {
-            let prefix = schema.columns[usize::from(column)].key_part(&index.name).prefix;
+            let prefix = schema.index_def(index).and_then(|index| index.part(at).prefix);
             let length = prefix.map_or(usize::MAX, |length| length as usize);
             return Some(rows::value_text(table, column, value).chars().take(length).collect());
         }
@@ -37,7 +38,11 @@ pub(super) fn duplicate_entry(
             Err(_) => value.trim_matches('"').to_owned(),
         })
     };
-    let name = if enforces_key_prefixes(schema, index) { PRIMARY } else { &index.name };
+    let name = if schema.index_def(index).is_some_and(|it| it.role == IndexRole::KeyPrefixes) {
+        PRIMARY
+    } else {
+        &index.name
+    };
     match index.columns.iter().enumerate().map(text).collect::<Option<Vec<String>>>() {
         Some(texts) => SqlError::duplicate_entry(&texts.join("-"), &table.name.table, name),
         None => SqlError::duplicate_values(entry, &table.name.table, name),

@@ -44,7 +44,7 @@ fn equalities<'r>(
 ) -> Option<Vec<Equality<'r>>> {
     let schema = &scan.table.schema;
     let is_suitable = ranges.len() <= VALUES_MAX
-        && global_index::is_possible(schema, index)
+        && global_index::is_possible(schema.def(), index)
         && ranges.iter().all(|(_, partition)| partition.is_none())
         && env.latest(scan).lock == LockMode::None
         && !env.may_have_written(schema.id);

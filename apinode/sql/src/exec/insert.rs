@@ -40,7 +40,7 @@ use crate::{
     },
     budget::Kept,
     error::{SqlError, codes},
-    expression::{Context, GivenValue, Level, store::store, tree::Expr},
+    expression::{Context, GivenValue, Level, store::stored_value, tree::Expr},
     plan::{
         statement::Query,
         tally::{Effect, RowId, Tally},
@@ -290,8 +290,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
             Some((column, max)) => match &values[column] {
                 Some(value) => value.as_integer().map_or(RowId::Absent, RowId::Explicit),
                 None => {
-                    let (id, definition) = (self.generate(max).await?, &table.schema.columns[column]);
-                    values[column] = Some(store(
+                    let (id, definition) = (self.generate(max).await?, table.schema.column(column));
+                    values[column] = Some(stored_value(
                         &Datum::UInt(id),
                         definition,
                         table.sql_type(column),
@@ -650,15 +650,15 @@ fn evaluate(
     let mut current = vec![Datum::Null; read.last().map_or(0, |last| usize::from(*last) + 1)];
     // Storing the row reports the warnings and errors of its values.
     let as_stored = |column: usize, value: Option<&Datum>| {
-        let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+        let (definition, sql_type) = (table.schema.column(column), table.sql_type(column));
         let lenient = context.within(Vec::new())?;
         lenient.ignore.set(true);
         lenient.rejects_null.set(false);
         let stored = match value {
-            Some(value) => store(value, definition, sql_type, 1, &lenient)?,
+            Some(value) => stored_value(value, definition, sql_type, 1, &lenient)?,
             None => match rows::default(table, column, rows::clock_for(sql_type, now, &context.time_zone)) {
                 Ok(Some(default)) => default,
-                _ => store(&Datum::Null, definition, sql_type, 1, &lenient)?,
+                _ => stored_value(&Datum::Null, definition, sql_type, 1, &lenient)?,
             },
         };
         Ok::<_, SqlError>(Datum::from_column(stored, definition.column_type, sql_type))

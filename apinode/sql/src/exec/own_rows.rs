@@ -52,7 +52,7 @@ impl OwnRows {
         }
         let column = |&(column, descending): &(usize, bool)| {
             let position = scan.read.binary_search(&(column as u16)).ok()?;
-            Some(OrderColumn { position, collation: schema.columns[column].collator(), descending })
+            Some(OrderColumn { position, collation: schema.column(column).collator, descending })
         };
         let order = scan.wish.order.iter().map(column).collect::<Option<_>>()?;
         Some(OwnRows::new(order, None, env))

@@ -19,7 +19,6 @@ use twofold_proto::{
 };
 
 use super::{Entered, Env, LockUse, Position, Route, insert_order::has_row, unique::entry_read};
-use crate::bind::index_rank;
 
 impl Env<'_> {
     /// Whether writes to this table go through [`Env::write_children`].
@@ -125,7 +124,7 @@ impl Env<'_> {
 /// The foreign keys that MySQL has checked when it finds a duplicate in the unique index at this position: those of the primary key and
 /// of the earlier indexes.
 pub(super) fn earlier_relations(table: &Schema, duplicate: usize) -> impl Iterator<Item = &Relation> {
-    let order = move |position: usize| (index_rank(table, &table.indexes[position]), position);
+    let order = move |position: usize| (table.def().index_rank(&table.indexes[position]), position);
     table.constraints().to_parents.iter().map(|relation| &**relation).filter(move |relation| {
         let supports = |position: &usize| table.indexes[*position].columns.starts_with(&relation.columns);
         table.primary_key.starts_with(&relation.columns)

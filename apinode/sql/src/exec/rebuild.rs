@@ -26,7 +26,7 @@ use super::{
     transaction::{head, refused},
 };
 use crate::{
-    bind::{is_keyless, tree::Conversion},
+    bind::tree::Conversion,
     error::{SqlError, codes},
     expression::{Context, tree::Expr},
 };
@@ -196,16 +196,15 @@ fn outcome_unknown(write: &Failure) -> SqlError {
 
 /// A scan of all rows in the order in which InnoDB stores them; `None` if no index has that order.
 fn clustered_order(table: &Schema) -> Option<Ranges> {
-    let mut indexes = table.indexes.iter().filter(|index| index.is_public());
+    let mut indexes = table.def().indexes.iter().filter(|index| index.is_public());
     // Without a primary key, the first unique key of NOT NULL columns takes its place.
     let is_required = |&column: &u16| !table.columns[usize::from(column)].nullable;
     let stand_in = indexes
         .clone()
-        .find(|index| is_keyless(table) && index.is_unique() && index.columns.iter().all(is_required));
+        .find(|index| table.def().is_keyless() && index.is_unique() && index.columns.iter().all(is_required));
     let index = stand_in.or_else(|| indexes.find(|index| index.columns.is_empty()))?;
     let columns = table.key_columns(index);
-    let descending =
-        columns.iter().all(|&column| table.columns[usize::from(column)].key_part(&index.name).descending);
+    let descending = (0..columns.len()).all(|position| index.part(position).descending);
     Some(Ranges { index: index.id, ranges: vec![EntryRange::default()], descending, partition: None })
 }
 

@@ -276,7 +276,7 @@ fn limited_order(scan: &Scan, demand: &Demand) -> Option<(Vec<Order>, u64)> {
     let as_read = |&(column, descending): &(usize, bool)| {
         let value =
             Expr::Column(scan.read.binary_search(&(column as u16)).ok()?, scan.table.sql_type(column));
-        Some(Order { expr: value.sort_key_by(scan.table.schema.columns[column].collator()), descending })
+        Some(Order { expr: value.sort_key_by(scan.table.schema.column(column).collator), descending })
     };
     Some((
         scan.wish.order.iter().map(as_read).collect::<Option<_>>()?,
@@ -470,7 +470,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         };
         for column in order {
             let (own, collation) =
-                ((column as u16, table.sql_type(column)), table.schema.columns[column].collator());
+                ((column as u16, table.sql_type(column)), table.schema.column(column).collator);
             let position = columns.iter().position(|known| *known == own).unwrap_or_else(|| {
                 columns.push(own);
                 columns.len() - 1
@@ -647,7 +647,7 @@ fn describe(
         .map(|index| schema.indexes[index].name.clone())
         .or_else(|| is_by_key.then(|| "PRIMARY".to_owned()));
     let columns = index.iter().flat_map(|index| &schema.indexes[*index].columns).chain(&schema.primary_key);
-    let lengths = columns.take(way.columns).map(|at| schema.columns[usize::from(*at)].key_bytes(None));
+    let lengths = columns.take(way.columns).map(|at| schema.column(*at).key_bytes(None));
     let key_bytes = matches!(kind, "const" | "range").then(|| lengths.sum());
     AccessReport { kind, key, key_bytes, partitions, rows, extra }
 }

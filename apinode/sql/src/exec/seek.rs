@@ -316,9 +316,8 @@ impl<'e> Seek<'e> {
         let opened = scan::open_ranges(plan, scan, (probe.index, ranges), &Demand::default(), env);
         let Source::Remote(mut pipeline) = opened.source else { return Ok(None) };
         let columns: Vec<u16> = scan.output.iter().map(|at| scan.read[*at]).collect();
-        let folding = |column: &u16| {
-            Fold::of(scan.table.sql_type((*column).into()), schema.columns[usize::from(*column)].collator())
-        };
+        let folding =
+            |column: &u16| Fold::of(scan.table.sql_type((*column).into()), schema.column(*column).collator);
         let foldings: Vec<Fold> = columns.iter().map(folding).collect();
         let keys =
             pipeline.values.iter().zip(&foldings).map(|(value, fold)| fold.key(value.clone())).collect();

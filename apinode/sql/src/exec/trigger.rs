@@ -16,7 +16,7 @@ use crate::{
     error::SqlError,
     expression::{
         Context,
-        store::{POSITION_ZERO, store},
+        store::{POSITION_ZERO, stored_value},
         tree::Expr,
     },
     time_zone::TimeZone,
@@ -52,19 +52,20 @@ fn preview(
     // Storing the row reports the warnings of its values.
     let (table, quiet) = (&insert.table, context.within(Vec::new())?);
     let mut values = Vec::with_capacity(table.columns.len());
-    for (column, (definition, declared)) in table.schema.columns.iter().zip(&table.columns).enumerate() {
+    for (column, (definition, declared)) in table.schema.def().columns.iter().zip(&table.columns).enumerate()
+    {
         let own =
             insert.columns.iter().position(|listed| *listed == column).and_then(|at| given.get(at)?.as_ref());
         let value = match own.filter(|_| !declared.is_generated()) {
             Some(Datum::Null) => None,
-            Some(datum) => Some(store(datum, definition, declared.sql_type, number, &quiet)?),
+            Some(datum) => Some(stored_value(datum, definition, declared.sql_type, number, &quiet)?),
             None => rows::default(table, column, rows::clock_for(declared.sql_type, now, &context.time_zone))
                 .ok()
                 .flatten(),
         };
         values.push(match value {
             None if declared.auto_increment => {
-                store(&Datum::Int(0), definition, declared.sql_type, number, &quiet)?
+                stored_value(&Datum::Int(0), definition, declared.sql_type, number, &quiet)?
             }
             value => value.unwrap_or(Value::Null),
         });
@@ -216,9 +217,9 @@ impl Env<'_> {
                 new.iter().enumerate().filter(|(column, _)| !table.columns[*column].is_generated())
             {
                 if *value != seen[column] || values[column] == Some(Value::Null) {
-                    let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+                    let (definition, sql_type) = (table.schema.column(column), table.sql_type(column));
                     let value = from_trigger(table, column, value.clone());
-                    let value = store(&value, definition, sql_type, number, &self.context)?;
+                    let value = stored_value(&value, definition, sql_type, number, &self.context)?;
                     current[column] = Datum::from_column(value.borrowed(), definition.column_type, sql_type);
                     values[column] = Some(value);
                 }

@@ -27,7 +27,6 @@ use super::{
 };
 use crate::{
     bind::{
-        index_rank,
         table::rows,
         tree::{BoundTable, Conflict, Insert},
     },
@@ -422,7 +421,7 @@ impl Env<'_> {
                 others.push((other, *place, entry));
             }
         }
-        others.sort_by_key(|(_, place, _)| index_rank(&table.schema, &table.schema.indexes[*place]));
+        others.sort_by_key(|(_, place, _)| table.schema.def().index_rank(&table.schema.indexes[*place]));
         // A row that is not inserted needs a lock only on the key that it conflicts with, at any isolation level.
         if mark.is_some() && insert.conflict != Conflict::Replace && (there.is_some() || !others.is_empty()) {
             if there.is_none() && !key_is_generated {

@@ -26,7 +26,7 @@ use crate::{
     },
     counter::Counter,
     error::{SqlError, codes},
-    expression::{Context, Level, store::store, tree::Expr},
+    expression::{Context, Level, store::stored_value, tree::Expr},
     plan::{
         range::is_indexed,
         sequence::limit_after_cascades,
@@ -376,7 +376,7 @@ pub(super) fn assign(
     let mut values: Vec<Option<Value>> = vec![None; table.columns.len()];
     // Each sees what those before it did, but for subqueries, whose answers stand behind the row.
     for (column, expr) in assignments {
-        let definition = &table.schema.columns[*column];
+        let definition = table.schema.column(*column);
         let sql_type = table.sql_type(*column);
         let value = match expr {
             // The local time of a TIMESTAMP would not identify its instant in the hour that is repeated.
@@ -389,7 +389,7 @@ pub(super) fn assign(
             }
             Some(expr) => match expr.evaluate(&current, context)? {
                 Datum::Null if allows_null => Value::Null,
-                value => store(&value, definition, sql_type, number, context)?,
+                value => stored_value(&value, definition, sql_type, number, context)?,
             },
             None if table.columns[*column].is_generated() => continue,
             None if let Some(default) = table.computed.iter().find(|(computed, _)| computed == column) => {

@@ -17,7 +17,7 @@ pub(super) fn rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
             .chain([comment.into(), node_group.into(), Datum::Null])
             .collect()
     };
-    let text = schema.attributes().options.partitioning.as_deref();
+    let text = schema.def().partitioning.as_deref();
     let Some(all) = text.and_then(|text| LogicalPartitions::parse(text).ok()) else {
         return vec![row(Default::default(), "")];
     };

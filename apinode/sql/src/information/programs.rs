@@ -1,13 +1,15 @@
 //! Stored programs in `information_schema` and in SHOW CREATE.
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::definitions::result_type;
 use std::{iter, sync::Arc};
 
 use twofold_proto::{
-    schema::{Column, Table},
+    catalog::{ColumnDef, TableDef},
     stored_program::{ProgramKind, StoredProgram},
 };
 
-use super::table_column_rows;
+use super::defined_column_rows;
 use crate::{
     account::Account,
     bind::TableName,
@@ -17,7 +19,7 @@ use crate::{
     program::{Mode, Program},
     session::{Identity, Session},
     sql_mode::SqlMode,
-    types::{SqlType, declared_type},
+    types::{SqlType, type_text},
     value::Datum,
 };
 
@@ -51,13 +53,13 @@ pub fn is_visible(identity: &Identity, stored: &StoredProgram) -> bool {
 }
 
 /// A function's result type as SHOW CREATE writes it.
-pub fn result_type(column: &Column) -> String {
-    let (mut text, sql_type) = (declared_type(column), SqlType::of_column(column));
+pub(crate) fn returned_type(column: &ColumnDef) -> String {
+    let (mut text, sql_type) = (type_text(column), SqlType::of(column));
     if sql_type.is_text() && sql_type != SqlType::Json {
-        let charset = collator::charset(column.collator());
+        let charset = collator::charset(column.collator);
         text += &format!(" CHARSET {}", charset.name);
-        if column.collator() != charset.default.into() {
-            text += &format!(" COLLATE {}", collator::name(column.collator()));
+        if column.collator != charset.default.into() {
+            text += &format!(" COLLATE {}", collator::name(column.collator));
         }
     }
     text
@@ -124,9 +126,9 @@ pub(crate) fn create_row(stored: &StoredProgram, session: &Session) -> Vec<Datum
 }
 
 /// The nine columns from DATA_TYPE to DTD_IDENTIFIER.
-fn type_columns(column: &Column) -> Vec<Datum> {
-    let table = Table::new("", vec![column.clone()], Vec::new());
-    table_column_rows(&TableName::from_catalog(""), &table).concat().drain(7..16).collect()
+fn type_columns(column: &ColumnDef) -> Vec<Datum> {
+    let table = TableDef::new("", vec![column.clone()], Vec::new());
+    defined_column_rows(&TableName::from_catalog(""), &table).concat().drain(7..16).collect()
 }
 
 /// A routine's row in ROUTINES.
@@ -136,7 +138,7 @@ pub fn routine_row(program: &Program, session: &Session) -> Vec<Datum> {
         .map(Datum::from)
         .to_vec();
     match &program.result {
-        Some(result) => row.extend(type_columns(&result.column)),
+        Some(result) => row.extend(type_columns(&result.def)),
         None => row.extend(iter::once("".into()).chain(iter::repeat_n(Datum::Null, 8))),
     }
     let body = shows_body(&session.identity, stored).then(|| stored.body.as_str().into());
@@ -154,20 +156,20 @@ pub fn routine_row(program: &Program, session: &Session) -> Vec<Datum> {
 /// A routine's rows in PARAMETERS. A function's result comes first.
 pub fn parameter_rows(program: &Program) -> Vec<Vec<Datum>> {
     let stored = &*program.stored;
-    let row = |position: u64, mode: Datum, name: Datum, column: &Column| {
+    let row = |position: u64, mode: Datum, name: Datum, column: &ColumnDef| {
         let mut row = ["def", &stored.database, &stored.name].map(Datum::from).to_vec();
         row.extend([Datum::UInt(position), mode, name].into_iter().chain(type_columns(column)));
         row.push(stored.kind.keyword().into());
         row
     };
-    let result = program.result.iter().map(|result| row(0, Datum::Null, Datum::Null, &result.column));
+    let result = program.result.iter().map(|result| row(0, Datum::Null, Datum::Null, &result.def));
     let parameters = program.parameters.iter().zip(1..).map(|((mode, parameter), position)| {
         let mode = match mode {
             Mode::In => "IN",
             Mode::Out => "OUT",
             Mode::InOut => "INOUT",
         };
-        row(position, mode.into(), parameter.column.name.as_str().into(), &parameter.column)
+        row(position, mode.into(), parameter.column.name.as_str().into(), &parameter.def)
     });
     result.chain(parameters).collect()
 }

@@ -5,12 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::schema::Schema;
 
 use super::{View, keys, statistics_rows};
-use crate::{
-    bind::{TableName, shown_indexes},
-    plan::statistics::TableStatistics,
-    system::TableUsage,
-    value::Datum,
-};
+use crate::{bind::TableName, plan::statistics::TableStatistics, system::TableUsage, value::Datum};
 
 /// InnoDB's page, of which all its sizes are multiples.
 const PAGE_BYTES: u64 = 16 << 10;
@@ -39,7 +34,7 @@ impl TableSize {
     pub fn new(schema: &Schema, usage: &TableUsage, disk_bytes: u64, replicas: u64) -> TableSize {
         let pages = |bytes: u64| (bytes / replicas.max(1)).div_ceil(PAGE_BYTES).max(1) * PAGE_BYTES;
         let data = usage.row_bytes + disk_bytes;
-        match shown_indexes(schema).next() {
+        match schema.def().shown_indexes().next() {
             Some(_) => {
                 TableSize { rows: usage.rows, data_bytes: pages(data), index_bytes: pages(usage.index_bytes) }
             }

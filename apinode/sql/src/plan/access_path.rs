@@ -246,8 +246,8 @@ pub fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> boo
 
 /// Whether a column has this collation, or is not text.
 pub(crate) fn has_collator(table: &BoundTable, column: usize, collation: Collator) -> bool {
-    let column = &table.schema.columns[column];
-    column.collator() == collation || !matches!(column.column_type, ColumnType::Text { .. })
+    let column = table.schema.column(column);
+    column.collator == collation || !matches!(column.column_type, ColumnType::Text { .. })
 }
 
 /// The values that a column has to have; `None` if it may have any.

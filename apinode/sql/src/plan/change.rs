@@ -5,7 +5,7 @@ use twofold_proto::{operation::Change, value::ValueRef};
 use crate::{
     bind::tree::BoundTable,
     error::SqlError,
-    expression::{Binary, Context, store::store, tree::Expr},
+    expression::{Binary, Context, store::stored_value, tree::Expr},
     rewrite::conditions::all_columns,
     types::SqlType,
     value::Datum,
@@ -52,7 +52,13 @@ pub(crate) fn simple_change(
         return sum(table, column, expr, row, context);
     }
     let datum = expr.evaluate(row, context)?;
-    Ok(Some(Change::Set(store(&datum, &table.schema.columns[column], table.sql_type(column), 1, context)?)))
+    Ok(Some(Change::Set(stored_value(
+        &datum,
+        table.schema.column(column),
+        table.sql_type(column),
+        1,
+        context,
+    )?)))
 }
 
 /// Whether an expression reads the row that changes. Later columns are those of an upsert's new row.

@@ -53,9 +53,7 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
         let Some(id) = column(stored(argument)) else { continue };
         let is_grouped = |scan: &Scan| {
             let schema = &scan.table.schema;
-            let is_key = |at: &u16| {
-                is_key(keys, scan.first + usize::from(*at), schema.columns[usize::from(*at)].collator())
-            };
+            let is_key = |at: &u16| is_key(keys, scan.first + usize::from(*at), schema.column(*at).collator);
             schema.primary_key.iter().all(is_key)
         };
         if matches!(aggregate.kind, AggregateKind::Min | AggregateKind::SameRow)

@@ -437,8 +437,8 @@ fn colocated(driver: &Scan, scan: &Scan, keys: &[&Equality], input: usize) -> Op
             let [left, right] = key.toward(input).map(column);
             let other = driver.column(left?).filter(|_| right == Some(scan.first + own))?;
             let stored = |scan: &Scan, at: usize| {
-                let definition = &scan.table.schema.columns[at];
-                (definition.column_type, definition.collator(), scan.table.sql_type(at))
+                let definition = scan.table.schema.column(at);
+                (definition.column_type, definition.collator, scan.table.sql_type(at))
             };
             (stored(driver, other) == stored(scan, own) && has_collator(&scan.table, own, key.collation))
                 .then_some((position, other))

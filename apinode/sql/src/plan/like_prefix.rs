@@ -12,7 +12,7 @@ const CHARS_MAX: usize = 128;
 
 /// A string whose sort key begins that of every value of the column that matches the pattern.
 pub(super) fn of(table: &BoundTable, column: usize, pattern: &Datum, escape: Option<char>) -> Option<Value> {
-    let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+    let (definition, sql_type) = (table.schema.column(column), table.sql_type(column));
     match (definition.column_type, pattern) {
         (ColumnType::Text { .. }, Datum::Text(pattern)) => {
             of_text(table, column, literal(pattern.chars(), escape))
@@ -29,9 +29,9 @@ pub(super) fn of(table: &BoundTable, column: usize, pattern: &Datum, escape: Opt
 
 /// Likewise, for the values of a text column that begin with these characters.
 pub(super) fn of_text(table: &BoundTable, column: usize, start: impl Iterator<Item = char>) -> Option<Value> {
-    let definition = &table.schema.columns[column];
+    let definition = table.schema.column(column);
     let ColumnType::Text { max_chars } = definition.column_type else { return None };
-    let prefix = searchable(start.take(room(max_chars)), definition.collator());
+    let prefix = searchable(start.take(room(max_chars)), definition.collator);
     (!prefix.is_empty() && table.sql_type(column).is_text()).then(|| prefix.into())
 }
 

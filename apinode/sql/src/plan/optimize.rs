@@ -436,7 +436,7 @@ impl<'o> Optimizer<'o> {
         let key = |&at: &usize| {
             let value = Expr::Column(scan.first + at, table.sql_type(at));
             let is_text = table.sql_type(at).is_text();
-            ascending(if is_text { value.sort_key_by(table.schema.columns[at].collator()) } else { value })
+            ascending(if is_text { value.sort_key_by(table.schema.column(at).collator) } else { value })
         };
         sort.order = columns.iter().map(key).collect();
         scan.wish = Wish { order: columns.into_iter().map(|at| (at, false)).collect(), first: false };

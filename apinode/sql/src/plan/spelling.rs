@@ -53,7 +53,7 @@ impl Aggregation {
             Ok(Access::Ranges(ranges)) if table.schema.indexes[ranges.index].columns.is_empty() => {}
             _ => return,
         }
-        let (key, collator) = (usize::from(key), table.schema.columns[usize::from(key)].collator());
+        let (key, collator) = (usize::from(key), table.schema.column(key).collator);
         grouping.aggregates.push(Aggregate {
             kind: AggregateKind::Min,
             argument: Some(Expr::Column(scan.first + key, table.sql_type(key)).marked(collator)),

@@ -79,8 +79,7 @@ impl<'p> Machine<'p> {
     /// Keeps the instants of TIMESTAMP variables, which hold local times. A trigger's rows stay in the zone of their statement.
     pub(crate) fn change_time_zone(&mut self, old: &TimeZone, new: &TimeZone) {
         for (value, variable) in self.values.iter_mut().zip(&self.program.variables) {
-            if let (Datum::DateTime(at), SqlType::Timestamp(_)) =
-                (value, SqlType::of_column(&variable.column))
+            if let (Datum::DateTime(at), SqlType::Timestamp(_)) = (value, SqlType::of(&variable.def))
                 && variable.row.is_none()
             {
                 *at = new.local(old.instant(*at));

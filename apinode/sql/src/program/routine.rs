@@ -58,8 +58,7 @@ struct ByKey<'s> {
 fn is_assignable(variable: &Variable) -> bool {
     is_variable_type(variable.sql_type)
         && variable.column.column_type == variable.sql_type.column_type()
-        && (variable.sql_type.is_integer()
-            || Declared::of_column(&variable.column).format == NumberFormat::default())
+        && (variable.sql_type.is_integer() || Declared::of(&variable.def).format == NumberFormat::default())
 }
 
 fn has_columns(expr: &Expr) -> bool {
@@ -116,10 +115,10 @@ impl Translator<'_> {
         };
         let instructions = self.program.instructions.iter().enumerate();
         let variable = |variable: &Variable| match variable.value_type() {
-            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.column.collator()),
-            sql_type if is_variable_type(sql_type) => (sql_type, variable.column.collator()),
+            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.def.collator),
+            sql_type if is_variable_type(sql_type) => (sql_type, variable.def.collator),
             // No expression reads or assigns it.
-            _ => (SqlType::Blob(u32::MAX), variable.column.collator()),
+            _ => (SqlType::Blob(u32::MAX), variable.def.collator),
         };
         Procedure {
             instructions: instructions

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use twofold_proto::schema::Column;
+use twofold_proto::{catalog::ColumnDef, schema::Column};
 
 use super::codes;
 use crate::{
     error::{SqlError, codes as common},
-    expression::{Context, store::store},
+    expression::{Context, store::stored_value},
     types::SqlType,
     value::Datum,
 };
@@ -46,6 +46,8 @@ pub struct Variable {
     pub slot: usize,
     /// Its name, declared type and collation.
     pub column: Column,
+    /// The same, typed.
+    pub(crate) def: ColumnDef,
     /// The type of its values. A TIMESTAMP is held as a local time.
     pub sql_type: SqlType,
     /// The trigger row that it belongs to.
@@ -57,20 +59,22 @@ pub struct Variable {
 }
 
 impl Variable {
-    pub(super) fn new(slot: usize, column: Column, outer: Option<Arc<Variable>>) -> Variable {
-        let sql_type = SqlType::of_column(&column);
+    pub(super) fn new(slot: usize, column: ColumnDef, outer: Option<Arc<Variable>>) -> Variable {
+        let sql_type = SqlType::of(&column);
         Variable { slot, outer, ..Variable::of_type(column, sql_type) }
     }
 
     /// A variable outside any program.
-    pub(crate) fn of_type(column: Column, sql_type: SqlType) -> Variable {
+    pub(crate) fn of_type(column: ColumnDef, sql_type: SqlType) -> Variable {
         let sql_type = match sql_type {
             SqlType::Timestamp(digits) => SqlType::DateTime(digits),
             other => other,
         };
+        let def = ColumnDef { nullable: true, ..column };
         Variable {
             slot: 0,
-            column: Column { nullable: true, ..column },
+            column: def.to_stored(),
+            def,
             sql_type,
             row: None,
             is_writable: true,
@@ -80,7 +84,7 @@ impl Variable {
 
     /// Converts a value as a column of the variable's type would.
     pub(crate) fn convert(&self, value: &Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
-        let stored = store(value, &self.column, self.sql_type, 1, context)?;
+        let stored = stored_value(value, &self.def, self.sql_type, 1, context)?;
         Ok(Datum::from_column(stored, self.column.column_type, self.sql_type))
     }
 

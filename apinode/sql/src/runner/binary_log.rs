@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use twofold_cluster_client::request::{Durability, Operations, Options};
 use twofold_proto::{
+    catalog::{ColumnDef, TableDef},
     error::Error,
     mysql_replication::{self, LogPoint, LogStatus, REBUILDS_TABLE},
     schema::{Column, ColumnType, Schema, Table},
@@ -17,7 +18,7 @@ use super::{
     ddl::{define::ensure, rebuild::Rebuild},
 };
 use crate::{
-    bind::{Alteration, is_keyless, keeps_meaning, show_create, shown_columns},
+    bind::{TableAlteration, create_statement, keeps_meaning},
     charset::Charset,
     collation::UTF8MB4,
     collator,
@@ -45,39 +46,39 @@ fn rebuilds_table() -> Table {
 /// Whether a replica, which alters tables in UTC and without a strict mode, gives a column the values that it has here.
 ///
 /// An old server must have them exactly, so it is trusted only with values that stay as they are.
-fn is_reproducible(old: Option<&Column>, new: &Column, way_back: Option<&WayBack>, is_strict: bool) -> bool {
-    let (attributes, to) = (new.attributes(), SqlType::of_column(new));
+fn is_reproducible(
+    old: Option<&ColumnDef>,
+    new: &ColumnDef,
+    way_back: Option<&WayBack>,
+    is_strict: bool,
+) -> bool {
+    let to = SqlType::of(new);
     let is_instant = |of: SqlType| matches!(of, SqlType::Timestamp(_));
-    if attributes.is_hidden {
+    if new.is_hidden {
         return true;
     }
-    if let Some(generated) = attributes.generated {
+    if let Some(generated) = &new.generated {
         // MariaDB stores our values if it lacks a function.
         return !(is_instant(to) || way_back.is_some_and(|it| generated.is_stored || it.is_mariadb));
     }
     let Some(old) = old else {
-        return !(attributes.auto_increment
-            || attributes.default_now
-            || attributes.default_expression.is_some());
+        return !(new.auto_increment || new.default_now || new.default_expression.is_some());
     };
-    let (from, loses_nulls) = (SqlType::of_column(old), old.nullable && !new.nullable);
+    let (from, loses_nulls) = (SqlType::of(old), old.nullable && !new.nullable);
     let depends_on_clock = is_instant(from) != is_instant(to)
         || is_instant(to) && loses_nulls
         || matches!(from, SqlType::Time(_)) && to.is_temporal();
-    let (old_charset, charset) =
-        (collator::charset(old.collator()).name, collator::charset(new.collator()).name);
+    let (old_charset, charset) = (collator::charset(old.collator).name, collator::charset(new.collator).name);
     let keeps_values = keeps_meaning(old, new)
-        && old.attributes().generated.is_none()
+        && old.generated.is_none()
         && (charset == old_charset || charset == UTF8MB4.name)
         && (is_strict || !loses_nulls);
-    (old.attributes().auto_increment || !attributes.auto_increment)
-        && !depends_on_clock
-        && (keeps_values || way_back.is_none())
+    (old.auto_increment || !new.auto_increment) && !depends_on_clock && (keeps_values || way_back.is_none())
 }
 
 /// The lines of SHOW CREATE TABLE for the columns, the options and the partitioning, without its ranges and lists.
-fn layout(table: &Table) -> Vec<String> {
-    let text = show_create("", table);
+fn layout(table: &TableDef) -> Vec<String> {
+    let text = create_statement("", table, None, &Default::default());
     let is_key = |line: &&str| line.starts_with("  ") && !line.starts_with("  `");
     let (rest, function) = text.split_once("PARTITION BY").unwrap_or((&text, ""));
     let lines = rest
@@ -88,37 +89,34 @@ fn layout(table: &Table) -> Vec<String> {
 }
 
 /// Whether a table's first column may be a generated invisible key. MySQL keeps that first, even when a column is added FIRST.
-fn starts_with_row_id(table: &Table) -> bool {
-    let first = shown_columns(table).next();
-    first.is_some_and(|(_, column)| {
-        column.name.eq_ignore_ascii_case("my_row_id") && column.attributes().is_invisible
-    })
+fn starts_with_row_id(table: &TableDef) -> bool {
+    let first = table.shown_columns().next();
+    first.is_some_and(|(_, column)| column.name.eq_ignore_ascii_case("my_row_id") && column.is_invisible)
 }
 
 impl Runner {
     /// Whether a change moves a table to an old server that lacks its rows.
-    fn enters_way_back(&self, old: &Schema, new: &Table) -> bool {
+    fn enters_way_back(&self, old: &Schema, new: &TableDef) -> bool {
         !old.is_hidden()
             && self.handle().tables().definitions().way_backs().is_entered_by(&old.name, &new.name)
     }
 
     /// Refuses a table whose rows an old server could not hold. Its fixed-size columns are estimated from below, so that none of its own is refused.
-    pub(crate) fn check_row_size(&self, table: &Table) -> Result<(), SqlError> {
+    pub(crate) fn check_row_size(&self, table: &TableDef) -> Result<(), SqlError> {
         const ROW_BYTES_MAX: u64 = 65_535;
         if self.handle().tables().definitions().way_backs().of_table(&table.name).is_none() {
             return Ok(());
         }
-        let bytes = |column: &Column| match SqlType::of_column(column) {
+        let bytes = |column: &ColumnDef| match SqlType::of(column) {
             SqlType::Char(length) | SqlType::Varchar(length) => {
-                let charset =
-                    Charset::from_name(collator::charset(column.collator()).name).unwrap_or_default();
+                let charset = Charset::from_name(collator::charset(column.collator).name).unwrap_or_default();
                 u64::from(length) * u64::from(charset.char_bytes())
             }
             SqlType::Binary(length) | SqlType::Varbinary(length) => length.into(),
             SqlType::Integer { bytes, .. } => bytes.into(),
             _ => 1,
         };
-        if shown_columns(table).map(|(_, column)| bytes(column)).sum::<u64>() <= ROW_BYTES_MAX {
+        if table.shown_columns().map(|(_, column)| bytes(column)).sum::<u64>() <= ROW_BYTES_MAX {
             return Ok(());
         }
         let text = format!(
@@ -129,32 +127,32 @@ impl Runner {
 
     /// Whether an ALTER TABLE must rebuild its table, so that the log can carry the rows. An old server computes stored generated
     /// columns again whenever it copies a table, which it does for many changes that are made in place here.
-    pub(crate) fn must_rebuild_for_log(&self, alteration: &Alteration) -> bool {
-        let Alteration { old, new, .. } = alteration;
-        let is_stored = |column: &Column| Declared::of_column(column).computed == Some(Computed::Stored);
+    pub(crate) fn must_rebuild_for_log(&self, alteration: &TableAlteration) -> bool {
+        let TableAlteration { old, new, .. } = alteration;
+        let is_stored = |column: &ColumnDef| Declared::of(column).computed == Some(Computed::Stored);
         self.enters_way_back(old, new)
             || old.has_way_back()
                 && new.columns.iter().any(is_stored)
-                && (alteration.may_validate_rows() || layout(old) != layout(new))
+                && (alteration.may_validate_rows() || layout(old.def()) != layout(new))
     }
 
     /// Whether the log has to carry the rows of a rebuilt table, because a replica that runs the same ALTER TABLE could get others.
     pub(super) fn must_log_rows(&self, rebuild: &Rebuild, context: &Context<'_>) -> bool {
         let Rebuild { old, new, copied, .. } = rebuild;
-        let source = |at: u16| {
-            copied.iter().find(|(new, _)| *new == at).map(|&(_, from)| &old.columns[usize::from(from)])
-        };
+        let source = |at: u16| copied.iter().find(|(new, _)| *new == at).map(|&(_, from)| old.column(from));
         let way_backs = self.handle().tables().definitions().way_backs();
         let is_strict = context.sql_mode.has(SqlMode::STRICT);
         let mut columns = (0..).zip(&new.columns);
         // The cutover relies on this to replace documents that the old server would not find again.
-        let has_documents = new.columns.iter().any(|column| SqlType::of_column(column) == SqlType::Json);
+        let has_documents = new.columns.iter().any(|column| SqlType::of(column) == SqlType::Json);
         let is_found_by_documents = has_documents
-            && is_keyless(new)
+            && new.is_keyless()
             && way_backs.of_table(&old.name).is_some_and(|it| !it.is_mariadb);
         self.enters_way_back(old, new)
             || is_found_by_documents
-            || mysql_replication::is_logged(&old.name) && starts_with_row_id(old) && !starts_with_row_id(new)
+            || mysql_replication::is_logged(&old.name)
+                && starts_with_row_id(old.def())
+                && !starts_with_row_id(new)
             || mysql_replication::is_logged(&old.name)
                 && !columns.all(|(at, column)| {
                     is_reproducible(source(at), column, way_backs.of_table(&old.name), is_strict)

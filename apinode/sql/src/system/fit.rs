@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
+    catalog::TableDef,
     error::{Error, ErrorCode},
     ids::{NodeId, TableId},
     message::Report,
-    schema::{Index, Schema, Table},
+    schema::{Index, Schema},
 };
 
 /// The share of `data_memory` that writes may use, less the smallest row cache.
@@ -17,9 +18,9 @@ const USABLE_PERCENT: u64 = 94;
 ///
 /// # Errors
 /// [`ErrorCode::TableFull`], with the memory that is needed and the memory that is available.
-pub fn check_fit(
+pub(crate) fn check_room(
     old: &Schema,
-    new: &Table,
+    new: &TableDef,
     evictable: &BTreeSet<TableId>,
     node: NodeId,
     report: &Report,

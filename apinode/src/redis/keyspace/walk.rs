@@ -127,8 +127,7 @@ impl<'e> Walk<'e> {
 }
 
 fn query(heads: &Heads<'_>, source: QuerySource, columns: &[u16], limit: u32) -> Query {
-    let columns: Vec<_> =
-        columns.iter().map(|&at| (at, SqlType::of_column(&heads.schema.columns[usize::from(at)]))).collect();
+    let columns: Vec<_> = columns.iter().map(|&at| (at, SqlType::of(heads.schema.column(at)))).collect();
     let output = Output::Rows(
         columns.iter().enumerate().map(|(at, (_, sql_type))| Expr::Column(at, *sql_type)).collect(),
     );

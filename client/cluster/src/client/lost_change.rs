@@ -50,7 +50,7 @@ fn is_untouched(change: &CatalogChange, before: &Definitions, after: &Definition
     };
     let same_definition = |name: &str| {
         let tables = before.table(name).zip(after.table(name));
-        tables.is_some_and(|(old, new)| (&old.table, &old.constraints) == (&new.table, &new.constraints))
+        tables.is_some_and(|(old, new)| (&old.stored, &old.constraints) == (&new.stored, &new.constraints))
     };
     let same_view = |name: &str| before.view(name).is_some() && before.view(name) == after.view(name);
     match change {
@@ -146,7 +146,7 @@ fn shows_effect(change: &CatalogChange, before: &Definitions, after: &Definition
         CatalogChange::Redefine { tables, .. } => {
             let is_evident = |change: &Redefinition| {
                 // The same names of indexes can stand for other indexes.
-                let is_new = after.table_by_id(change.old.id).is_some_and(|now| now.table != change.old);
+                let is_new = after.table_by_id(change.old.id).is_some_and(|now| now.stored != change.old);
                 match &change.constraints {
                     _ if is_unlocked(&change.old.name) && tables.len() > 1 => false,
                     Some(revision) if change.new == change.old => {

@@ -16,7 +16,7 @@ impl Client {
             return None;
         }
         let table = OperationRef::parse(&mut Reader::new(&call.body, "read")).ok()?.table;
-        self.catalog.table_by_id(table).filter(|table| table.attributes.reads_backups)?;
+        self.catalog.table_by_id(table).filter(|table| table.reads_backups())?;
         let up = self.map.replicas(call.partition).iter().filter(|replica| replica.state == MemberState::Up);
         up.filter_map(|replica| {
             self.links.to(replica.endpoint, self.view.member(replica.endpoint.node)?.incarnation)

@@ -25,8 +25,8 @@ pub fn definition() -> Table {
 
 /// Moves a table's counter past the ids in these changes, if it has an AUTO_INCREMENT column.
 pub(super) async fn pass(host: &impl Host, pair: &Pair, changes: &[Vec<RowChange<'_>>]) -> Result<(), Error> {
-    let mut shared = pair.local.columns.iter().take(pair.source.columns.len());
-    let Some(column) = shared.position(|column| column.attributes().auto_increment) else {
+    let mut shared = pair.local.def().columns.iter().take(pair.source.columns.len());
+    let Some(column) = shared.position(|column| column.auto_increment) else {
         return Ok(());
     };
     let mut largest = 0;

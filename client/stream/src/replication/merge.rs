@@ -1,12 +1,13 @@
 //! The rules by which active-active sites converge.
 
 use twofold_proto::{
+    catalog::{ColumnDef, DeclaredType, TableDef},
     change::{Notes, RowChange, row_changes},
     error::Error,
     message::Catalog,
     replication::{Stamp, stamps_table},
     row::{RowRef, encode_body_with},
-    schema::{Column, ColumnType, Schema, Table},
+    schema::{ColumnType, Schema, Table},
     time::ClusterTime,
 };
 
@@ -57,8 +58,9 @@ impl Pair {
                  run `twofold replication resync` if the source has since dropped or disabled it"
             )));
         };
-        let present = |at: usize| local.columns.get(at).filter(|column| column.since <= local.version);
-        let mut columns = source.columns.iter().enumerate();
+        let (own, other) = (TableDef::from_stored(local), TableDef::from_stored(source));
+        let present = |at: usize| own.columns.get(at).filter(|column| column.since <= local.version);
+        let mut columns = other.columns.iter().enumerate();
         if let Some((_, column)) =
             columns.find(|(at, column)| present(*at).is_none_or(|own| !accepts(own, column)))
         {
@@ -104,7 +106,7 @@ impl Pair {
 }
 
 /// Whether every value of the source's column means the same in the local one.
-fn accepts(local: &Column, source: &Column) -> bool {
+fn accepts(local: &ColumnDef, source: &ColumnDef) -> bool {
     use ColumnType::{Binary, Text};
     let is_wide_enough = match (local.column_type, source.column_type) {
         (own @ Text { .. }, other @ Text { .. }) | (own @ Binary { .. }, other @ Binary { .. }) => {
@@ -112,45 +114,45 @@ fn accepts(local: &Column, source: &Column) -> bool {
         }
         (own, other) => own == other,
     };
-    accepts_sql_type(local.sql_type_text(), source.sql_type_text())
+    accepts_sql_type(&local.declared_type, &source.declared_type)
         && is_wide_enough
-        && (&local.name, local.collator(), local.nullable)
-            == (&source.name, source.collator(), source.nullable)
+        && (&local.name, local.collator, local.nullable) == (&source.name, source.collator, source.nullable)
 }
 
-/// Compares what two declarations add to the stored type, such as a DECIMAL's scale.
-fn accepts_sql_type(local: &str, source: &str) -> bool {
-    const NARROWER_THAN_STORED: [&str; 11] = [
-        "binary",
-        "bit",
-        "datetime",
-        "decimal",
-        "enum",
-        "json",
-        "mediumint",
-        "set",
-        "time",
-        "timestamp",
-        "year",
-    ];
-    if source.starts_with("enum(") || source.starts_with("set(") {
-        // The local column can have more members. Members can contain any character.
-        let added = source.strip_suffix(')').and_then(|members| local.strip_prefix(members));
-        return added.is_some_and(|added| added == ")" || added.starts_with(','));
+/// Compares what two declarations add to the stored type, such as a DECIMAL's scale. UNSIGNED does not count.
+fn accepts_sql_type(local: &DeclaredType, source: &DeclaredType) -> bool {
+    use DeclaredType::*;
+    let is_narrower_than_stored = |of: &DeclaredType| {
+        let is_temporal = matches!(of, DateTime(_) | Time(_) | Timestamp(_) | Year);
+        is_temporal
+            || matches!(
+                of,
+                Binary(_) | Bit(_) | Decimal { .. } | Enum(_) | Json | Integer { bytes: 3, .. } | Set(_)
+            )
+    };
+    match (local, source) {
+        // The local column can have more members.
+        (Enum(own), Enum(other)) | (Set(own), Set(other)) => own.starts_with(other),
+        (Decimal { precision, scale, .. }, Decimal { precision: digits, scale: decimals, .. }) => {
+            (precision, scale) == (digits, decimals)
+        }
+        (Integer { bytes: 3, zerofill: own, .. }, Integer { bytes: 3, zerofill: other, .. }) => own == other,
+        _ => local == source || !is_narrower_than_stored(local) && !is_narrower_than_stored(source),
     }
-    // Attributes follow the type after a space.
-    let [local, source] = [local, source].map(|declared| declared.split(' ').next().unwrap_or_default());
-    let is_plain =
-        |sql_type: &str| !NARROWER_THAN_STORED.contains(&sql_type.split('(').next().unwrap_or_default());
-    local == source || is_plain(local) && is_plain(source)
 }
 
 #[cfg(test)]
 mod tests {
+    use twofold_proto::schema::Column;
+
     use super::*;
 
     #[test]
     fn types_that_are_stored_alike_can_differ_in_meaning() {
+        let type_of = |text: &str| {
+            ColumnDef::from_stored(&Column { declared: text.into(), ..Column::new("c", ColumnType::Bool) })
+                .declared_type
+        };
         for (local, source, expected) in [
             ("int auto_increment", "", true),
             ("text", "varchar(9)", true),
@@ -164,7 +166,11 @@ mod tests {
             ("json", "longtext", false),
             ("datetime", "datetime(6)", false),
         ] {
-            assert_eq!(accepts_sql_type(local, source), expected, "{local} from {source}");
+            assert_eq!(
+                accepts_sql_type(&type_of(local), &type_of(source)),
+                expected,
+                "{local} from {source}"
+            );
         }
     }
 }

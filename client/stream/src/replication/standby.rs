@@ -2,6 +2,7 @@
 
 use twofold_cluster_client::request::{End, Operations};
 use twofold_proto::{
+    catalog::TableDef,
     error::Error,
     hidden::is_hidden,
     ids::Epoch,
@@ -141,25 +142,22 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
     local.replication.standby = Some(Standby { generation, source_version: source.version, ids });
     for entry in &mut entries {
         let existing = local.table_by_id(entry.table.id);
+        let (before, mut table) = (existing.map(TableDef::from_stored), TableDef::from_stored(&entry.table));
         // If an index could not be built here, a disk table may since have moved its columns out of memory.
-        let reflected = entry.table.clone();
+        let reflected = table.clone();
         let can_index =
-            |column: &u16| existing.is_none_or(|table| table.can_index_later(&reflected, *column));
-        let with_entries =
-            entry.table.indexes.iter().filter(|index| entry.table.entry_table_id(index).is_some());
-        let streamed: Vec<_> = with_entries.map(|index| index.id).collect();
-        entry
-            .table
-            .retain_indexes(|index| streamed.contains(&index.id) || index.columns.iter().all(can_index));
-        for index in &mut entry.table.indexes {
-            index.state = match streamed.contains(&index.id) {
+            |column: &u16| before.as_ref().is_none_or(|it| it.can_index_later(&reflected, *column));
+        table.indexes.retain(|index| index.entry_table_id().is_some() || index.columns.iter().all(can_index));
+        for index in &mut table.indexes {
+            index.state = match index.entry_table_id().is_some() {
                 true if index.is_public() => IndexState::Public,
                 // Its entries come with the stream. After a promotion, the build continues from this state.
                 true => IndexState::DeleteOnly,
                 false => local_state(index, existing.map(|table| &table.indexes[..]), local.version + 1),
             };
         }
-        if is_loading || is_hidden(&entry.table.name) {
+        entry.table = table.to_stored();
+        if is_loading || table.purpose.is_hidden() {
             *entry = mirror::hidden(entry, STANDBY_OWNER);
         }
     }

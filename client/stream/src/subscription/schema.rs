@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
+    catalog::{ColumnDef, TableDef},
     constraint::Constraints,
     error::Error,
     ids::{Epoch, IndexId, TableId},
     message::Catalog,
-    schema::{Column, Index, Schema, Table},
+    schema::{Column, Schema, Table},
     sql_view::SqlView,
     stored_program::{ProgramKind, StoredProgram},
     time::ClusterTime,
@@ -38,13 +39,12 @@ pub struct StreamTable {
 impl StreamTable {
     pub(super) fn new(catalog: &Catalog, table: &Table) -> Result<StreamTable, Error> {
         let mut entry = settled(catalog, table);
-        entry.table.retain_indexes(Index::is_public);
+        let mut def = TableDef::from_stored(&entry.table);
+        def.indexes.retain(|index| index.is_public());
         entry.constraints.implicit_indexes.clear();
-        let is_delivered = |at: &u16| {
-            table.primary_key.contains(at) || !table.columns[usize::from(*at)].attributes().is_hidden
-        };
+        let is_delivered = |at: &u16| table.primary_key.contains(at) || !def.column(*at).is_hidden;
         Ok(StreamTable {
-            schema: rows::schema(entry.table)?,
+            schema: rows::schema(def.to_stored())?,
             constraints: entry.constraints,
             delivered: (0..table.columns.len() as u16).filter(is_delivered).collect(),
             parts: entry.parts,
@@ -60,6 +60,12 @@ impl StreamTable {
     /// The columns of its rows. They include the generated key of a table without a primary key.
     pub fn columns(&self) -> impl ExactSizeIterator<Item = &Column> {
         self.delivered.iter().map(|&at| &self.schema.columns[usize::from(at)])
+    }
+
+    /// The definitions of [`StreamTable::columns`].
+    #[doc(hidden)]
+    pub fn column_defs(&self) -> impl ExactSizeIterator<Item = &ColumnDef> {
+        self.delivered.iter().map(|&at| self.schema.column(at))
     }
 
     /// The columns of its primary key, in key order.

@@ -7,7 +7,7 @@ use std::{
 
 use twofold_proto::{
     access::{Grant, Right},
-    catalog::{Definitions, Purpose, TableDef},
+    catalog::{CatalogTable, Definitions, Purpose},
     error::{Error, ErrorCode},
     ids::{Incarnation, TableId},
     key::distribution_hash,
@@ -140,7 +140,7 @@ impl Permissions {
             .owner_of(id)
             .filter(|owner| self.grant.permits(Right::Read, &owner.name))
             .ok_or_else(denial)?;
-        let usage = match owner.attributes.purpose {
+        let usage = match owner.purpose {
             // The client's catalog may have published it already.
             Purpose::Hidden { .. } => {
                 return Err(Error::new(
@@ -158,7 +158,7 @@ impl Permissions {
     }
 
     /// Whether referential actions lead from a table to one that the client cannot write.
-    fn cascades_outside(&self, catalog: &Definitions, table: &TableDef) -> bool {
+    fn cascades_outside(&self, catalog: &Definitions, table: &CatalogTable) -> bool {
         let (mut seen, mut parents) = (BTreeSet::from([table.id]), vec![table]);
         while let Some(parent) = parents.pop() {
             for child in catalog.children_of(&parent.name) {

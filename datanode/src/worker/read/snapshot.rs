@@ -247,7 +247,7 @@ impl Snapshots {
         );
         // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
         for published in new.iter().filter(|schema| !schema.is_hidden() && self.hidden.contains(&schema.id)) {
-            for id in published.entry_table_ids().chain(published.copies).chain([published.id]) {
+            for id in published.def().entry_table_ids().chain(published.copies).chain([published.id]) {
                 known.remove(&id.0);
             }
         }

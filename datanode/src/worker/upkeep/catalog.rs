@@ -5,7 +5,7 @@ mod tables;
 use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_proto::{
-    catalog::{Definitions, TableDef},
+    catalog::{CatalogTable, Definitions},
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{PartitionId, TableId},
@@ -75,7 +75,7 @@ impl Worker {
     }
 
     /// Installs the schema of `owner` or of one of its internal tables, unless it is unchanged.
-    fn install(&mut self, schema: Schema, owner: &TableDef) {
+    fn install(&mut self, schema: Schema, owner: &CatalogTable) {
         // A shadow closes with its table: a client may learn of the swap first, and the shadow lacks the table's children. API nodes
         // of earlier releases still lock it then.
         let is_shadow =
@@ -127,7 +127,7 @@ impl Worker {
     /// The table is dropped. Who has locked rows of it and is not prepared loses all that it has: else the rest would be committed without
     /// them. Entries that go with their index alone are missed by nobody.
     fn fail_users_of(&mut self, table: TableId, previous: &Definitions, catalog: &Definitions) {
-        let is_part_of = |owner: &&TableDef| {
+        let is_part_of = |owner: &&CatalogTable| {
             owner.parts == Some(table) || owner.entry_table_ids().any(|entries| entries == table)
         };
         let owner = previous.owner_of(table).filter(is_part_of).map_or(table, |owner| owner.id);
@@ -204,10 +204,10 @@ impl Worker {
         for new in affected.iter().filter_map(|&id| catalog.table_by_id(id)) {
             let old = self.cx.tables.plans.get(&new.id).map(|plan| &plan.schema);
             // The holders of a table that comes out of hiding have heard of that first, and are bound to its new definition.
-            let old = old.filter(|old| !old.is_hidden() || new.attributes.purpose.is_hidden());
+            let old = old.filter(|old| !old.is_hidden() || new.purpose.is_hidden());
             if old.is_some_and(|old| {
                 old.name != new.name
-                    || !new.columns.starts_with(&old.columns)
+                    || !new.stored.columns.starts_with(&old.columns)
                     || previous.triggers(&old.name) != catalog.triggers(&new.name)
             }) {
                 redefined.insert(new.id);
@@ -224,7 +224,7 @@ impl Worker {
                 }
             }
             let keeps_partitions = old.is_none_or(|old| {
-                let (old, new) = (&old.attributes().options, &new.attributes.options);
+                let (old, new) = (old.def(), &new.def);
                 (&old.partitioning, &old.purge) == (&new.partitioning, &new.purge)
             });
             let is_current = |last: &&LastChange| {
@@ -248,7 +248,7 @@ impl Worker {
         changes.withdrawn.clear();
         for table in catalog.changing_tables() {
             let going = table.indexes.iter().filter(|index| index.state.is_going());
-            changes.withdrawn.extend(going.filter_map(|index| table.entry_table_id(index)));
+            changes.withdrawn.extend(going.filter_map(|index| index.entry_table_id()));
         }
         #[cfg(feature = "mutations")]
         if self.cx.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
@@ -291,7 +291,7 @@ impl Worker {
     /// its replacement before any request can use that.
     fn keep_table_locks(&mut self, dropped: TableId, catalog: &Definitions) {
         let is_replacement =
-            |table: &&TableDef| table.first_id.is_some() && !self.cx.tables.contains(table.id);
+            |table: &&CatalogTable| table.first_id.is_some() && !self.cx.tables.contains(table.id);
         let successor =
             catalog.table(&self.cx.tables[dropped].name).filter(is_replacement).map(|table| table.id);
         self.participant.pass_on_table_locks(&mut self.cx, dropped, successor);

@@ -82,8 +82,8 @@ impl WritePlan {
         let role = if schema.is_frozen() || schema.is_link_target() { Role::ReadOnly } else { schema.role() };
         // Internal tables inherit the columns of their owner, but nobody computes their values.
         let has_generated_columns =
-            !is_internal && schema.next().unwrap_or(&schema).attributes().has_generated_columns();
-        let purge = schema.attributes().options.purge.as_ref().filter(|_| !is_internal);
+            !is_internal && schema.next().unwrap_or(&schema).def().has_generated_columns();
+        let purge = schema.def().purge.as_ref().filter(|_| !is_internal);
         let mysql_limits = MysqlLimits::compile(&schema).map(Box::new);
         let is_plain = !(schema.is_followed()
             || schema.owns_parts()
@@ -94,7 +94,7 @@ impl WritePlan {
         // A backup applies a batched write before its primary does.
         let batching = if is_closed
             || role != Role::Ordinary
-            || schema.attributes().reads_backups
+            || schema.def().reads_backups()
             // A batch is paced by its number of rows, and finding a row's terms takes much longer than writing it.
             || !schema.search_indexes().is_empty()
         {
@@ -150,7 +150,7 @@ impl WritePlan {
             .any(|index| self.schema.entry_table_id(index).is_some() && !index.is_public())
             || self.copies.is_some()
             || self.is_cache
-            || matches!(self.schema.attributes().purpose, Purpose::RedisKeys | Purpose::RedisInternal)
+            || matches!(self.schema.def().purpose, Purpose::RedisKeys | Purpose::RedisInternal)
             || matches!(self.schema.role(), Role::Active { .. })
     }
 
@@ -178,7 +178,7 @@ impl WritePlan {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        annotation::STORED,
+        catalog::{ColumnDef, Generated},
         schema::{Column, ColumnType, Table},
     };
 
@@ -207,7 +207,8 @@ mod tests {
     #[test]
     fn generated_columns_of_internal_tables_do_not_count() {
         let mut table = table();
-        table.columns[1].annotate(STORED, Some("`id` + 1"));
+        let generated = Some(Generated { expression: "`id` + 1".into(), is_stored: true });
+        table.columns[1] = ColumnDef { generated, ..ColumnDef::from_stored(&table.columns[1]) }.to_stored();
         let schema = Arc::new(Schema::new(table).unwrap());
         let [declared, internal] =
             [false, true].map(|is_internal| WritePlan::compile(schema.clone(), is_internal, false));

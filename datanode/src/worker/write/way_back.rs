@@ -29,17 +29,17 @@ impl MysqlLimits {
         if !schema.has_way_back() {
             return None;
         }
-        let options = &schema.attributes().options;
-        let partitions = match &options.coverage {
+        let table = schema.def();
+        let partitions = match &table.coverage {
             // The statement that fills a hidden table checks its rows.
-            _ if options.partitioning.is_none() || schema.is_hidden() => Partitions::CoverAll,
+            _ if table.partitioning.is_none() || schema.is_hidden() => Partitions::CoverAll,
             Some(Coverage::All) => Partitions::CoverAll,
             Some(Coverage::Checked(check)) if let Ok(check) = RowCheck::new(check, schema) => {
                 Partitions::Checked(Box::new(check))
             }
             _ => Partitions::CheckedOnlyBySql,
         };
-        let timestamps: Vec<u16> = timestamp_columns(schema).map(|(at, _)| at).collect();
+        let timestamps: Vec<u16> = timestamp_columns(table).map(|(at, _)| at).collect();
         let is_needed = !timestamps.is_empty() || !matches!(partitions, Partitions::CoverAll);
         is_needed.then_some(MysqlLimits { timestamps, partitions })
     }
@@ -49,7 +49,7 @@ impl MysqlLimits {
         let schema = row.schema();
         for &at in &self.timestamps {
             if !is_mysql_timestamp(&row.get(at)?) {
-                return Err(refused_timestamp(schema, &schema.columns[usize::from(at)]));
+                return Err(refused_timestamp(schema.def(), schema.column(at)));
             }
         }
         let is_outside = match &self.partitions {

@@ -3,13 +3,16 @@
 //! Such an index covers a hidden generated column, whose value lists the converted elements. Equal JSON values convert alike, so
 //! a row that has a value also has its element. The reverse need not hold, since the JSON predicate is evaluated as well.
 
-use twofold_proto::search::{elements, put_element};
+use twofold_proto::{
+    catalog::DeclaredType,
+    search::{elements, put_element},
+};
 
 use super::{arguments::Arguments, document::Json};
 use crate::{
     error::{SqlError, codes},
     expression::{Context, cast::cast, function::Call, named_function::NamedFunction, tree::Expr},
-    types::{Declared, SqlType},
+    types::SqlType,
     value::Datum,
 };
 
@@ -33,7 +36,7 @@ impl Expr {
 }
 
 fn element_type(call: &Call<'_>) -> Result<SqlType, SqlError> {
-    Declared::parse(&call.text(1)).map(|declared| declared.sql_type).ok_or_else(|| call.wrong_arguments())
+    SqlType::of_declared(&DeclaredType::named(&call.text(1))).ok_or_else(|| call.wrong_arguments())
 }
 
 fn element(value: &Json<'_>, sql_type: SqlType) -> Result<Vec<u8>, SqlError> {

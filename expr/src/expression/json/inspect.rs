@@ -1,5 +1,7 @@
 //! Functions that read parts and properties of a document.
 
+use twofold_proto::catalog::DeclaredType;
+
 use super::{
     arguments::Arguments,
     document::{Json, double_digits},
@@ -12,7 +14,7 @@ use crate::{
         function::{Call, Typed},
         string::check_length,
     },
-    types::{Declared, SqlType},
+    types::SqlType,
     value::Datum,
 };
 
@@ -105,7 +107,7 @@ pub(in crate::expression) fn type_name(call: &Call<'_>) -> Result<Datum, SqlErro
 
 /// The type after RETURNING, which the third argument of JSON_VALUE names.
 fn returned(name: &Datum) -> SqlType {
-    Declared::parse(&name.text()).map_or(SqlType::Null, |declared| declared.sql_type)
+    SqlType::of_declared(&DeclaredType::named(&name.text())).unwrap_or(SqlType::Null)
 }
 
 pub(in crate::expression) fn value_type(call: &Typed<'_>) -> SqlType {

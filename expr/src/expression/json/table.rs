@@ -1,6 +1,6 @@
 //! JSON_TABLE: the rows of a document.
 
-use twofold_proto::schema::Column;
+use twofold_proto::catalog::ColumnDef;
 
 use super::{
     document::{Json, Meter},
@@ -10,7 +10,7 @@ use super::{
 use crate::{
     budget::{Kept, KeptRows},
     error::{SqlError, codes},
-    expression::{Context, store::store},
+    expression::{Context, store::stored_value},
     types::SqlType,
     value::Datum,
 };
@@ -101,7 +101,7 @@ struct Level<'t> {
 struct Cell<'t> {
     position: usize,
     declared: &'t ValueColumn,
-    column: Column,
+    column: ColumnDef,
     path: Path<'t>,
     on_empty: Option<Json<'t>>,
     on_error: Option<Json<'t>>,
@@ -129,7 +129,7 @@ impl<'t> Level<'t> {
                 JsonColumn::Value(declared) => level.cells.push(Cell {
                     position: *width,
                     declared,
-                    column: Column::new(&declared.name, declared.sql_type.column_type()),
+                    column: ColumnDef::new(&declared.name, declared.sql_type.column_type()),
                     path: Path::parse(&declared.path)?,
                     on_empty: default(&declared.on_empty)?,
                     on_error: default(&declared.on_error)?,
@@ -217,7 +217,7 @@ impl Expansion<'_> {
         if to == SqlType::Json {
             return Ok(scalar);
         }
-        let stored = store(&scalar, &cell.column, to, self.rows.rows.len() + 1, self.strict)?;
+        let stored = stored_value(&scalar, &cell.column, to, self.rows.rows.len() + 1, self.strict)?;
         Ok(Datum::from_column(stored.borrowed(), cell.column.column_type, to))
     }
 }

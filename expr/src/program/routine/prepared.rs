@@ -6,9 +6,10 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::ColumnDef,
     ids::TableId,
     operation::{LockMode, OperationKind},
-    schema::{Column, Schema},
+    schema::Schema,
     wire::Malformed,
 };
 
@@ -55,7 +56,7 @@ pub(super) struct Table {
 #[derive(Debug)]
 pub(super) struct PreparedProcedure {
     /// Each behaves like a column.
-    pub variables: Vec<(Column, SqlType)>,
+    pub variables: Vec<(ColumnDef, SqlType)>,
     /// Each with its cost.
     pub instructions: Vec<(Instruction, Linear)>,
 }
@@ -83,8 +84,8 @@ impl PreparedRoutine {
             .map(|procedure| checker.procedure(procedure))
             .collect::<Result<_, _>>()?;
         let Checker { tables, may_write, .. } = checker;
-        let variable = |(sql_type, collation): (SqlType, _)| {
-            (Column::new("", sql_type.column_type()).nullable().with_collator(collation), sql_type)
+        let variable = |(sql_type, collator): (SqlType, _)| {
+            (ColumnDef { nullable: true, collator, ..ColumnDef::new("", sql_type.column_type()) }, sql_type)
         };
         let prepared = |(procedure, costs): (Procedure, Vec<Linear>)| PreparedProcedure {
             variables: procedure.variables.into_iter().map(variable).collect(),
@@ -188,7 +189,7 @@ impl Checker<'_> {
         if !self.tables.contains_key(&statement.table) {
             require(self.tables.len() < TABLES_MAX, "routine: too many tables")?;
             let Some(schema) = (self.schemas)(statement.table) else { return Err(other_version) };
-            let columns = schema.columns.iter().map(Declared::of_column).collect();
+            let columns = schema.def().columns.iter().map(Declared::of).collect();
             self.tables.insert(statement.table, Table { schema, columns });
         }
         let table = &self.tables[&statement.table];

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
+    catalog::ColumnDef,
     error::{Error, ErrorCode},
     key::encode_key,
     message::Optimistic,
@@ -14,7 +15,7 @@ use twofold_proto::{
     placement::KeyHash,
     routine::Writes,
     row::encode_row,
-    schema::{Column, ColumnType},
+    schema::ColumnType,
     value::Value,
     wire::{Malformed, Reader},
 };
@@ -24,7 +25,7 @@ use super::{
     prepared::{PreparedRoutine, Table},
 };
 use crate::{
-    expression::{Context, store::store, tree::Expr},
+    expression::{Context, store::stored_value, tree::Expr},
     program::{check::require, cost::Linear},
     temporal,
     types::SqlType,
@@ -92,11 +93,12 @@ fn unless_warned<T, E>(result: Result<T, E>, context: &Context<'_>) -> Option<T>
 fn stored(
     value: &Expr,
     row: &[Datum],
-    column: &Column,
+    column: &ColumnDef,
     sql_type: SqlType,
     context: &Context<'_>,
 ) -> Option<Value> {
-    let value = value.evaluate(row, context).and_then(|value| store(&value, column, sql_type, 1, context));
+    let value =
+        value.evaluate(row, context).and_then(|value| stored_value(&value, column, sql_type, 1, context));
     unless_warned(value, context)
 }
 
@@ -104,7 +106,7 @@ fn stored(
 fn converted(
     assignments: &Assignments,
     row: &[Datum],
-    variables: &[(Column, SqlType)],
+    variables: &[(ColumnDef, SqlType)],
     context: &Context<'_>,
 ) -> Option<Vec<(usize, Datum)>> {
     let convert = |(slot, value): &(usize, Expr)| {
@@ -155,8 +157,9 @@ impl Run {
         let Call { frame, settings, held, .. } = call;
         let procedure =
             routine.procedures.get(frame.procedure).ok_or(Malformed("routine call: procedure"))?;
-        let fits =
-            |(value, (_, sql_type)): (&Datum, &(Column, SqlType))| !value.is_string() || sql_type.is_string();
+        let fits = |(value, (_, sql_type)): (&Datum, &(ColumnDef, SqlType))| {
+            !value.is_string() || sql_type.is_string()
+        };
         let is_valid = frame.values.len() == procedure.variables.len()
             && frame.values.iter().zip(&procedure.variables).all(fits)
             && frame.values.iter().map(length).sum::<usize>() <= VALUE_BYTES_MAX
@@ -397,7 +400,7 @@ impl Run {
         table: &Table,
         context: &Context<'_>,
     ) -> Option<Operation> {
-        let (columns, mut given) = (&table.schema.columns, vec![None; table.columns.len()]);
+        let (columns, mut given) = (&table.schema.def().columns, vec![None; table.columns.len()]);
         for (column, value) in &statement.assignments {
             let sql_type = table.columns[*column].sql_type;
             given[*column] = Some(stored(value, &self.frame().values, &columns[*column], sql_type, context)?);
@@ -505,7 +508,7 @@ impl Run {
         let mut write = Operation::new(statement.kind, &table.schema, key.to_vec()).ok()?;
         let first = row.len() - statement.columns.len();
         for (column, value) in &statement.assignments {
-            let (definition, sql_type) = (&table.schema.columns[*column], table.columns[*column].sql_type);
+            let (definition, sql_type) = (table.schema.column(*column), table.columns[*column].sql_type);
             let value = stored(value, row, definition, sql_type, context)?;
             if let Ok(position) = statement.columns.binary_search(&(*column as u16)) {
                 let datum = Datum::from_column(value.borrowed(), definition.column_type, sql_type);

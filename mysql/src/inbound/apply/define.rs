@@ -11,7 +11,7 @@ use twofold_binlog::{
 };
 use twofold_proto::placement::KeyHash;
 use twofold_sql::{
-    bind::{TableName, show_create_with_constraints},
+    bind::{TableName, create_statement},
     parse::text::quoted,
 };
 use twofold_stream::host;
@@ -203,7 +203,7 @@ impl Applier<'_> {
         let mut text = String::new();
         for table in tables.schemas().filter(|table| is_own(&table.name)) {
             text += &table.id.to_string();
-            text += &show_create_with_constraints(&table.name, table, None, &table.constraints().declared);
+            text += &create_statement(&table.name, table.def(), None, &table.constraints().declared);
         }
         for view in tables.views().filter(|view| is_own(&view.name)) {
             text.extend([&*view.name, &view.query]);

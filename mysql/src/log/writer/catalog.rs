@@ -12,6 +12,7 @@ use std::{
 use twofold_binlog::write::definitions::{Before, TableChange, has_foreign_keys, of_database, parents};
 use twofold_client::handle::Handle;
 use twofold_proto::{
+    catalog::CatalogTable,
     catalog_delta::{CatalogDelta, TableEntry},
     hidden::is_hidden,
     ids::{Epoch, TableId},
@@ -97,8 +98,8 @@ impl Tables {
         self.fills.values().map(|(position, _)| *position).min_by_key(|position| position.epoch)
     }
 
-    fn entry(&self, table: TableId) -> Option<TableEntry> {
-        self.catalog.table_by_id(table).map(|table| self.catalog.entry(table))
+    fn entry(&self, table: TableId) -> Option<CatalogTable> {
+        self.catalog.table_by_id(table).map(|table| self.catalog.entry(table).into())
     }
 
     pub fn logged(&mut self, table: TableId) -> Result<Option<Rc<Logged>>> {
@@ -106,7 +107,7 @@ impl Tables {
             && let Some(entry) = self.entry(table)
         {
             let has_normal_json = self.handle.tables().newest().sql_settings().profile == SqlProfile::Innodb;
-            let way_back = self.way_backs.of_table(&entry.table.name);
+            let way_back = self.way_backs.of_table(&entry.name);
             let logged =
                 Logged::new(&entry, has_foreign_keys(&entry, &self.parents), way_back, has_normal_json)?;
             self.logged.insert(table, Rc::new(logged));
@@ -165,7 +166,7 @@ impl Tables {
         output: Option<&mut Output>,
     ) -> Result<()> {
         let touched = delta.removed.iter().chain(delta.tables.iter().map(|entry| &entry.table.id));
-        let old: BTreeMap<TableId, TableEntry> =
+        let old: BTreeMap<TableId, CatalogTable> =
             touched.filter_map(|&id| Some((id, self.entry(id)?))).collect();
         let (before, closed) = (Before::new(&self.catalog), self.catalog.closed.clone());
         for table in delta.tables.iter().map(|entry| &entry.table) {
@@ -180,23 +181,24 @@ impl Tables {
         published.retain(|id, _| self.route(*id) == Some(Route::Rows));
         let Some(output) = output else { return Ok(()) };
 
-        let visible = || delta.tables.iter().filter(|entry| is_visible(&entry.table.name));
-        let is_gone = |id: &TableId, entry: &TableEntry| {
-            is_visible(&entry.table.name) && self.route(*id) != Some(Route::Rows)
+        let changed: Vec<CatalogTable> = delta.tables.iter().cloned().map(CatalogTable::from).collect();
+        let visible = || changed.iter().filter(|entry| is_visible(&entry.name));
+        let is_gone = |id: &TableId, entry: &CatalogTable| {
+            is_visible(&entry.name) && self.route(*id) != Some(Route::Rows)
         };
         let mut gone: BTreeMap<_, _> = old.iter().filter(|(id, entry)| is_gone(id, entry)).collect();
         let mut changes = Vec::new();
         for new in visible() {
-            let (id, name) = (new.table.id, &*new.table.name);
-            let namesake = gone.iter().find(|(_, old)| old.table.name == name).map(|(id, _)| **id);
-            let altered = |old: &TableEntry, sources| TableChange::Altered {
+            let (id, name) = (new.id, &*new.name);
+            let namesake = gone.iter().find(|(_, old)| old.name == name).map(|(id, _)| **id);
+            let altered = |old: &CatalogTable, sources| TableChange::Altered {
                 old: Box::new(old.clone()),
                 new: Box::new(new.clone()),
                 sources,
             };
-            let first_id = |entry: &TableEntry| entry.first_id.unwrap_or(entry.table.id);
-            if let Some(before) = old.get(&id).filter(|before| is_visible(&before.table.name)) {
-                let sources = (0..).zip(new.table.positions_in(&before.table));
+            let first_id = |entry: &CatalogTable| entry.first_id.unwrap_or(entry.id);
+            if let Some(before) = old.get(&id).filter(|before| is_visible(&before.name)) {
+                let sources = (0..).zip(new.positions_in(before));
                 changes.push(altered(before, sources.filter_map(|(at, old)| Some((at, old?))).collect()));
             } else if !published.contains_key(&id)
                 && let Some(sources) = rebuilt_from(handle, id).await?
@@ -222,10 +224,11 @@ impl Tables {
         // A table loses its partitions at replicas while a foreign key references it.
         let referenced =
             before.parents.symmetric_difference(&self.parents).filter_map(|name| self.catalog.table(name));
-        for table in referenced
-            .filter(|table| is_visible(&table.name) && visible().all(|new| new.table.id != table.id))
+        for table in
+            referenced.filter(|table| is_visible(&table.name) && visible().all(|new| new.id != table.id))
         {
-            let (entry, columns) = (Box::new(self.catalog.entry(table)), 0..table.columns.len() as u16);
+            let (entry, columns) =
+                (Box::new(CatalogTable::from(self.catalog.entry(table))), 0..table.columns.len() as u16);
             changes.push(TableChange::Altered {
                 old: entry.clone(),
                 new: entry,

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use twofold_apinode::sql::{
-    bind::{Define, ProgramDefinition, constraint::Scope, describe, settle_default, show_create},
+    bind::{Define, ProgramDefinition, TableName, constraint::Scope, create_statement, settle_default},
     collation,
+    information::column_rows,
     parse::text::quoted,
     program::Program,
     session::Session,
 };
 use twofold_proto::{
+    catalog::TableDef,
     ids::{IndexId, TableId},
-    schema::{Schema, Table},
+    schema::Schema,
 };
 
 use crate::database::{Database, Result};
@@ -20,9 +22,10 @@ impl Database {
     pub fn define(&mut self, define: Define, session: &mut Session) -> Result {
         let tables: Vec<_> = self.schemas.values().cloned().collect();
         match define {
-            Define::CreateTable { mut table, constraints, .. } => {
+            Define::CreateTable { table, constraints, .. } => {
+                let mut table = TableDef::from_stored(&table);
                 settle_default(&mut table, session.database_collator());
-                Scope { session, tables: &tables }.declare(&mut table, &constraints)?;
+                Scope { session, tables: &tables }.declare_for(&mut table, &constraints)?;
                 self.put(table);
             }
             Define::CreateHidden(creation) => {
@@ -34,10 +37,11 @@ impl Database {
                     self.statement(&insert, &[], session)?;
                 }
             }
-            Define::Alter(mut alteration) => {
+            Define::Alter(alteration) => {
+                let mut alteration = alteration.decoded();
                 settle_default(&mut alteration.new, session.database_collator());
                 alteration.plan_constraints(Scope { session, tables: &tables })?;
-                alteration.method()?;
+                alteration.choose_method()?;
                 alteration.steps()?;
                 self.put(alteration.new);
             }
@@ -55,18 +59,21 @@ impl Database {
         Ok(())
     }
 
-    fn put(&mut self, mut table: Table) {
+    fn put(&mut self, mut table: TableDef) {
         table.id = TableId(self.tables.schemas.len() as u32);
         // The backend has no tables of unique entries, so every index is an ordinary one.
         table.indexes.iter_mut().for_each(|index| index.entries = None);
         // Plans find a search index by its ID.
         for at in 0..table.indexes.len() {
-            if table.search_method(&table.indexes[at]).is_some() {
+            if table.indexes[at].search_method().is_some() {
                 table.indexes[at].id = IndexId(table.id.0 << 8 | (at as u32 + 1));
             }
         }
-        let Ok(schema) = Schema::new(table).map(Arc::new) else { return };
-        _ = (show_create(&schema.name, &schema), describe(&schema));
+        let Ok(schema) = Schema::of(&table).map(Arc::new) else { return };
+        _ = (
+            create_statement(&schema.name, schema.def(), None, &Default::default()),
+            column_rows(&TableName::from_catalog(&schema.name), &schema),
+        );
         self.tables.schemas.push(schema.clone());
         self.schemas.insert(schema.name.clone(), schema);
     }

@@ -170,7 +170,7 @@ impl Run<'_> {
 
     /// A unique or global index has the entries of all rows, and no others; no two rows have the same.
     fn check_entries(&mut self, client: usize, schema: &Schema, index: &Index) {
-        let Some(entries) = schema.entry_table(index) else { return };
+        let Some(entries) = schema.index_def(index).and_then(|index| index.entry_table()) else { return };
         let entries = Schema::new(entries).expect("tables of entries make sense");
         let partitions = self.scenario.config.partitions;
         let found = self.read_bodies(client, &entries, 0..partitions);

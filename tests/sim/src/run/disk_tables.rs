@@ -3,6 +3,7 @@
 use twofold_apinode::request::{Answer, Failure, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
+    catalog::TableDef,
     error::ErrorCode,
     format::ClusterVersion,
     hidden::is_hidden,
@@ -28,8 +29,11 @@ impl Run<'_> {
     pub(super) fn convert_table(&mut self) {
         let Some(&place) = self.ready_clients().first() else { return };
         let client = self.world.processes()[place].client_machine().expect("it is ready");
-        let is_left =
-            |table: &&Table| !table.is_on_disk() && !is_hidden(&table.name) && !is_cluster_local(&table.name);
+        let is_left = |table: &&Table| {
+            !TableDef::from_stored(table).is_on_disk()
+                && !is_hidden(&table.name)
+                && !is_cluster_local(&table.name)
+        };
         let left: Vec<&Table> = client.catalog().tables.iter().filter(is_left).collect();
         if client.cluster_version() >= ClusterVersion::V13 && !left.is_empty() {
             let old = (*self.random.pick(&left)).clone();
@@ -50,7 +54,7 @@ impl Run<'_> {
         // Workers report the new cost only while they have disk tables.
         self.pass(Duration::from_millis(200));
         let tables = self.definitions(client);
-        if disk.converts && tables.iter().any(Table::is_on_disk) {
+        if disk.converts && tables.iter().any(|table| TableDef::from_stored(table).is_on_disk()) {
             self.world.mark("a table was converted to a disk table");
         }
         let exceeds_memory =

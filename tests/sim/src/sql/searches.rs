@@ -8,8 +8,8 @@ use twofold_apinode::{
     sql::{exec::Pending, runner::Cluster},
 };
 use twofold_proto::{
+    catalog::{IndexDef, IndexMethod, TableDef},
     ids::IndexId,
-    key_part::KeyPart,
     message::CatalogChange,
     random::Random,
     redefine::Redefinition,
@@ -259,12 +259,15 @@ async fn audit_in_one_statement(session: &mut Session) -> Outcome {
 async fn add_trained_index(session: &mut Session) -> Outcome {
     let old = session.port.tables().table(TABLE)?.table().clone();
     let (metric, generation) = (Metric::Euclidean, (session.fresh() as u32) << 16 | LISTS);
-    let (mut new, mut centroids) = (old.clone(), Centroids::new(DIMENSIONS, metric));
+    let (mut new, mut centroids) = (TableDef::from_stored(&old), Centroids::new(DIMENSIONS, metric));
     (0..LISTS).for_each(|_| centroids.push(&point(&mut session.random)));
-    let part = KeyPart { method: Method::Vector { metric, generation }.to_string(), ..KeyPart::default() };
-    new.add_index(Index::new(TRAINED, vec![old.column_index("v").expect("it is declared")]), &[part]);
-    new.set_centroids(generation, Some(&centroids.to_text()));
-    let tables = vec![Redefinition { old, new, constraints: None }];
+    let index = Index::new(TRAINED, vec![old.column_index("v").expect("it is declared")]);
+    new.indexes.push(IndexDef {
+        method: IndexMethod::Search(Method::Vector { metric, generation }),
+        ..index.into()
+    });
+    new.centroids.insert(generation, centroids.into());
+    let tables = vec![Redefinition { old, new: new.to_stored(), constraints: None }];
     // It is refused if another session has changed the table first.
     _ = session.port.ask(Request::Change(CatalogChange::Redefine { tables, views: Vec::new() })).await;
     Ok(())

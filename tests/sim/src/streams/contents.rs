@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    catalog::TableDef,
     change::{BeforeImage, Notes, RowChange, row_changes},
     hidden::is_hidden,
     ids::{Epoch, TableId},
@@ -131,8 +132,9 @@ impl Contents {
             .iter()
             .filter(|table| !is_hidden(&table.name) && !is_cluster_local(&table.name))
         {
-            let public = table.indexes.iter().filter(|index| index.is_public());
-            let entries = public.filter_map(|index| Some((table.entry_table_id(index)?, &*index.name)));
+            let def = TableDef::from_stored(table);
+            let public = def.indexes.iter().filter(|index| index.is_public());
+            let entries = public.filter_map(|index| Some((index.entry_table_id()?, &*index.name)));
             let parts = self.catalog.parts.get(&table.id).map(|&parts| (parts, "parts"));
             for (id, name) in entries.chain(parts).chain([(table.id, "rows")]) {
                 let digests = self.rows.get(&id).into_iter().flat_map(|rows| rows.values());

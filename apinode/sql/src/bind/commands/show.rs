@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use sqlparser::ast;
-use twofold_proto::{schema::Table, stored_program::ProgramKind};
+use twofold_proto::{catalog::TableDef, schema::Table, stored_program::ProgramKind};
 
 use crate::{
     bind::{
@@ -257,7 +257,7 @@ impl Binder<'_> {
         }
         Ok(match self.trusting_definers(|| self.view(&name))? {
             Some(view) if self.stored_view(&name).is_some() => {
-                let columns = Table::new(name.catalog(), self.view_columns(&view), Vec::new());
+                let columns = TableDef::new(name.catalog(), self.view_columns(&view), Vec::new()).to_stored();
                 Show::DescribeView(Box::new(columns), like, full)
             }
             Some(view) => Show::ViewColumns(view.columns, like, full),

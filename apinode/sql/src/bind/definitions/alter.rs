@@ -7,22 +7,20 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use sqlparser::ast;
 use twofold_proto::{
-    collation::Collator,
-    constraint::Constraints,
-    disk_table::Storage,
-    format::ClusterVersion,
-    schema::{Schema, Table},
+    catalog::TableDef, collation::Collator, constraint::Constraints, disk_table::Storage,
+    format::ClusterVersion, schema::Schema,
 };
 
 use super::{
     alter_columns::DraftColumns,
     alter_constraints::DraftConstraints,
     alter_keys::DraftKeys,
+    alteration::Alteration,
     charset::{CharsetClauses, default_collation, is_binary_table, record_binary, settle_default},
     column_def::Columns,
     constraint::{Declaration, check_temporary},
-    define::{TableOptions, check_first_id, is_fully_replicated},
-    key::{Key, is_keyless},
+    define::{TableOptions, check_first_id, set_comment},
+    key::Key,
     rename::table_exists,
 };
 use crate::{
@@ -38,9 +36,9 @@ use crate::{
     privilege::Privilege,
 };
 
-/// A bound ALTER TABLE. [`Alteration::method`] decides how it is carried out.
+/// A bound ALTER TABLE. [`TableAlteration::choose_method`] decides how it is carried out.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Alteration {
+pub struct TableAlteration {
     /// The table's name in the statement.
     pub name: TableName,
     /// Its name afterwards.
@@ -48,7 +46,7 @@ pub struct Alteration {
     /// The old definition.
     pub old: Arc<Schema>,
     /// The new definition, as that of a table to be created. A temporary table keeps its hidden name.
-    pub new: Table,
+    pub new: TableDef,
     /// The columns of `new` that get the collation of the database.
     pub inherits: Vec<u16>,
     /// The value of the option AUTO_INCREMENT.
@@ -58,7 +56,7 @@ pub struct Alteration {
     /// The error if the table has a row, because an added column has no valid value for it.
     pub unless_empty: Option<SqlError>,
     /// If the statement sets the storage of a Redis database: the same change of its page table.
-    pub redis_pages: Option<Box<Alteration>>,
+    pub redis_pages: Option<Box<TableAlteration>>,
     /// For each column of `new`, the column of `old` that has its values.
     pub(super) origins: Vec<Option<u16>>,
     /// The new names of the indexes that stay, by their old names.
@@ -109,9 +107,9 @@ fn is_about_text(option: &ast::SqlOption) -> bool {
 }
 
 /// The PARTITION BY clause of an existing table. Fails if one of its columns is dropped or renamed.
-fn partitioning(table: &Table, columns: &DraftColumns<'_>) -> Result<Option<Partitioning>, SqlError> {
+fn partitioning(table: &TableDef, columns: &DraftColumns<'_>) -> Result<Option<Partitioning>, SqlError> {
     let placing = || table.distribution_key.iter().map(|&at| (at, &table.columns[usize::from(at)]));
-    let is_hash = placing().any(|(_, column)| column.attributes().is_spread);
+    let is_hash = placing().any(|(_, column)| column.is_spread);
     if !is_hash && table.distribution_key == table.primary_key {
         return Ok(None);
     }
@@ -149,7 +147,7 @@ impl Binder<'_> {
             Alter::Optimize(names) => {
                 let table = |name| {
                     let name = self.changed_with(Privilege::Select | Privilege::Insert, name)?;
-                    Ok((name.clone(), self.alteration(name, &[Clause::Force])))
+                    Ok((name.clone(), self.alteration(name, &[Clause::Force]).map(Alteration::from)))
                 };
                 names.iter().map(table).collect::<Result<_, _>>().map(Define::Optimize)
             }
@@ -167,7 +165,7 @@ impl Binder<'_> {
             (self.alteration(self.changed_with(needed, name)?, clauses)?, self.session.cluster_version);
         if self.parsed.mysql.orders_rows {
             refuse([(
-                is_keyless(&alteration.new),
+                alteration.new.is_keyless(),
                 "ALTER TABLE … ORDER BY for a table without a primary key",
             )])?;
             let table = &alteration.name.table;
@@ -176,7 +174,7 @@ impl Binder<'_> {
             self.warnings.borrow_mut().push((Level::Warning, SqlError::new(codes::UNKNOWN_ERROR, text)));
         }
         if version >= ClusterVersion::V8 {
-            return Ok(Define::Alter(Box::new(alteration)));
+            return Ok(Define::Alter(Box::new(alteration.into())));
         }
         match alteration.steps()? {
             Some(changes) => Ok(Define::AlterTable { name: alteration.name, changes }),
@@ -184,7 +182,11 @@ impl Binder<'_> {
         }
     }
 
-    pub(super) fn alteration(&self, name: TableName, clauses: &[Clause]) -> Result<Alteration, SqlError> {
+    pub(super) fn alteration(
+        &self,
+        name: TableName,
+        clauses: &[Clause],
+    ) -> Result<TableAlteration, SqlError> {
         let old = self.table_of(name.clone(), None)?;
         let options = self.options(&name, clauses)?;
         let new_name = self.new_name(&name, options.new_name)?;
@@ -207,13 +209,13 @@ impl Binder<'_> {
             None if !options.removes_partitioning
                 && !matches!(self.parsed.mysql.partitions, Some(PartitionChange::Define(_))) =>
             {
-                partitioning(&old.schema, &drafts)?
+                partitioning(old.schema.def(), &drafts)?
             }
             declared => declared.clone(),
         };
 
-        let collation = options.collation.or_else(|| default_collation(&old.schema));
-        let is_binary = options.is_binary || options.collation.is_none() && is_binary_table(&old.schema);
+        let collation = options.collation.or_else(|| default_collation(old.schema.def()));
+        let is_binary = options.is_binary || options.collation.is_none() && is_binary_table(old.schema.def());
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
         drafts.bind(self, options.converted, &mut columns)?;
         keys.bind(&drafts, &mut columns)?;
@@ -243,12 +245,11 @@ impl Binder<'_> {
             check_temporary(&declarations)?;
         }
         match options.comment {
-            Some(comment) if is_fully_replicated(&comment)? => new = new.fully_replicated(),
-            Some(comment) => new.comment = comment,
-            None => (new.comment, new.copies) = (old.schema.options().comment, old.schema.copies),
+            Some(comment) => set_comment(&mut new, comment)?,
+            None => (new.comment, new.copies) = (old.schema.def().comment.clone(), old.schema.copies),
         }
-        super::search_index::inherit_centroids(&mut new, &old.schema);
-        new = new.with_storage(options.storage.unwrap_or(old.schema.storage()));
+        super::search_index::inherit_centroids(&mut new, old.schema.def());
+        new.storage = options.storage.unwrap_or(old.schema.def().storage);
         let definitions = clauses.iter().filter_map(|clause| match clause {
             Clause::AddColumn(column, _) | Clause::ChangeColumn(_, column, _) => Some(&**column),
             _ => None,
@@ -259,18 +260,13 @@ impl Binder<'_> {
             record_binary(&mut new);
         }
         collation.into_iter().for_each(|collation| settle_default(&mut new, collation));
-        self.set_retention(
-            &name,
-            &mut new,
-            Some(&old.schema.attributes().options),
-            options.removes_partitioning,
-        )?;
+        self.set_retention(&name, &mut new, Some(old.schema.def()), options.removes_partitioning)?;
         let changes_more =
             |clause: &Clause| !matches!(clause, Clause::Add(_) | Clause::Algorithm(_) | Clause::Lock(_));
-        Ok(Alteration {
+        Ok(TableAlteration {
             next_id: options.next_id.map(|next| check_first_id(&new.columns, next)).transpose()?,
             unless_empty: self.set_initial_values(&mut new, &origins),
-            redis_pages: self.alter_redis_pages(&old.schema, clauses)?,
+            redis_pages: self.alter_redis_pages(old.schema.def(), clauses)?,
             toggles_keys: clauses.contains(&Clause::Keys),
             only_adds_keys: !clauses.iter().any(changes_more),
             forces_rebuild: options.forces_rebuild,
@@ -338,14 +334,13 @@ impl Binder<'_> {
             let is_meant = |key: &&mut Key| {
                 key.name.as_ref().is_some_and(|own| crate::bind::expressions::names::same_name(own, name))
             };
-            let parts = columns.indexes.iter_mut().filter(is_meant).flat_map(|key| &mut key.parts);
-            parts.for_each(|(_, part)| part.set_invisible(*is_invisible));
+            columns.indexes.iter_mut().filter(is_meant).for_each(|key| key.is_invisible = *is_invisible);
         }
         for (name, is_invisible) in &self.parsed.mysql.column_visibility {
             let at = super::define::find_column(&columns.list, name).ok_or_else(|| {
                 SqlError::new(codes::UNKNOWN_COLUMN, format!("Unknown column '{name}' in '{}'", table.table))
             })?;
-            columns.list[at].edit_attributes(|attributes| attributes.is_invisible = *is_invisible);
+            columns.list[at].is_invisible = *is_invisible;
         }
         Ok(())
     }

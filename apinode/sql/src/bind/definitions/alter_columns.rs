@@ -4,16 +4,16 @@
 
 use sqlparser::ast::{self, ColumnOption};
 use twofold_proto::{
+    catalog::{ColumnDef, TableDef},
     collation::Collator,
-    schema::{Column, ColumnType, Table},
+    schema::ColumnType,
     value::Value,
 };
 
 use super::{alter_keys::DraftKeys, column_def::Columns, define::check_name, index::cannot_drop};
 use crate::{
     bind::{
-        Binder, expressions::names::same_name, key_expression, queries::select::check_width, shown_columns,
-        table::rows, tree::BoundTable,
+        Binder, expressions::names::same_name, queries::select::check_width, table::rows, tree::BoundTable,
     },
     collator,
     error::{SqlError, codes},
@@ -45,36 +45,36 @@ pub(super) struct DraftColumns<'c> {
 }
 
 /// A column of an existing table, as one of a table to be created.
-pub(super) fn as_new(column: &Column) -> Column {
-    Column { since: 1, initial: None, ..column.clone() }
+pub(super) fn as_new(column: &ColumnDef) -> ColumnDef {
+    ColumnDef { since: 1, initial: None, ..column.clone() }
 }
 
 /// CONVERT TO CHARACTER SET. As in MySQL, a TEXT column grows if it could not otherwise hold as many characters.
-fn convert(column: &mut Column, collation: Collator) {
-    let sql_type = SqlType::of_column(column);
+fn convert(column: &mut ColumnDef, collation: Collator) {
+    let sql_type = SqlType::of(column);
     if !sql_type.is_text() || sql_type == SqlType::Json {
         return;
     }
     if let SqlType::Text(bytes) = sql_type {
         let width = |collation| u64::from(collator::charset(collation).char_bytes);
-        let needed = u64::from(bytes) / width(column.collator()) * width(collation);
+        let needed = u64::from(bytes) / width(column.collator) * width(collation);
         let size =
             [0xff, 0xffff, 0xff_ffff].into_iter().find(|size| u64::from(*size) >= needed.max(bytes.into()));
         let grown = SqlType::Text(size.unwrap_or(u32::MAX));
-        column.set_sql_type_text(&grown.to_string());
+        column.declared_type = Declared::new(grown).declared_type(Vec::new());
         column.column_type = grown.column_type();
     }
-    column.set_collator(collation);
+    column.collator = collation;
 }
 
 impl<'c> DraftColumns<'c> {
     pub fn new(old: &'c BoundTable, clauses: &'c [Clause]) -> Result<DraftColumns<'c>, SqlError> {
-        let draft = |(at, column): (usize, &'c Column)| Draft {
+        let draft = |(at, column): (usize, &'c ColumnDef)| Draft {
             name: &column.name,
             origin: Some(at as u16),
             edit: Edit::None,
         };
-        let mut columns = DraftColumns { old, list: shown_columns(&old.schema).map(draft).collect() };
+        let mut columns = DraftColumns { old, list: old.schema.def().shown_columns().map(draft).collect() };
         for clause in clauses {
             if let Clause::DropColumn(name) = clause {
                 columns.list.remove(columns.untouched(name).ok_or_else(|| cannot_drop(name))?);
@@ -148,7 +148,7 @@ impl<'c> DraftColumns<'c> {
 
     /// Whether an old column stays, and has the same name.
     pub fn keeps_name(&self, origin: u16) -> bool {
-        let name = &self.old.schema.columns[usize::from(origin)].name;
+        let name = &self.old.schema.column(origin).name;
         self.successor(origin).is_some_and(|at| same_name(self.list[at].name, name))
     }
 
@@ -167,7 +167,7 @@ impl<'c> DraftColumns<'c> {
             };
             let lost = rows::needed([&expr]).into_iter().find(|&read| !self.keeps_name(read));
             let (Some(Edit::None | Edit::Rename), Some(lost)) = (edit, lost) else { continue };
-            let name = &self.old.schema.columns[usize::from(lost)].name;
+            let name = &self.old.schema.column(lost).name;
             if is_key_part {
                 let text = format!(
                     "Column '{name}' has a functional index dependency and cannot be dropped or renamed."
@@ -194,9 +194,6 @@ impl<'c> DraftColumns<'c> {
         converted: Option<Collator>,
         columns: &mut Columns,
     ) -> Result<(), SqlError> {
-        // Keys and partitioning are declared again.
-        let mut bare = self.old.schema.table().clone();
-        bare.retain_indexes(|_| false);
         for Draft { name, origin, edit } in &self.list {
             let mut column = match (edit, origin) {
                 (Edit::Define(definition), _) => {
@@ -204,11 +201,12 @@ impl<'c> DraftColumns<'c> {
                     continue;
                 }
                 (_, Some(origin)) => {
-                    Column { name: (*name).to_owned(), ..as_new(&bare.columns[usize::from(*origin)]) }
+                    ColumnDef { name: (*name).to_owned(), ..as_new(self.old.schema.column(*origin)) }
                 }
                 (_, None) => unreachable!("an added column has a definition"),
             };
-            column.edit_attributes(|attributes| attributes.is_spread = false);
+            // Partitioning is declared again.
+            column.is_spread = false;
             converted.into_iter().for_each(|collation| convert(&mut column, collation));
             if let Edit::SetDefault(default) = edit {
                 binder.set_default(&mut column, *default)?;
@@ -225,23 +223,22 @@ impl<'c> DraftColumns<'c> {
     }
 
     /// Completes the new table, and returns the position in the old table of each of its columns. `inherits` has positions of columns.
-    pub fn finish(&self, new: &mut Table, inherits: &mut [u16]) -> Result<Vec<Option<u16>>, SqlError> {
+    pub fn finish(&self, new: &mut TableDef, inherits: &mut [u16]) -> Result<Vec<Option<u16>>, SqlError> {
         let says_null = |at: &u16| match self.list.get(usize::from(*at)) {
             Some(Draft { edit: Edit::Define(definition), .. }) => {
                 definition.options.iter().any(|option| option.option == ColumnOption::Null)
             }
             _ => false,
         };
-        if crate::bind::declared_key(new).iter().any(says_null) {
+        if new.declared_key().iter().any(says_null) {
             let text =
                 "All parts of a PRIMARY KEY must be NOT NULL; if you need NULL in a key, use UNIQUE instead";
             return Err(SqlError::new(codes::NULLABLE_KEY, text));
         }
         let mut origins: Vec<Option<u16>> = self.list.iter().map(|draft| draft.origin).collect();
-        let old = &self.old.schema;
-        let is_same = |old: &Column, new: &Column| {
-            Declared::of_column(old).is_hidden && key_expression(old) == key_expression(new)
-        };
+        let old = self.old.schema.def();
+        let is_same =
+            |old: &ColumnDef, new: &ColumnDef| old.is_hidden && old.key_expression() == new.key_expression();
         let hidden = new.columns[origins.len()..].iter();
         origins.extend(hidden.map(|new| Some(old.columns.iter().position(|old| is_same(old, new))? as u16)));
         // A hidden column keeps its position if possible, so that appended columns follow it and the rows can stay in place.
@@ -255,7 +252,7 @@ impl<'c> DraftColumns<'c> {
         let mut moved = vec![0; order.len()];
         (0..).zip(&order).for_each(|(to, &from)| moved[from] = to);
         new.columns = order.iter().map(|&at| new.columns[at].clone()).collect();
-        let keys = new.indexes.iter_mut().map(|index| &mut index.columns);
+        let keys = new.indexes.iter_mut().map(|index| &mut index.index.columns);
         let keys = keys.chain([&mut new.primary_key, &mut new.distribution_key]);
         keys.flatten().chain(inherits).for_each(|position| *position = moved[usize::from(*position)]);
         Ok(order.iter().map(|&at| origins[at]).collect())
@@ -263,7 +260,7 @@ impl<'c> DraftColumns<'c> {
 }
 
 /// Whether the column's value in a new row is neither a constant nor the current time.
-pub(super) fn is_derived(column: &Column) -> bool {
-    let declared = Declared::of_column(column);
+pub(super) fn is_derived(column: &ColumnDef) -> bool {
+    let declared = Declared::of(column);
     declared.auto_increment || declared.is_hidden || declared.computed.is_some()
 }

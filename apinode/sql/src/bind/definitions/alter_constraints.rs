@@ -1,11 +1,9 @@
 //! Applies the constraint clauses of ALTER TABLE, and makes the remaining constraints follow the table's columns and indexes.
 
 use twofold_proto::{
-    constraint::{
-        CheckState, Constraints, ForeignKey, ParentKey, Relation, Revision, child_index, positions,
-        rename_columns,
-    },
-    schema::{Schema, Table},
+    catalog::TableDef,
+    constraint::{CheckState, Constraints, ForeignKey, Relation, Revision, rename_columns},
+    schema::Schema,
 };
 
 use super::{
@@ -17,7 +15,7 @@ use super::{
     index::cannot_drop,
 };
 use crate::{
-    bind::{Alteration, Binder, PRIMARY, TableName, expressions::names::same_name},
+    bind::{Binder, PRIMARY, TableAlteration, TableName, expressions::names::same_name},
     error::{SqlError, codes},
     parse::alter::{Clause, ConstraintKind},
 };
@@ -164,7 +162,7 @@ pub struct ConstraintPlan {
     pub of_copy: Constraints,
 }
 
-impl Alteration {
+impl TableAlteration {
     /// Whether it adds a constraint, or begins to enforce one.
     pub(crate) fn may_validate_rows(&self) -> bool {
         let before = &self.old.constraints().declared.checks;
@@ -196,7 +194,7 @@ impl Alteration {
         new.implicit_indexes = new.implicit_indexes.iter().filter_map(kept_name).collect();
 
         // The catalog renames the table in all constraints, so they are bound under its old name.
-        let mut table = Table { name: old.name.clone(), ..self.new.clone() };
+        let mut table = TableDef { name: old.name.clone(), ..self.new.clone() };
         scope.rebind(&table, &mut new)?;
         scope.add(&mut table, &mut new, &self.declarations)?;
         self.check_indexes(&table, &renamed_columns)?;
@@ -204,7 +202,7 @@ impl Alteration {
         if scope.session.checks_foreign_keys() {
             self.check_key_values()?;
         }
-        self.new = Table { name: self.new.name.clone(), ..table };
+        self.new = TableDef { name: self.new.name.clone(), ..table };
 
         let before = published(&old.constraints().declared);
         let was_enforced = |name: &String| {
@@ -221,7 +219,7 @@ impl Alteration {
                 .any(|check| check.state == CheckState::Enforced && !was_enforced(&check.name));
         // Validation can fail, and then only a rebuild could take the other changes back.
         self.forces_rebuild |=
-            adds && !self.only_adds_keys && self.in_place().is_none_or(|new| new != *old.table());
+            adds && !self.only_adds_keys && self.in_place().is_none_or(|new| new.to_stored() != *old.table());
         let mut of_copy = Constraints { checks: new.checks.clone(), ..Constraints::default() };
         for key in added_keys.iter().filter(|_| scope.session.checks_foreign_keys()) {
             of_copy.foreign_keys.push(self.pending_in_copy(key)?);
@@ -235,7 +233,7 @@ impl Alteration {
         let pending = ForeignKey { is_pending: true, ..key.clone() };
         let is_resolved = |relation: Relation| relation.parent.is_some();
         if key.parent == self.old.name
-            && !Relation::new(key, &self.new, Some(&self.old)).is_some_and(is_resolved)
+            && !Relation::resolve(key, &self.new, Some(self.old.def())).is_some_and(is_resolved)
         {
             return Err(SqlError::not_supported(
                 "a foreign key to a key that the same statement adds or changes",
@@ -245,21 +243,21 @@ impl Alteration {
     }
 
     /// Fails if a foreign key that stays loses its last index, in the child or in the parent.
-    fn check_indexes(&self, table: &Table, renamed: &[(String, String)]) -> Result<(), SqlError> {
+    fn check_indexes(&self, table: &TableDef, renamed: &[(String, String)]) -> Result<(), SqlError> {
         let find = |names: &[String]| {
             let mut names = names.to_vec();
             rename_columns(&mut names, renamed);
-            positions(table, &names)
+            table.positions(&names)
         };
         for Relation { key, index, .. } in self.kept_relations() {
-            if find(&key.columns).and_then(|columns| child_index(table, &columns)).is_none() {
+            if find(&key.columns).and_then(|columns| table.child_index(&columns)).is_none() {
                 return Err(index_needed(
                     index.and_then(|id| self.old.index(id)).map_or(PRIMARY, |index| &index.name),
                 ));
             }
         }
         for Relation { key, parent, .. } in children(&self.old, &self.constraints) {
-            if find(&key.parent_columns).and_then(|columns| ParentKey::find(table, columns)).is_none() {
+            if find(&key.parent_columns).and_then(|columns| table.parent_key(columns)).is_none() {
                 let index = parent.as_ref().and_then(|parent| parent.index.as_ref());
                 return Err(index_needed(index.map_or(PRIMARY, |index| &index.name)));
             }
@@ -276,8 +274,8 @@ impl Alteration {
     fn check_key_values(&self) -> Result<(), SqlError> {
         let refusal = |columns: &[u16], key: &ForeignKey| {
             let changed = self.new.columns.iter().zip(&self.origins).find_map(|(new, origin)| {
-                let old = &self.old.columns[usize::from(origin.filter(|origin| columns.contains(origin))?)];
-                (!keeps_meaning(old, new) || old.collator() != new.collator()).then_some(&old.name)
+                let old = self.old.column(origin.filter(|origin| columns.contains(origin))?);
+                (!keeps_meaning(old, new) || old.collator != new.collator).then_some(&old.name)
             })?;
             Some(format!("Cannot change column '{changed}': used in a foreign key constraint '{}'", key.name))
         };

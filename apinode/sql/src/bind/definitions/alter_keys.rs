@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    key_part::KeyPart,
-    schema::{Index, Table},
+    catalog::{IndexDef, IndexRole, PartOptions, TableDef},
+    schema::Index,
 };
 
 use super::{
     alter_columns::DraftColumns,
     column_def::Columns,
-    expression_index::key_expression,
     index::cannot_drop,
-    key::{Indexed, Key, checked_prefix, declared_key, enforces_key_prefixes},
+    key::{Indexed, Key, checked_prefix},
 };
 use crate::{
     bind::{PRIMARY, expressions::names::same_name, tree::BoundTable},
@@ -22,7 +21,7 @@ use crate::{
 
 /// A secondary index of the old table that stays.
 struct Kept<'c> {
-    index: &'c Index,
+    index: &'c IndexDef,
     new_name: Option<&'c String>,
 }
 
@@ -46,15 +45,19 @@ impl<'c> DraftKeys<'c> {
         dropped: &[&str],
         clauses: &'c [Clause],
     ) -> Result<DraftKeys<'c>, SqlError> {
-        let secondary =
-            old.schema.indexes.iter().filter(|index| !index.columns.is_empty() && !index.state.is_going());
+        let secondary = old
+            .schema
+            .def()
+            .indexes
+            .iter()
+            .filter(|index| !index.columns.is_empty() && !index.state.is_going());
         let kept = secondary
-            .filter(|index| !enforces_key_prefixes(&old.schema, index))
             // The statement abandons the replacement of a vector index, which is then started again.
-            .filter(|index| !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX))
+            .filter(|index| index.role == IndexRole::Declared)
             .map(|index| Kept { index, new_name: None })
             .collect();
-        let mut keys = DraftKeys { old, keeps_primary_key: !declared_key(&old.schema).is_empty(), kept };
+        let mut keys =
+            DraftKeys { old, keeps_primary_key: !old.schema.def().declared_key().is_empty(), kept };
         for name in dropped {
             if !(same_name(name, PRIMARY) && std::mem::take(&mut keys.keeps_primary_key)) {
                 keys.kept.remove(keys.untouched(name).map_err(|_| cannot_drop(name))?);
@@ -96,26 +99,36 @@ impl<'c> DraftKeys<'c> {
     /// Declares the keys for the new columns, ahead of those that the statement declares. A key loses the columns that are dropped,
     /// and goes with the last one.
     pub fn bind(&mut self, drafts: &DraftColumns<'_>, columns: &mut Columns) -> Result<(), SqlError> {
-        let old = &self.old.schema;
-        let follow = |name: &str, origins: &[u16]| {
-            let part = |&origin: &u16| {
-                let part = old.columns[usize::from(origin)].key_part(name);
-                if let Some(text) = key_expression(&old.columns[usize::from(origin)]) {
-                    return Some((Indexed::Expression(text), part));
+        let old = self.old.schema.def();
+        let follow = |index: Option<&IndexDef>, origins: &[u16]| {
+            let part = |(position, &origin): (usize, &u16)| {
+                let part = index.map(|index| index.part(position)).unwrap_or_default();
+                if let Some(text) = old.column(origin).key_expression() {
+                    return Some((Indexed::Expression(text.to_owned()), part));
                 }
                 let column = &columns.list[drafts.successor(origin)?];
                 // A prefix is dropped if the column has become shorter, or is no longer a string.
                 let prefix = part.prefix.filter(|_| checked_prefix(column, part.prefix).is_ok());
-                Some((Indexed::Column(column.name.clone()), KeyPart { prefix, ..part }))
+                Some((Indexed::Column(column.name.clone()), PartOptions { prefix, ..part }))
             };
-            let parts: Vec<_> = origins.iter().filter_map(part).collect();
+            let parts: Vec<_> = origins.iter().enumerate().filter_map(part).collect();
             let is_unchanged = !origins.iter().any(|&origin| drafts.redefines(origin));
-            (!parts.is_empty()).then_some(Key { name: None, parts, unique: true, is_unchanged })
+            let options = index.map(|it| (it.method.clone(), it.is_invisible, it.comment.clone()));
+            let (method, is_invisible, comment) = options.unwrap_or_default();
+            (!parts.is_empty()).then_some(Key {
+                name: None,
+                parts,
+                method,
+                is_invisible,
+                comment,
+                unique: true,
+                is_unchanged,
+            })
         };
-        let primary_key = follow(PRIMARY, declared_key(old)).filter(|_| self.keeps_primary_key);
+        let primary_key = follow(old.primary_index(), old.declared_key()).filter(|_| self.keeps_primary_key);
         let mut indexes = Vec::new();
         self.kept.retain(|kept| {
-            let Some(key) = follow(&kept.index.name, &kept.index.columns) else { return false };
+            let Some(key) = follow(Some(kept.index), &kept.index.columns) else { return false };
             indexes.push(Key { name: Some(kept.name().clone()), unique: kept.index.is_unique(), ..key });
             true
         });
@@ -124,16 +137,21 @@ impl<'c> DraftKeys<'c> {
     }
 
     /// Completes the new table, and returns the new names of the secondary indexes that stay, by their old names.
-    pub fn finish(&self, new: &mut Table) -> BTreeMap<String, String> {
+    pub fn finish(&self, new: &mut TableDef) -> BTreeMap<String, String> {
         // In a table of another frontend, the index on the primary key is optional and can have any name.
         let own =
             self.old.schema.indexes.iter().filter(|index| index.columns.is_empty() && index.is_public());
         if self.keeps_primary_key && own.clone().all(|index| index.name != PRIMARY) {
-            new.indexes.splice(..1, own.map(|index| Index::new(&*index.name, Vec::new())));
+            new.indexes.splice(..1, own.map(|index| Index::new(&*index.name, Vec::new()).into()));
         }
-        let prefixes = self.old.schema.indexes.iter().filter(|index| {
-            self.keeps_primary_key
-                && [&**self.old.schema, &*new].iter().all(|table| enforces_key_prefixes(table, index))
+        let prefixes = self.old.schema.def().indexes.iter().filter(|index| {
+            let is_needed = || {
+                new.primary_index().is_some_and(|own| {
+                    own.role == IndexRole::KeyPrefixes
+                        && own.columns.iter().any(|at| index.columns.contains(at))
+                })
+            };
+            self.keeps_primary_key && index.role == IndexRole::KeyPrefixes && is_needed()
         });
         let unchanged = prefixes.map(|index| (index.name.clone(), index.name.clone()));
         self.kept.iter().map(|kept| (kept.index.name.clone(), kept.name().clone())).chain(unchanged).collect()

@@ -1,8 +1,8 @@
 //! Chooses the cheapest way to carry out an ALTER TABLE atomically.
 
 use twofold_proto::{
-    redefine::Redefinition,
-    schema::{Column, Index, Table},
+    catalog::{ColumnDef, GeometryType, IndexDef, TableDef},
+    schema::Index,
 };
 
 use super::{
@@ -11,17 +11,17 @@ use super::{
     index::TableChange,
 };
 use crate::{
-    bind::Alteration,
+    bind::TableAlteration,
     error::{SqlError, codes},
     parse::alter::{Algorithm, Lock},
-    types::{Computed, Declared, SqlType, members},
+    types::{Declared, SqlType},
 };
 
 /// How a table is altered.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Method {
-    /// The catalog gets this definition, as a [`Redefinition`].
-    InPlace(Box<Table>),
+pub enum AlterMethod {
+    /// The catalog gets this definition, as a [`Redefinition`](twofold_proto::redefine::Redefinition).
+    InPlace(Box<TableDef>),
     /// The rows are copied to a new table.
     Rebuild {
         /// Columns of the new table, each with the old column that has its values.
@@ -32,16 +32,16 @@ pub enum Method {
 }
 
 /// The spatial type and the SRID that a column's values must have.
-pub(in crate::bind) fn geometry(column: &Column) -> (Option<usize>, Option<u32>) {
-    (twofold_expr::spatial::column_kind(column), column.attributes().srid)
+pub(in crate::bind) fn geometry(column: &ColumnDef) -> (Option<GeometryType>, Option<u32>) {
+    (column.geometry_type(), column.srid)
 }
 
 /// Whether each stored value of one column is valid in the other, and means the same there.
-pub(crate) fn keeps_meaning(old: &Column, new: &Column) -> bool {
+pub(crate) fn keeps_meaning(old: &ColumnDef, new: &ColumnDef) -> bool {
     use SqlType::*;
-    let (from, to) = (Declared::of_column(old), Declared::of_column(new));
+    let (from, to) = (Declared::of(old), Declared::of(new));
     let is_wider = match (from.sql_type, to.sql_type) {
-        (Enum(_), Enum(_)) => members(&new.declared).starts_with(&members(&old.declared)),
+        (Enum(_), Enum(_)) => new.members().starts_with(old.members()),
         (Char(a), Char(b) | Varchar(b)) | (Varchar(a), Varchar(b)) | (Varbinary(a), Varbinary(b)) => a <= b,
         (Text(a), Text(b)) | (Blob(a), Blob(b)) => a <= b,
         (Time(a), Time(b)) | (DateTime(a), DateTime(b)) | (Timestamp(a), Timestamp(b)) => a <= b,
@@ -56,13 +56,13 @@ pub(crate) fn keeps_meaning(old: &Column, new: &Column) -> bool {
         && (from.auto_increment || !to.auto_increment)
         && geometry(old) == geometry(new)
         && (from.is_set, from.format) == (to.is_set, to.format)
-        && (!to.is_generated() || Computed::of_column(old) == Computed::of_column(new))
+        && (!to.is_generated() || old.generated == new.generated)
 }
 
-impl Alteration {
+impl TableAlteration {
     /// The new definition with the old table's IDs and versions; `None` if stored rows would not fit it.
-    pub(super) fn in_place(&self) -> Option<Table> {
-        let Alteration { new, origins, .. } = self;
+    pub(super) fn in_place(&self) -> Option<TableDef> {
+        let TableAlteration { new, origins, .. } = self;
         let (kept, dropped): (Vec<u16>, Vec<u16>) =
             (0..self.old.columns.len() as u16).partition(|&at| origins.contains(&Some(at)));
         // The parts of a large value can be found only through its column.
@@ -72,15 +72,15 @@ impl Alteration {
         if !dropped.is_empty() && !self.drops_in_place || dropped.iter().any(has_parts) {
             return None;
         }
-        let (old, count) = (&self.old.without_columns(&dropped)?, kept.len());
+        let (old, count) = (&self.old.def().without_columns(&dropped)?, kept.len());
         let keeps_layout = origins.iter().take(count).copied().eq(kept.into_iter().map(Some))
             && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
             && old.copies.is_some() == new.copies.is_some();
         if !keeps_layout || self.unless_empty.is_some() {
             return None;
         }
-        let mut table = Table { id: old.id, version: old.version, copies: old.copies, ..new.clone() };
-        table.set_dropped_columns(&old.dropped_columns());
+        let mut table = TableDef { id: old.id, version: old.version, copies: old.copies, ..new.clone() };
+        table.dropped_columns.clone_from(&old.dropped_columns);
         for (old, new) in old.columns.iter().zip(&mut table.columns) {
             // Rows that predate a column read its default, unless it has an initial value.
             let pinned =
@@ -92,38 +92,40 @@ impl Alteration {
             column.since = self.old.version + 1;
             (!is_derived(column)).then_some(())?;
         }
-        let stays = |index: &Index| match self.kept_indexes.get(&index.name) {
-            Some(name) => Some(Index { name: name.clone(), ..index.clone() }),
-            None => (index.columns.is_empty() || index.state.is_going()).then(|| index.clone()),
+        let stays = |index: &IndexDef| {
+            let name = match self.kept_indexes.get(&index.name) {
+                Some(name) => name,
+                // An index that is being dropped keeps its options.
+                None if index.state.is_going() => return Some(index.clone()),
+                None => Some(&index.name).filter(|_| index.columns.is_empty())?,
+            };
+            let index = Index { name: name.clone(), ..index.index.clone() };
+            Some(match new.indexes.iter().find(|declared| declared.name == *name) {
+                Some(declared) => IndexDef { index, ..declared.clone() },
+                None => index.into(),
+            })
         };
-        let is_added = |index: &&Index| {
+        let is_added = |index: &&IndexDef| {
             !index.columns.is_empty() && self.kept_indexes.values().all(|kept| *kept != index.name)
         };
         table.indexes = old.indexes.iter().filter_map(stays).collect();
         table.indexes.extend(new.indexes.iter().filter(is_added).cloned());
-        // An index that is being dropped keeps its prefixes.
-        for index in old.indexes.iter().filter(|index| index.state.is_going()) {
-            for (&at, part) in index.columns.iter().zip(old.key_parts(index)) {
-                table.columns[usize::from(at)].set_key_part(&index.name, &part);
-            }
-        }
         super::search_index::inherit_centroids(&mut table, old);
         // Of a cold row, only the key and the indexed columns are in memory.
         if old.is_on_disk() && (!table.is_on_disk() || old.nonresident_indexed(&table).is_some()) {
             return None;
         }
-        let change = Redefinition { old: self.old.table().clone(), new: table, constraints: None };
-        change.keeps_rows().then_some(change.new)
+        self.old.def().keeps_rows_in(&table).then_some(table)
     }
 
     /// Decides how the table is altered.
     ///
     /// # Errors
     /// 1221, 1845 or 1846 if ALGORITHM and LOCK forbid that.
-    pub fn method(&self) -> Result<Method, SqlError> {
+    pub fn choose_method(&self) -> Result<AlterMethod, SqlError> {
         self.check_options()?;
         let in_place = self.in_place().filter(|_| !self.must_rebuild());
-        let added = in_place.as_ref().map_or(0, |table| added_indexes(table).count());
+        let added = in_place.as_ref().map_or(0, |table| table.added_indexes().count());
         if self.algorithm == Algorithm::Instant && (in_place.is_none() || added > 0) {
             return Err(not_instant(in_place.is_none()));
         }
@@ -131,23 +133,23 @@ impl Alteration {
         let is_atomic = added == 0 || added == 1 && self.only_adds_keys && self.lock != Lock::Writes;
         // The table may have used up its versions, or its room for initial values.
         if let Some(table) = in_place.filter(|table| is_atomic && table.check().is_ok()) {
-            return Ok(Method::InPlace(Box::new(table)));
+            return Ok(AlterMethod::InPlace(Box::new(table)));
         }
         if self.algorithm == Algorithm::Instant {
             return Err(not_instant(true));
         }
         let is_copied =
-            |(at, _): &(u16, u16)| !Declared::of_column(&self.new.columns[usize::from(*at)]).is_generated();
+            |(at, _): &(u16, u16)| !Declared::of(&self.new.columns[usize::from(*at)]).is_generated();
         let copied: Vec<(u16, u16)> = (0..)
             .zip(&self.origins)
             .filter_map(|(new, old)| Some((new, (*old)?)))
             .filter(is_copied)
             .collect();
-        let is_id = |column: &twofold_proto::schema::Column| Declared::of_column(column).auto_increment;
+        let is_id = |column: &ColumnDef| Declared::of(column).auto_increment;
         let source = |at: u16| copied.iter().find(|pair| pair.0 == at).map(|pair| usize::from(pair.1));
-        let is_numbered = (0..).zip(&self.new.columns).any(|(at, column)| {
-            is_id(column) && !source(at).is_some_and(|old| is_id(&self.old.columns[old]))
-        });
+        let is_numbered = (0..)
+            .zip(&self.new.columns)
+            .any(|(at, column)| is_id(column) && !source(at).is_some_and(|old| is_id(self.old.column(old))));
         if self.lock == Lock::None
             && (is_numbered || self.new.primary_key.iter().any(|&at| source(at).is_none()))
         {
@@ -155,12 +157,12 @@ impl Alteration {
                 "LOCK=NONE is not supported. Reason: Generating key values requires a lock. Try LOCK=SHARED.";
             return Err(SqlError::new(codes::ALGORITHM_REFUSED_BECAUSE, text));
         }
-        Ok(Method::Rebuild { copied, blocks_writes: self.lock == Lock::Writes })
+        Ok(AlterMethod::Rebuild { copied, blocks_writes: self.lock == Lock::Writes })
     }
 
     /// The same change by a rebuild.
-    pub(crate) fn rebuilding(&self) -> Alteration {
-        Alteration { forces_rebuild: true, ..self.clone() }
+    pub(crate) fn rebuilding(&self) -> TableAlteration {
+        TableAlteration { forces_rebuild: true, ..self.clone() }
     }
 
     pub(crate) fn adds_constraints(&self) -> bool {
@@ -193,11 +195,11 @@ impl Alteration {
     pub fn steps(&self) -> Result<Option<Vec<TableChange>>, SqlError> {
         self.check_options()?;
         self.unless_empty.clone().map_or(Ok(()), Err)?;
-        let (old, behind) = (self.old.table(), self.old.columns.len());
-        let keeps_rest = |new: &Table| {
-            (&new.name, new.sql_comment()) == (&old.name, old.sql_comment())
+        let (old, behind) = (self.old.def(), self.old.columns.len());
+        let keeps_rest = |new: &TableDef| {
+            (&new.name, &new.comment) == (&old.name, &old.comment)
                 && (0..behind as u16).all(|at| self.origins.contains(&Some(at)))
-                && new.columns[..behind] == old.columns
+                && new.to_stored().columns[..behind] == self.old.columns
                 && is_binary_table(new) == is_binary_table(old)
                 && default_collation(old)
                     .map_or(recorded_default(new).is_none(), |old| default_collation(new) == Some(old))
@@ -207,7 +209,7 @@ impl Alteration {
         let Some(new) = self.in_place().filter(|new| keeps_rest(new) && !self.must_rebuild()) else {
             return Ok(None);
         };
-        if added_indexes(&new).next().is_some() {
+        if new.added_indexes().next().is_some() {
             match (self.algorithm, self.lock) {
                 (Algorithm::Instant, _) => return Err(not_instant(false)),
                 (_, Lock::Writes) => return Ok(None),
@@ -219,22 +221,17 @@ impl Alteration {
             let inherits = self.inherits.iter().filter_map(|at| at.checked_sub(behind as u16)).collect();
             changes.push(TableChange::AddColumns {
                 behind,
-                columns: new.columns[behind..].to_vec(),
+                columns: new.to_stored().columns.split_off(behind),
                 inherits,
             });
         }
-        let dropped = old.indexes.iter().filter(|old| !new.indexes.contains(old));
+        let dropped = old.indexes.iter().filter(|old| new.indexes.iter().all(|kept| kept.index != old.index));
         changes.extend(dropped.map(|index| TableChange::DropIndex(index.name.clone())));
-        changes.extend(added_indexes(&new).cloned().map(TableChange::CreateIndex));
+        changes.extend(new.added_indexes().map(|index| TableChange::CreateIndex(index.index.clone())));
         changes.extend(self.next_id.map(TableChange::AutoIncrement));
         changes.extend(self.toggles_keys.then_some(TableChange::Keep));
         Ok(Some(changes))
     }
-}
-
-/// The indexes of a redefined table that have to be built.
-pub fn added_indexes(table: &Table) -> impl Iterator<Item = &Index> {
-    table.indexes.iter().filter(|index| index.id.0 == 0 && !index.columns.is_empty())
 }
 
 fn not_instant(needs_rebuild: bool) -> SqlError {

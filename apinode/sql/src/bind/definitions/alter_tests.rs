@@ -1,5 +1,7 @@
 //! How ALTER TABLE is carried out. `tests/sql/cases/alter_*.slt` check its results.
 
+#![expect(deprecated, reason = "the released functions are tested together with their successors")]
+
 use super::index::TableChange;
 use crate::bind::{
     tests::{bind, number, table},

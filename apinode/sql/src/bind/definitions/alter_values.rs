@@ -1,40 +1,36 @@
 //! Decides whether an ALTER TABLE that a MySQL server has run gives the same rows here.
 
-use twofold_proto::schema::Column;
+use twofold_proto::catalog::ColumnDef;
 
 use super::alter_method::keeps_meaning;
 use crate::{
-    bind::{Alteration, Method},
+    bind::{AlterMethod, TableAlteration},
     collator, temporal,
     types::{Computed, Declared, SqlType},
 };
 
-impl Alteration {
+impl TableAlteration {
     /// Whether each value is kept or is a plain default, so that it depends on no conversion, row order or chance.
     /// `is_strict` is whether the statement would have failed at a value that does not fit.
-    #[doc(hidden)]
     pub fn has_certain_values(&self, is_strict: bool) -> bool {
         // A rebuild computes stored values again, and the two servers rebuild for different changes.
         let keeps_stored = self.only_adds_keys
             && !self.adds_constraints()
-            && matches!(self.method(), Ok(Method::InPlace(_)));
-        self.new.columns.iter().zip(&self.origins).all(|(new, origin)| {
-            match (Declared::of_column(new), origin) {
-                (Declared { computed: Some(Computed::Stored), is_hidden: false, .. }, _) => keeps_stored,
-                (
-                    Declared { is_hidden: true, .. } | Declared { computed: Some(Computed::Virtual), .. },
-                    _,
-                ) => true,
-                (_, Some(old)) => is_kept(&self.old.columns[usize::from(*old)], new, is_strict),
-                (declared, None) => has_plain_default(new, declared),
+            && matches!(self.choose_method(), Ok(AlterMethod::InPlace(_)));
+        self.new.columns.iter().zip(&self.origins).all(|(new, origin)| match (Declared::of(new), origin) {
+            (Declared { computed: Some(Computed::Stored), is_hidden: false, .. }, _) => keeps_stored,
+            (Declared { is_hidden: true, .. } | Declared { computed: Some(Computed::Virtual), .. }, _) => {
+                true
             }
+            (_, Some(old)) => is_kept(self.old.column(*old), new, is_strict),
+            (declared, None) => has_plain_default(new, declared),
         })
     }
 }
 
-fn is_kept(old: &Column, new: &Column, is_strict: bool) -> bool {
-    let (from, to) = (Declared::of_column(old), Declared::of_column(new));
-    let is_same_charset = collator::charset(old.collator()) == collator::charset(new.collator());
+fn is_kept(old: &ColumnDef, new: &ColumnDef, is_strict: bool) -> bool {
+    let (from, to) = (Declared::of(old), Declared::of(new));
+    let is_same_charset = collator::charset(old.collator) == collator::charset(new.collator);
     // Even a strict server replaces NULL in a TIMESTAMP.
     let loses_nulls = old.nullable && !new.nullable;
     if loses_nulls && (!is_strict || matches!(to.sql_type, SqlType::Timestamp(_)))
@@ -54,7 +50,7 @@ fn is_kept(old: &Column, new: &Column, is_strict: bool) -> bool {
     keeps_meaning(old, new) || is_strict && fits_or_fails
 }
 
-fn has_plain_default(column: &Column, declared: Declared) -> bool {
+fn has_plain_default(column: &ColumnDef, declared: Declared) -> bool {
     let is_zero = column
         .default
         .as_ref()

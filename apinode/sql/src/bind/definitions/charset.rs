@@ -1,8 +1,9 @@
 //! CHARACTER SET and COLLATE clauses of definitions, and the default collation of a table.
 
 use twofold_proto::{
-    collation::{Collation, Collator},
-    schema::{Column, ColumnType, Table},
+    catalog::{ColumnDef, DefaultCollation, TableDef},
+    collation::Collator,
+    schema::ColumnType,
 };
 
 use crate::{
@@ -63,60 +64,49 @@ fn unquoted(name: &str) -> String {
 }
 
 /// The default collation that a table's options name.
-pub(super) fn recorded_default(table: &Table) -> Option<Collator> {
-    collator::by_name(&table.options().default_collation?).ok()
+pub(super) fn recorded_default(table: &TableDef) -> Option<Collator> {
+    let Some(DefaultCollation::Named(name)) = &table.default_collation else { return None };
+    collator::by_name(name).ok()
 }
 
 /// The collation of columns added without a clause; `None` if the table leaves it to its database.
-pub(super) fn default_collation(table: &Table) -> Option<Collator> {
-    let is_text = |column: &&Column| matches!(column.column_type, ColumnType::Text { .. });
-    recorded_default(table).or_else(|| table.columns.iter().find(is_text).map(|column| column.collator()))
+pub(super) fn default_collation(table: &TableDef) -> Option<Collator> {
+    let is_text = |column: &&ColumnDef| matches!(column.column_type, ColumnType::Text { .. });
+    recorded_default(table).or_else(|| table.columns.iter().find(is_text).map(|column| column.collator))
 }
 
 /// Records the default collation of a new table.
-pub(super) fn record_default(table: &mut Table, default: Collator) {
-    table.edit_options(|options| options.default_collation = Some(collator::name(default).into()));
+pub(super) fn record_default(table: &mut TableDef, default: Collator) {
+    table.default_collation = Some(DefaultCollation::Named(collator::name(default).into()));
 }
 
 /// Whether string columns without a clause hold bytes, because the table's default character set is `binary`.
-pub(super) fn is_binary_table(table: &Table) -> bool {
-    table.options().default_collation.as_deref() == Some(BINARY)
+pub(super) fn is_binary_table(table: &TableDef) -> bool {
+    table.default_collation == Some(DefaultCollation::Binary)
 }
 
 /// Records `binary` as a table's default character set, in place of any other.
-pub(super) fn record_binary(table: &mut Table) {
-    table.edit_options(|options| options.default_collation = Some(BINARY.into()));
+pub(super) fn record_binary(table: &mut TableDef) {
+    table.default_collation = Some(DefaultCollation::Binary);
 }
 
 /// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
 /// `_bin` collation so far, gets that of the database's character set.
-#[deprecated(note = "lacks the accent-sensitive collations")]
-pub fn inherit_collation(columns: &mut [Column], inherits: &[u16], of_database: Collation) {
-    inherit_collator(columns, inherits, of_database.into());
-}
-
-/// [`inherit_collation`] for any collation.
-pub(crate) fn inherit_collator(columns: &mut [Column], inherits: &[u16], of_database: Collator) {
+pub(crate) fn inherit_collator(columns: &mut [ColumnDef], inherits: &[u16], of_database: Collator) {
     for &position in inherits {
         let column = &mut columns[usize::from(position)];
-        let is_binary = column.collation.is_by_code_point();
-        column.set_collator(if is_binary { collator::binary_of(of_database) } else { of_database });
+        let is_binary = column.collator.is_by_code_point();
+        column.collator = if is_binary { collator::binary_of(of_database) } else { of_database };
     }
 }
 
 /// Settles the default collation of a new table whose columns are final: the declared one, else that of its database.
-#[deprecated(note = "lacks the accent-sensitive collations")]
-pub fn settle_default_collation(table: &mut Table, of_database: Collation) {
-    settle_default(table, of_database.into());
-}
-
-/// [`settle_default_collation`] for any collation.
-pub fn settle_default(table: &mut Table, of_database: Collator) {
+pub fn settle_default(table: &mut TableDef, of_database: Collator) {
     if is_binary_table(table) {
         return;
     }
     let default = recorded_default(table).unwrap_or(of_database);
-    table.edit_options(|options| options.default_collation = None);
+    table.default_collation = None;
     if default_collation(table) != Some(default) {
         record_default(table, default);
     }

@@ -1,7 +1,7 @@
 //! The values that existing rows have in the columns that ALTER TABLE adds.
 
 use twofold_proto::{
-    schema::{Column, Table},
+    catalog::{ColumnDef, TableDef},
     value::Value,
 };
 
@@ -13,19 +13,23 @@ use crate::{
     },
     budget::Kept,
     error::SqlError,
-    expression::store::store,
+    expression::store::stored_value,
     sql_mode::SqlMode,
-    types::{Declared, SqlType, members},
+    types::{Declared, SqlType},
     value::Datum,
 };
 
 impl Binder<'_> {
-    /// Sets [`Column::initial`] for the columns without an origin that need it. Returns the error for a table with rows, if some
+    /// Sets [`ColumnDef::initial`] for the columns without an origin that need it. Returns the error for a table with rows, if some
     /// column has no valid value.
-    pub(super) fn set_initial_values(&self, table: &mut Table, origins: &[Option<u16>]) -> Option<SqlError> {
+    pub(super) fn set_initial_values(
+        &self,
+        table: &mut TableDef,
+        origins: &[Option<u16>],
+    ) -> Option<SqlError> {
         let mut failure = None;
         for (column, _) in table.columns.iter_mut().zip(origins).filter(|(_, origin)| origin.is_none()) {
-            let Declared { sql_type, default_now, .. } = Declared::of_column(column);
+            let Declared { sql_type, default_now, .. } = Declared::of(column);
             if default_now {
                 let now = clock_for(sql_type, self.now, self.session.time_zone());
                 column.initial = Some(current_time(now, sql_type));
@@ -40,21 +44,20 @@ impl Binder<'_> {
     }
 
     /// The implicit default of a NOT NULL column. That of a date is invalid in the default SQL mode.
-    pub(in crate::bind) fn implied_value(&self, column: &Column) -> Result<Value, SqlError> {
-        let (sql_type, mut context) =
-            (SqlType::of_column(column), self.session.context(&[], Kept::default()));
+    pub(in crate::bind) fn implied_value(&self, column: &ColumnDef) -> Result<Value, SqlError> {
+        let (sql_type, mut context) = (SqlType::of(column), self.session.context(&[], Kept::default()));
         if !context.sql_mode.has(SqlMode::STRICT) {
             context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
         }
-        store(&implied(column, sql_type), column, sql_type, 1, &context)
+        stored_value(&implied(column, sql_type), column, sql_type, 1, &context)
     }
 }
 
 /// What MySQL gives rows in a new column that is NOT NULL and has no default. Days and times have none that is right.
-fn implied(column: &Column, sql_type: SqlType) -> Datum {
+fn implied(column: &ColumnDef, sql_type: SqlType) -> Datum {
     match sql_type {
-        SqlType::Enum(_) if !Declared::of_column(column).is_set => {
-            members(&column.declared).into_iter().next().unwrap_or_default().as_str().into()
+        SqlType::Enum(_) if !Declared::of(column).is_set => {
+            column.members().first().map_or("", String::as_str).into()
         }
         SqlType::Json => "null".into(),
         SqlType::Date => "0000-00-00".into(),

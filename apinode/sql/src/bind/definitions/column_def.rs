@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use sqlparser::ast::{self, ColumnOption};
 use twofold_expr::spatial;
 use twofold_proto::{
-    catalog::Generated, collation::Collator, format::ClusterVersion, schema::Column, value::Value,
+    catalog::{ColumnDef, DeclaredType, Generated},
+    collation::Collator,
+    format::ClusterVersion,
+    value::Value,
 };
 
 use super::{
@@ -25,13 +28,13 @@ use crate::{
     budget::Kept,
     collation, collator, decimal,
     error::{SqlError, codes},
-    expression::{store::store, tree::Expr},
+    expression::{store::stored_value, tree::Expr},
     parse::{
         column::{Attribute, expression_text},
         parse_expression,
     },
     sql_mode::SqlMode,
-    types::{Computed, Declared, NumberFormat, SqlType, list_of, members},
+    types::{Computed, Declared, NumberFormat, SqlType},
 };
 
 /// Characters of a column's comment.
@@ -40,7 +43,7 @@ const COMMENT_MAX: usize = 1024;
 /// The columns of a table while they are collected, and the keys that are declared with them.
 #[derive(Default)]
 pub(in crate::bind) struct Columns {
-    pub list: Vec<Column>,
+    pub list: Vec<ColumnDef>,
     /// The primary key.
     pub key: Option<Key>,
     pub indexes: Vec<Key>,
@@ -58,7 +61,7 @@ pub(in crate::bind) struct Columns {
 
 impl Columns {
     /// Appends a column that needs no binding.
-    pub fn adopt(&mut self, column: Column) -> Result<(), SqlError> {
+    pub fn adopt(&mut self, column: ColumnDef) -> Result<(), SqlError> {
         self.check_unused(&column.name).map(|()| self.list.push(column))
     }
 
@@ -108,7 +111,7 @@ impl Binder<'_> {
         if is_new_in_version_8(declared) {
             self.require_version_8(&format!("type {}", declared.type_text()))?;
         }
-        let mut column = Column::new(name.clone(), sql_type.column_type()).nullable();
+        let mut column = ColumnDef { nullable: true, ..ColumnDef::new(name.clone(), sql_type.column_type()) };
         let (mut default, mut generated, mut is_unique) = (None, None, type_name.is_serial());
         for option in &definition.options {
             match &option.option {
@@ -145,24 +148,23 @@ impl Binder<'_> {
             }
         }
         columns.indexes.extend(is_unique.then(|| Key::of_column(name)));
-        column.declared = match sql_type {
-            SqlType::Enum(_) => list_of(&type_name.members, declared.is_set),
-            _ => type_name.stored_name().unwrap_or_else(|| declared.to_string()),
-        };
+        column.declared_type =
+            type_name.special_type().unwrap_or_else(|| declared.declared_type(type_name.members));
+        (column.auto_increment, column.update_now) = (declared.auto_increment, declared.update_now);
         // JSON takes all of Unicode and is case-sensitive, whatever the table's default.
         if sql_type.is_text() && sql_type != SqlType::Json {
             if own.or(columns.collation).is_none() {
                 columns.inherits.push(columns.list.len() as u16);
             }
-            column.set_collator(own.unwrap_or(fallback));
+            column.collator = own.unwrap_or(fallback);
             if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
-                column.set_collator(collator::binary_of(column.collator()));
+                column.collator = collator::binary_of(column.collator);
             }
         }
         for attribute in definition.options.iter().filter_map(|option| Attribute::of(&option.option)) {
             match attribute {
-                Attribute::Invisible => column.edit_attributes(|attributes| attributes.is_invisible = true),
-                Attribute::Srid(_) if spatial::column_kind(&column).is_none() => {
+                Attribute::Invisible => column.is_invisible = true,
+                Attribute::Srid(_) if column.geometry_type().is_none() => {
                     return Err(SqlError::new(
                         codes::WRONG_USAGE,
                         "Incorrect usage of SRID and non-geometry column",
@@ -170,7 +172,7 @@ impl Binder<'_> {
                 }
                 Attribute::Srid(srid) => {
                     let srid = spatial::check_srid(srid.into())?;
-                    column.edit_attributes(|attributes| attributes.srid = Some(srid));
+                    column.srid = Some(srid);
                 }
                 _ => {}
             }
@@ -184,7 +186,7 @@ impl Binder<'_> {
                 }));
             }
             let generated = Generated { expression: text.to_owned(), is_stored: role == Computed::Stored };
-            column.edit_attributes(|attributes| attributes.generated = Some(generated));
+            column.generated = Some(generated);
         }
         if default.is_some() {
             self.set_default(&mut column, default)?;
@@ -203,10 +205,10 @@ impl Binder<'_> {
     /// Replaces the default of a column by that of a DEFAULT clause, or removes it.
     pub(super) fn set_default(
         &self,
-        column: &mut Column,
+        column: &mut ColumnDef,
         default: Option<&ast::Expr>,
     ) -> Result<(), SqlError> {
-        let mut declared = Declared { default_now: false, ..Declared::of_column(column) };
+        let mut declared = Declared { default_now: false, ..Declared::of(column) };
         if declared.is_generated() {
             return Err(not_with_generated("DEFAULT"));
         }
@@ -228,14 +230,12 @@ impl Binder<'_> {
         if declared.auto_increment && (column.default.is_some() || expression.is_some()) {
             return Err(invalid_default(column));
         }
-        // Only a column that is native to another frontend lacks the text, which the flag of the default needs.
-        if declared.default_now && column.sql_type_text().is_empty() {
-            column.set_sql_type_text(&declared.type_text());
+        // Only a column that is native to another frontend lacks a declared type, which the flag of the default needs.
+        if declared.default_now && column.declared_type == DeclaredType::Native {
+            column.declared_type = declared.declared_type(Vec::new());
         }
-        column.edit_attributes(|attributes| {
-            attributes.default_now = declared.default_now;
-            attributes.default_expression = expression.map(str::to_owned);
-        });
+        column.default_now = declared.default_now;
+        column.default_expression = expression.map(str::to_owned);
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl Binder<'_> {
     fn default(
         &self,
         expr: &ast::Expr,
-        column: &Column,
+        column: &ColumnDef,
         sql_type: SqlType,
     ) -> Result<Option<Value>, SqlError> {
         let invalid = || invalid_default(column);
@@ -267,14 +267,14 @@ impl Binder<'_> {
             return if datum.text().is_empty() { self.tolerate(error).map(|()| None) } else { Err(error) };
         }
         // The column may yet inherit a collation that distinguishes members which are equal now.
-        if datum.is_string() && members(&column.declared).contains(&datum.text()) {
+        if datum.is_string() && column.members().contains(&datum.text()) {
             return Ok(Some(Value::from(datum.text())));
         }
         let mut context = self.session.context(&[], Kept::default());
         if !context.sql_mode.has(SqlMode::STRICT) {
             context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
         }
-        match store(&datum, column, sql_type, 1, &context) {
+        match stored_value(&datum, column, sql_type, 1, &context) {
             Ok(value) => Ok(Some(value)),
             Err(error) if error.code == codes::NOT_SUPPORTED => Err(error),
             Err(_) => Err(invalid()),
@@ -295,7 +295,7 @@ fn not_with_generated(clause: &str) -> SqlError {
     SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of {clause} and generated column"))
 }
 
-fn invalid_default(column: &Column) -> SqlError {
+fn invalid_default(column: &ColumnDef) -> SqlError {
     SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
 }
 
@@ -347,16 +347,16 @@ fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
 ///
 /// # Errors
 /// 1291 for two equal ENUM values; 1366 for an ENUM value and 1067 for a default outside the character set.
-pub fn check_members(columns: &[Column]) -> Result<(), SqlError> {
+pub(crate) fn check_values(columns: &[ColumnDef]) -> Result<(), SqlError> {
     for column in columns {
         if column.default.as_ref().is_some_and(|default| column.fit(default.borrowed()).is_err()) {
             return Err(invalid_default(column));
         }
         let mut known = BTreeMap::new();
-        for member in members(&column.declared) {
-            collation::check_repertoire(&member, column, 1)?;
-            if let Some(first) = known.insert(column.collator().sort_key(&member), member) {
-                let kind = if Declared::of_column(column).is_set { "SET" } else { "ENUM" };
+        for member in column.members() {
+            collation::check_characters(member, column, 1)?;
+            if let Some(first) = known.insert(column.collator.sort_key(member), member) {
+                let kind = if Declared::of(column).is_set { "SET" } else { "ENUM" };
                 let text = format!("Column '{}' has duplicated value '{first}' in {kind}", column.name);
                 return Err(SqlError::new(codes::DUPLICATE_MEMBER, text));
             }

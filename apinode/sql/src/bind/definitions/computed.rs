@@ -6,10 +6,7 @@
 use std::sync::Arc;
 
 use sqlparser::ast;
-use twofold_proto::{
-    schema::{Schema, Table},
-    stored_program::TriggerEvent,
-};
+use twofold_proto::{catalog::TableDef, schema::Schema, stored_program::TriggerEvent};
 
 use crate::{
     bind::{
@@ -41,9 +38,8 @@ fn events(conflict: &Conflict) -> &'static [TriggerEvent] {
 
 impl Binder<'_> {
     /// Checks the expressions of a table that is being defined or altered.
-    pub(super) fn check_computed(&self, table: &Table) -> Result<(), SqlError> {
-        let schema =
-            Schema::new(table.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+    pub(super) fn check_computed(&self, table: &TableDef) -> Result<(), SqlError> {
+        let schema = Schema::of(table).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
         let table = BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema));
         self.computed_columns(&table, |_| true).map(drop)
     }
@@ -136,9 +132,9 @@ impl Binder<'_> {
             table.columns.iter().enumerate().filter(|(_, declared)| declared.computed.is_some())
         {
             if (declared.is_generated() || wants_default(at))
-                && let Some((role, text)) = Computed::of_column(&table.schema.columns[at])
+                && let Some((role, text)) = declared.computed.zip(table.schema.column(at).expression())
             {
-                let expr = self.column_expression(table, at, role, &text)?;
+                let expr = self.column_expression(table, at, role, text)?;
                 pending.push((at, rows::needed([&expr]), expr));
             }
         }
@@ -159,7 +155,7 @@ impl Binder<'_> {
         role: Computed,
         text: &str,
     ) -> Result<Expr, SqlError> {
-        let (name, is_default) = (&table.schema.columns[column].name, role == Computed::Default);
+        let (name, is_default) = (&table.schema.column(column).name, role == Computed::Default);
         let subject =
             if is_default { "Default value expression of column" } else { "Expression of generated column" };
         let error = |code, problem: &str| SqlError::new(code, format!("{subject} '{name}' {problem}"));
@@ -194,7 +190,7 @@ impl Binder<'_> {
         for at in rows::needed([&bound]).into_iter().map(usize::from) {
             let read = table.columns[at];
             return Err(match is_default {
-                _ if read.is_hidden => names.unknown(&[], &table.schema.columns[at].name),
+                _ if read.is_hidden => names.unknown(&[], &table.schema.column(at).name),
                 true if read.auto_increment => {
                     error(codes::DEFAULT_AUTO_INCREMENT, "cannot refer to an auto-increment column.")
                 }
@@ -226,7 +222,7 @@ impl Binder<'_> {
         let bound = self.expr(column, names)?;
         let (table, at) =
             names.origin(&bound).ok_or_else(|| syntax_error("DEFAULT() takes a column of a table"))?;
-        let (declared, definition) = (table.columns[at], &table.schema.columns[at]);
+        let (declared, definition) = (table.columns[at], table.schema.column(at));
         if declared.computed == Some(Computed::Default) {
             let text = "DEFAULT function cannot be used with default value expressions";
             return Err(SqlError::new(codes::DEFAULT_OF_EXPRESSION, text));
@@ -236,7 +232,7 @@ impl Binder<'_> {
         let value = match rows::default(table, at, rows::clock_for(sql_type, self.now, zone))? {
             Some(value) => Datum::from_column(value, definition.column_type, sql_type),
             None if declared.auto_increment => Datum::Int(0),
-            None => return Err(rows::no_default(definition)),
+            None => return Err(rows::missing_default(definition)),
         };
         let constant = Expr::Constant(value, sql_type);
         Ok(localized(bound.with_columns(&|_, _| Expr::Column(0, sql_type)), zone)

@@ -8,12 +8,10 @@ use std::sync::Arc;
 use sqlparser::ast;
 use twofold_expr::program::RowCheck;
 use twofold_proto::{
-    constraint::{
-        Check, CheckState, Constraints, ForeignKey, ParentKey, ReferentialAction, Relation, are_comparable,
-        positions, rename_columns, supports,
-    },
+    catalog::{ColumnDef, IndexDef, TableDef},
+    constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Relation, rename_columns},
     hidden::is_hidden,
-    schema::{Column, Index, Schema, Table},
+    schema::{Index, Schema},
 };
 
 use super::{
@@ -21,6 +19,8 @@ use super::{
     define::check_name,
     key::{checked_prefix, index_name, positions as key_positions},
 };
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::definitions::redundant_index;
 use crate::{
     bind::{
         Binder, TableName,
@@ -152,11 +152,16 @@ impl Scope<'_> {
     ///
     /// # Errors
     /// MySQL's error for an invalid constraint, or for one that conflicts with another.
-    pub fn declare(&self, table: &mut Table, declarations: &[Declaration]) -> Result<Constraints, SqlError> {
+    #[doc(hidden)]
+    pub fn declare_for(
+        &self,
+        table: &mut TableDef,
+        declarations: &[Declaration],
+    ) -> Result<Constraints, SqlError> {
         let mut constraints = Constraints::default();
         self.add(table, &mut constraints, declarations)?;
-        while let Some(name) = redundant_index(table, &constraints).map(str::to_owned) {
-            table.retain_indexes(|index| index.name != name);
+        while let Some(name) = replaceable_index(table, &constraints).map(str::to_owned) {
+            table.indexes.retain(|index| index.name != name);
             constraints.implicit_indexes.retain(|implicit| *implicit != name);
         }
         self.verify(table, &constraints, &[]).map(|()| constraints)
@@ -165,7 +170,7 @@ impl Scope<'_> {
     /// Adds constraints and their indexes, without [verifying](Scope::verify) them.
     pub(super) fn add(
         &self,
-        table: &mut Table,
+        table: &mut TableDef,
         constraints: &mut Constraints,
         declarations: &[Declaration],
     ) -> Result<(), SqlError> {
@@ -202,7 +207,7 @@ impl Scope<'_> {
                         return Err(SqlError::new(codes::NO_PARENT_TABLE, text));
                     }
                     if let Some(parent) = self.parent_of(&key, table)
-                        && let Some(columns) = positions(parent, &key.parent_columns)
+                        && let Some(columns) = parent.positions(&key.parent_columns)
                     {
                         key.parent_columns = names_at(parent, &columns);
                     }
@@ -214,7 +219,7 @@ impl Scope<'_> {
     }
 
     /// Compiles the CHECK constraints again, after the table's columns have changed.
-    pub(super) fn rebind(&self, table: &Table, constraints: &mut Constraints) -> Result<(), SqlError> {
+    pub(super) fn rebind(&self, table: &TableDef, constraints: &mut Constraints) -> Result<(), SqlError> {
         for check in &mut constraints.checks {
             check.program = self.compile(table, &check.name, &check.text)?;
         }
@@ -225,7 +230,7 @@ impl Scope<'_> {
     /// `renamed` has the old and new names of its renamed columns.
     pub(super) fn verify(
         &self,
-        table: &Table,
+        table: &TableDef,
         constraints: &Constraints,
         renamed: &[(String, String)],
     ) -> Result<(), SqlError> {
@@ -244,16 +249,16 @@ impl Scope<'_> {
             {
                 let mut key = key.clone();
                 rename_columns(&mut key.parent_columns, renamed);
-                verify_parent(&key, child, table, is_strict)?;
+                verify_parent(&key, child.def(), table, is_strict)?;
             }
         }
         Ok(())
     }
 
     /// Data nodes do not compute generated columns, so an action must change neither them nor their inputs.
-    fn verify_generated(&self, key: &ForeignKey, table: &Table) -> Result<(), SqlError> {
+    fn verify_generated(&self, key: &ForeignKey, table: &TableDef) -> Result<(), SqlError> {
         let updates = key.on_update.writes() || key.on_delete == ReferentialAction::SetNull;
-        if !updates || !table.columns.iter().any(|column| Declared::of_column(column).is_generated()) {
+        if !updates || !table.columns.iter().any(|column| Declared::of(column).is_generated()) {
             return Ok(());
         }
         let (bound, (parsed, _)) = (bound_table(table)?, parse_expression("0")?);
@@ -272,17 +277,17 @@ impl Scope<'_> {
         }
     }
 
-    fn others(&self, table: &Table) -> impl Iterator<Item = &Arc<Schema>> {
+    fn others(&self, table: &TableDef) -> impl Iterator<Item = &Arc<Schema>> {
         self.tables.iter().filter(|other| other.name != table.name)
     }
 
-    fn parent_of<'t>(&'t self, key: &ForeignKey, child: &'t Table) -> Option<&'t Table> {
-        let other = || self.tables.iter().find(|table| table.name == key.parent).map(|schema| schema.table());
+    fn parent_of<'t>(&'t self, key: &ForeignKey, child: &'t TableDef) -> Option<&'t TableDef> {
+        let other = || self.tables.iter().find(|table| table.name == key.parent).map(|schema| schema.def());
         if key.parent == child.name { Some(child) } else { other() }
     }
 
     /// Names are unique per kind of constraint within a database.
-    fn verify_names(&self, table: &Table, constraints: &Constraints) -> Result<(), SqlError> {
+    fn verify_names(&self, table: &TableDef, constraints: &Constraints) -> Result<(), SqlError> {
         if constraints.is_empty() {
             return Ok(());
         }
@@ -303,7 +308,7 @@ impl Scope<'_> {
 
     fn check(
         &self,
-        table: &Table,
+        table: &TableDef,
         name: String,
         condition: &ast::Expr,
         of_column: Option<&str>,
@@ -325,7 +330,7 @@ impl Scope<'_> {
     }
 
     /// Binds a condition with the default session settings, so that it does not depend on who declared it.
-    fn compile(&self, table: &Table, name: &str, text: &str) -> Result<Vec<u8>, SqlError> {
+    fn compile(&self, table: &TableDef, name: &str, text: &str) -> Result<Vec<u8>, SqlError> {
         let unsupported = || SqlError::not_supported(format_args!("CHECK ({text})"));
         let (parsed, condition) = parse_expression(text)?;
         let from = From::of_table(bound_table(table)?);
@@ -337,8 +342,7 @@ impl Scope<'_> {
             return Err(SqlError::new(codes::CHECK_SUBQUERY, text));
         }
         let mut counts = false;
-        condition
-            .each_column(&mut |column| counts |= Declared::of_column(&table.columns[column]).auto_increment);
+        condition.each_column(&mut |column| counts |= Declared::of(&table.columns[column]).auto_increment);
         if counts {
             let text = format!("Check constraint '{name}' cannot refer to an auto-increment column.");
             return Err(SqlError::new(codes::CHECK_AUTO_INCREMENT, text));
@@ -350,9 +354,8 @@ impl Scope<'_> {
     }
 }
 
-fn bound_table(table: &Table) -> Result<BoundTable, SqlError> {
-    let schema =
-        Schema::new(table.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+fn bound_table(table: &TableDef) -> Result<BoundTable, SqlError> {
+    let schema = Schema::of(table).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
     Ok(BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema)))
 }
 
@@ -413,14 +416,14 @@ pub(crate) fn name_taken(is_check: bool, name: &str) -> SqlError {
     }
 }
 
-fn names_at(table: &Table, columns: &[u16]) -> Vec<String> {
+fn names_at(table: &TableDef, columns: &[u16]) -> Vec<String> {
     columns.iter().map(|column| table.columns[usize::from(*column)].name.clone()).collect()
 }
 
 /// Gives the table an index on a foreign key's columns, unless it has one. It replaces the shorter ones that the same statement has
 /// added, from position `created` on.
 fn add_index(
-    table: &mut Table,
+    table: &mut TableDef,
     created: usize,
     constraints: &mut Constraints,
     columns: Vec<u16>,
@@ -431,7 +434,7 @@ fn add_index(
         .try_for_each(|&column| checked_prefix(&table.columns[usize::from(column)], None).map(drop))?;
     let (implicit, first) = (&mut constraints.implicit_indexes, &table.columns[usize::from(columns[0])].name);
     // As in MySQL, an implicit index on the same columns gives way to one with the new key's name.
-    let gives_way = |index: &Index| {
+    let gives_way = |index: &IndexDef| {
         index.columns == columns
             && implicit.contains(&index.name)
             && !same_name(&index.name, name.unwrap_or(first))
@@ -444,34 +447,34 @@ fn add_index(
     }
     let name = index_name(name, first, &table.indexes)?;
     implicit.push(name.clone());
-    table.indexes.push(Index::new(name, columns));
+    table.indexes.push(Index::new(name, columns).into());
     table.check().map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))
 }
 
 /// Whether an index makes an implicit one on these columns unnecessary. As in MySQL, a descending one does not, and migration tools
 /// rely on being able to drop it.
-fn replaces_implicit(table: &Table, index: &Index, columns: &[u16]) -> bool {
+fn replaces_implicit(table: &TableDef, index: &IndexDef, columns: &[u16]) -> bool {
     index.is_public()
-        && supports(table, index, columns)
-        && table.key_parts(index).iter().take(columns.len()).all(|part| !part.descending)
+        && table.supports(index, columns)
+        && index.parts.iter().take(columns.len()).all(|part| !part.descending)
 }
 
 /// The name of an implicit index that another index can replace.
-pub fn redundant_index<'t>(table: &'t Table, constraints: &Constraints) -> Option<&'t str> {
-    let is_redundant = |index: &&Index| {
+pub(crate) fn replaceable_index<'t>(table: &'t TableDef, constraints: &Constraints) -> Option<&'t str> {
+    let is_redundant = |index: &&IndexDef| {
         let replaces =
-            |other: &Index| other.name != index.name && replaces_implicit(table, other, &index.columns);
+            |other: &IndexDef| other.name != index.name && replaces_implicit(table, other, &index.columns);
         constraints.implicit_indexes.contains(&index.name) && table.indexes.iter().any(replaces)
     };
     table.indexes.iter().find(is_redundant).map(|index| &*index.name)
 }
 
 /// Checks that the columns of a foreign key can take the values that its actions give them.
-fn verify_actions(key: &ForeignKey, table: &Table, constraints: &Constraints) -> Result<(), SqlError> {
+fn verify_actions(key: &ForeignKey, table: &TableDef, constraints: &Constraints) -> Result<(), SqlError> {
     let sets_null = [key.on_delete, key.on_update].contains(&ReferentialAction::SetNull);
     for position in key_positions(&table.columns, &key.columns)? {
-        let column @ Column { name, nullable, .. } = &table.columns[usize::from(position)];
-        if (sets_null || key.on_update.writes()) && Declared::of_column(column).is_generated() {
+        let column @ ColumnDef { name, nullable, .. } = &table.columns[usize::from(position)];
+        if (sets_null || key.on_update.writes()) && Declared::of(column).is_generated() {
             let clause = match key.on_update.writes() {
                 true => format!("ON UPDATE {}", key.on_update.name()),
                 false => "ON DELETE SET NULL".to_owned(),
@@ -509,7 +512,12 @@ pub(super) fn check_of_column(constraints: &Constraints, column: u16) -> Option<
 }
 
 /// Unless `is_strict`, collations may differ, so that two tables can be converted one after the other.
-fn verify_parent(key: &ForeignKey, child: &Table, parent: &Table, is_strict: bool) -> Result<(), SqlError> {
+fn verify_parent(
+    key: &ForeignKey,
+    child: &TableDef,
+    parent: &TableDef,
+    is_strict: bool,
+) -> Result<(), SqlError> {
     let missing = |code, what: &str| {
         let text = format!(
             "Failed to add the foreign key constraint. Missing {what} for constraint '{}' in the referenced table '{}'",
@@ -524,8 +532,8 @@ fn verify_parent(key: &ForeignKey, child: &Table, parent: &Table, is_strict: boo
             .column_index(name)
             .ok_or_else(|| missing(codes::NO_PARENT_COLUMN, &format!("column '{name}'")))?;
         let (own, referenced) = (&child.columns[usize::from(own)], &parent.columns[usize::from(position)]);
-        let collation = if is_strict { own.collator() } else { referenced.collator() };
-        if !are_compatible(&own.clone().with_collator(collation), referenced) {
+        let collation = if is_strict { own.collator } else { referenced.collator };
+        if !are_compatible(&ColumnDef { collator: collation, ..own.clone() }, referenced) {
             let text = format!(
                 "Referencing column '{}' and referenced column '{name}' in foreign key constraint '{}' are incompatible.",
                 own.name, key.name
@@ -534,12 +542,12 @@ fn verify_parent(key: &ForeignKey, child: &Table, parent: &Table, is_strict: boo
         }
         columns.push(position);
     }
-    ParentKey::find(parent, columns).map(drop).ok_or_else(|| missing(codes::NO_PARENT_KEY, "unique key"))
+    parent.parent_key(columns).map(drop).ok_or_else(|| missing(codes::NO_PARENT_KEY, "unique key"))
 }
 
 /// Strings may differ in length, and times in precision. Other types must be the same.
-fn are_compatible(child: &Column, parent: &Column) -> bool {
-    let class = |column: &Column| match SqlType::of_column(column) {
+fn are_compatible(child: &ColumnDef, parent: &ColumnDef) -> bool {
+    let class = |column: &ColumnDef| match SqlType::of(column) {
         SqlType::Bool => SqlType::Integer { bytes: 1, unsigned: false },
         SqlType::Decimal { scale, .. } => SqlType::Decimal { precision: 0, scale },
         SqlType::Time(_) => SqlType::Time(0),
@@ -549,7 +557,7 @@ fn are_compatible(child: &Column, parent: &Column) -> bool {
         string if string.is_string() => SqlType::Varchar(0),
         other => other,
     };
-    are_comparable(child, parent) && class(child) == class(parent)
+    child.is_comparable_to(parent) && class(child) == class(parent)
 }
 
 /// The error for dropping an index that a foreign key needs.
@@ -613,7 +621,7 @@ pub fn has_unpublished(constraints: &Constraints) -> bool {
 }
 
 /// The lines of SHOW CREATE TABLE for a table's constraints.
-pub(super) fn definitions(table: &Table, constraints: &Constraints) -> Vec<String> {
+pub(super) fn definitions(table: &TableDef, constraints: &Constraints) -> Vec<String> {
     let Constraints { foreign_keys, checks, .. } = published(constraints);
     let keys = foreign_keys.iter().map(|key| format!("  {}", key.definition(&table.name)));
     let checks = checks.iter().map(|check| {

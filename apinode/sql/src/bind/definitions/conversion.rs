@@ -13,7 +13,7 @@ use crate::{
     },
     expression::tree::Expr,
     rewrite::{json_text::normalized, local_time::localized},
-    types::{SqlType, members},
+    types::SqlType,
 };
 
 /// How a row of one table becomes a row of another.
@@ -52,14 +52,14 @@ impl Binder<'_> {
         let names = Names::of(&from, "field list");
         let mut sources = vec![ColumnSource::Added; new.columns.len()];
         for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
-            let (before, after) = (&old.schema.columns[source], &new.schema.columns[to]);
+            let (before, after) = (old.schema.column(source), new.schema.column(to));
             let is_unchanged = old.sql_type(source) == new.sql_type(to)
-                && (before.column_type, before.collator()) == (after.column_type, after.collator())
+                && (before.column_type, before.collator) == (after.column_type, after.collator)
                 && (old.columns[source].format, old.columns[source].is_set)
                     == (new.columns[to].format, new.columns[to].is_set)
                 && geometry(before) == geometry(after)
                 && before.vector_dimensions() == after.vector_dimensions()
-                && members(&before.declared) == members(&after.declared)
+                && before.members() == after.members()
                 && (after.nullable || !before.nullable)
                 && (old.columns[source].auto_increment || !new.columns[to].auto_increment);
             sources[to] = if new.columns[to].is_generated() {

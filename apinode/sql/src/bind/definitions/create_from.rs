@@ -1,7 +1,10 @@
 //! CREATE TABLE … LIKE, CREATE TABLE … SELECT and CREATE TEMPORARY TABLE.
 
 use sqlparser::ast;
-use twofold_proto::schema::{Column, Index, Table};
+use twofold_proto::{
+    catalog::{ColumnDef, DeclaredType, IndexDef, IndexRole, TableDef},
+    schema::Index,
+};
 
 use super::{
     alter_columns::as_new,
@@ -20,7 +23,7 @@ use crate::{
     expression::{tree::Expr, typing::decimal_type},
     parse::{Parsed, Syntax, create_as::CreateAs, syntax_error},
     privilege::{Privilege, Privileges},
-    types::{Declared, NumberFormat, SqlType, declared_type},
+    types::{Declared, NumberFormat, SqlType},
     value::Datum,
     wire::result::ResultColumn,
 };
@@ -84,6 +87,20 @@ pub(super) fn stored_type(expr: &Expr, sql_type: SqlType) -> SqlType {
     }
 }
 
+/// A column with the type, collation, literal default and comment of another, but none of its other attributes.
+pub(in crate::bind) fn bare_copy(origin: &ColumnDef) -> ColumnDef {
+    ColumnDef {
+        declared_type: match &origin.declared_type {
+            known if known.is_sql() => known.clone(),
+            _ => Declared::of(origin).declared_type(Vec::new()),
+        },
+        collator: origin.collator,
+        default: origin.default.clone(),
+        comment: origin.comment.clone(),
+        ..ColumnDef::new("", origin.column_type)
+    }
+}
+
 /// Reduces a DECIMAL to the digits that a column can have. A literal can have more on either side of the point.
 pub(in crate::bind) fn within_decimal_limits(sql_type: SqlType) -> SqlType {
     let SqlType::Decimal { precision, scale } = sql_type else { return sql_type };
@@ -133,7 +150,10 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::TEMPORARY_PARTITIONED, text));
         }
         if let (true, Define::CreateTable { table, constraints, .. }) = (create.temporary, &define) {
-            crate::bind::refuse([(table.is_cache(), "eviction from a temporary table")])?;
+            crate::bind::refuse([(
+                TableDef::from_stored(table).is_cache(),
+                "eviction from a temporary table",
+            )])?;
             check_temporary(constraints)?;
         }
         let (name, is_temporary, if_not_exists) =
@@ -161,27 +181,29 @@ impl Binder<'_> {
             ));
         }
         let source = self.table_of(source, None)?.schema;
-        let mut table = Table {
-            name: name.catalog(),
-            version: 1,
-            columns: source.columns.iter().map(as_new).collect(),
-            comment: source.options().comment,
-            ..source.table().clone()
+        let source_def = source.def();
+        let is_copied = |index: &&IndexDef| index.is_public() && index.role != IndexRole::Replacement;
+        let columns = source_def.columns.iter().map(as_new).collect();
+        let mut table = TableDef {
+            id: source.id,
+            distribution_key: source.distribution_key.clone(),
+            indexes: source_def.indexes.iter().filter(is_copied).cloned().collect(),
+            copies: source.copies,
+            storage: source_def.storage,
+            comment: source_def.comment.clone(),
+            ..TableDef::new(name.catalog(), columns, source.primary_key.clone())
         };
-        table.retain_indexes(|index| {
-            index.is_public() && !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX)
-        });
         if table.indexes.iter().all(|index| !index.columns.is_empty()) && table.index_named(PRIMARY).is_none()
         {
-            table.indexes.insert(0, Index::new(PRIMARY, Vec::new()));
+            table.indexes.insert(0, Index::new(PRIMARY, Vec::new()).into());
         }
-        self.set_retention(&name, &mut table, Some(&source.attributes().options), false)?;
-        default_collation(&source).into_iter().for_each(|collation| record_default(&mut table, collation));
-        if is_binary_table(&source) {
+        self.set_retention(&name, &mut table, Some(source_def), false)?;
+        default_collation(source_def).into_iter().for_each(|collation| record_default(&mut table, collation));
+        if is_binary_table(source_def) {
             record_binary(&mut table);
         }
         Ok(Define::CreateTable {
-            table: table.with_storage(source.storage()),
+            table: table.to_stored(),
             inherits: Vec::new(),
             if_not_exists: create.if_not_exists,
             counts_from: None,
@@ -247,24 +269,19 @@ impl Binder<'_> {
     }
 
     /// The column that stores one column of a query's result.
-    fn selected(&self, select: &Select, at: usize, result: &ResultColumn) -> Column {
+    fn selected(&self, select: &Select, at: usize, result: &ResultColumn) -> ColumnDef {
         let output = &select.output[at];
         let source = output.column.and_then(|column| select.from.source_of(column));
         let origin =
-            source.and_then(|(source, at)| source.origin(at)).map(|(table, at)| &table.schema.columns[at]);
-        let is_plain =
-            |column: &&Column| !column.declared.is_empty() && SqlType::of_column(column) == result.sql_type;
+            source.and_then(|(source, at)| source.origin(at)).map(|(table, at)| table.schema.column(at));
+        let is_plain = |column: &&ColumnDef| {
+            column.declared_type != DeclaredType::Native && SqlType::of(column) == result.sql_type
+        };
         let (mut column, has_zero_default) = match origin.filter(is_plain) {
             Some(origin) => {
                 // The column keeps its type, literal default and CURRENT_TIMESTAMP, but no expression and no counter.
-                let declared = Declared::of_column(origin);
-                let text = match declared.sql_type {
-                    of if of.is_string() => declared_type(origin),
-                    _ => Declared { auto_increment: false, ..declared }.to_string(),
-                };
-                let mut column = Column { declared: text, ..as_new(origin) }.with_collator(origin.collator());
-                column.edit_attributes(|attributes| attributes.srid = origin.attributes().srid);
-                (column, declared.auto_increment)
+                let (default_now, update_now, srid) = (origin.default_now, origin.update_now, origin.srid);
+                (ColumnDef { default_now, update_now, srid, ..bare_copy(origin) }, origin.auto_increment)
             }
             None => {
                 let sql_type = stored_type(&output.expr, result.sql_type);
@@ -274,12 +291,12 @@ impl Binder<'_> {
                     ..Declared::new(sql_type)
                 };
                 let mut column =
-                    Column { declared: declared.type_text(), ..Column::new("", sql_type.column_type()) };
+                    ColumnDef { declared_type: declared.declared_type(Vec::new()), ..sql_type.column("") };
                 if result.details.is_geometry {
-                    column.declared = crate::bind::expressions::geometry::type_name(&output.expr).into();
+                    column.declared_type = crate::bind::expressions::geometry::type_of(&output.expr);
                 }
                 if sql_type.is_text() && sql_type != SqlType::Json {
-                    column.set_collator(self.collation(output.derivation()));
+                    column.collator = self.collation(output.derivation());
                 }
                 (column, !result.nullable && !sql_type.is_long() && !sql_type.is_temporal())
             }
@@ -287,6 +304,6 @@ impl Binder<'_> {
         if has_zero_default {
             column.default = self.implied_value(&column).ok();
         }
-        Column { name: result.name.clone(), nullable: result.nullable, ..column }
+        ColumnDef { name: result.name.clone(), nullable: result.nullable, ..column }
     }
 }

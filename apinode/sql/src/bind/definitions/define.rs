@@ -2,12 +2,14 @@
 
 use sqlparser::ast;
 use twofold_proto::{
+    catalog::{ColumnDef, TableComment, TableDef},
     collation::{Collation, Collator},
     disk_table::Storage,
     eviction::EVICT_LRU,
     format::ClusterVersion,
+    ids::TableId,
     redefine::{Redefinition, ViewRename},
-    schema::{Column, Table},
+    schema::Table,
     sql_view::SqlView,
 };
 
@@ -16,7 +18,7 @@ use super::{
     column_def::Columns,
     describe::FULLY_REPLICATED,
     index::TableChange,
-    key::{Key, auto_increment_column, check_auto_increment, is_keyless, keyed_table, positions},
+    key::{Key, check_auto_increment, keyed_table, positions},
     storage::table_storage,
 };
 use crate::{
@@ -133,7 +135,7 @@ impl Define {
 }
 
 /// The name of the primary key's index.
-pub const PRIMARY: &str = "PRIMARY";
+pub const PRIMARY: &str = twofold_proto::catalog::PRIMARY;
 /// Characters of a table's comment.
 const TABLE_COMMENT_MAX: usize = 2048;
 /// Databases that are not to be changed.
@@ -280,7 +282,7 @@ impl Binder<'_> {
     pub(super) fn create_table(
         &self,
         create: &ast::CreateTable,
-        given: &[Option<Column>],
+        given: &[Option<ColumnDef>],
     ) -> Result<Define, SqlError> {
         let name = self.changed(&create.name)?;
         name.check_new()?;
@@ -306,13 +308,10 @@ impl Binder<'_> {
         }
         self.add_expression_columns(&name, &mut columns)?;
         let inherits = std::mem::take(&mut columns.inherits);
-        let table = self.assemble(&name, columns, self.parsed.partition_by.as_ref())?;
+        let mut table = self.assemble(&name, columns, self.parsed.partition_by.as_ref())?;
         check_first_id(&table.columns, counts_from.unwrap_or(1))?;
-        let mut table = match is_fully_replicated(&comment)? {
-            true => table.fully_replicated(),
-            false => Table { comment, ..table },
-        };
-        table = table.with_storage(storage.unwrap_or_default());
+        set_comment(&mut table, comment)?;
+        table.storage = storage.unwrap_or_default();
         self.check_storage(&table, &create.columns)?;
         if is_binary {
             record_binary(&mut table);
@@ -322,7 +321,7 @@ impl Binder<'_> {
         self.set_retention(&name, &mut table, None, false)?;
         let if_not_exists = create.if_not_exists;
         Ok(Define::CreateTable {
-            table,
+            table: table.to_stored(),
             if_not_exists,
             inherits,
             counts_from,
@@ -336,11 +335,11 @@ impl Binder<'_> {
         name: &TableName,
         columns: Columns,
         partitioning: Option<&Partitioning>,
-    ) -> Result<Table, SqlError> {
+    ) -> Result<TableDef, SqlError> {
         let mut table = keyed_table(name.catalog(), columns.list, columns.key.as_ref())?;
         for key in columns.indexes {
-            let (index, parts) = self.lenient_index(key, &table)?;
-            table.add_index(index, &parts);
+            let index = self.lenient_index(key, &table)?;
+            table.indexes.push(index);
         }
         table.indexes[1..].sort_by_key(|index| !index.is_unique());
         if let Some(partitioning) = partitioning {
@@ -350,18 +349,18 @@ impl Binder<'_> {
     }
 
     /// Checks the complete definition of a new or altered table.
-    fn check_table(&self, table: &Table) -> Result<(), SqlError> {
+    fn check_table(&self, table: &TableDef) -> Result<(), SqlError> {
         check_auto_increment(table)?;
-        if crate::bind::shown_columns(table).all(|(_, column)| column.attributes().is_invisible) {
+        if table.shown_columns().all(|(_, column)| column.is_invisible) {
             return Err(SqlError::new(
                 codes::NO_VISIBLE_COLUMN,
                 "A table must have at least one visible column.",
             ));
         }
-        if auto_increment_column(table).is_some_and(|column| column != table.primary_key[0]) {
+        if table.auto_increment_column().is_some_and(|column| column != table.primary_key[0]) {
             self.require_version_8("AUTO_INCREMENT on a column that does not start the primary key")?;
         }
-        if is_keyless(table) {
+        if table.is_keyless() {
             self.require_version_8("a table without a primary key")?;
         }
         self.check_computed(table)
@@ -426,10 +425,10 @@ impl Binder<'_> {
 }
 
 /// Sets the columns that place a table's rows.
-pub(in crate::bind) fn partition(table: &mut Table, partitioning: &Partitioning) -> Result<(), SqlError> {
+pub(in crate::bind) fn partition(table: &mut TableDef, partitioning: &Partitioning) -> Result<(), SqlError> {
     let named = positions(&table.columns, &partitioning.columns)?;
     // Such a table has only logical partitions.
-    let named = if is_keyless(table) { Vec::new() } else { named };
+    let named = if table.is_keyless() { Vec::new() } else { named };
     if named.iter().any(|column| !table.primary_key.contains(column)) {
         let text = "A PRIMARY KEY must include all columns in the table's partitioning function";
         return Err(SqlError::new(codes::PARTITION_OUTSIDE_KEY, text));
@@ -438,18 +437,18 @@ pub(in crate::bind) fn partition(table: &mut Table, partitioning: &Partitioning)
     table.distribution_key = table.primary_key.iter().copied().filter(is_named).collect();
     for (at, column) in (0..).zip(&mut table.columns) {
         let is_spread = partitioning.is_hash && named.contains(&at);
-        if is_spread && !SqlType::of_column(column).is_integer() {
+        if is_spread && !SqlType::of(column).is_integer() {
             let text =
                 format!("Field '{}' is of a not allowed type for this type of partitioning", column.name);
             return Err(SqlError::new(codes::PARTITION_COLUMN_TYPE, text));
         }
-        column.edit_attributes(|attributes| attributes.is_spread = is_spread);
+        column.is_spread = is_spread;
     }
     Ok(())
 }
 
 /// The place of the column of this name.
-pub(in crate::bind) fn find_column(columns: &[Column], name: &str) -> Option<usize> {
+pub(in crate::bind) fn find_column(columns: &[ColumnDef], name: &str) -> Option<usize> {
     columns.iter().position(|column| column.name.to_lowercase() == name.to_lowercase())
 }
 
@@ -459,8 +458,8 @@ pub(super) fn first_id(value: &str) -> Result<u64, SqlError> {
 }
 
 /// Refuses an AUTO_INCREMENT option beyond the column's type. One past its end is how dumps describe a full table.
-pub(super) fn check_first_id(columns: &[Column], first: u64) -> Result<u64, SqlError> {
-    let counted = columns.iter().map(Declared::of_column).find(|declared| declared.auto_increment);
+pub(super) fn check_first_id(columns: &[ColumnDef], first: u64) -> Result<u64, SqlError> {
+    let counted = columns.iter().map(Declared::of).find(|declared| declared.auto_increment);
     let range = counted.and_then(|declared| declared.sql_type.integer_range());
     let beyond = range.is_some_and(|(_, max)| i128::from(first) > max + 1);
     refuse([(beyond, "an AUTO_INCREMENT value beyond the range of its column")]).map(|()| first)
@@ -492,8 +491,18 @@ fn check_option(option: &ast::SqlOption, clauses: &mut CharsetClauses) -> Result
     Ok(())
 }
 
+/// Applies the option COMMENT.
+pub(super) fn set_comment(table: &mut TableDef, comment: String) -> Result<(), SqlError> {
+    match is_fully_replicated(&comment)? {
+        // The catalog chooses the ID.
+        true => table.copies = Some(TableId(0)),
+        false => table.comment = TableComment::new(comment),
+    }
+    Ok(())
+}
+
 /// What a table's comment says of where its rows are, here or in NDB (MySQL Reference Manual, «Setting NDB Comment Options»).
-pub(super) fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
+fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
     match comment {
         FULLY_REPLICATED | "NDB_TABLE=FULLY_REPLICATED=1" => Ok(true),
         EVICT_LRU | "NDB_TABLE=FULLY_REPLICATED=0" => Ok(false),

@@ -3,47 +3,39 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    collation::{Collation, Collator},
+    catalog::{ColumnDef, IndexDef, IndexMethod, TableDef},
+    collation::Collator,
     constraint::Constraints,
-    schema::{Column, ColumnType, Index, Schema, Table},
+    schema::{Column, ColumnType, Schema},
     search::{Method, vector::Metric, words::Parser},
     value::Value,
 };
 
-use super::{
-    charset::{BINARY, default_collation, is_binary_table},
-    define::PRIMARY,
-    key::declared_key,
-};
+use super::charset::{BINARY, default_collation, is_binary_table};
 use crate::{
-    bind::key_expression,
     collator,
     information::ENGINE,
     parse::text::quoted,
     time_zone::TimeZone,
-    types::{Computed, Declared, SqlType, declared_type},
+    types::{Computed, Declared, SqlType, type_text},
     value::Datum,
 };
 
 /// The comment of a fully replicated table.
-pub(in crate::bind) const FULLY_REPLICATED: &str = "twofold=FULLY_REPLICATED";
+pub(crate) const FULLY_REPLICATED: &str = "twofold=FULLY_REPLICATED";
 
 /// A table's comment; empty if it has none.
-pub fn table_comment(table: &Table) -> &str {
-    if table.copies.is_some() { FULLY_REPLICATED } else { table.sql_comment() }
+pub(crate) fn shown_comment(table: &TableDef) -> &str {
+    if table.copies.is_some() { FULLY_REPLICATED } else { table.comment.text() }
 }
 
 /// A table's default collation.
-pub fn table_collation(table: &Table) -> Collation {
-    table_collator(table).base()
-}
-
-fn table_collator(table: &Table) -> Collator {
+pub(crate) fn table_collator(table: &TableDef) -> Collator {
     default_collation(table).unwrap_or(collator::DEFAULT)
 }
 
 /// The name of that collation, or `binary`.
-pub fn table_collation_name(table: &Table) -> &'static str {
+pub(crate) fn default_collation_name(table: &TableDef) -> &'static str {
     if is_binary_table(table) { BINARY } else { collator::name(table_collator(table)) }
 }
 
@@ -69,7 +61,7 @@ fn literal(text: &str) -> String {
 }
 
 /// A column's literal default, without quotes.
-fn default_text(value: &Value, column: &Column, declared: Declared) -> String {
+fn default_text(value: &Value, column: &ColumnDef, declared: Declared) -> String {
     match (value.as_integer(), declared.sql_type) {
         (Some(bits), SqlType::Bit(_)) => format!("b'{bits:b}'"),
         (_, sql_type) => declared
@@ -78,19 +70,18 @@ fn default_text(value: &Value, column: &Column, declared: Declared) -> String {
     }
 }
 
-/// The columns and options of the key with this name, as in `(`a`(10) DESC) USING BTREE`.
-fn key_definition(table: &Table, name: &str, columns: &[u16]) -> String {
-    let part = |&at: &u16| {
-        let column = &table.columns[usize::from(at)];
-        let part = column.key_part(name);
+/// The columns of a key and the options of its index, as in `(`a`(10) DESC) USING BTREE`.
+fn key_definition(table: &TableDef, index: Option<&IndexDef>, columns: &[u16]) -> String {
+    let part = |(position, &at): (usize, &u16)| {
+        let (column, part) = (table.column(at), index.map(|index| index.part(position)).unwrap_or_default());
         let prefix = part.prefix.map(|length| format!("({length})")).unwrap_or_default();
-        let indexed = key_expression(column).map_or_else(|| quoted(&column.name), |text| format!("({text})"));
+        let indexed =
+            column.key_expression().map_or_else(|| quoted(&column.name), |text| format!("({text})"));
         format!("{indexed}{prefix}{}", if part.descending { " DESC" } else { "" })
     };
-    let mut text = format!("({})", columns.iter().map(part).collect::<Vec<_>>().join(","));
-    let options =
-        columns.first().map(|&at| table.columns[usize::from(at)].key_part(name)).unwrap_or_default();
-    if options.is_global() {
+    let mut text = format!("({})", columns.iter().enumerate().map(part).collect::<Vec<_>>().join(","));
+    let Some(options) = index else { return text };
+    if options.method == IndexMethod::Global {
         text.extend([" ", crate::parse::text::GLOBAL_INDEX]);
     } else if let Some(method) = options.search_method() {
         text += match method {
@@ -98,13 +89,13 @@ fn key_definition(table: &Table, name: &str, columns: &[u16]) -> String {
             Method::Vector { metric: Metric::Cosine, .. } => " `DISTANCE`='cosine'",
             _ => "",
         };
-    } else if !options.plain_method().is_empty() {
-        text += &format!(" USING {}", options.plain_method());
+    } else if let Some(method) = options.method.name() {
+        text += &format!(" USING {method}");
     }
     if !options.comment.is_empty() {
         text += &format!(" COMMENT '{}'", literal(&options.comment));
     }
-    if options.is_invisible() {
+    if options.is_invisible {
         text += " /*!80000 INVISIBLE */";
     }
     text
@@ -136,43 +127,28 @@ pub fn with_local_defaults(schema: Arc<Schema>, zone: &TimeZone) -> Arc<Schema> 
     Schema::new(table).map_or(schema, Arc::new)
 }
 
-/// The columns that users see, with their positions.
-pub fn shown_columns(table: &Table) -> impl Iterator<Item = (usize, &Column)> {
-    table.columns.iter().enumerate().filter(|(_, column)| !Declared::of_column(column).is_hidden)
-}
-
-/// As SHOW CREATE TABLE has it, without the AUTO_INCREMENT counter.
-pub fn show_create(name: &str, table: &Table) -> String {
-    show_create_with_counter(name, table, None)
-}
-
-/// As SHOW CREATE TABLE has it, for a table whose next AUTO_INCREMENT value is `counter`.
-pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>) -> String {
-    show_create_with_constraints(name, table, counter, &Constraints::default())
-}
-
-/// Like [`show_create_with_counter`], for a table with these constraints.
-pub fn show_create_with_constraints(
+/// The text of SHOW CREATE TABLE, for a table with these constraints whose next AUTO_INCREMENT value is `counter`.
+pub fn create_statement(
     name: &str,
-    table: &Table,
+    table: &TableDef,
     counter: Option<u64>,
     constraints: &Constraints,
 ) -> String {
     let default = table_collator(table);
     let mut lines: Vec<String> = Vec::new();
-    for (_, column) in shown_columns(table) {
-        let declared = Declared::of_column(column);
-        let mut line = format!("  {} {}", quoted(&column.name), escaped(&declared_type(column)));
+    for (_, column) in table.shown_columns() {
+        let declared = Declared::of(column);
+        let mut line = format!("  {} {}", quoted(&column.name), escaped(&type_text(column)));
         if declared.sql_type.is_text() && declared.sql_type != SqlType::Json {
-            let charset = collator::charset(column.collator());
+            let charset = collator::charset(column.collator);
             // Without a clause, it would become a binary string.
-            let differs = column.collator() != default
+            let differs = column.collator != default
                 || is_binary_table(table) && !matches!(declared.sql_type, SqlType::Enum(_));
             if differs {
                 line += &format!(" CHARACTER SET {}", charset.name);
             }
-            if differs || column.collator() != charset.default.into() && !is_binary_table(table) {
-                line += &format!(" COLLATE {}", collator::name(column.collator()));
+            if differs || column.collator != charset.default.into() && !is_binary_table(table) {
+                line += &format!(" COLLATE {}", collator::name(column.collator));
             }
         }
         let now = current_timestamp(declared.sql_type);
@@ -185,8 +161,7 @@ pub fn show_create_with_constraints(
         } else if matches!(declared.sql_type, SqlType::Timestamp(_)) {
             line += " NULL";
         }
-        let attributes = column.attributes();
-        if let Some(srid) = attributes.srid {
+        if let Some(srid) = column.srid {
             line += &format!(" /*!80003 SRID {srid} */");
         }
         match &column.default {
@@ -208,7 +183,7 @@ pub fn show_create_with_constraints(
             }
             None if column.nullable
                 && (!matches!(declared.sql_type, SqlType::Text(_) | SqlType::Blob(_))
-                    || twofold_expr::spatial::column_kind(column).is_some()) =>
+                    || column.geometry_type().is_some()) =>
             {
                 line += " DEFAULT NULL"
             }
@@ -220,7 +195,7 @@ pub fn show_create_with_constraints(
         if declared.auto_increment {
             line += " AUTO_INCREMENT";
         }
-        if attributes.is_invisible {
+        if column.is_invisible {
             line += " /*!80023 INVISIBLE */";
         }
         if !column.comment.is_empty() {
@@ -228,16 +203,16 @@ pub fn show_create_with_constraints(
         }
         lines.push(line);
     }
-    if let key @ [_, ..] = declared_key(table) {
-        lines.push(format!("  PRIMARY KEY {}", key_definition(table, PRIMARY, key)));
+    if let key @ [_, ..] = table.declared_key() {
+        lines.push(format!("  PRIMARY KEY {}", key_definition(table, table.primary_index(), key)));
     }
-    for index in shown_indexes(table) {
-        let kind = index.is_unique().then_some("UNIQUE").or(search_kind(table.search_method(index)));
+    for index in table.shown_indexes() {
+        let kind = index.is_unique().then_some("UNIQUE").or(search_kind(index.search_method()));
         let unique = kind.map(|kind| format!("{kind} ")).unwrap_or_default();
         lines.push(format!(
             "  {unique}KEY {} {}",
             quoted(&index.name),
-            key_definition(table, &index.name, &index.columns)
+            key_definition(table, Some(index), &index.columns)
         ));
     }
     lines.extend(super::constraint::definitions(table, constraints));
@@ -252,18 +227,16 @@ pub fn show_create_with_constraints(
     if (default != collator::charset(default).default.into() || default == collator::DEFAULT) && !is_binary {
         options += &format!(" COLLATE={}", collator::name(default));
     }
-    let comment = table_comment(table);
+    let comment = shown_comment(table);
     if !comment.is_empty() {
         options += &format!(" COMMENT='{}'", literal(comment));
     }
-    let stored = table.options();
-    if let Some(expiry) = &stored.expiry {
+    if let Some(expiry) = &table.expiry {
         options += &format!(" {}{expiry} */", crate::parse::text::TTL_COMMENT);
     }
-    let is_spread =
-        table.distribution_key.iter().any(|&at| table.columns[usize::from(at)].attributes().is_spread);
+    let is_spread = table.distribution_key.iter().any(|&at| table.columns[usize::from(at)].is_spread);
     let is_placed = is_spread || table.distribution_key != table.primary_key;
-    if let Some(partitioning) = &stored.partitioning {
+    if let Some(partitioning) = &table.partitioning {
         options +=
             &if is_placed { format!("\n{partitioning}") } else { format!("\n/*!50500 {partitioning} */") };
     } else if is_placed {
@@ -278,51 +251,30 @@ pub fn show_create_with_constraints(
     format!("CREATE TABLE {} (\n{}\n) {options}", quoted(name), lines.join(",\n"))
 }
 
-/// The indexes that people are told of beside the primary key: unique ones first, as MySQL has them.
-pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
-    let shown = table.indexes.iter().filter(|index| index.is_public() && !index.columns.is_empty());
-    let mut shown: Vec<&Index> =
-        shown.filter(|index| !crate::bind::enforces_key_prefixes(table, index)).collect();
-    shown.retain(|index| !index.name.ends_with(super::search_index::REPLACEMENT_SUFFIX));
-    shown.sort_by_key(|index| index_rank(table, index));
-    shown.into_iter()
-}
-
-/// The order in which MySQL lists indexes and looks for duplicates: unique and NOT NULL, then unique, then the rest.
-pub fn index_rank(table: &Table, index: &Index) -> u8 {
-    let nullable = index.columns.iter().any(|&column| table.columns[usize::from(column)].nullable);
-    if index.is_unique() {
-        nullable.into()
-    } else {
-        2 + u8::from(matches!(table.search_method(index), Some(Method::Words(_))))
-    }
-}
-
 /// The expression of a generated column or of a default, as SHOW CREATE TABLE prints it; empty if there is none.
-fn shown_expression(column: &Column) -> String {
-    let canonical = |(_, text): (Computed, String)| super::check_text::canonical(&text).unwrap_or(text);
-    Computed::of_column(column).map(canonical).unwrap_or_default()
+fn shown_expression(column: &ColumnDef) -> String {
+    let canonical = |text: &str| super::check_text::canonical(text).unwrap_or_else(|| text.to_owned());
+    column.expression().map(canonical).unwrap_or_default()
 }
 
 /// The same for DESCRIBE and `information_schema`, where MySQL escapes it a second time.
-pub fn listed_expression(column: &Column) -> String {
+pub(crate) fn escaped_expression(column: &ColumnDef) -> String {
     shown_expression(column).replace('\\', "\\\\").replace('\'', "\\'")
 }
 
 /// What DESCRIBE tells of each column: name, type, NULL, key, default, extra.
-pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
+pub(crate) fn described_columns(table: &TableDef) -> Vec<Vec<Datum>> {
     // Like MySQL, this reports the first unique key without NULLs and prefixes in place of a missing primary key.
-    let promoted =
-        shown_indexes(table).find(|index| index_rank(table, index) == 0 && !table.has_prefix(index));
+    let promoted = table.shown_indexes().find(|index| table.index_rank(index) == 0 && !index.has_prefix());
     let primary = promoted
-        .filter(|_| declared_key(table).is_empty())
-        .map_or(declared_key(table), |index| &index.columns);
-    let row = |(index, column): (usize, &Column)| {
-        let declared = Declared::of_column(column);
+        .filter(|_| table.declared_key().is_empty())
+        .map_or(table.declared_key(), |index| &index.columns);
+    let row = |(index, column): (usize, &ColumnDef)| {
+        let declared = Declared::of(column);
         let now = current_timestamp(declared.sql_type);
         let default = match &column.default {
             _ if declared.default_now => now.as_str().into(),
-            _ if declared.computed == Some(Computed::Default) => Datum::Text(listed_expression(column)),
+            _ if declared.computed == Some(Computed::Default) => Datum::Text(escaped_expression(column)),
             Some(value) => Datum::Text(default_text(value, column, declared)),
             None => Datum::Null,
         };
@@ -348,15 +300,15 @@ pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
         };
         vec![
             column.name.as_str().into(),
-            Datum::Text(declared_type(column)),
+            Datum::Text(type_text(column)),
             if column.nullable { "YES" } else { "NO" }.into(),
             key.into(),
             default,
-            match column.attributes().is_invisible {
+            match column.is_invisible {
                 true => format!("{extra} INVISIBLE").trim_start().into(),
                 false => extra.into(),
             },
         ]
     };
-    shown_columns(table).map(row).collect()
+    table.shown_columns().map(row).collect()
 }

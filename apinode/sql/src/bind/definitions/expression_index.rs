@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use sqlparser::ast;
 use twofold_proto::{
-    catalog::Generated,
+    catalog::{ColumnDef, Generated},
     collation::{Collation, Collator},
     format::ClusterVersion,
-    schema::{Column, Schema},
+    schema::Schema,
 };
 
 use super::{
@@ -43,12 +43,6 @@ pub(super) const DEFAULT_NAME: &str = "functional_index";
 
 /// The clause in which the expression of an index is bound.
 pub(in crate::bind) const INDEX_CLAUSE: &str = "functional index";
-
-/// The text of the expression whose values a hidden column holds; `None` for other columns.
-pub fn key_expression(column: &Column) -> Option<String> {
-    let attributes = column.attributes();
-    attributes.generated.filter(|it| attributes.is_hidden && !it.is_stored).map(|it| it.expression)
-}
 
 /// The canonical text of an expression that is declared as a key part.
 pub(super) fn declared_text(index: &str, expr: &ast::Expr) -> Result<String, SqlError> {
@@ -135,8 +129,8 @@ impl Binder<'_> {
         if version < ClusterVersion::V9 {
             return Err(version.unsupported("an index on an expression", ClusterVersion::V9).into());
         }
-        let bind = |list: Vec<Column>| {
-            let schema = Schema::new(keyed_table(table.catalog(), list, columns.key.as_ref())?);
+        let bind = |list: Vec<ColumnDef>| {
+            let schema = Schema::of(&keyed_table(table.catalog(), list, columns.key.as_ref())?);
             let schema = schema.map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
             Ok::<_, SqlError>(BoundTable::new(table.clone(), None, Arc::new(schema)))
         };
@@ -153,14 +147,14 @@ impl Binder<'_> {
                 return Err(SqlError::new(codes::INDEX_ON_AUTO_INCREMENT, text));
             }
             let sql_type = indexed_type(&expr)?;
-            let mut column = Column::new(format!("!index!{number}"), sql_type.column_type()).nullable();
-            column.declared = sql_type.to_string();
-            column.edit_attributes(|attributes| {
-                attributes.is_hidden = true;
-                attributes.generated = Some(Generated { expression: text.clone(), is_stored: false });
-            });
+            let mut column = ColumnDef {
+                nullable: true,
+                is_hidden: true,
+                generated: Some(Generated { expression: text.clone(), is_stored: false }),
+                ..sql_type.column(format!("!index!{number}"))
+            };
             if sql_type.is_text() {
-                column.set_collator(collation);
+                column.collator = collation;
                 let other = varied.as_ref().and_then(|varied| self.key_part(varied, &index, &text).ok());
                 if other.is_some_and(|(_, other)| other != collation) {
                     columns.inherits.push(columns.list.len() as u16);
@@ -227,7 +221,7 @@ impl Binder<'_> {
                 let expr = without_collate(&expr)
                     .with_columns(&|column, of| Expr::Column(source.offset + column, of));
                 let column = Expr::Column(source.offset + at, table.sql_type(at));
-                let may_differ = key_expression(&table.schema.columns[at]).is_none()
+                let may_differ = table.schema.column(at).key_expression().is_none()
                     && may_truncate(expr.bound_type(), table.sql_type(at));
                 let replace = if may_differ { replaced_as_key } else { replaced };
                 for spelling in [as_usually_written(expr.clone()), expr] {
@@ -242,12 +236,12 @@ impl Binder<'_> {
 
     /// The expression of an indexed generated column, if the column's type keeps its values.
     fn indexed_expression(&self, table: &BoundTable, at: usize) -> Result<Option<Expr>, SqlError> {
-        let column = &table.schema.columns[at];
-        if let Some(text) = key_expression(column) {
-            return Ok(Some(self.key_part(table, DEFAULT_NAME, &text)?.0));
+        let column = table.schema.column(at);
+        if let Some(text) = column.key_expression() {
+            return Ok(Some(self.key_part(table, DEFAULT_NAME, text)?.0));
         }
         let is_indexed = table.schema.indexes.iter().any(|index| index.columns.contains(&(at as u16)));
-        let Some(generated) = column.attributes().generated.filter(|_| is_indexed) else { return Ok(None) };
+        let Some(generated) = column.generated.as_ref().filter(|_| is_indexed) else { return Ok(None) };
         let Ok((expr, _)) = self.key_part(table, DEFAULT_NAME, &generated.expression) else {
             return Ok(None);
         };

@@ -2,16 +2,16 @@
 
 use sqlparser::ast;
 use twofold_proto::{
+    catalog::{ColumnDef, IndexDef, IndexMethod, PartOptions, TableDef},
     global_index,
-    key_part::KeyPart,
     limits::KEY_BYTES_MAX,
-    schema::{Column, ColumnType, Index, Table},
+    schema::Index,
     search::Method,
 };
 
 use super::{
     define::{PRIMARY, check_name, find_column},
-    expression_index::{DEFAULT_NAME, declared_text, key_expression},
+    expression_index::{DEFAULT_NAME, declared_text},
     index::duplicate_name,
     search_index::checked_prefixes,
 };
@@ -19,13 +19,11 @@ use crate::{
     bind::{refuse, syntax_error},
     error::{SqlError, codes},
     parse::search::{ARRAY_CAST, INVISIBLE_OPTION, SEARCH_OPTION},
-    types::{Computed, Declared, SqlType},
+    types::{Computed, SqlType},
 };
 
 /// The name of the generated key of a table without a primary key.
 pub const ROW_ID: &str = "twofold_row_id";
-/// See [`enforces_key_prefixes`].
-const KEY_PREFIXES: &str = "PRIMARY prefixes";
 /// Characters of an index's comment.
 const COMMENT_MAX: usize = 1024;
 
@@ -43,7 +41,10 @@ pub(in crate::bind) enum Indexed {
 pub(in crate::bind) struct Key {
     pub name: Option<String>,
     /// Its parts, each with its options.
-    pub parts: Vec<(Indexed, KeyPart)>,
+    pub parts: Vec<(Indexed, PartOptions)>,
+    pub method: IndexMethod,
+    pub is_invisible: bool,
+    pub comment: String,
     pub unique: bool,
     /// Whether a table already has it on the same columns. Other frontends allow longer primary keys than SQL does.
     pub is_unchanged: bool,
@@ -53,10 +54,9 @@ impl Key {
     /// The key that PRIMARY KEY or UNIQUE declares in the definition of a column.
     pub fn of_column(column: &str) -> Key {
         Key {
-            name: None,
-            parts: vec![(Indexed::Column(column.to_owned()), KeyPart::default())],
+            parts: vec![(Indexed::Column(column.to_owned()), PartOptions::default())],
             unique: true,
-            is_unchanged: false,
+            ..Key::default()
         }
     }
 
@@ -85,7 +85,7 @@ impl Key {
         mut method: Option<&'a ast::IndexType>,
         options: &'a [ast::IndexOption],
     ) -> Result<Key, SqlError> {
-        let mut common = KeyPart::default();
+        let mut comment = String::new();
         let is_global =
             |method: &ast::IndexType| method.to_string().eq_ignore_ascii_case(global_index::METHOD);
         let is_array = |column: &ast::IndexColumn| matches!(crate::bind::expressions::names::unwrapped(&column.column.expr), ast::Expr::Function(call) if call.name.to_string() == ARRAY_CAST);
@@ -104,22 +104,28 @@ impl Key {
                 ast::IndexOption::Using(named) => {
                     method = method.filter(|first| is_global(first)).or(Some(named))
                 }
-                ast::IndexOption::Comment(text) => common.comment.clone_from(text),
+                ast::IndexOption::Comment(text) => comment.clone_from(text),
             }
         }
-        common.method = match method {
+        let method = match method {
             _ if let Some(search) = search => {
                 refuse([(method.is_some_and(is_global), "GLOBAL for this kind of index")])?;
-                search.to_string()
+                IndexMethod::Search(search)
             }
-            None => String::new(),
+            None => IndexMethod::Unspecified,
             // Primary and unique keys are always global.
-            Some(method) if is_global(method) => if unique { "" } else { global_index::METHOD }.to_owned(),
-            Some(known @ (ast::IndexType::BTree | ast::IndexType::Hash)) => known.to_string(),
+            Some(method) if is_global(method) => {
+                if unique {
+                    IndexMethod::Unspecified
+                } else {
+                    IndexMethod::Global
+                }
+            }
+            Some(ast::IndexType::BTree) => IndexMethod::BTree,
+            Some(ast::IndexType::Hash) => IndexMethod::Hash,
             Some(other) => return Err(SqlError::not_supported(format_args!("index type {other}"))),
         };
-        common.set_invisible(is_invisible);
-        if common.comment.chars().count() > COMMENT_MAX {
+        if comment.chars().count() > COMMENT_MAX {
             let text =
                 format!("Comment for index '{}' is too long (max = {COMMENT_MAX})", name.unwrap_or_default());
             return Err(SqlError::new(codes::LONG_INDEX_COMMENT, text));
@@ -139,49 +145,54 @@ impl Key {
                 }
             };
             let descending = column.column.options.sort == Some(ast::OrderBySort::Desc);
-            Ok((indexed, KeyPart { prefix, descending, ..common.clone() }))
+            Ok((indexed, PartOptions { prefix, descending }))
         };
         let parts = columns.iter().map(part).collect::<Result<_, SqlError>>()?;
-        Ok(Key { name, parts, unique, is_unchanged: false })
+        Ok(Key { name, parts, method, is_invisible, comment, unique, is_unchanged: false })
     }
 
-    /// The index that it declares for a table, and the options of its columns, for [`Table::add_index`].
-    pub fn index(&self, table: &Table) -> Result<(Index, Vec<KeyPart>), SqlError> {
+    /// The index that it declares for a table.
+    pub fn index(&self, table: &TableDef) -> Result<IndexDef, SqlError> {
         let (columns, parts) = self.resolve(&table.columns)?;
         let first = if let Indexed::Column(name) = &self.parts[0].0 { name.as_str() } else { DEFAULT_NAME };
         let name = index_name(self.name.as_ref(), first, &table.indexes)?;
         let index = if self.unique { Index::unique(name, columns) } else { Index::new(name, columns) };
-        let is_too_long = parts[0].is_global() && !global_index::is_possible(table, &index);
+        let index = self.with_options(index, parts);
+        let is_too_long = index.method == IndexMethod::Global && !global_index::is_possible(table, &index);
         refuse([(
             is_too_long,
             "a GLOBAL index on columns of more than 768 characters or 3072 bytes in all, even with a prefix",
         )])?;
-        Ok((index, parts))
+        Ok(index)
+    }
+
+    fn with_options(&self, index: Index, parts: Vec<PartOptions>) -> IndexDef {
+        let (method, comment) = (self.method.clone(), self.comment.clone());
+        IndexDef { method, parts, is_invisible: self.is_invisible, comment, ..index.into() }
     }
 
     /// The positions of its columns, and their options. A prefix that covers its whole column is dropped.
-    fn resolve(&self, columns: &[Column]) -> Result<(Vec<u16>, Vec<KeyPart>), SqlError> {
+    fn resolve(&self, columns: &[ColumnDef]) -> Result<(Vec<u16>, Vec<PartOptions>), SqlError> {
         let mut key = Vec::new();
         for (indexed, _) in &self.parts {
             let at = match indexed {
                 Indexed::Column(name) => position(columns, name)?,
                 Indexed::Expression(text) => {
-                    let found =
-                        columns.iter().position(|column| key_expression(column).as_ref() == Some(text));
+                    let found = columns.iter().position(|column| column.key_expression() == Some(text));
                     found.expect("`add_expression_columns` has added it") as u16
                 }
             };
             let (Indexed::Column(name) | Indexed::Expression(name)) = indexed;
             push_distinct(&mut key, at, name)?;
         }
-        if let Some(method) = self.parts.first().and_then(|(_, part)| part.search_method()) {
+        if let IndexMethod::Search(method) = self.method {
             let all: Vec<_> = key
                 .iter()
                 .zip(&self.parts)
                 .map(|(at, (_, part))| (&columns[usize::from(*at)], part))
                 .collect();
             let parts = all.iter().zip(checked_prefixes(method, &all)?);
-            let parts = parts.map(|((_, part), prefix)| KeyPart { prefix, ..(*part).clone() }).collect();
+            let parts = parts.map(|((_, part), prefix)| PartOptions { prefix, ..**part }).collect();
             return Ok((key, parts));
         }
         let (mut parts, mut bytes) = (Vec::new(), 0);
@@ -189,7 +200,7 @@ impl Key {
             let column = &columns[usize::from(at)];
             let prefix = checked_prefix(column, part.prefix)?;
             bytes += column.key_bytes(prefix);
-            parts.push(KeyPart { prefix, ..part.clone() });
+            parts.push(PartOptions { prefix, ..*part });
         }
         if bytes > KEY_BYTES_MAX && !self.is_unchanged {
             let text = format!("Specified key was too long; max key length is {KEY_BYTES_MAX} bytes");
@@ -212,14 +223,14 @@ fn name_and_prefix(expr: &ast::Expr) -> Option<(String, Option<u32>)> {
 }
 
 /// The prefix of a column that an index covers, given the declared one.
-pub(super) fn checked_prefix(column: &Column, prefix: Option<u32>) -> Result<Option<u32>, SqlError> {
+pub(super) fn checked_prefix(column: &ColumnDef, prefix: Option<u32>) -> Result<Option<u32>, SqlError> {
     use SqlType::*;
     let name = &column.name;
-    let (code, text) = match (SqlType::of_column(column), prefix) {
+    let (code, text) = match (SqlType::of(column), prefix) {
         (Json, _) => {
             (codes::JSON_KEY, format!("JSON column '{name}' supports indexing only via generated columns on a specified JSON path."))
         }
-        _ if column.vector_dimensions().is_some() || twofold_expr::spatial::column_kind(column).is_some() => {
+        _ if column.vector_dimensions().is_some() || column.geometry_type().is_some() => {
             return Err(SqlError::not_supported(format_args!("an ordinary key on '{name}': use a VECTOR or SPATIAL index")));
         }
         (_, Some(0)) => (codes::EMPTY_PREFIX, format!("Key part '{name}' length cannot be 0")),
@@ -242,7 +253,7 @@ pub(super) fn checked_prefix(column: &Column, prefix: Option<u32>) -> Result<Opt
 
 /// The positions of the columns that a key names.
 pub(in crate::bind) fn positions<'n>(
-    columns: &[Column],
+    columns: &[ColumnDef],
     names: impl IntoIterator<Item = &'n String>,
 ) -> Result<Vec<u16>, SqlError> {
     let mut key = Vec::new();
@@ -252,8 +263,8 @@ pub(in crate::bind) fn positions<'n>(
     Ok(key)
 }
 
-fn position(columns: &[Column], name: &str) -> Result<u16, SqlError> {
-    let found = find_column(columns, name).filter(|&at| !Declared::of_column(&columns[at]).is_hidden);
+fn position(columns: &[ColumnDef], name: &str) -> Result<u16, SqlError> {
+    let found = find_column(columns, name).filter(|&at| !columns[at].is_hidden);
     let missing =
         || SqlError::new(codes::NO_KEY_COLUMN, format!("Key column '{name}' doesn't exist in table"));
     found.map(|at| at as u16).ok_or_else(missing)
@@ -268,7 +279,11 @@ fn push_distinct(key: &mut Vec<u16>, at: u16, name: &str) -> Result<(), SqlError
 }
 
 /// An index's name. One without a name has that of its first column, and a number if that is taken.
-pub(super) fn index_name(name: Option<&String>, first: &str, indexes: &[Index]) -> Result<String, SqlError> {
+pub(super) fn index_name(
+    name: Option<&String>,
+    first: &str,
+    indexes: &[IndexDef],
+) -> Result<String, SqlError> {
     let taken = |name: &str| indexes.iter().any(|index| index.name.to_lowercase() == name.to_lowercase());
     let name = match name {
         Some(name) if name.eq_ignore_ascii_case(PRIMARY) => {
@@ -290,23 +305,23 @@ pub(super) fn index_name(name: Option<&String>, first: &str, indexes: &[Index]) 
 /// key, the table gets the hidden column [`ROW_ID`] as its last.
 pub(super) fn keyed_table(
     name: String,
-    mut columns: Vec<Column>,
+    mut columns: Vec<ColumnDef>,
     key: Option<&Key>,
-) -> Result<Table, SqlError> {
+) -> Result<TableDef, SqlError> {
     if key.is_some_and(|key| key.parts.iter().any(|(part, _)| matches!(part, Indexed::Expression(_)))) {
         return Err(SqlError::new(
             codes::EXPRESSION_IN_PRIMARY_KEY,
             "The primary key cannot be a functional index",
         ));
     }
-    if key.is_some_and(|key| key.parts.iter().any(|(_, part)| part.is_invisible())) {
+    if key.is_some_and(|key| key.is_invisible) {
         return Err(SqlError::new(codes::INVISIBLE_PRIMARY_KEY, "A primary key index cannot be invisible"));
     }
     let (declared, parts) = key.map(|key| key.resolve(&columns)).transpose()?.unwrap_or_default();
     for &at in &declared {
         let column = &mut columns[usize::from(at)];
         column.nullable = false;
-        if Declared::of_column(column).computed == Some(Computed::Virtual) {
+        if Computed::of(column) == Some(Computed::Virtual) {
             let text = "'Defining a virtual generated column as primary key' is not supported for generated columns.";
             return Err(SqlError::new(codes::GENERATED_UNSUPPORTED, text));
         }
@@ -317,52 +332,26 @@ pub(super) fn keyed_table(
     if key.is_none() || has_prefix && whole_bytes > KEY_BYTES_MAX {
         let reserved = find_column(&columns, ROW_ID).is_some();
         refuse([(reserved, &format!("a column named {ROW_ID} in a table without a primary key"))])?;
-        let mut hidden =
-            Column { declared: SqlType::UNSIGNED.to_string(), ..Column::new(ROW_ID, ColumnType::U64) };
-        hidden.edit_attributes(|attributes| attributes.is_hidden = true);
+        let hidden = ColumnDef { is_hidden: true, ..SqlType::UNSIGNED.column(ROW_ID) };
         stored = vec![columns.len() as u16];
         columns.push(hidden);
     }
-    let mut table = Table::new(name, columns, stored);
-    table.add_index(Index::new(PRIMARY, Vec::new()), &[]);
-    for (&at, part) in declared.iter().zip(&parts) {
-        table.columns[usize::from(at)].set_key_part(PRIMARY, part);
+    let mut ordering = IndexDef::from(Index::new(PRIMARY, Vec::new()));
+    if let Some(key) = key.filter(|_| stored == declared) {
+        ordering = key.with_options(ordering.index, parts.clone());
     }
-    if has_prefix {
-        table.add_index(Index::unique(KEY_PREFIXES, declared), &parts);
+    let mut table = TableDef::new(name, columns, stored);
+    table.indexes.push(ordering);
+    if let Some(key) = key.filter(|_| has_prefix) {
+        table.indexes.push(IndexDef::key_prefixes(key.with_options(Index::new(PRIMARY, declared), parts)));
     }
     Ok(table)
 }
 
-/// Whether an index exists only to keep the prefixes of the primary key unique. Rows are stored by the whole columns, or by
-/// [`ROW_ID`] if those are too long.
-pub fn enforces_key_prefixes(table: &Table, index: &Index) -> bool {
-    let has_prefix = |&at: &u16| table.columns[usize::from(at)].key_part(PRIMARY).prefix.is_some();
-    index.name == KEY_PREFIXES && index.columns.iter().any(has_prefix)
-}
-
-/// The columns of the primary key as SQL has declared it; none if it has not.
-pub fn declared_key(table: &Table) -> &[u16] {
-    let prefixes = table.indexes.iter().find(|index| enforces_key_prefixes(table, index));
-    prefixes.map_or(if is_keyless(table) { &[] } else { &table.primary_key }, |index| &index.columns)
-}
-
-/// Whether a table's rows are stored by [`ROW_ID`].
-pub fn is_keyless(table: &Table) -> bool {
-    matches!(table.primary_key[..], [only] if Declared::of_column(&table.columns[usize::from(only)]).is_hidden)
-}
-
-/// The position of a table's AUTO_INCREMENT column.
-pub fn auto_increment_column(table: &Table) -> Option<u16> {
-    table.columns.iter().position(|column| Declared::of_column(column).auto_increment).map(|at| at as u16)
-}
-
 /// Checks that a table has at most one AUTO_INCREMENT column, and that some key starts with it.
-pub(super) fn check_auto_increment(table: &Table) -> Result<(), SqlError> {
-    let Some(column) = auto_increment_column(table) else { return Ok(()) };
-    let has_second = table.columns[usize::from(column) + 1..]
-        .iter()
-        .any(|other| Declared::of_column(other).auto_increment);
+pub(super) fn check_auto_increment(table: &TableDef) -> Result<(), SqlError> {
+    let Some(column) = table.auto_increment_column() else { return Ok(()) };
+    let has_second = table.columns[usize::from(column) + 1..].iter().any(|other| other.auto_increment);
     let mut keys = table
         .indexes
         .iter()

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use sqlparser::ast;
 use twofold_proto::{
-    catalog::Purge,
+    catalog::{Purge, TableDef},
     format::ClusterVersion,
-    schema::{Schema, Table},
+    schema::Schema,
 };
 
 use super::{
@@ -18,7 +18,6 @@ use crate::{
     bind::{
         Binder, TableName,
         expressions::names::same_name,
-        is_keyless, shown_columns, shown_indexes,
         writes::partition_rows::{condition_of, partitions_of, unknown_partition},
     },
     error::{SqlError, codes},
@@ -26,7 +25,7 @@ use crate::{
         LogicalPartitions, MAXVALUE, PARTITIONS_MAX, Partition, PartitionChange, Scheme,
     },
     privilege::Privilege,
-    types::declared_type,
+    types::type_text,
     value::Datum,
 };
 
@@ -69,20 +68,20 @@ fn with_canonical_keys(mut all: LogicalPartitions) -> LogicalPartitions {
 
 /// Whether each table could hold the rows of the other.
 fn is_exchangeable(one: &Schema, other: &Schema) -> bool {
-    let layout = |table: &Schema| {
-        let columns = shown_columns(table).map(|(_, column)| {
+    let layout = |table: &TableDef| {
+        let columns = table.shown_columns().map(|(_, column)| {
             (
                 column.name.to_lowercase(),
-                declared_type(column),
+                type_text(column),
                 column.nullable,
-                column.collator(),
-                column.attributes().generated,
+                column.collator,
+                column.generated.clone(),
             )
         });
-        let indexes = shown_indexes(table).map(|index| (index.columns.clone(), index.is_unique()));
+        let indexes = table.shown_indexes().map(|index| (index.columns.clone(), index.is_unique()));
         (Vec::from_iter(columns), table.primary_key.clone(), BTreeSet::from_iter(indexes))
     };
-    layout(one) == layout(other)
+    layout(one.def()) == layout(other.def())
 }
 
 impl Binder<'_> {
@@ -90,7 +89,7 @@ impl Binder<'_> {
     pub(super) fn change_partitions(
         &self,
         table: &TableName,
-        definition: &Table,
+        definition: &TableDef,
         old: Option<LogicalPartitions>,
         change: &PartitionChange,
         has_rows: bool,
@@ -188,9 +187,9 @@ impl Binder<'_> {
     }
 
     /// Whether the catalog keeps these partitions. A clause that only places the rows needs none.
-    fn is_recorded(&self, declared: &LogicalPartitions, definition: &Table) -> Result<bool, SqlError> {
+    fn is_recorded(&self, declared: &LogicalPartitions, definition: &TableDef) -> Result<bool, SqlError> {
         let (version, placing) = (self.session.cluster_version, self.parsed.partition_by.as_ref());
-        if placing.is_some_and(|placing| placing.columns.is_empty() || !is_keyless(definition)) {
+        if placing.is_some_and(|placing| placing.columns.is_empty() || !definition.is_keyless()) {
             return Ok(version >= ClusterVersion::V23 && declared.partitions.len() > 1);
         }
         if version < ClusterVersion::V23 && (declared.is_hashed() || declared.subpartitions.is_some()) {
@@ -209,7 +208,7 @@ impl Binder<'_> {
         let has_foreign_keys = |table: &Schema| {
             table.constraints().is_referenced() || !table.constraints().to_parents.is_empty()
         };
-        let (code, problem) = if other.attributes().options.partitioning.is_some() {
+        let (code, problem) = if other.def().partitioning.is_some() {
             (codes::EXCHANGE_PARTITIONED, "is partitioned")
         } else if other.is_hidden() {
             (codes::EXCHANGE_TEMPORARY, "is temporary")

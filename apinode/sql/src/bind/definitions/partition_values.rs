@@ -2,13 +2,13 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
-use twofold_proto::schema::{Column, Table};
+use twofold_proto::catalog::{ColumnDef, TableDef};
 
 use crate::{
     bind::{Binder, expressions::names::same_name},
     budget::Kept,
     error::{SqlError, codes},
-    expression::store::store,
+    expression::store::stored_value,
     parse::{
         logical_partitions::{LogicalPartitions, MAXVALUE, Partition},
         parse_expression,
@@ -23,13 +23,13 @@ use crate::{
 type Tuple = Vec<Option<Datum>>;
 
 /// The column that a key of `PARTITION BY … COLUMNS` names.
-pub(super) fn key_column<'t>(table: &'t Table, key: &str) -> Option<&'t Column> {
+pub(super) fn key_column<'t>(table: &'t TableDef, key: &str) -> Option<&'t ColumnDef> {
     table.columns.iter().find(|column| same_name(&quoted(&column.name), key))
 }
 
 /// The collations of the table's columns must be final.
-pub(crate) fn check_partition_values(table: &Table, session: &Session) -> Result<(), SqlError> {
-    let Some(text) = table.options().partitioning else { return Ok(()) };
+pub(crate) fn check_partition_values(table: &TableDef, session: &Session) -> Result<(), SqlError> {
+    let Some(text) = &table.partitioning else { return Ok(()) };
     let all = LogicalPartitions::parse(&text)?;
     let mut tuples = tuples_of(&all.partitions, &all, table, session)?;
     if all.is_list() {
@@ -56,7 +56,7 @@ pub(super) fn check_reorganized(
     all: &LogicalPartitions,
     removed: &BTreeSet<usize>,
     added: &[Partition],
-    table: &Table,
+    table: &TableDef,
     session: &Session,
 ) -> Result<(), SqlError> {
     let (Some(&first), Some(&last), Some(new)) = (removed.first(), removed.last(), added.last()) else {
@@ -79,16 +79,16 @@ pub(super) fn check_reorganized(
 
 /// The partitions from which to build conditions on rows. Beside a bare YEAR column, the bound 1 would mean 2001.
 /// Strings get the padding of their columns.
-pub(in crate::bind) fn for_conditions(mut all: LogicalPartitions, table: &Table) -> LogicalPartitions {
+pub(in crate::bind) fn for_conditions(mut all: LogicalPartitions, table: &TableDef) -> LogicalPartitions {
     let mut values = all.partitions.iter().flat_map(|partition| &partition.tuples).flatten();
     if !all.has_columns
-        && key_column(table, &all.keys[0]).is_some_and(|column| SqlType::of_column(column) == SqlType::Year)
+        && key_column(table, &all.keys[0]).is_some_and(|column| SqlType::of(column) == SqlType::Year)
         && values.any(|value| matches!(value.parse(), Ok(1..=99_u8)))
     {
         all.keys[0] = format!("({} + 0)", all.keys[0]);
     }
     for (at, key) in all.keys.iter().enumerate().filter(|_| all.has_columns) {
-        let padded = |value: &str| match key_column(table, key).map(SqlType::of_column) {
+        let padded = |value: &str| match key_column(table, key).map(SqlType::of) {
             Some(SqlType::Binary(length)) => Some(format!("CAST({value} AS BINARY({length}))")),
             Some(SqlType::Char(_)) if value.ends_with(" '") => Some(format!("RTRIM({value})")),
             _ => None,
@@ -105,7 +105,7 @@ pub(in crate::bind) fn for_conditions(mut all: LogicalPartitions, table: &Table)
 fn tuples_of<'p>(
     partitions: impl IntoIterator<Item = &'p Partition>,
     all: &LogicalPartitions,
-    table: &Table,
+    table: &TableDef,
     session: &Session,
 ) -> Result<Vec<Tuple>, SqlError> {
     let columns: Vec<_> =
@@ -113,7 +113,7 @@ fn tuples_of<'p>(
     let evaluate = |literal: &str| {
         Binder::new(&|_| None, session, 0, &parse_expression(literal)?.0).value_of_text(literal)
     };
-    let value = |(literal, column): (&String, &Option<&Column>)| match literal.as_str() {
+    let value = |(literal, column): (&String, &Option<&ColumnDef>)| match literal.as_str() {
         MAXVALUE => Ok(None),
         _ => comparable(evaluate(literal)?, *column, session).map(Some),
     };
@@ -124,16 +124,15 @@ fn tuples_of<'p>(
         .collect()
 }
 
-fn comparable(value: Datum, column: Option<&Column>, session: &Session) -> Result<Datum, SqlError> {
+fn comparable(value: Datum, column: Option<&ColumnDef>, session: &Session) -> Result<Datum, SqlError> {
     let Some(column) = column.filter(|_| !value.is_null()) else { return Ok(value) };
-    let (sql_type, context) = (SqlType::of_column(column), session.context(&[], Kept::default()));
-    match store(&value, column, sql_type, 1, &context) {
+    let (sql_type, context) = (SqlType::of(column), session.context(&[], Kept::default()));
+    match stored_value(&value, column, sql_type, 1, &context) {
         Ok(stored)
             if context.warnings.borrow().count == 0
                 && sql_type.is_integer() == value.as_bytes().is_none() =>
         {
-            Ok(Datum::from_column(stored.borrowed(), column.column_type, sql_type)
-                .folded_by(column.collator()))
+            Ok(Datum::from_column(stored.borrowed(), column.column_type, sql_type).folded_by(column.collator))
         }
         _ => Err(SqlError::new(
             codes::PARTITION_VALUE_TYPE,

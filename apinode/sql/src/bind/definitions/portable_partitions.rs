@@ -3,14 +3,10 @@
 use std::collections::BTreeSet;
 
 use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, FunctionArg, FunctionArgExpr, UnaryOperator};
-use twofold_proto::schema::Table;
+use twofold_proto::catalog::TableDef;
 
-use super::{
-    check_text::unnested,
-    define::{PRIMARY, find_column},
-};
+use super::{check_text::unnested, define::find_column};
 use crate::{
-    bind::{declared_key, shown_indexes},
     parse::{
         logical_partitions::{LogicalPartitions, Partition, Scheme},
         parse_expression,
@@ -50,7 +46,7 @@ pub struct PortablePartitions {
 
 /// Finds the columns of a partitioning. Each method returns `None` for something that MySQL refuses.
 struct Inspector<'t> {
-    table: &'t Table,
+    table: &'t TableDef,
     columns: Vec<u16>,
 }
 
@@ -59,7 +55,7 @@ impl Inspector<'_> {
         let Ast::Identifier(name) = unnested(expr) else { return None };
         let at = find_column(&self.table.columns, &name.value)?;
         self.columns.push(at as u16);
-        Some(SqlType::of_column(&self.table.columns[at]))
+        Some(SqlType::of(&self.table.columns[at]))
     }
 
     fn number(&mut self, expr: &Ast) -> Option<()> {
@@ -120,7 +116,7 @@ impl Inspector<'_> {
                     SqlType::Text(_) | SqlType::Blob(_) | SqlType::Json => return None,
                     SqlType::Char(length) | SqlType::Varchar(length) => {
                         let column = &self.table.columns[usize::from(*self.columns.last()?)];
-                        let charset = crate::collator::charset(column.collator()).name;
+                        let charset = crate::collator::charset(column.collator).name;
                         length * crate::charset::Charset::from_name(charset).map_or(4, |it| it.char_bytes())
                     }
                     SqlType::Binary(length) | SqlType::Varbinary(length) => length,
@@ -131,10 +127,10 @@ impl Inspector<'_> {
             }
         }
         if level.has_columns && level.keys.is_empty() {
-            self.columns.extend(declared_key(self.table));
+            self.columns.extend(self.table.declared_key());
         }
         let own = &self.columns[known..];
-        let is_unsigned = |&at: &u16| SqlType::of_column(&self.table.columns[usize::from(at)]).is_unsigned();
+        let is_unsigned = |&at: &u16| SqlType::of(&self.table.columns[usize::from(at)]).is_unsigned();
         let mut values = level.partitions.iter().flat_map(|partition| &partition.tuples).flatten();
         let has_sign = !own.iter().any(is_unsigned);
         let is_in_domain = |value: &String| match has_sign {
@@ -156,26 +152,28 @@ impl Inspector<'_> {
 impl PortablePartitions {
     /// The partitions with this text, if MySQL accepts them for the columns and indexes of a table. It accepts none for a table that
     /// takes part in a foreign key.
-    pub fn new(table: &Table, text: &str) -> Option<PortablePartitions> {
+    pub fn new(table: &TableDef, text: &str) -> Option<PortablePartitions> {
         let (all, mut inspector) =
             (LogicalPartitions::parse(text).ok()?, Inspector { table, columns: Vec::new() });
         [&all]
             .into_iter()
             .chain(all.subpartitions.as_deref())
             .try_for_each(|level| inspector.level(level))?;
-        let unique = shown_indexes(table).filter(|index| index.is_unique());
-        let keys =
-            unique.map(|index| (&*index.name, &index.columns[..])).chain([(PRIMARY, declared_key(table))]);
-        for (name, key) in keys.filter(|(_, key)| !key.is_empty()) {
+        let unique = table.shown_indexes().filter(|index| index.is_unique());
+        let keys = unique
+            .map(|index| (Some(index), &index.columns[..]))
+            .chain([(table.primary_index(), table.declared_key())]);
+        for (index, key) in keys.filter(|(_, key)| !key.is_empty()) {
             let is_whole = |at: &u16| {
-                key.contains(at) && table.columns[usize::from(*at)].key_part(name).prefix.is_none()
+                let position = key.iter().position(|own| own == at);
+                position
+                    .is_some_and(|position| index.is_none_or(|index| index.part(position).prefix.is_none()))
             };
             inspector.columns.iter().all(is_whole).then_some(())?;
         }
         let is_searched =
-            shown_indexes(table).any(|index| crate::bind::search_kind(table.search_method(index)).is_some());
-        let is_spatial =
-            table.columns.iter().any(|column| twofold_expr::spatial::column_kind(column).is_some());
+            table.shown_indexes().any(|index| crate::bind::search_kind(index.search_method()).is_some());
+        let is_spatial = table.columns.iter().any(|column| column.geometry_type().is_some());
         let column = table.columns[usize::from(*inspector.columns.first()?)].name.clone();
         (!is_searched && !is_spatial).then_some(PortablePartitions { all, column })
     }

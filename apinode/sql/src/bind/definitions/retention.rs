@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use twofold_proto::{
-    catalog::TableOptions,
-    schema::{Schema, Table},
-};
+use twofold_proto::{catalog::TableDef, schema::Schema};
 
 use super::{define::find_column, partition_values::key_column};
 use crate::{
@@ -37,8 +34,8 @@ impl Binder<'_> {
     pub(super) fn set_retention(
         &self,
         name: &TableName,
-        new: &mut Table,
-        old: Option<&TableOptions>,
+        new: &mut TableDef,
+        old: Option<&TableDef>,
         removes_partitioning: bool,
     ) -> Result<(), SqlError> {
         let clauses = &self.parsed.mysql;
@@ -55,7 +52,7 @@ impl Binder<'_> {
             None => old.and_then(|old| old.expiry.as_deref()).map(Expiry::parse).transpose()?,
         };
         if let Some(Expiry { column, .. }) = &expiry {
-            let found = find_column(&new.columns, column).map(|at| SqlType::of_column(&new.columns[at]));
+            let found = find_column(&new.columns, column).map(|at| SqlType::of(&new.columns[at]));
             let problem = match found {
                 None if clauses.expiry.is_none() => Some("cannot be dropped or renamed"),
                 None => Some("does not exist"),
@@ -70,8 +67,7 @@ impl Binder<'_> {
             }
         }
         if let Some(partitions) = &partitions {
-            let schema =
-                Schema::new(new.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+            let schema = Schema::of(new).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
             let table = BoundTable::new(name.clone(), None, Arc::new(schema));
             [partitions]
                 .into_iter()
@@ -82,12 +78,10 @@ impl Binder<'_> {
             (partitions.is_some() || expiry.is_some()) && self.has_temporary(name),
             "partitions or TTL in a temporary table",
         )])?;
-        new.edit_options(|options| {
-            options.partitioning = partitions.as_ref().map(ToString::to_string);
-            // The runner brings it up to date.
-            options.coverage = old.and_then(|old| old.coverage.clone()).filter(|_| partitions.is_some());
-            options.expiry = expiry.as_ref().map(ToString::to_string);
-        });
+        new.partitioning = partitions.as_ref().map(ToString::to_string);
+        // The runner brings it up to date.
+        new.coverage = old.and_then(|old| old.coverage.clone()).filter(|_| partitions.is_some());
+        new.expiry = expiry.as_ref().map(ToString::to_string);
         Ok(())
     }
 
@@ -111,7 +105,7 @@ impl Binder<'_> {
                 ),
             };
             let is_allowed = if partitions.has_columns {
-                let of = SqlType::of_column(key_column(table.schema.table(), key).ok_or_else(unknown)?);
+                let of = SqlType::of(key_column(table.schema.def(), key).ok_or_else(unknown)?);
                 let is_string = matches!(
                     of,
                     SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Binary(_) | SqlType::Varbinary(_)

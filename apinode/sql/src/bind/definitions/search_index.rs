@@ -1,29 +1,24 @@
 //! The definitions of full-text, multi-valued, vector and spatial indexes.
 
-use twofold_expr::spatial;
 use twofold_proto::{
-    key_part::KeyPart,
-    schema::{Column, Table},
+    catalog::{ColumnDef, IndexDef, PartOptions, TableDef},
     search::{ELEMENTS_TYPE, Method},
 };
 
 use super::key::checked_prefix;
 use crate::{
-    bind::{key_expression, refuse},
+    bind::refuse,
     error::{SqlError, codes},
     types::{Computed, Declared, SqlType},
 };
 
-/// Ends the name of a vector index that is being built to replace another, with better centroids. No statement can name it.
-pub const REPLACEMENT_SUFFIX: &str = "\0replacement";
-
 /// Checks the columns of a search index, and returns their prefix lengths.
 pub(super) fn checked_prefixes(
     method: Method,
-    parts: &[(&Column, &KeyPart)],
+    parts: &[(&ColumnDef, &PartOptions)],
 ) -> Result<Vec<Option<u32>>, SqlError> {
     let is_array =
-        |column: &Column| key_expression(column).is_some() && column.sql_type_text() == ELEMENTS_TYPE;
+        |column: &ColumnDef| column.key_expression().is_some() && column.declared_type == ELEMENTS_TYPE;
     if parts.iter().any(|(column, part)| part.descending && (method != Method::Array || is_array(column))) {
         let kind = if method == Method::Array { "multi-valued" } else { "spatial/fulltext/hash" };
         return Err(SqlError::new(
@@ -36,7 +31,7 @@ pub(super) fn checked_prefixes(
         Method::Array => {
             let arrays = parts.iter().filter(|(column, _)| is_array(column)).count();
             refuse([(arrays > 1, "more than one multi-valued key part per index")])?;
-            let prefix = |(column, part): &(&Column, &KeyPart)| {
+            let prefix = |(column, part): &(&ColumnDef, &PartOptions)| {
                 if is_array(column) { Ok(None) } else { checked_prefix(column, part.prefix) }
             };
             return parts.iter().map(prefix).collect();
@@ -45,7 +40,7 @@ pub(super) fn checked_prefixes(
             return parts.iter().map(|(column, _)| check_text(column, first).map(|()| None)).collect();
         }
         Method::Vector { .. } => ("VECTOR", first.vector_dimensions().is_some(), codes::WRONG_ARGUMENTS),
-        Method::Spatial => ("SPATIAL", spatial::column_kind(first).is_some(), codes::WRONG_SPATIAL_COLUMN),
+        Method::Spatial => ("SPATIAL", first.geometry_type().is_some(), codes::WRONG_SPATIAL_COLUMN),
     };
     if !is_suitable || parts.len() > 1 || parts[0].1.prefix.is_some() {
         let column = if method == Method::Spatial { "geometrical type" } else { "whole VECTOR" };
@@ -60,17 +55,15 @@ pub(super) fn checked_prefixes(
     Ok(vec![None])
 }
 
-fn check_text(column: &Column, first: &Column) -> Result<(), SqlError> {
-    let declared = Declared::of_column(column);
+fn check_text(column: &ColumnDef, first: &ColumnDef) -> Result<(), SqlError> {
+    let declared = Declared::of(column);
     let (code, text) = match declared.sql_type {
         SqlType::Json => return checked_prefix(column, None).map(drop),
         _ if declared.computed == Some(Computed::Virtual) => (
             codes::GENERATED_UNSUPPORTED,
             "'Fulltext index on virtual generated column' is not supported for generated columns.".to_owned(),
         ),
-        SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Text(_)
-            if column.collator() == first.collator() =>
-        {
+        SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Text(_) if column.collator == first.collator => {
             return Ok(());
         }
         _ => (
@@ -82,8 +75,8 @@ fn check_text(column: &Column, first: &Column) -> Result<(), SqlError> {
 }
 
 /// Gives the vector indexes of a new definition the centroids that they had in the old one, if those still suit their columns.
-pub(super) fn inherit_centroids(new: &mut Table, old: &Table) {
-    let dimensions = |table: &Table, index: &twofold_proto::schema::Index| match table.search_method(index)? {
+pub(super) fn inherit_centroids(new: &mut TableDef, old: &TableDef) {
+    let dimensions = |table: &TableDef, index: &IndexDef| match index.search_method()? {
         Method::Vector { generation, .. } => {
             Some((generation, table.columns[usize::from(index.columns[0])].vector_dimensions()))
         }
@@ -93,6 +86,6 @@ pub(super) fn inherit_centroids(new: &mut Table, old: &Table) {
     for (generation, _) in
         old.indexes.iter().filter_map(|index| dimensions(old, index)).filter(|it| wanted.contains(it))
     {
-        new.set_centroids(generation, old.centroids(generation));
+        new.centroids.extend(old.centroids.get(&generation).map(|centroids| (generation, centroids.clone())));
     }
 }

@@ -2,13 +2,13 @@
 
 use sqlparser::ast;
 use twofold_proto::{
+    catalog::TableDef,
     disk_table::{Storage, redis_pages_of},
     format::ClusterVersion,
-    schema::Table,
 };
 
 use crate::{
-    bind::{Alteration, Binder, TableName, refuse},
+    bind::{Binder, TableAlteration, TableName, refuse},
     error::SqlError,
     parse::{alter::Clause, column::Attribute},
 };
@@ -17,7 +17,7 @@ impl Binder<'_> {
     /// Checks the storage of a new or altered table. It must satisfy the STORAGE attributes of the column `definitions`.
     pub(super) fn check_storage<'d>(
         &self,
-        table: &Table,
+        table: &TableDef,
         definitions: impl IntoIterator<Item = &'d ast::ColumnDef>,
     ) -> Result<(), SqlError> {
         let version = self.session.cluster_version;
@@ -46,9 +46,9 @@ impl Binder<'_> {
     /// If `clauses` set the storage of a Redis database: the same change of its pages, which needs no further privilege.
     pub(super) fn alter_redis_pages(
         &self,
-        heads: &Table,
+        heads: &TableDef,
         clauses: &[Clause],
-    ) -> Result<Option<Box<Alteration>>, SqlError> {
+    ) -> Result<Option<Box<TableAlteration>>, SqlError> {
         let pages = redis_pages_of(&heads.name).filter(|_| clauses.iter().any(sets_storage));
         let Some(pages) = pages.filter(|name| (self.tables)(name).is_some()) else { return Ok(None) };
         let applies = |clause: &&Clause| {

@@ -21,7 +21,7 @@ use crate::{
     },
     session::VERSION,
     temporal,
-    types::{SqlType, members},
+    types::SqlType,
     value::Datum,
 };
 
@@ -301,7 +301,7 @@ impl Binder<'_> {
             return Ok(found);
         };
         let collation = self.collation_of(&[wanted.clone(), list.clone()], names)?;
-        let all = constant(&Datum::Text(members(&table.schema.columns[column].declared).join(",")));
+        let all = constant(&Datum::Text(table.schema.column(column).members().join(",")));
         let position = Expr::Call(Function::FindInSet, vec![wanted.clone().into_string(), all]);
         let is_found = Expr::binary(Binary::Greater, found, constant(&Datum::Int(0)));
         let sql_type = position.bound_type();

@@ -22,7 +22,7 @@ use crate::{
     expression::{Binary, Conversion, Function, function::Strings, tree::Expr, typing},
     sql_mode::SqlMode,
     temporal,
-    types::{NumberFormat, SqlType, members},
+    types::{NumberFormat, SqlType},
     value::Datum,
 };
 
@@ -30,9 +30,8 @@ use crate::{
 pub(in crate::bind) fn enum_position(value: &Expr, column: Option<(&BoundTable, usize)>) -> Option<Expr> {
     let (table, column) =
         column.filter(|(table, column)| matches!(table.sql_type(*column), SqlType::Enum(_)))?;
-    let members = members(&table.schema.columns[column].declared)
-        .into_iter()
-        .map(|member| constant(&Datum::Text(member)));
+    let members =
+        table.schema.column(column).members().iter().map(|member| constant(&Datum::Text(member.clone())));
     if table.columns[column].is_set {
         let bit = |(member, position): (Expr, i64)| {
             let found = Expr::Call(Function::FindInSet, vec![member, value.clone()]);

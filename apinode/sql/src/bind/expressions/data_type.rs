@@ -2,7 +2,10 @@
 
 use sqlparser::ast::{self, DataType};
 use twofold_expr::declared::list_type;
-use twofold_proto::limits::ROW_BYTES_MAX;
+use twofold_proto::{
+    catalog::{DeclaredType, GeometryType},
+    limits::ROW_BYTES_MAX,
+};
 
 use crate::{
     decimal::SCALE_MAX,
@@ -75,12 +78,14 @@ impl TypeName {
         ["national", "nchar", "nvarchar"].iter().any(|start| self.name.starts_with(start))
     }
 
-    /// The declaration of a vector or spatial type, which [`SqlType`] knows only as a binary string.
-    pub fn stored_name(&self) -> Option<String> {
+    /// A vector or spatial type, which [`SqlType`] knows only as a binary string.
+    pub fn special_type(&self) -> Option<DeclaredType> {
         match &*self.name {
-            "vector" => Some(format!("vector({})", self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS))),
-            "geometrycollection" => Some("geomcollection".to_owned()),
-            name => twofold_proto::catalog::GEOMETRY_TYPES.contains(&name).then(|| name.to_owned()),
+            "vector" => {
+                Some(DeclaredType::Vector(*self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS) as u32))
+            }
+            "geometrycollection" => Some(DeclaredType::Geometry(GeometryType::Collection)),
+            name => GeometryType::from_name(name).map(DeclaredType::Geometry),
         }
     }
 
@@ -228,7 +233,7 @@ impl TypeName {
                 let text = format!("The vector column '{column}' must have 1 to 16383 dimensions");
                 return Err(SqlError::new(codes::TOO_MANY_DIMENSIONS, text));
             }
-            (_, []) if self.stored_name().is_some() => Blob(u32::MAX),
+            (_, []) if self.special_type().is_some() => Blob(u32::MAX),
             (name, _) => return Err(SqlError::not_supported(format_args!("type {}", name.to_uppercase()))),
         })
     }
@@ -299,7 +304,7 @@ pub(in crate::bind) fn cast_type(data_type: &DataType) -> Result<SqlType, SqlErr
     match data_type {
         Ast::Signed | Ast::SignedInteger => Ok(SqlType::BIGINT),
         Ast::Unsigned | Ast::UnsignedInteger => Ok(SqlType::UNSIGNED),
-        _ if type_name.unsigned || type_name.is_national() || type_name.stored_name().is_some() => {
+        _ if type_name.unsigned || type_name.is_national() || type_name.special_type().is_some() => {
             Err(refused())
         }
         Ast::Char(None) | Ast::Character(None) => Ok(SqlType::Varchar(u32::MAX)),

@@ -1,6 +1,6 @@
 //! Recognizes spatial values, which expressions hold as binary strings.
 
-use twofold_expr::spatial::column_kind;
+use twofold_proto::catalog::{DeclaredType, GeometryType};
 
 use super::names::Names;
 use crate::{
@@ -34,7 +34,7 @@ fn is_geometry(expr: &Expr, is_leaf: &dyn Fn(&Expr) -> bool) -> bool {
 impl Source {
     fn is_geometry(&self, column: usize) -> bool {
         match &self.rows {
-            Rows::Table(table) => column_kind(&table.schema.columns[column]).is_some(),
+            Rows::Table(table) => table.schema.column(column).geometry_type().is_some(),
             Rows::Made(Made { what: What::Parts(parts), .. }) => {
                 parts.iter().all(|part| part.select.returns_geometry(&part.select.output[column]))
             }
@@ -85,6 +85,10 @@ impl Names<'_> {
 }
 
 /// The type of a column for a spatial expression. Only POINT() has a more specific one than GEOMETRY.
-pub(in crate::bind) fn type_name(expr: &Expr) -> &'static str {
-    if expr.arguments_of("point").is_some() { "point" } else { "geometry" }
+pub(in crate::bind) fn type_of(expr: &Expr) -> DeclaredType {
+    DeclaredType::Geometry(if expr.arguments_of("point").is_some() {
+        GeometryType::Point
+    } else {
+        GeometryType::Geometry
+    })
 }

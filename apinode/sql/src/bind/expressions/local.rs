@@ -1,7 +1,7 @@
 //! The variables of stored programs: their declared types, and their use in statements.
 
 use sqlparser::ast;
-use twofold_proto::{collation::Collator, schema::Column};
+use twofold_proto::{catalog::ColumnDef, collation::Collator};
 
 use super::names::Names;
 use crate::{
@@ -15,7 +15,11 @@ use crate::{
 };
 
 /// The column that a variable with this name and declared type behaves like.
-pub(crate) fn variable_column(name: &str, data_type: &[u8], program: &Program) -> Result<Column, SqlError> {
+pub(crate) fn variable_column(
+    name: &str,
+    data_type: &[u8],
+    program: &Program,
+) -> Result<ColumnDef, SqlError> {
     let data_type = text::split_in(data_type, program.environment.sql_mode)?.concat();
     let parsed = parse_in(
         &format!("CREATE TABLE t ({} {data_type})", text::quoted(name)),
@@ -43,12 +47,10 @@ impl Variable {
 
     /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
     pub(in crate::bind) fn typed(&self, value: Expr) -> Expr {
-        let value = value.with_declaration(self.value_type(), &self.column.declared);
-        let collated = value.collated_by(Some(self.column.collator()));
+        let value = value.with_declaration(self.value_type(), &self.def.declared_type);
+        let collated = value.collated_by(Some(self.def.collator));
         let shown = match self.value_type() {
-            SqlType::DateTime(digits)
-                if matches!(SqlType::of_column(&self.column), SqlType::Timestamp(_)) =>
-            {
+            SqlType::DateTime(digits) if matches!(SqlType::of(&self.def), SqlType::Timestamp(_)) => {
                 SqlType::Timestamp(digits)
             }
             other => other,

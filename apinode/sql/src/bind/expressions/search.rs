@@ -16,7 +16,6 @@ use crate::{
     bind::{
         Answer, Binder, SetOperation, constant,
         definitions::expression_index::INDEX_CLAUSE,
-        key_expression,
         tree::{BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, Source, What},
     },
     collation::Coercibility,
@@ -92,7 +91,7 @@ impl Binder<'_> {
         let (index, parser, columns) = schema.search_indexes().iter().find_map(serves).ok_or_else(|| {
             SqlError::new(codes::NO_FULLTEXT_INDEX, "Can't find FULLTEXT index matching the column list")
         })?;
-        let tokenizer = Tokenizer { parser, collation: schema.columns[usize::from(found[0].1)].collator() };
+        let tokenizer = Tokenizer { parser, collation: schema.column(found[0].1).collator };
         let syntax =
             Datum::Binary(Syntax { tokenizer, is_boolean: mode == MATCH_BOOLEAN }.to_bytes().to_vec());
         let head = [Datum::UInt(schema.id.0.into()), Datum::UInt(index.0.into()), syntax];
@@ -202,9 +201,9 @@ impl Binder<'_> {
             let (offset, Some(table)) = (sources[*source].offset, sources[*source].table()) else { continue };
             for index in table.schema.search_indexes().iter().filter(|index| index.method == Method::Array) {
                 let at = usize::from(index.columns[0]);
-                let Some(text) = key_expression(&table.schema.columns[at]) else { continue };
+                let Some(text) = table.schema.column(at).key_expression() else { continue };
                 let indexed =
-                    self.key_part(table, "", &text)?.0.with_columns(&|at, of| Expr::Column(offset + at, of));
+                    self.key_part(table, "", text)?.0.with_columns(&|at, of| Expr::Column(offset + at, of));
                 let Some([document, element]) = indexed.arguments_of(ELEMENTS) else { continue };
                 added.extend(
                     filter.conjuncts().iter().filter_map(|condition| wanted(condition, document)).map(
@@ -272,7 +271,7 @@ pub(in crate::bind) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<cr
         let column = (0..source.range().len()).find(|column| source.origin(*column).is_some_and(is_part))?;
         let value = Expr::Column(source.offset + column, source.sql_type(column));
         Some(crate::bind::tree::Order {
-            expr: value.sort_key_by(table.schema.columns[at].collator()),
+            expr: value.sort_key_by(table.schema.column(at).collator),
             descending: false,
         })
     });

@@ -3,7 +3,7 @@
 use sqlparser::ast;
 
 use crate::{
-    bind::{Binder, shown_columns, tree::Statement},
+    bind::{Binder, tree::Statement},
     error::{SqlError, codes},
     expression::Level,
     parse::{parse, text::quoted},
@@ -38,16 +38,16 @@ impl Binder<'_> {
                 return Ok(select("NULL"));
             }
         };
-        let value = |(_, column): (usize, &twofold_proto::schema::Column)| {
+        let value = |(_, column): (usize, &twofold_proto::catalog::ColumnDef)| {
             let name = quoted(&column.name);
-            let exact = match SqlType::of_column(column) {
+            let exact = match SqlType::of(column) {
                 SqlType::Timestamp(_) => format!("UNIX_TIMESTAMP({name})"),
                 SqlType::Float => format!("{name} + 0e0"),
                 _ => name,
             };
             format!("COALESCE(CRC32({exact}), -1)")
         };
-        let row = shown_columns(&schema).map(value).collect::<Vec<_>>().join(", ");
+        let row = schema.def().shown_columns().map(value).collect::<Vec<_>>().join(", ");
         let sum = format!("COALESCE(SUM(CRC32(CONCAT_WS(',', {row}))) % 4294967296, 0)");
         Ok(format!("{} FROM {}.{}", select(&sum), quoted(&name.database), quoted(&name.table)))
     }

@@ -273,7 +273,7 @@ impl Source {
     pub(crate) fn derivation(&self, column: usize) -> Derivation {
         match &self.rows {
             _ if !self.sql_type(column).is_text() => Derivation::Ignorable,
-            Rows::Table(table) => Derivation::Implicit(table.schema.columns[column].collator()),
+            Rows::Table(table) => Derivation::Implicit(table.schema.column(column).collator),
             Rows::Made(made) => {
                 self.coercibilities.get(column).map_or_else(|| made.derivation(column), |own| (*own).into())
             }

@@ -14,7 +14,7 @@ pub(in crate::bind) fn index_hints(
 ) -> Result<IndexHints, SqlError> {
     let ast::TableFactor::Table { index_hints: hints, .. } = factor else { return Ok(IndexHints::default()) };
     let indexes = source.table().map_or(&[][..], |table| &table.schema.indexes);
-    let is_keyless = source.table().is_some_and(|table| crate::bind::is_keyless(&table.schema));
+    let is_keyless = source.table().is_some_and(|table| table.schema.def().is_keyless());
     let position = |name: &ast::Ident| {
         let found = indexes.iter().position(|index| {
             source.table().is_some_and(|table| table.schema.is_usable(index))

@@ -12,13 +12,19 @@ use sqlparser::{
     ast,
     tokenizer::{Token, TokenWithSpan},
 };
-use twofold_proto::{schema::Column, sql_view::SqlView};
+use twofold_proto::{
+    catalog::{ColumnDef, DeclaredType},
+    sql_view::SqlView,
+};
 
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
     bind::{
         Binder, TableName,
-        definitions::{create_from::within_decimal_limits, view_definition::Meanings},
+        definitions::{
+            create_from::{bare_copy, within_decimal_limits},
+            view_definition::Meanings,
+        },
         expressions::names::Names,
         tree::{From, Made, Output, Source, What},
     },
@@ -33,7 +39,7 @@ use crate::{
     privilege::Privilege,
     session::Session,
     sql_mode::SqlMode,
-    types::{SqlType, declared_type},
+    types::{Declared, SqlType},
 };
 
 /// Bytes of the view queries that one statement parses. Views that use another twice grow exponentially.
@@ -333,38 +339,41 @@ impl<'a> Binder<'a> {
     }
 
     /// The columns of an expanded view, as a table would declare them.
-    pub(in crate::bind) fn view_columns(&self, made: &Made) -> Vec<Column> {
+    pub(in crate::bind) fn view_columns(&self, made: &Made) -> Vec<ColumnDef> {
         let What::Parts(parts) = &made.what else { return Vec::new() };
         let select = &parts[0].select;
         let column = |(place, (name, sql_type)): (usize, &(String, SqlType))| {
             let output = &select.output[place];
             let source = output.column.and_then(|column| select.from.source_of(column));
-            let mut column = match source.and_then(|(source, at)| source.origin(at)) {
-                Some((table, at)) => table.schema.columns[at].clone(),
-                None => {
-                    Column::new("", sql_type.column_type()).with_collator(self.collation(output.derivation()))
-                }
-            };
+            let origin =
+                source.and_then(|(source, at)| source.origin(at)).map(|(table, at)| table.schema.column(at));
             // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
-            let is_stored = !column.declared.is_empty() && SqlType::of_column(&column) == *sql_type;
-            let collator = column.collator();
+            let mut column = origin.map_or_else(
+                || ColumnDef {
+                    collator: self.collation(output.derivation()),
+                    ..ColumnDef::new("", sql_type.column_type())
+                },
+                bare_copy,
+            );
+            let is_stored = origin
+                .is_some_and(|it| it.declared_type != DeclaredType::Native && SqlType::of(it) == *sql_type);
             let (described, counts) =
-                (select.describe(output, *sql_type), column.attributes().auto_increment);
-            if crate::bind::expressions::time_call::is_year(&output.expr) {
+                (select.describe(output, *sql_type), origin.is_some_and(|it| it.auto_increment));
+            let is_year = crate::bind::expressions::time_call::is_year(&output.expr);
+            if is_year {
                 column.column_type = SqlType::Year.column_type();
             }
-            column.declared = match output.expr {
-                _ if is_stored => declared_type(&column),
-                _ if described.details.is_geometry => {
-                    crate::bind::expressions::geometry::type_name(&output.expr).into()
-                }
-                _ if crate::bind::expressions::time_call::is_year(&output.expr) => SqlType::Year.to_string(),
-                _ => within_decimal_limits(*sql_type).to_string(),
-            };
+            if !is_stored {
+                column.declared_type = match described.details.is_geometry {
+                    true => crate::bind::expressions::geometry::type_of(&output.expr),
+                    false if is_year => DeclaredType::Year,
+                    false => Declared::new(within_decimal_limits(*sql_type)).declared_type(Vec::new()),
+                };
+            }
             if counts || !is_stored && !described.nullable && !sql_type.is_long() && !sql_type.is_temporal() {
                 column.default = self.implied_value(&column).ok();
             }
-            Column { name: name.clone(), nullable: described.nullable, ..column.with_collator(collator) }
+            ColumnDef { name: name.clone(), nullable: described.nullable, ..column }
         };
         made.columns.iter().enumerate().map(column).collect()
     }

@@ -36,7 +36,7 @@ pub struct BoundTable {
 impl BoundTable {
     /// The table of this name.
     pub fn new(name: TableName, alias: Option<String>, schema: Arc<Schema>) -> BoundTable {
-        let columns = schema.columns.iter().map(Declared::of_column).collect();
+        let columns = schema.def().columns.iter().map(Declared::of).collect();
         BoundTable {
             alias: alias.unwrap_or_else(|| name.table.clone()),
             name,
@@ -64,7 +64,7 @@ impl BoundTable {
     }
 
     pub(super) fn is_visible(&self, column: usize) -> bool {
-        !self.columns[column].is_hidden && !self.schema.attributes().columns[column].is_invisible
+        !self.columns[column].is_hidden && !self.schema.column(column).is_invisible
     }
 
     /// Whether these assignments can change the primary key.

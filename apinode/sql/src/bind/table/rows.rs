@@ -2,23 +2,25 @@
 
 use twofold_expr::expression::json::normal_column;
 use twofold_proto::{
+    catalog::ColumnDef,
     operation::ResultRef,
     row::{RowRef, encode_row},
-    schema::Column,
     value::{Value, ValueRef},
     wire::Reader,
 };
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::definitions::no_default;
 use crate::{
     bind::tree::{Apply, BoundTable, Select},
     error::{SqlError, codes},
     expression::{
         Context,
-        store::{missing_value, store},
+        store::{stored_value, value_for_missing},
         tree::Expr,
     },
     time_zone::TimeZone,
-    types::{Declared, SqlType, members},
+    types::{Declared, SqlType},
     value::Datum,
 };
 
@@ -100,7 +102,7 @@ pub fn current_time(now: i64, sql_type: SqlType) -> Value {
 /// 1364 for a column that needs a value.
 pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Value>, SqlError> {
     let declared = table.columns[column];
-    let definition = &table.schema.columns[column];
+    let definition = table.schema.column(column);
     if declared.auto_increment || declared.is_hidden || declared.computed.is_some() {
         return Ok(None);
     }
@@ -110,18 +112,18 @@ pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Val
     match &definition.default {
         Some(value) => Ok(Some(value.clone())),
         None if definition.nullable => Ok(Some(Value::Null)),
-        None => Err(no_default(definition)),
+        None => Err(missing_default(definition)),
     }
 }
 
 /// Error 1364.
-pub fn no_default(column: &Column) -> SqlError {
+pub(crate) fn missing_default(column: &ColumnDef) -> SqlError {
     SqlError::new(codes::NO_DEFAULT, format!("Field '{}' doesn't have a default value", column.name))
 }
 
 /// Error 3105.
 pub fn generated_value(table: &BoundTable, column: usize) -> SqlError {
-    let (column, table) = (&table.schema.columns[column].name, &table.name.table);
+    let (column, table) = (&table.schema.column(column).name, &table.name.table);
     let text =
         format!("The value specified for generated column '{column}' in table '{table}' is not allowed.");
     SqlError::new(codes::GENERATED_VALUE, text)
@@ -138,13 +140,14 @@ pub fn compute(
     number: usize,
     context: &Context<'_>,
 ) -> Result<Value, SqlError> {
-    let (definition, declared) = (&table.schema.columns[*column], table.columns[*column]);
+    let (definition, declared) = (table.schema.column(*column), table.columns[*column]);
     let mut own = context.within(Vec::new())?;
     if declared.is_generated() {
         own.time_zone = TimeZone::default();
     }
-    let value =
-        expr.evaluate(row, &own).and_then(|value| store(&value, definition, declared.sql_type, number, &own));
+    let value = expr
+        .evaluate(row, &own)
+        .and_then(|value| stored_value(&value, definition, declared.sql_type, number, &own));
     context.warnings.borrow_mut().append(own.warnings.take());
     let value = value?;
     row[*column] = Datum::from_column(value.borrowed(), definition.column_type, declared.sql_type);
@@ -175,8 +178,13 @@ pub fn stored(
             // NULL, and whatever converts to 0, ask for the next id.
             Some(Datum::Null) if counts => None,
             Some(datum) => {
-                let value =
-                    store(datum, &table.schema.columns[column], table.sql_type(column), number, context)?;
+                let value = stored_value(
+                    datum,
+                    table.schema.column(column),
+                    table.sql_type(column),
+                    number,
+                    context,
+                )?;
                 let asks = counts && !context.no_auto_value_on_zero && value.as_integer() == Some(0);
                 (!asks).then_some(value)
             }
@@ -195,12 +203,12 @@ pub(crate) fn fill_defaults(
     context: &Context<'_>,
 ) -> Result<(), SqlError> {
     for (column, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_none()) {
-        let definition = &table.schema.columns[column];
+        let definition = table.schema.column(column);
         *value = match table.columns[column] {
             Declared { sql_type: SqlType::Enum(_), is_set: false, computed: None, .. }
                 if !definition.nullable && definition.default.is_none() =>
             {
-                members(&definition.declared).into_iter().next().map(Value::from)
+                definition.members().first().cloned().map(Value::from)
             }
             _ => default_in(table, column, now, context)?,
         };
@@ -224,9 +232,9 @@ fn default_in(
     now: i64,
     context: &Context<'_>,
 ) -> Result<Option<Value>, SqlError> {
-    let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+    let (definition, sql_type) = (table.schema.column(column), table.sql_type(column));
     default(table, column, clock_for(sql_type, now, &context.time_zone))
-        .or_else(|error| missing_value(error, definition, sql_type, context).map(Some))
+        .or_else(|error| value_for_missing(error, definition, sql_type, context).map(Some))
 }
 
 /// Key and body of a row.
@@ -240,8 +248,8 @@ pub fn encode(table: &BoundTable, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>)
 
 /// The row's values as expressions know them.
 pub fn datums(table: &BoundTable, values: &[Value]) -> Vec<Datum> {
-    let columns = table.schema.columns.iter().zip(&table.columns);
-    let datum = |(value, (column, declared)): (&Value, (&Column, &Declared))| {
+    let columns = table.schema.def().columns.iter().zip(&table.columns);
+    let datum = |(value, (column, declared)): (&Value, (&ColumnDef, &Declared))| {
         Datum::from_column(value.borrowed(), column.column_type, declared.sql_type)
     };
     values.iter().zip(columns).map(datum).collect()

@@ -1,6 +1,6 @@
 //! Converts the values of a bound statement for their destination: a table's columns, a UNION, or the comparison with a subquery.
 
-use twofold_proto::collation::Repertoire;
+use twofold_proto::{catalog::DeclaredType, collation::Repertoire};
 
 use crate::{
     bind::{
@@ -18,7 +18,7 @@ use crate::{
     collator::Derivation,
     expression::{Function, store::POSITION_ZERO, tree::Expr},
     rewrite::{json_text::normalized, local_time::localized},
-    types::{SqlType, members},
+    types::SqlType,
 };
 
 fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
@@ -39,12 +39,11 @@ fn with_empty_member(expr: Expr) -> Expr {
 /// MySQL's rules for a column or variable that is copied to a string column. `origin` is the column that `expr` holds, if any.
 pub(in crate::bind) fn copied_column(origin: Option<(&BoundTable, usize)>, expr: Expr, to: SqlType) -> Expr {
     if matches!(to, SqlType::Enum(_)) {
-        let declaration = match origin {
-            Some((table, column)) => Some(table.schema.columns[column].declared.clone()),
-            None => variable_slot(&expr).and(expr.declaration()),
-        };
-        if declaration.is_some_and(|of| of.starts_with("enum(") && !members(&of).iter().any(String::is_empty))
-        {
+        let lacks_empty_member = |of: &DeclaredType| matches!(of, DeclaredType::Enum(members) if !members.iter().any(String::is_empty));
+        if match origin {
+            Some((table, column)) => lacks_empty_member(&table.schema.column(column).declared_type),
+            None => variable_slot(&expr).and(expr.declaration()).is_some_and(|of| lacks_empty_member(&of)),
+        } {
             return with_empty_member(expr);
         }
     }

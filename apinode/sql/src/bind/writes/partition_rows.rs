@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use sqlparser::ast;
 use twofold_expr::program::RowCheck;
 use twofold_proto::{
-    catalog::{Coverage, Purge},
+    catalog::{Coverage, Purge, TableDef},
     format::ClusterVersion,
-    schema::{Schema, Table},
+    schema::Schema,
 };
 
 use crate::{
@@ -49,16 +49,15 @@ pub(super) fn selection_in<'t>(tables: &'t ast::TableWithJoins, wanted: &str) ->
 
 /// The partitions of a table, in the form from which conditions are built.
 pub(crate) fn partitions_of(table: &Schema) -> Result<Option<LogicalPartitions>, SqlError> {
-    let text = table.attributes().options.partitioning.as_deref();
-    text.map(|text| Ok(for_conditions(LogicalPartitions::parse(text)?, table))).transpose()
+    let text = table.def().partitioning.as_deref();
+    text.map(|text| Ok(for_conditions(LogicalPartitions::parse(text)?, table.def()))).transpose()
 }
 
 /// Sets the [`Coverage`] of a definition. The collations of its columns must be final.
-pub(crate) fn record_coverage(table: &mut Table, session: &Session) -> Result<(), SqlError> {
+pub(crate) fn record_coverage(table: &mut TableDef, session: &Session) -> Result<(), SqlError> {
     let mut coverage = None;
-    if table.options().partitioning.is_some() && session.cluster_version >= ClusterVersion::V24 {
-        let schema =
-            Schema::new(table.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+    if table.partitioning.is_some() && session.cluster_version >= ClusterVersion::V24 {
+        let schema = Schema::of(table).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
         let bound = BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema));
         let condition = Binder::new(&|_| None, session, 0, &parse("DO 0")?).coverage_of(&bound)?;
         coverage = Some(condition.map_or(Coverage::All, |condition| {
@@ -68,9 +67,7 @@ pub(crate) fn record_coverage(table: &mut Table, session: &Session) -> Result<()
                 .map_or(Coverage::OnlyInSql, Coverage::Checked)
         }));
     }
-    if table.options().coverage != coverage {
-        table.edit_options(|options| options.coverage = coverage);
-    }
+    table.coverage = coverage;
     Ok(())
 }
 
@@ -137,7 +134,7 @@ impl Binder<'_> {
         table: &BoundTable,
         selected: &[ast::Ident],
     ) -> Result<Vec<Expr>, SqlError> {
-        let purge = table.schema.attributes().options.purge.as_ref().map(|purge| &*purge.condition);
+        let purge = table.schema.def().purge.as_ref().map(|purge| &*purge.condition);
         let visible = match self.session.duty {
             // A purge that has been overtaken must delete nothing.
             Duty::Purge => Some(purge.unwrap_or("FALSE").to_owned()),
@@ -187,7 +184,7 @@ impl Binder<'_> {
         table: &BoundTable,
         view: &TableName,
     ) -> Result<(), SqlError> {
-        if table.schema.attributes().options.partitioning.is_some()
+        if table.schema.def().partitioning.is_some()
             && let Some(view) = self.catalog_view(view)
             && let Syntax::Tree(statement) = &parse_query(&view.query)?.statement
             && let ast::Statement::Query(query) = &**statement
@@ -202,11 +199,11 @@ impl Binder<'_> {
     /// Makes the statement refuse rows of this table that belong to no partition, or that a purge would delete.
     pub(in crate::bind) fn check_coverage(&self, table: &BoundTable) -> Result<(), SqlError> {
         let Some(partitions) = partitions_of(&table.schema)? else { return Ok(()) };
-        if let Some(Purge { condition: purge, .. }) = &table.schema.attributes().options.purge {
+        if let Some(Purge { condition: purge, .. }) = &table.schema.def().purge {
             // Any row could be the duplicate of a hidden one, unless each unique key has the columns of the condition.
             let (schema, mut is_separate) = (&table.schema, true);
             let unique = schema.indexes.iter().filter(|index| index.is_unique()).map(|index| &index.columns);
-            let keys = unique.chain((!crate::bind::is_keyless(schema)).then_some(&schema.primary_key));
+            let keys = unique.chain((!schema.def().is_keyless()).then_some(&schema.primary_key));
             self.on_row(table, purge)?.each_column(&mut |column| {
                 is_separate &= keys.clone().all(|key| key.contains(&(column as u16)))
             });

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    schema::{Column, Schema},
+    catalog::{ColumnDef, DeclaredType},
+    schema::Schema,
     value::{Value, ValueRef},
 };
 
@@ -27,16 +28,18 @@ pub struct RowDefaults {
 impl RowDefaults {
     /// Whether a table has columns that depend on a counter, the clock or an expression.
     pub fn has_automatic(schema: &Schema) -> bool {
-        schema.attributes().columns.iter().any(|column| column.is_automatic())
+        schema.def().columns.iter().any(|column| column.is_automatic())
     }
 
     /// Whether it has a default that only SQL's rules apply: that of a key column, or the first member of an ENUM.
     pub fn has_implied(schema: &Schema) -> bool {
-        let is_enum = |column: &Column| {
-            !column.nullable && column.default.is_none() && column.declared.starts_with("enum(")
+        let is_enum = |column: &ColumnDef| {
+            !column.nullable
+                && column.default.is_none()
+                && matches!(column.declared_type, DeclaredType::Enum(_))
         };
         schema.primary_key.iter().any(|&at| schema.columns[usize::from(at)].default.is_some())
-            || schema.columns.iter().any(is_enum)
+            || schema.def().columns.iter().any(is_enum)
     }
 
     /// `now` is in microseconds since 1970. The table must not have generated columns.

@@ -3,7 +3,7 @@
 //! MySQL's ALTER TABLE has rules of its own. Above all, a number reaches a string, ENUM, SET or date as the text that it displayed.
 
 use twofold_expr::expression::json::normal_input;
-use twofold_proto::{collation::Repertoire, schema::Column, value::Value};
+use twofold_proto::{catalog::ColumnDef, collation::Repertoire, value::Value};
 
 use crate::{
     bind::{table::rows, tree::BoundTable},
@@ -12,23 +12,23 @@ use crate::{
     error::{SqlError, codes},
     expression::{
         Context,
-        store::{implicit_value, position, store},
+        store::{implicit_value, position, stored_value},
     },
     rewrite::json_text,
-    types::{Declared, SqlType, members},
+    types::{Declared, SqlType},
     value::{Datum, split_number},
 };
 
 /// A column before or after the change.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'s> {
-    column: &'s Column,
+    column: &'s ColumnDef,
     declared: Declared,
 }
 
 impl<'s> Side<'s> {
     pub fn of(table: &'s BoundTable, column: usize) -> Side<'s> {
-        Side { column: &table.schema.columns[column], declared: table.columns[column] }
+        Side { column: table.schema.column(column), declared: table.columns[column] }
     }
 
     fn is_enum(self) -> bool {
@@ -36,17 +36,15 @@ impl<'s> Side<'s> {
     }
 
     fn has_member(self, text: &str) -> bool {
-        members(&self.column.declared)
-            .iter()
-            .any(|member| self.column.collator().compare(member, text).is_eq())
+        self.column.members().iter().any(|member| self.column.collator.compare(member, text).is_eq())
     }
 
     /// Whether MySQL needs two bytes for the length of this VARCHAR or VARBINARY; `None` for other types.
     fn has_long_length(self) -> Option<bool> {
         match self.declared.sql_type {
-            SqlType::Varchar(chars) => Some(
-                u64::from(chars) * u64::from(collator::charset(self.column.collator()).char_bytes) > 0xff,
-            ),
+            SqlType::Varchar(chars) => {
+                Some(u64::from(chars) * u64::from(collator::charset(self.column.collator).char_bytes) > 0xff)
+            }
             SqlType::Varbinary(bytes) => Some(bytes > 0xff),
             _ => None,
         }
@@ -98,7 +96,7 @@ impl Change<'_> {
     }
 
     fn store(&self, datum: &Datum) -> Result<Value, SqlError> {
-        store(datum, self.to.column, self.to.declared.sql_type, self.row, self.context)
+        stored_value(datum, self.to.column, self.to.declared.sql_type, self.row, self.context)
     }
 
     fn truncated(&self) -> Result<(), SqlError> {
@@ -118,7 +116,7 @@ impl Change<'_> {
         }
         let only_grows = match (from, to) {
             (SqlType::Enum(_), SqlType::Enum(_)) => {
-                members(&self.to.column.declared).starts_with(&members(&self.from.column.declared))
+                self.to.column.members().starts_with(self.from.column.members())
             }
             _ => from == to || self.has_same_layout() && from.display_width() <= to.display_width(),
         };
@@ -137,8 +135,8 @@ impl Change<'_> {
         let (from, to) = (self.from, self.to);
         from.has_long_length().is_some()
             && from.has_long_length() == to.has_long_length()
-            && (from.declared.sql_type.is_binary(), from.column.collator())
-                == (to.declared.sql_type.is_binary(), to.column.collator())
+            && (from.declared.sql_type.is_binary(), from.column.collator)
+                == (to.declared.sql_type.is_binary(), to.column.collator)
     }
 
     /// Rounds a number or a time. MySQL passes it through a BIGINT.
@@ -193,8 +191,8 @@ impl Change<'_> {
                 return Ok(String::new().into());
             }
         }
-        let is_latin1 = from.is_text() && self.from.column.collation.repertoire() == Repertoire::Latin1;
-        let is_same_set = self.from.column.collator() == self.to.column.collator();
+        let is_latin1 = from.is_text() && self.from.column.collator.repertoire() == Repertoire::Latin1;
+        let is_same_set = self.from.column.collator == self.to.column.collator;
         // MySQL shortens a string within its type as "truncated", where all other conversions say "too long".
         let (datum, is_cut) = match (datum, from, to) {
             (datum, _, SqlType::Json) if self.normalizes_json && from != to => {

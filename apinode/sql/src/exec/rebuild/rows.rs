@@ -19,7 +19,7 @@ use crate::{
     error::SqlError,
     expression::{
         Context,
-        store::{missing_value, store},
+        store::{stored_value, value_for_missing},
         tree::Expr,
     },
     value::Datum,
@@ -171,9 +171,9 @@ impl<'a> Converter<'a> {
         let (context, keeps_zero) = (self.context, self.context.no_auto_value_on_zero || !self.generates_ids);
         let mut values = Vec::with_capacity(sources.len());
         for (column, source) in sources.iter().enumerate() {
-            let (definition, sql_type) = (&new.schema.columns[column], new.sql_type(column));
+            let (definition, sql_type) = (new.schema.column(column), new.sql_type(column));
             let is_id = new.columns[column].auto_increment;
-            let stored = |datum: &Datum| store(datum, definition, sql_type, self.rows, context);
+            let stored = |datum: &Datum| stored_value(datum, definition, sql_type, self.rows, context);
             let value = match source {
                 ColumnSource::Unchanged(source) => Some(row.values[*source].clone()),
                 ColumnSource::Converted(value) => match value.evaluate(&datums, context)? {
@@ -194,14 +194,14 @@ impl<'a> Converter<'a> {
                     match rows::default(new, column, rows::clock_for(sql_type, self.now, &context.time_zone))
                     {
                         Err(_) if definition.initial.is_some() => definition.initial.clone(),
-                        Err(error) => Some(missing_value(error, definition, sql_type, context)?),
+                        Err(error) => Some(value_for_missing(error, definition, sql_type, context)?),
                         Ok(value) => value,
                     }
                 }
             };
             let value = match value.filter(|value| !is_id || keeps_zero || value.as_integer() != Some(0)) {
                 Some(value) => value,
-                None if !is_id => return Err(rows::no_default(definition)),
+                None if !is_id => return Err(rows::missing_default(definition)),
                 None if self.largest_id >= type_max(sql_type) => return Err(exhausted()),
                 None => stored(&Datum::UInt(self.largest_id + 1))?,
             };

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use twofold_cluster_client::tables::Awaited;
 use twofold_proto::{
+    catalog::{ColumnDef, TableDef},
     constraint::Revision,
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::{
     bind::{
-        Alteration, ConstraintPlan, Method, TableName, added_indexes, check_members,
+        AlterMethod, Alteration, ConstraintPlan, TableAlteration, TableName, check_values,
         definitions::{
             index::{TableChange, cannot_drop, duplicate_name},
             partition_values::check_partition_values,
@@ -56,7 +57,7 @@ fn of_index(error: Error, name: &str) -> SqlError {
 }
 
 /// The error of a statement whose rebuild has failed.
-fn of_rebuild(stop: Stop, alteration: &Alteration) -> Stop {
+fn of_rebuild(stop: Stop, alteration: &TableAlteration) -> Stop {
     match (stop, &alteration.unless_empty) {
         (Stop::Failed(error), Some(cause)) if error.code == codes::NO_DEFAULT => cause.clone().into(),
         // The copy has been discarded, so the statement can start again.
@@ -78,7 +79,7 @@ impl Runner {
     /// Runs ALTER TABLE. Returns the number of rows that were copied.
     pub(crate) async fn alter(
         &mut self,
-        alteration: &Alteration,
+        alteration: &TableAlteration,
         context: &Context<'_>,
     ) -> Result<u64, Stop> {
         let mut tables = vec![alteration];
@@ -95,13 +96,17 @@ impl Runner {
     }
 
     /// Alters one table atomically.
-    async fn alter_table(&mut self, alteration: &Alteration, context: &Context<'_>) -> Result<u64, Stop> {
+    async fn alter_table(
+        &mut self,
+        alteration: &TableAlteration,
+        context: &Context<'_>,
+    ) -> Result<u64, Stop> {
         let mut alteration = alteration.clone();
         if !alteration.inherits.is_empty() {
             self.inherit(&alteration.name.database, &mut alteration.new.columns, &alteration.inherits)
                 .await?;
         }
-        check_members(&alteration.new.columns)?;
+        check_values(&alteration.new.columns)?;
         check_partition_values(&alteration.new, &self.session)?;
         record_coverage(&mut alteration.new, &self.session)?;
         self.check_row_size(&alteration.new)?;
@@ -110,17 +115,17 @@ impl Runner {
         }
         let ConstraintPlan { revision, adds, of_copy } =
             self.in_constraint_scope(|scope| alteration.plan_constraints(scope))?;
-        let Alteration { name, new_name, old, new, .. } = &alteration;
+        let TableAlteration { name, new_name, old, new, .. } = &alteration;
         if new_name.database != name.database {
             check_database(self.handle(), &new_name.database).await?;
         }
         let stored = TableName::from_catalog(&new.name);
-        let copied = match alteration.method()? {
-            Method::InPlace(new) if adds => {
+        let copied = match alteration.choose_method()? {
+            AlterMethod::InPlace(new) if adds => {
                 self.add_constraints(old, *new, revision.new).await.map(|()| 0)?
             }
-            Method::InPlace(new) => self.alter_in_place(old, *new, Some(revision)).await.map(|()| 0)?,
-            Method::Rebuild { copied, blocks_writes } => {
+            AlterMethod::InPlace(new) => self.alter_in_place(old, *new, Some(revision)).await.map(|()| 0)?,
+            AlterMethod::Rebuild { copied, blocks_writes } => {
                 let rebuild = Rebuild {
                     old: old.clone(),
                     new: new.clone(),
@@ -154,7 +159,7 @@ impl Runner {
     async fn list_reused_indexes_last(&mut self, name: &TableName, old: &Schema) -> Result<(), SqlError> {
         let schema = self.handle().tables().table(&name.catalog())?.clone();
         let (before, now, mut table) =
-            (&old.constraints().declared, &schema.constraints().declared, schema.table().clone());
+            (&old.constraints().declared, &schema.constraints().declared, schema.def().clone());
         for key in
             now.foreign_keys.iter().filter(|key| before.foreign_keys.iter().all(|old| old.name != key.name))
         {
@@ -170,14 +175,16 @@ impl Runner {
     pub(crate) async fn alter_in_place(
         &mut self,
         old: &Schema,
-        new: Table,
+        new: TableDef,
         constraints: Option<Revision>,
     ) -> Result<(), SqlError> {
-        if new == *old.table() && constraints.as_ref().is_none_or(|revision| revision.old == revision.new) {
+        let stored = new.to_stored();
+        if stored == *old.table() && constraints.as_ref().is_none_or(|revision| revision.old == revision.new)
+        {
             return Ok(());
         }
         let (handle, column) = (self.handle().clone(), new.columns.get(old.columns.len()));
-        let change = Redefinition { old: old.table().clone(), new: new.clone(), constraints };
+        let change = Redefinition { old: old.table().clone(), new: stored, constraints };
         self.redefine(vec![change], Vec::new()).await?;
         // The waits find the table by the name and ID of this schema.
         let renamed = Schema::new(Table { name: new.name.clone(), ..old.table().clone() })
@@ -192,10 +199,10 @@ impl Runner {
             // A worker without the new version would accept the statements that wait behind this one as they were bound.
             self.await_data_nodes(&table).await;
         }
-        if let Some(index) = added_indexes(&new).next() {
+        if let Some(index) = new.added_indexes().next() {
             // Indexes are built beside other transactions.
             self.unlock_change().await;
-            let built = self.await_build(&renamed, index, new.entry_table_id(index).is_some()).await;
+            let built = self.await_build(&renamed, index, index.entry_table_id().is_some()).await;
             if built.is_err() {
                 // The statement was killed or has timed out, and must leave nothing behind.
                 _ = changed(
@@ -306,7 +313,7 @@ impl Runner {
         let mut rows = Vec::new();
         for (name, alteration) in tables {
             let result = match alteration {
-                Ok(alteration) => self.recreate(alteration, context).await,
+                Ok(alteration) => self.recreate(&alteration.decoded(), context).await,
                 Err(error) => Err(error.clone().into()),
             };
             let messages = match result {
@@ -340,7 +347,7 @@ impl Runner {
         output.rows(&columns.map(|name| ResultColumn::computed(name, SqlType::Varchar(1024))), rows).await
     }
 
-    async fn recreate(&mut self, alteration: &Alteration, context: &Context<'_>) -> Result<u64, Stop> {
+    async fn recreate(&mut self, alteration: &TableAlteration, context: &Context<'_>) -> Result<u64, Stop> {
         if !alteration.old.is_on_disk() {
             self.check_memory(&alteration.old, &alteration.new).await?;
         }
@@ -359,9 +366,11 @@ impl Runner {
         for change in changes {
             match change {
                 TableChange::AddColumns { behind, columns, inherits } => {
-                    let mut columns = columns.clone();
+                    let mut columns: Vec<_> = columns.iter().map(ColumnDef::from_stored).collect();
                     self.inherit(&name.database, &mut columns, inherits).await?;
-                    moved |= self.add_columns(name, columns).await? != *behind;
+                    moved |=
+                        self.add_columns(name, columns.iter().map(ColumnDef::to_stored).collect()).await?
+                            != *behind;
                 }
                 TableChange::CreateIndex(index) if moved => {
                     let text = format!(

@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Define, Method, ProgramDefinition, TableName},
+    bind::{AlterMethod, Define, ProgramDefinition, TableName},
     error::{SqlError, codes},
     runner::{Tables, run::Runner, table_locks::Gates, transaction::Open},
 };
@@ -67,7 +67,9 @@ impl Runner {
         let names = self.changed_by(define, &self.handle().tables());
         // MySQL's other changes begin with an exclusive lock.
         let readers_pass = match define {
-            Define::Alter(alteration) => matches!(alteration.method(), Ok(Method::Rebuild { .. })),
+            Define::Alter(alteration) => {
+                matches!(alteration.decoded().choose_method(), Ok(AlterMethod::Rebuild { .. }))
+            }
             _ => matches!(define, Define::Program(_)),
         };
         self.lock_named(&names, bound, readers_pass).await?;

@@ -10,6 +10,7 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
+    catalog::{IndexDef, TableDef},
     constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -17,13 +18,13 @@ use twofold_proto::{
     message::{CatalogChange, Outcome, Status, WhenLocked},
     operation::Operation,
     redefine::Redefinition,
-    schema::{Index, Schema, Table},
+    schema::Schema,
 };
 
 use super::define::changed;
 use crate::{
     bind::{
-        TableName, added_indexes,
+        TableName,
         definitions::constraint::{self, Declaration, Scope, published},
     },
     error::{SqlError, codes},
@@ -72,7 +73,8 @@ impl Drop for Undo {
 }
 
 /// The catalog change that creates a table. Without constraints, it is one that every cluster version has.
-pub(crate) fn creation_with(table: Table, constraints: Constraints) -> CatalogChange {
+pub(crate) fn creation_with(table: &TableDef, constraints: Constraints) -> CatalogChange {
+    let table = table.to_stored();
     match constraints.is_empty() {
         true => CatalogChange::CreateTable(table),
         false => CatalogChange::CreateConstrained { table, constraints: Box::new(constraints) },
@@ -110,21 +112,21 @@ impl Runner {
     /// The catalog change that creates a table with these constraints.
     pub(crate) fn creation(
         &self,
-        mut table: Table,
+        mut table: TableDef,
         declarations: &[Declaration],
     ) -> Result<CatalogChange, SqlError> {
         if let Some(change) = self.creation_among_neighbors(table.clone(), declarations) {
             return Ok(change);
         }
-        let constraints = self.in_constraint_scope(|scope| scope.declare(&mut table, declarations))?;
-        Ok(creation_with(table, constraints))
+        let constraints = self.in_constraint_scope(|scope| scope.declare_for(&mut table, declarations))?;
+        Ok(creation_with(&table, constraints))
     }
 
     /// The same, looking only at the table's parents and children. Returns `None` if the constraints may be invalid; all tables then
     /// decide which error comes first.
     fn creation_among_neighbors(
         &self,
-        mut table: Table,
+        mut table: TableDef,
         declarations: &[Declaration],
     ) -> Option<CatalogChange> {
         let tables = self.handle().tables();
@@ -141,7 +143,7 @@ impl Runner {
             .cloned()
             .collect();
         let scope = Scope { session: &self.session, tables: &neighbors };
-        let constraints = scope.declare(&mut table, declarations).ok()?;
+        let constraints = scope.declare_for(&mut table, declarations).ok()?;
         let database = TableName::from_catalog(&table.name).database;
         let is_taken = |name: &String| {
             tables
@@ -151,7 +153,7 @@ impl Runner {
         };
         let is_any_taken = constraints.checks.iter().any(|check| is_taken(&check.name))
             || constraints.foreign_keys.iter().any(|key| is_taken(&key.name));
-        (!is_any_taken).then(|| creation_with(table, constraints))
+        (!is_any_taken).then(|| creation_with(&table, constraints))
     }
 
     /// Refuses renames that would give two constraints of one kind in a database the same name.
@@ -168,7 +170,7 @@ impl Runner {
                 let folded = name.to_lowercase();
                 let is_taken = catalog.with_constraint(name).any(|other| {
                     changes.iter().all(|change| change.old.id != other.id)
-                        && !other.attributes.purpose.is_hidden()
+                        && !other.purpose.is_hidden()
                         && database(&other.name) == database(&new.name)
                         && constraint_names(&other.constraints)
                             .any(|(kind, name)| kind == is_check && name.to_lowercase() == folded)
@@ -210,17 +212,19 @@ impl Runner {
     pub(crate) async fn add_constraints(
         &mut self,
         old: &Schema,
-        mut new: Table,
+        mut new: TableDef,
         wanted: Constraints,
     ) -> Result<(), SqlError> {
-        let drop =
-            |index: &Index| CatalogChange::DropIndex { table: old.name.clone(), index: index.name.clone() };
-        let changes = added_indexes(&new).map(drop).collect();
-        let index = added_indexes(&new).next().map(|index| index.name.clone());
+        let drop = |index: &IndexDef| CatalogChange::DropIndex {
+            table: old.name.clone(),
+            index: index.name.clone(),
+        };
+        let changes = new.added_indexes().map(drop).collect();
+        let index = new.added_indexes().next().map(|index| index.name.clone());
         let mut lease = None;
         if index.is_some() && self.handle().cluster_version() >= ClusterVersion::V23 {
             lease = Some(self.lease_constraints(old).await?);
-            new.edit_options(|options| options.pending_index = index);
+            new.pending_index = index;
         }
         let added = async {
             self.alter_in_place(old, new, None).await?;
@@ -254,7 +258,8 @@ impl Runner {
     pub(crate) async fn drop_redundant_indexes(&mut self, name: &TableName) -> Result<(), SqlError> {
         loop {
             let schema = self.handle().tables().table(&name.catalog())?.clone();
-            let Some(index) = constraint::redundant_index(&schema, &schema.constraints().declared) else {
+            let Some(index) = constraint::replaceable_index(schema.def(), &schema.constraints().declared)
+            else {
                 return Ok(());
             };
             self.drop_index(name, index).await?;
@@ -276,8 +281,8 @@ impl Runner {
             new: new.clone(),
         };
         let publish = |old: &Constraints| match handle.tables().with_id(table.id) {
-            Some(now) if now.attributes().options.pending_index.is_some() => {
-                settlement(now, now.table().clone(), old, wanted.clone())
+            Some(now) if now.def().pending_index.is_some() => {
+                settlement(now, now.def().clone(), old, wanted.clone())
             }
             _ => replace(old, &wanted),
         };
@@ -382,21 +387,21 @@ impl Runner {
 }
 
 /// The change to the definition `new`, in which no index is pending, and from the `staged` constraints to the `wanted` ones.
-fn settlement(table: &Schema, mut new: Table, staged: &Constraints, wanted: Constraints) -> CatalogChange {
-    new.edit_options(|options| options.pending_index = None);
+fn settlement(table: &Schema, mut new: TableDef, staged: &Constraints, wanted: Constraints) -> CatalogChange {
+    new.pending_index = None;
     let constraints = Some(Revision { old: staged.clone(), new: wanted, renamed_columns: Vec::new() });
     CatalogChange::Redefine {
-        tables: vec![Redefinition { old: table.table().clone(), new, constraints }],
+        tables: vec![Redefinition { old: table.table().clone(), new: new.to_stored(), constraints }],
         views: Vec::new(),
     }
 }
 
 /// If a table has a pending index, the change that removes it and the unpublished constraints.
 fn without_pending_index(table: &Schema) -> Option<CatalogChange> {
-    let (name, staged) = (table.attributes().options.pending_index.as_ref()?, &table.constraints().declared);
-    let (mut new, kept) = (table.table().clone(), published(staged));
+    let (name, staged) = (table.def().pending_index.as_ref()?, &table.constraints().declared);
+    let (mut new, kept) = (table.def().clone(), published(staged));
     // Another statement may have come to rely on it.
-    let is_needed = |index: &Index| {
+    let is_needed = |index: &IndexDef| {
         let columns = index.columns.iter().map(|&at| &table.columns[usize::from(at)].name);
         kept.foreign_keys.iter().any(|key| columns.clone().take(key.columns.len()).eq(&key.columns))
     };
@@ -409,7 +414,7 @@ pub(crate) async fn sweep_constraints(handle: &Handle) {
     let catalog = handle.tables();
     for table in catalog.schemas() {
         let staged = &table.constraints().declared;
-        if !constraint::has_unpublished(staged) && table.attributes().options.pending_index.is_none()
+        if !constraint::has_unpublished(staged) && table.def().pending_index.is_none()
             || OwnerLease::is_held(handle, table.id.0.into()).await != Ok(false)
         {
             continue;

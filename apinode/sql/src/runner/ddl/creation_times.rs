@@ -83,7 +83,7 @@ impl Runner {
             return Some(times);
         }
         let schema =
-            Schema::new(handle.tables().definitions().table(CREATION_TIMES_TABLE)?.table.clone()).ok()?;
+            Schema::new(handle.tables().definitions().table(CREATION_TIMES_TABLE)?.stored.clone()).ok()?;
         let operation = |table: &TableId| {
             let (key, body) =
                 encode_row(&schema, &[ValueRef::UInt(table.0.into()), ValueRef::Int(handle.wall_clock())])

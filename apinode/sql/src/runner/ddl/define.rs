@@ -13,6 +13,7 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
+    catalog::{ColumnDef, TableDef},
     catalog_delta::CatalogDelta,
     collation::Collator,
     error::{Error, ErrorCode},
@@ -31,7 +32,7 @@ use twofold_proto::{
 use super::partitions::purged_tables;
 use crate::{
     bind::{
-        Define, TableName, check_members,
+        Define, TableName, check_values,
         definitions::{partition_change::PartitionWork, partition_values::check_partition_values},
         inherit_collator, purge_in_progress, settle_default,
         table::rows,
@@ -303,7 +304,7 @@ impl Runner {
             _ => {
                 let affected = match (define, &statement.extras.partition_work) {
                     (Define::Alter(alteration), Some(work)) => {
-                        Box::pin(self.alter_partitions(alteration, work, context)).await?
+                        Box::pin(self.alter_partitions(&alteration.decoded(), work, context)).await?
                     }
                     _ => self.define(define, context).await?,
                 };
@@ -422,7 +423,7 @@ impl Runner {
             Define::CreateTable { table, if_not_exists, inherits, counts_from, constraints } => {
                 let name = TableName::from_catalog(&table.name);
                 check_database(&handle, &name.database).await?;
-                let mut new = table.clone();
+                let mut new = TableDef::from_stored(table);
                 let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
                 settle_default(&mut new, of_database);
                 check_partition_values(&new, &self.session)?;
@@ -484,7 +485,7 @@ impl Runner {
                 Ok(0)
             }
             Define::Program(definition) => Ok(self.define_program(definition, context).await.map(|()| 0)?),
-            Define::Alter(alteration) => self.alter(alteration, context).await,
+            Define::Alter(alteration) => self.alter(&alteration.decoded(), context).await,
             Define::AlterTable { name, changes } => {
                 Ok(self.alter_in_steps(&self.stored_name(name), changes, context).await.map(|()| 0)?)
             }
@@ -505,12 +506,12 @@ impl Runner {
     pub(crate) async fn inherit(
         &self,
         database: &str,
-        columns: &mut [Column],
+        columns: &mut [ColumnDef],
         inherits: &[u16],
     ) -> Result<Collator, SqlError> {
         let collation = database_collation(self.handle(), database).await?;
         inherit_collator(columns, inherits, collation);
-        check_members(columns)?;
+        check_values(columns)?;
         Ok(collation)
     }
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::TableDef,
     constraint::Constraints,
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -19,7 +20,7 @@ use twofold_proto::{
     message::CatalogChange,
     mysql_replication::UNLOGGED_NUMBERS,
     replication::STANDBY_OWNER,
-    schema::{Schema, Table},
+    schema::Schema,
 };
 
 use super::define::changed;
@@ -98,13 +99,13 @@ impl Runner {
     /// Creates a table under a hidden name, in the database of `table.name`.
     pub(crate) async fn create_hidden(
         &mut self,
-        table: Table,
+        table: TableDef,
         constraints: Constraints,
         is_logged: bool,
     ) -> Result<HiddenTable, SqlError> {
         let hidden = self.reserve_hidden(&TableName::from_catalog(&table.name).database, is_logged).await?;
-        let table = Table { name: hidden.name.catalog(), ..table };
-        changed(self.handle(), super::constraints::creation_with(table, constraints)).await?;
+        let table = TableDef { name: hidden.name.catalog(), ..table };
+        changed(self.handle(), super::constraints::creation_with(&table, constraints)).await?;
         Ok(hidden)
     }
 

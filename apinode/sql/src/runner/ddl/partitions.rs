@@ -6,17 +6,14 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
-    catalog::Purge,
+    catalog::{Purge, TableDef},
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    schema::Schema,
+    schema::{Schema, Table},
 };
 
 use crate::{
-    bind::{
-        Alteration, Method, TableName, added_indexes, definitions::partition_change::PartitionWork,
-        shown_columns,
-    },
+    bind::{AlterMethod, TableAlteration, TableName, definitions::partition_change::PartitionWork},
     error::{SqlError, codes},
     exec::statement::Compiled,
     expression::Context,
@@ -39,14 +36,14 @@ pub(crate) fn qualified(name: &TableName) -> String {
 /// The tables of a statement that had an unfinished purge when it was bound.
 pub(crate) fn purged_tables(statement: &Compiled) -> impl Iterator<Item = &Arc<Schema>> {
     let tables = statement.origin().into_iter().flat_map(|origin| &origin.tables);
-    tables.filter(|table| table.attributes().options.purge.is_some())
+    tables.filter(|table| table.def().purge.is_some())
 }
 
 impl Runner {
     /// Runs an ALTER TABLE that concerns the rows of partitions. Returns the number of rows that were copied.
     pub(super) async fn alter_partitions(
         &mut self,
-        alteration: &Alteration,
+        alteration: &TableAlteration,
         work: &PartitionWork,
         context: &Context<'_>,
     ) -> Result<u64, Stop> {
@@ -64,7 +61,7 @@ impl Runner {
             }
             PartitionWork::DeleteAll
                 if !alteration.old.constraints().is_referenced()
-                    && alteration.new == *alteration.old.table() =>
+                    && alteration.new.to_stored() == *alteration.old.table() =>
             {
                 self.await_large_values(&alteration.old).await?;
                 return self.truncate(&alteration.name).await;
@@ -127,12 +124,12 @@ impl Runner {
     async fn remove_rows(
         &mut self,
         assistant: &mut Runner,
-        alteration: &Alteration,
+        alteration: &TableAlteration,
         purge: &Purge,
         is_borrowed: bool,
         context: &Context<'_>,
     ) -> Result<(), Stop> {
-        let Alteration { name, old, .. } = alteration;
+        let TableAlteration { name, old, .. } = alteration;
         let (table, condition) = (qualified(name), &purge.condition);
         let is_referenced = assistant.prepare_foreign_keys(old, purge).await?;
         if is_referenced {
@@ -149,13 +146,13 @@ impl Runner {
         }
         // The catalog version makes the text unique, so that a late purge cannot end a later one.
         let (mut marked, version) = (alteration.clone(), self.version().number);
-        let former_partitioning = old.attributes().options.partitioning.clone().filter(|former| {
+        let former_partitioning = old.def().partitioning.clone().filter(|former| {
             self.handle().cluster_version() >= ClusterVersion::V24
-                && marked.new.options().partitioning.as_ref() != Some(former)
+                && marked.new.partitioning.as_ref() != Some(former)
         });
         let purge =
             Purge { condition: format!("{condition} /* {version} */"), former_partitioning, ..purge.clone() };
-        marked.new.edit_options(|options| options.purge = Some(purge));
+        marked.new.purge = Some(purge);
         self.alter(&marked, context).await?;
 
         // It is too late to fail, or to be killed.
@@ -208,7 +205,7 @@ impl Runner {
     ) -> Result<(), Stop> {
         let (schema, restart) =
             (self.handle().tables().table(&name.catalog())?.clone(), self.handle().system_restart());
-        let Some(purge) = &schema.attributes().options.purge else { return Ok(()) };
+        let Some(purge) = &schema.def().purge else { return Ok(()) };
         (self.session.duty, self.session.is_replica) = (Duty::Purge, schema.is_link_target());
         // A row that got a child after the statement had lost its lock stays.
         let verb = if self.prepare_foreign_keys(&schema, purge).await? { "DELETE IGNORE" } else { "DELETE" };
@@ -217,8 +214,7 @@ impl Runner {
         if self.await_durability().await?.is_none_or(|epoch| epoch.restart() != restart) {
             return Err(Error::new(ErrorCode::Timeout, "the cluster restarted during the purge").into());
         }
-        let mut purged = schema.table().clone();
-        purged.edit_options(|options| options.purge = None);
+        let purged = TableDef { purge: None, ..schema.def().clone() };
         Ok(self.alter_in_place(&schema, purged, None).await?)
     }
 
@@ -256,8 +252,10 @@ impl Runner {
             )
             .into());
         }
-        let stored = shown_columns(schema)
-            .filter(|(_, column)| column.attributes().generated.is_none_or(|it| it.is_stored));
+        let stored = schema
+            .def()
+            .shown_columns()
+            .filter(|(_, column)| column.generated.as_ref().is_none_or(|it| it.is_stored));
         let columns = stored.map(|(_, column)| quoted(&column.name)).collect::<Vec<_>>().join(",");
         let buffer = TableName { table: format!("exchange {:x}", self.handle().entropy()), ..other.clone() };
         let [table, other, buffer] = [&TableName::from_catalog(&schema.name), other, &buffer].map(qualified);
@@ -282,16 +280,15 @@ impl Runner {
 }
 
 /// Whether the other clauses of a statement fit into the catalog change that starts a purge.
-fn is_one_step(alteration: &Alteration) -> Result<bool, SqlError> {
-    let is_instant = matches!(alteration.method()?, Method::InPlace(new) if added_indexes(&new).next().is_none() && new.version == alteration.old.version);
+fn is_one_step(alteration: &TableAlteration) -> Result<bool, SqlError> {
+    let is_instant = matches!(alteration.choose_method()?, AlterMethod::InPlace(new) if new.added_indexes().next().is_none() && new.version == alteration.old.version);
     Ok(is_instant && !alteration.adds_constraints() && alteration.new_name == alteration.name)
 }
 
 /// Whether a query of the old table can check the new partitions. Otherwise a rebuild checks each row.
-fn is_checked_in_place(alteration: &Alteration) -> Result<bool, SqlError> {
+fn is_checked_in_place(alteration: &TableAlteration) -> Result<bool, SqlError> {
     let old = &alteration.old;
-    Ok(
-        matches!(alteration.method()?, Method::InPlace(new) if (&new.columns, &new.indexes) == (&old.columns, &old.indexes))
-            && !alteration.adds_constraints(),
-    )
+    let keeps_layout = |new: Table| (&new.columns, &new.indexes) == (&old.columns, &old.indexes);
+    Ok(matches!(alteration.choose_method()?, AlterMethod::InPlace(new) if keeps_layout(new.to_stored()))
+        && !alteration.adds_constraints())
 }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use twofold_cluster_client::request::{Answer, Failure, Locking, Request, Scope};
 use twofold_proto::{
+    catalog::TableDef,
     constraint::{Constraints, Revision},
     disk_table::redis_pages_of,
     error::{Error, ErrorCode},
@@ -14,7 +15,7 @@ use twofold_proto::{
     mysql_replication,
     operation::LockMode,
     redefine::Redefinition,
-    schema::{Schema, Table},
+    schema::Schema,
 };
 
 use crate::{
@@ -30,7 +31,7 @@ use crate::{
         transaction::{metadata_locks::Encoder, snapshot::OpenSnapshot},
     },
     sql_mode::SqlMode,
-    system::check_fit,
+    system::check_room,
 };
 
 /// Copying this many changed rows takes a few milliseconds, for which writers wait.
@@ -42,7 +43,7 @@ const ATTEMPTS: u32 = 4;
 /// A new definition for a table whose stored rows do not fit it.
 pub(crate) struct Rebuild {
     pub old: Arc<Schema>,
-    pub new: Table,
+    pub new: TableDef,
     /// Columns of `new`, each with the column of `old` that has its values.
     pub copied: Vec<(u16, u16)>,
     /// Whether writers wait throughout.
@@ -108,7 +109,7 @@ impl Runner {
     }
 
     /// Refuses a copy that would fill the memory, because other sessions' writes would fail too.
-    pub(super) async fn check_memory(&self, old: &Schema, new: &Table) -> Result<(), Error> {
+    pub(super) async fn check_memory(&self, old: &Schema, new: &TableDef) -> Result<(), Error> {
         let mut reports = BTreeMap::<_, Report>::new();
         for subject in [Subject::Worker, Subject::Fragments(PartitionId(0)), Subject::DiskTables] {
             // Without the reports, the copy itself finds out.
@@ -121,7 +122,7 @@ impl Runner {
         let pages = |cache: &Schema| Some(tables.table(&redis_pages_of(&cache.name)?).ok()?.id);
         let caches = tables.names().flat_map(|name| tables.table(name)).filter(|table| table.is_cache());
         let evictable = caches.flat_map(|cache| [Some(cache.id), pages(cache)]).flatten().collect();
-        reports.iter().try_for_each(|(worker, report)| check_fit(old, new, &evictable, worker.node, report))
+        reports.iter().try_for_each(|(worker, report)| check_room(old, new, &evictable, worker.node, report))
     }
 
     async fn fill_and_swap(

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
-use twofold_proto::{error::ErrorCode, message::CatalogChange, sql_view::SqlView};
+use twofold_proto::{catalog::TableDef, error::ErrorCode, message::CatalogChange, sql_view::SqlView};
 
 use super::define::{changed, check_database};
 use crate::{
@@ -237,7 +237,7 @@ impl Runner {
     async fn view_column_rows(&mut self, name: &TableName) -> Result<Vec<Vec<Datum>>, SqlError> {
         Ok(match self.probe("DESCRIBE", name).await?.as_deref().map(|compiled| &**compiled) {
             Some(Statement::Show(show)) if let Show::DescribeView(columns, ..) = &**show => {
-                information::table_column_rows(name, columns)
+                information::defined_column_rows(name, &TableDef::from_stored(columns))
             }
             // As in MySQL, an invalid view has no columns.
             _ => Vec::new(),

@@ -1,6 +1,6 @@
 //! FETCH and OUT parameters. Their values are converted while the program runs, because no statement knows both types.
 
-use twofold_proto::{collation::Repertoire, schema::Column};
+use twofold_proto::{catalog::ColumnDef, collation::Repertoire};
 
 use crate::{
     bind::{Binder, TableName},
@@ -25,22 +25,23 @@ pub(super) fn as_variable(result: &ResultColumn, handle: &Handle) -> Variable {
             tables
                 .table(&name.catalog())
                 .ok()?
+                .def()
                 .columns
                 .iter()
                 .find(|column| column.name == origin.column)
                 .cloned()
         });
     let column = stored.unwrap_or_else(|| {
-        let mut column = Column::new("", result.sql_type.column_type());
+        let mut column = ColumnDef::new("", result.sql_type.column_type());
         if result.details.format != NumberFormat::default() {
             let declared = Declared {
                 sql_type: result.sql_type,
                 format: result.details.format,
-                ..Declared::of_column(&column)
+                ..Declared::of(&column)
             };
-            column.declared = declared.to_string();
+            column.declared_type = declared.declared_type(Vec::new());
         }
-        result.details.collation.into_iter().fold(column, Column::with_collator)
+        ColumnDef { collator: result.details.collation.unwrap_or(column.collator), ..column }
     });
     Variable::of_type(column, result.sql_type)
 }
@@ -51,9 +52,7 @@ fn is_plain(from: &Variable, to: SqlType) -> bool {
         same if same == to => true,
         SqlType::Enum(_) => to.is_text() && to != SqlType::Json,
         SqlType::Json => false,
-        of if of.is_string() => {
-            to != SqlType::Json && from.column.collation.repertoire() != Repertoire::Latin1
-        }
+        of if of.is_string() => to != SqlType::Json && from.def.collator.repertoire() != Repertoire::Latin1,
         of if of.is_number() => to.is_number(),
         _ => false,
     }

@@ -94,7 +94,7 @@ impl Runner {
             .refusals()
             .for_each(|refusal| context.warnings.borrow_mut().push(Level::Warning, refusal.clone()));
         if let Some(result) = &program.result {
-            stored.returns = programs::result_type(&result.column);
+            stored.returns = programs::returned_type(&result.def);
         }
         let definer = programs::definer(&stored);
         if self.definer_grants(&definer).await?.is_none() {

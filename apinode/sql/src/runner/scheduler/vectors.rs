@@ -8,23 +8,23 @@ use twofold_expr::program::{
     tree::{Output, Program},
 };
 use twofold_proto::{
+    catalog::{IndexDef, IndexRole},
     ids::IndexId,
-    key_part::KeyPart,
-    schema::{Index, Schema},
-    search::{Method, SearchIndex, centroids::Point},
+    schema::Schema,
+    search::{
+        Method, SearchIndex,
+        centroids::{Centroids, Point},
+    },
 };
 
 use super::kmeans::{Training, shape};
-use crate::{
-    bind::definitions::search_index::REPLACEMENT_SUFFIX, error::SqlError, expression::tree::Expr,
-    runner::Runner, types::SqlType,
-};
+use crate::{error::SqlError, expression::tree::Expr, runner::Runner, types::SqlType};
 
 /// The vector indexes of a table that queries know.
 pub(super) fn vector_indexes(schema: &Schema) -> impl Iterator<Item = &SearchIndex> {
-    let is_public = |index: &Index| index.is_public() && !index.name.ends_with(REPLACEMENT_SUFFIX);
+    let is_public = |index: &IndexDef| index.is_public() && index.role != IndexRole::Replacement;
     let all = schema.search_indexes().iter().filter(|index| index.centroids().is_some());
-    all.filter(move |index| schema.index(index.id).is_some_and(is_public))
+    all.filter(move |index| schema.def().index(index.id).is_some_and(is_public))
 }
 
 impl Runner {
@@ -35,7 +35,7 @@ impl Runner {
         (column, rows): (u16, usize),
         mut visit: impl FnMut(&[u8]),
     ) -> Result<u64, SqlError> {
-        let sql_type = SqlType::of_column(&schema.columns[usize::from(column)]);
+        let sql_type = SqlType::of(schema.column(column));
         let (columns, output, mut program) =
             (vec![(column, sql_type)], Output::Rows(vec![Expr::Column(0, sql_type)]), vec![]);
         Program { columns, filter: vec![], key_filters: vec![], joins: vec![], output, strict: false }
@@ -56,7 +56,7 @@ impl Runner {
     pub(super) async fn has_outgrown_centroids(&mut self, schema: &Arc<Schema>) -> Result<bool, SqlError> {
         for index in vector_indexes(schema) {
             let rows = self.sample_vectors(schema, (index.columns[0], 0), |_| {}).await?;
-            let dimensions = schema.columns[usize::from(index.columns[0])].vector_dimensions().unwrap_or(1);
+            let dimensions = schema.column(index.columns[0]).vector_dimensions().unwrap_or(1);
             // Many equal vectors can have fewer lists than were wanted, so the generation records the number that was.
             if let Method::Vector { generation, .. } = index.method
                 && shape(rows, dimensions).0 >= 2 * (generation as u16).max(1) as usize
@@ -85,7 +85,7 @@ impl Runner {
             return Ok(());
         };
         let column = index.columns[0];
-        let dimensions = schema.columns[usize::from(column)].vector_dimensions().unwrap_or(1);
+        let dimensions = schema.column(column).vector_dimensions().unwrap_or(1);
         let (lists, sample) = shape(self.sample_vectors(&schema, (column, 0), |_| {}).await?, dimensions);
         if lists == 1 {
             return Ok(());
@@ -95,9 +95,9 @@ impl Runner {
         self.sample_vectors(&schema, (column, sample), |vector| points.extend(Point::new(vector, metric)))
             .await?;
         let mut training = Training::new(points, lists, dimensions, metric);
-        let text = loop {
+        let centroids = loop {
             match training.step() {
-                Some(centroids) => break centroids.to_text(),
+                Some(centroids) => break centroids.clone(),
                 None => self.handle().yield_now().await,
             }
             self.presence.check()?;
@@ -113,7 +113,7 @@ impl Runner {
         self.replace_index(
             table,
             id,
-            (Method::Vector { metric, generation: unused << 16 | lists as u32 }, &text),
+            (Method::Vector { metric, generation: unused << 16 | lists as u32 }, centroids),
             generation,
         )
         .await
@@ -124,32 +124,31 @@ impl Runner {
         &mut self,
         table: &str,
         id: IndexId,
-        (method, centroids): (Method, &str),
+        (method, centroids): (Method, Centroids),
         old_generation: u32,
     ) -> Result<(), SqlError> {
         let old = self.handle().tables().table(table)?.clone();
-        let (Some(index), Method::Vector { generation, .. }) = (old.index(id), method) else { return Ok(()) };
-        let name = format!("{}{REPLACEMENT_SUFFIX}", id.0);
-        let (mut new, declared) = (old.table().clone(), old.key_parts(index).remove(0));
-        if let Some(abandoned) = new.index_named(&name) {
-            if let Some(Method::Vector { generation, .. }) = new.search_method(&new.indexes[abandoned]) {
-                new.set_centroids(generation, None);
-            }
-            new.remove_index(abandoned);
+        let (Some(index), Method::Vector { generation, .. }) = (old.def().index(id), method) else {
+            return Ok(());
+        };
+        let (mut new, replacement) = (old.def().clone(), index.replacing(method));
+        let name = replacement.name.clone();
+        if let Some(abandoned) = new.index_named(&name)
+            && let Some(Method::Vector { generation, .. }) = new.indexes.remove(abandoned).search_method()
+        {
+            new.centroids.remove(&generation);
         }
-        let mut part = KeyPart { method: method.to_string(), ..declared.clone() };
-        part.set_invisible(declared.is_invisible());
-        new.add_index(Index::new(&*name, index.columns.clone()), &[part]);
-        new.set_centroids(generation, Some(centroids));
+        new.indexes.push(replacement);
+        new.centroids.insert(generation, Arc::new(centroids));
         self.alter_in_place(&old, new, None).await?;
 
         let old = self.handle().tables().table(table)?.clone();
-        let mut new = old.table().clone();
+        let mut new = old.def().clone();
         let Some(replaced) = new.indexes.iter().position(|index| index.id == id) else { return Ok(()) };
-        let replaced = new.remove_index(replaced);
+        let replaced = new.indexes.remove(replaced);
         let Some(built) = new.index_named(&name) else { return Ok(()) };
-        new.rename_index(built, replaced.name);
-        new.set_centroids(old_generation, None);
+        new.indexes[built].rename(replaced.index.name);
+        new.centroids.remove(&old_generation);
         self.alter_in_place(&old, new, None).await
     }
 }

@@ -7,7 +7,7 @@ mod system;
 
 use std::sync::Arc;
 
-use twofold_proto::{collation::Collation, schema::Schema};
+use twofold_proto::{catalog::TableDef, collation::Collation, schema::Schema};
 
 use super::{
     SYSTEM_DATABASE, Stop, counters,
@@ -16,7 +16,7 @@ use super::{
     run::Runner,
 };
 use crate::{
-    bind::{Extras, TableName, show_create_with_constraints, tree::Show, with_local_defaults},
+    bind::{Extras, TableName, create_statement, tree::Show, with_local_defaults},
     collator,
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
@@ -147,7 +147,10 @@ impl Runner {
                 column_rows(rows, pattern, *full)
             }
             Show::DescribeView(table, pattern, full) => {
-                let mut rows = information::table_column_rows(&TableName::from_catalog(&table.name), table);
+                let mut rows = information::defined_column_rows(
+                    &TableName::from_catalog(&table.name),
+                    &TableDef::from_stored(table),
+                );
                 restrict_columns(&mut rows, &self.session.identity.grants);
                 column_rows(rows, pattern, *full)
             }
@@ -165,9 +168,9 @@ impl Runner {
             Show::CreateTable(name) => {
                 let schema = self.schema(name)?;
                 let counters = counters::next_ids(self.handle(), [&*schema]).await?;
-                let mut text = show_create_with_constraints(
+                let mut text = create_statement(
                     &name.table,
-                    &schema,
+                    schema.def(),
                     counters.get(&schema.id).copied(),
                     &schema.constraints().declared,
                 );

@@ -118,7 +118,7 @@ impl Runner {
                 || table.constraints().has_relations()
                 || table.parts().is_some()
                 || table.is_on_disk()
-                || table.attributes().has_generated_columns())
+                || table.def().has_generated_columns())
         };
         (2..=BLIND_ROWS_MAX).contains(&operations.len())
             && operations.iter().all(is_insert)

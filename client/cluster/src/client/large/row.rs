@@ -130,7 +130,7 @@ impl Job {
         }
         let catalog = self.port.with(|client| client.catalog.clone()).await;
         let schema = catalog.table_by_id(id).and_then(|table| {
-            Some(Arc::new(Schema::new(table.table.clone()).ok()?.with_parts(table.parts).expanded()))
+            Some(Arc::new(Schema::new(table.stored.clone()).ok()?.with_parts(table.parts).expanded()))
         });
         self.schemas.entry(id).or_insert(schema).clone()
     }

@@ -4,9 +4,16 @@
 //! therefore be renamed with [`Table::rename_index`]. Prefix lengths affect data nodes: they decide which rows a unique
 //! index takes for duplicates, and they admit columns that are otherwise too long for an index. So does the method GLOBAL.
 
-use crate::schema::{Column, ColumnType, Index, Table};
+use crate::{
+    catalog::{
+        ColumnDef, PartOptions,
+        legacy::index::{annotation_name, decode_part, encode_part},
+    },
+    schema::{Column, Index, Table},
+};
 
 /// The options of one column of an index.
+#[deprecated = "key parts are part of the stored form of a table"]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct KeyPart {
     /// The number of leading characters, or bytes of a binary column, that are indexed; `None` for the whole value.
@@ -19,77 +26,47 @@ pub struct KeyPart {
     pub comment: String,
 }
 
-const INVISIBLE: &str = " INVISIBLE";
-
-impl KeyPart {
-    /// Its method, without the mark of an invisible index.
-    #[doc(hidden)]
-    pub fn plain_method(&self) -> &str {
-        self.method.strip_suffix(INVISIBLE).unwrap_or(&self.method)
-    }
-
-    /// Whether SQL queries ignore its index.
-    #[doc(hidden)]
-    pub fn is_invisible(&self) -> bool {
-        self.method.ends_with(INVISIBLE)
-    }
-
-    /// Changes that.
-    #[doc(hidden)]
-    pub fn set_invisible(&mut self, is_invisible: bool) {
-        self.method = [self.plain_method(), if is_invisible { INVISIBLE } else { "" }].concat();
-    }
-}
-
 impl Column {
     /// Its options in the index with this name.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn key_part(&self, index: &str) -> KeyPart {
-        self.attributes().key_parts.remove(index).unwrap_or_default()
+        let text = self.annotation(&annotation_name(index));
+        let (PartOptions { prefix, descending }, method, comment) =
+            text.as_deref().and_then(decode_part).unwrap_or_default();
+        KeyPart { prefix, descending, method: method.to_owned(), comment: comment.to_owned() }
     }
 
     /// The bytes that it, or this prefix of it, counts toward the length of a key. As in MySQL, a character counts as the
     /// longest one of its character set.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn key_bytes(&self, prefix: Option<u32>) -> usize {
-        match (self.column_type, prefix) {
-            (ColumnType::Text { max_chars }, _) => {
-                usize::from(self.collation.repertoire().char_bytes()) * prefix.unwrap_or(max_chars) as usize
-            }
-            (ColumnType::Binary { .. }, Some(bytes)) => bytes as usize,
-            (whole, _) => whole.index_bytes_max(),
-        }
+        ColumnDef::from_stored(self).key_bytes(prefix)
     }
 
     /// Sets its options in the index with this name.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn set_key_part(&mut self, index: &str, part: &KeyPart) {
-        self.edit_attributes(|attributes| _ = attributes.key_parts.insert(index.to_owned(), part.clone()));
+        let options = PartOptions { prefix: part.prefix, descending: part.descending };
+        self.annotate(&annotation_name(index), encode_part(options, &part.method, &part.comment).as_deref());
     }
 }
 
 impl Table {
-    /// The columns that an index was declared with. Those of the index that orders the primary key are the key's.
-    pub fn key_columns<'t>(&'t self, index: &'t Index) -> &'t [u16] {
-        if index.columns.is_empty() { &self.primary_key } else { &index.columns }
-    }
-
     /// The options of each of [`Table::key_columns`].
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn key_parts(&self, index: &Index) -> Vec<KeyPart> {
         let columns = self.key_columns(index).iter().filter_map(|&at| self.columns.get(usize::from(at)));
         columns.map(|column| column.key_part(&index.name)).collect()
     }
 
-    /// Whether SQL queries ignore an index.
-    #[doc(hidden)]
-    pub fn is_invisible(&self, index: &Index) -> bool {
-        let first = index.columns.first().and_then(|&at| self.columns.get(usize::from(at)));
-        first.is_some_and(|column| column.key_part(&index.name).is_invisible())
-    }
-
     /// Whether an index covers only a prefix of some column.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn has_prefix(&self, index: &Index) -> bool {
         self.key_parts(index).iter().any(|part| part.prefix.is_some())
     }
 
     /// Appends an index with the options of its columns. Columns beyond `parts` have none.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn add_index(&mut self, index: Index, parts: &[KeyPart]) {
         self.clear_key_parts(&index.name);
         for (at, part) in self.key_columns(&index).to_vec().into_iter().zip(parts) {
@@ -101,6 +78,7 @@ impl Table {
     }
 
     /// Removes the index at this position, with its options.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn remove_index(&mut self, position: usize) -> Index {
         let index = self.indexes.remove(position);
         self.clear_key_parts(&index.name);
@@ -108,6 +86,7 @@ impl Table {
     }
 
     /// Renames the index at this position, and keeps its options.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn rename_index(&mut self, position: usize, name: String) {
         let parts = self.key_parts(&self.indexes[position]);
         let index = self.remove_index(position);
@@ -116,6 +95,7 @@ impl Table {
     }
 
     /// Removes the indexes for which `keep` is false, with their options.
+    #[deprecated = "key parts are part of the stored form of a table"]
     pub fn retain_indexes(&mut self, keep: impl Fn(&Index) -> bool) {
         while let Some(position) = self.indexes.iter().position(|index| !keep(index)) {
             self.remove_index(position);

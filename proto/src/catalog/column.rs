@@ -1,0 +1,206 @@
+//! The definition of a column.
+
+use super::{DeclaredType, GeometryType, legacy::ColumnRemainder};
+use crate::{
+    collation::{Collator, Repertoire},
+    result::ResultCode,
+    schema::ColumnType,
+    search::vector,
+    value::{Value, ValueRef},
+};
+
+/// A generated column's definition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Generated {
+    /// Its SQL text.
+    pub expression: String,
+    /// STORED rather than VIRTUAL. The values of both kinds are stored.
+    pub is_stored: bool,
+}
+
+/// A column of a table. [`Column`](crate::schema::Column) is its stored form.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ColumnDef {
+    /// Its name, unique in the table whatever the case of its letters.
+    pub name: String,
+    /// How its values are stored.
+    pub column_type: ColumnType,
+    /// Its type in SQL.
+    pub declared_type: DeclaredType,
+    /// How its values compare, if they are text.
+    pub collator: Collator,
+    /// Whether it may be NULL.
+    pub nullable: bool,
+    /// Its literal default.
+    pub default: Option<Value>,
+    /// The SQL text of `DEFAULT (expression)`.
+    pub default_expression: Option<String>,
+    /// DEFAULT CURRENT_TIMESTAMP.
+    pub default_now: bool,
+    /// ON UPDATE CURRENT_TIMESTAMP.
+    pub update_now: bool,
+    /// AUTO_INCREMENT.
+    pub auto_increment: bool,
+    /// Its expression, if it is a generated column.
+    pub generated: Option<Generated>,
+    /// Whether it is the key of a table without a primary key, or holds an indexed expression.
+    pub is_hidden: bool,
+    /// INVISIBLE: `*` and an INSERT without a column list omit it.
+    pub is_invisible: bool,
+    /// Whether it places the rows of a table with PARTITION BY HASH; see [`crate::placement::KeyHash::spread`].
+    pub is_spread: bool,
+    /// The SRID of a spatial column that declares one.
+    pub srid: Option<u32>,
+    /// The text after COMMENT.
+    pub comment: String,
+    /// The first schema version that has it.
+    pub since: u32,
+    /// Its value in rows that predate it, if that is not its default.
+    pub initial: Option<Value>,
+    /// What the codec must store again.
+    pub remainder: ColumnRemainder,
+}
+
+impl ColumnDef {
+    /// A native column of the first version, without a default.
+    pub fn new(name: impl Into<String>, column_type: ColumnType) -> ColumnDef {
+        ColumnDef {
+            name: name.into(),
+            column_type,
+            declared_type: DeclaredType::Native,
+            collator: Collator::BINARY,
+            nullable: false,
+            default: None,
+            default_expression: None,
+            default_now: false,
+            update_now: false,
+            auto_increment: false,
+            generated: None,
+            is_hidden: false,
+            is_invisible: false,
+            is_spread: false,
+            srid: None,
+            comment: String::new(),
+            since: 1,
+            initial: None,
+            remainder: ColumnRemainder::default(),
+        }
+    }
+
+    /// The members of an ENUM or SET. Other types have none.
+    pub fn members(&self) -> &[String] {
+        self.declared_type.members()
+    }
+
+    /// The `n` of a `VECTOR(n)` column.
+    #[inline]
+    pub fn vector_dimensions(&self) -> Option<usize> {
+        if let DeclaredType::Vector(dimensions) = self.declared_type {
+            Some(dimensions as usize)
+        } else {
+            None
+        }
+    }
+
+    /// The type of a spatial column.
+    #[inline]
+    pub fn geometry_type(&self) -> Option<GeometryType> {
+        if let DeclaredType::Geometry(of) = self.declared_type { Some(of) } else { None }
+    }
+
+    /// The SQL text of the indexed expression whose values a hidden column holds.
+    pub fn key_expression(&self) -> Option<&str> {
+        self.generated.as_ref().filter(|it| self.is_hidden && !it.is_stored).map(|it| &*it.expression)
+    }
+
+    /// The SQL text that computes its value or its default.
+    pub fn expression(&self) -> Option<&str> {
+        self.generated.as_ref().map(|it| &*it.expression).or(self.default_expression.as_deref())
+    }
+
+    /// Whether a value that a client omits comes from a counter, the clock or an expression.
+    pub fn is_automatic(&self) -> bool {
+        self.auto_increment
+            || self.default_now
+            || self.update_now
+            || self.is_hidden
+            || self.default_expression.is_some()
+    }
+
+    /// Its literal default, or NULL.
+    pub fn default_value(&self) -> ValueRef<'_> {
+        self.default.as_ref().map_or(ValueRef::Null, Value::borrowed)
+    }
+
+    /// Its value in rows that predate it.
+    pub fn initial_value(&self) -> ValueRef<'_> {
+        self.initial.as_ref().map_or_else(|| self.default_value(), Value::borrowed)
+    }
+
+    /// The bytes that it, or this prefix of it, counts toward the length of a key. As in MySQL, a character counts as the
+    /// longest one of its character set.
+    pub fn key_bytes(&self, prefix: Option<u32>) -> usize {
+        match (self.column_type, prefix) {
+            (ColumnType::Text { max_chars }, _) => {
+                usize::from(self.collator.repertoire().char_bytes()) * prefix.unwrap_or(max_chars) as usize
+            }
+            (ColumnType::Binary { .. }, Some(bytes)) => bytes as usize,
+            (whole, _) => whole.index_bytes_max(),
+        }
+    }
+
+    /// Whether equal values of the two columns are stored alike.
+    pub fn is_comparable_to(&self, other: &ColumnDef) -> bool {
+        std::mem::discriminant(&self.column_type) == std::mem::discriminant(&other.column_type)
+            && self.collator == other.collator
+    }
+
+    /// The value as the column holds it.
+    ///
+    /// # Errors
+    /// [`ResultCode::NullValue`], [`ResultCode::WrongType`] for a character outside the column's character set or an invalid
+    /// vector, and those of [`ColumnType::fit`].
+    #[inline]
+    pub fn fit<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
+        if value.is_null() && !self.nullable {
+            return Err(ResultCode::NullValue);
+        }
+        if let ValueRef::Text(text) = &value
+            && self.collator.base().first_unsupported(text.as_bytes()).is_some()
+        {
+            return Err(ResultCode::WrongType);
+        }
+        if value.as_bytes().is_some_and(|bytes| !self.fits_vector(bytes)) {
+            return Err(ResultCode::WrongType);
+        }
+        self.column_type.fit(value)
+    }
+
+    /// Like [`ColumnDef::fit`], for a key that is looked for. Text may be too long for the column, and still equal a shorter one.
+    pub(crate) fn fit_key<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
+        match value {
+            ValueRef::Text(_) if !self.collator.is_binary() => Ok(value),
+            value => self.fit(value),
+        }
+    }
+
+    /// Whether it takes these bytes, as far as the type VECTOR restricts them.
+    #[inline]
+    pub(crate) fn fits_vector(&self, bytes: &[u8]) -> bool {
+        self.vector_dimensions().is_none_or(|wanted| vector::dimensions(bytes) == Some(wanted))
+    }
+
+    /// The values that the column takes, for error messages.
+    pub fn domain(&self) -> String {
+        if let Some(dimensions) = self.vector_dimensions() {
+            return format!("{dimensions} finite 32-bit floats, little-endian");
+        }
+        let repertoire = match self.collator.repertoire() {
+            Repertoire::Ascii => " in ASCII",
+            Repertoire::Latin1 => " in Windows-1252 (latin1)",
+            Repertoire::Mb3 => " up to U+FFFF (utf8mb3)",
+            Repertoire::Unicode => "",
+        };
+        self.column_type.domain() + repertoire
+    }
+}

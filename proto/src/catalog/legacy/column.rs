@@ -1,0 +1,163 @@
+//! A column and its declaration.
+
+use super::{
+    annotations::{Annotations, annotated, annotations, unannotated},
+    when,
+};
+use crate::{
+    catalog::{ColumnDef, DeclaredType, Generated},
+    collation::{Collation, Collator, Strength},
+    schema::Column,
+};
+
+const AUTO_INCREMENT: &str = " auto_increment";
+const DEFAULT_NOW: &str = " default now";
+const UPDATE_NOW: &str = " on update now";
+
+const DEFAULT: &str = "default";
+const HIDDEN: &str = "hidden";
+const INVISIBLE: &str = "invisible";
+const SPREAD: &str = "spread";
+const SRID: &str = "srid";
+const STORED: &str = "stored";
+const STRENGTH: &str = "strength";
+const STRENGTHS: [(Strength, &str); 2] = [(Strength::Secondary, "2"), (Strength::Tertiary, "3")];
+const VIRTUAL: &str = "virtual";
+
+/// The parts of a declaration that [`ColumnDef`] has no field for. Only other programs and releases write any.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ColumnRemainder {
+    /// The text of the type, if this release would write it differently.
+    spelling: Option<Box<str>>,
+    pub(super) annotations: Annotations,
+}
+
+impl ColumnDef {
+    /// Decodes a column.
+    pub fn from_stored(column: &Column) -> ColumnDef {
+        let Column { name, column_type, collation, nullable, default, initial, since, declared, comment } =
+            column;
+        let mut text = unannotated(declared);
+        let mut ends_with = |flag: &str| text.strip_suffix(flag).map(|before| text = before).is_some();
+        let [update_now, default_now, auto_increment] =
+            [UPDATE_NOW, DEFAULT_NOW, AUTO_INCREMENT].map(&mut ends_with);
+        let declared_type = DeclaredType::named(text);
+        let mut rest: Annotations = annotations(declared).collect();
+        let mut generated =
+            |name, is_stored| rest.remove(name).map(|expression| Generated { expression, is_stored });
+        let generated = generated(STORED, true).or_else(|| generated(VIRTUAL, false));
+        let strength = take(&mut rest, STRENGTH, |text| {
+            let known = STRENGTHS.iter().find(|(_, own)| *own == text);
+            known.map(|(strength, _)| *strength).filter(|_| *collation == Collation::AiCi)
+        });
+        ColumnDef {
+            name: name.clone(),
+            column_type: *column_type,
+            collator: Collator::new(*collation, strength.unwrap_or_default()),
+            nullable: *nullable,
+            default: default.clone(),
+            default_expression: rest.remove(DEFAULT),
+            default_now,
+            update_now,
+            auto_increment,
+            generated,
+            is_hidden: rest.remove(HIDDEN).is_some(),
+            is_invisible: rest.remove(INVISIBLE).is_some(),
+            is_spread: rest.remove(SPREAD).is_some(),
+            srid: take(&mut rest, SRID, |text| text.parse().ok()),
+            comment: comment.clone(),
+            since: *since,
+            initial: initial.clone(),
+            remainder: ColumnRemainder {
+                spelling: (declared_type.to_string() != text).then(|| text.into()),
+                annotations: rest,
+            },
+            declared_type,
+        }
+    }
+
+    /// Encodes it as a column that is in no index.
+    pub fn to_stored(&self) -> Column {
+        self.to_stored_with(self.remainder.annotations.clone())
+    }
+
+    /// Encodes it with these further annotations.
+    pub(super) fn to_stored_with(&self, mut all: Annotations) -> Column {
+        let ColumnDef {
+            name,
+            column_type,
+            declared_type,
+            collator,
+            nullable,
+            default,
+            default_expression,
+            default_now,
+            update_now,
+            auto_increment,
+            generated,
+            is_hidden,
+            is_invisible,
+            is_spread,
+            srid,
+            comment,
+            since,
+            initial,
+            remainder,
+        } = self;
+        let strength = STRENGTHS.iter().find(|(own, _)| *own == collator.strength());
+        let own = [
+            default_expression.clone().map(|text| (DEFAULT, text)),
+            generated.clone().map(|it| (if it.is_stored { STORED } else { VIRTUAL }, it.expression)),
+            is_hidden.then(|| (HIDDEN, String::new())),
+            is_invisible.then(|| (INVISIBLE, String::new())),
+            is_spread.then(|| (SPREAD, String::new())),
+            srid.map(|srid| (SRID, srid.to_string())),
+            strength.map(|&(_, text)| (STRENGTH, text.to_owned())),
+        ];
+        all.extend(own.into_iter().flatten().map(|(name, value)| (name.to_owned(), value)));
+        let spelling =
+            remainder.spelling.as_deref().filter(|text| DeclaredType::named(text) == *declared_type);
+        let mut text = spelling.map_or_else(|| declared_type.to_string(), str::to_owned);
+        text.extend([
+            when(*auto_increment, AUTO_INCREMENT),
+            when(*default_now, DEFAULT_NOW),
+            when(*update_now, UPDATE_NOW),
+        ]);
+        Column {
+            name: name.clone(),
+            column_type: *column_type,
+            collation: collator.base(),
+            nullable: *nullable,
+            default: default.clone(),
+            initial: initial.clone(),
+            since: *since,
+            declared: annotated(text, &all),
+            comment: comment.clone(),
+        }
+    }
+}
+
+/// Removes an annotation or a section, if its value can be read.
+pub(super) fn take<T>(all: &mut Annotations, name: &str, read: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+    let value = read(all.get(name)?)?;
+    all.remove(name);
+    Some(value)
+}
+
+impl Column {
+    /// The same column of text, that compares so.
+    pub fn with_collation(self, collation: Collation) -> Column {
+        self.with_collator(collation.into())
+    }
+
+    /// Like [`Column::with_collation`], for any collation.
+    #[doc(hidden)]
+    pub fn with_collator(self, collator: Collator) -> Column {
+        ColumnDef { collator, ..ColumnDef::from_stored(&self) }.to_stored()
+    }
+
+    /// Whether nodes before cluster version 8 would misread its declaration.
+    pub(crate) fn has_annotations(&self) -> bool {
+        annotations(&self.declared).next().is_some()
+    }
+}

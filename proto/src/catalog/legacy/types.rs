@@ -1,0 +1,145 @@
+//! The text of a declared type, which is also what SHOW CREATE TABLE prints.
+
+use std::fmt;
+
+use super::when;
+use crate::catalog::{DeclaredType, GeometryType, LongSize, NumberFlags};
+
+const UNSIGNED: &str = " unsigned";
+const ZEROFILL: &str = " zerofill";
+/// By their bytes.
+const INTEGERS: [(u8, &str); 5] =
+    [(1, "tinyint"), (2, "smallint"), (3, "mediumint"), (4, "int"), (8, "bigint")];
+const SIZES: [(LongSize, &str); 4] =
+    [(LongSize::Tiny, "tiny"), (LongSize::Plain, ""), (LongSize::Medium, "medium"), (LongSize::Long, "long")];
+
+impl DeclaredType {
+    /// Reads what it displays. Outside the codec, this serves functions that take the name of a type as an argument.
+    pub fn named(text: &str) -> DeclaredType {
+        match text {
+            "" => DeclaredType::Native,
+            _ => decode_known(text).unwrap_or_else(|| DeclaredType::Unknown(text.to_owned())),
+        }
+    }
+}
+
+fn decode_known(mut text: &str) -> Option<DeclaredType> {
+    use DeclaredType::*;
+    let mut ends_with = |part: &str| text.strip_suffix(part).map(|before| text = before).is_some();
+    let [zerofill, unsigned] = [ZEROFILL, UNSIGNED].map(&mut ends_with);
+    let flags = NumberFlags { unsigned, zerofill };
+    let (name, arguments) = match text.strip_suffix(')') {
+        Some(open) => open.split_once('(')?,
+        None => (text, ""),
+    };
+    let length = || arguments.parse::<u32>().ok();
+    let digits = || if arguments.is_empty() { Some(0) } else { arguments.parse::<u8>().ok() };
+    let pair = || {
+        let (first, second) = arguments.split_once(',')?;
+        Some((first.parse().ok()?, second.parse().ok()?))
+    };
+    let members = || Some(decode_members(arguments)).filter(|members| !members.is_empty());
+    let size =
+        |kind| SIZES.iter().find(|(_, own)| name.strip_suffix(kind) == Some(own)).map(|(size, _)| *size);
+    Some(match name {
+        "tinyint" if arguments == "1" && !unsigned => Bool,
+        _ if let Some(&(bytes, _)) = INTEGERS.iter().find(|(_, own)| *own == name) => {
+            Integer { bytes, unsigned, zerofill: if zerofill { Some(arguments.parse().ok()?) } else { None } }
+        }
+        "bit" => Bit(digits().filter(|bits| (1..=64).contains(bits))?),
+        "decimal" => pair().map(|(precision, scale)| Decimal { precision, scale, flags })?,
+        "float" => Float(pair(), flags),
+        "double" => Double(pair(), flags),
+        "char" => Char(length()?),
+        "varchar" => Varchar(length()?),
+        "binary" => Binary(length()?),
+        "varbinary" => Varbinary(length()?),
+        "enum" => Enum(members()?),
+        "set" => Set(members()?),
+        "json" => Json,
+        "year" => Year,
+        "time" => Time(digits()?),
+        "date" => Date,
+        "datetime" => DateTime(digits()?),
+        "timestamp" => Timestamp(digits()?),
+        "vector" => Vector(length().filter(|dimensions| dimensions.checked_mul(4).is_some())?),
+        _ => size("text")
+            .map(Text)
+            .or(size("blob").map(Blob))
+            .or(GeometryType::from_name(name).map(Geometry))?,
+    })
+}
+
+/// The quoted members at the start of a text.
+fn decode_members(mut rest: &str) -> Vec<String> {
+    let mut members = Vec::new();
+    while let Some(quoted) = rest.strip_prefix('\'') {
+        let mut member = String::new();
+        rest = quoted;
+        while let Some((part, behind)) = rest.split_once('\'') {
+            member += part;
+            rest = behind;
+            let Some(more) = rest.strip_prefix('\'') else { break };
+            member.push('\'');
+            rest = more;
+        }
+        members.push(member);
+        rest = rest.strip_prefix(',').unwrap_or_default();
+    }
+    members
+}
+
+impl fmt::Display for NumberFlags {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", when(self.unsigned, UNSIGNED), when(self.zerofill, ZEROFILL))
+    }
+}
+
+/// The type as SHOW CREATE TABLE writes it; nothing for [`DeclaredType::Native`].
+impl fmt::Display for DeclaredType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use DeclaredType::*;
+        let fraction = |digits: u8| if digits == 0 { String::new() } else { format!("({digits})") };
+        let pair = |digits: Option<(u8, u8)>| {
+            digits.map(|(all, scale)| format!("({all},{scale})")).unwrap_or_default()
+        };
+        let size = |size: LongSize| SIZES.iter().find(|(own, _)| *own == size).map_or("", |(_, name)| name);
+        let list = |members: &[String]| {
+            members
+                .iter()
+                .map(|member| format!("'{}'", member.replace('\'', "''")))
+                .collect::<Vec<_>>()
+                .join(",")
+        };
+        match *self {
+            Native => Ok(()),
+            Bool => f.write_str("tinyint(1)"),
+            Integer { bytes, unsigned, zerofill } => {
+                let name = INTEGERS.iter().find(|(own, _)| *own == bytes).map_or("bigint", |(_, name)| name);
+                let width = zerofill.map(|width| format!("({width})")).unwrap_or_default();
+                write!(f, "{name}{width}{}", NumberFlags { unsigned, zerofill: zerofill.is_some() })
+            }
+            Bit(bits) => write!(f, "bit({bits})"),
+            Decimal { precision, scale, flags } => write!(f, "decimal({precision},{scale}){flags}"),
+            Float(digits, flags) => write!(f, "float{}{flags}", pair(digits)),
+            Double(digits, flags) => write!(f, "double{}{flags}", pair(digits)),
+            Char(length) => write!(f, "char({length})"),
+            Varchar(length) => write!(f, "varchar({length})"),
+            Text(own) => write!(f, "{}text", size(own)),
+            Binary(length) => write!(f, "binary({length})"),
+            Varbinary(length) => write!(f, "varbinary({length})"),
+            Blob(own) => write!(f, "{}blob", size(own)),
+            Enum(ref members) => write!(f, "enum({})", list(members)),
+            Set(ref members) => write!(f, "set({})", list(members)),
+            Json => f.write_str("json"),
+            Year => f.write_str("year"),
+            Time(digits) => write!(f, "time{}", fraction(digits)),
+            Date => f.write_str("date"),
+            DateTime(digits) => write!(f, "datetime{}", fraction(digits)),
+            Timestamp(digits) => write!(f, "timestamp{}", fraction(digits)),
+            Vector(dimensions) => write!(f, "vector({dimensions})"),
+            Geometry(of) => f.write_str(of.name()),
+            Unknown(ref text) => f.write_str(text),
+        }
+    }
+}
