@@ -3,9 +3,7 @@
 use std::{num::NonZeroU64, time::Duration};
 
 use tokio::time::{Instant, sleep_until, timeout};
-use twofold_proto::{
-    change::row_changes, error::ErrorCode, message::Catalog, replication::is_cluster_local, time::ClusterTime,
-};
+use twofold_proto::{change::row_changes, error::ErrorCode, message::Catalog, time::ClusterTime};
 use twofold_stream::{
     Event, Feed, Host, Start,
     backups::{self, Kind},
@@ -114,7 +112,7 @@ fn count_rows(catalog: &Catalog, rows: &[u8]) -> Result<u64, Error> {
     for change in row_changes(rows) {
         let table = change?.image.table;
         if previous.replace(table) != Some(table) {
-            is_counted = catalog.table_by_id(table).is_some_and(|table| !is_cluster_local(&table.name));
+            is_counted = catalog.table_by_id(table).is_some_and(|table| !table.purpose().is_cluster_local());
         }
         count += u64::from(is_counted);
     }

@@ -8,9 +8,9 @@ use twofold_cluster_client::{
     request::{Failure, Operations},
 };
 use twofold_proto::{
+    catalog::Purpose,
     error::{Error, ErrorCode, counted},
     filter::{Comparison, FilterBuilder},
-    hidden::is_hidden,
     key::{encode_key, hash_distribution_key},
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     metadata_lock::NameCheck,
@@ -220,7 +220,7 @@ pub fn table(
     indexes: Vec<NewIndex>,
 ) -> Result<Table, Error> {
     let bad = |text: String| Error::new(ErrorCode::BadTable, text);
-    if is_hidden(&name) {
+    if Purpose::of(&name).is_hidden() {
         return Err(bad(format!("the table name `{name}` is reserved for temporary tables")));
     }
     let places = |names: &[String], what: &str| {

@@ -20,11 +20,9 @@ use twofold_cluster_client::{
 };
 use twofold_proto::{
     access::{Grant, Right},
-    disk_table::redis_pages_of,
     error::ErrorCode,
     format::ClusterVersion,
-    ids::TableSet,
-    ids::{Endpoint, NodeId, WorkerId},
+    ids::{Endpoint, NodeId, TableSet, WorkerId},
     message::{self, CatalogChange, Status},
     metadata_lock::NameCheck,
     redefine::Redefinition,
@@ -474,7 +472,7 @@ impl Cluster {
     /// [`ErrorCode::NoSuchTable`]; [`ErrorCode::NotSupported`] for a cache table or before cluster version 13;
     /// [`ErrorCode::TableChanged`] during another change of the table's definition.
     pub async fn move_to_disk(&self, table: &str) -> Result<Table, Error> {
-        let pages = redis_pages_of(table).and_then(|name| self.table(&name).ok());
+        let pages = self.table(table)?.schema().def().redis_pages().and_then(|name| self.table(&name).ok());
         let convert = |table: Table| {
             let old = table.definition();
             (!table.schema().is_on_disk()).then(|| Redefinition {

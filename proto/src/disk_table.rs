@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::names::redis_pages_of;
 use crate::{
-    catalog::{ColumnDef, Definitions, TableDef, legacy},
+    catalog::{ColumnDef, Definitions, TableDef},
     error::Error,
     message::Catalog,
 };
@@ -49,11 +51,6 @@ impl TableDef {
         new.columns
             .get(usize::from(new.indexed_columns().find(|&column| !self.can_index_later(new, column))?))
     }
-}
-
-/// For the head table of a Redis database, the name of its page table. A change of storage applies to both.
-pub fn redis_pages_of(table: &str) -> Option<String> {
-    legacy::names::redis_pages_of(table)
 }
 
 impl Catalog {

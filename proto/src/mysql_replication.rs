@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    catalog::{Definitions, Purpose},
+    catalog::{Definitions, Purpose, TableDef},
     constraint::split_name,
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
@@ -99,18 +99,20 @@ pub struct LogStatus {
     pub files: Vec<(String, u64)>,
 }
 
-/// Whether the binary log needs the changes of the table with this catalog name.
-pub fn is_logged(name: &str) -> bool {
-    match Purpose::of(name) {
+/// Whether the binary log needs the changes of the table with this purpose and catalog name.
+pub fn is_logged(purpose: Purpose, name: &str) -> bool {
+    match purpose {
         _ if split_name(name).0 == "mysql" => name == DATABASES_TABLE,
-        Purpose::Hidden { .. } => name
-            .rsplit('-')
-            .next()
-            .and_then(|number| number.parse().ok())
-            .is_some_and(|n: u64| n < UNLOGGED_NUMBERS),
-        Purpose::RedisInternal => !name.starts_with("redis.internal"),
-        Purpose::User | Purpose::RedisKeys => true,
-        Purpose::ClusterLocal | Purpose::IndexEntries => false,
+        Purpose::Hidden { is_logged, .. } => is_logged,
+        Purpose::User | Purpose::RedisKeys | Purpose::RedisPages => true,
+        Purpose::ClusterLocal | Purpose::RedisInternal | Purpose::IndexEntries => false,
+    }
+}
+
+impl TableDef {
+    /// See [`is_logged`].
+    pub fn is_logged(&self) -> bool {
+        is_logged(self.purpose, &self.name)
     }
 }
 
@@ -200,10 +202,10 @@ mod tests {
         let [filled, temporary] =
             [7, UNLOGGED_NUMBERS + 7].map(|number| format!("a.{}", hidden_name(1, number)));
         for name in ["t", "a.t", "memcached", "redis.db0", "redis.db0_pages", DATABASES_TABLE, &filled] {
-            assert!(is_logged(name), "{name}");
+            assert!(is_logged(Purpose::of(name), name), "{name}");
         }
         for name in ["mysql.user", LOG_DATA_TABLE, "redis.internal", "redis.internal_pages", &temporary] {
-            assert!(!is_logged(name), "{name}");
+            assert!(!is_logged(Purpose::of(name), name), "{name}");
         }
     }
 }

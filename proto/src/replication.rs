@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::names::is_cluster_local;
 use crate::{
     catalog::{Definitions, Purpose},
     error::{Error, ErrorCode},
@@ -84,11 +86,6 @@ pub enum Role {
     },
 }
 
-/// Whether a table describes this cluster itself. Such a table is never replaced by a restore, and is writable on a standby.
-pub fn is_cluster_local(name: &str) -> bool {
-    Purpose::of(name) == Purpose::ClusterLocal
-}
-
 /// The error for changing `what` on a standby.
 pub fn read_only(what: &str) -> Error {
     Error::new(ErrorCode::ReadOnly, format!("cannot change {what}: this cluster is a read-only standby"))
@@ -100,8 +97,12 @@ impl Replication {
         self.standby.is_some()
             && match purpose {
                 Purpose::ClusterLocal => false,
-                Purpose::Hidden { owner } => owner == STANDBY_OWNER,
-                Purpose::User | Purpose::RedisKeys | Purpose::RedisInternal | Purpose::IndexEntries => true,
+                Purpose::Hidden { owner, .. } => owner == STANDBY_OWNER,
+                Purpose::User
+                | Purpose::RedisKeys
+                | Purpose::RedisPages
+                | Purpose::RedisInternal
+                | Purpose::IndexEntries => true,
             }
     }
 

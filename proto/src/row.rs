@@ -341,7 +341,7 @@ pub fn check_row<'a>(
     check_key(schema, key)?;
     check_body(schema, layout, key.len(), body)?;
     let row = RowRef { schema, layout, key, body };
-    let folds = |&column: &u16| !schema.columns[usize::from(column)].collation.is_binary();
+    let folds = |&column: &u16| !schema.column(column).collator.is_binary();
     if schema.primary_key.iter().any(folds) {
         for (position, &column) in schema.primary_key.iter().enumerate().filter(|(_, column)| folds(column)) {
             let collation = schema.column(column).collator;

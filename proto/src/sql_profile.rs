@@ -77,8 +77,8 @@ impl Definitions {
     /// Whether `read_only` is set and covers this table. Temporary tables, the cluster's own records and Redis subscriptions
     /// and scripts are exempt.
     pub fn is_frozen(&self, table: &CatalogTable) -> bool {
-        let is_exempt = matches!(table.purpose, Purpose::ClusterLocal | Purpose::Hidden { .. })
-            || ["redis.internal", "redis.internal_pages"].contains(&&*table.name);
+        let is_exempt =
+            matches!(table.purpose, Purpose::ClusterLocal | Purpose::Hidden { .. } | Purpose::RedisInternal);
         self.sql_settings().is_read_only && !is_exempt
     }
 }

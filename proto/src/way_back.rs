@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::Range};
 use minicbor::{Decode, Encode};
 
 use crate::{
-    catalog::{CatalogTable, ColumnDef, Definitions, TableDef},
+    catalog::{CatalogTable, ColumnDef, Definitions, Purpose, TableDef},
     constraint::split_name,
     error::{Error, ErrorCode},
     message::Catalog,
@@ -77,7 +77,7 @@ impl WayBacks {
 
     /// The one that carries the table with this catalog name, or will once that hidden table is published.
     pub fn of_table(&self, name: &str) -> Option<&WayBack> {
-        self.carrier(split_name(name).0).filter(|_| is_logged(name))
+        self.carrier(split_name(name).0).filter(|_| is_logged(Purpose::of(name), name))
     }
 
     /// Whether a rename gives a table to a server that lacks its rows.
@@ -136,7 +136,7 @@ impl Definitions {
             );
             return Err(Error::new(ErrorCode::NotSupported, text));
         }
-        for (_, column) in timestamp_columns(table).filter(|_| is_logged(&table.name)) {
+        for (_, column) in timestamp_columns(table).filter(|_| table.is_logged()) {
             if !column.default.iter().chain(&column.initial).all(is_mysql_timestamp) {
                 return Err(refused_timestamp(table, column));
             }

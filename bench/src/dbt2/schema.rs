@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 
-use twofold_apinode::sql::types::{Declared, SqlType};
-use twofold_client::{Column, NewTable};
+use twofold_apinode::sql::types::SqlType;
+use twofold_client::NewTable;
+use twofold_proto::catalog::ColumnDef;
 
 /// Rows of a warehouse at full size.
 const CUSTOMERS: u64 = 3000;
@@ -319,10 +320,8 @@ impl Definition {
     pub fn new_table(&self, name: String) -> NewTable {
         let mut table = NewTable::new(name);
         for &(name, sql_type) in self.columns {
-            let mut column = Column::new(name, sql_type.column_type());
-            column.nullable = self.is_nullable(name);
-            column.declared = Declared::new(sql_type).to_string();
-            table = table.column(column);
+            table = table
+                .column(ColumnDef { nullable: self.is_nullable(name), ..sql_type.column(name) }.to_stored());
         }
         table = table.primary_key(self.primary_key.iter().copied()).index("PRIMARY", []);
         if let Some(column) = self.placed_by() {

@@ -6,7 +6,6 @@ use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
     catalog::{CatalogTable, ColumnDef, DeclaredType},
     constraint::split_name,
-    hidden::is_hidden,
     ids::TableId,
     message::Catalog,
     value::Value,
@@ -80,7 +79,7 @@ pub fn parents(catalog: &Catalog) -> BTreeSet<String> {
     let shown = catalog
         .constraints
         .iter()
-        .filter(|(id, _)| catalog.table_by_id(**id).is_some_and(|table| !is_hidden(&table.name)));
+        .filter(|(id, _)| catalog.table_by_id(**id).is_some_and(|table| !table.purpose().is_hidden()));
     shown.flat_map(|(_, constraints)| &constraints.foreign_keys).map(|key| key.parent.clone()).collect()
 }
 

@@ -7,7 +7,6 @@ use twofold_client::handle::Handle;
 use twofold_proto::{
     constraint::split_name,
     error::{Error, counted},
-    hidden::is_hidden,
 };
 use twofold_stream::{host, replication::admin};
 
@@ -46,7 +45,8 @@ impl Selection {
     /// The tables' names in the catalog.
     async fn resolve(&self, host: &Handle) -> Result<Vec<String>, Error> {
         let catalog = host::catalog(host).await?;
-        let all = || catalog.tables.iter().map(|table| &table.name).filter(|name| !is_hidden(name));
+        let all =
+            || catalog.tables.iter().filter(|table| !table.purpose().is_hidden()).map(|table| &table.name);
         let mut names = BTreeSet::new();
         for table in &self.tables {
             let found = all().find(|name| split_name(name) == split_name(table));

@@ -15,7 +15,7 @@ use twofold_proto::{
     key::{decode_key, encode_key},
     message::{Catalog, Image},
     operation::{Columns, Operation, OperationKind},
-    replication::{COUNTERS_TABLE, is_cluster_local},
+    replication::COUNTERS_TABLE,
     row::RowRef,
     schema::{Schema, Table},
     value::Value,
@@ -32,8 +32,10 @@ pub(crate) type Ids = BTreeMap<u32, u32>;
 
 /// The [selection](crate::feed::Selection) for backups and standbys. It includes hidden tables, which can replace others later.
 pub fn everything(catalog: &Catalog) -> BTreeSet<TableId> {
-    let wanted =
-        catalog.tables.iter().filter(|table| !is_cluster_local(&table.name) || table.name == COUNTERS_TABLE);
+    let wanted = catalog
+        .tables
+        .iter()
+        .filter(|table| !table.purpose().is_cluster_local() || table.name == COUNTERS_TABLE);
     let with_internal = |table: &Table| {
         TableDef::from_stored(table)
             .entry_table_ids()

@@ -8,15 +8,14 @@ use std::{
 };
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{Purpose, TableDef},
     catalog_delta::TableEntry,
     change::row_changes,
     constraint::split_name,
     error::{Error, ErrorCode},
-    hidden::{hidden_owner, is_hidden},
     ids::TableId,
     message::Catalog,
-    replication::{COUNTERS_TABLE, is_cluster_local, read_only},
+    replication::{COUNTERS_TABLE, read_only},
     schema::Schema,
     sql_profile::{SqlSettings, refused_as_read_only},
     sql_view::SqlView,
@@ -85,7 +84,10 @@ struct Objects {
 impl Objects {
     fn choose(source: &Catalog, choice: &Choice) -> Result<Objects, Error> {
         let is_chosen = |name: &str| {
-            choice.has_table(name) && !is_hidden(name) && !is_cluster_local(name) && name != DATABASES_TABLE
+            choice.has_table(name)
+                && !Purpose::of(name).is_hidden()
+                && !Purpose::of(name).is_cluster_local()
+                && name != DATABASES_TABLE
         };
         let has_program = |program: &&StoredProgram| match &program.activation {
             Some(activation) => is_chosen(&activation.table),
@@ -312,7 +314,7 @@ impl<H: Host> Restore<H> {
     pub async fn abandon(self) -> Result<(), Error> {
         let (before, owner) = (host::catalog(&self.host).await?, Some(self.owner));
         let after = patch(&self.host, |catalog| {
-            mirror::remove_tables(catalog, |_, table| hidden_owner(&table.name) == owner);
+            mirror::remove_tables(catalog, |_, table| table.purpose().owner() == owner);
             Ok(())
         })
         .await?;

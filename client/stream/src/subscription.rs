@@ -8,14 +8,13 @@ mod tests;
 use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 
 use twofold_proto::{
+    catalog::Purpose,
     catalog_delta::CatalogDelta,
     constraint::split_name,
     error::{Error, ErrorCode},
-    hidden::is_hidden,
     ids::Epoch,
     message::Catalog,
     placement::KeyHash,
-    replication::is_cluster_local,
     time::ClusterTime,
 };
 
@@ -76,7 +75,7 @@ impl Filter {
         let parts = split_name(name);
         let is_chosen =
             self.has_database(parts.0) || self.tables.iter().any(|chosen| split_name(chosen) == parts);
-        is_chosen && !is_hidden(name) && !is_cluster_local(name)
+        is_chosen && !Purpose::of(name).is_hidden() && !Purpose::of(name).is_cluster_local()
     }
 }
 
@@ -212,7 +211,7 @@ impl<H: Host> Subscription<H> {
         let Some(name) = self.filter.tables.iter().find(|name| !exists(name)) else { return Ok(()) };
         let problem = match self.catalog.view(name) {
             Some(_) => "is a view; subscribe to its tables",
-            None if is_cluster_local(name) => "is internal, and has no change stream",
+            None if Purpose::of(name).is_cluster_local() => "is internal, and has no change stream",
             None => "does not exist",
         };
         Err(Error::new(ErrorCode::NoSuchTable, format!("table `{name}` {problem}")))

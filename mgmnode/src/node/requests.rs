@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::CatalogTable,
+    catalog::{CatalogTable, Purpose},
     config::Address,
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
-    hidden::is_hidden,
     ids::{Endpoint, Incarnation, NodeId},
     links::LinkId,
     message::{
@@ -130,7 +129,7 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         CatalogChange::CreateTable(Table { name, .. })
         | CatalogChange::CreateConstrained { table: Table { name, .. }, .. }
         | CatalogChange::DropTable(name)
-            if is_hidden(name) =>
+            if Purpose::of(name).is_hidden() =>
         {
             return None;
         }
@@ -148,8 +147,8 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         }
         CatalogChange::AddColumns { table, .. } => format!("adding columns to table `{table}`"),
         CatalogChange::Redefine { tables, .. } => match tables.first()? {
-            Redefinition { new, .. } if is_hidden(&new.name) => return None,
-            Redefinition { old, new, .. } if is_hidden(&old.name) => {
+            Redefinition { new, .. } if new.purpose().is_hidden() => return None,
+            Redefinition { old, new, .. } if old.purpose().is_hidden() => {
                 format!("table `{}` was created", new.name)
             }
             Redefinition { old, new, .. } if old.name == new.name => {

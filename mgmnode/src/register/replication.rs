@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::{CatalogTable, Definitions, Purpose, TableDef},
+    catalog::{CatalogTable, Definitions, TableDef},
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
     ids::TableId,
@@ -70,10 +70,8 @@ pub(super) fn check_writable(before: &Definitions, after: &Definitions) -> Resul
     let changed = after.changed_tables(before).into_iter().chain(closing.copied());
     let mut tables = changed.flat_map(|id| [before.table_by_id(id), after.table_by_id(id)]).flatten();
     // Even a read creates the empty tables of a Redis database.
-    let is_new_for_redis = |table: &CatalogTable| {
-        matches!(table.purpose, Purpose::RedisKeys | Purpose::RedisInternal)
-            && before.table(&table.name).is_none()
-    };
+    let is_new_for_redis =
+        |table: &CatalogTable| table.purpose.is_redis() && before.table(&table.name).is_none();
     match tables
         .find(|table| before.is_read_only(table) || before.is_frozen(table) && !is_new_for_redis(table))
     {

@@ -47,8 +47,11 @@ pub async fn enable(handle: &Handle, bytes: Option<u64>, seconds: Option<u64>) -
     if store.head().await?.is_none() {
         // These locks wait for the transactions that have written without before-images.
         let all = LockedRange { everywhere: true, of_index: None };
-        for table in
-            host::patch(handle, |_| Ok(())).await?.tables.into_iter().filter(|table| is_logged(&table.name))
+        for table in host::patch(handle, |_| Ok(()))
+            .await?
+            .tables
+            .into_iter()
+            .filter(|table| is_logged(table.purpose(), &table.name))
         {
             let lock = Operation::lock_range(
                 &rows::schema(table.clone())?,

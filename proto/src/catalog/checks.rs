@@ -1,9 +1,6 @@
 //! The combinations of features that a table cannot have.
 
-use super::{
-    CatalogTable, ColumnDef, Definitions, Purpose, TableDef,
-    legacy::names::{redis_keys_of, redis_pages_of},
-};
+use super::{CatalogTable, ColumnDef, Definitions, Purpose, TableDef};
 use crate::error::{Error, ErrorCode};
 
 fn first<const N: usize>(obstacles: [(bool, &'static str); N]) -> Option<&'static str> {
@@ -17,13 +14,13 @@ impl Definitions {
     /// # Errors
     /// [`ErrorCode::NotSupported`], with the table and the feature that prevents it.
     pub fn check_cache(&self, table: &CatalogTable) -> Result<(), Error> {
-        if let Some(keys) = redis_keys_of(&table.name).and_then(|name| self.table(name)) {
+        if let Some(keys) = table.redis_keys().and_then(|name| self.table(name)) {
             self.check_cache(keys)?;
         }
         if !table.is_cache() {
             return Ok(());
         }
-        let pages = redis_pages_of(&table.name).and_then(|name| self.table(&name));
+        let pages = table.redis_pages().and_then(|name| self.table(&name));
         let obstacle = first([
             (pages.into_iter().chain([table]).any(|it| it.is_on_disk()), "be stored on disk"),
             (table.indexes.iter().any(|index| index.is_unique()), "have a secondary unique index"),
@@ -33,7 +30,7 @@ impl Definitions {
             (table.parts.is_some(), "have rows of more than 1 MiB"),
             (self.replication.active.contains_key(&table.id), "be active-active"),
             (
-                table.purpose == Purpose::RedisInternal,
+                matches!(table.purpose, Purpose::RedisPages | Purpose::RedisInternal),
                 "hold internal Redis data; set the policy on `redis.dbN`",
             ),
         ]);

@@ -27,12 +27,16 @@ pub enum Purpose {
     Hidden {
         /// The lease that keeps it alive.
         owner: u64,
+        /// Whether the binary log keeps its changes, because it is to get a name.
+        is_logged: bool,
     },
     /// It describes this cluster itself. A restore never replaces it, and it is writable on a standby.
     ClusterLocal,
     /// The keys of a Redis database.
     RedisKeys,
-    /// The pages of large Redis values, or Redis's scripts and subscriptions.
+    /// The pages of its large values.
+    RedisPages,
+    /// Redis's scripts and subscriptions, or their pages.
     RedisInternal,
     /// The entries of a [unique](crate::unique) or [global](crate::global_index) index.
     IndexEntries,
@@ -42,6 +46,21 @@ impl Purpose {
     /// Whether it is [`Purpose::Hidden`].
     pub fn is_hidden(self) -> bool {
         matches!(self, Purpose::Hidden { .. })
+    }
+
+    /// The owner of a hidden table.
+    pub fn owner(self) -> Option<u64> {
+        if let Purpose::Hidden { owner, .. } = self { Some(owner) } else { None }
+    }
+
+    /// Whether it is [`Purpose::ClusterLocal`].
+    pub fn is_cluster_local(self) -> bool {
+        self == Purpose::ClusterLocal
+    }
+
+    /// Whether it holds data of Redis.
+    pub fn is_redis(self) -> bool {
+        matches!(self, Purpose::RedisKeys | Purpose::RedisPages | Purpose::RedisInternal)
     }
 }
 

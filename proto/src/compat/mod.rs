@@ -5,3 +5,4 @@
 pub mod annotation;
 pub(crate) mod definitions;
 pub mod key_part;
+pub(crate) mod names;

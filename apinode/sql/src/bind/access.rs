@@ -2,7 +2,7 @@
 //!
 //! They are checked while binding. A cached plan is valid only for the grants that it was bound with, so running it checks nothing.
 
-use twofold_proto::hidden::is_hidden;
+use twofold_proto::catalog::Purpose;
 
 use super::{
     Binder, TableName,
@@ -48,7 +48,7 @@ impl Binder<'_> {
     /// Checks for all of these privileges on a table or a view.
     pub(super) fn require(&self, needed: impl Into<Privileges>, name: &TableName) -> Result<(), SqlError> {
         // CREATE TABLE … SELECT fills its table under a hidden name, which only this session can resolve.
-        let filling = (Privilege::Insert | Privilege::Delete).when(is_hidden(&name.catalog()));
+        let filling = (Privilege::Insert | Privilege::Delete).when(Purpose::of(&name.catalog()).is_hidden());
         match needed.into() - filling - self.held(name) {
             Privileges::NONE => Ok(()),
             missing => Err(self.session.table_denied(missing, &name.table)),

@@ -244,7 +244,7 @@ pub(super) fn compared(table: &BoundTable, column: usize, datum: &Datum) -> Held
         }
         (_, Datum::Null) => Held::Nothing,
         // Bytes compare by bytes.
-        (_, Datum::Binary(_)) if !table.schema.columns[column].collation.is_binary() => Held::Several,
+        (_, Datum::Binary(_)) if !table.schema.column(column).collator.is_binary() => Held::Several,
         (SqlType::Float | SqlType::Double, _) => Held::Value(ValueRef::Float(datum.to_f64())),
         _ => held(table, column, datum),
     }

@@ -6,7 +6,7 @@ use twofold_cluster_client::request::{Durability, Operations, Options};
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     error::Error,
-    mysql_replication::{self, LogPoint, LogStatus, REBUILDS_TABLE},
+    mysql_replication::{LogPoint, LogStatus, REBUILDS_TABLE},
     schema::{Column, ColumnType, Schema, Table},
     time::ClusterTime,
     value::Value,
@@ -150,10 +150,8 @@ impl Runner {
             && way_backs.of_table(&old.name).is_some_and(|it| !it.is_mariadb);
         self.enters_way_back(old, new)
             || is_found_by_documents
-            || mysql_replication::is_logged(&old.name)
-                && starts_with_row_id(old.def())
-                && !starts_with_row_id(new)
-            || mysql_replication::is_logged(&old.name)
+            || old.def().is_logged() && starts_with_row_id(old.def()) && !starts_with_row_id(new)
+            || old.def().is_logged()
                 && !columns.all(|(at, column)| {
                     is_reproducible(source(at), column, way_backs.of_table(&old.name), is_strict)
                 })

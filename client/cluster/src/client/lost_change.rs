@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::Definitions,
+    catalog::{Definitions, Purpose},
     catalog_delta::CatalogDelta,
     constraint::Constraints,
     error::ErrorCode,
-    hidden::is_hidden,
     message::{Catalog, CatalogChange},
     redefine::{Redefinition, ViewRename},
     schema::{Column, Index, Table},
@@ -107,10 +106,10 @@ pub(super) fn is_repeatable(change: &CatalogChange) -> bool {
         | CatalogChange::DropIndex { .. }
         | CatalogChange::DropView(_) => false,
         // Hidden names are never reused.
-        CatalogChange::DropTable(name) | CatalogChange::DropReferenced(name) => is_hidden(name),
+        CatalogChange::DropTable(name) | CatalogChange::DropReferenced(name) => Purpose::of(name).is_hidden(),
         // The expected definitions match again after another client has changed them back, as SWAPDB does.
         CatalogChange::Redefine { tables, views } => {
-            views.is_empty() && tables.iter().all(|change| is_hidden(&change.old.name))
+            views.is_empty() && tables.iter().all(|change| change.old.purpose().is_hidden())
         }
         CatalogChange::CreateView { replace, .. } => !replace,
         CatalogChange::Program(change) => matches!(**change, ProgramChange::Create { .. }),

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    hidden::{hidden_owner, is_hidden},
     ids::TableId,
     message::Catalog,
     operation::Operation,
     placement::KeyHash,
     range_lock::LockedRange,
-    replication::{ActiveTable, SITES_MAX, STANDBY_OWNER, is_cluster_local},
+    replication::{ActiveTable, SITES_MAX, STANDBY_OWNER},
     schema::Table,
 };
 
@@ -86,7 +85,7 @@ async fn check_empty(host: &impl Host, catalog: &Catalog) -> Result<(), Error> {
     let (system, own): (Vec<_>, Vec<_>) =
         catalog.tables.iter().partition(|table| mirror::is_built_in(&table.name));
     for table in own.into_iter().chain(system) {
-        let is_kept = is_cluster_local(&table.name) || is_hidden(&table.name);
+        let is_kept = table.purpose().is_cluster_local() || table.purpose().is_hidden();
         if !is_kept && (!mirror::is_built_in(&table.name) || has_rows(host, [table.id].into()).await?) {
             return lost(&table.name);
         }
@@ -121,7 +120,7 @@ pub async fn promote(host: &impl Host) -> Result<(), Error> {
         link::delete(host, &link.name).await?;
     }
     let after = patch(host, |catalog| {
-        mirror::remove_tables(catalog, |_, table| hidden_owner(&table.name) == Some(STANDBY_OWNER));
+        mirror::remove_tables(catalog, |_, table| table.purpose().owner() == Some(STANDBY_OWNER));
         catalog.replication.standby = None;
         Ok(())
     })

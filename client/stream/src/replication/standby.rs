@@ -4,10 +4,9 @@ use twofold_cluster_client::request::{End, Operations};
 use twofold_proto::{
     catalog::TableDef,
     error::Error,
-    hidden::is_hidden,
     ids::Epoch,
     message::Catalog,
-    replication::{STANDBY_OWNER, Standby, is_cluster_local},
+    replication::{STANDBY_OWNER, Standby},
     schema::{Index, IndexState},
 };
 
@@ -135,7 +134,7 @@ impl<H: Host> StandbyApplier<H> {
 
 /// Makes the replicated part of `local` equal to `source`. During a copy, the previous tables stay and the new ones are hidden.
 fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: bool) -> Result<(), Error> {
-    let tables = source.tables.iter().filter(|table| !is_cluster_local(&table.name));
+    let tables = source.tables.iter().filter(|table| !table.purpose().is_cluster_local());
     let mut entries: Vec<_> = tables.map(|table| mirror::settled(source, table)).collect();
     let known = std::mem::take(&mut owned(local, generation)?.ids);
     let ids = mirror::renumber(&mut entries, &known, &mut local.next_table);
@@ -162,7 +161,7 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
         }
     }
     mirror::remove_tables(local, |local, table| {
-        local.is_read_only(&table.name) && (!is_loading || is_hidden(&table.name))
+        local.is_read_only(&table.name) && (!is_loading || table.purpose().is_hidden())
     });
     entries.into_iter().for_each(|entry| local.insert(entry));
     if !is_loading {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
+    catalog::Purpose,
     constraint::split_name,
     error::{Error, ErrorCode},
-    hidden::is_hidden,
 };
 
 use super::{Choice, Objects};
@@ -56,7 +56,9 @@ impl Renaming {
                 && !name.ends_with(' ')
         };
         if !is_valid(database)
-            || table.is_some_and(|table| !is_valid(table) || is_hidden(&catalog_name(database, table)))
+            || table.is_some_and(|table| {
+                !is_valid(table) || Purpose::of(&catalog_name(database, table)).is_hidden()
+            })
         {
             return Err(refusal(format!(
                 "invalid name `{name}`: use 1 to {NAME_MAX} characters without a period or a trailing space"

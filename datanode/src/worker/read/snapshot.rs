@@ -8,7 +8,6 @@ use std::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    hidden::is_hidden,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet, ViewNumber},
     links::LinkId,
     message::{
@@ -333,7 +332,9 @@ impl Snapshots {
         let is_readable =
             |id: u32| self.readable_since.get(&id).is_some_and(|since| *since <= snapshot.catalog);
         // A temporary table can be newer than its session's snapshot. All its rows are then that transaction's own writes.
-        if is_readable(table.0) && index.is_none_or(|index| is_readable(index.0)) || is_hidden(name()) {
+        if is_readable(table.0) && index.is_none_or(|index| is_readable(index.0))
+            || cx.tables.get(table).is_some_and(|schema| schema.is_hidden())
+        {
             return Ok(());
         }
         let text =

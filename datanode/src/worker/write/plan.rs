@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::Purpose, ids::TableId, large::parts_table, mysql_replication::is_logged,
-    operation::OperationRef, placement::Groups, replication::Role, schema::Schema,
+    ids::TableId, large::parts_table, operation::OperationRef, placement::Groups, replication::Role,
+    schema::Schema,
 };
 use twofold_redis::{layout, operation::is_command};
 
@@ -123,7 +123,7 @@ impl WritePlan {
             is_logged: if is_internal {
                 schema.name == parts_table(schema.id).name
             } else {
-                is_logged(&schema.name)
+                schema.def().is_logged()
             },
             has_cold_rows: had_cold_rows || schema.is_on_disk(),
             is_cache: schema.is_cache() && role == Role::Ordinary && !schema.is_hidden(),
@@ -150,7 +150,7 @@ impl WritePlan {
             .any(|index| self.schema.entry_table_id(index).is_some() && !index.is_public())
             || self.copies.is_some()
             || self.is_cache
-            || matches!(self.schema.def().purpose, Purpose::RedisKeys | Purpose::RedisInternal)
+            || self.schema.def().purpose.is_redis()
             || matches!(self.schema.role(), Role::Active { .. })
     }
 

@@ -12,14 +12,14 @@ use std::{
 use twofold_binlog::write::definitions::{Before, TableChange, has_foreign_keys, of_database, parents};
 use twofold_client::handle::Handle;
 use twofold_proto::{
-    catalog::CatalogTable,
+    catalog::{CatalogTable, Purpose},
     catalog_delta::{CatalogDelta, TableEntry},
-    hidden::is_hidden,
     ids::{Epoch, TableId},
     message::Catalog,
     mysql_replication::{DATABASES_TABLE, REBUILDS_TABLE, is_logged},
     replication::COUNTERS_TABLE,
     row::RowRef,
+    schema::Table,
     sql_profile::SqlProfile,
     value::Value,
     way_back::WayBacks,
@@ -37,10 +37,9 @@ use crate::{
 
 /// The tables of the stream. It has all hidden ones, because it would copy a table that joins it later.
 pub(super) fn selection(catalog: &Catalog) -> BTreeSet<TableId> {
-    let tables = catalog
-        .tables
-        .iter()
-        .filter(|table| is_logged(&table.name) || is_hidden(&table.name) || table.name == COUNTERS_TABLE);
+    let tables = catalog.tables.iter().filter(|table| {
+        is_logged(table.purpose(), &table.name) || table.purpose().is_hidden() || table.name == COUNTERS_TABLE
+    });
     tables.flat_map(|table| catalog.parts.get(&table.id).copied().into_iter().chain([table.id])).collect()
 }
 
@@ -55,8 +54,8 @@ pub(super) enum Route {
     Fill(TableId),
 }
 
-fn is_visible(name: &str) -> bool {
-    is_logged(name) && !is_hidden(name) && name != DATABASES_TABLE
+fn is_visible(purpose: Purpose, name: &str) -> bool {
+    is_logged(purpose, name) && !purpose.is_hidden() && name != DATABASES_TABLE
 }
 
 pub(super) struct Tables {
@@ -117,9 +116,10 @@ impl Tables {
 
     /// Whether a way back carries a table that users see.
     pub fn is_carried(&self, table: TableId) -> bool {
-        let is_carried = |name| is_visible(name) && self.way_backs.of_table(name).is_some();
-        !self.way_backs.0.is_empty()
-            && self.catalog.table_by_id(table).is_some_and(|table| is_carried(&table.name))
+        let is_carried = |table: &Table| {
+            is_visible(table.purpose(), &table.name) && self.way_backs.of_table(&table.name).is_some()
+        };
+        !self.way_backs.0.is_empty() && self.catalog.table_by_id(table).is_some_and(is_carried)
     }
 
     pub fn carried(&self) -> impl Iterator<Item = TableId> {
@@ -146,8 +146,8 @@ impl Tables {
             let (of_rows, of_parts) = match &*table.name {
                 DATABASES_TABLE => (Route::Databases, Route::Parts),
                 COUNTERS_TABLE => (Route::Counters, Route::Parts),
-                name if is_visible(name) => (Route::Rows, Route::Parts),
-                name if is_hidden(name) && self.fills.contains_key(&table.id) => {
+                name if is_visible(table.purpose(), name) => (Route::Rows, Route::Parts),
+                _ if table.purpose().is_hidden() && self.fills.contains_key(&table.id) => {
                     (Route::Fill(table.id), Route::Fill(table.id))
                 }
                 _ => continue,
@@ -170,7 +170,10 @@ impl Tables {
             touched.filter_map(|&id| Some((id, self.entry(id)?))).collect();
         let (before, closed) = (Before::new(&self.catalog), self.catalog.closed.clone());
         for table in delta.tables.iter().map(|entry| &entry.table) {
-            if is_hidden(&table.name) && is_logged(&table.name) && !old.contains_key(&table.id) {
+            if table.purpose().is_hidden()
+                && is_logged(table.purpose(), &table.name)
+                && !old.contains_key(&table.id)
+            {
                 self.fills.insert(table.id, (checkpoint, Changes::new(self.directory.clone())));
             }
         }
@@ -182,9 +185,9 @@ impl Tables {
         let Some(output) = output else { return Ok(()) };
 
         let changed: Vec<CatalogTable> = delta.tables.iter().cloned().map(CatalogTable::from).collect();
-        let visible = || changed.iter().filter(|entry| is_visible(&entry.name));
+        let visible = || changed.iter().filter(|entry| is_visible(entry.purpose, &entry.name));
         let is_gone = |id: &TableId, entry: &CatalogTable| {
-            is_visible(&entry.name) && self.route(*id) != Some(Route::Rows)
+            is_visible(entry.purpose, &entry.name) && self.route(*id) != Some(Route::Rows)
         };
         let mut gone: BTreeMap<_, _> = old.iter().filter(|(id, entry)| is_gone(id, entry)).collect();
         let mut changes = Vec::new();
@@ -197,7 +200,7 @@ impl Tables {
                 sources,
             };
             let first_id = |entry: &CatalogTable| entry.first_id.unwrap_or(entry.id);
-            if let Some(before) = old.get(&id).filter(|before| is_visible(&before.name)) {
+            if let Some(before) = old.get(&id).filter(|before| is_visible(before.purpose, &before.name)) {
                 let sources = (0..).zip(new.positions_in(before));
                 changes.push(altered(before, sources.filter_map(|(at, old)| Some((at, old?))).collect()));
             } else if !published.contains_key(&id)
@@ -224,9 +227,9 @@ impl Tables {
         // A table loses its partitions at replicas while a foreign key references it.
         let referenced =
             before.parents.symmetric_difference(&self.parents).filter_map(|name| self.catalog.table(name));
-        for table in
-            referenced.filter(|table| is_visible(&table.name) && visible().all(|new| new.id != table.id))
-        {
+        for table in referenced.filter(|table| {
+            is_visible(table.purpose(), &table.name) && visible().all(|new| new.id != table.id)
+        }) {
             let (entry, columns) =
                 (Box::new(CatalogTable::from(self.catalog.entry(table))), 0..table.columns.len() as u16);
             changes.push(TableChange::Altered {

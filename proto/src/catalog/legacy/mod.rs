@@ -17,7 +17,7 @@ pub(crate) mod annotations;
 mod column;
 mod comment;
 pub(crate) mod index;
-pub(crate) mod names;
+mod names;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;

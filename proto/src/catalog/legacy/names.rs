@@ -1,16 +1,21 @@
 //! The purposes of tables, which their names tell.
 
 use crate::{
-    catalog::Purpose, hidden::hidden_owner, replication::COUNTERS_TABLE, sql_profile::SQL_SETTINGS_TABLE,
+    catalog::{Purpose, TableDef},
+    hidden::{self, hidden_name},
+    mysql_replication::UNLOGGED_NUMBERS,
+    replication::COUNTERS_TABLE,
+    schema::Table,
+    sql_profile::SQL_SETTINGS_TABLE,
 };
 
 const REDIS_PAGES: &str = "_pages";
 
 impl Purpose {
-    /// The purpose of the catalog's table with this name.
+    /// The purpose that a table with this catalog name has. It is for names that arrive alone, as in a request.
     pub fn of(name: &str) -> Purpose {
-        if let Some(owner) = hidden_owner(name) {
-            return Purpose::Hidden { owner };
+        if let Some((owner, number)) = split_hidden(name) {
+            return Purpose::Hidden { owner, is_logged: number < UNLOGGED_NUMBERS };
         }
         match name.split_once('.') {
             _ if [COUNTERS_TABLE, SQL_SETTINGS_TABLE].contains(&name) => Purpose::ClusterLocal,
@@ -18,9 +23,8 @@ impl Purpose {
                 Purpose::ClusterLocal
             }
             Some(("mysql", table)) if table.starts_with("replication_") => Purpose::ClusterLocal,
-            Some(("redis", table)) if table == "internal" || table.ends_with(REDIS_PAGES) => {
-                Purpose::RedisInternal
-            }
+            Some(("redis", "internal" | "internal_pages")) => Purpose::RedisInternal,
+            Some(("redis", table)) if table.ends_with(REDIS_PAGES) => Purpose::RedisPages,
             Some(("redis", table)) if table.strip_prefix("db").is_some_and(|db| db.parse::<u8>().is_ok()) => {
                 Purpose::RedisKeys
             }
@@ -29,12 +33,30 @@ impl Purpose {
     }
 }
 
-/// For the key table of a Redis database, the name of its page table.
-pub(crate) fn redis_pages_of(keys: &str) -> Option<String> {
-    (Purpose::of(keys) == Purpose::RedisKeys).then(|| format!("{keys}{REDIS_PAGES}"))
+/// The reverse of [`hidden_name`], for a catalog name.
+fn split_hidden(name: &str) -> Option<(u64, u64)> {
+    let table = name.split_once('.').map_or(name, |(_, table)| table);
+    let (owner, number) = table.strip_prefix(hidden::PREFIX)?.split_once('-')?;
+    let (owner, number) = (u64::from_str_radix(owner, 16).ok()?, number.parse().ok()?);
+    (hidden_name(owner, number) == table).then_some((owner, number))
 }
 
-/// The reverse of [`redis_pages_of`].
-pub(crate) fn redis_keys_of(pages: &str) -> Option<&str> {
-    pages.strip_suffix(REDIS_PAGES).filter(|keys| Purpose::of(keys) == Purpose::RedisKeys)
+impl Table {
+    /// Decodes only [`TableDef::purpose`], to choose among the tables of a stored catalog.
+    #[doc(hidden)]
+    pub fn purpose(&self) -> Purpose {
+        Purpose::of(&self.name)
+    }
+}
+
+impl TableDef {
+    /// For the key table of a Redis database, the name of its page table. A change of storage applies to both.
+    pub fn redis_pages(&self) -> Option<String> {
+        (self.purpose == Purpose::RedisKeys).then(|| format!("{}{REDIS_PAGES}", self.name))
+    }
+
+    /// The reverse of [`TableDef::redis_pages`].
+    pub(crate) fn redis_keys(&self) -> Option<&str> {
+        self.name.strip_suffix(REDIS_PAGES).filter(|keys| Purpose::of(keys) == Purpose::RedisKeys)
+    }
 }

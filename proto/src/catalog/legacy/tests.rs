@@ -89,8 +89,12 @@ fn definitions_have_their_released_encodings() {
     assert!(schema.is_on_disk() && schema.is_cache() && schema.is_spread());
     assert_eq!(schema.def().purpose, Purpose::RedisKeys);
     let names = ["redis.db3_pages", "mysql.replication_links", "mysql.user", "d.#sql-000000000000000a-1"];
-    let expected =
-        [Purpose::RedisInternal, Purpose::ClusterLocal, Purpose::User, Purpose::Hidden { owner: 10 }];
+    let expected = [
+        Purpose::RedisPages,
+        Purpose::ClusterLocal,
+        Purpose::User,
+        Purpose::Hidden { owner: 10, is_logged: true },
+    ];
     assert_eq!(names.map(Purpose::of), expected);
 }
 

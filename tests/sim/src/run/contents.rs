@@ -14,7 +14,6 @@ use twofold_proto::{
     message::Subject,
     operation::{LockMode, ResultCode, ResultRef, ReturnedRow},
     placement::{Groups, PartitionMap},
-    replication::is_cluster_local,
     row::{RowRef, encode_row},
     schema::{Index, Schema, Table},
     time::Duration,
@@ -47,7 +46,7 @@ impl Run<'_> {
         for table in self.definitions(client) {
             let schema = Schema::new(table.clone()).expect("the register checks tables");
             if table.primary_key.len() > 1
-                || is_cluster_local(&table.name)
+                || table.purpose().is_cluster_local()
                 || table.name.starts_with("redis.")
             {
                 // `Rows` cannot name such rows. `check_stores` has compared their indexes.

@@ -6,11 +6,9 @@ use twofold_proto::{
     catalog::TableDef,
     error::ErrorCode,
     format::ClusterVersion,
-    hidden::is_hidden,
     message::CatalogChange,
     operation::{LockMode, Operation},
     redefine::Redefinition,
-    replication::is_cluster_local,
     schema::{Schema, Table},
     time::Duration,
 };
@@ -31,8 +29,8 @@ impl Run<'_> {
         let client = self.world.processes()[place].client_machine().expect("it is ready");
         let is_left = |table: &&Table| {
             !TableDef::from_stored(table).is_on_disk()
-                && !is_hidden(&table.name)
-                && !is_cluster_local(&table.name)
+                && !table.purpose().is_hidden()
+                && !table.purpose().is_cluster_local()
         };
         let left: Vec<&Table> = client.catalog().tables.iter().filter(is_left).collect();
         if client.cluster_version() >= ClusterVersion::V13 && !left.is_empty() {

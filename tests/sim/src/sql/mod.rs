@@ -36,7 +36,7 @@ use twofold_apinode::{
     sql::exec::Pending,
 };
 use twofold_datanode::mutation::Mutation;
-use twofold_proto::{hidden::is_hidden, random::Random, time::Duration};
+use twofold_proto::{random::Random, time::Duration};
 
 use self::{
     node::ApiNode,
@@ -289,7 +289,7 @@ impl Sql {
     pub fn is_idle(&self, world: &World) -> bool {
         let clients = world.processes().iter().filter_map(Process::client_machine);
         self.nodes.iter().flat_map(|(_, node)| node).all(ApiNode::is_idle)
-            && !clients.flat_map(|client| &client.catalog().tables).any(|table| is_hidden(&table.name))
+            && !clients.flat_map(|client| &client.catalog().tables).any(|table| table.purpose().is_hidden())
     }
 
     /// Starts the checks of the final state.

@@ -5,11 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use twofold_proto::{
     catalog::TableDef,
     change::{BeforeImage, Notes, RowChange, row_changes},
-    hidden::is_hidden,
     ids::{Epoch, TableId},
     message::{Catalog, Image},
     mysql_replication::{LOG_TABLE, is_logged},
-    replication::is_cluster_local,
     row::check_row,
     schema::Schema,
     time::ClusterTime,
@@ -65,7 +63,8 @@ impl Contents {
 
     /// The binary log takes a row's old values from its first change in an epoch. They must be those that the stream has had.
     fn check_before_image(&mut self, epoch: Epoch, image: &Image<'_>, before: Option<BeforeImage<'_>>) {
-        let table = self.catalog.table_by_id(image.table).filter(|table| is_logged(&table.name));
+        let table =
+            self.catalog.table_by_id(image.table).filter(|table| is_logged(table.purpose(), &table.name));
         let (Some(table), Some(_)) = (table, self.catalog.table(LOG_TABLE)) else { return };
         if std::mem::replace(&mut self.changed.0, epoch) != epoch {
             self.changed.1.clear();
@@ -130,7 +129,7 @@ impl Contents {
             .catalog
             .tables
             .iter()
-            .filter(|table| !is_hidden(&table.name) && !is_cluster_local(&table.name))
+            .filter(|table| !table.purpose().is_hidden() && !table.purpose().is_cluster_local())
         {
             let def = TableDef::from_stored(table);
             let public = def.indexes.iter().filter(|index| index.is_public());

@@ -1,8 +1,6 @@
 //! Restores and replication links, with interruptions.
 
-use twofold_proto::{
-    change::row_changes, error::Error, hidden::is_hidden, random::Random, replication::Stamp, time::Duration,
-};
+use twofold_proto::{change::row_changes, error::Error, random::Random, replication::Stamp, time::Duration};
 use twofold_stream::{
     Event, Start, host,
     replication::{Applier, Mode, Source, link},
@@ -67,7 +65,7 @@ pub async fn replicate(
                 Applier::start(target.clone(), &name, |values| format!("{:?}", values.last())).await?;
             if let Some(position) = applier.position().filter(|_| mode == Mode::Standby) {
                 let found = readers::copy(&target, &mut random).await?;
-                let is_published = found.catalog.tables.iter().all(|table| !is_hidden(&table.name));
+                let is_published = found.catalog.tables.iter().all(|table| !table.purpose().is_hidden());
                 shared.borrow_mut().standby_states.extend(is_published.then(|| (position, found.summary())));
             }
             let identity = host::catalog(&target).await?.identity;

@@ -15,7 +15,6 @@ use twofold_proto::{
     disk_table::DiskTableReport,
     ids::PartitionId,
     message::CatalogChange,
-    replication::is_cluster_local,
     time::{Duration, Time},
 };
 use twofold_storage::{cold::Address, store::RowContent};
@@ -104,7 +103,7 @@ impl World {
         use CatalogChange::{CreateConstrained, CreateTable};
         if let ClientRequest::Change(CreateTable(table) | CreateConstrained { table, .. }) = request
             && self.disk_tables.is_some_and(|disk| !disk.converts)
-            && !is_cluster_local(&table.name)
+            && !table.purpose().is_cluster_local()
         {
             *table = table.clone().on_disk();
         }

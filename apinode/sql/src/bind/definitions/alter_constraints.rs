@@ -194,7 +194,7 @@ impl TableAlteration {
         new.implicit_indexes = new.implicit_indexes.iter().filter_map(kept_name).collect();
 
         // The catalog renames the table in all constraints, so they are bound under its old name.
-        let mut table = TableDef { name: old.name.clone(), ..self.new.clone() };
+        let mut table = TableDef { name: old.name.clone(), purpose: old.def().purpose, ..self.new.clone() };
         scope.rebind(&table, &mut new)?;
         scope.add(&mut table, &mut new, &self.declarations)?;
         self.check_indexes(&table, &renamed_columns)?;
@@ -202,7 +202,7 @@ impl TableAlteration {
         if scope.session.checks_foreign_keys() {
             self.check_key_values()?;
         }
-        self.new = TableDef { name: self.new.name.clone(), ..table };
+        self.new = TableDef { name: self.new.name.clone(), purpose: self.new.purpose, ..table };
 
         let before = published(&old.constraints().declared);
         let was_enforced = |name: &String| {

@@ -10,7 +10,6 @@ use twofold_expr::program::RowCheck;
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, TableDef},
     constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Relation, rename_columns},
-    hidden::is_hidden,
     schema::{Index, Schema},
 };
 
@@ -292,7 +291,7 @@ impl Scope<'_> {
             return Ok(());
         }
         let database = TableName::from_catalog(&table.name).database;
-        let neighbors = self.others(table).filter(|_| !is_hidden(&table.name)).filter(|other| {
+        let neighbors = self.others(table).filter(|_| !table.purpose.is_hidden()).filter(|other| {
             !other.constraints().declared.is_empty()
                 && TableName::from_catalog(&other.name).database == database
         });

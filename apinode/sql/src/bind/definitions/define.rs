@@ -2,7 +2,7 @@
 
 use sqlparser::ast;
 use twofold_proto::{
-    catalog::{ColumnDef, TableComment, TableDef},
+    catalog::{ColumnDef, Purpose, TableComment, TableDef},
     collation::{Collation, Collator},
     disk_table::Storage,
     eviction::EVICT_LRU,
@@ -523,7 +523,7 @@ impl TableName {
     /// Checks that a statement may give a table this name.
     pub(in crate::bind) fn check_new(&self) -> Result<(), SqlError> {
         check_name(&self.table)?;
-        if twofold_proto::hidden::is_hidden(&self.catalog()) {
+        if Purpose::of(&self.catalog()).is_hidden() {
             let text = format!("Incorrect table name '{}'", self.table);
             return Err(SqlError::new(codes::WRONG_TABLE_NAME, text));
         }

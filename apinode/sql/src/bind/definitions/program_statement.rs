@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::Purpose,
     format::ClusterVersion,
     schema::Schema,
     stored_program::{Activation, PROGRAM_BYTES_MAX, ProgramKey, ProgramKind, StoredProgram},
@@ -184,7 +185,7 @@ impl Binder<'_> {
         if self.stored_view(&name).is_some() {
             return Err(wrong_object(&name, "BASE TABLE"));
         }
-        if twofold_proto::hidden::is_hidden(&name.catalog()) {
+        if Purpose::of(&name.catalog()).is_hidden() {
             return Err(SqlError::new(common::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist")));
         }
         Ok(self.table_of(name, None)?.schema)

@@ -1,11 +1,7 @@
 //! The STORAGE option of CREATE TABLE and ALTER TABLE. See `docs/reference/disk-tables.md`.
 
 use sqlparser::ast;
-use twofold_proto::{
-    catalog::TableDef,
-    disk_table::{Storage, redis_pages_of},
-    format::ClusterVersion,
-};
+use twofold_proto::{catalog::TableDef, disk_table::Storage, format::ClusterVersion};
 
 use crate::{
     bind::{Binder, TableAlteration, TableName, refuse},
@@ -49,7 +45,7 @@ impl Binder<'_> {
         heads: &TableDef,
         clauses: &[Clause],
     ) -> Result<Option<Box<TableAlteration>>, SqlError> {
-        let pages = redis_pages_of(&heads.name).filter(|_| clauses.iter().any(sets_storage));
+        let pages = heads.redis_pages().filter(|_| clauses.iter().any(sets_storage));
         let Some(pages) = pages.filter(|name| (self.tables)(name).is_some()) else { return Ok(None) };
         let applies = |clause: &&Clause| {
             sets_storage(clause) || matches!(clause, Clause::Algorithm(_) | Clause::Lock(_))

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use twofold_cluster_client::request::End;
 use twofold_proto::{
-    format::ClusterVersion, hidden::is_hidden, ids::TableId, metadata_lock::Barred, operation::LockMode,
-    schema::Schema,
+    format::ClusterVersion, ids::TableId, metadata_lock::Barred, operation::LockMode, schema::Schema,
 };
 
 use crate::{
@@ -91,7 +90,7 @@ impl Runner {
     ) -> Result<(), SqlError> {
         let catalog = self.handle().tables();
         let existing =
-            names.iter().filter(|name| !is_hidden(name)).filter_map(|name| catalog.table(name).ok());
+            names.iter().filter_map(|name| catalog.table(name).ok()).filter(|schema| !schema.is_hidden());
         let mut schemas: Vec<&Arc<Schema>> = existing.collect();
         schemas.sort_unstable_by_key(|schema| schema.id);
         schemas.dedup_by_key(|schema| schema.id);

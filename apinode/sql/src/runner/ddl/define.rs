@@ -13,7 +13,7 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
+    catalog::{ColumnDef, Purpose, TableDef},
     catalog_delta::CatalogDelta,
     collation::Collator,
     error::{Error, ErrorCode},
@@ -276,7 +276,7 @@ impl Runner {
             Define::Optimize(tables) => names.extend(tables.iter().map(|(name, _)| name.catalog())),
             _ => {}
         }
-        names.retain(|name| !twofold_proto::hidden::is_hidden(name));
+        names.retain(|name| !Purpose::of(name).is_hidden());
         self.update_creation_times(&before, &names).await;
         self.update_table_locks();
         defined

@@ -12,11 +12,11 @@ use std::{
 };
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{Purpose, TableDef},
     constraint::Constraints,
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    hidden::{hidden_name, hidden_owner},
+    hidden::hidden_name,
     message::CatalogChange,
     mysql_replication::UNLOGGED_NUMBERS,
     replication::STANDBY_OWNER,
@@ -111,7 +111,7 @@ impl Runner {
 
     /// Whether this session's statements can use the table with this catalog name. Internal sessions can use all.
     pub(crate) fn can_see(&self, name: &str) -> bool {
-        hidden_owner(name).is_none_or(|owner| {
+        Purpose::of(name).owner().is_none_or(|owner| {
             self.presence.number() == 0
                 || self.handle().cluster_version() < ClusterVersion::V8
                 || self.hidden_names.lease.upgrade().is_some_and(|lease| lease.id == owner)
@@ -141,9 +141,13 @@ pub(crate) async fn sweep_hidden_tables(thread: Rc<Thread>) {
         }
         super::constraints::sweep_constraints(&thread.handle).await;
         let mut by_owner: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-        for name in thread.handle.tables().hidden_names() {
-            hidden_owner(name).into_iter().for_each(|id| by_owner.entry(id).or_default().push(name.into()));
+        let tables = thread.handle.tables();
+        for table in tables.hidden_names().flat_map(|name| tables.table(name)) {
+            if let Some(owner) = table.def().purpose.owner() {
+                by_owner.entry(owner).or_default().push(table.name.clone());
+            }
         }
+        drop(tables);
         // Replication drops these itself.
         by_owner.remove(&STANDBY_OWNER);
         for (owner, names) in by_owner {

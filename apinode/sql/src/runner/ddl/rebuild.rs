@@ -6,13 +6,11 @@ use twofold_cluster_client::request::{Answer, Failure, Locking, Request, Scope};
 use twofold_proto::{
     catalog::TableDef,
     constraint::{Constraints, Revision},
-    disk_table::redis_pages_of,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{PartitionId, TableId, TableSet},
     message::{Report, Subject, Swap},
     metadata_lock::{Barred, MetadataRequest},
-    mysql_replication,
     operation::LockMode,
     redefine::Redefinition,
     schema::Schema,
@@ -78,8 +76,7 @@ impl Runner {
             let is_logged = self.must_log_rows(&rebuild, context);
             let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone(), is_logged).await?;
             let shadow = hidden.schema()?;
-            if !mysql_replication::is_logged(&shadow.name) && mysql_replication::is_logged(&rebuild.old.name)
-            {
+            if !shadow.def().is_logged() && rebuild.old.def().is_logged() {
                 self.note_rebuild(&rebuild, &shadow).await?;
             }
             let result = self.fill_and_swap(&rebuild, &shadow, context).await;
@@ -119,7 +116,7 @@ impl Runner {
             }
         }
         let tables = self.handle().tables();
-        let pages = |cache: &Schema| Some(tables.table(&redis_pages_of(&cache.name)?).ok()?.id);
+        let pages = |cache: &Schema| Some(tables.table(&cache.def().redis_pages()?).ok()?.id);
         let caches = tables.names().flat_map(|name| tables.table(name)).filter(|table| table.is_cache());
         let evictable = caches.flat_map(|cache| [Some(cache.id), pages(cache)]).flatten().collect();
         reports.iter().try_for_each(|(worker, report)| check_room(old, new, &evictable, worker.node, report))
