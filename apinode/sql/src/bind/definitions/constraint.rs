@@ -1,7 +1,7 @@
 //! Foreign keys and CHECK constraints: their declarations, names and indexes, and the schema changes that they forbid.
 //!
 //! Binding takes two steps, because a column's collation may depend on its database, which is read when the statement runs. The
-//! [`Binder`] collects [`Declaration`]s, and [`Scope::declare`] applies them to the final table.
+//! [`Binder`] collects [`Declaration`]s, and [`Scope::declare_for`] applies them to the final table.
 
 use std::sync::Arc;
 
@@ -117,7 +117,7 @@ impl Binder<'_> {
             Some(ast::ReferentialAction::SetNull) => ReferentialAction::SetNull,
             Some(ast::ReferentialAction::SetDefault) => ReferentialAction::SetDefault,
         };
-        // An unqualified parent is in the child's database, which `Scope::declare` puts before the dot.
+        // An unqualified parent is in the child's database, which `Scope::declare_for` puts before the dot.
         let parent = match key.foreign_table.0.len() {
             1 => format!(".{}", crate::bind::identifier(&key.foreign_table)?),
             _ => self.changed(&key.foreign_table)?.catalog(),
