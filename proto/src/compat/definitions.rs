@@ -1,7 +1,7 @@
 //! The functions that read the properties of a [`Table`] or a [`Column`]. Each decodes its arguments, and calls its successor.
 
 use crate::{
-    catalog::{ColumnDef, IndexDef, TableDef, legacy::table::split_storage},
+    catalog::{ColumnDef, TableDef, legacy::table::split_storage},
     constraint::{Constraints, ForeignKey, ParentKey, Relation, TableConstraints},
     disk_table::Storage,
     error::Error,
@@ -119,16 +119,9 @@ pub fn positions(table: &Table, names: &[String]) -> Option<Vec<u16>> {
 /// Whether an index can find the rows that have given values in these columns.
 #[deprecated = "decodes the stored form on each call"]
 pub fn supports(table: &Table, index: &Index, columns: &[u16]) -> bool {
-    let (table, index) = TableDef::with_stored_index(table, index);
-    table.supports(&index, columns)
-}
-
-impl TableDef {
-    /// Decodes a table and an index, which need not be among those of the table yet.
-    pub fn with_stored_index(table: &Table, index: &Index) -> (TableDef, IndexDef) {
-        let alone = TableDef::from_stored(&Table { indexes: vec![index.clone()], ..table.clone() });
-        (TableDef::from_stored(table), { alone.indexes }.remove(0))
-    }
+    // The index need not be among those of the table yet.
+    let table = TableDef::from_stored(&Table { indexes: vec![index.clone()], ..table.clone() });
+    table.supports(&table.indexes[0], columns)
 }
 
 /// The index that finds the child rows of a foreign key with these columns.
