@@ -10,6 +10,7 @@ use twofold_proto::{
     disk_table::Storage,
     error::{self, ErrorCode},
     filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
+    format::ClusterVersion,
     ids::Version,
     operation::{Change, LockMode, OperationKind},
     schema::{self, Column, Schema},
@@ -288,11 +289,11 @@ impl Operation {
         self.assign(column, Change::Set(value.into()))
     }
 
-    /// Sets the column with this index only if the earlier assignments have changed the row. Requires cluster version 14.
+    /// Adds the assignment of ON UPDATE to the column with this index, for a cluster of this version.
     #[doc(hidden)]
-    pub fn set_if_changed(self, column: u16, value: &ValueRef<'_>) -> Operation {
+    pub fn set_on_update(self, column: u16, value: ValueRef<'_>, version: ClusterVersion) -> Operation {
         self.part(&[Update, Write], "assignments", |assembly| {
-            assembly.operation.set_if_changed(column, value);
+            assembly.operation.set_on_update(column, value, version);
             Ok(())
         })
     }

@@ -14,6 +14,8 @@ mod compat;
 pub mod date_format;
 pub mod decimal;
 pub mod declared;
+#[doc(hidden)]
+pub mod defaults;
 pub mod error;
 pub mod expression;
 pub mod group;

@@ -76,6 +76,12 @@ pub fn split(at: i64) -> (i32, i64) {
     (at.div_euclid(DAY) as i32, at.rem_euclid(DAY))
 }
 
+/// Rounded down to so many digits of a second.
+#[doc(hidden)]
+pub fn truncate(at: i64, digits: u8) -> i64 {
+    at - at.rem_euclid(10i64.pow(6 - u32::from(digits.min(6))))
+}
+
 /// Rounded to so many digits of a second.
 pub fn round(at: i64, digits: u8) -> i64 {
     let unit = 10i64.pow(6 - u32::from(digits.min(6)));

@@ -28,6 +28,7 @@
 use crate::{
     aggregate::Aggregates,
     filter::{Filter, FilterBuilder},
+    format::ClusterVersion,
     ids::TableId,
     key::distribution_hash,
     limits::{COLUMNS_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX},
@@ -583,6 +584,20 @@ impl Operation {
     #[doc(hidden)]
     pub fn set_if_changed(&mut self, column: u16, value: &ValueRef<'_>) -> &mut Operation {
         self.add_assignment(SET_IF_CHANGED, column, value)
+    }
+
+    /// Adds the assignment of ON UPDATE. Before cluster version 14, it applies even if the row has not changed.
+    #[doc(hidden)]
+    pub fn set_on_update(
+        &mut self,
+        column: u16,
+        value: ValueRef<'_>,
+        version: ClusterVersion,
+    ) -> &mut Operation {
+        match version >= ClusterVersion::V14 {
+            true => self.set_if_changed(column, &value),
+            false => self.assign(column, Change::Set(value)),
+        }
     }
 
     /// Adds an assignment of an [encoded expression](crate::evaluate::Expressions). Requires cluster version 15.

@@ -8,12 +8,13 @@ use std::{
 use smallvec::SmallVec;
 use twofold_client::{Comparison, Condition, Lock, Operation, ValueRef, assemble};
 use twofold_expr::{
+    defaults::{Omitted, current_time, updated_columns},
     expression::{Binary, tree::Expr, typing::datum_type},
     program::RowExpressions,
-    types::{Computed, SqlType},
+    types::{Computed, Declared, SqlType},
     value::Datum,
 };
-use twofold_proto::{error::counted, format::ClusterVersion, limits::REQUEST_OPERATIONS_MAX};
+use twofold_proto::{error::counted, limits::REQUEST_OPERATIONS_MAX};
 
 use crate::{Call, Column, Connection, Error, Handle, Outcomes, Result, Table, Transaction, Value};
 
@@ -255,46 +256,42 @@ fn new_row<'t>(table: &'t Table, terms: &[Term<'t>]) -> Result<Vec<(&'t str, Val
     if row.len() == table.all.len() {
         return Ok(row);
     }
-    let now = SystemTime::now();
+    let now = wall_clock();
     let assigned: Vec<u16> =
         terms.iter().filter_map(|term| table.stored.schema().column_index(term.column)).collect();
     for (_, column) in (0..).zip(&table.all).filter(|(at, _)| !assigned.contains(at)) {
-        let (declared, stored) = (column.declared, &column.stored);
-        if declared.auto_increment || declared.computed == Some(Computed::Default) {
+        let Declared { auto_increment, computed, sql_type, .. } = column.declared;
+        if auto_increment || computed == Some(Computed::Default) {
             return Err(
                 column.refusal("needs a value: only API nodes generate ids and evaluate default expressions")
             );
-        } else if declared.default_now {
-            row.push((column.name(), current_time(column, now)));
-        } else if stored.default.is_some() {
-            row.push((column.name(), stored.default_value()));
-        } else if matches!(declared.sql_type, SqlType::Enum(_)) && !declared.is_set && !stored.nullable {
-            row.extend(stored.members().first().map(|first| (column.name(), first.as_str().into())));
         }
+        let value = match Omitted::of(&column.stored, &column.declared) {
+            Omitted::CurrentTime => current_time(now, sql_type),
+            Omitted::Constant(value) if column.stored.default.is_some() => value,
+            Omitted::FirstMember(member) => member.into(),
+            // The Rust client supplies NULL, or refuses the row.
+            Omitted::Constant(_) | Omitted::Counter | Omitted::Expression | Omitted::Missing => continue,
+        };
+        row.push((column.name(), value));
     }
     Ok(row)
 }
 
 /// Applies ON UPDATE CURRENT_TIMESTAMP.
 fn touch(mut operation: Operation, table: &Table, terms: &[Term<'_>]) -> Result<Operation> {
-    let mut now = None;
-    for (at, column) in (0..).zip(&table.all).filter(|(_, column)| column.declared.update_now) {
-        if !terms.iter().any(|term| term.assigns(table, at))
-            && !table.stored.schema().primary_key.contains(&at)
-        {
-            let now = current_time(column, *now.get_or_insert_with(SystemTime::now));
-            operation = match table.connection.live()?.cluster.version() >= ClusterVersion::V14 {
-                true => operation.set_if_changed(at, &now),
-                false => operation.set(column.name(), now),
-            };
-        }
+    let (columns, mut now) = (table.all.iter().map(|column| &column.declared), None);
+    let is_assigned = |at| terms.iter().any(|term| term.assigns(table, at));
+    for (at, sql_type) in updated_columns(columns, &table.stored.schema().primary_key, is_assigned) {
+        let value = current_time(*now.get_or_insert_with(wall_clock), sql_type);
+        operation = operation.set_on_update(at, value, table.connection.live()?.cluster.version());
     }
     Ok(operation)
 }
 
-fn current_time(column: &Column, now: SystemTime) -> twofold_client::Value {
-    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as i64;
-    ValueRef::Int(now - now % 10i64.pow(6 - u32::from(column.declared.sql_type.decimals())))
+/// Microseconds since 1970.
+fn wall_clock() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as i64
 }
 
 /// Adds to a column. If its declared type is narrower than its storage, the primary evaluates `column + amount` as it does for SQL.

@@ -12,7 +12,7 @@ use twofold_proto::{
     evaluate::holds,
     format::ClusterVersion,
     ids::TableId,
-    operation::{Change, Columns, Operation, OperationKind, Refusal},
+    operation::{Columns, Operation, OperationKind, Refusal},
     schema::Schema,
     value::ValueRef,
 };
@@ -152,12 +152,8 @@ impl<'a> Automatic<'a> {
         let assigned: Vec<u16> =
             given.assignments().filter_map(|field| schema.column_index(field.name)).collect();
         if !assigned.is_empty() {
-            let follows = |column: &u16| !assigned.contains(column) && !schema.primary_key.contains(column);
-            for (column, now) in defaults.on_update().filter(|(column, _)| follows(column)) {
-                match self.version >= ClusterVersion::V14 {
-                    true => operation.set_if_changed(column, &now),
-                    false => operation.assign(column, Change::Set(now)),
-                };
+            for (column, now) in defaults.on_update(&assigned) {
+                operation.set_on_update(column, now, self.version);
             }
         }
         // A generated id never replaces or changes an existing row.

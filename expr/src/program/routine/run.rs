@@ -43,7 +43,6 @@ const FRAMES_MAX: usize = 16;
 const TIME_MAX: Duration = Duration::from_millis(200);
 /// The encoded size of one write.
 const WRITE_BYTES_MAX: usize = 256 << 10;
-const SECOND: i64 = 1_000_000;
 
 /// An operation that the TC must run in the transaction.
 #[derive(Debug)]
@@ -298,7 +297,7 @@ impl Run {
     fn current_time(&self, sql_type: SqlType) -> i64 {
         let now =
             self.now + if matches!(sql_type, SqlType::DateTime(_)) { self.settings.zone_offset } else { 0 };
-        now - now.rem_euclid(SECOND / 10i64.pow(sql_type.decimals().min(6).into()))
+        crate::temporal::truncate(now, sql_type.decimals())
     }
 
     /// Runs the current instruction. Of a row statement, it only returns the first operation.

@@ -1,6 +1,8 @@
 //! Rows: from what the cluster answers, and as it keeps them.
 
-use twofold_expr::expression::json::normal_column;
+#[doc(inline)]
+pub use twofold_expr::defaults::current_time;
+use twofold_expr::{defaults::Omitted, expression::json::normal_column};
 use twofold_proto::{
     catalog::ColumnDef,
     operation::ResultRef,
@@ -90,29 +92,17 @@ pub fn clock_for(sql_type: SqlType, now: i64, zone: &TimeZone) -> i64 {
     if matches!(sql_type, SqlType::DateTime(_)) { zone.local(now) } else { now }
 }
 
-/// The time `now`, in microseconds, truncated to a column's precision.
-pub fn current_time(now: i64, sql_type: SqlType) -> Value {
-    let unit = 10i64.pow(6u32.saturating_sub(sql_type.decimals().into()));
-    ValueRef::Int(now - now.rem_euclid(unit))
-}
-
 /// A column's default; `None` if it comes from a counter or an expression.
 ///
 /// # Errors
 /// 1364 for a column that needs a value.
 pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Value>, SqlError> {
-    let declared = table.columns[column];
-    let definition = table.schema.column(column);
-    if declared.auto_increment || declared.is_hidden || declared.computed.is_some() {
-        return Ok(None);
-    }
-    if declared.default_now {
-        return Ok(Some(current_time(now, declared.sql_type)));
-    }
-    match &definition.default {
-        Some(value) => Ok(Some(value.clone())),
-        None if definition.nullable => Ok(Some(Value::Null)),
-        None => Err(missing_default(definition)),
+    let (definition, declared) = (table.schema.column(column), &table.columns[column]);
+    match Omitted::of(definition, declared) {
+        Omitted::Counter | Omitted::Expression => Ok(None),
+        Omitted::CurrentTime => Ok(Some(current_time(now, declared.sql_type))),
+        Omitted::Constant(value) => Ok(Some(value.into_owned())),
+        Omitted::FirstMember(_) | Omitted::Missing => Err(missing_default(definition)),
     }
 }
 
@@ -203,13 +193,9 @@ pub(crate) fn fill_defaults(
     context: &Context<'_>,
 ) -> Result<(), SqlError> {
     for (column, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_none()) {
-        let definition = table.schema.column(column);
-        *value = match table.columns[column] {
-            Declared { sql_type: SqlType::Enum(_), is_set: false, computed: None, .. }
-                if !definition.nullable && definition.default.is_none() =>
-            {
-                definition.members().first().cloned().map(Value::from)
-            }
+        *value = match Omitted::of(table.schema.column(column), &table.columns[column]) {
+            Omitted::FirstMember(member) => Some(member.to_owned().into()),
+            Omitted::Constant(value) => Some(value.into_owned()),
             _ => default_in(table, column, now, context)?,
         };
     }

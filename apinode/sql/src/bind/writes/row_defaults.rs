@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use twofold_expr::defaults::{Omitted, current_time, updated_columns};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType},
     schema::Schema,
@@ -15,7 +16,7 @@ use crate::{
     expression::function::{Generators, Host},
     parse::parse,
     session::Session,
-    types::{Declared, SqlType},
+    types::Declared,
 };
 
 /// The values that SQL would supply for one table at one moment, in UTC.
@@ -73,11 +74,8 @@ impl RowDefaults {
             self.table.computed = computed;
         }
         let (table, read) = (&self.table, rows::needed(self.table.computed.iter().map(|(_, expr)| expr)));
-        let has_default = |at: usize| {
-            let declared = table.columns[at];
-            matches!(declared.sql_type, SqlType::Enum(_)) && !declared.is_set
-                || rows::default(table, at, self.now).is_ok()
-        };
+        let has_default =
+            |at: usize| Omitted::of(table.schema.column(at), &table.columns[at]) != Omitted::Missing;
         let wanted: Vec<usize> =
             (0..given.len()).filter(|&at| given[at].is_none() && has_default(at)).collect();
         // Values can be large, so only those that an expression reads are copied.
@@ -94,9 +92,9 @@ impl RowDefaults {
         Ok(wanted.into_iter().filter_map(|at| Some((at, values[at].take()?))).collect())
     }
 
-    /// The columns with ON UPDATE CURRENT_TIMESTAMP, and their new values.
-    pub fn on_update(&self) -> impl Iterator<Item = (u16, Value)> {
-        let updated = (0..).zip(&self.table.columns).filter(|(_, declared)| declared.update_now);
-        updated.map(|(at, declared)| (at, rows::current_time(self.now, declared.sql_type)))
+    /// The columns with ON UPDATE CURRENT_TIMESTAMP that follow an update of these, and their new values.
+    pub fn on_update(&self, assigned: &[u16]) -> impl Iterator<Item = (u16, Value)> {
+        updated_columns(&self.table.columns, &self.table.schema.primary_key, |at| assigned.contains(&at))
+            .map(|(at, sql_type)| (at, current_time(self.now, sql_type)))
     }
 }
