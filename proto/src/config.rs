@@ -479,14 +479,6 @@ impl ClusterConfig {
         let place = self.data_nodes.iter().position(|data_node| data_node.id == node)?;
         Some(GroupId((place / usize::from(self.replicas)) as u16))
     }
-
-    /// The other nodes of the node's group.
-    pub fn buddies(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
-        self.group_of(node)
-            .into_iter()
-            .flat_map(|group| self.group_nodes(group))
-            .filter(move |&other| other != node)
-    }
 }
 
 #[cfg(test)]

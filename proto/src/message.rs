@@ -5,6 +5,8 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::cluster::Published;
 use crate::{
     limits::MESSAGE_BYTES_MAX,
     link::Link,
@@ -39,7 +41,7 @@ pub use inspect::{
     TransactionStage, WorkerReport,
 };
 pub use locking::{CycleOrd, LockOptions, LockWait, ProbeOrd, WhenLocked, YieldOrd};
-pub use membership::{GoneOrd, Life, Published, RegisterConf, ReportOrd, Restorable, StopOrd};
+pub use membership::{GoneOrd, Life, RegisterConf, ReportOrd, Restorable, StopOrd};
 pub use moves::{Awaiting, DataSize, StepOrd, Usage};
 pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use replica::{

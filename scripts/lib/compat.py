@@ -23,7 +23,6 @@ ATTRIBUTE = r"#!?\[(?:[^\[\]]|\[[^\[\]]*\])*\]"
 DEPRECATION = re.compile(r"#!?\[(?:cfg_attr\([^\]]*, *)?deprecated\b")
 SUPPRESSION = re.compile(r"\b(?:allow|expect)\([^)]*\b(?:deprecated|warnings)\b")
 PUBLIC_ITEM = re.compile(r"pub (?:(?:const|async|unsafe) )*(?:fn|struct|enum|trait|type|const|static) (\w+)")
-RE_EXPORT = re.compile(r"pub use [^;]*\bcompat::")
 
 
 @dataclass(frozen=True)
@@ -70,7 +69,7 @@ def inside_compat(source: str) -> Iterator[tuple[int, str]]:
 
 def outside_compat(source: str, is_test: bool, foreign_use: str | None) -> Iterator[tuple[int, str]]:
     for each in statements(source):
-        is_path = RE_EXPORT.match(each.text) or re.fullmatch(r"(pub\S* )?mod compat", each.text)
+        is_path = each.text.startswith("pub use ") or re.fullmatch(r"(pub\S* )?mod compat", each.text)
         if DEPRECATION.search(each.attributes):
             yield each.line, "a deprecated item must be in the crate's `compat` module"
         elif is_path or is_test or each.has(re.compile(r"cfg\(test\)")):

@@ -15,7 +15,7 @@ use crate::{
 /// The value of an expression, and the numbers of what was warned of.
 fn evaluate(expr: &str) -> (String, Vec<u16>) {
     let query = format!("SELECT {expr}");
-    let statements = text::split(query.as_bytes()).unwrap();
+    let statements = text::split_in(query.as_bytes(), Default::default()).unwrap();
     let parsed = match parse(&statements[0]) {
         Ok(parsed) => parsed,
         Err(error) => return (error.number().to_string(), Vec::new()),

@@ -457,14 +457,6 @@ impl Session {
         collation.since() <= self.cluster_version.max(ClusterVersion::V4)
     }
 
-    /// Returns a collation that a statement names.
-    ///
-    /// # Errors
-    /// 1235 if the cluster version is too old for it.
-    pub fn check_collation(&self, collation: Collation) -> Result<Collation, SqlError> {
-        self.check_collator(collation.into()).map(Collator::base)
-    }
-
     pub(crate) fn check_collator(&self, collation: Collator) -> Result<Collator, SqlError> {
         if self.has_collation(collation) {
             return Ok(collation);

@@ -107,14 +107,3 @@ pub struct StopOrd {
     /// Why.
     pub error: Error,
 }
-
-/// Everything that a management node publishes, as its gRPC hands it out.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Published {
-    /// The config.
-    pub config: ClusterConfig,
-    /// The newest view.
-    pub view: View,
-    /// The catalog.
-    pub catalog: Catalog,
-}

@@ -51,7 +51,7 @@ fn table_of(text: &str) -> Arc<Schema> {
 }
 
 fn bind_in(query: &str, tables: &dyn Fn(&str) -> Option<Arc<Schema>>) -> Result<Statement, SqlError> {
-    let statements = text::split(query.as_bytes())?;
+    let statements = text::split_in(query.as_bytes(), Default::default())?;
     let parsed = parse(&statements[0])?;
     let mut session = Session::new(1, Identity::root());
     session.database = Some("d".into());

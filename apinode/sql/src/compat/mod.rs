@@ -7,3 +7,4 @@ pub(crate) mod hint;
 pub(crate) mod session;
 mod syntax;
 mod system;
+pub(crate) mod text;

@@ -1,11 +1,12 @@
-//! The predecessors of [`BindScope`](crate::session::BindScope).
+//! The predecessors of [`BindScope`](crate::session::BindScope), and of other methods of a session.
 
 use std::sync::Arc;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Collator};
 
 use crate::{
     account::Grants,
+    error::SqlError,
     session::{Session, TemporaryNames},
     sql_mode::SqlMode,
     time_zone::TimeZone,
@@ -20,6 +21,15 @@ pub type Scope = (Option<String>, Collation, Arc<Grants>);
 pub type PlanScope = (Scope, TimeZone, SqlMode, TemporaryNames);
 
 impl Session {
+    /// Returns a collation that a statement names.
+    ///
+    /// # Errors
+    /// 1235 if the cluster version is too old for it.
+    #[deprecated(note = "lacks the accent-sensitive collations")]
+    pub fn check_collation(&self, collation: Collation) -> Result<Collation, SqlError> {
+        self.check_collator(collation.into()).map(Collator::base)
+    }
+
     /// What plans of its statements hold for.
     #[deprecated(note = "lacks some settings that affect binding")]
     pub fn scope(&self) -> Scope {

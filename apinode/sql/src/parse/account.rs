@@ -218,7 +218,7 @@ mod tests {
     };
 
     fn parsed(text: &str) -> Result<AccountStatement, u16> {
-        let statements = text::split(text.as_bytes()).unwrap();
+        let statements = text::split_in(text.as_bytes(), Default::default()).unwrap();
         match parse(&statements[0]).map_err(|error| error.number())?.statement {
             Syntax::Account(statement) => Ok(statement),
             other => panic!("{text}: {other:?}"),

@@ -37,7 +37,7 @@ pub(crate) fn time_limit(gap: &[u8]) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parse::{parse, text::split};
+    use crate::parse::{parse, text::split_in};
 
     #[test]
     fn the_hint_counts_after_the_outermost_select() {
@@ -55,7 +55,7 @@ mod tests {
             ("WITH c AS (SELECT /*+ MAX_EXECUTION_TIME(5) */ 1) SELECT * FROM c", None),
             ("SELECT 'SELECT /*+ MAX_EXECUTION_TIME(5) */'", None),
         ] {
-            let statements = split(query.as_bytes()).unwrap();
+            let statements = split_in(query.as_bytes(), Default::default()).unwrap();
             assert_eq!(
                 parse(&statements[0]).unwrap().time_limit,
                 milliseconds.map(Duration::from_millis),

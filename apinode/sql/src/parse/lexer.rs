@@ -6,7 +6,7 @@ use super::quoting::Quoting;
 
 /// The kind of a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// A keyword or an unquoted name.
     Word,
     /// An unquoted part of a qualified name, which is never a keyword.

@@ -36,7 +36,7 @@ pub(crate) mod in_list;
 mod key;
 mod kind;
 mod label;
-mod lexer;
+pub(crate) mod lexer;
 pub mod load;
 pub(crate) mod logical_partitions;
 pub mod named;
@@ -235,7 +235,7 @@ impl Parsed {
     }
 }
 
-/// Parses one statement, as [`text::split`] gives it.
+/// Parses one statement, as [`text::split_in`] gives it.
 ///
 /// # Errors
 /// 1064 with the place for what is none; 1235 for statements that this version does not have.
@@ -402,7 +402,7 @@ mod tests {
     fn long_chains_fit_the_stack() {
         for text in [format!("SELECT 1{}", " OR a = 1".repeat(1000)), format!("SELECT 1{}", "+1".repeat(255))]
         {
-            let statements = text::split(text.as_bytes()).unwrap();
+            let statements = text::split_in(text.as_bytes(), Default::default()).unwrap();
             drop(parse(&statements[0]).unwrap());
         }
     }

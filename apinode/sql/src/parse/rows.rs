@@ -9,6 +9,8 @@ use super::{
     number::{checked_number, number},
     scanner::string,
 };
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::text::cut_rows as cut;
 use crate::{
     charset::Charset,
     expression::{convert::hex_number, function::unhex},
@@ -51,14 +53,6 @@ enum Literal<'t> {
     BinaryDigits(String),
 }
 
-/// Takes the rows behind the first one out of an INSERT or REPLACE; `None` if there are none, or not of literals alone.
-pub fn cut(text: &str) -> Option<(String, PlainRows)> {
-    let mut scanner = Scanner::of(text);
-    (scanner.skip_past_values() && scanner.take("(") && scanner.skip_past_closing()).then_some(())?;
-    let (first, rows) = (scanner.passed, PlainRows::take(&mut scanner)?);
-    Some((format!("{} {}", &text[..first], &text[scanner.start..]), rows))
-}
-
 /// An INSERT or REPLACE of one row of literals with placeholders in their place, and what they were. Who writes values into the text
 /// sends another one each time; this stays the same, so it is parsed once.
 pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
@@ -92,7 +86,7 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
 
 impl PlainRows {
     /// Passes `, (…), …` if all of those rows have only literals. They do not count against the limit on tokens.
-    pub(super) fn take(scanner: &mut Scanner<'_>) -> Option<PlainRows> {
+    pub(crate) fn take(scanner: &mut Scanner<'_>) -> Option<PlainRows> {
         let (mut ahead, mut count, mut reads_clock) = (*scanner, 0, false);
         ahead.remaining = usize::MAX;
         while ahead.take(",") {
@@ -117,7 +111,7 @@ impl PlainRows {
 
     fn value(&self, literal: &Literal<'_>, column: usize) -> Option<Datum> {
         if let Literal::Now(digits) = *literal {
-            let now = Datum::DateTime(self.now - self.now.rem_euclid(10i64.pow(6 - u32::from(digits))));
+            let now = Datum::DateTime(crate::temporal::truncate(self.now, digits));
             let is_string = self.types.get(column).is_some_and(|to| to.is_string());
             return Some(if is_string { Datum::Text(now.render(SqlType::DateTime(digits))) } else { now });
         }
@@ -167,21 +161,6 @@ impl Literal<'_> {
 }
 
 impl<'t> Scanner<'t> {
-    /// Passes the tokens up to the keyword VALUES of an INSERT, and that too. False if there is none.
-    fn skip_past_values(&mut self) -> bool {
-        while !self.take_any(&["VALUES", "VALUE"]) {
-            if self.is_at_end() || self.is_any(&["SELECT", "SET"]) {
-                return false;
-            }
-            if self.take("(") {
-                self.skip_past_closing();
-            } else {
-                self.advance();
-            }
-        }
-        true
-    }
-
     /// Reads a row of literals; `None` if it is none.
     fn row(&mut self, take: &mut dyn FnMut(Literal<'t>)) -> Option<()> {
         self.take("(").then_some(())?;
@@ -236,6 +215,7 @@ impl<'t> Scanner<'t> {
 }
 
 #[cfg(test)]
+#[expect(deprecated, reason = "the released `cut` is the shortest way to the rows")]
 mod tests {
     use proptest::prelude::*;
 

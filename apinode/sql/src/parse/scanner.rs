@@ -27,7 +27,7 @@ pub(crate) struct Scanner<'t> {
     pub passed: usize,
     /// How many more tokens the statement may have.
     pub(super) remaining: usize,
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     /// The first byte of a keyword or sign in upper case, and 0 for other tokens. It settles most comparisons.
     pub(super) initial: u8,
     quoting: Quoting,
@@ -53,7 +53,7 @@ impl<'t> Scanner<'t> {
     }
 
     /// Ends the text with an error after [`TOKENS_MAX`] tokens.
-    pub(super) fn limited(self) -> Scanner<'t> {
+    pub(crate) fn limited(self) -> Scanner<'t> {
         Scanner { remaining: TOKENS_MAX - 1, ..self }
     }
 
@@ -292,7 +292,7 @@ impl<'t> Scanner<'t> {
     }
 
     /// Passes the tokens up to the parenthesis that closes the current one, and that too. False if there is none.
-    pub(super) fn skip_past_closing(&mut self) -> bool {
+    pub(crate) fn skip_past_closing(&mut self) -> bool {
         let mut depth = 1usize;
         while depth > 0 && !self.ends_statement() {
             depth = depth + usize::from(self.initial == b'(') - usize::from(self.initial == b')');

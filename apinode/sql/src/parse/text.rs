@@ -10,6 +10,8 @@ use super::{
     quoting::Quoting,
     syntax_error,
 };
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::text::{check_tokens, cut, split};
 use crate::{
     charset::Charset,
     error::{SqlError, codes},
@@ -27,29 +29,13 @@ pub(crate) const GLOBAL_INDEX: &str = "/*!99999 GLOBAL */";
 /// Likewise the start of the option TTL.
 pub(crate) const TTL_COMMENT: &str = "/*!99999 TTL=";
 
-/// Cuts a query in UTF-8 into its statements: [`cut`], then [`decode`].
+/// Cuts a query in UTF-8 into its statements as a [`Script`] does, and [decodes](decode) them.
 ///
 /// # Errors
 /// 1300 for text that is not UTF-8, 1064 for an unclosed quote or comment.
-pub fn split(query: &[u8]) -> Result<Vec<String>, SqlError> {
-    split_in(query, SqlMode::default())
-}
-
-/// Like [`split`], and rewrites the quotes from this mode to the default one.
-///
-/// # Errors
-/// As [`split`].
 pub fn split_in(query: &[u8], mode: SqlMode) -> Result<Vec<String>, SqlError> {
     let statements = cut_with(query, mode.into())?;
     statements.iter().map(|(statement, _)| decode(statement, Charset::Utf8mb4).map(Cow::into_owned)).collect()
-}
-
-/// Cuts a query into its statements and removes comments, except in a stored program, and empty statements. This is the same in every supported character set.
-///
-/// # Errors
-/// 1064 for an unclosed quote or comment.
-pub fn cut(query: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
-    Ok(cut_with(query, Quoting::default())?.into_iter().map(|(statement, _)| statement).collect())
 }
 
 /// The statements of a query, one of which may change the `sql_mode` that the later ones are read in.
@@ -64,7 +50,8 @@ pub struct Script<'q> {
 }
 
 impl<'q> Script<'q> {
-    /// Cuts a query as [`cut`] does, and rewrites its quotes from this mode to the default one.
+    /// Cuts a query into its statements, and rewrites its quotes from this mode to the default one. It removes empty statements, and
+    /// comments outside stored programs. This is the same in every supported character set.
     ///
     /// # Errors
     /// 1064 for an unclosed quote or comment.
@@ -101,7 +88,7 @@ impl<'q> Script<'q> {
 }
 
 /// The statements of a query, each with the number of the query's bytes after it.
-fn cut_with(query: &[u8], quoting: Quoting) -> Result<Vec<(Vec<u8>, usize)>, SqlError> {
+pub(crate) fn cut_with(query: &[u8], quoting: Quoting) -> Result<Vec<(Vec<u8>, usize)>, SqlError> {
     if quoting == Quoting::default() && is_one_plain_statement(query) {
         return Ok(vec![(query.trim_ascii().to_vec(), 0)]);
     }
@@ -220,18 +207,6 @@ pub fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-/// Refuses a statement of too many words, literals and signs.
-///
-/// # Errors
-/// 1235 for more than [`TOKENS_MAX`].
-pub fn check_tokens(statement: &str) -> Result<(), SqlError> {
-    // No token is shorter than a byte.
-    let last = (statement.len() > TOKENS_MAX).then(|| Scanner::of(statement).limited().tokens().last());
-    last.flatten()
-        .filter(|last| last.kind == Kind::Excess)
-        .map_or(Ok(()), |excess| Err(excess.wanted("end of statement")))
-}
-
 fn is_quote(byte: u8) -> bool {
     matches!(byte, b'\'' | b'"' | b'`')
 }
@@ -290,6 +265,7 @@ fn block_comment(text: &[u8], nests: bool) -> Result<usize, SqlError> {
 }
 
 #[cfg(test)]
+#[expect(deprecated, reason = "they also test the released functions")]
 mod tests {
     use proptest::prelude::*;
 

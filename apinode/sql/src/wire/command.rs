@@ -43,7 +43,7 @@ pub enum Command<'a> {
     SetOption(u16),
     /// Prepares a statement.
     Prepare(&'a [u8]),
-    /// Runs a prepared statement with these values, for [`Parameters::read`].
+    /// Runs a prepared statement with these values, for [`Parameters::read_in`].
     Execute {
         /// The statement.
         statement: u32,
@@ -169,18 +169,10 @@ impl Parameters {
         self.long_bytes = 0;
     }
 
-    /// Reads the values of an execution; those sent ahead are used up.
+    /// Reads the values of an execution; those sent ahead are used up. The client sends strings in this character set.
     ///
     /// # Errors
     /// 1835 for bytes that make no sense, 1292 for an invalid date, time or decimal, 1210 where types were never sent.
-    pub fn read(&mut self, values: &[u8]) -> Result<Vec<Datum>, SqlError> {
-        self.read_in(values, Charset::Utf8mb4)
-    }
-
-    /// The same for a client that sends strings in this character set.
-    ///
-    /// # Errors
-    /// As [`Parameters::read`].
     pub fn read_in(&mut self, values: &[u8], charset: Charset) -> Result<Vec<Datum>, SqlError> {
         let count = self.long.len();
         let mut long = match self.long.iter().any(Option::is_some) {
@@ -355,19 +347,23 @@ mod tests {
     #[test]
     fn values_keep_the_types_that_were_sent_last() {
         let mut parameters = Parameters::new(3);
-        assert_eq!(parameters.read(b"\0\0").unwrap_err().number(), 1210);
+        assert_eq!(parameters.read_in(b"\0\0", Charset::Utf8mb4).unwrap_err().number(), 1210);
         let first = b"\x02\x01\x01\x80\x06\0\xfd\0\xff\x02hi";
         let read = [Datum::UInt(255), Datum::Null, Datum::Text("hi".into())];
-        assert_eq!(parameters.read(first).unwrap(), read);
+        assert_eq!(parameters.read_in(first, Charset::Utf8mb4).unwrap(), read);
         let again = [Datum::UInt(7), Datum::Null, Datum::Binary(vec![0xff])];
-        assert_eq!(parameters.read(b"\0\0\x07\x01\xff").unwrap(), again);
+        assert_eq!(parameters.read_in(b"\0\0\x07\x01\xff", Charset::Utf8mb4).unwrap(), again);
         parameters.append(2, b"lo", 100).unwrap();
         parameters.append(2, b"ng", 100).unwrap();
         assert_eq!(parameters.append(2, &[0; 97], 100).unwrap_err().number(), 1153);
         assert_eq!(parameters.append(3, b"", 100).unwrap_err().number(), 1210);
-        assert_eq!(parameters.read(b"\0\0\x07").unwrap()[2], Datum::Text("long".into()));
+        assert_eq!(parameters.read_in(b"\0\0\x07", Charset::Utf8mb4).unwrap()[2], Datum::Text("long".into()));
         assert_eq!(parameters.bytes(), 0);
-        assert_eq!(parameters.read(b"\x04\0\x07").unwrap()[2], Datum::Null, "what was sent ahead is used up");
+        assert_eq!(
+            parameters.read_in(b"\x04\0\x07", Charset::Utf8mb4).unwrap()[2],
+            Datum::Null,
+            "what was sent ahead is used up"
+        );
     }
 
     #[test]
@@ -414,8 +410,8 @@ mod tests {
         fn hostile_bytes_never_panic(count in 0usize..20, bytes: Vec<u8>) {
             let _ = Command::parse(&bytes);
             let mut parameters = Parameters::new(count);
-            let _ = parameters.read(&bytes);
-            let _ = parameters.read(&bytes);
+            let _ = parameters.read_in(&bytes, Charset::Utf8mb4);
+            let _ = parameters.read_in(&bytes, Charset::Utf8mb4);
         }
     }
 }

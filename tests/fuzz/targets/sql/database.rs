@@ -84,6 +84,7 @@ impl Database {
         let mut session = Session::new(1, Identity::root());
         session.database = Some("d".into());
         let mut templates = TemplateCache::default();
+        #[expect(deprecated, reason = "it cuts as a script does, in the default mode")]
         for statement in text::cut(query)? {
             let text = text::decode(&statement, session.charsets.client)?;
             // The server first tries the statement with its literals replaced by placeholders.

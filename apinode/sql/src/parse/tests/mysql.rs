@@ -13,7 +13,8 @@ const NAMES: &str = include_str!("names.txt");
 fn failure(statement: &str) -> Option<(u16, String)> {
     let parse_one =
         |text: &String| if named::is_named(text) { named::parse(text).err() } else { parse(text).err() };
-    let error = text::split(statement.as_bytes()).map_or_else(Some, |all| all.iter().find_map(parse_one))?;
+    let error = text::split_in(statement.as_bytes(), Default::default())
+        .map_or_else(Some, |all| all.iter().find_map(parse_one))?;
     Some((error.number(), format!("{statement}: {}", error.text)))
 }
 
