@@ -1,6 +1,7 @@
 //! Aggregates.
 
-pub use crate::group::aggregate::{Aggregate, Concat};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::group::{Aggregate, Concat};
 
 /// The length of the longest binary string that MySQL accepts in BIT_AND, BIT_OR and BIT_XOR.
 pub const BIT_AGGREGATE_BYTES_MAX: u32 = 511;
@@ -18,7 +19,7 @@ pub enum AggregateKind {
     Min,
     /// The largest.
     Max,
-    /// Their texts, joined as [`Aggregate::concat`] specifies.
+    /// Their texts, joined as the aggregate's `concat` specifies.
     GroupConcat,
     /// The bits that are set in all.
     BitAnd,

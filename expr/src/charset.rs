@@ -151,7 +151,7 @@ impl Default for Encoding {
 impl From<Charset> for Encoding {
     fn from(charset: Charset) -> Encoding {
         let (name, id, collation) = match charset {
-            Utf8mb4 => ("utf8mb4_0900_ai_ci", 255, collation::DEFAULT),
+            Utf8mb4 => ("utf8mb4_0900_ai_ci", 255, Collation::AiCi),
             Utf8mb3 => ("utf8mb3_general_ci", 33, Collation::Mb3GeneralCi),
             Latin1 => ("latin1_swedish_ci", 8, Collation::Latin1SwedishCi),
             Ascii => ("ascii_general_ci", 11, Collation::AsciiGeneralCi),
@@ -171,7 +171,7 @@ impl Encoding {
     /// How literals compare with each other.
     #[doc(hidden)]
     pub fn collator(&self) -> Collator {
-        Collator::new(self.collation, collator::strength_of(self.id))
+        collator::by_id(self.id, self.collation)
     }
 
     /// That of a collation.
@@ -198,7 +198,7 @@ impl Encoding {
     pub fn from_name(name: &str) -> Result<Encoding, SqlError> {
         match Encoding::find(|known, _| known.eq_ignore_ascii_case(name)) {
             Some(encoding) => Ok(encoding),
-            None => collation::by_name(name).map(Encoding::from),
+            None => collator::by_name(name).map(Encoding::of),
         }
     }
 

@@ -1,63 +1,110 @@
 //! The names of all [`Collator`]s, and the rules that choose one for an operation on several texts.
 
-use twofold_proto::collation::{Collation, Collator, Strength};
+use twofold_proto::collation::{
+    Collation,
+    Collator::{self, Basic},
+    Repertoire, Strength,
+};
 
 use crate::{
-    collation::{self, Coercibility, ColumnCharset, Named, UTF8MB4},
+    collation::{ASCII, ColumnCharset, LATIN1, Named, UTF8MB3, UTF8MB4},
     error::{SqlError, codes},
 };
 
 /// The collation of text without a COLLATE clause.
 pub const DEFAULT: Collator = Collator::AI_CI;
 
-const fn unicode(name: &'static str, id: u16) -> Named {
-    Named { name, charset: UTF8MB4.name, id, is_default: false, pads: false }
+const fn padded(collator: Collator, name: &'static str, id: u16) -> (Collator, Named) {
+    (collator, Named { name, charset: charset(collator).name, id, is_default: false, pads: true })
 }
 
-/// The collations that [`collation::ALL`] lacks.
-const ACCENT_SENSITIVE: [(Collator, Named); 2] = [
-    (Collator::AS_CI, unicode("utf8mb4_0900_as_ci", 305)),
-    (Collator::AS_CS, unicode("utf8mb4_0900_as_cs", 278)),
+const fn unpadded(collator: Collator, name: &'static str, id: u16) -> (Collator, Named) {
+    (collator, Named { pads: false, ..padded(collator, name, id).1 })
+}
+
+const fn default((collator, named): (Collator, Named)) -> (Collator, Named) {
+    (collator, Named { is_default: true, ..named })
+}
+
+/// The collations that [`Collation`] lacks.
+const NEWER: [(Collator, Named); 2] = [
+    unpadded(Collator::AS_CI, "utf8mb4_0900_as_ci", 305),
+    unpadded(Collator::AS_CS, "utf8mb4_0900_as_cs", 278),
+];
+
+/// The supported collations with MySQL's names and numbers, sorted by name.
+pub(crate) const NAMES: [(Collator, Named); 19] = [
+    padded(Basic(Collation::AsciiBinary), "ascii_bin", 65),
+    default(padded(Basic(Collation::AsciiGeneralCi), "ascii_general_ci", 11)),
+    (Collator::BINARY, Named { name: "binary", charset: "binary", id: 63, is_default: true, pads: false }),
+    padded(Basic(Collation::Latin1Binary), "latin1_bin", 47),
+    padded(Basic(Collation::Latin1GeneralCi), "latin1_general_ci", 48),
+    padded(Basic(Collation::Latin1GeneralCs), "latin1_general_cs", 49),
+    default(padded(Basic(Collation::Latin1SwedishCi), "latin1_swedish_ci", 8)),
+    padded(Basic(Collation::Mb3Binary), "utf8mb3_bin", 83),
+    default(padded(Basic(Collation::Mb3GeneralCi), "utf8mb3_general_ci", 33)),
+    padded(Basic(Collation::Mb3Unicode520Ci), "utf8mb3_unicode_520_ci", 214),
+    padded(Basic(Collation::Mb3UnicodeCi), "utf8mb3_unicode_ci", 192),
+    default(unpadded(Collator::AI_CI, "utf8mb4_0900_ai_ci", 255)),
+    NEWER[0],
+    NEWER[1],
+    unpadded(Collator::BINARY, "utf8mb4_0900_bin", 309),
+    padded(Basic(Collation::PaddedBinary), "utf8mb4_bin", 46),
+    padded(Basic(Collation::GeneralCi), "utf8mb4_general_ci", 45),
+    padded(Basic(Collation::Unicode520Ci), "utf8mb4_unicode_520_ci", 246),
+    padded(Basic(Collation::UnicodeCi), "utf8mb4_unicode_ci", 224),
 ];
 
 /// The supported collations, sorted by name.
 pub fn all() -> impl Iterator<Item = &'static Named> {
-    let at = collation::ALL.partition_point(|known| known.name < ACCENT_SENSITIVE[0].1.name);
-    let (before, after) = collation::ALL.split_at(at);
-    before.iter().chain(ACCENT_SENSITIVE.iter().map(|(_, named)| named)).chain(after)
+    NAMES.iter().map(|(_, named)| named)
 }
 
-/// MySQL's name for it.
+/// MySQL's name for it as a collation of text.
 pub fn name(collator: Collator) -> &'static str {
-    let found = ACCENT_SENSITIVE.iter().find(|(own, _)| *own == collator);
-    found.map_or_else(|| collation::name(collator.base()), |(_, named)| named.name)
+    // `binary` precedes the collation of text that has the same order.
+    NAMES.iter().rfind(|(own, _)| *own == collator).expect("every collator has a name").1.name
 }
 
 /// The collator of this name.
 ///
 /// # Errors
 /// 1235 if it is not supported.
-pub fn by_name(name: &str) -> Result<Collator, SqlError> {
-    match ACCENT_SENSITIVE.iter().find(|(_, named)| named.name.eq_ignore_ascii_case(name)) {
-        Some((collator, _)) => Ok(*collator),
-        None => collation::by_name(name).map(Collator::from),
-    }
+pub fn by_name(wanted: &str) -> Result<Collator, SqlError> {
+    let wanted = wanted.to_lowercase();
+    let current = match wanted.strip_prefix("utf8_") {
+        Some(rest) => &format!("utf8mb3_{rest}"),
+        // MariaDB's name of the same order.
+        None if wanted == "utf8mb4_nopad_bin" => return Ok(Collator::BINARY),
+        None => &wanted,
+    };
+    let found = NAMES.iter().find(|(_, named)| named.name == current).map(|(collator, _)| *collator);
+    found.ok_or_else(|| SqlError::not_supported(format_args!("collation {wanted}")))
 }
 
-/// The strength of the collation with this number in the MySQL protocol.
-pub(crate) fn strength_of(id: u16) -> Strength {
-    let found = ACCENT_SENSITIVE.iter().find(|(_, named)| named.id == id);
-    found.map_or(Strength::Primary, |(collator, _)| collator.strength())
+/// The collator with this number in the MySQL protocol, given its base.
+pub(crate) fn by_id(id: u16, base: Collation) -> Collator {
+    NEWER.iter().find(|(_, named)| named.id == id).map_or(Basic(base), |(own, _)| own.unless_changed(base))
 }
 
 /// Its character set.
-pub fn charset(collator: Collator) -> ColumnCharset {
-    collation::charset(collator.base())
+pub const fn charset(collator: Collator) -> ColumnCharset {
+    match collator.repertoire() {
+        Repertoire::Ascii => ASCII,
+        Repertoire::Latin1 => LATIN1,
+        Repertoire::Mb3 => UTF8MB3,
+        Repertoire::Unicode => UTF8MB4,
+    }
 }
 
-/// See [`collation::binary_of`].
+/// The `_bin` collation of the same character set, which the column attribute BINARY selects.
 pub fn binary_of(collator: Collator) -> Collator {
-    collation::binary_of(collator.base()).into()
+    Basic(match collator.repertoire() {
+        Repertoire::Ascii => Collation::AsciiBinary,
+        Repertoire::Latin1 => Collation::Latin1Binary,
+        Repertoire::Mb3 => Collation::Mb3Binary,
+        Repertoire::Unicode => Collation::PaddedBinary,
+    })
 }
 
 /// The error for texts whose collations conflict. `derivation` is IMPLICIT or EXPLICIT.
@@ -68,7 +115,7 @@ pub fn illegal(a: Collator, b: Collator, derivation: &str) -> SqlError {
     SqlError::new(codes::ILLEGAL_MIX_OF_COLLATIONS, text)
 }
 
-/// The source of a value's collation, from the weakest to the strongest. The successor of [`Coercibility`].
+/// The source of a value's collation, from the weakest to the strongest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Derivation {
     /// The value is not text.
@@ -137,55 +184,6 @@ impl Derivation {
     }
 }
 
-/// The bound tree has fields of the released type, which holds each of these as `Mixed(AiCi, tag)`. No real conflict has that form,
-/// because the tags have smaller character sets and would lose. Older callers derive `AiCi` from it.
-///
-/// It holds literals of any other collation as a conflict of that collation with itself.
-const TAGS: [(Derivation, Collation); 7] = [
-    (Coercible(Some(Collator::AI_CI)), Collation::Latin1SwedishCi),
-    (Coercible(Some(Collator::AS_CI)), Collation::AsciiGeneralCi),
-    (Coercible(Some(Collator::AS_CS)), Collation::AsciiBinary),
-    (Implicit(Collator::AS_CI), Collation::Latin1GeneralCi),
-    (Implicit(Collator::AS_CS), Collation::Latin1Binary),
-    (Explicit(Collator::AS_CI), Collation::Mb3GeneralCi),
-    (Explicit(Collator::AS_CS), Collation::Mb3Binary),
-];
-
-/// Only a conflict loses its strengths.
-impl From<Derivation> for Coercibility {
-    fn from(derivation: Derivation) -> Coercibility {
-        match derivation {
-            Ignorable => Coercibility::Ignorable,
-            _ if let Some((_, tag)) = TAGS.iter().find(|(own, _)| *own == derivation) => {
-                Coercibility::Mixed(Collation::AiCi, *tag)
-            }
-            Coercible(None) => Coercibility::Coercible,
-            Coercible(Some(own)) => Coercibility::Mixed(own.base(), own.base()),
-            Implicit(collator) => Coercibility::Implicit(collator.base()),
-            Mixed(a, b) => Coercibility::Mixed(a.base(), b.base()),
-            Explicit(collator) => Coercibility::Explicit(collator.base()),
-        }
-    }
-}
-
-impl From<Coercibility> for Derivation {
-    fn from(coercibility: Coercibility) -> Derivation {
-        match coercibility {
-            Coercibility::Ignorable => Ignorable,
-            Coercibility::Coercible => Derivation::LITERAL,
-            Coercibility::Implicit(collation) => Implicit(collation.into()),
-            Coercibility::Mixed(Collation::AiCi, tag)
-                if let Some((derivation, _)) = TAGS.iter().find(|(_, own)| *own == tag) =>
-            {
-                *derivation
-            }
-            Coercibility::Mixed(a, b) if a == b && a != Collation::AiCi => Coercible(Some(a.into())),
-            Coercibility::Mixed(a, b) => Mixed(a.into(), b.into()),
-            Coercibility::Explicit(collation) => Explicit(collation.into()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -195,25 +193,16 @@ mod tests {
         assert!(all().is_sorted_by_key(|named| named.name));
         for collator in Collator::ALL {
             let named = all().find(|named| named.name == name(collator)).unwrap();
-            assert_eq!((by_name(named.name), strength_of(named.id)), (Ok(collator), collator.strength()));
+            assert_eq!((by_name(named.name), by_id(named.id, collator.base())), (Ok(collator), collator));
+            assert_eq!(collator.compare("a", "a ").is_eq(), named.pads, "{}", named.name);
         }
     }
 
     #[test]
-    fn the_released_type_holds_every_derivation() {
-        let stored = |derivation| Derivation::from(Coercibility::from(derivation));
-        for a in Collator::ALL {
-            for derivation in [Ignorable, Coercible(None), Coercible(Some(a)), Implicit(a), Explicit(a)] {
-                assert_eq!(stored(derivation), derivation);
-            }
-            assert_eq!(Coercibility::from(Implicit(a)).collation(Collation::Binary), a.base());
-            for b in Collator::ALL {
-                let both = Implicit(a).and(Implicit(b)).unwrap();
-                assert_eq!(matches!(stored(both), Mixed(..)), matches!(both, Mixed(..)), "{both:?}");
-                if let Mixed(first, second) = both {
-                    assert!(matches!(stored(Mixed(binary_of(first), second)), Mixed(..)), "{both:?}");
-                }
-            }
-        }
+    fn a_conflict_keeps_both_collations() {
+        let (sensitive, general) = (Collator::AS_CS, Collation::GeneralCi.into());
+        assert_eq!(Implicit(sensitive).and(Implicit(general)), Ok(Mixed(sensitive, general)));
+        assert_eq!(Mixed(sensitive, general).collator(DEFAULT), sensitive);
+        assert_eq!(Coercible(Some(sensitive)).and(Implicit(general)), Ok(Implicit(general)));
     }
 }

@@ -9,29 +9,35 @@ mod sum;
 #[cfg(test)]
 mod tests;
 
-use std::{mem::take, ops::Range};
+use std::{
+    mem::take,
+    ops::{Deref, Range},
+};
 
+#[doc(hidden)]
+pub use self::accumulator::RunningAggregate;
 use self::state::States;
-pub use self::{accumulator::Accumulator, aggregate::Grouping};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::group::{Accumulator, Grouping, Groups};
 use crate::{
     batch::Batch,
     budget::STATEMENT_MAX,
     error::{SqlError, codes},
     expression::{Context, tree::Expr},
-    group::aggregate::Aggregate,
-    key::{self, Fold, Folding, KeyTable},
+    key::{self, Fold, KeyTable},
     value::Datum,
 };
 
-/// The size of [`Groups::recent`].
+/// The size of [`GroupTable::recent`].
 const RECENT: usize = 256;
 
 /// Groups, numbered in order of appearance. A group shows the key values of its first row.
 ///
-/// [`Aggregate::distinct`] is not applied here: the caller removes duplicates and calls [`Groups::add_to`].
+/// [`aggregate::Aggregate::distinct`] is not applied here: the caller removes duplicates and calls [`GroupTable::add_to`].
 #[derive(Debug)]
-pub struct Groups<'g> {
-    grouping: &'g Grouping,
+#[doc(hidden)]
+pub struct GroupTable<G> {
+    grouping: G,
     /// The folded keys.
     table: KeyTable,
     /// The keys as the groups show them, if they are folded.
@@ -40,7 +46,7 @@ pub struct Groups<'g> {
     columns: Option<Vec<usize>>,
     /// Group numbers by the hash of the unfolded keys. A hit saves computing sort keys.
     recent: Vec<u32>,
-    /// See [`Groups::ranked`].
+    /// See [`GroupTable::ranked`].
     is_ranked: bool,
     /// One entry per aggregate.
     states: Vec<States>,
@@ -53,17 +59,16 @@ pub struct Groups<'g> {
     folded: Vec<Datum>,
 }
 
-impl<'g> Groups<'g> {
+impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
     /// No groups yet.
-    pub fn new(grouping: &'g Grouping) -> Groups<'g> {
+    pub fn new(grouping: G) -> GroupTable<G> {
         let width = grouping.keys.len();
-        let folds = grouping.keys.iter().any(|(_, folding)| *folding != Folding::None);
-        let column = |(key, _): &(Expr, Folding)| {
-            if let Expr::Column(index, _) = key.unmarked() { Some(*index) } else { None }
+        let folds = grouping.keys.iter().any(|(_, folding)| *folding != Fold::None);
+        let column = |(key, _): &(Expr, Fold)| {
+            if let Expr::Column(index, _) = key { Some(*index) } else { None }
         };
         let states: Vec<States> = grouping.aggregates.iter().map(States::new).collect();
-        Groups {
-            grouping,
+        GroupTable {
             table: KeyTable::new(width),
             shown: folds.then(|| Batch::new(width)),
             columns: grouping.keys.iter().map(column).collect(),
@@ -74,14 +79,15 @@ impl<'g> Groups<'g> {
             bytes: 0,
             values: vec![Datum::Null; width],
             folded: vec![Datum::Null; width],
+            grouping,
         }
     }
 
-    /// Like [`Groups::new`], if the last aggregate is the MIN of a unique column. A group then shows the key values of the row that has
+    /// Like [`GroupTable::new`], if the last aggregate is the MIN of a unique column. A group then shows the key values of the row that has
     /// the minimum, in whatever order its rows and partial rows arrive.
     #[doc(hidden)]
-    pub fn ranked(grouping: &'g Grouping) -> Groups<'g> {
-        Groups { is_ranked: true, ..Groups::new(grouping) }
+    pub fn ranked(grouping: G) -> GroupTable<G> {
+        GroupTable { is_ranked: true, ..GroupTable::new(grouping) }
     }
 
     /// Whether this is the minimum of a ranked group.
@@ -98,7 +104,8 @@ impl<'g> Groups<'g> {
 
     #[inline(never)]
     fn show_if_first(&mut self, group: usize, row: &[Datum], context: &Context<'_>) -> Result<(), SqlError> {
-        if let Some(Expr::Column(rank, _)) = self.grouping.aggregates.last().and_then(Aggregate::operand)
+        if let Some(Expr::Column(rank, _)) =
+            self.grouping.aggregates.last().and_then(|last| last.argument.as_ref())
             && self.is_first(group, row.get(*rank))
         {
             // Computed keys are still in the buffer.
@@ -138,13 +145,13 @@ impl<'g> Groups<'g> {
     /// Finds or makes the row's group and adds the row to one aggregate only.
     ///
     /// # Errors
-    /// As [`Groups::add`].
+    /// As [`GroupTable::add`].
     pub fn add_to(&mut self, aggregate: usize, row: &[Datum], context: &Context<'_>) -> Result<(), SqlError> {
         let group = self.group_of_row(row, context)?;
         self.states[aggregate].add(&self.grouping.aggregates[aggregate], group, row, context, &mut self.bytes)
     }
 
-    /// Merges a row of [`Groups::take_partial`].
+    /// Merges a row of [`GroupTable::take_partial`].
     ///
     /// # Errors
     /// 1815 if the row is malformed, and 1690 if a sum overflows.
@@ -254,8 +261,8 @@ impl<'g> Groups<'g> {
 
     fn group_of_keys(&mut self, keys: &[Datum]) -> usize {
         let (group, is_new) = if self.shown.is_some() {
-            for ((value, key), folded) in keys.iter().zip(&self.grouping.keys).zip(&mut self.folded) {
-                Fold::split(key).1.apply_into(value, folded);
+            for ((value, (_, fold)), folded) in keys.iter().zip(&self.grouping.keys).zip(&mut self.folded) {
+                fold.apply_into(value, folded);
             }
             self.table.insert(&self.folded)
         } else {

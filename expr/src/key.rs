@@ -1,13 +1,17 @@
 //! Equality and hashing of values for joins, groups and DISTINCT.
 //!
 //! Values are equal if they are of the same class (exact number, DOUBLE, string, date or TIME) and [`Datum::sort_order`] finds
-//! them equal. NULL equals NULL. Strings compare by their bytes, so callers apply a [`Folding`] first.
+//! them equal. NULL equals NULL. Strings compare by their bytes, so callers apply a [`Fold`] first.
 //!
 //! Hashes travel between nodes in Bloom filters. Changing [`hash`] therefore needs a new cluster version.
 
 use hashbrown::{HashTable, hash_table::Entry};
-use twofold_proto::collation::{Collation, Collator};
+use twofold_proto::collation::Collator;
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::collation::Folding;
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::expression::rounded;
 use crate::{
     batch::Batch,
     expression::{Conversion, json, tree::Expr},
@@ -229,7 +233,8 @@ impl KeyTable {
 }
 
 /// The value to sort or group by. A quotient carries more digits than it shows, and those must not tell rows apart.
-pub fn rounded(expr: Expr, parameters: &[Datum]) -> Expr {
+#[doc(hidden)]
+pub fn rounded_to_scale(expr: Expr, parameters: &[Datum]) -> Expr {
     let sql_type = expr.sql_type(parameters);
     let SqlType::Decimal { scale, .. } = sql_type else { return expr };
     match expr {
@@ -240,54 +245,15 @@ pub fn rounded(expr: Expr, parameters: &[Datum]) -> Expr {
 }
 
 /// How the values of a column are compared for grouping and DISTINCT.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Folding {
-    /// As they are.
-    None,
-    /// Text by its sort key.
-    Collation(Collation),
-    /// JSON documents by their value.
-    Json,
-}
-
-impl Folding {
-    /// The folding for values of this type and collation.
-    #[deprecated(note = "lacks the accent-sensitive collations")]
-    pub fn of(sql_type: SqlType, collation: Collation) -> Folding {
-        Fold::of(sql_type, collation.into()).base()
-    }
-
-    /// A value that is [`equal`] to another folded value exactly if the originals belong to one group.
-    #[deprecated(note = "lacks the accent-sensitive collations")]
-    pub fn apply(self, value: &Datum) -> Datum {
-        Fold::from(self).apply(value)
-    }
-
-    /// As [`Folding::apply`], reusing the buffer of `folded`.
-    #[deprecated(note = "lacks the accent-sensitive collations")]
-    pub fn apply_into(self, value: &Datum, folded: &mut Datum) {
-        Fold::from(self).apply_into(value, folded);
-    }
-}
-
-/// The successor of [`Folding`], for any collation.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fold {
+    /// As they are.
     None,
+    /// Text by its sort key.
     Text(Collator),
+    /// JSON documents by their value.
     Json,
-}
-
-impl From<Folding> for Fold {
-    #[inline]
-    fn from(folding: Folding) -> Fold {
-        match folding {
-            Folding::None => Fold::None,
-            Folding::Collation(base) => Fold::Text(base.into()),
-            Folding::Json => Fold::Json,
-        }
-    }
 }
 
 impl Fold {
@@ -327,28 +293,6 @@ impl Fold {
     /// Whether the values of one group are equal under this collation.
     pub fn implies_equality(self, collation: Collator) -> bool {
         self == Fold::None || self == Fold::Text(collation)
-    }
-
-    /// The nearest released value.
-    pub fn base(self) -> Folding {
-        match self {
-            Fold::None => Folding::None,
-            Fold::Text(collator) => Folding::Collation(collator.base()),
-            Fold::Json => Folding::Json,
-        }
-    }
-
-    /// A key of a grouping or of DISTINCT.
-    pub fn key(self, expr: Expr) -> (Expr, Folding) {
-        (if let Fold::Text(collator) = self { expr.marked(collator) } else { expr }, self.base())
-    }
-
-    /// Reverses [`Fold::key`].
-    #[inline]
-    pub fn split((expr, folding): &(Expr, Folding)) -> (&Expr, Fold) {
-        let Folding::Collation(base) = folding else { return (expr, (*folding).into()) };
-        let (expr, collator) = expr.split_marks(*base);
-        (expr, Fold::Text(collator))
     }
 }
 
@@ -397,10 +341,10 @@ mod tests {
     #[test]
     fn hidden_digits_are_rounded_away() {
         let column = |index| Expr::Column(index, SqlType::BIGINT);
-        let quotient = rounded(Expr::binary(Binary::Divide, column(0), column(1)), &[]);
+        let quotient = rounded_to_scale(Expr::binary(Binary::Divide, column(0), column(1)), &[]);
         let value = quotient.evaluate(&[Datum::Int(2), Datum::Int(3)], &Context::default());
         assert_eq!(value.unwrap().text(), "0.6667");
-        assert_eq!(rounded(column(0), &[]), column(0));
+        assert_eq!(rounded_to_scale(column(0), &[]), column(0));
     }
 
     proptest! {

@@ -10,7 +10,8 @@ pub mod codec;
 pub mod collation;
 #[doc(hidden)]
 pub mod collator;
-mod compat;
+#[doc(hidden)]
+pub mod compat;
 pub mod date_format;
 pub mod decimal;
 pub mod declared;

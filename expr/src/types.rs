@@ -5,15 +5,15 @@ use std::fmt;
 use twofold_proto::{limits::ROW_BYTES_MAX, schema::ColumnType};
 
 use super::{decimal, kind::Kind, wide};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{
+    columns::{declared_type, enum_of, list_of, members},
+    types::COLUMN_DIGITS_MAX,
+};
 #[doc(hidden)]
 pub use crate::declared::type_text;
 pub use crate::declared::{Computed, Declared, NumberFormat};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::declared::{declared_type, enum_of, list_of, members};
 
-/// The most digits of a DECIMAL column in release 0.1.0.
-#[deprecated = "a column can have `wide::PRECISION_MAX` digits"]
-pub const COLUMN_DIGITS_MAX: u8 = decimal::DIGITS_MAX;
 /// Digits of a DECIMAL column that is stored as a 64-bit integer. A wider one is stored as [`decimal::Decimal::to_bytes`] or
 /// [`wide::Wide::to_bytes`].
 const NARROW_DIGITS_MAX: u8 = 18;

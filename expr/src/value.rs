@@ -2,11 +2,7 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::{
-    collation::{Collation, Collator},
-    schema::ColumnType,
-    value::ValueRef,
-};
+use twofold_proto::{collation::Collator, schema::ColumnType, value::ValueRef};
 
 use super::{
     decimal::Decimal,
@@ -313,12 +309,6 @@ impl Datum {
             (_, Datum::Null) => Ordering::Greater,
             _ => super::expression::compare::order(self, other),
         }
-    }
-
-    /// What compares by its bytes as the value does by a collation: of text its sort key, else the value.
-    #[deprecated(note = "lacks the accent-sensitive collations")]
-    pub fn folded(&self, collation: Collation) -> Datum {
-        self.folded_by(collation.into())
     }
 
     /// The sort key of a text, or a copy of any other value.

@@ -121,7 +121,7 @@ impl Collation {
 
     /// The characters that its columns can hold.
     #[inline]
-    pub fn repertoire(self) -> Repertoire {
+    pub const fn repertoire(self) -> Repertoire {
         use Collation::*;
         match self {
             Binary | AiCi | GeneralCi | PaddedBinary | UnicodeCi | Unicode520Ci => Repertoire::Unicode,

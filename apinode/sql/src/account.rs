@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use super::{
     error::{SqlError, codes},
-    expression::evaluate::like,
+    expression::evaluate::matches_pattern,
     privilege::{Level, Object, PartialGrants, Privileges},
     wire::password::StoredPassword,
 };
@@ -63,7 +63,7 @@ impl Account {
         match self.host.parse::<IpAddr>() {
             Ok(address) => address.to_canonical() == peer,
             Err(_) if self.host == LOCALHOST => peer.is_loopback(),
-            Err(_) => like(&peer.to_string(), &self.host, None, Collation::Binary) == Some(true),
+            Err(_) => matches_pattern(&peer.to_string(), &self.host, None, Collator::BINARY) == Some(true),
         }
     }
 

@@ -1,7 +1,7 @@
 use std::cmp::Ordering;
 
 use proptest::prelude::*;
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use crate::{
     bind::{Binder, tree::Statement},
@@ -21,7 +21,7 @@ fn evaluate(expr: &str) -> (String, Vec<u16>) {
         Err(error) => return (error.number().to_string(), Vec::new()),
     };
     let session = Session::new(1, Identity::root());
-    let bound = Binder::new(&|_| None, &session, 0, &parsed).bind();
+    let bound = Binder::new(&|_| None, &session, 0, &parsed).bind_statement();
     let select = match bound {
         Ok(Statement::Select(select)) => select,
         Ok(other) => panic!("{other:?}"),
@@ -259,9 +259,9 @@ fn golden_functions() {
 proptest! {
     #[test]
     fn like_agrees_with_a_plain_search(text in "[ab]{0,8}", part in "[ab]{0,3}") {
-        prop_assert_eq!(like(&text, &format!("%{part}%"), None, Collation::Binary), Some(text.contains(&part)));
-        prop_assert_eq!(like(&text, &format!("{part}%"), None, Collation::Binary), Some(text.starts_with(&part)));
-        prop_assert_eq!(like(&text, &"_".repeat(text.len()), None, Collation::Binary), Some(true));
+        prop_assert_eq!(matches_pattern(&text, &format!("%{part}%"), None, Collator::BINARY), Some(text.contains(&part)));
+        prop_assert_eq!(matches_pattern(&text, &format!("{part}%"), None, Collator::BINARY), Some(text.starts_with(&part)));
+        prop_assert_eq!(matches_pattern(&text, &"_".repeat(text.len()), None, Collator::BINARY), Some(true));
     }
 
     #[test]

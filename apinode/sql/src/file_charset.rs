@@ -5,7 +5,7 @@ mod tables;
 use encoding_rs::{DecoderResult, Encoding};
 use twofold_proto::collation::Collation;
 
-use crate::{charset::Charset, collation, error::SqlError};
+use crate::{charset::Charset, collator, error::SqlError};
 
 /// The character set of a file.
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +93,7 @@ impl FileCharset {
 
     /// The character set of a database with this collation.
     pub fn of_database(collation: Collation) -> FileCharset {
-        FileCharset::from_name(collation::charset(collation).name).unwrap_or_default()
+        FileCharset::from_name(collator::charset(collation.into()).name).unwrap_or_default()
     }
 
     /// The same as a connection's character set, if it can be one.

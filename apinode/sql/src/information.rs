@@ -159,7 +159,8 @@ impl View {
     }
 
     /// Whether a table can have rows in this view that pass `filter`, as far as its name decides that.
-    pub fn name_filter<'f>(
+    #[doc(hidden)]
+    pub fn wanted_names<'f>(
         self,
         filter: Option<&'f Expr>,
         context: &'f Context<'_>,
@@ -247,7 +248,7 @@ impl View {
                     vec![name.into(), collation.into(), what.into(), Datum::UInt(most)]
                 };
                 let text = |charset: collation::ColumnCharset, what| {
-                    row(charset.name, collation::name(charset.default), what, charset.char_bytes.into())
+                    row(charset.name, collator::name(charset.default.into()), what, charset.char_bytes.into())
                 };
                 vec![
                     text(collation::ASCII, "US ASCII"),

@@ -7,7 +7,7 @@ pub(crate) mod variables;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use twofold_proto::{
-    collation::{Collation, Collator, Strength},
+    collation::{Collation, Collator},
     format::ClusterVersion,
     limits::VALUE_BYTES_MAX,
     sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
@@ -222,8 +222,8 @@ pub struct Session {
     pub database: Option<String>,
     /// The default collation of that database.
     pub database_collation: Collation,
-    /// The strength of that collation.
-    database_strength: Strength,
+    /// The collator whose base that is.
+    database_collator: Collator,
     /// Whether each statement is a transaction of its own unless one was begun.
     pub autocommit: bool,
     /// Of transactions to come.
@@ -309,7 +309,7 @@ impl Session {
             identity,
             database: None,
             database_collation: collator::DEFAULT.base(),
-            database_strength: Strength::Primary,
+            database_collator: collator::DEFAULT,
             autocommit: true,
             isolation: Isolation::ReadCommitted,
             next_isolation: None,
@@ -433,13 +433,13 @@ impl Session {
     /// The default collation of the current database.
     #[doc(hidden)]
     pub fn database_collator(&self) -> Collator {
-        Collator::new(self.database_collation, self.database_strength)
+        self.database_collator.unless_changed(self.database_collation)
     }
 
     /// Changes it.
     #[doc(hidden)]
     pub fn set_database_collator(&mut self, collator: Collator) {
-        (self.database_collation, self.database_strength) = (collator.base(), collator.strength());
+        (self.database_collation, self.database_collator) = (collator.base(), collator);
     }
 
     /// [`Session::collation`] with its strength.

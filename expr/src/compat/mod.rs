@@ -1,5 +1,17 @@
-//! Released items that have internal successors. Twofold's own programs do not use them.
+//! Released items that Twofold no longer uses. See "Change an interface" in `docs/internals/development.md`.
+//!
+//! The released trees are frozen copies of the internal ones. Their functions convert the arguments, call the internal function
+//! and convert the result. They are documented there.
 
-#![expect(deprecated, reason = "these items refer to each other")]
+#![allow(deprecated, reason = "these items use each other")]
+#![allow(missing_docs, reason = "the successors are documented")]
 
+pub mod collation;
 pub(crate) mod columns;
+pub mod expression;
+pub mod group;
+pub mod program;
+pub mod released;
+#[cfg(test)]
+mod tests;
+pub mod types;

@@ -41,7 +41,7 @@ impl Expr {
     pub fn chooses_branch(&self) -> bool {
         match self {
             Expr::Collated(inner, _) => inner.chooses_branch(),
-            _ if let Some(inner) = self.as_mark() => inner.chooses_branch(),
+
             _ => matches!(self, Expr::Case(..) | Expr::Call(Function::If, _)),
         }
     }

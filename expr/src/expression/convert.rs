@@ -3,7 +3,7 @@
 //! The binder decides which conversion an operand needs (`bind/expressions/coerce.rs`); this module carries it out. A conversion that loses
 //! information warns, and the warning is an error in a statement that writes.
 
-use super::{Context, json, typing};
+use super::{Context, function::Argument, json, named_function::NamedFunction, typing};
 use crate::{
     decimal::Decimal,
     error::{SqlError, codes},
@@ -161,18 +161,19 @@ fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> Result<(), S
         .warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to {wanted}: '{:.128}'", value.text()))
 }
 
-pub(super) const JSON_INTEGER: &str = "+ json_integer";
+pub(super) static JSON_INTEGER: &NamedFunction =
+    &NamedFunction::internal(&["json_integer"], &[Argument::Any], SqlType::Json, json_integer);
 
 impl super::tree::Expr {
     /// Prepares a JSON document for an integer column. A string that is more than an integer warns, and keeps its leading digits.
     #[doc(hidden)]
     #[must_use]
     pub fn json_for_integer(self) -> Self {
-        super::named_function::NamedFunction::call_of(JSON_INTEGER, vec![self])
+        JSON_INTEGER.call(vec![self])
     }
 }
 
-pub(super) fn json_integer(call: &super::function::Call<'_>) -> Result<Datum, SqlError> {
+fn json_integer(call: &super::function::Call<'_>) -> Result<Datum, SqlError> {
     let document = &call.values[0];
     let Datum::Text(text) = json::scalar(document.clone()) else { return Ok(document.clone()) };
     let digits = split_number(&text).0.split(['.', 'e', 'E']).next().unwrap_or_default();

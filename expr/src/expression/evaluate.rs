@@ -2,11 +2,17 @@
 
 use std::cmp::Ordering;
 
+pub use super::convert::as_type;
+#[doc(hidden)]
+pub use super::pattern::matches_pattern;
 use super::{
     Binary, Context, Function, GivenValue, Unary, arithmetic, cast::cast, common_type, compare::compare,
     predicate::truth, time, tree::Expr,
 };
-pub use super::{convert::as_type, pattern::like};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::collation::like;
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::expression::compares_as_numbers;
 use crate::{error::SqlError, key::Fold, types::SqlType, value::Datum};
 
 /// A string up to this length does not count toward the statement's memory while it waits for a column or a constant.
@@ -28,7 +34,7 @@ impl Expr {
             },
             Expr::Among(quantified, index) => match context.given.get(*index) {
                 Some(GivenValue::Set(set)) => {
-                    set.compare(&quantified.of.evaluate(row, context)?, quantified, context)
+                    set.answer(&quantified.of.evaluate(row, context)?, quantified, context)
                 }
                 _ => Ok(Datum::Null),
             },
@@ -54,17 +60,18 @@ impl Expr {
                     None => Ok(Datum::Null),
                 }
             }
-            Expr::Collated(..) => {
-                let (inner, collator) = self.split_collated();
-                context.with_collator(collator, || inner.evaluate(row, context))
+            Expr::Collated(inner, collator) => {
+                context.with_collator(*collator, || inner.evaluate(row, context))
             }
-            Expr::SortKey(..) => {
-                let (inner, collator) = self.split_sort_key();
-                Ok(inner.borrow(row, context, &mut Datum::Null)?.folded_by(collator))
+            Expr::SortKey(inner, collator) => {
+                Ok(inner.borrow(row, context, &mut Datum::Null)?.folded_by(*collator))
             }
             Expr::Convert(inner, conversion) => conversion.apply(inner.evaluate(row, context)?, context),
             Expr::Cast(inner, sql_type) => cast(inner.evaluate(row, context)?, *sql_type, context),
             Expr::Call(function, arguments) => call(*function, arguments, row, context),
+            Expr::Named(function, arguments) => function.evaluate(arguments, row, context),
+            Expr::Awaited(call, arguments) => call.evaluate(arguments, row, context),
+            Expr::Declared(inner, _) => inner.evaluate(row, context),
         }
     }
 
@@ -138,11 +145,8 @@ impl Expr {
     ) -> Result<(), SqlError> {
         match (self.stored(row, context), self) {
             (Some(stored), _) => value.assign(stored),
-            (_, Expr::SortKey(..))
-                if let (inner, collator) = self.split_sort_key()
-                    && let Some(stored) = inner.stored(row, context) =>
-            {
-                Fold::Text(collator).apply_into(stored, value);
+            (_, Expr::SortKey(inner, collator)) if let Some(stored) = inner.stored(row, context) => {
+                Fold::Text(*collator).apply_into(stored, value);
             }
             _ => *value = self.evaluate(row, context)?,
         }
@@ -196,7 +200,8 @@ fn branch<'e>(
 }
 
 /// Whether BETWEEN compares strings among its operands as numbers, since another one is a number.
-pub fn compares_as_numbers(of: &Expr, bounds: &(Expr, Expr), context: &Context<'_>) -> bool {
+#[doc(hidden)]
+pub fn is_numeric_between(of: &Expr, bounds: &(Expr, Expr), context: &Context<'_>) -> bool {
     let types = [of, &bounds.0, &bounds.1].map(|operand| operand.sql_type(context.parameters));
     let is_string = |sql_type: &SqlType| sql_type.is_text() || sql_type.is_binary();
     types.iter().any(is_string) && types.iter().any(|sql_type| sql_type.is_number())
@@ -223,12 +228,6 @@ fn call(
         && own_zone == zone
     {
         return instant.evaluate(row, context);
-    }
-    if function == Function::Stored
-        && let Some((named, arguments)) = super::named_function::NamedFunction::of_call(arguments)
-    {
-        let values = arguments.iter().map(|argument| argument.evaluate(row, context));
-        return named.evaluate(&context.together(values)?, context);
     }
     let values = arguments.iter().map(|argument| argument.evaluate(row, context));
     function.compute(&context.together(values)?, context)

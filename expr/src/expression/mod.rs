@@ -6,7 +6,8 @@ mod cast;
 mod collate;
 pub mod compare;
 pub mod convert;
-mod declaration;
+#[doc(hidden)]
+pub mod declaration;
 pub mod evaluate;
 pub mod function;
 pub mod json;
@@ -47,8 +48,10 @@ pub use convert::Conversion;
 pub use function::Function;
 use pattern::Pattern;
 pub use set::Set;
-pub use tree::{Expr, Quantified};
-use twofold_proto::collation::{Collation, Strength};
+
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::expression::{Expr, Quantified};
+use twofold_proto::collation::{Collation, Collator};
 pub use typing::{common_type, datum_type};
 
 /// Operators of two operands.
@@ -259,8 +262,8 @@ pub struct Context<'a> {
     /// A running statement's full-text searches.
     #[doc(hidden)]
     pub searches: crate::search::Searches,
-    /// The strength of `collation`.
-    strength: Cell<Strength>,
+    /// The collator whose base is `collation`.
+    collator: Cell<Collator>,
     /// The work of functions that take much longer than the size of their arguments suggests, in units of about 10 ns.
     work: Cell<u64>,
     /// The values that are given, of all that the statement keeps.
@@ -298,7 +301,7 @@ impl<'a> Context<'a> {
             generators: None,
             time_zone: TimeZone::default(),
             searches: Default::default(),
-            strength: Cell::default(),
+            collator: Cell::default(),
             work: Cell::default(),
             kept,
             pattern: RefCell::default(),
@@ -362,8 +365,9 @@ impl<'a> Context<'a> {
     }
 
     /// The values that an operand has to be one of.
-    pub fn set_of(&self, expr: &Expr) -> Option<&Set> {
-        let Expr::Among(quantified, index) = expr else { return None };
+    #[doc(hidden)]
+    pub fn given_set(&self, expr: &tree::Expr) -> Option<&Set> {
+        let tree::Expr::Among(quantified, index) = expr else { return None };
         match self.given.get(*index) {
             Some(GivenValue::Set(set)) if quantified.operator == Binary::Equal && !quantified.all => {
                 Some(set)

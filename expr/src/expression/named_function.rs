@@ -1,17 +1,10 @@
-//! Built-in functions that an expression calls by name, because the released enum `Function` cannot grow.
-//!
-//! Such a call has the form of a [stored one](super::stored_call) without a database.
-
-use twofold_proto::stored_program::{ProgramKey, ProgramKind};
+//! Built-in functions that are declared by a [`NamedFunction`] and called by [`Expr::Named`]. New functions go here, because the
+//! released enum [`Function`] cannot grow.
 
 use super::{
-    Function, convert, declaration,
-    function::{
-        Argument, Call,
-        cipher::{self, Direction},
-    },
+    Context, Function, convert, declaration,
+    function::{Argument, Call, cipher},
     json::{self, elements},
-    stored_call::FIRST_ARGUMENT,
     tree::Expr,
     vector, xml,
 };
@@ -19,17 +12,29 @@ use crate::{error::SqlError, search, spatial, types::SqlType, value::Datum};
 
 pub(crate) type Body = fn(&Call<'_>) -> Result<Datum, SqlError>;
 
+/// How SQL calls a function.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Form {
+    /// By one of its names.
+    Plain,
+    /// By its name with two arguments, in place of the plain function of that name.
+    TwoArguments,
+    /// Only the binder makes calls of it.
+    Internal,
+}
+
 /// The declaration of a deterministic function.
 #[derive(Debug)]
 pub struct NamedFunction {
-    /// In lower case. Calls have the first one. SQL cannot write one that starts with a sign.
+    /// In lower case. Messages and encoded expressions have the first one.
     names: &'static [&'static str],
+    pub(crate) form: Form,
     /// How the binder converts the arguments that SQL gives it.
     arguments: &'static [Argument],
     least: usize,
     /// Whether the last argument can be repeated.
     repeats: bool,
-    returns: SqlType,
+    pub(crate) returns: SqlType,
     body: Body,
     /// Otherwise it returns NULL if an argument is NULL.
     handles_nulls: bool,
@@ -37,38 +42,31 @@ pub struct NamedFunction {
     pub(crate) is_pushed: bool,
 }
 
-const ANY: Argument = Argument::Any;
-const BYTES: SqlType = SqlType::Blob(0xff_ffff);
+/// Each is declared once.
+impl PartialEq for NamedFunction {
+    fn eq(&self, other: &NamedFunction) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
 
-static FUNCTIONS: [NamedFunction; 15] = [
-    NamedFunction::new(&[search::MATCH], &[ANY; 2], SqlType::Double, search::score)
-        .repeats()
-        .handles_nulls()
-        .pushed(),
-    NamedFunction::new(&[search::SEARCH], &[ANY; 4], BYTES, search::search).handles_nulls(),
-    NamedFunction::new(&[elements::HAS_ELEMENTS], &[ANY; 3], SqlType::BIGINT, elements::has)
-        .handles_nulls()
-        .pushed(),
-    NamedFunction::new(&[elements::ELEMENTS], &[ANY; 2], BYTES, elements::of_document),
-    NamedFunction::new(&[elements::WANTED_ELEMENTS], &[ANY; 2], BYTES, elements::wanted),
-    NamedFunction::new(&[declaration::DECLARED], &[ANY; 2], SqlType::Null, |call| Ok(call.values[0].clone())),
-    NamedFunction::new(
-        &[declaration::MEMBER_NUMBER],
-        &[ANY; 2],
-        SqlType::UNSIGNED,
-        declaration::member_number,
-    ),
-    NamedFunction::new(&[search::EXPANDED], &[ANY; 3], SqlType::Text(u32::MAX), search::expanded)
-        .handles_nulls(),
-    NamedFunction::new(&["+ aes_encrypt"], &[ANY; 3], BYTES, |call| {
-        cipher::in_mode(call, Direction::Encrypt)
-    })
-    .repeats(),
-    NamedFunction::new(&["+ aes_decrypt"], &[ANY; 3], BYTES, |call| {
-        cipher::in_mode(call, Direction::Decrypt)
-    })
-    .repeats(),
-    NamedFunction::new(&[convert::JSON_INTEGER], &[ANY], SqlType::Json, convert::json_integer),
+/// The type of a binary result without a useful bound.
+pub(crate) const BYTES: SqlType = SqlType::Blob(0xff_ffff);
+
+static INTERNAL: &[&NamedFunction] = &[
+    search::MATCH,
+    search::SEARCH,
+    search::EXPANDED,
+    elements::HAS_ELEMENTS,
+    elements::ELEMENTS,
+    elements::WANTED_ELEMENTS,
+    declaration::ENUM_POSITION,
+    declaration::SET_BITS,
+    cipher::ENCRYPT_IN_MODE,
+    cipher::DECRYPT_IN_MODE,
+    convert::JSON_INTEGER,
+];
+
+static FUNCTIONS: &[NamedFunction] = &[
     NamedFunction::new(&["extractvalue"], &[Argument::Text; 2], SqlType::Text(u32::MAX), xml::extract_value),
     NamedFunction::new(&["format_bytes"], &[Argument::Real], SqlType::Varchar(13), format_bytes),
     NamedFunction::new(&["format_pico_time"], &[Argument::Real], SqlType::Varchar(13), format_pico_time),
@@ -85,6 +83,7 @@ impl NamedFunction {
         let least = arguments.len();
         NamedFunction {
             names,
+            form: Form::Plain,
             arguments,
             least,
             repeats: false,
@@ -95,6 +94,20 @@ impl NamedFunction {
         }
     }
 
+    /// A function that SQL cannot call.
+    pub(crate) const fn internal(
+        names: &'static [&'static str],
+        arguments: &'static [Argument],
+        returns: SqlType,
+        body: Body,
+    ) -> NamedFunction {
+        NamedFunction::new(names, arguments, returns, body).in_form(Form::Internal)
+    }
+
+    pub(crate) const fn in_form(self, form: Form) -> NamedFunction {
+        NamedFunction { form, ..self }
+    }
+
     pub(crate) const fn least(self, least: usize) -> NamedFunction {
         NamedFunction { least, ..self }
     }
@@ -103,7 +116,7 @@ impl NamedFunction {
         NamedFunction { repeats: true, ..self }
     }
 
-    const fn handles_nulls(self) -> NamedFunction {
+    pub(crate) const fn handles_nulls(self) -> NamedFunction {
         NamedFunction { handles_nulls: true, ..self }
     }
 
@@ -113,12 +126,20 @@ impl NamedFunction {
 
     /// All of them.
     pub fn all() -> impl Iterator<Item = &'static NamedFunction> {
-        FUNCTIONS.iter().chain(&vector::FUNCTIONS).chain(spatial::functions())
+        FUNCTIONS.iter().chain(&vector::FUNCTIONS).chain(spatial::functions()).chain(INTERNAL.iter().copied())
     }
 
-    /// The function of this name, in lower case.
+    /// The function that SQL calls by this name, in lower case.
     pub fn find(name: &str) -> Option<&'static NamedFunction> {
-        NamedFunction::all().find(|function| function.names.contains(&name))
+        NamedFunction::all().find(|function| function.form == Form::Plain && function.names.contains(&name))
+    }
+
+    /// The function that SQL means by this one's name with so many arguments. With a second argument, ST_SRID and others are
+    /// different functions.
+    pub fn overload(&'static self, arguments: usize) -> &'static NamedFunction {
+        let replaces =
+            |other: &&NamedFunction| other.form == Form::TwoArguments && other.name() == self.name();
+        (arguments == 2).then(|| NamedFunction::all().find(replaces)).flatten().unwrap_or(self)
     }
 
     /// Its first name.
@@ -144,8 +165,8 @@ impl NamedFunction {
     }
 
     /// A call with converted arguments.
-    pub fn call(&self, arguments: Vec<Expr>) -> Expr {
-        Expr::stored_call(&key(self.name()), self.returns, arguments)
+    pub fn call(&'static self, arguments: Vec<Expr>) -> Expr {
+        Expr::Named(self, arguments)
     }
 
     /// A call of the function with this name.
@@ -156,21 +177,14 @@ impl NamedFunction {
         NamedFunction::find(name).expect("the function is declared").call(arguments)
     }
 
-    /// The function that the database and name of a stored call stand for.
-    pub(super) fn of(database: &Datum, name: &Datum) -> Option<&'static NamedFunction> {
-        match (database, name) {
-            (Datum::Text(database), Datum::Text(name)) if database.is_empty() => NamedFunction::find(name),
-            _ => None,
-        }
-    }
-
-    /// The function and the arguments of a call of [`Function::Stored`] with these values.
-    pub(super) fn of_call(values: &[Expr]) -> Option<(&'static NamedFunction, &[Expr])> {
-        let [_, Expr::Constant(database, _), Expr::Constant(name, _), ..] = values else { return None };
-        Some((NamedFunction::of(database, name)?, values.get(FIRST_ARGUMENT..)?))
-    }
-
-    pub(super) fn evaluate(&self, values: &[Datum], context: &super::Context<'_>) -> Result<Datum, SqlError> {
+    #[inline(never)]
+    pub(super) fn evaluate(
+        &self,
+        arguments: &[Expr],
+        row: &[Datum],
+        context: &Context<'_>,
+    ) -> Result<Datum, SqlError> {
+        let values = &context.together(arguments.iter().map(|argument| argument.evaluate(row, context)))?;
         if values.len() < self.least || !self.handles_nulls && values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
@@ -179,24 +193,14 @@ impl NamedFunction {
 }
 
 impl Expr {
-    /// The function and the arguments, if it is a call of a [`NamedFunction`].
-    #[doc(hidden)]
+    /// The arguments, if it is a call of this function.
     #[inline]
-    pub fn as_named(&self) -> Option<(&'static NamedFunction, &[Expr])> {
-        if let Expr::Call(Function::Stored, values) = self { NamedFunction::of_call(values) } else { None }
+    pub fn arguments_of(&self, function: &NamedFunction) -> Option<&[Expr]> {
+        match self {
+            Expr::Named(called, arguments) if *called == function => Some(arguments),
+            _ => None,
+        }
     }
-
-    /// The arguments, if it is a call of the [`NamedFunction`] with this name.
-    #[doc(hidden)]
-    #[inline]
-    pub fn arguments_of(&self, name: &str) -> Option<&[Expr]> {
-        self.as_named().filter(|(function, _)| function.name() == name).map(|(_, arguments)| arguments)
-    }
-}
-
-/// The key by which a built-in function is called.
-pub(super) fn key(name: &str) -> ProgramKey {
-    ProgramKey::new(ProgramKind::Function, "", name)
 }
 
 fn format_bytes(call: &Call<'_>) -> Result<Datum, SqlError> {

@@ -216,10 +216,10 @@ pub(super) fn is_like(
 ) -> Result<bool, SqlError> {
     let matched = match (of, pattern) {
         (Datum::Binary(_), _) | (_, Datum::Binary(_)) => {
-            like_by(&bytewise(of), &bytewise(pattern), escape, Collator::BINARY)
+            matches_pattern(&bytewise(of), &bytewise(pattern), escape, Collator::BINARY)
         }
-        (Datum::Text(of), Datum::Text(pattern)) => like_by(of, pattern, escape, context.collator()),
-        _ => like_by(&of.text(), &pattern.text(), escape, context.collator()),
+        (Datum::Text(of), Datum::Text(pattern)) => matches_pattern(of, pattern, escape, context.collator()),
+        _ => matches_pattern(&of.text(), &pattern.text(), escape, context.collator()),
     };
     matched.ok_or_else(|| {
         SqlError::new(codes::BAD_PATTERN, "Got error 'text too long for this pattern' from LIKE")
@@ -231,11 +231,7 @@ const LIKE_MAX: usize = 1 << 25;
 
 /// Whether a text is like a pattern: `%` is any text, `_` any character. Characters compare one by one. `None` if that takes too
 /// long, which it does only for long texts and long patterns.
-pub fn like(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
-    like_by(text, pattern, escape, collation.into())
-}
-
-fn like_by(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
+pub fn matches_pattern(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
     like_ascii(text, pattern, escape, collation).or_else(|| like_chars(text, pattern, escape, collation))
 }
 
@@ -390,7 +386,11 @@ mod tests {
                         (Collation::UnicodeCi, "😀" | "😁") => text == pattern,
                         _ => collation.compare(&format!("{text}|"), &format!("{pattern}|")).is_eq(),
                     });
-                    assert_eq!(like_by(&text, &pattern, None, collation), expected, "{text:?} {pattern:?}");
+                    assert_eq!(
+                        matches_pattern(&text, &pattern, None, collation),
+                        expected,
+                        "{text:?} {pattern:?}"
+                    );
                 }
             }
         }

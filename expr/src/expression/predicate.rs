@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::{
     Binary, Context, Unary,
     compare::{compare, to_float},
-    evaluate::{compares_as_numbers, holds},
+    evaluate::{holds, is_numeric_between},
     pattern,
     tree::Expr,
 };
@@ -27,10 +27,7 @@ impl Expr {
                     _ => with_both(left, right, row, context, |a, b| comparison(*operator, a, b, context)),
                 }
             }
-            Expr::Collated(..) => {
-                let (inner, collator) = self.split_collated();
-                context.with_collator(collator, || inner.truth(row, context))
-            }
+            Expr::Collated(inner, collator) => context.with_collator(*collator, || inner.truth(row, context)),
             Expr::All(list) => logic(list, row, context, false),
             Expr::Any(list) => logic(list, row, context, true),
             Expr::Unary(Unary::Not, inner) => Ok(inner.truth(row, context)?.map(|truth| !truth)),
@@ -126,7 +123,7 @@ fn between(of: &Expr, bounds: &(Expr, Expr), row: &[Datum], context: &Context<'_
     let mut as_numbers = None;
     let mut number = |value: &Datum| {
         let converts =
-            value.is_string() && *as_numbers.get_or_insert_with(|| compares_as_numbers(of, bounds, context));
+            value.is_string() && *as_numbers.get_or_insert_with(|| is_numeric_between(of, bounds, context));
         converts.then(|| to_float(value, context).map(Datum::Double)).transpose()
     };
     let mut computed = Datum::Null;

@@ -2,11 +2,13 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::collation::{Collation, Collator};
+use twofold_proto::collation::Collator;
 
 use super::{Binary, Context, evaluate::binary, tree::Quantified};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::expression::decides;
 use crate::{
-    budget::{Kept, KeptRows},
+    budget::Kept,
     error::{SqlError, codes},
     key::KeyTable,
     types::SqlType,
@@ -119,23 +121,7 @@ pub struct Set {
 }
 
 impl Set {
-    /// Of the values in these rows, of which texts compare so.
-    ///
-    /// # Errors
-    /// As [`Kept::more`].
-    pub fn new(all: KeptRows, collation: Collation) -> Result<Set, SqlError> {
-        let mut set = Set::empty(all.kept.another(), collation);
-        drop(all.kept);
-        all.rows.into_iter().flatten().for_each(|value| set.insert(value));
-        set.charge().map(|()| set)
-    }
-
-    /// A set without values, whose memory is charged to `kept`.
-    pub fn empty(kept: Kept, collation: Collation) -> Set {
-        Set::with_collator(kept, collation.into())
-    }
-
-    /// Like [`Set::empty`], for any collation.
+    /// A set without values, whose texts compare under this collation.
     #[doc(hidden)]
     pub fn with_collator(kept: Kept, collation: Collator) -> Set {
         Set {
@@ -212,7 +198,8 @@ impl Set {
     ///
     /// # Errors
     /// Those of comparisons.
-    pub fn compare(
+    #[doc(hidden)]
+    pub fn answer(
         &self,
         value: &Datum,
         quantified: &Quantified,
@@ -228,14 +215,14 @@ impl Set {
             }
             (false, false) if own.is_ordered_for(other) => {
                 let extremes = self.extremes.iter().flatten().map(|(_, extreme)| extreme);
-                decides(value, quantified, extremes, self.collation.base(), context)?
+                any_decides(value, quantified, extremes, self.collation, context)?
             }
             _ if self.is_reduced => {
                 let text = "Out of sort memory: the values of a subquery must fit in query_memory if they are \
                             compared with another type";
                 return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
             }
-            _ => decides(value, quantified, &self.values, self.collation.base(), context)?,
+            _ => any_decides(value, quantified, &self.values, self.collation, context)?,
         };
         Ok(if is_decided { (!all).into() } else { undecided })
     }
@@ -252,14 +239,14 @@ impl Quantified {
 ///
 /// # Errors
 /// Those of comparisons.
-pub fn decides<'v>(
+#[doc(hidden)]
+pub fn any_decides<'v>(
     value: &Datum,
     quantified: &Quantified,
     others: impl IntoIterator<Item = &'v Datum>,
-    collation: Collation,
+    collator: Collator,
     context: &Context<'_>,
 ) -> Result<bool, SqlError> {
-    let collator = Collator::new(collation, quantified.collator().strength());
     let results = others.into_iter().map(|other| binary(quantified.operator, value, other, context));
     let mut decisions = results.map(|holds| Ok((holds? == Datum::from(true)) != quantified.all));
     let decision =

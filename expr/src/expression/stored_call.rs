@@ -4,11 +4,12 @@
 //! and fails. The executor runs the function, stores the result and evaluates that one expression again. This preserves the
 //! order of calls and the laziness of CASE, IF, AND and OR.
 
-use twofold_proto::stored_program::{ProgramKey, ProgramKind};
+use twofold_proto::stored_program::ProgramKey;
 
-use super::{Function, function::Call, named_function::NamedFunction, tree::Expr};
+use super::{Context, Function, function::Call, tree::Expr};
 use crate::{
     error::{SqlError, codes},
+    program::call_codec,
     types::SqlType,
     value::Datum,
 };
@@ -32,68 +33,88 @@ pub struct CallingView {
     pub definer: Option<(String, String)>,
 }
 
-/// The position of a call's first argument. Before it come the result's type, the function's database and name, and the three
-/// values of a [`CallingView`].
-pub(super) const FIRST_ARGUMENT: usize = 6;
+/// The subject of an [`Awaited`] call.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Debug)]
+pub enum Callee {
+    Stored(ProgramKey),
+    /// SLEEP, GET_LOCK or one of its relatives, in a statement that uses tables.
+    UserLock(Function),
+}
+
+impl Callee {
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Callee::Stored(key) => &key.name,
+            Callee::UserLock(function) => function.name(),
+        }
+    }
+}
+
+/// A call that the executor waits for.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Debug)]
+pub struct Awaited {
+    pub callee: Callee,
+    pub returns: SqlType,
+    pub view: Option<CallingView>,
+}
 
 /// The calls that one expression makes for one row.
 #[derive(Debug, Default)]
 pub struct Calls {
     /// The results so far, in the order of the calls.
-    results: Vec<(ProgramKey, Datum)>,
+    results: Vec<(Callee, Datum)>,
     /// How many of them the present evaluation has used.
     used: usize,
-    /// The call at which evaluation has stopped.
+    /// The call at which evaluation has stopped, if it is that of a stored function.
     pub pending: Option<Request>,
     /// The view that makes that call.
     view: Option<CallingView>,
+    /// Otherwise the lock function at which it has stopped, and its arguments.
+    pending_lock: Option<(Function, Vec<Datum>)>,
 }
 
 impl Calls {
-    /// Takes the view that makes the pending call.
+    /// Takes the call at which evaluation has stopped, its view and its arguments.
     #[doc(hidden)]
-    pub fn take_view(&mut self) -> Option<CallingView> {
-        self.view.take()
+    pub fn take_pending(&mut self) -> Option<(Callee, Option<CallingView>, Vec<Datum>)> {
+        match self.pending.take() {
+            Some(Request { key, arguments }) => Some((Callee::Stored(key), self.view.take(), arguments)),
+            None => {
+                self.pending_lock.take().map(|(function, values)| (Callee::UserLock(function), None, values))
+            }
+        }
     }
 
-    /// Stores the result of the call that was pending, for the next evaluation.
+    /// Stores the result of the stored function that was pending, for the next evaluation.
     pub fn answer(&mut self, key: ProgramKey, value: Datum) {
+        self.complete(Callee::Stored(key), value);
+    }
+
+    /// Like [`Calls::answer`], for any call.
+    #[doc(hidden)]
+    pub fn complete(&mut self, callee: Callee, value: Datum) {
         self.results.truncate(self.used);
-        self.results.push((key, value));
+        self.results.push((callee, value));
         self.used = 0;
     }
 }
 
 impl Expr {
     /// A call of a stored function whose result has this type.
-    pub fn stored_call(key: &ProgramKey, returns: SqlType, arguments: Vec<Expr>) -> Expr {
-        Expr::stored_call_from(None, key, returns, arguments)
-    }
-
-    /// Like [`Expr::stored_call`], for a call that may be in the query of a view.
-    #[doc(hidden)]
-    pub fn stored_call_from(
-        view: Option<&CallingView>,
-        key: &ProgramKey,
+    pub fn stored_call(
+        key: ProgramKey,
+        view: Option<CallingView>,
         returns: SqlType,
         arguments: Vec<Expr>,
     ) -> Expr {
-        let name = |name: &str| Expr::Constant(name.into(), SqlType::Varchar(64));
-        let definer = view.and_then(|view| view.definer.as_ref());
-        let head: [Expr; FIRST_ARGUMENT] = [
-            Expr::Constant(Datum::Null, returns),
-            name(&key.database),
-            name(&key.name),
-            view.map_or(Expr::NULL, |view| name(&view.name)),
-            definer.map_or(Expr::NULL, |(user, _)| name(user)),
-            definer.map_or(Expr::NULL, |(_, host)| name(host)),
-        ];
-        Expr::Call(Function::Stored, head.into_iter().chain(arguments).collect())
+        Expr::Awaited(Box::new(Awaited { callee: Callee::Stored(key), returns, view }), arguments)
     }
 
-    /// Whether it contains a call of a stored function.
+    /// Whether it contains a call that the executor waits for.
     pub fn calls_stored(&self) -> bool {
-        let mut calls = matches!(self, Expr::Call(Function::Stored, _)) && self.as_named().is_none();
+        let mut calls = matches!(self, Expr::Awaited(..));
         self.each_child(&mut |child| calls = calls || child.calls_stored());
         calls
     }
@@ -104,23 +125,39 @@ pub fn misplaced() -> SqlError {
     SqlError::not_supported("a stored function in this position")
 }
 
-/// Evaluates the expression that [`Expr::stored_call`] builds.
+impl Awaited {
+    #[inline(never)]
+    pub(super) fn evaluate(
+        &self,
+        arguments: &[Expr],
+        row: &[Datum],
+        context: &Context<'_>,
+    ) -> Result<Datum, SqlError> {
+        let arguments = context.together(arguments.iter().map(|argument| argument.evaluate(row, context)))?;
+        let mut calls = context.stored_calls.borrow_mut();
+        let calls = calls.as_mut().ok_or_else(misplaced)?;
+        // A condition with RAND() can take another branch this time.
+        if let Some((_, value)) = calls.results.get(calls.used).filter(|(called, _)| *called == self.callee) {
+            calls.used += 1;
+            return Ok(value.clone());
+        }
+        match &self.callee {
+            _ if calls.pending.is_some() || calls.pending_lock.is_some() => {}
+            Callee::Stored(key) => {
+                (calls.pending, calls.view) =
+                    (Some(Request { key: key.clone(), arguments }), self.view.clone());
+            }
+            Callee::UserLock(function) => calls.pending_lock = Some((*function, arguments)),
+        }
+        Err(SqlError::new(codes::INTERNAL, "a stored function has not been run"))
+    }
+}
+
+/// The body of [`Function::Stored`], which only a caller of [`Function::call`] reaches.
 pub(super) fn call(call: &Call<'_>) -> Result<Datum, SqlError> {
-    if let Some(function) = NamedFunction::of(&call.values[1], &call.values[2]) {
-        return function.evaluate(&call.values[FIRST_ARGUMENT..], call.context);
+    let values = call.values.iter().map(|value| Expr::Constant(value.clone(), SqlType::Null));
+    match call_codec::restored(values.collect()) {
+        Expr::Call(..) => Err(misplaced()),
+        restored => restored.evaluate(&[], call.context),
     }
-    let mut calls = call.context.stored_calls.borrow_mut();
-    let calls = calls.as_mut().ok_or_else(misplaced)?;
-    let key = ProgramKey::new(ProgramKind::Function, &call.text(1), &call.text(2));
-    // A condition with RAND() can take another branch this time.
-    if let Some((_, value)) = calls.results.get(calls.used).filter(|(called, _)| *called == key) {
-        calls.used += 1;
-        return Ok(value.clone());
-    }
-    if calls.pending.is_none() {
-        let name = |index: usize| (call.values[index] != Datum::Null).then(|| call.text(index).into_owned());
-        calls.view = name(3).map(|view| CallingView { name: view, definer: name(4).zip(name(5)) });
-        calls.pending = Some(Request { key, arguments: call.values[FIRST_ARGUMENT..].to_vec() });
-    }
-    Err(SqlError::new(codes::INTERNAL, "a stored function has not been run"))
 }

@@ -5,7 +5,7 @@ use super::{
     convert::{read_date, to_exact, to_integer, to_span, to_time, to_time_or_zero, warn_no_date},
     function::{Call, Typed},
     tree::Expr,
-    typing::{characters, decimal_type, second_digits, string_type, written_second_digits},
+    typing::{characters, decimal_type, second_digits, second_digits_of, string_type},
 };
 use crate::{
     decimal::Decimal,
@@ -38,7 +38,7 @@ pub(super) fn sql_type(&Typed { function, types, arguments }: &Typed<'_>) -> Sql
             string_type(characters(types[1]).saturating_mul(10), false)
         }
         Function::FromUnixTime => SqlType::DateTime(second_digits(types[0])),
-        Function::UnixTime => match written_second_digits(arguments.first(), types[0]) {
+        Function::UnixTime => match second_digits_of(arguments.first(), types[0]) {
             0 => SqlType::BIGINT,
             digits => decimal_type(11, digits),
         },

@@ -2,9 +2,12 @@
 
 use std::fmt;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
-use super::{Binary, Context, Conversion, Function, Unary};
+use super::{
+    Binary, Context, Conversion, Function, Unary, declaration::Declaration, named_function::NamedFunction,
+    stored_call::Awaited,
+};
 use crate::{error::SqlError, types::SqlType, value::Datum};
 
 /// How a value is compared with a set.
@@ -17,7 +20,7 @@ pub struct Quantified {
     /// With all, not with any.
     pub all: bool,
     /// By what texts compare.
-    pub collation: Collation,
+    pub collation: Collator,
 }
 
 /// An expression, its names resolved.
@@ -54,11 +57,17 @@ pub enum Expr {
     /// A function.
     Call(Function, Vec<Expr>),
     /// A comparison by a collation, or a text that is to be compared by it.
-    Collated(Box<Expr>, Collation),
+    Collated(Box<Expr>, Collator),
     /// What compares by its bytes as a value does by a collation.
-    SortKey(Box<Expr>, Collation),
+    SortKey(Box<Expr>, Collator),
     /// An implicit conversion.
     Convert(Box<Expr>, Conversion),
+    /// A built-in function that is not a [`Function`].
+    Named(&'static NamedFunction, Vec<Expr>),
+    /// A call that the executor waits for, such as that of a stored function.
+    Awaited(Box<Awaited>, Vec<Expr>),
+    /// The value of a program's variable or result, whose declared type says more than an [`SqlType`].
+    Declared(Box<Expr>, Box<Declaration>),
 }
 
 impl Expr {
@@ -75,32 +84,18 @@ impl Expr {
         if negated { Expr::Unary(Unary::Not, Box::new(self)) } else { self }
     }
 
-    /// The same by a collation, if there is one.
-    #[deprecated(note = "lacks the accent-sensitive collations")]
-    pub fn collated(self, collation: Option<Collation>) -> Expr {
-        self.collated_by(collation.map(Into::into))
-    }
-
     /// Whether it compares texts, and is one of them or of others.
     pub fn compares(&self) -> bool {
-        match self.unmarked() {
+        match self {
             Expr::Call(function, _) => function.compares(),
             Expr::Case(operand, ..) => operand.is_some(),
             _ => false,
         }
     }
 
-    /// What compares by its bytes as this does by a collation.
-    #[deprecated(note = "lacks the accent-sensitive collations")]
-    pub fn sort_key(self, collation: Collation) -> Expr {
-        self.sort_key_by(collation.into())
-    }
-
-    /// Of what it is the sort key, and by which collation: else itself, by code points.
-    #[deprecated(note = "lacks the accent-sensitive collations")]
-    pub fn sorted(&self) -> (&Expr, Collation) {
-        let (inner, collator) = self.split_sort_key();
-        (inner, collator.base())
+    /// Whether it is a call of any kind of function, or has a declaration.
+    pub fn is_call(&self) -> bool {
+        matches!(self, Expr::Call(..) | Expr::Named(..) | Expr::Awaited(..) | Expr::Declared(..))
     }
 
     /// Calls with all expressions right within this one.
@@ -118,12 +113,17 @@ impl Expr {
             | Expr::Cast(inner, _)
             | Expr::Convert(inner, _)
             | Expr::Collated(inner, _)
+            | Expr::Declared(inner, _)
             | Expr::SortKey(inner, _) => call(inner),
             Expr::Binary(_, left, right) | Expr::Like(left, right, _) => {
                 call(left);
                 call(right);
             }
-            Expr::All(list) | Expr::Any(list) | Expr::Call(_, list) => list.iter().for_each(call),
+            Expr::All(list)
+            | Expr::Any(list)
+            | Expr::Call(_, list)
+            | Expr::Named(_, list)
+            | Expr::Awaited(_, list) => list.iter().for_each(call),
             Expr::In(of, list) => {
                 call(of);
                 list.iter().for_each(call);
@@ -173,6 +173,9 @@ impl Expr {
             Expr::All(parts) => Expr::All(list(parts, replace)?),
             Expr::Any(parts) => Expr::Any(list(parts, replace)?),
             Expr::Call(function, arguments) => Expr::Call(function, list(arguments, replace)?),
+            Expr::Named(function, arguments) => Expr::Named(function, list(arguments, replace)?),
+            Expr::Awaited(call, arguments) => Expr::Awaited(call, list(arguments, replace)?),
+            Expr::Declared(inner, declaration) => Expr::Declared(Box::new(replace(*inner)?), declaration),
             Expr::In(of, parts) => Expr::In(Box::new(replace(*of)?), list(parts, replace)?),
             Expr::Between(of, bounds) => {
                 let bounds = Box::new((replace(bounds.0)?, replace(bounds.1)?));
@@ -239,9 +242,9 @@ impl Expr {
     /// Whether it reads no column and is not [volatile](Expr::is_volatile).
     pub fn is_constant(&self) -> bool {
         let mut constant = match self {
-            Expr::Column(..) => return false,
+            Expr::Column(..) | Expr::Awaited(..) => return false,
             Expr::Constant(..) | Expr::Parameter(_) => return true,
-            Expr::Call(function, _) => !function.is_volatile() || self.as_named().is_some(),
+            Expr::Call(function, _) => !function.is_volatile(),
             _ => true,
         };
         self.visit_children(|child| constant = constant && child.is_constant());
@@ -250,8 +253,8 @@ impl Expr {
 
     /// Whether each evaluation can give another value, as with RAND.
     pub fn is_volatile(&self) -> bool {
-        let mut volatile =
-            matches!(self, Expr::Call(function, _) if function.is_volatile() && self.as_named().is_none());
+        let mut volatile = matches!(self, Expr::Call(function, _) if function.is_volatile())
+            || matches!(self, Expr::Awaited(..));
         self.each_child(&mut |child| volatile = volatile || child.is_volatile());
         volatile
     }
@@ -267,10 +270,9 @@ impl Expr {
     /// Its value, if it consists of literals and operators alone and can be computed.
     pub fn literal_value(&self) -> Option<Datum> {
         fn is_literal(expr: &Expr) -> bool {
-            let mut literal = !matches!(
-                expr,
-                Expr::Parameter(_) | Expr::Column(..) | Expr::Given(..) | Expr::Among(..) | Expr::Call(..)
-            );
+            let mut literal =
+                !matches!(expr, Expr::Parameter(_) | Expr::Column(..) | Expr::Given(..) | Expr::Among(..))
+                    && !expr.is_call();
             expr.each_child(&mut |child| literal = literal && is_literal(child));
             literal
         }
@@ -286,6 +288,11 @@ impl fmt::Display for Expr {
                 write!(f, "{}{expr}", if index > 0 { by } else { "" })?;
             }
             Ok(())
+        };
+        let call = |f: &mut fmt::Formatter<'_>, name: &str, arguments: &[Expr]| -> fmt::Result {
+            write!(f, "{name}(")?;
+            list(f, arguments, ", ")?;
+            f.write_str(")")
         };
         match self {
             Expr::Constant(
@@ -335,12 +342,13 @@ impl fmt::Display for Expr {
                 }
             }
             Expr::Cast(inner, sql_type) => write!(f, "Cast({inner}: {sql_type})"),
-            Expr::Collated(inner, _) | Expr::SortKey(inner, _) | Expr::Convert(inner, _) => inner.fmt(f),
-            Expr::Call(function, arguments) => {
-                write!(f, "{}(", function.name())?;
-                list(f, arguments, ", ")?;
-                f.write_str(")")
-            }
+            Expr::Collated(inner, _)
+            | Expr::SortKey(inner, _)
+            | Expr::Convert(inner, _)
+            | Expr::Declared(inner, _) => inner.fmt(f),
+            Expr::Call(function, arguments) => call(f, function.name(), arguments),
+            Expr::Named(function, arguments) => call(f, function.name(), arguments),
+            Expr::Awaited(awaited, arguments) => call(f, awaited.callee.name(), arguments),
         }
     }
 }

@@ -5,6 +5,8 @@ use super::{
     convert::{read_date, read_span},
     tree::Expr,
 };
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::expression::{merged_type, written_second_digits, written_time_digits};
 use crate::{
     decimal::{self, SCALE_MAX},
     types::SqlType,
@@ -86,9 +88,12 @@ impl Expr {
             Expr::Call(Function::Coalesce | Function::IfNull, arguments) => {
                 return merged(arguments, parameters);
             }
+            Expr::Named(function, _) => function.returns,
+            Expr::Awaited(call, _) => call.returns,
+            Expr::Declared(_, declaration) => declaration.sql_type,
             Expr::Call(function, arguments) => {
                 let types: Vec<SqlType> = arguments.iter().map(of).collect();
-                let sql_type = function.sql_type(&types, arguments);
+                let sql_type = function.result_type(&types, arguments);
                 if let Some(digits) = function.result_digits() {
                     return Inferred { sql_type, digits };
                 }
@@ -108,7 +113,8 @@ impl Expr {
 }
 
 /// The type of an expression that returns one of `alternatives`.
-pub fn merged_type<'e>(alternatives: impl IntoIterator<Item = &'e Expr>) -> SqlType {
+#[doc(hidden)]
+pub fn type_of_alternatives<'e>(alternatives: impl IntoIterator<Item = &'e Expr>) -> SqlType {
     merged(alternatives, &[]).sql_type
 }
 
@@ -198,14 +204,16 @@ pub fn second_digits(sql_type: SqlType) -> u8 {
 }
 
 /// Fractional digits when `expr`, of type `of`, is read as a DATETIME. A string literal has as many as were written.
-pub fn written_second_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
+#[doc(hidden)]
+pub fn second_digits_of(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
     let date = literal.as_ref().and_then(read_date).filter(|read| !read.value.is_beyond_month());
     date.map_or(unwritten_digits(expr, of), |read| read.value.precision)
 }
 
 /// Likewise when it is read as a TIME.
-pub fn written_time_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
+#[doc(hidden)]
+pub fn time_digits_of(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
     let Some(text) = literal.filter(|text| read_span(text).is_some()).map(|text| text.text()) else {
         return unwritten_digits(expr, of);

@@ -12,7 +12,7 @@ use super::{
     Context, Function,
     convert::{escaped, to_count},
     function::Call,
-    named_function, stored_call,
+    stored_call::{Awaited, Callee},
     tree::Expr,
 };
 use crate::{
@@ -96,20 +96,16 @@ pub fn call_per_row(call: Expr) -> Expr {
     let returns = call.bound_type();
     match call {
         Expr::Call(function, mut values) => {
-            Expr::stored_call(&named_function::key(function.name()), returns, values.split_off(1))
+            let call = Awaited { callee: Callee::UserLock(function), returns, view: None };
+            Expr::Awaited(Box::new(call), values.split_off(1))
         }
         other => other,
     }
 }
 
-/// What a call from [`call_per_row`] asks for; `None` for a call of a stored function.
+/// What a call with these arguments asks for.
 #[doc(hidden)]
-pub fn request_of(call: &stored_call::Request, context: &Context<'_>) -> Option<Result<Request, SqlError>> {
-    let function = Function::from_name(&call.key.name).filter(|_| call.key.database.is_empty())?;
-    Some(request(function, &call.arguments, context))
-}
-
-fn request(function: Function, arguments: &[Datum], context: &Context<'_>) -> Result<Request, SqlError> {
+pub fn request(function: Function, arguments: &[Datum], context: &Context<'_>) -> Result<Request, SqlError> {
     Ok(match (function, arguments) {
         (Function::GetLock, [lock, timeout]) => {
             let seconds = if timeout.is_null() { 0 } else { to_count(timeout, context)? };

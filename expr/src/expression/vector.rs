@@ -4,7 +4,7 @@ use twofold_proto::search::vector::{DIMENSIONS_MAX, Metric, components, dimensio
 
 use super::{
     function::{Argument, Call},
-    named_function::NamedFunction,
+    named_function::{Form, NamedFunction},
     tree::Expr,
 };
 use crate::{
@@ -30,7 +30,7 @@ pub(super) static FUNCTIONS: [NamedFunction; 8] = [
     }),
     distance_function(&["vec_distance_euclidean"], |call| distance(call, Metric::Euclidean)),
     distance_function(&["vec_distance_cosine"], |call| distance(call, Metric::Cosine)),
-    distance_function(&["+ dot"], |call| distance(call, Metric::Dot)),
+    distance_function(&["dot"], |call| distance(call, Metric::Dot)).in_form(Form::Internal),
 ];
 
 const fn distance_function(
@@ -63,9 +63,9 @@ impl Expr {
     /// If it is the distance of a column from a constant vector: the metric, the column and the vector.
     #[doc(hidden)]
     pub fn as_distance(&self) -> Option<(Metric, usize, &[u8])> {
-        let (function, arguments) = self.as_named()?;
-        let (metric, _) = DISTANCES.into_iter().find(|(_, at)| FUNCTIONS[*at].name() == function.name())?;
-        match arguments {
+        let Expr::Named(function, arguments) = self else { return None };
+        let (metric, _) = DISTANCES.into_iter().find(|(_, at)| FUNCTIONS[*at] == **function)?;
+        match &arguments[..] {
             [Expr::Column(column, _), Expr::Constant(value, _)]
             | [Expr::Constant(value, _), Expr::Column(column, _)] => {
                 Some((metric, *column, value.as_bytes().filter(|bytes| dimensions(bytes).is_some())?))

@@ -1,12 +1,12 @@
 //! The keys and aggregates that a grouping computes.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use super::state;
 use crate::{
     aggregate::{AggregateKind, BIT_AGGREGATE_BYTES_MAX},
     expression::{tree::Expr, typing},
-    key::Folding,
+    key::Fold,
     types::SqlType,
     value::Datum,
 };
@@ -18,7 +18,7 @@ const CONCAT_VARCHAR_MAX: u32 = 512;
 #[derive(Clone, PartialEq, Debug)]
 pub struct Grouping {
     /// The keys, and how their values are compared.
-    pub keys: Vec<(Expr, Folding)>,
+    pub keys: Vec<(Expr, Fold)>,
     /// The aggregates.
     pub aggregates: Vec<Aggregate>,
 }
@@ -40,7 +40,7 @@ pub struct Aggregate {
     /// Equal values count once.
     pub distinct: bool,
     /// By what texts compare.
-    pub collation: Collation,
+    pub collation: Collator,
     /// The options of GROUP_CONCAT, whose `argument` is the concatenation of its operands.
     pub concat: Option<Box<Concat>>,
 }

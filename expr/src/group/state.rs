@@ -113,7 +113,7 @@ impl States {
         context: &Context<'_>,
         bytes: &mut usize,
     ) -> Result<(), SqlError> {
-        let Some(argument) = aggregate.operand() else {
+        let Some(argument) = &aggregate.argument else {
             if let States::Counts(counts) = self {
                 counts[group] = counts[group].wrapping_add(1);
             }
@@ -293,7 +293,7 @@ fn order(aggregate: &Aggregate, a: &Datum, b: &Datum) -> Ordering {
         _ if let Some(Expr::Convert(_, Conversion::Declare(of @ SqlType::Json))) = aggregate.argument => {
             json::sort_key(a, of).cmp(&json::sort_key(b, of))
         }
-        (Datum::Text(a), Datum::Text(b)) => aggregate.collator().compare(a, b),
+        (Datum::Text(a), Datum::Text(b)) => aggregate.collation.compare(a, b),
         _ => a.sort_order(b),
     }
 }

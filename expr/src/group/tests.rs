@@ -1,7 +1,10 @@
 use proptest::prelude::*;
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
-use super::*;
+use super::{
+    aggregate::{Aggregate, Grouping},
+    *,
+};
 use crate::{
     aggregate::AggregateKind::{self, *},
     expression::Binary,
@@ -14,7 +17,7 @@ const TEXT: Expr = Expr::Column(0, SqlType::Varchar(9));
 const NUMBER: Expr = Expr::Column(1, SqlType::BIGINT);
 
 fn aggregate(kind: AggregateKind, argument: Expr) -> Aggregate {
-    Aggregate { kind, argument: Some(argument), distinct: false, collation: Collation::AiCi, concat: None }
+    Aggregate { kind, argument: Some(argument), distinct: false, collation: Collator::AI_CI, concat: None }
 }
 
 fn concat(order: Vec<(Expr, bool)>, max_bytes: usize) -> Aggregate {
@@ -27,18 +30,18 @@ fn all_kinds() -> Grouping {
     let mut aggregates = of_number.map(|kind| aggregate(kind, NUMBER)).to_vec();
     let third = Expr::binary(Binary::Divide, NUMBER, Expr::Constant(Datum::Int(3), SqlType::BIGINT));
     aggregates.extend([aggregate(Sum, third), concat(vec![(NUMBER, true)], 9), concat(Vec::new(), 9)]);
-    Grouping { keys: vec![(TEXT, Folding::Collation(Collation::AiCi))], aggregates }
+    Grouping { keys: vec![(TEXT, Fold::Text(Collator::AI_CI))], aggregates }
 }
 
-fn texts(mut groups: Groups<'_>, context: &Context<'_>) -> Vec<String> {
+fn texts(mut groups: GroupTable<&Grouping>, context: &Context<'_>) -> Vec<String> {
     let text =
         |value: &Datum| if let Datum::Double(value) = value { format!("{value:.5}") } else { value.text() };
     let rows = groups.take_final(0..groups.len(), context).unwrap();
     rows.rows().map(|row| row.iter().map(text).collect::<Vec<_>>().join(" ")).collect()
 }
 
-fn grouped<'g>(grouping: &'g Grouping, rows: &[[Datum; 2]]) -> Groups<'g> {
-    let mut groups = Groups::new(grouping);
+fn grouped<'g>(grouping: &'g Grouping, rows: &[[Datum; 2]]) -> GroupTable<&'g Grouping> {
+    let mut groups = GroupTable::new(grouping);
     for row in rows {
         groups.add(row, &Context::default()).unwrap();
     }
@@ -87,7 +90,7 @@ fn group_concat_is_cut_between_characters_and_stays_small() {
 #[test]
 fn distinct_aggregates_get_only_their_own_rows() {
     let aggregates = vec![aggregate(Count, NUMBER), Aggregate { distinct: true, ..aggregate(Sum, NUMBER) }];
-    let grouping = Grouping { keys: vec![(NUMBER, Folding::None)], aggregates };
+    let grouping = Grouping { keys: vec![(NUMBER, Fold::None)], aggregates };
     let row = [Datum::Null, Datum::Int(7)];
     let mut groups = grouped(&grouping, &[row.clone(), row.clone()]);
     groups.add_to(1, &row, &Context::default()).unwrap();
@@ -102,7 +105,7 @@ proptest! {
     ) {
         let rows: Vec<_> = rows.into_iter().map(|(key, value)| [Datum::Text(key), value.map_or(Datum::Null, Datum::Int)]).collect();
         let (grouping, whole, parts) = (all_kinds(), Context::default(), Context::default());
-        let mut merged = Groups::new(&grouping);
+        let mut merged = GroupTable::new(&grouping);
         for chunk in rows.chunks(chunk) {
             let mut groups = grouped(&grouping, chunk);
             groups.take_partial(0..groups.len()).rows().for_each(|row| merged.merge(row, &parts).unwrap());
@@ -127,7 +130,7 @@ proptest! {
         let mut partial = groups.take_partial(0..1).row(0).to_vec();
         prop_assert!(groups.merge(&partial[1..], &context).is_err());
         changes.into_iter().for_each(|(column, value)| partial[column] = value);
-        let mut groups = Groups::new(&grouping);
+        let mut groups = GroupTable::new(&grouping);
         let _ = (groups.merge(&partial, &context), groups.merge(&partial, &context));
         let _ = groups.take_final(0..groups.len(), &context);
     }

@@ -1,6 +1,6 @@
 //! Validation of a program without the schemas of its tables.
 
-use twofold_proto::{format::ClusterVersion, wire::Malformed};
+use twofold_proto::{collation::Collator, format::ClusterVersion, wire::Malformed};
 
 use super::{
     JOINS_MAX, JoinKind,
@@ -9,8 +9,7 @@ use super::{
     tree::{Inner, Join, Output, Program},
 };
 use crate::{
-    aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Grouping, key::Folding,
-    types::SqlType,
+    aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Grouping, key::Fold, types::SqlType,
 };
 
 /// Columns of the joined row.
@@ -197,12 +196,18 @@ impl Checker {
         Ok(size + self.measure(values.iter().filter(|value| !is_column(value)))?)
     }
 
+    fn measure_collated(&mut self, expr: &Expr, collator: Collator) -> Result<Linear, Malformed> {
+        let size = self.meter.measure_collated(expr, collator, &|index, _| self.strings.get(index).copied());
+        size.ok_or(Malformed("program: an expression cannot run on a data node"))
+    }
+
     fn grouping(&mut self, grouping: &Grouping) -> Result<Linear, Malformed> {
         require(grouping.partial_width() <= WIDTH_MAX, "program: too many columns")?;
         let mut total = Linear::default();
         for (key, folding) in &grouping.keys {
-            let size = self.measure([key])?;
-            if *folding != Folding::None {
+            let size = self
+                .measure_collated(key, if let Fold::Text(by) = folding { *by } else { Collator::BINARY })?;
+            if *folding != Fold::None {
                 self.meter.cost += Linear { fixed: 0, ..size } * KEY_GROWTH;
             }
             total += size;
@@ -212,7 +217,9 @@ impl Checker {
                 && (aggregate.argument.is_some() || aggregate.kind == AggregateKind::Count);
             require(is_valid, "program: invalid aggregate")?;
             self.meter.cost += Linear::fixed(UNIT);
-            total += self.measure(&aggregate.argument)?;
+            if let Some(argument) = &aggregate.argument {
+                total += self.measure_collated(argument, aggregate.collation)?;
+            }
             if let Some(concat) = &aggregate.concat {
                 total += self.measure(concat.order.iter().map(|(key, _)| key).chain(&concat.parts))?;
             }

@@ -204,10 +204,7 @@ impl Test {
 
 pub(super) fn direct(expr: &Expr, collation: Collator) -> Option<(usize, Test)> {
     match expr {
-        Expr::Collated(..) => {
-            let (inner, collation) = expr.split_collated();
-            direct(inner, collation)
-        }
+        &Expr::Collated(ref inner, collation) => direct(inner, collation),
         Expr::Binary(Binary::Equal, of, constant)
             if let Expr::Column(column, _) = **of
                 && let Some(test) = TextTest::one_of(std::slice::from_ref(constant), collation) =>

@@ -7,8 +7,9 @@
 use std::ops::{Add, AddAssign, Mul};
 
 use smallvec::SmallVec;
-use twofold_proto::{format::ClusterVersion, limits::ROW_BYTES_MAX};
+use twofold_proto::{collation::Collator, format::ClusterVersion, limits::ROW_BYTES_MAX};
 
+use super::{call_codec, expr_codec::marks};
 use crate::{
     expression::{Conversion, Function, function::Size, json, tree::Expr, typing},
     search::{self, TextQuery},
@@ -157,6 +158,24 @@ impl Meter {
         self.nested(expr, columns, DEPTH_MAX)
     }
 
+    /// Like [`Meter::measure`], for a key or an aggregate's argument with this collation.
+    pub fn measure_collated(
+        &mut self,
+        expr: &Expr,
+        collator: Collator,
+        columns: Columns<'_>,
+    ) -> Option<Linear> {
+        let size = self.nested(expr, columns, DEPTH_MAX - marks(collator))?;
+        self.add_marks(marks(collator), size);
+        Some(size)
+    }
+
+    /// Counts the marks of a collation as operators. Workers of earlier releases do, and refuse a program that exceeds a limit.
+    fn add_marks(&mut self, marks: usize, operand: Linear) {
+        self.operators += marks as u64;
+        self.cost += operand * marks as u64;
+    }
+
     #[inline]
     fn nested(&mut self, expr: &Expr, columns: Columns<'_>, levels: usize) -> Option<Linear> {
         let size = match expr {
@@ -176,12 +195,18 @@ impl Meter {
     #[inline(never)]
     fn operator(&mut self, expr: &Expr, columns: Columns<'_>, levels: usize) -> Option<Linear> {
         let (mut operands, mut is_pushable) = (SmallVec::<[Linear; 4]>::new(), true);
-        expr.visit_children(|child| match is_pushable.then(|| self.nested(child, columns, levels - 1)) {
-            Some(Some(size)) => operands.push(size),
-            _ => is_pushable = false,
+        let marks = if let Expr::Collated(_, by) | Expr::SortKey(_, by) = expr { marks(*by) } else { 0 };
+        expr.visit_children(|child| {
+            match is_pushable.then(|| self.nested(child, columns, (levels - 1).saturating_sub(marks))) {
+                Some(Some(size)) => operands.push(size),
+                _ => is_pushable = false,
+            }
         });
         let operands = is_pushable.then_some(&operands[..])?;
         self.operators += u64::from(!operands.is_empty());
+        if marks > 0 {
+            self.add_marks(marks, operands[0]);
+        }
         let scalar = Linear::fixed(UNIT);
         Some(match expr {
             Expr::Binary(operator, ..) if operator.is_bitwise() => operands[0],
@@ -209,14 +234,13 @@ impl Meter {
                 }
                 _ => rendered(operands[0]),
             },
-            Expr::SortKey(..) if expr.as_mark().is_some() => operands[0],
+            Expr::SortKey(_, by) if by.is_binary() => operands[0],
             Expr::SortKey(..) => operands[0] * KEY_GROWTH,
             Expr::Convert(_, conversion) => converted(*conversion, operands[0])?,
-            Expr::Call(Function::Stored, _) => {
-                let (function, arguments) = expr.as_named().filter(|(function, _)| function.is_pushed)?;
+            Expr::Named(function, arguments) if function.is_pushed => {
                 self.version = self.version.max(Some(ClusterVersion::V21));
-                self.cost += Linear::fixed(CALL_COST);
-                if function.name() == search::MATCH {
+                self.cost += Linear::fixed(CALL_COST + call_codec::head_bytes(function, UNIT));
+                if *function == search::MATCH {
                     let Some(Expr::Constant(query, _)) = arguments.first() else { return None };
                     // The planner asks with NULL in place of a value that it does not know yet.
                     let cost = |query| Some(TextQuery::decode(query)?.cost());

@@ -2,6 +2,7 @@
 //! From cluster version 14 on, the client's time can follow.
 
 use twofold_proto::{
+    collation::Collator,
     ids::{IndexId, TableId},
     search::Search,
     time::ClusterTime,
@@ -17,8 +18,9 @@ use crate::{
     aggregate::AggregateKind,
     bloom::BloomFilter,
     codec::{put_batch, put_bytes, put_length, read_batch, read_bytes, read_text, read_unsigned},
+    expression::tree::Expr,
     group::aggregate::{Aggregate, Concat, Grouping},
-    key::Folding,
+    key::Fold,
     sort::SortKey,
     types::SqlType,
 };
@@ -153,10 +155,7 @@ fn put_output(output: &Output, out: &mut Vec<u8>) {
         }
         Output::Groups(Grouping { keys, aggregates }) => {
             out.put_u8(2);
-            put_list(keys, out, |(key, folding), out| {
-                put_expr(key, out);
-                put_folding(*folding, out);
-            });
+            put_list(keys, out, put_key);
             put_list(aggregates, out, put_aggregate);
         }
     }
@@ -173,38 +172,43 @@ fn read_output(reader: &mut Reader<'_>) -> Result<Output, Malformed> {
             count: reader.varint()?,
         },
         2 => Output::Groups(Grouping {
-            keys: read_list(reader, |reader| Ok((read_expr(reader)?, read_folding(reader)?)))?,
+            keys: read_list(reader, read_key)?,
             aggregates: read_list(reader, read_aggregate)?,
         }),
         _ => return Err(Malformed("program: unknown output")),
     })
 }
 
-fn put_folding(folding: Folding, out: &mut Vec<u8>) {
-    match folding {
-        Folding::None => out.put_u8(0),
-        Folding::Json => out.put_u8(1),
-        Folding::Collation(collation) => {
+fn put_key((key, fold): &(Expr, Fold), out: &mut Vec<u8>) {
+    put_marked(key, if let Fold::Text(collator) = fold { *collator } else { Collator::BINARY }, out);
+    match fold {
+        Fold::None => out.put_u8(0),
+        Fold::Json => out.put_u8(1),
+        Fold::Text(collator) => {
             out.put_u8(2);
-            put_choice(&COLLATIONS, collation, out);
+            put_collator(*collator, out);
         }
     }
 }
 
-fn read_folding(reader: &mut Reader<'_>) -> Result<Folding, Malformed> {
-    match reader.u8()? {
-        0 => Ok(Folding::None),
-        1 => Ok(Folding::Json),
-        2 => read_choice(&COLLATIONS, reader).map(Folding::Collation),
-        _ => Err(Malformed("program: unknown folding")),
-    }
+fn read_key(reader: &mut Reader<'_>) -> Result<(Expr, Fold), Malformed> {
+    let mut key = read_expr(reader)?;
+    let fold = match reader.u8()? {
+        0 => Fold::None,
+        1 => Fold::Json,
+        2 => Fold::Text(read_collator(Some(&mut key), reader)?),
+        _ => return Err(Malformed("program: unknown folding")),
+    };
+    Ok((key, fold))
 }
 
 fn put_aggregate(aggregate: &Aggregate, out: &mut Vec<u8>) {
     put_bytes(aggregate.kind.name().as_bytes(), out);
-    put_option(aggregate.argument.as_ref(), out, put_expr);
+    put_option(aggregate.argument.as_ref(), out, |argument, out| {
+        put_marked(argument, aggregate.collation, out)
+    });
     out.put_u8(aggregate.distinct.into());
-    put_choice(&COLLATIONS, aggregate.collation, out);
+    put_collator(aggregate.collation, out);
     put_option(aggregate.concat.as_deref(), out, |concat, out| {
         put_list(&concat.order, out, |(key, descending), out| {
             put_expr(key, out);
@@ -225,11 +229,8 @@ fn read_aggregate(reader: &mut Reader<'_>) -> Result<Aggregate, Malformed> {
             parts: read_exprs(reader)?,
         }))
     };
-    Ok(Aggregate {
-        kind: AggregateKind::from_name(read_text(reader)?).ok_or(Malformed("program: unknown aggregate"))?,
-        argument: read_option(reader, read_expr)?,
-        distinct: read_flag(reader)?,
-        collation: read_choice(&COLLATIONS, reader)?,
-        concat: read_option(reader, concat)?,
-    })
+    let kind = AggregateKind::from_name(read_text(reader)?).ok_or(Malformed("program: unknown aggregate"))?;
+    let (mut argument, distinct) = (read_option(reader, read_expr)?, read_flag(reader)?);
+    let collation = read_collator(argument.as_mut(), reader)?;
+    Ok(Aggregate { kind, argument, distinct, collation, concat: read_option(reader, concat)? })
 }

@@ -1,12 +1,15 @@
-//! The encoding of expressions and types. Operators and collations are encoded by their position in the tables below, so new
+//! The encoding of expressions and types. Operators are encoded by their position in the tables below, so new
 //! ones go at the end. Functions are encoded by name.
+//!
+//! A collation is written as its number. The two accent-sensitive ones are the exception: they are written as `utf8mb4_0900_ai_ci`,
+//! and the operand beside them is wrapped in one or two *marks*. A mark is a binary sort key, which changes no value.
 
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     wire::{Malformed, Reader, Writer},
 };
 
-use super::cost::DEPTH_MAX;
+use super::{call_codec, cost::DEPTH_MAX};
 use crate::{
     codec::{put_bytes, put_datum, put_length, read_datum, read_text},
     expression::{Binary, Conversion, Function, Unary, tree::Expr},
@@ -44,7 +47,52 @@ pub(super) const BINARY: [Binary; 19] = {
     ]
 };
 
-pub(super) const COLLATIONS: [Collation; 16] = Collation::ALL;
+/// The collations that are written with no, one and two marks.
+const MARKED: [Collator; 3] = [Collator::AI_CI, Collator::AS_CI, Collator::AS_CS];
+
+/// The number of marks that a collation is written with.
+#[inline]
+pub(crate) fn marks(collator: Collator) -> usize {
+    match collator {
+        Collator::AS_CI => 1,
+        Collator::AS_CS => 2,
+        _ => 0,
+    }
+}
+
+/// Removes the marks from an operand, and returns the collation that they make of `written`.
+pub(crate) fn take_marks(operand: &mut Expr, written: Collator) -> Collator {
+    let mut marks = 0;
+    while written == Collator::AI_CI
+        && marks + 1 < MARKED.len()
+        && let Expr::SortKey(inner, Collator::BINARY) = operand
+    {
+        (*operand, marks) = (std::mem::replace(&mut **inner, Expr::NULL), marks + 1);
+    }
+    if marks == 0 { written } else { MARKED[marks] }
+}
+
+/// Appends an operand with the marks of a collation.
+pub(super) fn put_marked(operand: &Expr, collator: Collator, out: &mut Vec<u8>) {
+    (0..marks(collator)).for_each(|_| out.put_u8(SORT_KEY));
+    put_expr(operand, out);
+    (0..marks(collator)).for_each(|_| put_collator(Collator::BINARY, out));
+}
+
+pub(super) fn put_collator(collator: Collator, out: &mut Vec<u8>) {
+    out.put_u8(if marks(collator) > 0 { Collator::AI_CI } else { collator }.number());
+}
+
+/// Reads a collation, and removes its marks from the operand.
+pub(super) fn read_collator(
+    operand: Option<&mut Expr>,
+    reader: &mut Reader<'_>,
+) -> Result<Collator, Malformed> {
+    match read_choice(&Collator::ALL, reader)? {
+        written if marks(written) > 0 => Err(Malformed("program: unknown tag")),
+        written => Ok(operand.map_or(written, |operand| take_marks(operand, written))),
+    }
+}
 
 pub(super) fn put_choice<T: PartialEq>(choices: &[T], value: T, out: &mut Vec<u8>) {
     out.put_u8(choices.iter().position(|choice| *choice == value).map_or(INVALID, |index| index as u8));
@@ -279,9 +327,13 @@ pub(super) fn put_expr(expr: &Expr, out: &mut Vec<u8>) {
             put_bytes(function.name().as_bytes(), out);
             put_exprs(arguments, out);
         }
-        Expr::Collated(inner, collation) | Expr::SortKey(inner, collation) => {
-            start(if matches!(expr, Expr::Collated(..)) { COLLATED } else { SORT_KEY }, &[inner]);
-            put_choice(&COLLATIONS, *collation, out);
+        Expr::Named(..) | Expr::Awaited(..) | Expr::Declared(..) => {
+            put_expr(&Expr::Call(Function::Stored, call_codec::flattened(expr)), out);
+        }
+        Expr::Collated(inner, collator) | Expr::SortKey(inner, collator) => {
+            start(if matches!(expr, Expr::Collated(..)) { COLLATED } else { SORT_KEY }, &[]);
+            put_marked(inner, *collator, out);
+            put_collator(*collator, out);
         }
         Expr::Convert(inner, conversion) => {
             start(CONVERT, &[inner]);
@@ -333,10 +385,18 @@ pub(super) fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Expr
         CALL => {
             let function =
                 Function::from_name(read_text(reader)?).ok_or(Malformed("program: unknown function"))?;
-            Expr::Call(function, read_list(reader, child)?)
+            let arguments = read_list(reader, child)?;
+            if function == Function::Stored {
+                call_codec::restored(arguments)
+            } else {
+                Expr::Call(function, arguments)
+            }
         }
-        COLLATED => Expr::Collated(boxed(reader)?, read_choice(&COLLATIONS, reader)?),
-        SORT_KEY => Expr::SortKey(boxed(reader)?, read_choice(&COLLATIONS, reader)?),
+        tag @ (COLLATED | SORT_KEY) => {
+            let mut inner = boxed(reader)?;
+            let collator = read_collator(Some(&mut inner), reader)?;
+            if tag == COLLATED { Expr::Collated(inner, collator) } else { Expr::SortKey(inner, collator) }
+        }
         CONVERT => Expr::Convert(boxed(reader)?, read_conversion(reader)?),
         _ => return Err(Malformed("program: unknown expression")),
     })

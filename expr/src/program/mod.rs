@@ -3,15 +3,16 @@
 //! A program reads some columns of each row, filters it, joins it with other rows, and returns rows, the first rows of an
 //! order, or partial groups. Its expressions contain no parameters, outer references or subquery results.
 //!
-//! The API node encodes a [`Program`]. A worker decodes it, compiles it into a [`Prepared`], and feeds the rows of each step to a
+//! The API node encodes a [`tree::Program`]. A worker decodes it, compiles it into a [`Prepared`], and feeds the rows of each step to a
 //! [`Runner`], which produces a [`Reply`]. Programs come from clients, so decoding bounds their size, depth and cost per row.
 
+pub(crate) mod call_codec;
 mod check;
 mod condition;
 #[doc(hidden)]
 pub mod cost;
 mod encoding;
-mod expr_codec;
+pub(crate) mod expr_codec;
 mod prepared;
 mod reply;
 #[doc(hidden)]
@@ -33,13 +34,13 @@ pub mod tree;
 #[doc(hidden)]
 pub use self::row_expressions::RowExpressions;
 pub use self::{
-    cost::{is_pushable, is_pushable_at},
     prepared::Prepared,
     reply::Reply,
     row_check::RowCheck,
     run::{Limits, NoPartners, POSITION_BYTES_MAX, Partners, Pushed, Runner},
-    tree::{Inner, Join, KeyFilter, Output, Program},
 };
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::program::{Inner, Join, KeyFilter, Output, Program, is_pushable, is_pushable_at};
 
 /// Bytes of an encoded program.
 pub const PROGRAM_BYTES_MAX: usize = 1 << 20;

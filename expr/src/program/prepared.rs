@@ -1,5 +1,7 @@
 //! A program that is ready to run on the rows of a table.
 
+use std::any::Any;
+
 use twofold_proto::{
     ids::TableId,
     row::Accessor,
@@ -49,6 +51,8 @@ pub struct Prepared {
     pub(super) width: usize,
     /// The length of the longest string for which the cost of a row stays within [`COST_MAX`].
     pub(super) string_max: usize,
+    /// The released view of `program`, if it was compiled from one.
+    pub(crate) released: Option<Box<dyn Any + Send + Sync>>,
 }
 
 /// The columns that some expressions are the first to read, and their cost.
@@ -103,7 +107,8 @@ impl Prepared {
     ///
     /// # Errors
     /// If the program fails [`Program::check`] or does not fit the schemas.
-    pub fn new<'s>(
+    #[doc(hidden)]
+    pub fn compile<'s>(
         program: Program,
         schema: &Schema,
         partner_schema: impl Fn(TableId, u32) -> Option<&'s Schema>,
@@ -124,11 +129,23 @@ impl Prepared {
         let width = joins.iter().map(|join| join.columns.end).fold(program.columns.len(), usize::max);
         let string_max =
             (COST_MAX - costs.total.fixed).checked_div(costs.total.per_byte).unwrap_or(COST_MAX) as usize;
-        Ok(Prepared { program, filter, key_filters, joins, output, tie_loads, probe, width, string_max })
+        Ok(Prepared {
+            program,
+            filter,
+            key_filters,
+            joins,
+            output,
+            tie_loads,
+            probe,
+            width,
+            string_max,
+            released: None,
+        })
     }
 
     /// The program.
-    pub fn program(&self) -> &Program {
+    #[doc(hidden)]
+    pub fn source(&self) -> &Program {
         &self.program
     }
 

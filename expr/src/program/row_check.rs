@@ -42,8 +42,8 @@ pub struct RowCheck {
 }
 
 impl RowCheck {
-    /// Encodes a condition on a table's columns; `None` if the time that it takes is not bounded by the size of the row.
-    pub fn encode(condition: &Expr) -> Option<Vec<u8>> {
+    /// Like [`RowCheck::encode_at`], within the limits before cluster version 15.
+    pub(crate) fn encode_shallow(condition: &Expr) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         put_expr(condition, &mut bytes);
         (is_bounded(condition, DEPTH_MAX)
@@ -51,14 +51,15 @@ impl RowCheck {
         .then_some(bytes)
     }
 
-    /// Like [`RowCheck::encode`], within the wider limits of the workers of this cluster version.
+    /// Encodes a condition on a table's columns for the workers of this cluster version; `None` if the time that it takes is not
+    /// bounded by the size of the row.
     #[doc(hidden)]
     pub fn encode_at(condition: &Expr, version: ClusterVersion) -> Option<Vec<u8>> {
         if crate::expression::pattern::backtracks(condition) {
             return None;
         }
         if version < ClusterVersion::V15 {
-            return RowCheck::encode(condition);
+            return RowCheck::encode_shallow(condition);
         }
         let mut bytes = Vec::new();
         put_expr(condition, &mut bytes);

@@ -10,7 +10,7 @@ use crate::{
     error::{SqlError, codes},
     expression::{Context, tree::Expr},
     group::{
-        Accumulator, Groups,
+        GroupTable, RunningAggregate,
         aggregate::{Aggregate, Grouping},
     },
     sort::{SortKey, compare_rows, merge_sort},
@@ -38,7 +38,7 @@ pub(super) enum Sink<'p> {
     Top(Top<'p>),
     Groups {
         grouping: &'p Grouping,
-        groups: Groups<'p>,
+        groups: GroupTable<&'p Grouping>,
         added: usize,
     },
     Ungrouped(Ungrouped<'p>),
@@ -72,7 +72,9 @@ impl<'p> Sink<'p> {
                 }),
             }),
             Output::Groups(grouping) if is_lone_count(grouping) => Sink::Count(0),
-            Output::Groups(grouping) => Sink::Groups { grouping, groups: Groups::new(grouping), added: 0 },
+            Output::Groups(grouping) => {
+                Sink::Groups { grouping, groups: GroupTable::new(grouping), added: 0 }
+            }
         }
     }
 
@@ -178,7 +180,7 @@ fn too_large() -> SqlError {
 #[derive(Debug)]
 pub(super) struct Ungrouped<'p> {
     grouping: &'p Grouping,
-    accumulators: Vec<Accumulator<'p>>,
+    accumulators: Vec<RunningAggregate<&'p Aggregate>>,
     /// A buffer for the state of one aggregate.
     state: Vec<Datum>,
     width: usize,
@@ -188,10 +190,10 @@ pub(super) struct Ungrouped<'p> {
 
 impl<'p> Ungrouped<'p> {
     #[cold]
-    fn after(grouping: &'p Grouping, groups: &mut Groups<'p>) -> Ungrouped<'p> {
+    fn after(grouping: &'p Grouping, groups: &mut GroupTable<&'p Grouping>) -> Ungrouped<'p> {
         let (partials, mut encoded) = (groups.take_partial(0..groups.len()), Vec::new());
         partials.values().iter().for_each(|value| put_datum(value, &mut encoded));
-        let accumulators = grouping.aggregates.iter().map(Accumulator::new).collect();
+        let accumulators = grouping.aggregates.iter().map(RunningAggregate::new).collect();
         Ungrouped {
             grouping,
             accumulators,

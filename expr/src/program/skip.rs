@@ -54,13 +54,13 @@ pub fn skipping_column(condition: &Expr) -> Option<usize> {
 
 /// How many leading columns of an index determine a row's group, if the program returns nothing but the keys of its groups.
 fn distinct_depth(prepared: &Prepared, schema: &Schema, index: &Index) -> Option<usize> {
-    let program = prepared.program();
+    let program = prepared.source();
     let Output::Groups(Grouping { keys, aggregates }) = &program.output else { return None };
     if !aggregates.is_empty() || !program.joins.is_empty() || schema.has_prefix(index) {
         return None;
     }
     let depth = |key| {
-        let (Expr::Column(at, _), fold) = Fold::split(key) else { return None };
+        let &(Expr::Column(ref at, _), fold) = key else { return None };
         let &(column, sql_type) = program.columns.get(*at)?;
         let position = schema.key_columns(index).iter().position(|own| *own == column)?;
         (fold == Fold::of(sql_type, schema.column(column).collator)).then_some(position + 1)
@@ -101,7 +101,7 @@ pub struct Skipper<'s> {
 impl<'s> Skipper<'s> {
     /// `None` unless the program's filter bounds a column of the index other than the first, or it returns distinct values of the index.
     pub fn new(prepared: &Prepared, schema: &'s Schema, index: &'s Index) -> Option<Skipper<'s>> {
-        let (program, columns) = (prepared.program(), schema.key_columns(index));
+        let (program, columns) = (prepared.source(), schema.key_columns(index));
         let bounds = |condition| {
             let (at, domain, low, high) = range_of(condition)?;
             let column = *program.columns.get(at)?;

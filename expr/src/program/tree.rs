@@ -87,6 +87,6 @@ pub enum Output {
         /// How many rows the query needs.
         count: u32,
     },
-    /// The step's partial groups, as [`crate::group::Groups::merge`] reads them. A group may appear several times.
+    /// The step's partial groups, as [`crate::group::GroupTable::merge`] reads them. A group may appear several times.
     Groups(Grouping),
 }

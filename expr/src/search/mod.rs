@@ -21,16 +21,27 @@ use twofold_proto::{
 use self::parse::{Item, Node, Operator};
 use crate::{
     error::{SqlError, codes},
-    expression::function::Call,
+    expression::{
+        function::{Argument, Call},
+        named_function::{BYTES, NamedFunction},
+    },
+    types::SqlType,
     value::Datum,
 };
 
 /// The function of a table ID, an index ID, a [`Syntax`] and the text.
-pub const SEARCH: &str = "+ search";
+pub static SEARCH: &NamedFunction =
+    &NamedFunction::internal(&["search"], &[Argument::Any; 4], BYTES, search).handles_nulls();
 /// The function of a result of [`SEARCH`] and the columns.
-pub const MATCH: &str = "+ match";
+pub static MATCH: &NamedFunction =
+    &NamedFunction::internal(&["match"], &[Argument::Any; 2], SqlType::Double, score)
+        .repeats()
+        .handles_nulls()
+        .pushed();
 /// The function of a [`Syntax`], the text of a search, and the text of the rows that it finds.
-pub const EXPANDED: &str = "+ expanded";
+pub static EXPANDED: &NamedFunction =
+    &NamedFunction::internal(&["expanded"], &[Argument::Any; 3], SqlType::Text(u32::MAX), expanded)
+        .handles_nulls();
 /// The decoded queries that an evaluation keeps.
 const CACHED_MAX: usize = 16;
 

@@ -20,7 +20,7 @@ use crate::{
             Call,
         },
         json::normal_text,
-        named_function::{Body, NamedFunction},
+        named_function::{Body, Form, NamedFunction},
     },
     types::SqlType,
     value::Datum,
@@ -115,9 +115,10 @@ pub(crate) static FUNCTIONS: &[NamedFunction] = &[
     NamedFunction::new(&["st_srid"], ONE, SqlType::BIGINT, |call| {
         Ok(Datum::Int(shape(call, 0)?.srid.into()))
     }),
-    NamedFunction::new(&["+ st_srid"], &[Text, Count], GEOMETRY, |call| {
+    NamedFunction::new(&["st_srid"], &[Text, Count], GEOMETRY, |call| {
         stored(call, Shape { srid: check_srid(call.count(1)?.into())?, ..shape(call, 0)? })
-    }),
+    })
+    .in_form(Form::TwoArguments),
     NamedFunction::new(&["st_geometrytype"], ONE, SqlType::Varchar(20), |call| {
         Ok(Datum::Text(type_name(&shape(call, 0)?)))
     }),

@@ -16,7 +16,7 @@ use crate::{
             Argument::{Any, Count, Real, Text},
             Call,
         },
-        named_function::NamedFunction,
+        named_function::{Form, NamedFunction},
     },
     types::SqlType,
     value::Datum,
@@ -25,20 +25,23 @@ use crate::{
 const GEOHASH_DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 const GEOHASH_LENGTH_MAX: u32 = 100;
 
-/// A name with a sign is the form of a function that has a second argument.
 pub(super) static FUNCTIONS: &[NamedFunction] = &[
-    NamedFunction::new(&["+ st_x"], &[Text, Real], GEOMETRY, |call| {
+    NamedFunction::new(&["st_x"], &[Text, Real], GEOMETRY, |call| {
         set_coordinate(call, point(call)?.1 != WGS_84)
-    }),
-    NamedFunction::new(&["+ st_y"], &[Text, Real], GEOMETRY, |call| {
+    })
+    .in_form(Form::TwoArguments),
+    NamedFunction::new(&["st_y"], &[Text, Real], GEOMETRY, |call| {
         set_coordinate(call, point(call)?.1 == WGS_84)
-    }),
-    NamedFunction::new(&["+ st_longitude"], &[Text, Real], GEOMETRY, |call| {
+    })
+    .in_form(Form::TwoArguments),
+    NamedFunction::new(&["st_longitude"], &[Text, Real], GEOMETRY, |call| {
         geographic_point(call).and_then(|_| set_coordinate(call, true))
-    }),
-    NamedFunction::new(&["+ st_latitude"], &[Text, Real], GEOMETRY, |call| {
+    })
+    .in_form(Form::TwoArguments),
+    NamedFunction::new(&["st_latitude"], &[Text, Real], GEOMETRY, |call| {
         geographic_point(call).and_then(|_| set_coordinate(call, false))
-    }),
+    })
+    .in_form(Form::TwoArguments),
     NamedFunction::new(&["st_swapxy"], &[Text], GEOMETRY, |call| {
         let mut shape = shape(call, 0)?;
         swap_axes(&mut shape.geometry);
@@ -48,9 +51,10 @@ pub(super) static FUNCTIONS: &[NamedFunction] = &[
     NamedFunction::new(&["st_geohash"], &[Real, Real, Count], SqlType::Varchar(GEOHASH_LENGTH_MAX), |call| {
         geohash(call, Coord { x: call.float(0)?, y: call.float(1)? }, call.count(2)?)
     }),
-    NamedFunction::new(&["+ st_geohash"], &[Any, Count], SqlType::Varchar(GEOHASH_LENGTH_MAX), |call| {
+    NamedFunction::new(&["st_geohash"], &[Any, Count], SqlType::Varchar(GEOHASH_LENGTH_MAX), |call| {
         geohash(call, point(call)?.0.0, call.count(1)?)
-    }),
+    })
+    .in_form(Form::TwoArguments),
 ];
 
 /// `is_first` refers to the stored order, in which the longitude is first.

@@ -61,7 +61,7 @@ impl Draft {
             Some(Arc::new(SqlView { invoker: true, ..SqlView::clone(view) }))
         };
         let views = Views::new(&find_view, &definers);
-        Ok(match Binder::new(&find_table, session, 0, &parsed).with_views(&views).bind()? {
+        Ok(match Binder::new(&find_table, session, 0, &parsed).with_views(&views).bind_statement()? {
             Statement::Define(define) => Some(*define),
             _ => None,
         })

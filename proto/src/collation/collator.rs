@@ -42,35 +42,45 @@ pub enum Strength {
     Tertiary,
 }
 
-/// Any supported collation: a [`Collation`], or [`Collation::AiCi`] at a greater strength.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
-pub struct Collator {
-    base: Collation,
-    strength: Strength,
+/// Any supported collation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Collator {
+    /// One that the released type names.
+    Basic(Collation),
+    /// `utf8mb4_0900_as_ci`.
+    AccentSensitive,
+    /// `utf8mb4_0900_as_cs`.
+    CaseSensitive,
+}
+
+impl Default for Collator {
+    fn default() -> Collator {
+        Collator::BINARY
+    }
 }
 
 impl From<Collation> for Collator {
     #[inline]
     fn from(base: Collation) -> Collator {
-        Collator { base, strength: Strength::Primary }
+        Collator::Basic(base)
     }
 }
 
 impl Collator {
     /// `utf8mb4_0900_bin`.
-    pub const BINARY: Collator = Collator::new(Collation::Binary, Strength::Primary);
+    pub const BINARY: Collator = Collator::Basic(Collation::Binary);
     /// `utf8mb4_0900_ai_ci`.
-    pub const AI_CI: Collator = Collator::new(Collation::AiCi, Strength::Primary);
+    pub const AI_CI: Collator = Collator::Basic(Collation::AiCi);
     /// `utf8mb4_0900_as_ci`.
-    pub const AS_CI: Collator = Collator::new(Collation::AiCi, Strength::Secondary);
+    pub const AS_CI: Collator = Collator::AccentSensitive;
     /// `utf8mb4_0900_as_cs`.
-    pub const AS_CS: Collator = Collator::new(Collation::AiCi, Strength::Tertiary);
+    pub const AS_CS: Collator = Collator::CaseSensitive;
 
     /// All of them, by [number](Collator::number).
     pub const ALL: [Collator; 18] = {
         let (mut all, mut at) = ([Collator::AS_CS; 18], 0);
         while at < Collation::ALL.len() {
-            all[at] = Collator::new(Collation::ALL[at], Strength::Primary);
+            all[at] = Collator::Basic(Collation::ALL[at]);
             at += 1;
         }
         all[at] = Collator::AS_CI;
@@ -80,75 +90,95 @@ impl Collator {
     /// The strength applies only to [`Collation::AiCi`].
     #[inline]
     pub const fn new(base: Collation, strength: Strength) -> Collator {
-        Collator {
-            base,
-            strength: if matches!(base, Collation::AiCi) { strength } else { Strength::Primary },
+        match (base, strength) {
+            (Collation::AiCi, Strength::Secondary) => Collator::AS_CI,
+            (Collation::AiCi, Strength::Tertiary) => Collator::AS_CS,
+            _ => Collator::Basic(base),
         }
     }
 
     /// The nearest released collation, which has the same character set.
     #[inline]
-    pub fn base(self) -> Collation {
-        self.base
+    pub const fn base(self) -> Collation {
+        match self {
+            Collator::Basic(base) => base,
+            Collator::AccentSensitive | Collator::CaseSensitive => Collation::AiCi,
+        }
+    }
+
+    /// The collation of a released field that was set to this one's base. A program may have assigned another since.
+    #[inline]
+    pub fn unless_changed(self, field: Collation) -> Collator {
+        if self.base() == field { self } else { field.into() }
     }
 
     /// Its strength.
     #[inline]
-    pub fn strength(self) -> Strength {
-        self.strength
+    pub const fn strength(self) -> Strength {
+        match self {
+            Collator::Basic(_) => Strength::Primary,
+            Collator::AccentSensitive => Strength::Secondary,
+            Collator::CaseSensitive => Strength::Tertiary,
+        }
     }
 
     /// Its number in messages.
     pub fn number(self) -> u8 {
-        match self.strength {
-            Strength::Primary => self.base as u8,
-            greater => Collation::ALL.len() as u8 - 1 + greater as u8,
+        match self {
+            Collator::Basic(base) => base as u8,
+            Collator::AccentSensitive => 16,
+            Collator::CaseSensitive => 17,
         }
     }
 
     /// The cluster version that introduced it.
     pub fn since(self) -> ClusterVersion {
-        if self.strength == Strength::Primary { self.base.since() } else { ClusterVersion::V22 }
+        match self {
+            Collator::Basic(base) => base.since(),
+            Collator::AccentSensitive | Collator::CaseSensitive => ClusterVersion::V22,
+        }
     }
 
     /// See [`Collation::repertoire`].
-    pub fn repertoire(self) -> Repertoire {
-        self.base.repertoire()
+    pub const fn repertoire(self) -> Repertoire {
+        self.base().repertoire()
     }
 
     /// See [`Collation::is_binary`].
     #[inline]
     pub fn is_binary(self) -> bool {
-        self.base.is_binary()
+        self == Collator::BINARY
     }
 
     /// See [`Collation::is_by_code_point`].
     pub fn is_by_code_point(self) -> bool {
-        self.base.is_by_code_point()
+        matches!(self, Collator::Basic(base) if base.is_by_code_point())
     }
 
     /// See [`Collation::is_exact`].
     pub fn is_exact(self) -> bool {
-        self.base.is_exact()
+        matches!(self, Collator::Basic(base) if base.is_exact())
     }
 
     /// Whether no two printable ASCII characters are equal.
     pub fn is_case_sensitive(self) -> bool {
-        self.is_exact() || self.strength == Strength::Tertiary
+        self.is_exact() || self == Collator::CaseSensitive
     }
 
     /// Appends the sort key of a text.
     #[inline]
     pub fn put_sort_key(self, text: &str, out: &mut Vec<u8>) {
-        match self.strength {
-            Strength::Primary => self.base.put_sort_key(text, out),
-            strength => levels::put_sort_key(text, strength, out),
+        match self {
+            Collator::Basic(base) => base.put_sort_key(text, out),
+            Collator::AccentSensitive | Collator::CaseSensitive => {
+                levels::put_sort_key(text, self.strength(), out)
+            }
         }
     }
 
     /// The sort key of a text.
     pub fn sort_key(self, text: &str) -> Vec<u8> {
-        let mut key = Vec::with_capacity(text.len() + 1 + 4 * self.strength as usize);
+        let mut key = Vec::with_capacity(text.len() + 1 + 4 * self.strength() as usize);
         self.put_sort_key(text, &mut key);
         key
     }
@@ -174,7 +204,11 @@ impl Collator {
             && u64::from_be_bytes(start) & HIGH_BITS == 0
             && ninth.is_ascii()
         {
-            match self.base.method() {
+            let method = match self {
+                Collator::Basic(base) => base.method(),
+                Collator::AccentSensitive | Collator::CaseSensitive => Method::Primary,
+            };
+            match method {
                 Method::General if start[7] != b' ' => return Some(uppercase(u64::from_be_bytes(start))),
                 Method::Primary
                     if let codes = start.map(|byte| ASCII[usize::from(byte & 0x7f)])
@@ -190,20 +224,25 @@ impl Collator {
 
     /// The part of a sort key that holds the primary weights.
     pub(crate) fn primary_part(self, key: &[u8]) -> &[u8] {
-        match self.strength {
-            Strength::Primary => key,
-            _ => key.split(|byte| *byte == levels::SEPARATOR).next().unwrap_or(key),
+        match self {
+            Collator::Basic(_) => key,
+            Collator::AccentSensitive | Collator::CaseSensitive => {
+                key.split(|byte| *byte == levels::SEPARATOR).next().unwrap_or(key)
+            }
         }
     }
 
     /// Appends bytes that equal words share, and that begin with those of any prefix of the word. They have no useful order.
     #[inline]
     pub(crate) fn put_term(self, word: &str, out: &mut Vec<u8>) {
-        if self.strength > Strength::Primary {
-            return levels::put_term(word, self.strength, out);
-        }
-        self.base.put_sort_key(word, out);
-        if matches!(self.base.method(), Method::PaddedBytes | Method::PaddedGeneral | Method::Table(_)) {
+        let base = match self {
+            Collator::Basic(base) => base,
+            Collator::AccentSensitive | Collator::CaseSensitive => {
+                return levels::put_term(word, self.strength(), out);
+            }
+        };
+        base.put_sort_key(word, out);
+        if matches!(base.method(), Method::PaddedBytes | Method::PaddedGeneral | Method::Table(_)) {
             out.pop();
         }
     }
@@ -211,7 +250,7 @@ impl Collator {
     /// See [`Collation::text_of_key`].
     pub fn text_of_key(self, key: &[u8]) -> String {
         let primary = self.primary_part(key);
-        let letters = self.base.text_of_key(primary);
+        let letters = self.base().text_of_key(primary);
         match key.get(primary.len() + 1..) {
             Some(further) => levels::respell(&letters, further),
             None => letters,
@@ -221,7 +260,10 @@ impl Collator {
     /// Compares two texts as their sort keys do.
     #[inline]
     pub fn compare(self, a: &str, b: &str) -> Ordering {
-        if self.strength == Strength::Primary { self.base.compare(a, b) } else { self.compare_levels(a, b) }
+        match self {
+            Collator::Basic(base) => base.compare(a, b),
+            Collator::AccentSensitive | Collator::CaseSensitive => self.compare_levels(a, b),
+        }
     }
 
     fn compare_levels(self, a: &str, b: &str) -> Ordering {

@@ -4,7 +4,7 @@ use twofold_expr::{
     aggregate::AggregateKind,
     expression::{Binary, tree::Expr},
     group::aggregate::{Aggregate, Grouping},
-    key::Folding,
+    key::Fold,
     program::{
         JoinKind,
         tree::{Inner, Join, Output, Program},
@@ -13,7 +13,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     ids::PartitionId,
     key::distribution_hash,
     message::*,
@@ -44,7 +44,7 @@ fn programs(schema: &Schema) -> [Vec<u8>; 3] {
         kind: AggregateKind::Sum,
         argument: Some(column(2)),
         distinct: false,
-        collation: Collation::Binary,
+        collation: Collator::BINARY,
         concat: None,
     };
     let outputs = [
@@ -54,7 +54,7 @@ fn programs(schema: &Schema) -> [Vec<u8>; 3] {
             order: vec![SortKey { column: 0, descending: true }],
             count: 2,
         },
-        Output::Groups(Grouping { keys: vec![(column(0), Folding::None)], aggregates: vec![sum] }),
+        Output::Groups(Grouping { keys: vec![(column(0), Fold::None)], aggregates: vec![sum] }),
     ];
     outputs.map(|output| {
         let program = Program {
@@ -71,7 +71,7 @@ fn programs(schema: &Schema) -> [Vec<u8>; 3] {
 
 /// A program with each kind of search.
 fn searches(program: &[u8]) -> [Vec<u8>; 3] {
-    let key = Tokenizer { parser: Parser::Default, collation: Collation::AiCi.into() }.key("plu");
+    let key = Tokenizer { parser: Parser::Default, collation: Collator::AI_CI }.key("plu");
     let term = |is_required| SearchTerm { key: key.clone(), is_prefix: true, is_required, weight: 0.5 };
     [(false, None, false), (true, Some(1.0), false), (false, None, true)].map(
         |(is_required, base_score, counts)| {

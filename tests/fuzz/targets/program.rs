@@ -9,10 +9,10 @@ use twofold_expr::{
     error::codes,
     expression::{Binary, Context, Conversion, Function, tree::Expr},
     group::{
-        Groups,
+        GroupTable,
         aggregate::{Aggregate, Concat, Grouping},
     },
-    key::{self, Folding},
+    key::{self, Fold},
     program::{
         JoinKind, Limits, Partners, Prepared, Pushed, Reply, RowExpressions, Runner,
         tree::{Inner, Join, KeyFilter, Output, Program},
@@ -92,7 +92,7 @@ fn run(input: &[u8]) {
     });
     let replies: Vec<Reply> = replies.collect();
     if let Output::Groups(grouping) = &program.output {
-        let (mut groups, context) = (Groups::new(grouping), Context::default());
+        let (mut groups, context) = (GroupTable::new(grouping), Context::default());
         for partial in replies.iter().flat_map(|reply| reply.rows.rows()) {
             if let Err(error) = groups.merge(partial, &context) {
                 assert_ne!(error.code, codes::INTERNAL);
@@ -105,7 +105,7 @@ fn run(input: &[u8]) {
 
 /// The replies of one step for all rows, then of a step for each row and partner.
 fn replies(program: Program) -> Vec<Vec<u8>> {
-    let Ok(prepared) = Prepared::new(program, schema(), |_, _| Some(schema())) else { return Vec::new() };
+    let Ok(prepared) = Prepared::compile(program, schema(), |_, _| Some(schema())) else { return Vec::new() };
     let (rows, limits) = (Rows::new(), Limits { work: u64::MAX, bytes: 1 << 20, rows: usize::MAX });
     let mut runner = Runner::new(&prepared, limits);
     let _ = rows.all().all(|row| runner.push(&row, &rows).unwrap() == Pushed::Done && !runner.is_full());
@@ -165,7 +165,7 @@ fn seeds() -> Vec<Vec<u8>> {
         let concat =
             Concat { order: vec![(column(1), true)], separator: vec![b','], max_bytes: 9, parts: Vec::new() };
         let concat = (kind == AggregateKind::GroupConcat).then(|| Box::new(concat));
-        Aggregate { kind, argument: Some(column(2)), distinct: false, collation: Collation::AiCi, concat }
+        Aggregate { kind, argument: Some(column(2)), distinct: false, collation: Collator::AI_CI, concat }
     };
     let kinds = ["count", "avg", "min", "bit_xor", "var_samp", "group_concat"];
     let aggregates = kinds.into_iter().filter_map(AggregateKind::from_name).map(aggregate).collect();
@@ -175,7 +175,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let outputs = [
         Output::Rows(values.clone()),
         Output::Top { values, order: vec![SortKey { column: 2, descending: true }], count: 1 },
-        Output::Groups(Grouping { keys: vec![(column(1), Folding::Collation(Collation::AiCi))], aggregates }),
+        Output::Groups(Grouping { keys: vec![(column(1), Fold::Text(Collator::AI_CI))], aggregates }),
     ];
     seeds.push(encoded(|out| put_batch(&batch, out)));
     for (output, joins) in outputs.iter().flat_map(|output| [(output, &joins[..0]), (output, &joins[..])]) {

@@ -27,8 +27,12 @@ const BOOLEAN: u8 = 1;
 const NGRAM: u8 = 2;
 
 fn call(name: &str, values: &[&Datum]) -> Option<Datum> {
+    evaluate(NamedFunction::find(name).unwrap(), values)
+}
+
+fn evaluate(function: &'static NamedFunction, values: &[&Datum]) -> Option<Datum> {
     let arguments = values.iter().map(|&value| Expr::Constant(value.clone(), SqlType::Blob(u32::MAX)));
-    NamedFunction::call_of(name, arguments.collect()).evaluate(&[], &Context::default()).ok()
+    function.call(arguments.collect()).evaluate(&[], &Context::default()).ok()
 }
 
 fn run(input: &[u8]) {
@@ -86,7 +90,7 @@ fn check_text(syntax: Syntax, text: &str, row: &str) {
         let runs = indexed.chunk_by(|a, b| a == b).filter(|run| is_meant(&run[0]));
         runs.map(|run| run.len() as u32).max().unwrap_or(0)
     };
-    let score = call(MATCH, &[&query.encode(), &row.into()]).unwrap().to_f64() as f32;
+    let score = evaluate(MATCH, &[&query.encode(), &row.into()]).unwrap().to_f64() as f32;
     if score != 0.0 {
         assert!(search.terms.iter().any(|term| count(term) > 0));
         assert!(search.terms.iter().all(|term| !term.is_required || count(term) > 0));

@@ -11,8 +11,12 @@ use twofold_fuzz::{SEPARATOR, chunks};
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));
 
 fn call(name: &str, values: &[&Datum]) -> Option<Datum> {
+    evaluate(NamedFunction::find(name).unwrap(), values)
+}
+
+fn evaluate(function: &'static NamedFunction, values: &[&Datum]) -> Option<Datum> {
     let arguments = values.iter().map(|&value| Expr::Constant(value.clone(), SqlType::Blob(u32::MAX)));
-    let result = NamedFunction::call_of(name, arguments.collect()).evaluate(&[], &Context::default());
+    let result = function.call(arguments.collect()).evaluate(&[], &Context::default());
     result.ok().filter(|value| !value.is_null())
 }
 
@@ -31,7 +35,7 @@ fn run(input: &[u8]) {
     let is_spatial = |name: &str| name.starts_with("st_") || name.starts_with("mbr");
     for function in NamedFunction::all().filter(|function| is_spatial(function.name())) {
         for arguments in [&[first][..], &[first, last]].into_iter().filter(|it| function.takes(it.len())) {
-            call(function.name(), arguments);
+            evaluate(function, arguments);
         }
     }
     let binary = call("st_asbinary", &[first]).expect("an accepted geometry is valid");

@@ -3,7 +3,7 @@
 use std::{rc::Rc, time::Duration};
 
 use twofold_proto::{
-    collation::Strength,
+    collation::Collator,
     error::{Error, ErrorCode},
     ids::TableId,
 };
@@ -33,8 +33,8 @@ pub struct Extras {
     pub(crate) time_limit: Option<Duration>,
     /// Whether SHOW STATUS has GLOBAL.
     pub(crate) shows_global: bool,
-    /// The strength of the collation of CREATE DATABASE or ALTER DATABASE.
-    pub(crate) database_strength: Strength,
+    /// The collation of CREATE DATABASE or ALTER DATABASE, of which the statement has the base.
+    pub(crate) database_collator: Collator,
     pub(crate) account: Option<Rc<crate::role::AccountClauses>>,
     pub(crate) row_checks: Option<Rc<RowChecks>>,
     /// The condition of the view that it inserts through. REPLACE must not delete other rows.

@@ -49,12 +49,6 @@ pub(crate) use self::expressions::local::{variable_column, variable_slot};
 pub use self::extras::Extras;
 pub(crate) use self::extras::purge_in_progress;
 pub(crate) use self::queries::delivery::needs_statement;
-pub use self::tree::{
-    Aggregate, Apply, BoundTable, Call, ColumnSource, Conflict, Conversion, Delete, Delivery, Diagnostics,
-    FrameBound, From, Given, Group, Insert, Item, Load, Made, Modify, NewRows, Order, Output, Part,
-    Quantified, Recursive, Rows, Select, Setting, Show, Signal, Source, Statement, Subquery, Target, Update,
-    What, Window, WindowFrame, WindowFunction,
-};
 #[doc(hidden)]
 pub use self::writes::row_defaults::RowDefaults;
 pub use self::{
@@ -91,6 +85,13 @@ use super::{
     system::table::SystemTable,
     types::SqlType,
     value::Datum,
+};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::bind::{
+    Aggregate, Apply, BoundTable, Call, ColumnSource, Conflict, Conversion, Delete, Delivery, Diagnostics,
+    FrameBound, From, Given, Group, Insert, Item, Load, Made, Modify, NewRows, Order, Output, Part,
+    Quantified, Recursive, Rows, Select, Setting, Show, Signal, Source, Statement, Subquery, Target, Update,
+    What, Window, WindowFrame, WindowFunction,
 };
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::definitions::{
@@ -181,7 +182,8 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// What the statement does not have right, or 1235 for what is not supported.
-    pub fn bind(&self) -> Result<Statement, SqlError> {
+    #[doc(hidden)]
+    pub fn bind_statement(&self) -> Result<tree::Statement, SqlError> {
         if let Some((table, names)) = &self.parsed.mysql.maintained {
             self.check_maintained(table, names.as_deref())?;
         }
@@ -195,7 +197,7 @@ impl<'a> Binder<'a> {
             }
             Syntax::Do(values) => {
                 let bound = self.settings_statement(|names| {
-                    values.iter().map(|value| self.expr(value, names).map(Setting::Discard)).collect()
+                    values.iter().map(|value| self.expr(value, names).map(tree::Setting::Discard)).collect()
                 })?;
                 self.check_user_locks(&bound).map(|()| bound)
             }
@@ -203,7 +205,7 @@ impl<'a> Binder<'a> {
                 let bound = self.program_statement(syntax)?;
                 self.check_user_locks(&bound).map(|()| bound)
             }
-            Syntax::Flush(flush) => self.flush(flush).map(Statement::Transaction),
+            Syntax::Flush(flush) => self.flush(flush).map(tree::Statement::Transaction),
             Syntax::Analyze(names) => {
                 let table = |name| {
                     let name = self.table_name(name)?;
@@ -211,10 +213,10 @@ impl<'a> Binder<'a> {
                     let schema = self.schema_of(&name);
                     Ok((name, schema))
                 };
-                names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
+                names.iter().map(table).collect::<Result<_, _>>().map(tree::Statement::Analyze)
             }
             Syntax::Listing(listing) => {
-                let bound = Statement::Show(Box::new(self.listing(listing)?));
+                let bound = tree::Statement::Show(Box::new(self.listing(listing)?));
                 self.check_user_locks(&bound).map(|()| bound)
             }
             Syntax::Load(load) => {
@@ -222,22 +224,22 @@ impl<'a> Binder<'a> {
                 self.bind_computed(&mut bound)?;
                 self.check_user_locks(&bound).map(|()| bound)
             }
-            Syntax::Alter(alter) => self.alter(alter).map(|define| Statement::Define(Box::new(define))),
+            Syntax::Alter(alter) => self.alter(alter).map(|define| tree::Statement::Define(Box::new(define))),
             Syntax::CreateAs(create) => {
-                self.create_as(create).map(|define| Statement::Define(Box::new(define)))
+                self.create_as(create).map(|define| tree::Statement::Define(Box::new(define)))
             }
             Syntax::View(definition) => self.define_view(definition),
             Syntax::Account(statement) => {
                 // It has passwords, which are not to be kept with its text.
                 self.volatile.set(true);
                 self.extras.borrow_mut().account = Some(std::rc::Rc::new(self.parsed.mysql.account.clone()));
-                Ok(Statement::Account(Box::new(statement.clone())))
+                Ok(tree::Statement::Account(Box::new(statement.clone())))
             }
         }
     }
 
-    fn bind_command(&self, command: &Command) -> Result<Statement, SqlError> {
-        let show = |show| Ok(Statement::Show(Box::new(show)));
+    fn bind_command(&self, command: &Command) -> Result<tree::Statement, SqlError> {
+        let show = |show| Ok(tree::Statement::Show(Box::new(show)));
         match command {
             Command::Checksum { tables, is_quick } => self.checksum(tables, !is_quick),
             Command::ShowLogStatus => show(tree::Show::LogStatus),
@@ -248,7 +250,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    fn statement(&self, statement: &ast::Statement) -> Result<Statement, SqlError> {
+    fn statement(&self, statement: &ast::Statement) -> Result<tree::Statement, SqlError> {
         use ast::Statement as Ast;
         if let Some(bound) = self.view_statement(statement)? {
             return Ok(bound);
@@ -279,7 +281,7 @@ impl<'a> Binder<'a> {
             } => self.explain(statement, *analyze, *format),
             other => match self.command(other)? {
                 Some(command) => Ok(command),
-                None => self.define(other).map(|define| Statement::Define(Box::new(define))),
+                None => self.define(other).map(|define| tree::Statement::Define(Box::new(define))),
             },
         }
     }
@@ -289,7 +291,7 @@ impl<'a> Binder<'a> {
         statement: &ast::Statement,
         analyze: bool,
         format: Option<ast::AnalyzeFormatKind>,
-    ) -> Result<Statement, SqlError> {
+    ) -> Result<tree::Statement, SqlError> {
         use ast::{
             AnalyzeFormat::{JSON, TRADITIONAL, TREE},
             AnalyzeFormatKind::Assignment,
@@ -297,21 +299,21 @@ impl<'a> Binder<'a> {
         let statement = Box::new(self.statement(statement)?);
         if !matches!(
             *statement,
-            Statement::Select(_)
-                | Statement::Insert(_)
-                | Statement::Update(_)
-                | Statement::Delete(_)
-                | Statement::Modify(_)
+            tree::Statement::Select(_)
+                | tree::Statement::Insert(_)
+                | tree::Statement::Update(_)
+                | tree::Statement::Delete(_)
+                | tree::Statement::Modify(_)
         ) {
             return Err(SqlError::not_supported("EXPLAIN for this type of statement"));
         }
         match (format, analyze) {
-            (None | Some(Assignment(TRADITIONAL)), false) => Ok(Statement::Explain(statement)),
+            (None | Some(Assignment(TRADITIONAL)), false) => Ok(tree::Statement::Explain(statement)),
             (Some(Assignment(JSON)), false) => {
                 self.extras.borrow_mut().explains_as_json = true;
-                Ok(Statement::Explain(statement))
+                Ok(tree::Statement::Explain(statement))
             }
-            (None | Some(Assignment(TREE)), _) => Ok(Statement::ExplainTree { statement, analyze }),
+            (None | Some(Assignment(TREE)), _) => Ok(tree::Statement::ExplainTree { statement, analyze }),
             (Some(Assignment(format)), _) => {
                 Err(SqlError::not_supported(format_args!("EXPLAIN ANALYZE FORMAT={format}")))
             }
@@ -364,7 +366,7 @@ impl<'a> Binder<'a> {
         (self.tables)(hidden.unwrap_or(&name))
     }
 
-    fn table_of(&self, name: TableName, alias: Option<String>) -> Result<BoundTable, SqlError> {
+    fn table_of(&self, name: TableName, alias: Option<String>) -> Result<tree::BoundTable, SqlError> {
         if name.database.eq_ignore_ascii_case(super::information::DATABASE) {
             return Err(self.session.denied(&name.database));
         }
@@ -373,7 +375,7 @@ impl<'a> Binder<'a> {
             return Err(SqlError::new(codes::VIEW_OF_TEMPORARY, text));
         }
         match self.schema_of(&name) {
-            Some(schema) => Ok(BoundTable::new(name, alias, schema)),
+            Some(schema) => Ok(tree::BoundTable::new(name, alias, schema)),
             None if self.stored_view(&name).is_some() => Err(wrong_object(&name, "BASE TABLE")),
             None if name.database == OWN_DATABASE && SystemTable::named(&name).is_some() => {
                 let text = format!("Table '{name}' is read only: it is a system table");

@@ -1,6 +1,6 @@
 #![expect(deprecated, reason = "the released functions are tested together with their successors")]
 
-use super::*;
+use super::{tree::Statement, *};
 use crate::{
     parse::{parse, text},
     session::Identity,
@@ -55,7 +55,7 @@ fn bind_in(query: &str, tables: &dyn Fn(&str) -> Option<Arc<Schema>>) -> Result<
     let parsed = parse(&statements[0])?;
     let mut session = Session::new(1, Identity::root());
     session.database = Some("d".into());
-    Binder::new(tables, &session, 0, &parsed).bind()
+    Binder::new(tables, &session, 0, &parsed).bind_statement()
 }
 
 /// Binds a statement, with the table.
@@ -234,7 +234,7 @@ fn the_strongest_collation_decides() {
             Some(crate::expression::tree::Expr::Collated(_, collation)) => Some(collation),
             _ => None,
         };
-        assert_eq!(found, expected, "{condition}");
+        assert_eq!(found, expected.map(Into::into), "{condition}");
     }
 }
 
@@ -370,7 +370,7 @@ fn a_plan_holds_only_for_the_types_of_its_placeholders() {
     let parsed = parse("SELECT 1.5 + ? LIMIT ?").unwrap();
     let (session, values) = (Session::new(1, Identity::root()), ["0.10".into(), Datum::Int(1)]);
     let binder = Binder::new(&|_| None, &session, 0, &parsed).with_values(&values);
-    binder.bind().unwrap();
+    binder.bind_statement().unwrap();
     let types = binder.placeholder_types();
     assert!(types.hold_for(&["1234.56".into(), Datum::UInt(7)]));
     for other in ["0.125".into(), "abc".into(), Datum::Double(0.1), Datum::Null] {
@@ -409,7 +409,7 @@ fn definitions_that_older_nodes_would_misread_need_version_8() {
     session.cluster_version = ClusterVersion::V7;
     let is_refused = |rest: &str| {
         let parsed = parse(&format!("CREATE TABLE d.x (a INT{rest})")).unwrap();
-        match Binder::new(&|_| None, &session, 0, &parsed).bind() {
+        match Binder::new(&|_| None, &session, 0, &parsed).bind_statement() {
             Ok(Statement::Define(ref define)) if let Define::CreateTable { table, .. } = &**define => {
                 ClusterVersion::V7.objection(&CatalogChange::CreateTable(table.clone())).is_some()
             }

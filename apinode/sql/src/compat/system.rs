@@ -1,17 +1,28 @@
 //! The predecessors of [`SystemTable`].
 
+use twofold_expr::compat::{expression::Expr, released::Released};
+
 use crate::{
+    expression::Context,
     information::{View, performance::Performance},
     name::TableName,
-    plan::operators::SystemSource,
     session::OWN_DATABASE,
     system::{System, table::SystemTable},
 };
 
+#[deprecated(note = "cannot distinguish all tables")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SystemSource {
+    Information(View),
+    Cluster(System),
+}
+
 /// A table that the released type lacks appears as the nearest one that it has.
-impl From<SystemTable> for SystemSource {
-    fn from(table: SystemTable) -> SystemSource {
-        match table {
+impl Released for SystemSource {
+    type Current = SystemTable;
+
+    fn of(table: &SystemTable) -> SystemSource {
+        match *table {
             SystemTable::Information(view) => SystemSource::Information(view),
             SystemTable::Cluster(system) => SystemSource::Cluster(system),
             SystemTable::ApiMemory => SystemSource::Cluster(System::Connections),
@@ -23,14 +34,25 @@ impl From<SystemTable> for SystemSource {
             }
         }
     }
-}
 
-impl From<SystemSource> for SystemTable {
-    fn from(source: SystemSource) -> SystemTable {
-        match source {
+    fn current(&self) -> SystemTable {
+        match *self {
             SystemSource::Information(view) => SystemTable::Information(view),
             SystemSource::Cluster(system) => SystemTable::Cluster(system),
         }
+    }
+}
+
+impl View {
+    /// A test of table names that is true at least where `filter` can hold.
+    #[deprecated(note = "takes the released view of an expression")]
+    pub fn name_filter<'f>(
+        self,
+        filter: Option<&'f Expr>,
+        context: &'f Context<'_>,
+    ) -> impl Fn(&TableName) -> bool + 'f {
+        let filter = filter.map(Expr::current);
+        move |name| self.wanted_names(filter.as_ref(), context)(name)
     }
 }
 
@@ -38,7 +60,10 @@ impl System {
     /// By its name, in whatever case.
     #[deprecated(note = "cannot distinguish all tables")]
     pub fn from_name(name: &str) -> Option<System> {
-        match SystemTable::named(&TableName { database: OWN_DATABASE.into(), table: name.into() })?.into() {
+        match SystemSource::of(&SystemTable::named(&TableName {
+            database: OWN_DATABASE.into(),
+            table: name.into(),
+        })?) {
             SystemSource::Cluster(system) => Some(system),
             SystemSource::Information(_) => None,
         }

@@ -2,8 +2,8 @@
 
 use twofold_expr::{
     batch::Batch,
-    group::{Groups, aggregate::Grouping},
-    key::{self, Fold, Folding},
+    group::{GroupTable, aggregate::Grouping},
+    key::{self, Fold},
     program,
 };
 use twofold_proto::collation::Collator;
@@ -23,7 +23,7 @@ use crate::{
     error::SqlError,
     expression::{Context, tree::Expr},
     plan::{
-        operators::{Aggregation, Node, Plan},
+        operators::{Aggregation, AggregationRole, Node, Plan},
         sequence::follows_input,
     },
     types::SqlType,
@@ -43,7 +43,9 @@ pub(super) async fn open<'e>(
     let pushes = grouping.aggregates.iter().all(|aggregate| !aggregate.distinct && !shows_order(aggregate));
     let visible = matches!(input.node, Node::Scan(_)) && has_traces_of_order(grouping, env)
         || grouping.aggregates.iter().any(follows_input)
-        || demand.visible && is_set_operation(aggregation);
+        || demand.visible
+            && aggregation.role == AggregationRole::SetOperation
+            && matches!(input.node, Node::Union { .. });
     let keys = through_groups(demand.keys, &grouping.keys, &input.columns);
     let unordered = Demand { keys, rows: takes_first.then_some(1), visible, pushes, sorting: None };
     let deciding =
@@ -71,16 +73,17 @@ pub(super) async fn open<'e>(
         let mut partial = grouping.clone();
         partial.keys.iter_mut().for_each(|(key, _)| *key = pipeline.inline(key, &env.context));
         // Workers do not rank rows, so they return each spelling as a group.
-        for key in partial.keys.iter_mut().filter(|_| aggregation.is_ranked()) {
-            if let (text, Fold::Text(_)) = Fold::split(key) {
-                *key = Fold::Text(Collator::BINARY).key(text.clone());
+        for (_, fold) in partial.keys.iter_mut().filter(|_| aggregation.role == AggregationRole::Ranked) {
+            if let Fold::Text(collator) = fold {
+                *collator = Collator::BINARY;
             }
         }
         for aggregate in &mut partial.aggregates {
             aggregate.each_expr_mut(&mut |expr| *expr = pipeline.inline(expr, &env.context));
         }
-        merges =
-            pushes && !pipeline.keeps_order(env).await? && pipeline.close(program::Output::Groups(partial));
+        merges = pushes
+            && !pipeline.keeps_order(env).await?
+            && pipeline.close(program::tree::Output::Groups(partial));
     }
     if merges {
         env.note(plan, || "Using groups at data nodes".into());
@@ -134,28 +137,19 @@ fn has_traces_of_order(grouping: &Grouping, env: &Env<'_>) -> bool {
         matches!(aggregate.kind, AggregateKind::Sum | AggregateKind::Avg)
             && aggregate.sql_type(env.context.parameters) == SqlType::Double
     };
-    let is_folded =
-        |(_, folding): &(Expr, Folding)| matches!(folding, Folding::Collation(by) if !by.is_binary());
+    let is_folded = |(_, folding): &(Expr, Fold)| matches!(folding, Fold::Text(by) if !by.is_binary());
     grouping.aggregates.iter().any(sums_floats)
         || env.footprint.is_write && grouping.keys.iter().any(is_folded)
 }
 
-/// Whether it counts the rows of the operands of INTERSECT or EXCEPT, whose result has the order of the first.
-fn is_set_operation(Aggregation { input, grouping, .. }: &Aggregation) -> bool {
-    let counts =
-        |aggregate: &Aggregate| aggregate.kind == AggregateKind::Count && aggregate.argument.is_some();
-    matches!(input.node, Node::Union { .. })
-        && matches!(&grouping.aggregates[..], [a, b] if counts(a) && counts(b))
-}
-
 /// The key under which a DISTINCT aggregate counts a row once: the group's, and its own value.
-fn distinct_key(grouping: &Grouping, aggregate: &Aggregate, context: &Context<'_>) -> Vec<(Expr, Folding)> {
+fn distinct_key(grouping: &Grouping, aggregate: &Aggregate, context: &Context<'_>) -> Vec<(Expr, Fold)> {
     let parts =
-        aggregate.concat.iter().flat_map(|concat| &concat.parts).map(|part| (part.clone(), Folding::None));
+        aggregate.concat.iter().flat_map(|concat| &concat.parts).map(|part| (part.clone(), Fold::None));
     let mut own: Vec<_> = parts.collect();
     if own.is_empty() {
         let folded = |argument: &Expr| {
-            Fold::of(argument.sql_type(context.parameters), aggregate.collator()).key(argument.clone())
+            (argument.clone(), Fold::of(argument.sql_type(context.parameters), aggregate.collation))
         };
         own.extend(aggregate.argument.as_ref().map(folded));
     }
@@ -163,7 +157,7 @@ fn distinct_key(grouping: &Grouping, aggregate: &Aggregate, context: &Context<'_
 }
 
 /// The position and the [`distinct_key`] of each DISTINCT aggregate.
-type DistinctKeys = Vec<(usize, Vec<(Expr, Folding)>)>;
+type DistinctKeys = Vec<(usize, Vec<(Expr, Fold)>)>;
 
 fn distinct_keys(grouping: &Grouping, context: &Context<'_>) -> DistinctKeys {
     let distinct = grouping.aggregates.iter().enumerate().filter(|(_, aggregate)| aggregate.distinct);
@@ -174,14 +168,18 @@ fn deduplicators<'k>(keys: &'k DistinctKeys, env: &Env<'_>) -> Vec<(usize, Dedup
     keys.iter().map(|(at, keys)| (*at, Deduplicator::new(env, keys, 0))).collect()
 }
 
-fn new_groups(aggregation: &Aggregation) -> Groups<'_> {
+fn new_groups(aggregation: &Aggregation) -> GroupTable<&Grouping> {
     let grouping = &aggregation.grouping;
-    if aggregation.is_ranked() { Groups::ranked(grouping) } else { Groups::new(grouping) }
+    if aggregation.role == AggregationRole::Ranked {
+        GroupTable::ranked(grouping)
+    } else {
+        GroupTable::new(grouping)
+    }
 }
 
 struct Aggregator<'g> {
     aggregation: &'g Aggregation,
-    groups: Groups<'g>,
+    groups: GroupTable<&'g Grouping>,
     memory: Kept,
     spilled: Option<Partitions>,
     level: u32,
@@ -273,9 +271,7 @@ impl<'g> Aggregator<'g> {
             let mut partials = groups.take_partial(start..count.min(start + BATCH_ROWS));
             for index in 0..partials.len() {
                 key.clear();
-                key.extend(
-                    partials.row(index).iter().zip(keys).map(|(value, key)| Fold::split(key).1.apply(value)),
-                );
+                key.extend(partials.row(index).iter().zip(keys).map(|(value, (_, fold))| fold.apply(value)));
                 spilled.add(key::hash(&key), partials.row_mut(index));
             }
             spilled.write(env).await?;

@@ -5,13 +5,13 @@ use std::rc::Rc;
 use twofold_expr::key::KeyTable;
 
 use super::{
-    Demand, Env, Flow, Halt, Opened, Output, Sink, finished, join::several_rows, rows::evaluate_into,
-    spill::Spool,
+    Demand, Env, Flow, Halt, Opened, Output, Sink, finished, join::several_rows, recursive::KeptFor,
+    rows::evaluate_into, spill::Spool,
 };
 use crate::{
     bind::Answer,
     budget::{Kept, size},
-    expression::{GivenValue, Set, set::decides, tree::Quantified},
+    expression::{GivenValue, Set, set::any_decides, tree::Quantified},
     plan::operators::{Apply, JoinKind, Node, Plan, Subquery},
     value::Datum,
 };
@@ -35,8 +35,8 @@ pub(super) async fn answer<'e>(
     if subquery.answer != Answer::Set {
         return Ok(Some(GivenValue::Value(value(&subquery.plan, subquery.answer, env).await?)));
     }
-    let collator = env.collators.sets.get(&subquery.slot).copied().unwrap_or(subquery.collation.into());
-    let (mut set, mut gave_up) = (Set::with_collator(env.context.keep(), collator), false);
+
+    let (mut set, mut gave_up) = (Set::with_collator(env.context.keep(), subquery.collation), false);
     let flow = super::open(&subquery.plan, env, Demand::default())
         .await?
         .each(env, async |_, mut batch| {
@@ -55,14 +55,14 @@ pub(super) async fn answer<'e>(
     Ok((!gave_up).then(|| GivenValue::Set(Rc::new(set))))
 }
 
-/// Runs a derived table, and keeps its rows for [`Node::Previous`](crate::plan::operators::Node::Previous) with this ID.
-pub(super) async fn spool<'e>(plan: &'e Plan, id: usize, env: &mut Env<'e>) -> Flow {
+/// Runs a derived table, and keeps its rows for [`Node::Spooled`](crate::plan::operators::Node::Spooled) with this slot.
+pub(super) async fn spool<'e>(plan: &'e Plan, slot: usize, env: &mut Env<'e>) -> Flow {
     let input = super::open(plan, env, Demand { visible: true, ..Demand::default() }).await?;
     let mut rows = Spool::new(env);
     if !env.is_dry() {
         input.each(env, async |env, batch| Ok(rows.push(env, batch).await?)).await?;
     }
-    env.previous.insert(id, Rc::new(rows));
+    env.previous.insert(KeptFor::Subquery(slot), Rc::new(rows));
     Ok(())
 }
 
@@ -86,7 +86,7 @@ async fn value<'e>(plan: &'e Plan, kind: Answer, env: &mut Env<'e>) -> Result<Da
     Ok(found.unwrap_or(if kind == Answer::Exists { false.into() } else { Datum::Null }))
 }
 
-/// Compares a value with the rows of a subquery, up to the first one that decides ANY or ALL.
+/// Compares a value with the rows of a subquery, up to the first one that any_decides ANY or ALL.
 async fn quantify<'e>(
     plan: &'e Plan,
     value: &Datum,
@@ -104,7 +104,7 @@ async fn quantify<'e>(
                 return Err(Halt::Enough);
             }
             let others = batch.values().iter().filter(|other| !other.is_null());
-            if decides(value, comparison, others, comparison.collation, &env.context)? {
+            if any_decides(value, comparison, others, comparison.collation, &env.context)? {
                 result = (!comparison.all).into();
                 return Err(Halt::Enough);
             }

@@ -28,8 +28,9 @@ use crate::{
         Context,
         stored_call::{self, CallingView, Request},
         tree::Expr,
+        user_lock,
     },
-    plan::{operators::SystemSource, statistics::TableStatistics},
+    plan::statistics::TableStatistics,
     system::table::SystemTable,
     value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
@@ -44,27 +45,22 @@ pub trait Backend {
     fn transaction(&self) -> Option<Transaction<'_>>;
 
     /// The cluster client's handle of the open transaction. Without it, locking scans see only committed rows.
-    #[doc(hidden)]
     fn transaction_handle(&self) -> Option<u64> {
         None
     }
 
     /// The number of the open transaction's next request. Without it, every lock lasts until the transaction ends.
-    #[doc(hidden)]
     fn next_request(&self) -> Option<u32> {
         None
     }
 
     /// Adds to a counter, such as that of the rows that statements have written.
-    #[doc(hidden)]
     fn count_rows(&self, _: Counter, _rows: u64) {}
 
     /// The statement has asked every worker for rows that this index could find directly if it were global.
-    #[doc(hidden)]
     fn note_local_lookup(&self, _: TableId, _: twofold_proto::ids::IndexId) {}
 
     /// How often the session has waited for the data nodes so far.
-    #[doc(hidden)]
     fn round_trips(&self) -> u64 {
         0
     }
@@ -86,14 +82,12 @@ pub trait Backend {
     }
 
     /// Like [`Backend::snapshot`], but its reads may fail with `SnapshotTooOld` when they meet a later change.
-    #[doc(hidden)]
     fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
         self.snapshot(tables)
     }
 
     /// Runs [lookups](twofold_proto::unique::Lookups::Rows): in the open transaction if they lock, and otherwise outside it. `None`
     /// means that the caller must take any deferred hold, and read the entries and the rows itself.
-    #[doc(hidden)]
     fn look_up<'a>(
         &'a mut self,
         _entries: &'a [Operation],
@@ -105,7 +99,6 @@ pub trait Backend {
     }
 
     /// Commits an [upsert](twofold_proto::unique::Lookups::Upsert) as a transaction of its own. `None` means that it has had no effect.
-    #[doc(hidden)]
     fn upsert<'a>(
         &'a mut self,
         _operations: &'a [Operation],
@@ -128,7 +121,6 @@ pub trait Backend {
     ) -> Pending<'a, Result<Results, Failure>>;
 
     /// Like [`Backend::execute`]. A backend that ignores `purpose` only locks and waits more than it needs to.
-    #[doc(hidden)]
     fn execute_for<'a>(
         &'a mut self,
         operations: &'a [Operation],
@@ -141,7 +133,6 @@ pub trait Backend {
 
     /// The definition of a foreign key's parent; `None` if the session does not check foreign keys. The executor uses it only to
     /// check a parent earlier than the cluster would.
-    #[doc(hidden)]
     fn parent_table(&self, _table: TableId) -> Option<Arc<Schema>> {
         None
     }
@@ -174,36 +165,30 @@ pub trait Backend {
     fn retain_plan(&mut self, _plan: &Rc<crate::plan::statement::Query>) {}
 
     /// `auto_increment_increment` and `auto_increment_offset`, unless ids are consecutive.
-    #[doc(hidden)]
     fn id_series(&self) -> Option<(u64, u64)> {
         None
     }
 
     /// Records how many rows of a batch of LOAD DATA a CHECK constraint has rejected.
-    #[doc(hidden)]
     fn note_rejected(&mut self, _rows: u64) {}
 
     /// The table of a unique index's entries. Building it costs as much as reading an entry, so a backend should keep it.
-    #[doc(hidden)]
     fn entry_table(&self, index: &Index) -> Result<Rc<Schema>, twofold_proto::error::Error> {
         super::entry_table(index).map(Rc::new)
     }
 
     /// Whether the query has yet to hold its tables. Until it does, it may read only by key and in an optimistic snapshot, because
     /// those reads notice a table lock or a schema change.
-    #[doc(hidden)]
     fn has_deferred_hold(&self) -> bool {
         false
     }
 
     /// Holds those tables.
-    #[doc(hidden)]
     fn take_deferred_hold(&mut self) -> Pending<'_, Result<(), SqlError>> {
         Box::pin(std::future::ready(Ok(())))
     }
 
     /// Records how many rows an OFFSET has skipped. If a query returns no row, its own OFFSET is the last to report.
-    #[doc(hidden)]
     fn note_skipped(&mut self, _rows: u64) {}
 
     /// The cluster's number among active-active sites, as the session reports it.
@@ -224,7 +209,6 @@ pub trait Backend {
     fn largest_id<'a>(&'a mut self, table: &'a Arc<Schema>) -> Pending<'a, Result<u64, SqlError>>;
 
     /// Whether simple queries may bypass the operators.
-    #[doc(hidden)]
     fn takes_shortcuts(&self) -> bool {
         true
     }
@@ -244,7 +228,6 @@ pub trait Backend {
     }
 
     /// Like [`Backend::call_function`], for a call in the query of a view. A backend that checks privileges must override this.
-    #[doc(hidden)]
     fn call_function_from<'a>(
         &'a mut self,
         _view: &'a CallingView,
@@ -252,6 +235,11 @@ pub trait Backend {
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<Datum, SqlError>> {
         self.call_function(call, context)
+    }
+
+    /// Performs a call of SLEEP or of a user lock function as a part of the running statement.
+    fn call_lock_function(&mut self, _request: user_lock::Request) -> Pending<'_, Result<Datum, SqlError>> {
+        Box::pin(std::future::ready(Err(user_lock::misplaced())))
     }
 
     /// Runs the triggers for one row as a part of the running statement. Returns NEW as they have left it.
@@ -263,25 +251,14 @@ pub trait Backend {
         Box::pin(std::future::ready(Err(SqlError::not_supported("triggers"))))
     }
 
-    /// The rows of a system table for which `filter` holds.
+    /// The rows of a system table for which `filter` holds. A column for which `is_read` is false may have any value.
     fn system_rows<'a>(
         &'a mut self,
-        source: SystemSource,
+        table: SystemTable,
+        is_read: &'a [bool],
         filter: Option<&'a Expr>,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<KeptRows, SqlError>>;
-
-    /// Like [`Backend::system_rows`]. A column for which `is_read` is false may have any value.
-    #[doc(hidden)]
-    fn system_columns<'a>(
-        &'a mut self,
-        table: SystemTable,
-        _is_read: &'a [bool],
-        filter: Option<&'a Expr>,
-        context: &'a Context<'_>,
-    ) -> Pending<'a, Result<KeptRows, SqlError>> {
-        self.system_rows(table.into(), filter, context)
-    }
 }
 
 /// See [`Backend::fire_triggers`].
@@ -329,7 +306,6 @@ pub trait Snapshot {
     fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results>;
 
     /// The optimistic snapshot that shows the same rows, as long as they have not changed.
-    #[doc(hidden)]
     fn moment(&self) -> Pending<'_, Option<Optimistic>> {
         Box::pin(std::future::ready(None))
     }
@@ -401,13 +377,11 @@ pub trait Replies<T> {
     }
 
     /// Changes the columns of an ordered scan's further replies. Returns whether that is possible.
-    #[doc(hidden)]
     fn set_program(&mut self, _program: &[u8]) -> bool {
         false
     }
 
     /// The longest chain of requests and answers so far; `None` if each reply has taken one round trip.
-    #[doc(hidden)]
     fn round_trips(&self) -> Option<u64> {
         None
     }
@@ -428,7 +402,6 @@ pub trait ResultWriter {
     fn begin(&mut self, columns: &[ResultColumn]);
 
     /// Like `begin`, for columns that are the same in each execution.
-    #[doc(hidden)]
     fn begin_cached(&mut self, columns: &[ResultColumn], _cache: &DefinitionCache) {
         self.begin(columns);
     }
@@ -437,13 +410,11 @@ pub trait ResultWriter {
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
 
     /// Like `row`, without converting the values first. `None` if the writer needs them converted.
-    #[doc(hidden)]
     fn stored_row(&mut self, _columns: &[ResultColumn], _row: &super::StoredRow<'_>) -> Option<bool> {
         None
     }
 
     /// Takes back the result. Returns false if it cannot.
-    #[doc(hidden)]
     fn rewind(&mut self) -> bool {
         false
     }

@@ -2,7 +2,7 @@
 
 use twofold_expr::{
     batch::Batch,
-    key::{self, Fold, Folding, KeyTable},
+    key::{self, Fold, KeyTable},
 };
 
 use super::{
@@ -21,7 +21,7 @@ const PUSHED_ROWS_MAX: f64 = 4096.0;
 pub(super) async fn open<'e>(
     plan: &'e Plan,
     input: &'e Plan,
-    keys: &'e [(Expr, Folding)],
+    keys: &'e [(Expr, Fold)],
     env: &mut Env<'e>,
     demand: Demand,
 ) -> Result<Opened<'e>, Halt> {
@@ -57,7 +57,7 @@ pub(super) async fn open<'e>(
 }
 
 /// Keeps the order of an input whose duplicates are in one run.
-fn by_runs<'e>(input: Opened<'e>, keys: &'e [(Expr, Folding)], mut runs: Runs) -> Opened<'e> {
+fn by_runs<'e>(input: Opened<'e>, keys: &'e [(Expr, Fold)], mut runs: Runs) -> Opened<'e> {
     let opened = Opened::new(async move |env, sink| {
         let mut seen = Deduplicator::new(env, keys, 0);
         input
@@ -83,17 +83,17 @@ fn by_runs<'e>(input: Opened<'e>, keys: &'e [(Expr, Folding)], mut runs: Runs) -
 
 /// Replaces `key` by the folded values of these expressions.
 fn folded_key(
-    keys: &[(Expr, Folding)],
+    keys: &[(Expr, Fold)],
     row: &[Datum],
     env: &Env<'_>,
     key: &mut Vec<Datum>,
 ) -> Result<(), SqlError> {
     key.resize(keys.len(), Datum::Null);
     let mut computed = Vec::new();
-    let exprs = keys.iter().map(|key| Fold::split(key).0).filter(|expr| !matches!(expr, Expr::Column(..)));
+    let exprs = keys.iter().map(|(expr, _)| expr).filter(|expr| !matches!(expr, Expr::Column(..)));
     evaluate_into(exprs, row, &env.context, &mut computed)?;
     let mut computed = computed.iter();
-    for ((expr, folding), folded) in keys.iter().map(Fold::split).zip(key) {
+    for ((expr, folding), folded) in keys.iter().zip(key) {
         let value = if let Expr::Column(column, _) = expr { row.get(*column) } else { computed.next() };
         folding.apply_into(value.unwrap_or(&Datum::Null), folded);
     }
@@ -102,7 +102,7 @@ fn folded_key(
 
 /// Lets the first row of each key through.
 pub(super) struct Deduplicator<'k> {
-    keys: &'k [(Expr, Folding)],
+    keys: &'k [(Expr, Fold)],
     seen: KeyTable,
     memory: Kept,
     /// Present once `seen` is full: the rows whose keys are not in it.
@@ -111,7 +111,7 @@ pub(super) struct Deduplicator<'k> {
 }
 
 impl<'k> Deduplicator<'k> {
-    pub fn new(env: &Env<'_>, keys: &'k [(Expr, Folding)], level: u32) -> Deduplicator<'k> {
+    pub fn new(env: &Env<'_>, keys: &'k [(Expr, Fold)], level: u32) -> Deduplicator<'k> {
         Deduplicator {
             keys,
             seen: KeyTable::new(keys.len()),

@@ -220,11 +220,7 @@ impl Explainer<'_> {
             Node::System { .. } => "System table".into(),
             Node::Json { document, .. } => format!("JSON table: {}", self.show([document], &[])),
             Node::Redis { decoding, .. } => format!("Decode Redis {}", decoding.relation.name),
-            Node::Previous { id }
-                if let Some(table) = self.query.spooled.iter().find(|table| table.id() == *id) =>
-            {
-                format!("Rows of subquery !{}", table.slot)
-            }
+            Node::Spooled { slot } => format!("Rows of subquery !{slot}"),
             Node::Previous { .. } => "Rows of the previous iteration".into(),
             Node::Filter { input, conditions } => {
                 format!("Filter: {}", self.show(conditions, &input.columns))

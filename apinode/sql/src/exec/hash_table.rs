@@ -141,7 +141,7 @@ impl HashTable {
 
 /// A key set without values, of the kind that a hash table of this side's rows would give.
 pub(super) fn estimated_keys(keys: &[JoinKey], side: usize, count: f64) -> KeySet {
-    let columns = keys.iter().filter_map(|key| Some((key.ids[1 - side]?, key.collator())));
+    let columns = keys.iter().filter_map(|key| Some((key.ids[1 - side]?, key.collation)));
     let parts: Vec<KeyPart> =
         columns.enumerate().map(|(position, (id, collation))| KeyPart { id, collation, position }).collect();
     KeySet { values: Rc::new(Batch::new(parts.len())), parts, count }

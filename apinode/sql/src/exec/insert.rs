@@ -109,7 +109,7 @@ pub(super) async fn insert<'e>(
         let context = &env.context;
         // A statement cannot run again in a transaction that has ended.
         let Some(taken_id) = taken_id.filter(|_| env.in_transaction() == in_transaction) else {
-            let done = tally.done(
+            let done = tally.outcome(
                 insert,
                 execution.found_rows,
                 context.assigned_id(),
@@ -337,7 +337,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             None => {
                 self.entered.get_or_insert_with(|| self.env.backend.enter());
                 self.flush(End::Stay).await?;
-                self.tally.attempted(insert, id);
+                self.tally.note_attempt(insert, id);
                 self.read_and_write(&row).await?
             }
         };
@@ -485,7 +485,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             }
             // As in MySQL, the rows before the failing one leave their mark on the counter and on LAST_INSERT_ID().
             ids[..index].iter().for_each(|&id| self.tally.count(id, Effect::Inserted(0)));
-            self.tally.attempted(self.insert, ids[index]);
+            self.tally.note_attempt(self.insert, ids[index]);
             break;
         }
         failed(&self.insert.table, operations, failure)

@@ -79,7 +79,7 @@ pub(super) fn is_index_condition(scan: &Scan, condition: &Expr, is_usable: impl 
     !contains(condition, &|part| match part {
         Expr::Column(at, _) => !is_usable(scan.read[*at]),
         Expr::Binary(operator, ..) if operator.is_comparison() => false,
-        Expr::Binary(..) | Expr::Call(..) | Expr::Cast(..) | Expr::Case(..) => {
+        _ if part.is_call() || matches!(part, Expr::Binary(..) | Expr::Cast(..) | Expr::Case(..)) => {
             contains(part, &|operand| matches!(operand, Expr::Column(..)))
         }
         _ => false,

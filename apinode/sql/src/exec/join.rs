@@ -188,7 +188,7 @@ enum Right<'r> {
 impl<'e> Joiner<'e> {
     fn new(join: &'e Join, layout: Layout<'e>, demands: [Demand; 2]) -> Joiner<'e> {
         let keys = [LEFT, RIGHT].map(|side| {
-            layout.keys.iter().map(|key| key.sides[side].clone().sort_key_by(key.collator())).collect()
+            layout.keys.iter().map(|key| key.sides[side].clone().sort_key_by(key.collation)).collect()
         });
         let width = layout.left_width + join.inputs[RIGHT].columns.len();
         let mut on_columns = Vec::new();

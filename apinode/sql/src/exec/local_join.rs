@@ -58,17 +58,17 @@ pub(super) async fn push_down<'e>(
     let left_key = |key: &JoinKey| pipeline.inline(&key.sides[0], context);
     for (_, key) in join.keys.iter().enumerate().filter(|(position, _)| !keys.contains(position)) {
         let equality = Expr::binary(Binary::Equal, left_key(key), inline(&key.sides[1], &values, context));
-        on.push(equality.collated_by(Some(key.collator())));
+        on.push(equality.collated_by(Some(key.collation)));
     }
     let key =
-        |key: &JoinKey| if is_broadcast { left_key(key).sort_key_by(key.collator()) } else { left_key(key) };
+        |key: &JoinKey| if is_broadcast { left_key(key).sort_key_by(key.collation) } else { left_key(key) };
     let keys = keys.iter().map(|position| key(&join.keys[*position])).collect();
     let all = [&pipeline.values[..], &values].concat();
     on.extend(join.on.iter().map(|condition| for_workers(&inline(condition, &all, context), context)));
     let output: Vec<Expr> = join.output.iter().map(|position| all[*position].clone()).collect();
     let is_accepted = pipeline.extend(|program| {
-        program.joins.push(program::Join { kind, keys, inner, on, filter: Vec::new() });
-        program.output = program::Output::Rows(output.clone());
+        program.joins.push(program::tree::Join { kind, keys, inner, on, filter: Vec::new() });
+        program.output = program::tree::Output::Rows(output.clone());
     });
     if !is_accepted {
         return Ok(false);
@@ -124,7 +124,7 @@ async fn broadcast<'e>(
         .keys
         .iter()
         .map(|key| {
-            crate::rewrite::conditions::fold(key.sides[1].clone().sort_key_by(key.collator()), &env.context)
+            crate::rewrite::conditions::fold(key.sides[1].clone().sort_key_by(key.collation), &env.context)
         })
         .collect();
     let (mut table, mut bytes, mut fits) = (HashTable::new(env, width, keys.len()), 0, true);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use twofold_expr::{
     batch::Batch,
     bloom::BloomFilter,
-    key::{self, Fold, Folding},
+    key::{self, Fold},
     program::tree::KeyFilter,
 };
 use twofold_proto::collation::Collator;
@@ -45,11 +45,11 @@ pub(super) struct KeyPart {
 /// Keeps the parts of key sets that are true or false for whole groups with these keys. `columns` are the IDs of the row.
 pub(super) fn through_groups(
     mut sets: Vec<KeySet>,
-    keys: &[(Expr, Folding)],
+    keys: &[(Expr, Fold)],
     columns: &[ColumnId],
 ) -> Vec<KeySet> {
     let is_key = |part: &KeyPart| {
-        keys.iter().map(Fold::split).any(|(key, folding)| {
+        keys.iter().any(|(key, folding)| {
             column(key).is_some_and(|at| columns[at] == part.id) && folding.implies_equality(part.collation)
         })
     };
@@ -108,7 +108,7 @@ pub(super) fn choose(
         let indexable =
             set.parts_of(scan).filter(|(column, part)| has_collator(&scan.table, *column, part.collation));
         let columns: Vec<usize> = indexable.map(|(column, _)| column).collect();
-        let Some(lookup) = Lookup::new(scan, &columns, &env.context)? else { continue };
+        let Some(lookup) = Lookup::for_scan(scan, &columns, &env.context)? else { continue };
         let cost = estimate::lookups(scan, &lookup, set.count, batched);
         // A few lookups are always worthwhile: the statistics may be stale, and a scan would lock more.
         let is_cheaper =
@@ -130,7 +130,7 @@ pub(super) fn choose(
     let exhausts = (lookup.keyed().count() >= set.parts_of(scan).count()).then_some(position);
     let path = match lookup.is_unique && !batched {
         true => lookup.entries(scan, keys).map(Path::Unique),
-        false => lookup.places(scan, keys, env.backend.cluster().partitions).map(|places| match places {
+        false => lookup.places_of(scan, keys, env.backend.cluster().partitions).map(|places| match places {
             Places::Keys(keys) => Path::Keys(keys),
             Places::Ranges(index, ranges) => Path::Ranges { index, ranges, descending: false },
         }),

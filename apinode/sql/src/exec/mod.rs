@@ -80,20 +80,23 @@ pub(crate) use self::key_read::KeyRead;
 pub use self::sample::current as table_statistics;
 pub use self::{
     backend::{
-        Backend, ClusterState, Consistency, Firing, IndexScan, Replies, ResultWriter, Route, Snapshot,
-        TempFile, Transaction,
+        ClusterState, Consistency, Firing, IndexScan, Replies, ResultWriter, Route, Snapshot, TempFile,
+        Transaction,
     },
     latest_plan::PLAN_LIFETIME,
     locked_rows::{Locked, LockedRows, Position, Refused},
     read::KEYS_AT_ONCE,
-    rebuild::{DatedSnapshot, Progress, Rebuild, RebuildHost},
-    rows::row_count,
-    statement::{Compiled, Execution, execute},
+    rebuild::{DatedSnapshot, Progress, RebuildHost},
+    statement::Execution,
     transaction::Entered,
     written::Written,
 };
-use self::{client::Client, lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
+use self::{
+    client::Client, lookup::KeySet, pipeline::Pipeline, recursive::KeptFor, spill::Spool, trace::Trace,
+};
 pub(crate) use self::{rebuild::uncovered_rows, unique::entry_table};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::exec::{Backend, Compiled, Rebuild, execute, row_count};
 use crate::{
     bind::tree::Order,
     error::SqlError,
@@ -163,10 +166,10 @@ fn finished(flow: Flow, had_enough: bool) -> Flow {
 
 /// The state that all operators of a statement share.
 struct Env<'e> {
-    backend: &'e mut dyn Backend,
+    backend: &'e mut dyn backend::Backend,
     context: Context<'e>,
-    /// The rows of the previous iteration of each running recursive query.
-    previous: BTreeMap<usize, Rc<Spool>>,
+    /// The rows that wait for [`Node::Previous`] and [`Node::Spooled`].
+    previous: BTreeMap<KeptFor, Rc<Spool>>,
     /// Present for EXPLAIN.
     trace: Option<Trace>,
     footprint: Footprint,
@@ -189,7 +192,6 @@ struct Env<'e> {
     /// Set while a query with one scan may take shortcuts.
     known_index: Option<&'e KnownIndex>,
     extras: crate::bind::Extras,
-    collators: &'e crate::plan::statement::Collators,
 }
 
 impl Env<'_> {
@@ -317,7 +319,8 @@ fn open<'a, 'e>(
             Node::Single => rows::single(),
             Node::System { source, filter } => rows::system(plan, source, filter),
             Node::Json { document, table } => rows::json(plan, document, table),
-            Node::Previous { id } => recursive::previous(*id),
+            Node::Previous { id } => recursive::kept(KeptFor::Recursion(*id)),
+            Node::Spooled { slot } => recursive::kept(KeptFor::Subquery(*slot)),
             Node::Filter { input, conditions } if env.must_wait_for(conditions) => {
                 stored_call::filter(open(input, env, Demand { rows: None, ..demand }).await?, conditions)
             }

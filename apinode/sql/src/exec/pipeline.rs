@@ -4,7 +4,7 @@ use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
     group::aggregate::Grouping,
-    key::Folding,
+    key::Fold,
     program::{
         PROGRAM_BYTES_MAX, Reply,
         tree::{KeyFilter, Output, Program},
@@ -159,7 +159,7 @@ impl<'e> Pipeline<'e> {
 
     /// Makes each step remove its duplicate rows.
     pub fn close_distinct(&mut self) -> bool {
-        let keys: Vec<_> = self.values.iter().map(|value| (value.clone(), Folding::None)).collect();
+        let keys: Vec<_> = self.values.iter().map(|value| (value.clone(), Fold::None)).collect();
         !keys.is_empty() && self.close(Output::Groups(Grouping { keys, aggregates: Vec::new() }))
     }
 

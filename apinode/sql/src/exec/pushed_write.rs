@@ -25,8 +25,8 @@ use crate::{
         Access, Pushed, Wish,
         access_path::access,
         change::{simple_change, unknown_row},
+        filter::push_down,
         point::Point,
-        push,
         zones::parses_dates,
     },
     rewrite::{
@@ -268,7 +268,7 @@ impl<'s> PlainWrite<'s> {
                     }
                     _ => return Ok(None),
                 };
-                if push(table, filter, context, &mut conditions)? != Pushed::All {
+                if push_down(table, filter, context, &mut conditions)? != Pushed::All {
                     let Some(expression) = self.filter_as_expression(env) else { return Ok(None) };
                     (conditions, may_be_declined) = (expression, true);
                 }

@@ -114,16 +114,12 @@ pub(crate) fn uncovered_rows() -> SqlError {
 }
 
 impl Rebuild {
-    /// Runs the rebuild, and returns the number of rows in the first copy.
+    /// Runs the rebuild, and returns the number of rows in the first copy. Each new row must satisfy `coverage`, the condition of
+    /// the table's logical partitions.
     ///
     /// # Errors
     /// If a row cannot be converted, or the cluster fails. The caller then releases the lock and drops the shadow. The old
     /// table is intact unless the error says that the outcome is unknown.
-    pub async fn run(&self, context: &Context<'_>, host: &mut dyn RebuildHost) -> Result<usize, SqlError> {
-        self.run_checking(None, context, host).await
-    }
-
-    /// Like [`Rebuild::run`]. Each new row must satisfy `coverage`, the condition of the table's logical partitions.
     pub(crate) async fn run_checking(
         &self,
         coverage: Option<&Expr>,

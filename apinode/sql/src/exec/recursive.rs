@@ -18,7 +18,16 @@ use crate::{
     value::Datum,
 };
 
-pub(super) fn previous<'e>(id: usize) -> Opened<'e> {
+/// Identifies rows that the statement keeps for another node of its plan.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum KeptFor {
+    /// The previous iteration of the recursive query with this ID.
+    Recursion(usize),
+    /// The derived table in this slot.
+    Subquery(usize),
+}
+
+pub(super) fn kept<'e>(id: KeptFor) -> Opened<'e> {
     Opened::new(async move |env, sink| match env.previous.get(&id).cloned() {
         Some(rows) => replay(&rows.blocks, env, sink).await,
         None => Ok(()),
@@ -28,20 +37,17 @@ pub(super) fn previous<'e>(id: usize) -> Opened<'e> {
 pub(super) fn open(recursive: &Recursive) -> Opened<'_> {
     Opened::new(async move |env, sink| {
         // A copy of the same common table expression may be running further up or down the plan.
-        let outer = env.previous.remove(&recursive.id);
+        let id = KeptFor::Recursion(recursive.id);
+        let outer = env.previous.remove(&id);
         let flow = iterate(recursive, env, sink).await;
-        env.previous.remove(&recursive.id);
-        env.previous.extend(outer.map(|rows| (recursive.id, rows)));
+        env.previous.remove(&id);
+        env.previous.extend(outer.map(|rows| (id, rows)));
         flow
     })
 }
 
 async fn iterate<'e>(recursive: &'e Recursive, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
-    let mut seen = recursive
-        .distinct
-        .as_ref()
-        .and(env.collators.recursions.get(&recursive.id))
-        .map(|foldings| Seen::new(env, foldings));
+    let mut seen = recursive.distinct.as_ref().map(|foldings| Seen::new(env, foldings));
     let mut plan: &Plan = &recursive.anchor.0;
     for depth in 0.. {
         if depth > recursive.depth_max {
@@ -63,7 +69,7 @@ async fn iterate<'e>(recursive: &'e Recursive, env: &mut Env<'e>, sink: &mut dyn
         if produced.rows == 0 {
             break;
         }
-        env.previous.insert(recursive.id, Rc::new(produced));
+        env.previous.insert(KeptFor::Recursion(recursive.id), Rc::new(produced));
         plan = &recursive.step.0;
         env.pause().await?;
     }

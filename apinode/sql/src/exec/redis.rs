@@ -22,7 +22,7 @@ use super::{Env, Flow, Opened, Output, Sink, isolation::ReadMode, read::needs_fe
 use crate::{
     budget::Kept,
     error::{SqlError, codes},
-    plan::tree::{Node, Plan, Scan},
+    plan::operators::{Node, Plan, Scan},
     redis::{Decoding, Field},
     value::Datum,
 };

@@ -75,7 +75,7 @@ pub(super) fn system<'e>(plan: &'e Plan, source: &'e SystemTable, filter: &'e [E
         let filter = conjunction(filter.to_vec());
         let mut is_read: Vec<bool> = plan.columns.iter().map(|id| *id != UNREAD).collect();
         filter.iter().for_each(|filter| filter.each_column(&mut |column| is_read[column] = true));
-        let all = env.backend.system_columns(*source, &is_read, filter.as_ref(), &env.context).await?;
+        let all = env.backend.system_rows(*source, &is_read, filter.as_ref(), &env.context).await?;
         push_all(plan, all, env, sink).await
     })
 }

@@ -34,9 +34,9 @@ use crate::{
         access_path::{Choice, choose},
         estimate::{REQUEST, SHIP_ROW},
         exact_range::KnownIndex,
+        filter::push_down,
         index_choice::workers_skip,
         operators::{Plan, Preference, Scan},
-        push,
         range::{Ranges, columns_of, is_contradiction},
     },
     rewrite::conditions::{contains, fold},
@@ -132,7 +132,7 @@ pub(super) fn open<'e>(
     let pushed = match way.path {
         Path::Keys(_) | Path::Unique(_) => Pushed::Nothing,
         _ if way.is_exact => Pushed::All,
-        _ => push(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)?,
+        _ => push_down(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)?,
     };
     let is_query = can_query
         && walked.is_none()
@@ -326,7 +326,7 @@ fn find_way(
             None if can_query => {
                 ranges.ranges.len() > 4
                     || ranges.columns == 0
-                        && push(table, filter, context, &mut FilterBuilder::new())? != Pushed::All
+                        && push_down(table, filter, context, &mut FilterBuilder::new())? != Pushed::All
             }
             // A row can move in a secondary index before it is locked.
             None => locks && !table.schema.indexes[ranges.index].columns.is_empty(),
@@ -441,15 +441,15 @@ impl Way {
 
 /// A condition that must hold, as a worker can evaluate it.
 pub(super) fn for_workers(condition: &Expr, context: &Context<'_>) -> Expr {
-    match (condition, context.set_of(condition)) {
+    match (condition, context.given_set(condition)) {
         // A NULL in the set turns false into NULL, and neither holds.
         (Expr::Among(comparison, _), Some(set)) if (1..=SET_VALUES_MAX).contains(&set.values().len()) => {
             let values = set
                 .values()
                 .iter()
                 .map(|value| Expr::Constant(value.clone(), crate::expression::datum_type(value)));
-            let list = Expr::In(Box::new(fold(comparison.of.unmarked().clone(), context)), values.collect());
-            list.collated_by(Some(comparison.collator()))
+            let list = Expr::In(Box::new(fold(comparison.of.clone(), context)), values.collect());
+            list.collated_by(Some(comparison.collation))
         }
         _ => fold(condition.clone(), context),
     }
@@ -501,7 +501,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         }
     }
     // Comparisons of numbers and dates read the stored bytes directly, so they should discard rows first.
-    let is_slow = |part: &Expr| matches!(part, Expr::Call(..) | Expr::Like(..) | Expr::Collated(..));
+    let is_slow = |part: &Expr| part.is_call() || matches!(part, Expr::Like(..) | Expr::Collated(..));
     program.filter.sort_by_key(|condition| contains(condition, &is_slow));
     if !program.filter.is_empty() && !is_acceptable(&program, version) {
         (program.filter, residual) = (Vec::new(), scan.conditions.clone());

@@ -8,7 +8,7 @@ use twofold_cluster_client::scan::{Ranges, program};
 use twofold_expr::{
     batch::Batch,
     group::aggregate::Grouping,
-    key::{self, Fold, Folding},
+    key::{self, Fold},
     program::tree::Output,
     sort::{SortKey, compare_rows},
 };
@@ -39,10 +39,10 @@ use crate::{
         Access, Pushed, Wish,
         access_path::{Choice, choose, has_collator},
         estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, matching_rows},
+        filter::push_down,
         index_choice::{WORKER_SKIP, skipped_index, workers_skip},
         intervals::Derivation,
         operators::{Node, Plan, Scan},
-        push,
         range::{RANGES_MAX, columns_of, direction, fixed_among},
     },
     rewrite::conditions::{all_columns, column},
@@ -141,7 +141,7 @@ fn report(plan: &Plan, scan: &Scan, index: usize, note: &str, env: &mut Env<'_>)
 /// Opens the input of a grouping or a DISTINCT so that it returns only the rows that decide the result, if that is cheaper.
 pub(super) async fn deciding_rows<'e>(
     input: &'e Plan,
-    (keys, aggregates): (&[(Expr, Folding)], &[Aggregate]),
+    (keys, aggregates): (&[(Expr, Fold)], &[Aggregate]),
     demand: &Demand,
     env: &mut Env<'e>,
 ) -> Result<Option<Opened<'e>>, Halt> {
@@ -150,15 +150,15 @@ pub(super) async fn deciding_rows<'e>(
         let own = scan.column(input.columns[column(expr)?])?;
         has_collator(&scan.table, own, collation).then_some(own)
     };
-    let key = |key| match Fold::split(key) {
+    let key = |(key, fold): &(Expr, Fold)| match (key, *fold) {
         (key, Fold::None) => own(key, Default::default()),
         (key, Fold::Text(collation)) => own(key, collation),
         (_, Fold::Json) => None,
     };
     let extreme = |aggregate: &Aggregate| {
         let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
-        let argument = aggregate.operand().filter(|_| is_extreme)?;
-        Some((own(argument, aggregate.collator())?, aggregate.kind == AggregateKind::Max))
+        let argument = aggregate.argument.as_ref().filter(|_| is_extreme)?;
+        Some((own(argument, aggregate.collation)?, aggregate.kind == AggregateKind::Max))
     };
     let extremes = aggregates.iter().map(extreme).collect::<Option<Vec<_>>>();
     let (Some(keys), Some(extremes)) = (keys.iter().map(key).collect::<Option<Vec<_>>>(), extremes) else {
@@ -320,7 +320,7 @@ impl<'e> Seek<'e> {
             |column: &u16| Fold::of(scan.table.sql_type((*column).into()), schema.column(*column).collator);
         let foldings: Vec<Fold> = columns.iter().map(folding).collect();
         let keys =
-            pipeline.values.iter().zip(&foldings).map(|(value, fold)| fold.key(value.clone())).collect();
+            pipeline.values.iter().zip(&foldings).map(|(value, fold)| (value.clone(), *fold)).collect();
         if !pipeline.close(Output::Groups(Grouping { keys, aggregates: Vec::new() })) {
             return Ok(None);
         }
@@ -379,7 +379,7 @@ impl<'e> Seek<'e> {
         let ranges = derivation(scan, probe, env).within(values.to_vec(), scan.filter.as_ref())?.ranges;
         let ranges = ranges.into_iter().map(|range| (range, probe.partition)).collect();
         let is_filtered =
-            push(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)? == Pushed::All;
+            push_down(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)? == Pushed::All;
         let reader = Reader {
             is_whole_scan: false,
             scan,

@@ -123,7 +123,7 @@ fn add_stages(
         }
         Node::Distinct { input, keys } => {
             let columns = add_stages(input, source, context, stages)?;
-            let key = |key| match Fold::split(key) {
+            let key = |(key, fold): &(Expr, Fold)| match (key, *fold) {
                 (expr, Fold::None) => Key::of((expr, Collator::BINARY), false, &columns),
                 (expr, Fold::Text(collator)) => Key::of((expr, collator), false, &columns),
                 (_, Fold::Json) => None,

@@ -74,7 +74,11 @@ pub(super) async fn open<'e>(
             .chain(computed.iter().map(|key| pipeline.inline(key, &env.context)));
         let count = last.unwrap_or(0).max(1) as u32;
         if is_top
-            && pipeline.close(program::Output::Top { values: values.collect(), order: order.clone(), count })
+            && pipeline.close(program::tree::Output::Top {
+                values: values.collect(),
+                order: order.clone(),
+                count,
+            })
         {
             env.note(plan, || format!("Using top {count} at data nodes"));
             pipeline.use_vector_index(env);

@@ -242,7 +242,6 @@ pub async fn execute(
             short_range: Shortcut::None,
             known_index: None,
             extras: compiled.extras.clone(),
-            collators: &query.collators,
         };
         let mut memory = env.context.keep();
         let count = if is_dry.is_some() { query.subqueries.len() } else { query.upsert_subqueries };
@@ -290,8 +289,8 @@ pub(super) async fn run_subqueries<'e>(
         Box::pin(env.weigh_searches(query)).await?;
     }
     for subquery in &query.subqueries[which] {
-        if let Some(spooled) = query.spooled.iter().find(|spooled| spooled.slot == subquery.slot) {
-            Box::pin(apply::spool(&subquery.plan, spooled.id(), env)).await?;
+        if query.spooled.iter().any(|spooled| spooled.slot == subquery.slot) {
+            Box::pin(apply::spool(&subquery.plan, subquery.slot, env)).await?;
             continue;
         }
         let Some(answer) = Box::pin(apply::answer(subquery, may_give_up, env)).await? else {

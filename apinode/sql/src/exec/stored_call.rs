@@ -3,7 +3,12 @@
 use super::{Env, Opened, Output, rows::all_hold};
 use crate::{
     error::SqlError,
-    expression::{Context, tree::Expr},
+    expression::{
+        Context,
+        stored_call::{Callee, Request},
+        tree::Expr,
+        user_lock,
+    },
     plan::operators::ColumnId,
 };
 
@@ -26,8 +31,8 @@ impl Env<'_> {
             let result = compute(context);
             calls = context.stored_calls.take();
             let own = context.warnings.replace(warnings);
-            let Some((calls, request)) =
-                calls.as_mut().and_then(|calls| calls.pending.take().map(|request| (calls, request)))
+            let Some(((callee, view, arguments), calls)) =
+                calls.as_mut().and_then(|calls| Some((calls.take_pending()?, calls)))
             else {
                 context.warnings.borrow_mut().append(own);
                 return result;
@@ -35,11 +40,20 @@ impl Env<'_> {
             if let (Some(assigned), Some(before)) = (context.variables, variables) {
                 assigned.replace(before);
             }
-            let value = match calls.take_view() {
-                Some(view) => self.backend.call_function_from(&view, &request, context).await?,
-                None => self.backend.call_function(&request, context).await?,
+            let value = match &callee {
+                Callee::Stored(key) => {
+                    let request = Request { key: key.clone(), arguments };
+                    match view {
+                        Some(view) => self.backend.call_function_from(&view, &request, context).await?,
+                        None => self.backend.call_function(&request, context).await?,
+                    }
+                }
+                Callee::UserLock(function) => {
+                    let request = user_lock::request(*function, &arguments, context)?;
+                    self.backend.call_lock_function(request).await?
+                }
             };
-            calls.answer(request.key, value);
+            calls.complete(callee, value);
         }
     }
 }

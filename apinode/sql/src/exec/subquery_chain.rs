@@ -71,9 +71,9 @@ fn multiplies_rows(join: &Join) -> bool {
     match (&join.kind, &join.inputs[1].node) {
         (JoinKind::Left, Node::Aggregate(groups)) => {
             !groups.grouping.keys.iter().zip(&groups.ids).all(|(key, id)| {
-                let (value, fold) = Fold::split(key);
+                let (value, fold) = (&key.0, key.1);
                 let has_same_fold = |collator| Fold::of(value.bound_type(), collator) == fold;
-                join.keys.iter().any(|own| own.ids[1] == Some(*id) && has_same_fold(own.collator()))
+                join.keys.iter().any(|own| own.ids[1] == Some(*id) && has_same_fold(own.collation))
             })
         }
         (kind, _) => matches!(kind, JoinKind::Inner | JoinKind::Left),

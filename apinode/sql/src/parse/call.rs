@@ -58,7 +58,7 @@ impl Parser<'_> {
             }
             b'E' if word.is("EXTRACT") => Self::extract,
             b'J' if word.is("JSON_VALUE") => Self::json_value,
-            b'M' if word.is("MATCH") => return self.match_against(),
+            b'M' if word.is("MATCH") => return self.match_against(name),
             b'M' if word.is("MID") => return self.parenthesized(|parser| parser.mid(name)),
             b'R' if word.is("ROW") => Self::row,
             b'S' if word.is_any(&["SUBSTR", "SUBSTRING"]) => {
@@ -142,7 +142,7 @@ impl Parser<'_> {
         self.expect("AS")?;
         Ok(match self.cast_type()? {
             (data_type, None) if self.take("ARRAY") => {
-                call(super::search::ARRAY_CAST, vec![cast(value, data_type)])
+                cast(value, DataType::Array(ast::ArrayElemTypeDef::Qualified(Box::new(data_type), None)))
             }
             (data_type, None) => cast(value, data_type),
             (data_type, charset) => convert(value, Some(data_type), charset),

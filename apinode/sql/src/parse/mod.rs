@@ -145,6 +145,8 @@ pub(crate) struct MysqlClauses {
     pub maintained: Option<(ast::ObjectName, Option<Vec<String>>)>,
     /// The character sets and collations of columns of JSON_TABLE, by the positions of their names.
     pub json_charsets: Vec<(sqlparser::tokenizer::Location, [Option<ast::ObjectName>; 2])>,
+    /// The mode of each MATCH, by the position of that word.
+    pub match_modes: Vec<(sqlparser::tokenizer::Location, search::MatchMode)>,
     /// The PARTITION clause of INSERT or LOAD DATA.
     pub written_partitions: Vec<ast::Ident>,
     /// Whether it is the expression that chooses the branch of a CASE statement.

@@ -137,7 +137,7 @@ impl Parser<'_> {
                 Ok(Expr::Function(function(name.into(), ast::FunctionArguments::None)))
             }
             Kind::Word | Kind::Qualified | Kind::QuotedName if word.is("MATCH") && self.has_against() => {
-                self.match_against()
+                self.match_against(name)
             }
             _ => self.json_path(Expr::Identifier(name)),
         }

@@ -1,17 +1,40 @@
-//! MATCH … AGAINST, and the clauses of search indexes. The tree has them as calls and index methods with names that SQL cannot write.
+//! MATCH … AGAINST, and the clauses of search indexes.
 
 use sqlparser::ast::{self, Expr, Ident, IndexOption, IndexType, TableConstraint};
 use twofold_proto::search::{Method, vector::Metric, words};
 
-use super::{Parse, Parser, call::call};
+use super::{MysqlClauses, Parse, Parser, call::call};
 use crate::error::{SqlError, codes};
 
-/// Calls with the text, and then the columns.
-pub(crate) const MATCH_NATURAL: &str = "+ natural";
-pub(crate) const MATCH_BOOLEAN: &str = "+ boolean";
-pub(crate) const MATCH_EXPANDED: &str = "+ expansion";
-/// A call with the cast of one element.
-pub(crate) const ARRAY_CAST: &str = "+ array";
+/// How MATCH reads its text.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum MatchMode {
+    Natural,
+    Boolean,
+    /// WITH QUERY EXPANSION.
+    Expanded,
+}
+
+impl MysqlClauses {
+    /// The mode, if this is a call of MATCH. Its arguments are the text and then the columns.
+    pub(crate) fn match_mode(&self, call: &ast::Function) -> Option<MatchMode> {
+        let start = call.name.0.first()?.as_ident()?.span.start;
+        self.match_modes.iter().find(|(at, _)| *at == start).map(|(_, mode)| *mode)
+    }
+}
+
+/// The value and the type, if it is `CAST(value AS type ARRAY)`.
+pub(crate) fn array_cast(expr: &Expr) -> Option<(&Expr, &ast::DataType)> {
+    match expr {
+        Expr::Cast {
+            expr,
+            data_type: ast::DataType::Array(ast::ArrayElemTypeDef::Qualified(element, _)),
+            ..
+        } => Some((expr, element)),
+        _ => None,
+    }
+}
+
 /// Index options. The first is followed by a [`Method`].
 pub(crate) const SEARCH_OPTION: &str = "+ method ";
 pub(crate) const INVISIBLE_OPTION: &str = "+ invisible";
@@ -24,8 +47,8 @@ pub(super) fn option(name: impl Into<String>) -> IndexOption {
 }
 
 impl Parser<'_> {
-    /// `columns AGAINST (text [mode])` after MATCH and, if there is one, the opening parenthesis of the columns.
-    pub(super) fn match_against(&mut self) -> Parse<Expr> {
+    /// `columns AGAINST (text [mode])` after `name`, the word MATCH.
+    pub(super) fn match_against(&mut self, name: Ident) -> Parse<Expr> {
         let column = |parser: &mut Self| {
             let mut parts: Vec<Ident> =
                 parser.object_name()?.0.iter().filter_map(|part| part.as_ident().cloned()).collect();
@@ -40,12 +63,13 @@ impl Parser<'_> {
         self.parenthesized(|parser| {
             let text = parser.search_text()?;
             let mode = if parser.take("IN BOOLEAN MODE") {
-                MATCH_BOOLEAN
+                MatchMode::Boolean
             } else {
                 parser.take("IN NATURAL LANGUAGE MODE");
-                if parser.take("WITH QUERY EXPANSION") { MATCH_EXPANDED } else { MATCH_NATURAL }
+                if parser.take("WITH QUERY EXPANSION") { MatchMode::Expanded } else { MatchMode::Natural }
             };
-            Ok(call(mode, [text].into_iter().chain(columns).collect()))
+            parser.parsed.mysql.match_modes.push((name.span.start, mode));
+            Ok(call(name, [text].into_iter().chain(columns).collect()))
         })
     }
 

@@ -1,11 +1,7 @@
 //! How rows are found.
 
 use twofold_proto::{
-    collation::{Collation, Collator},
-    index::truncation,
-    key::encode_key,
-    schema::ColumnType,
-    unique::encode_entry_key,
+    collation::Collator, index::truncation, key::encode_key, schema::ColumnType, unique::encode_entry_key,
     value::ValueRef,
 };
 
@@ -238,12 +234,6 @@ fn values_of_each(
     Ok(Some(keys))
 }
 
-/// Whether a column compares so; what is no text does so in any case.
-#[deprecated(note = "lacks the accent-sensitive collations")]
-pub fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> bool {
-    has_collator(table, column, collation.into())
-}
-
 /// Whether a column has this collation, or is not text.
 pub(crate) fn has_collator(table: &BoundTable, column: usize, collation: Collator) -> bool {
     let column = table.schema.column(column);
@@ -298,10 +288,10 @@ pub(super) fn values_of(
                 }
                 values
             }
-            Expr::Among(quantified, _) if is_column(quantified.of.unmarked()) => match context.set_of(part) {
+            Expr::Among(quantified, _) if is_column(&quantified.of) => match context.given_set(part) {
                 Some(set)
                     if set.values().len() <= KEYS_MAX
-                        && has_collator(table, column, quantified.collator()) =>
+                        && has_collator(table, column, quantified.collation) =>
                 {
                     set.values().to_vec()
                 }

@@ -1,7 +1,7 @@
 //! Derived tables that assign user variables. Their values depend on every row before, so no condition, join key or LIMIT of the
 //! query that reads them may reach their scans.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope},
@@ -18,7 +18,7 @@ use crate::{
     rewrite::conditions::integer,
 };
 
-/// A derived table that runs before the statement, as one of its subqueries. [`Node::Previous`] reads its rows.
+/// A derived table that runs before the statement, as one of its subqueries. [`Node::Spooled`] reads its rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Spooled {
     /// The subquery's slot.
@@ -27,13 +27,6 @@ pub(crate) struct Spooled {
     pub columns: Vec<ColumnId>,
     /// Its definition, if further references can share the rows.
     shared: Option<Made>,
-}
-
-impl Spooled {
-    /// The ID for [`Node::Previous`]. No recursion has it.
-    pub fn id(&self) -> usize {
-        usize::MAX - self.slot
-    }
 }
 
 fn is_one_row(plan: &Plan) -> bool {
@@ -51,8 +44,8 @@ impl Lowering<'_> {
         purpose: Purpose,
     ) -> Result<Lowered, SqlError> {
         let known = self.spooled.iter().find(|spooled| spooled.shared.as_ref() == Some(made));
-        if let Some(id) = known.map(Spooled::id) {
-            return self.spooled_rows(id, made, purpose);
+        if let Some(slot) = known.map(|spooled| spooled.slot) {
+            return self.spooled_rows(slot, made, purpose);
         }
         let Lowered { mut plan, mut output, .. } = self.made_rows(made, scope, block, Purpose::Visible)?;
         // `(SELECT @n := 0)` becomes constants, and needs no join.
@@ -76,15 +69,14 @@ impl Lowering<'_> {
         }
         let mut given = parts.iter().flat_map(|part| &part.select.given);
         let shared = given.all(|given| matches!(given, Given::Subquery(_))).then(|| made.clone());
-        let spooled = Spooled { slot: self.run_first(projected, None), columns, shared };
-        let id = spooled.id();
-        self.spooled.push(spooled);
-        self.spooled_rows(id, made, purpose)
+        let slot = self.run_first(projected, None);
+        self.spooled.push(Spooled { slot, columns, shared });
+        self.spooled_rows(slot, made, purpose)
     }
 
     /// Adds a subquery that runs before the statement. Returns its slot.
     fn run_first(&mut self, plan: Plan, value: Option<ColumnId>) -> usize {
-        let (slot, collation) = (self.new_slot(), Collation::Binary);
+        let (slot, collation) = (self.new_slot(), Collator::BINARY);
         self.subqueries.push(Subquery {
             slot,
             plan,
@@ -96,9 +88,9 @@ impl Lowering<'_> {
         slot
     }
 
-    fn spooled_rows(&mut self, id: usize, made: &Made, purpose: Purpose) -> Result<Lowered, SqlError> {
+    fn spooled_rows(&mut self, slot: usize, made: &Made, purpose: Purpose) -> Result<Lowered, SqlError> {
         let columns = self.new_columns(made.columns.len())?;
         let output = columns.iter().zip(&made.columns).map(|(id, (_, of))| Expr::Column(*id, *of)).collect();
-        self.ordered(Plan { columns, ..Node::Previous { id }.into() }, output, purpose)
+        self.ordered(Plan { columns, ..Node::Spooled { slot }.into() }, output, purpose)
     }
 }

@@ -2,6 +2,8 @@
 
 use twofold_proto::{operation::Change, value::ValueRef};
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::plan::interpreted;
 use crate::{
     bind::tree::BoundTable,
     error::SqlError,
@@ -16,7 +18,8 @@ use crate::{
 ///
 /// # Errors
 /// What the values that are set do not have right.
-pub fn interpreted(
+#[doc(hidden)]
+pub fn simple_changes(
     table: &BoundTable,
     assignments: &[(usize, Option<Expr>)],
     new: Option<&[Datum]>,

@@ -34,7 +34,7 @@ impl Lowering<'_> {
             return None;
         }
         if comparison.tests_membership() {
-            let is_constant = matches!(comparison.of.unmarked(), Expr::Constant(..) | Expr::Parameter(_));
+            let is_constant = matches!(comparison.of, Expr::Constant(..) | Expr::Parameter(_));
             let matches = is_constant.then(|| self.exists(plan.satisfying(equals)))?;
             return Some(self.membership(matches, plan, &value, comparison));
         }

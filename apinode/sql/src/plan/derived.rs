@@ -1,14 +1,11 @@
 //! Translates derived tables, set operations and recursive queries.
 
-use twofold_expr::{
-    group::aggregate::Grouping,
-    key::{Fold, Folding},
-};
-use twofold_proto::collation::Collation;
+use twofold_expr::{group::aggregate::Grouping, key::Fold};
+use twofold_proto::collation::Collator;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
-    operators::{Block, Bounds, ColumnId, Node, Plan, Recursive},
+    operators::{AggregationRole, Block, Bounds, ColumnId, Node, Plan, Recursive},
     sequence::{aggregate_of, ascending, assigns_variables, in_order},
 };
 use crate::{
@@ -36,8 +33,8 @@ impl Signature {
         ids.iter().zip(&self.types).map(|(id, sql_type)| Expr::Column(*id, *sql_type)).collect()
     }
 
-    fn keys(&self, ids: &[ColumnId]) -> Vec<(Expr, Folding)> {
-        self.columns(ids).into_iter().zip(&self.foldings).map(|(column, fold)| fold.key(column)).collect()
+    fn keys(&self, ids: &[ColumnId]) -> Vec<(Expr, Fold)> {
+        self.columns(ids).into_iter().zip(self.foldings.iter().copied()).collect()
     }
 }
 
@@ -185,15 +182,17 @@ impl Lowering<'_> {
             kind: AggregateKind::Count,
             argument: Some(Expr::Column(mark, SqlType::BIGINT)),
             distinct: false,
-            collation: Collation::Binary,
+            collation: Collator::BINARY,
             concat: None,
         };
         let Lowered { plan, sequence, .. } = self.ordered(plan, Vec::new(), purpose)?;
         let first_row = sequence.iter().map(|key| aggregate_of(key, AggregateKind::Min));
         let aggregates =
             ids.split_off(signature.types.len()).into_iter().map(count).chain(first_row).collect();
+        // Otherwise a sort restores the order.
+        let role = if sequence.is_empty() { AggregationRole::SetOperation } else { AggregationRole::Plain };
         let (plan, mut columns) =
-            self.aggregate(plan, Grouping { keys: signature.keys(&ids), aggregates })?;
+            self.aggregate(plan, Grouping { keys: signature.keys(&ids), aggregates }, role)?;
         let plan = in_order(plan, &columns.drain(ids.len() + 2..).map(ascending).collect::<Vec<_>>());
         let [left, right] = [0, 1].map(|side| {
             let count = columns[ids.len() + side].clone();
@@ -208,7 +207,7 @@ impl Lowering<'_> {
 
     fn recursive(
         &mut self,
-        bound: &bind::Recursive,
+        bound: &bind::tree::Recursive,
         signature: &Signature,
         purpose: Purpose,
         scope: &mut Scope<'_>,
@@ -219,12 +218,12 @@ impl Lowering<'_> {
         let steps =
             bound.steps.iter().map(|step| self.operand(step, signature, Purpose::Unordered, scope, block));
         let steps = steps.collect::<Result<_, _>>()?;
-        self.collators.recursions.insert(bound.id, signature.foldings.clone());
+
         let recursive = Recursive {
             id: bound.id,
             anchor,
             step: self.union(steps)?,
-            distinct: bound.distinct.then(|| signature.foldings.iter().map(|fold| fold.base()).collect()),
+            distinct: bound.distinct.then(|| signature.foldings.clone()),
             depth_max: bound.depth_max,
         };
         let columns = self.new_columns(signature.types.len())?;

@@ -3,10 +3,7 @@
 //! It can then finish each run of rows with equal values before it reads the next, and so stop early. Such rows all travel to
 //! the API node, whereas an unordered scan can be reduced on the data nodes. So this pays only if the runs are short.
 
-use twofold_expr::{
-    group::aggregate::Grouping,
-    key::{Fold, Folding},
-};
+use twofold_expr::{group::aggregate::Grouping, key::Fold};
 use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
@@ -72,9 +69,9 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
 }
 
 /// Whether the rows of a group have equal values in a column under this collation, because it is a key.
-fn is_key(keys: &[(Expr, Folding)], id: ColumnId, collation: Collator) -> bool {
+fn is_key(keys: &[(Expr, Fold)], id: ColumnId, collation: Collator) -> bool {
     keys.iter()
-        .map(Fold::split)
+        .map(|(key, fold)| (key, *fold))
         .any(|(key, fold)| column(key) == Some(id) && fold.implies_equality(collation))
 }
 
@@ -119,7 +116,7 @@ impl Optimizer<'_> {
     pub(super) fn for_groups(
         &self,
         input: &Plan,
-        (keys, dependent): (&[(Expr, Folding)], &[ColumnId]),
+        (keys, dependent): (&[(Expr, Fold)], &[ColumnId]),
         want: &Want,
         share: f64,
     ) -> Want {

@@ -99,7 +99,7 @@ pub fn selectivity(statistics: &TableStatistics, conditions: &[&Expr], context: 
     for &condition in conditions {
         // The values of subqueries and outer references are not known yet.
         let can_sample = !contains(condition, &|part| matches!(part, Expr::Given(..) | Expr::Among(..)))
-            && statistics.covers(condition)
+            && statistics.can_estimate(condition)
             && will_be_pushable(condition, context.parameters);
         match fixed_column(condition)
             .map(|(column, count)| (column, count as f64, statistics.distinct(&[column])))
@@ -133,7 +133,7 @@ pub fn selectivity(statistics: &TableStatistics, conditions: &[&Expr], context: 
         fraction /= statistics.distinct(&fixed);
     }
     if !sampled.is_empty() {
-        fraction *= statistics.fraction(&sampled, fallback, context);
+        fraction *= statistics.sampled_fraction(&sampled, fallback, context);
     }
     fraction.min(1.0)
 }
@@ -177,5 +177,5 @@ pub fn lookups(scan: &Scan, lookup: &Lookup, keys: f64, batched: bool) -> f64 {
         _ if !lookup.is_routed => 1.5 * SEEK,
         _ => SEEK,
     };
-    (keys - 1.0).max(0.0) * seek + keys * lookup.rows_per_key(scan) * FETCH_ROW
+    (keys - 1.0).max(0.0) * seek + keys * lookup.matches_per_key(scan) * FETCH_ROW
 }

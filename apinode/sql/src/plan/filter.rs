@@ -6,10 +6,12 @@ use twofold_proto::{
 };
 
 use super::access_path::{Held, as_own, has_collator, held};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::plan::push;
 use crate::{
     bind::tree::BoundTable,
     error::SqlError,
-    expression::{Binary, Context, Unary, evaluate::compares_as_numbers, tree::Expr},
+    expression::{Binary, Context, Unary, evaluate::is_numeric_between, tree::Expr},
     types::SqlType,
     value::Datum,
 };
@@ -35,7 +37,8 @@ pub enum Pushed {
 ///
 /// # Errors
 /// Those of values that are computed.
-pub fn push(
+#[doc(hidden)]
+pub fn push_down(
     table: &BoundTable,
     filter: Option<&Expr>,
     context: &Context<'_>,
@@ -138,7 +141,7 @@ fn condition(
             _ => Ok(Pushed::Nothing),
         },
         Expr::Between(of, bounds) => match &**of {
-            _ if compares_as_numbers(of, bounds, context) => Ok(Pushed::Nothing),
+            _ if is_numeric_between(of, bounds, context) => Ok(Pushed::Nothing),
             Expr::Column(column, _) if bounds.0.is_constant() && bounds.1.is_constant() => {
                 let mut list = FilterBuilder::new();
                 let least =
@@ -155,9 +158,9 @@ fn condition(
             }
             _ => Ok(Pushed::Nothing),
         },
-        Expr::Among(quantified, _) => match (quantified.of.unmarked(), context.set_of(expr)) {
+        Expr::Among(quantified, _) => match (&quantified.of, context.given_set(expr)) {
             (Expr::Column(column, _), Some(set))
-                if set.values().len() <= SET_MAX && has_collator(table, *column, quantified.collator()) =>
+                if set.values().len() <= SET_MAX && has_collator(table, *column, quantified.collation) =>
             {
                 let mut list = FilterBuilder::new();
                 for value in set.values() {

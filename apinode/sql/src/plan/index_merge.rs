@@ -4,7 +4,7 @@
 //!
 //! Locking scans share no snapshot, so a row can move to a branch that has been scanned. All but the last are therefore repeated.
 
-use twofold_expr::key::Folding;
+use twofold_expr::key::Fold;
 use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
@@ -151,7 +151,7 @@ fn merged(plan: &Plan, merge: Merge) -> Plan {
         .collect();
     let mut union = Plan { node, columns: plan.columns.clone(), rows: plan.rows };
     if scan.lock != LockMode::None {
-        let key = |at: &u16| (columns[usize::from(*at)].clone(), Folding::None);
+        let key = |at: &u16| (columns[usize::from(*at)].clone(), Fold::None);
         let keys = scan.table.schema.primary_key.iter().map(key).collect();
         union = Plan { rows: plan.rows, ..Node::Distinct { input: Box::new(union), keys }.into() };
     }

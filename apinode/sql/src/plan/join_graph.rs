@@ -316,11 +316,7 @@ impl Optimizer<'_> {
                     let key = |at: &usize| {
                         let equality = conditions[*at].equality.as_ref().expect("a key is an equality");
                         let sides = equality.toward(step.input).map(Expr::clone);
-                        JoinKey {
-                            ids: sides.each_ref().map(column),
-                            sides: sides.map(|side| side.marked(equality.collation)),
-                            collation: equality.collation.base(),
-                        }
+                        JoinKey { ids: sides.each_ref().map(column), sides, collation: equality.collation }
                     };
                     let keys: Vec<JoinKey> = step.keys.iter().map(key).collect();
                     let kind = if step.is_converted { JoinKind::Inner } else { input.kind.clone() };
@@ -376,7 +372,7 @@ impl Optimizer<'_> {
         let key = |condition: &Condition| {
             let ([_, inner], collation) =
                 correlating_equality(&condition.expr, &input.columns, self.context.parameters)?;
-            Some(Fold::of(inner.sql_type(self.context.parameters), collation).key(inner.clone()))
+            Some((inner.clone(), Fold::of(inner.sql_type(self.context.parameters), collation)))
         };
         let keys = conditions
             .iter()

@@ -50,7 +50,8 @@ impl Lookup {
     ///
     /// # Errors
     /// Those of the filter's constants.
-    pub fn new(scan: &Scan, keyed: &[usize], context: &Context<'_>) -> Result<Option<Lookup>, SqlError> {
+    #[doc(hidden)]
+    pub fn for_scan(scan: &Scan, keyed: &[usize], context: &Context<'_>) -> Result<Option<Lookup>, SqlError> {
         let (table, conjuncts) = (&scan.table, scan.filter.as_ref().map(Expr::conjuncts).unwrap_or_default());
         let choice = Choice { ignored: &scan.hints.ignored, ..Choice::default() };
         let prefix = |columns: &mut dyn Iterator<Item = usize>| {
@@ -95,7 +96,8 @@ impl Lookup {
             let bounds =
                 next.map(|column| Restrictor { table, column, context }.bounds(conjuncts)).transpose()?;
             let found = lookup(Some(position), prefix, bounds.unwrap_or_default());
-            let worth = |lookup: &Lookup| (-lookup.rows_per_key(scan), lookup.prefix.len(), lookup.is_routed);
+            let worth =
+                |lookup: &Lookup| (-lookup.matches_per_key(scan), lookup.prefix.len(), lookup.is_routed);
             if best.as_ref().is_none_or(|best| worth(&found) > worth(best)) {
                 best = Some(found);
             }
@@ -109,14 +111,16 @@ impl Lookup {
     }
 
     /// The estimated number of rows that one key reads.
-    pub fn rows_per_key(&self, scan: &Scan) -> f64 {
+    #[doc(hidden)]
+    pub fn matches_per_key(&self, scan: &Scan) -> f64 {
         let columns: Vec<usize> = self.prefix.iter().map(|(column, _)| *column).collect();
         scan.statistics.as_ref().map_or(1.0, |statistics| statistics.rows / statistics.distinct(&columns))
     }
 
     /// The places of the rows with these keys, each of which gives the value of a keyed column.
     /// `None` if a value may equal several stored ones.
-    pub fn places<'k>(
+    #[doc(hidden)]
+    pub fn places_of<'k>(
         &self,
         scan: &Scan,
         keys: impl Iterator<Item = impl Fn(usize) -> &'k Datum>,

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twofold_expr::{
-    group::aggregate::Grouping,
-    key::{Fold, Folding},
-};
+use twofold_expr::{group::aggregate::Grouping, key::Fold};
 use twofold_proto::{
     collation::{Collation, Collator},
     message::WhenLocked,
@@ -19,15 +16,15 @@ use super::{
     first_match,
     nesting::Nesting,
     operators::{
-        Aggregation, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan, Sort, Subquery,
+        Aggregation, AggregationRole, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan,
+        Sort, Subquery,
     },
     sequence::{
         SequenceKeys, ascending, assigns_variables, first_row_aggregates, follows_input, in_order,
         index_order, primary_key_order, sequenced_sources, sorted_with_ties, uses_variables,
         values_follow_input, without_merged_order,
     },
-    statement::Collators,
-    zones::{indexed_times, localized, stored, use_instants},
+    zones::{indexed_times, stored, use_instants},
 };
 use crate::{
     bind::{
@@ -39,6 +36,7 @@ use crate::{
     rewrite::{
         conditions::{column, integer, map_operands, split},
         json_text::normalized,
+        local_time::localized,
     },
     time_zone::TimeZone,
     types::SqlType,
@@ -57,7 +55,6 @@ pub(super) struct Lowering<'p> {
     pub parameters: &'p [Datum],
     /// The collation of the connection's literals.
     pub literals: Collation,
-    pub collators: Collators,
     /// The session's time zone.
     pub time_zone: &'p TimeZone,
     /// Whether every IN subquery becomes a join, because the values of one have not fit in memory.
@@ -244,8 +241,9 @@ impl Lowering<'_> {
         }
     }
 
-    pub fn key(&self, expr: Expr, collation: Collator) -> (Expr, Folding) {
-        Fold::of(self.type_of(&expr), collation).key(self.rounded(expr))
+    pub fn key(&self, expr: Expr, collation: Collator) -> (Expr, Fold) {
+        let fold = Fold::of(self.type_of(&expr), collation);
+        (self.rounded(expr), fold)
     }
 
     pub fn select(
@@ -332,8 +330,8 @@ impl Lowering<'_> {
             plan = self.computed_once(plan, &mut output, &mut order)?;
         }
         if let Some(collations) = &select.distinct {
-            let collators = select.output.iter().zip(collations).map(|(output, base)| output.collator(*base));
-            let keys = output.iter().zip(collators).map(|(expr, collator)| self.key(expr.clone(), collator));
+            let keys =
+                output.iter().zip(collations).map(|(expr, collator)| self.key(expr.clone(), *collator));
             let mut keys: Vec<_> = keys.collect();
             if select.group.is_none() {
                 let indexed = indexed_times(&select.from, &scope.columns);
@@ -418,7 +416,10 @@ impl Lowering<'_> {
             &mut block,
         )?;
         let is_sorted = |item: &Item| {
-            matches!(item.plan.node, Node::Sort(_) | Node::Limit { .. } | Node::Previous { .. })
+            matches!(
+                item.plan.node,
+                Node::Sort(_) | Node::Limit { .. } | Node::Previous { .. } | Node::Spooled { .. }
+            )
         };
         block.keeps_order = purpose != Purpose::Unordered && block.items.first().is_some_and(is_sorted);
         let conditions = self.conditions(select.filter.as_slice(), scope, &mut block)?;
@@ -428,15 +429,15 @@ impl Lowering<'_> {
 
     fn items(
         &mut self,
-        items: &[bind::Item],
+        items: &[bind::tree::Item],
         sources: &Sources<'_>,
         scope: &mut Scope<'_>,
         block: &mut Block,
     ) -> Result<(), SqlError> {
         for item in items {
             match item {
-                bind::Item::Source(source) => self.source(*source, sources, scope, block)?,
-                bind::Item::Left { items, on } => {
+                bind::tree::Item::Source(source) => self.source(*source, sources, scope, block)?,
+                bind::tree::Item::Left { items, on } => {
                     let mut inner = Block { straight: block.straight, ..Block::default() };
                     self.items(items, &Sources { nullable: true, ..*sources }, scope, &mut inner)?;
                     let mut on = self.conditions(on, scope, &mut inner)?;
@@ -547,10 +548,8 @@ impl Lowering<'_> {
         sequence: &[Order],
         scope: &mut Scope<'s>,
     ) -> Result<(Block, Vec<Order>), SqlError> {
-        let collators: Vec<_> =
-            group.keys.iter().zip(&group.collations).map(|(key, base)| key.split_marks(*base).1).collect();
         let mut keys = Vec::with_capacity(group.keys.len());
-        for (key, collation) in group.keys.iter().zip(&collators) {
+        for (key, collation) in group.keys.iter().zip(&group.collations) {
             let key = self.expr(key, scope, &mut block)?;
             keys.push(self.key(key, *collation));
         }
@@ -602,7 +601,7 @@ impl Lowering<'_> {
         if group.rollup {
             // MySQL computes a total from the rows of its groups in turn.
             if aggregates.iter().any(|aggregate| aggregate.concat.is_some() && follows_input(aggregate)) {
-                let by_key = keys.iter().zip(&collators).map(|((key, _), by)| self.sort_key(key, *by));
+                let by_key = keys.iter().zip(&group.collations).map(|((key, _), by)| self.sort_key(key, *by));
                 input = in_order(input, &by_key.collect::<Vec<_>>());
             }
             let ordinal = self.new_column()?;
@@ -610,12 +609,12 @@ impl Lowering<'_> {
             input = Node::Repeat { input: Box::new(input), count: integer(keys.len() + 1), ordinal }.into();
             for (position, (key, _)) in keys.iter_mut().enumerate() {
                 let is_kept = Expr::binary(Binary::Greater, level.clone(), integer(position));
-                *key = Expr::Case(None, vec![(is_kept, key.unmarked().clone())], None)
-                    .marked(collators[position]);
+                *key = Expr::Case(None, vec![(is_kept, key.clone())], None);
             }
-            keys.push((level, Folding::None));
+            keys.push((level, Fold::None));
         }
-        let (mut plan, mut columns) = self.aggregate(input, Grouping { keys, aggregates })?;
+        let (mut plan, mut columns) =
+            self.aggregate(input, Grouping { keys, aggregates }, AggregationRole::Plain)?;
         for (position, conversion) in conversions {
             columns[position] = conversion.with_columns(&|_, _| columns[position].clone());
         }
@@ -627,9 +626,9 @@ impl Lowering<'_> {
         let mut order: Vec<Order> = firsts
             .iter()
             .zip(&first_rows)
-            .map(|(value, first)| self.sort_key(value, first.collator()))
+            .map(|(value, first)| self.sort_key(value, first.collation))
             .collect();
-        for (position, (key, collation)) in columns.iter().zip(&collators).enumerate() {
+        for (position, (key, collation)) in columns.iter().zip(&group.collations).enumerate() {
             // A subtotal follows the groups that it sums.
             let is_total =
                 level.clone().map(|level| Expr::binary(Binary::LessOrEqual, level, integer(position)));
@@ -651,21 +650,22 @@ impl Lowering<'_> {
     }
 
     /// An aggregation, and its columns: the keys, then the aggregates.
-    pub fn aggregate(&mut self, input: Plan, grouping: Grouping) -> Result<(Plan, Vec<Expr>), SqlError> {
+    pub fn aggregate(
+        &mut self,
+        input: Plan,
+        grouping: Grouping,
+        role: AggregationRole,
+    ) -> Result<(Plan, Vec<Expr>), SqlError> {
         let defined = input.defined();
         let (mut ids, mut types) = (Vec::new(), Vec::new());
         for (key, _) in &grouping.keys {
-            ids.push(
-                column(key.unmarked())
-                    .filter(|id| defined.contains(id))
-                    .map_or_else(|| self.new_column(), Ok)?,
-            );
+            ids.push(column(key).filter(|id| defined.contains(id)).map_or_else(|| self.new_column(), Ok)?);
             types.push(self.type_of(key));
         }
         ids.extend(self.new_columns(grouping.aggregates.len())?);
         types.extend(grouping.aggregates.iter().map(|aggregate| aggregate.sql_type(self.parameters)));
         let columns = ids.iter().zip(types).map(|(id, sql_type)| Expr::Column(*id, sql_type)).collect();
-        let aggregation = Aggregation { input, grouping, ids, takes_first: false };
+        let aggregation = Aggregation { input, grouping, ids, takes_first: false, role };
         Ok((Node::Aggregate(Box::new(aggregation)).into(), columns))
     }
 
@@ -741,7 +741,7 @@ impl Lowering<'_> {
 /// The sources of a FROM, and how they are read.
 #[derive(Clone, Copy)]
 struct Sources<'s> {
-    from: &'s bind::From,
+    from: &'s bind::tree::From,
     locks: Locks<'s>,
     purpose: Purpose,
     /// They are on the inner side of an outer join.

@@ -54,30 +54,11 @@ pub mod zones;
 #[cfg(test)]
 mod tests;
 
-pub use access_path::{Access, Unique, access};
-pub use change::interpreted;
-pub use filter::{Pushed, push};
+pub use access_path::{Access, Unique};
+pub use filter::Pushed;
 pub use range::{Ranges, Wish};
 
-pub use crate::{bind::table::rows, rewrite::conditions};
-
-/// The released path of [`operators`].
-pub mod tree {
-    pub use super::operators::*;
-}
-/// The released path of [`statement`].
-pub mod query {
-    pub use super::statement::*;
-}
-/// The released path of [`zones`].
-pub mod local_time {
-    pub use super::zones::*;
-}
-/// The released path of [`band_join`].
-pub mod band {
-    pub use super::band_join::*;
-}
-/// The released path of [`access_path`].
-pub mod access {
-    pub use super::access_path::*;
-}
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::plan::{
+    access, access::access, band, conditions, interpreted, local_time, push, query, rows, tree,
+};

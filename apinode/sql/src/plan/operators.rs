@@ -5,12 +5,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use twofold_expr::{group::aggregate::Grouping, key::Folding};
-use twofold_proto::{
-    collation::{Collation, Collator},
-    message::WhenLocked,
-    operation::LockMode,
-};
+use twofold_expr::{group::aggregate::Grouping, key::Fold};
+use twofold_proto::{collation::Collator, message::WhenLocked, operation::LockMode};
 
 use super::{Wish, statistics::TableStatistics};
 pub use crate::rewrite::conditions::ColumnId;
@@ -20,9 +16,8 @@ use crate::{
         tree::{BoundTable, Order, Quantified, Window},
     },
     expression::{json::JsonTable, tree::Expr},
-    information::View,
     redis::Decoding,
-    system::{System, table::SystemTable},
+    system::table::SystemTable,
 };
 
 /// Replaces the ID of a column that no other operator reads, in a system table or among aggregates.
@@ -57,6 +52,11 @@ pub enum Node {
     Previous {
         /// See [`Recursive::id`].
         id: usize,
+    },
+    /// The rows of a derived table that has run before the statement.
+    Spooled {
+        /// See [`Subquery::slot`].
+        slot: usize,
     },
     /// The rows of JSON_TABLE.
     Json {
@@ -109,7 +109,7 @@ pub enum Node {
         /// The input.
         input: Box<Plan>,
         /// The key.
-        keys: Vec<(Expr, Folding)>,
+        keys: Vec<(Expr, Fold)>,
     },
     /// GROUP BY and aggregates.
     Aggregate(Box<Aggregation>),
@@ -135,15 +135,6 @@ pub enum Node {
         /// The columns to append.
         decoding: Box<Decoding>,
     },
-}
-
-/// A table whose rows the API node produces.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SystemSource {
-    /// A table of `information_schema`.
-    Information(View),
-    /// A table that reports the cluster's state.
-    Cluster(System),
 }
 
 /// See [`Node::Scan`]. The access path depends on values, so the executor chooses it.
@@ -296,6 +287,19 @@ pub struct Aggregation {
     pub ids: Vec<ColumnId>,
     /// Whether it is a lone MIN or MAX, whose input was asked for the order that puts the answer first.
     pub takes_first: bool,
+    /// Why the plan has it.
+    pub role: AggregationRole,
+}
+
+/// The purpose of an [`Aggregation`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AggregationRole {
+    /// GROUP BY, or the aggregates of a query.
+    Plain,
+    /// Likewise, but its last aggregate only serves to find the first row of each group.
+    Ranked,
+    /// It counts the rows of the operands of INTERSECT or EXCEPT, whose result has the order of the first.
+    SetOperation,
 }
 
 /// See [`Node::Join`].
@@ -327,14 +331,7 @@ pub struct JoinKey {
     /// The ID of each side that is a column.
     pub ids: [Option<ColumnId>; 2],
     /// How text compares.
-    pub collation: Collation,
-}
-
-impl JoinKey {
-    /// [`JoinKey::collation`] with its strength.
-    pub(crate) fn collator(&self) -> Collator {
-        self.sides[0].split_marks(self.collation).1
-    }
+    pub collation: Collator,
 }
 
 /// See [`Join::method`]. The keys of the hash table restrict the scans of the other input.
@@ -387,7 +384,7 @@ pub struct Recursive {
     /// Produces the rows of each further iteration, in these columns.
     pub step: (Plan, Vec<ColumnId>),
     /// How the columns compare, if duplicates are discarded.
-    pub distinct: Option<Vec<Folding>>,
+    pub distinct: Option<Vec<Fold>>,
     /// The most iterations.
     pub depth_max: u64,
 }
@@ -404,7 +401,7 @@ pub struct Subquery {
     /// The kind of answer.
     pub answer: Answer,
     /// How the text of a set compares.
-    pub collation: Collation,
+    pub collation: Collator,
     /// Whether a set is used by IN or NOT IN. Other comparisons need only its least and its greatest value.
     pub tests_membership: bool,
 }
@@ -419,7 +416,7 @@ impl From<Node> for Plan {
 macro_rules! inputs {
     ($node:expr, $iter:ident $(, $mut:tt)?) => {
         match $node {
-            Node::Single | Node::Scan(_) | Node::System { .. } | Node::Previous { .. } | Node::Json { .. } => Vec::new(),
+            Node::Single | Node::Scan(_) | Node::System { .. } | Node::Previous { .. } | Node::Spooled { .. } | Node::Json { .. } => Vec::new(),
             Node::Block(block) => block.items.$iter().map(|item| &$($mut)? item.plan).collect(),
             Node::Filter { input, .. }
             | Node::Project { input, .. }
@@ -464,6 +461,7 @@ impl Plan {
             | Node::Scan(_)
             | Node::System { .. }
             | Node::Previous { .. }
+            | Node::Spooled { .. }
             | Node::Limit { .. }
             | Node::Union { .. }
             | Node::Recursive(_) => {}

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use twofold_expr::key::{Fold, Folding};
+use twofold_expr::key::Fold;
 use twofold_proto::{ids::TableId, operation::LockMode};
 
 use super::{
@@ -149,7 +149,7 @@ impl<'o> Optimizer<'o> {
             }
             Node::Scan(_) => return self.scan(plan, conditions, want),
             Node::Single => Estimate::of(1.0),
-            Node::Previous { .. } | Node::Json { .. } => Estimate::of(10.0),
+            Node::Previous { .. } | Node::Spooled { .. } | Node::Json { .. } => Estimate::of(10.0),
             Node::System { filter, .. } => {
                 let first = plan.columns.first().copied().unwrap_or_default();
                 let local = |condition: Expr| {
@@ -196,7 +196,7 @@ impl<'o> Optimizer<'o> {
             Node::Window { input, windows, .. } => {
                 let keys = windows[0].partition.iter().map(|key| {
                     let (key, collation) = key.split_sort_key();
-                    Fold::of(key.sql_type(self.context.parameters), collation).key(key.clone())
+                    (key.clone(), Fold::of(key.sql_type(self.context.parameters), collation))
                 });
                 let keys: Vec<_> = keys.collect();
                 let below = conditions.extract_if(.., |condition| respects(condition, &keys)).collect();
@@ -448,16 +448,16 @@ impl<'o> Optimizer<'o> {
         conditions: &mut Vec<Expr>,
         want: &Want,
     ) -> Estimate {
-        let Aggregation { input, grouping, ids, takes_first } = aggregation;
+        let Aggregation { input, grouping, ids, takes_first, .. } = aggregation;
         let keys = &grouping.keys;
         let below =
             conditions.extract_if(.., |condition| !keys.is_empty() && respects(condition, keys)).collect();
         let mut want = self.for_groups(input, (keys, &ids[keys.len()..]), want, share(conditions));
         if let ([], [aggregate]) = (&keys[..], &grouping.aggregates[..])
-            && let Some(id) = aggregate.operand().and_then(column)
+            && let Some(id) = aggregate.argument.as_ref().and_then(column)
             && matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max)
         {
-            want.order = vec![(id, aggregate.collator(), aggregate.kind == AggregateKind::Max)];
+            want.order = vec![(id, aggregate.collation, aggregate.kind == AggregateKind::Max)];
             (want.first, want.rows, want.is_optional) = (true, Some(1.0), false);
         }
         // If all aggregates are DISTINCT of one value, the data nodes can remove the duplicates.
@@ -466,11 +466,11 @@ impl<'o> Optimizer<'o> {
             && grouping
                 .aggregates
                 .iter()
-                .all(|other| (&other.argument, other.collator()) == (&first.argument, first.collator()))
-            && let Some(argument) = first.operand()
+                .all(|other| (&other.argument, other.collation) == (&first.argument, first.collation))
+            && let Some(argument) = first.argument.as_ref()
         {
-            let folding = Fold::of(argument.sql_type(self.context.parameters), first.collator());
-            let keys = keys.iter().cloned().chain([folding.key(argument.clone())]).collect();
+            let folding = Fold::of(argument.sql_type(self.context.parameters), first.collation);
+            let keys = keys.iter().cloned().chain([(argument.clone(), folding)]).collect();
             *input = Node::Distinct { input: Box::new(take(input)), keys }.into();
             grouping.aggregates.iter_mut().for_each(|aggregate| aggregate.distinct = false);
         }
@@ -484,7 +484,7 @@ impl<'o> Optimizer<'o> {
     }
 
     /// The number of distinct keys among so many rows.
-    fn groups(&self, keys: &[(Expr, Folding)], rows: f64) -> f64 {
+    fn groups(&self, keys: &[(Expr, Fold)], rows: f64) -> f64 {
         let mut columns = Vec::new();
         keys.iter().for_each(|(key, _)| key.each_column(&mut |id| columns.push(id)));
         self.distinct(&columns).unwrap_or(rows).min(rows).max(1.0)
@@ -519,7 +519,7 @@ impl<'o> Optimizer<'o> {
         let own: Vec<usize> = own.collect();
         let distinct = statistics.distinct(&own);
         let (keys, fraction) = (keys.min(distinct), (keys / distinct).min(1.0));
-        let lookup = Lookup::new(scan, &own, self.context).ok().flatten();
+        let lookup = Lookup::for_scan(scan, &own, self.context).ok().flatten();
         let batched = self.facts.remote.contains(&scan.table.schema.id);
         let looked_up = lookup.map(|lookup| estimate::lookups(scan, &lookup, keys, batched));
         let own_access = estimate::own_access_with_keys(scan);
@@ -577,18 +577,16 @@ fn keyed_scan(plan: &Plan, id: ColumnId) -> Option<&Scan> {
         Node::Limit { .. } | Node::Window { .. } | Node::Recursive(_) | Node::Union { .. } => None,
         Node::Join(join) if join.kind != JoinKind::Inner => keyed_scan(&join.inputs[0], id),
         Node::Apply(apply) => keyed_scan(&apply.input, id),
-        Node::Distinct { keys, .. } if !keys.iter().any(|(key, _)| column(key.unmarked()) == Some(id)) => {
-            None
-        }
+        Node::Distinct { keys, .. } if !keys.iter().any(|(key, _)| column(key) == Some(id)) => None,
         _ => plan.inputs().into_iter().find_map(|input| keyed_scan(input, id)),
     }
 }
 
 /// Whether a condition has the same truth value for all rows with equal keys, so that it can be tested before grouping.
-fn respects(condition: &Expr, keys: &[(Expr, Folding)]) -> bool {
+fn respects(condition: &Expr, keys: &[(Expr, Fold)]) -> bool {
     let with = |wanted: Fold| -> BTreeSet<ColumnId> {
         keys.iter()
-            .map(Fold::split)
+            .map(|(key, fold)| (key, *fold))
             .filter(|(_, folding)| *folding == wanted)
             .filter_map(|(key, _)| column(key))
             .collect()

@@ -89,7 +89,7 @@ pub(crate) fn equated(condition: &Expr, column: usize, is_value: fn(&Expr) -> bo
 pub(super) fn is_value(expr: &Expr) -> bool {
     match expr {
         Expr::Constant(..) | Expr::Parameter(_) => true,
-        Expr::Collated(inner, _) | Expr::Convert(inner, Conversion::Declare(_)) => is_value(inner.unmarked()),
+        Expr::Collated(inner, _) | Expr::Convert(inner, Conversion::Declare(_)) => is_value(inner),
         _ => false,
     }
 }

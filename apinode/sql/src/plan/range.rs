@@ -17,6 +17,8 @@ use super::{
     operators::Preference,
     span::Restrictor,
 };
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::plan::ranges;
 use crate::{
     bind::{
         AggregateKind,
@@ -41,7 +43,8 @@ pub struct Wish {
 
 impl Wish {
     /// What would spare the API node sorting the rows of a SELECT, or looking at all of them.
-    pub fn of(select: &Select) -> Wish {
+    #[doc(hidden)]
+    pub fn of_select(select: &Select) -> Wish {
         // An index has the order of its columns' collations.
         let column = |expr: &Expr, collation: Collator| match expr {
             Expr::Column(column, _) => {
@@ -64,8 +67,8 @@ impl Wish {
             AggregateKind::Max => true,
             _ => return Wish::default(),
         };
-        let argument = aggregate.operand().filter(|_| group.keys.is_empty());
-        match argument.and_then(|argument| column(argument, aggregate.collator())) {
+        let argument = aggregate.argument.as_ref().filter(|_| group.keys.is_empty());
+        match argument.and_then(|argument| column(argument, aggregate.collation)) {
             Some(column) => Wish { order: vec![(column, descending)], first: true },
             None => Wish::default(),
         }
@@ -90,19 +93,7 @@ pub struct Ranges {
 }
 
 /// The best index for the rows for which `filter` may hold; `None` if none is of use.
-///
-/// # Errors
-/// Those of values that are computed.
-pub fn ranges(
-    table: &BoundTable,
-    filter: Option<&Expr>,
-    wish: &Wish,
-    context: &Context<'_>,
-) -> Result<Option<Ranges>, SqlError> {
-    best_ranges(table, filter, wish, Choice::default(), context)
-}
-
-pub(super) fn best_ranges(
+pub(crate) fn best_ranges(
     table: &BoundTable,
     filter: Option<&Expr>,
     wish: &Wish,

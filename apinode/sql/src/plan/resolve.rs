@@ -145,7 +145,7 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
     plan.each_own_expr(&mut |expr| expr.each_column(&mut |id| read.push(id)));
     let needed = with_columns(needed, &read);
     match &mut plan.node {
-        Node::Single | Node::Previous { .. } | Node::Json { .. } | Node::Block(_) => {}
+        Node::Single | Node::Previous { .. } | Node::Spooled { .. } | Node::Json { .. } | Node::Block(_) => {}
         Node::System { .. } => {
             plan.columns.iter_mut().filter(|id| !wanted.contains(id)).for_each(|id| *id = UNREAD)
         }

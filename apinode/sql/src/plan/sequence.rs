@@ -61,8 +61,7 @@ pub(super) fn index_order<'e>(
     exprs: impl Iterator<Item = &'e Expr>,
     columns: &[Expr],
 ) -> Option<Vec<Order>> {
-    let (table, own) =
-        (select.from.only_table()?, exprs.map(Expr::unmarked).map(column).collect::<Option<Vec<_>>>()?);
+    let (table, own) = (select.from.only_table()?, exprs.map(column).collect::<Option<Vec<_>>>()?);
     Some(column_order(table, index_led_by(table, &own)?, columns))
 }
 
@@ -168,13 +167,7 @@ pub(super) fn in_order(plan: Plan, sequence: &[Order]) -> Plan {
 /// An aggregate of the values of a sort key.
 pub(super) fn aggregate_of(key: &Order, kind: AggregateKind) -> Aggregate {
     let (expr, collation) = key.expr.split_sort_key();
-    Aggregate {
-        kind,
-        argument: Some(expr.clone().marked(collation)),
-        distinct: false,
-        collation: collation.base(),
-        concat: None,
-    }
+    Aggregate { kind, argument: Some(expr.clone()), distinct: false, collation, concat: None }
 }
 
 /// The aggregates whose values order groups by their first rows. Empty where MySQL returns groups in the order of their keys.

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     bind::tree::BoundTable,
     error::SqlError,
-    expression::{Binary, Context, Unary, evaluate::compares_as_numbers, tree::Expr},
+    expression::{Binary, Context, Unary, evaluate::is_numeric_between, tree::Expr},
     rewrite::conditions::column,
     temporal,
     types::SqlType,
@@ -137,7 +137,7 @@ impl Restrictor<'_> {
                 for (low, high) in [(&ends.0, &**of), (&**of, &ends.1)] {
                     let spans = match (self.is_column(low), self.is_column(high)) {
                         (false, false) => None,
-                        _ if compares_as_numbers(of, ends, self.context) => None,
+                        _ if is_numeric_between(of, ends, self.context) => None,
                         (true, _) => self.spans(Comparison::LessOrEqual, high)?,
                         (_, true) => self.spans(Comparison::GreaterOrEqual, low)?,
                     };
@@ -185,7 +185,7 @@ impl Restrictor<'_> {
             Expr::Unary(Unary::IsNull, of) if self.is_column(of) => {
                 exclude(self.table.schema.columns[self.column].nullable.then(|| vec![Span::NotNull]));
             }
-            Expr::Between(of, ends) if self.is_column(of) && !compares_as_numbers(of, ends, self.context) => {
+            Expr::Between(of, ends) if self.is_column(of) && !is_numeric_between(of, ends, self.context) => {
                 let (below, above) =
                     (self.spans(Comparison::Less, &ends.0)?, self.spans(Comparison::Greater, &ends.1)?);
                 exclude(below.zip(above).map(|(below, above)| [below, above].concat()));

@@ -8,7 +8,7 @@ use super::{
     Access, Wish,
     access_path::{Choice, choose},
     estimate::without_effects,
-    operators::{Aggregation, Node, UNREAD},
+    operators::{Aggregation, AggregationRole, Node, UNREAD},
 };
 use crate::{
     bind::{AggregateKind, tree::Aggregate},
@@ -17,17 +17,12 @@ use crate::{
 };
 
 impl Aggregation {
-    /// Whether its last aggregate only serves to find the first row of each group.
-    pub(crate) fn is_ranked(&self) -> bool {
-        self.ids.last() == Some(&UNREAD)
-    }
-
-    /// Adds that aggregate if the input is a table that MySQL would read in the order of a primary key with one column.
+    /// Makes it [`AggregationRole::Ranked`] if the input is a table that MySQL would read in the order of a primary key with one column.
     pub(super) fn rank_rows(&mut self, context: &Context<'_>) {
         let Node::Scan(scan) = &self.input.node else { return };
         let (table, grouping) = (&scan.table, &mut self.grouping);
         let [key] = table.schema.primary_key[..] else { return };
-        let keys = || grouping.keys.iter().map(Fold::split);
+        let keys = || grouping.keys.iter().map(|(key, fold)| (key, *fold));
         let is_grouped =
             |own: &u16| keys().any(|(key, _)| column(key) == Some(scan.first + usize::from(*own)));
         if !keys().any(|(_, fold)| matches!(fold, Fold::Text(_)))
@@ -56,11 +51,12 @@ impl Aggregation {
         let (key, collator) = (usize::from(key), table.schema.column(key).collator);
         grouping.aggregates.push(Aggregate {
             kind: AggregateKind::Min,
-            argument: Some(Expr::Column(scan.first + key, table.sql_type(key)).marked(collator)),
+            argument: Some(Expr::Column(scan.first + key, table.sql_type(key))),
             distinct: false,
-            collation: collator.base(),
+            collation: collator,
             concat: None,
         });
         self.ids.push(UNREAD);
+        self.role = AggregationRole::Ranked;
     }
 }

@@ -2,13 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use twofold_expr::key::{Fold, Folding};
-use twofold_proto::{
-    collation::{Collation, Collator},
-    ids::TableSet,
-    message::WhenLocked,
-    operation::LockMode,
-};
+use twofold_expr::key::Fold;
+use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, operation::LockMode};
 
 use super::{
     assigning::Spooled,
@@ -77,16 +72,6 @@ pub struct Query {
     pub(crate) upsert_inputs: Vec<(usize, usize)>,
     /// The arguments of its full-text searches. Set by [`Query::optimized`].
     pub(crate) searches: Vec<Vec<Expr>>,
-    pub(crate) collators: Collators,
-}
-
-/// The collations of the released plan nodes that have no operand for [`Expr::marked`].
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Collators {
-    /// Those of the subqueries that yield a set, by slot.
-    pub sets: BTreeMap<usize, Collator>,
-    /// Those of the columns of recursive common table expressions, by ID.
-    pub recursions: BTreeMap<usize, Vec<Fold>>,
 }
 
 /// The properties of a plan that decide on its snapshot and its locks.
@@ -159,7 +144,6 @@ impl Query {
             ignores_merged_order: matches!(statement, Statement::Insert(_)),
             sequence_keys: SequenceKeys::default(),
             spooled: Vec::new(),
-            collators: Collators::default(),
         };
         let (mut targets, mut immediate_targets) = (Vec::new(), 0);
         let mut upsert_inputs = Vec::new();
@@ -213,7 +197,7 @@ impl Query {
         }
         let mut scans = 0;
         root.each_node(&mut |plan| scans += usize::from(matches!(plan.node, Node::Scan(_))));
-        let Lowering { subqueries, slots, sequence_keys, spooled, collators, .. } = lowering;
+        let Lowering { subqueries, slots, sequence_keys, spooled, .. } = lowering;
         let may_move =
             |target: &Target| target.assignments.as_ref().is_some_and(|list| target.table.may_move(list));
         // A scan could meet a row again under its new key.
@@ -233,7 +217,6 @@ impl Query {
             upsert_subqueries,
             upsert_inputs,
             searches: Vec::new(),
-            collators,
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
             let text = format!(
@@ -518,7 +501,7 @@ impl Lowering<'_> {
                 vec![by_target(&owner), by_target(&|_, target| output[target.key].clone())]
             }
         };
-        let keys = keys.into_iter().map(|key| (key, Folding::None)).collect();
+        let keys = keys.into_iter().map(|key| (key, Fold::None)).collect();
         Ok(Lowered { plan: Node::Distinct { input: Box::new(plan), keys }.into(), output, sequence })
     }
 

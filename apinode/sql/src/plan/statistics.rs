@@ -135,12 +135,14 @@ impl TableStatistics {
     }
 
     /// Whether all columns of a condition are in the sample.
-    pub fn covers(&self, condition: &Expr) -> bool {
+    #[doc(hidden)]
+    pub fn can_estimate(&self, condition: &Expr) -> bool {
         all_columns(condition, |column| self.sample.columns.binary_search(&(column as u16)).is_ok())
     }
 
     /// The fraction of the sample for which all conditions hold. If no row matches, the result is at most `fallback`.
-    pub fn fraction(&self, conditions: &[&Expr], fallback: f64, context: &Context<'_>) -> f64 {
+    #[doc(hidden)]
+    pub fn sampled_fraction(&self, conditions: &[&Expr], fallback: f64, context: &Context<'_>) -> f64 {
         let position =
             |column: usize| self.sample.columns.binary_search(&(column as u16)).unwrap_or(usize::MAX);
         let placed = |condition: &&Expr| {

@@ -12,7 +12,7 @@
 //! | correlated by an equality | a join that yields a mark or a value |
 //! | any other | a plan that runs for each row |
 
-use twofold_expr::key::{Fold, Folding};
+use twofold_expr::key::Fold;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope},
@@ -33,11 +33,11 @@ use crate::{
 };
 
 /// An equality between a block and its enclosing query: the outer side, the inner side, and the inner side as a key.
-type CorrelationKey = (Expr, Expr, (Expr, Folding));
+type CorrelationKey = (Expr, Expr, (Expr, Fold));
 
 /// A subquery as an expression uses it.
 struct Reference<'s> {
-    subquery: &'s bind::Subquery,
+    subquery: &'s bind::tree::Subquery,
     comparison: Option<&'s Quantified>,
     /// Its position in the scope's `given`, if it is there.
     given: Option<usize>,
@@ -135,7 +135,7 @@ impl Lowering<'_> {
 
     fn subquery_plan(
         &mut self,
-        subquery: &bind::Subquery,
+        subquery: &bind::tree::Subquery,
         scope: &mut Scope<'_>,
         block: &mut Block,
     ) -> Result<Lowered, SqlError> {
@@ -196,7 +196,7 @@ impl Lowering<'_> {
         let is_anti = comparison.is_some_and(|comparison| comparison.all) != negated;
         let mut null_aware = None;
         if let Some(Quantified { of, operator, all, collation }) = comparison {
-            let ((of, collation), value) = (of.split_marks(*collation), &lowered.output[0]);
+            let (collation, value) = (*collation, &lowered.output[0]);
             // `x <> ALL` is `NOT (x = ANY)`.
             let (operator, all) = if *all && *operator == Binary::NotEqual {
                 (Binary::Equal, false)
@@ -259,9 +259,8 @@ impl Lowering<'_> {
 
     /// Whether a value of a subquery matches the operand of IN or NOT IN.
     pub(super) fn equals(&self, Quantified { of, collation, .. }: &Quantified, value: Expr) -> Expr {
-        let (of, collation) = of.split_marks(*collation);
         Expr::binary(Binary::Equal, of.clone(), value)
-            .collated_by(self.type_of(of).is_string().then_some(collation))
+            .collated_by(self.type_of(of).is_string().then_some(*collation))
     }
 
     /// The value of IN or NOT IN with an uncorrelated plan, given whether a row matches.
@@ -272,8 +271,7 @@ impl Lowering<'_> {
         value: &Expr,
         comparison: &Quantified,
     ) -> Expr {
-        let no_nulls =
-            conjunction(self.no_nulls(plan, comparison.of.unmarked(), value)).unwrap_or_else(|| integer(1));
+        let no_nulls = conjunction(self.no_nulls(plan, &comparison.of, value)).unwrap_or_else(|| integer(1));
         let cases =
             vec![(matches, integer((!comparison.all).into())), (no_nulls, integer(comparison.all.into()))];
         Expr::Case(None, cases, None)
@@ -349,7 +347,7 @@ impl Lowering<'_> {
         scope: &mut Scope<'_>,
         block: &mut Block,
     ) -> Result<Expr, SqlError> {
-        let bind::Subquery { answer, collation, varies, .. } = *reference.subquery;
+        let bind::tree::Subquery { answer, collation, varies, .. } = *reference.subquery;
         if answer == Answer::Exists {
             lowered.output.clear();
         }
@@ -379,9 +377,7 @@ impl Lowering<'_> {
             }
             let slot = reference.given.filter(|_| scope.keeps_slots).unwrap_or_else(|| self.new_slot());
             self.subqueries.push(Subquery { slot, plan, value, answer, collation, tests_membership });
-            if answer == Answer::Set {
-                self.collators.sets.insert(slot, reference.subquery.collator());
-            }
+
             scope.known.extend(reference.given.map(|position| (position, Expr::Given(slot, sql_type))));
             return Ok(comparison
                 .map_or(Expr::Given(slot, sql_type), |comparison| Expr::Among(Box::new(comparison), slot)));
@@ -428,7 +424,7 @@ impl Lowering<'_> {
         let (defined, pulled) = (plan.defined(), decorrelate(plan)?);
         let key = |condition: Expr| {
             let ([outer, inner], collation) = correlating_equality(&condition, &defined, self.parameters)?;
-            let (outer, key) = (outer.clone(), Fold::of(self.type_of(inner), collation).key(inner.clone()));
+            let (outer, key) = (outer.clone(), (inner.clone(), Fold::of(self.type_of(inner), collation)));
             Some((condition, outer, key))
         };
         pulled.into_iter().map(key).collect::<Option<Vec<_>>>().filter(|keys| !keys.is_empty())
@@ -464,7 +460,7 @@ impl Lowering<'_> {
     fn grouped_join(&mut self, lowered: &Lowered) -> Result<Option<(Item, Expr)>, SqlError> {
         let Node::Aggregate(original) = &lowered.plan.node else { return Ok(None) };
         // The other aggregates have values of their own for no rows.
-        let is_plain = |aggregate: &bind::Aggregate| {
+        let is_plain = |aggregate: &bind::tree::Aggregate| {
             use AggregateKind::*;
             matches!(aggregate.kind, Count | Sum | Avg | Min | Max | GroupConcat)
         };
@@ -475,8 +471,7 @@ impl Lowering<'_> {
         let Some(keys) = self.correlation_keys(&mut grouped.input) else { return Ok(None) };
         let mut on = Vec::with_capacity(keys.len());
         for (position, (condition, outer, key)) in keys.into_iter().enumerate() {
-            let id =
-                crate::rewrite::conditions::column(key.0.unmarked()).map_or_else(|| self.new_column(), Ok)?;
+            let id = crate::rewrite::conditions::column(&key.0).map_or_else(|| self.new_column(), Ok)?;
             let collation = matches!(condition, Expr::Collated(..)).then(|| condition.split_collated().1);
             on.push(
                 Expr::binary(Binary::Equal, outer, Expr::Column(id, self.type_of(&key.0)))

@@ -91,7 +91,8 @@ impl Tally {
     }
 
     /// Notes a row that may be a duplicate. As in InnoDB, `INSERT … SELECT` moves the counter past its id regardless.
-    pub fn attempted(&mut self, insert: &Insert, id: RowId) {
+    #[doc(hidden)]
+    pub fn note_attempt(&mut self, insert: &Insert, id: RowId) {
         if matches!(insert.source, NewRows::Select(_)) && !id.is_generated() {
             self.largest_explicit = self.largest_explicit.max(id.unsigned());
         }
@@ -109,7 +110,14 @@ impl Tally {
 
     /// The reply. `found_rows` is CLIENT_FOUND_ROWS; `assigned_id` is the argument of the statement's last call of
     /// `LAST_INSERT_ID(expr)`.
-    pub fn done(&self, insert: &Insert, found_rows: bool, assigned_id: Option<u64>, warnings: usize) -> Done {
+    #[doc(hidden)]
+    pub fn outcome(
+        &self,
+        insert: &Insert,
+        found_rows: bool,
+        assigned_id: Option<u64>,
+        warnings: usize,
+    ) -> Done {
         let selects = matches!(insert.source, NewRows::Select(_));
         let matched = self.updated + if found_rows { self.unchanged } else { 0 };
         let written = self.inserted + self.updated;

@@ -7,7 +7,7 @@ use twofold_proto::{
     unique::entry_text,
 };
 
-use super::*;
+use super::{access_path::access, *};
 use crate::{
     bind::{
         tests::bind,
@@ -15,6 +15,7 @@ use crate::{
     },
     budget::Kept,
     expression::{Context, tree::Expr},
+    plan::filter::push_down,
     value::Datum,
 };
 
@@ -33,7 +34,7 @@ fn conditions(filter: Filter<'_>) -> String {
 }
 
 fn changes(table: &BoundTable, assignments: &[(usize, Option<Expr>)], context: &Context<'_>) -> String {
-    match interpreted(table, assignments, None, context) {
+    match change::simple_changes(table, assignments, None, context) {
         Ok(Some(changes)) => changes
             .iter()
             .map(|(column, change)| match change {
@@ -82,7 +83,7 @@ fn plan(query: &str, parameters: &[Datum]) -> String {
         other => panic!("{other:?}"),
     };
     let wish = match &bound {
-        Statement::Select(select) => Wish::of(select),
+        Statement::Select(select) => Wish::of_select(select),
         _ => Wish::default(),
     };
     let found = match access(table, filter.as_ref(), &wish, &context).unwrap() {
@@ -94,7 +95,7 @@ fn plan(query: &str, parameters: &[Datum]) -> String {
         }
     };
     let mut builder = FilterBuilder::new();
-    let pushed = push(table, filter.as_ref(), &context, &mut builder).unwrap();
+    let pushed = push_down(table, filter.as_ref(), &context, &mut builder).unwrap();
     format!("{found} | {} {pushed:?} | {changed}", conditions(builder.filter()))
 }
 

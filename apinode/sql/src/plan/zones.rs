@@ -4,7 +4,7 @@
 //! time. Conditions are then restated in terms of the column itself, so that indexes and data nodes can use them.
 
 use super::range::is_indexed;
-pub use crate::rewrite::local_time::localized;
+
 use crate::{
     bind::tree::From,
     expression::{
@@ -36,7 +36,7 @@ pub fn parses_dates(expr: &Expr) -> bool {
     })
 }
 
-/// The stored value behind an expression that [`localized`] has made of a column.
+/// The stored value behind an expression that [`localized`](crate::rewrite::local_time::localized) has made of a column.
 pub fn stored(expr: &Expr) -> &Expr {
     expr.utc_operand()
         .filter(|column| matches!(column, Expr::Column(_, SqlType::Timestamp(_))))

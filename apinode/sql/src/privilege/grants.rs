@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use super::{Level, Object, Privilege, Privileges};
 use crate::{
     account::{Account, Grants},
-    expression::evaluate::like,
+    expression::evaluate::matches_pattern,
     parse::text::quoted,
 };
 
 fn matches(database: &str, pattern: &str) -> bool {
-    like(database, pattern, Some('\\'), Collation::Binary) == Some(true)
+    matches_pattern(database, pattern, Some('\\'), Collator::BINARY) == Some(true)
 }
 
 /// The literal text before a pattern's first wildcard, and the rest of the pattern.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_expr::search::MATCH;
-use twofold_proto::collation::{Collation, Collator};
+use twofold_proto::collation::Collator;
 
 use crate::{
     expression::{Binary, Context, Conversion, Function, Unary, set::Class, tree::Expr},
@@ -104,29 +104,6 @@ pub fn implied(condition: &Expr, columns: &BTreeSet<ColumnId>) -> Option<Expr> {
     branches.iter().map(own).collect::<Option<_>>().map(Expr::Any)
 }
 
-/// A condition without the collation that it compares by, and that collation.
-#[deprecated(note = "lacks the accent-sensitive collations")]
-pub fn uncollated(condition: &Expr) -> (&Expr, Collation) {
-    let (inner, collator) = condition.split_collated();
-    (inner, collator.base())
-}
-
-/// The sides of an equality that a hash table can test, and its collation.
-#[deprecated(note = "lacks the accent-sensitive collations")]
-pub fn equality<'c>(condition: &'c Expr, parameters: &[Datum]) -> Option<([&'c Expr; 2], Collation)> {
-    hash_equality(condition, parameters).map(|(sides, collator)| (sides, collator.base()))
-}
-
-/// Likewise, for an equality between these columns and others.
-#[deprecated(note = "lacks the accent-sensitive collations")]
-pub fn correlation<'c>(
-    condition: &'c Expr,
-    columns: &BTreeSet<ColumnId>,
-    parameters: &[Datum],
-) -> Option<([&'c Expr; 2], Collation)> {
-    correlating_equality(condition, columns, parameters).map(|(sides, collator)| (sides, collator.base()))
-}
-
 /// The sides of an equality that a hash table can test, and its collation.
 pub(crate) fn hash_equality<'c>(
     condition: &'c Expr,
@@ -201,11 +178,7 @@ pub fn fold(expr: Expr, context: &Context<'_>) -> Expr {
 
 fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
     let has_effect = |part: &Expr| matches!(part, Expr::Call(Function::SetInsertId, _));
-    if !matches!(expr, Expr::Constant(..))
-        && expr.as_mark().is_none()
-        && expr.is_constant()
-        && !contains(&expr, &has_effect)
-    {
+    if !matches!(expr, Expr::Constant(..)) && expr.is_constant() && !contains(&expr, &has_effect) {
         let earlier = context.warnings.take();
         let value = expr.evaluate(&[], context);
         let has_warned = context.warnings.replace(earlier).count > 0;
@@ -214,7 +187,8 @@ fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
         }
     }
     let collator = matches!(expr, Expr::Collated(..)).then(|| expr.split_collated().1);
-    let bytes_max = if expr.as_named().is_some() { FOLDED_ARGUMENT_BYTES_MAX } else { FOLDED_BYTES_MAX };
+    let bytes_max =
+        if matches!(expr, Expr::Named(..)) { FOLDED_ARGUMENT_BYTES_MAX } else { FOLDED_BYTES_MAX };
     let fold = || map_operands(expr, |operand| fold_within(operand, context, bytes_max));
     match collator {
         Some(collator) => context.with_collator(collator, fold),

@@ -35,8 +35,9 @@ use crate::{
         Context,
         stored_call::{CallingView, Request},
         tree::Expr,
+        user_lock,
     },
-    plan::{operators::SystemSource, statement::Query as Plan, statistics::TableStatistics},
+    plan::{statement::Query as Plan, statistics::TableStatistics},
     system::table::SystemTable,
     value::Datum,
     wire::result::Done,
@@ -96,7 +97,7 @@ impl Runner {
                 Some(tables) => {
                     Box::pin(self.run_ahead(tables, (statement, execution), context, output)).await?
                 }
-                None => exec::execute(statement, execution, context, self, output).await,
+                None => exec::statement::execute(statement, execution, context, self, output).await,
             };
             // Wrong rows can also cause an error, such as that of a subquery with several rows.
             if self.transaction.scans() != scans
@@ -395,10 +396,11 @@ impl Backend for Runner {
         call: &'a Request,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<Datum, SqlError>> {
-        match crate::expression::user_lock::request_of(call, context) {
-            Some(request) => Box::pin(async move { self.perform_lock_call(request?).await }),
-            None => Box::pin(self.run_function(call, None, context)),
-        }
+        Box::pin(self.run_function(call, None, context))
+    }
+
+    fn call_lock_function(&mut self, request: user_lock::Request) -> Pending<'_, Result<Datum, SqlError>> {
+        Box::pin(self.perform_lock_call(request))
     }
 
     fn call_function_from<'a>(
@@ -419,18 +421,6 @@ impl Backend for Runner {
     }
 
     fn system_rows<'a>(
-        &'a mut self,
-        source: SystemSource,
-        filter: Option<&'a Expr>,
-        context: &'a Context<'_>,
-    ) -> Pending<'a, Result<KeptRows, SqlError>> {
-        Box::pin(async move {
-            let table = SystemTable::from(source);
-            self.system_columns(table, &vec![true; table.columns().len()], filter, context).await
-        })
-    }
-
-    fn system_columns<'a>(
         &'a mut self,
         table: SystemTable,
         is_read: &'a [bool],

@@ -4,8 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_cluster_client::query::{Query, QuerySource, StepId, StepLimits, Streams};
 use twofold_expr::{
-    expression::Expr,
-    program::{Output, Program, Reply},
+    expression::tree::Expr,
+    program::{
+        Reply,
+        tree::{Output, Program},
+    },
     types::SqlType,
     value::Datum,
 };

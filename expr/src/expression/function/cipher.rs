@@ -5,12 +5,28 @@ use aes::{
     cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit},
 };
 
-use super::Call;
+use super::{Argument, Call};
 use crate::{
     error::{SqlError, codes},
-    expression::{Level, string::check_length},
+    expression::{
+        Level,
+        named_function::{BYTES, NamedFunction},
+        string::check_length,
+    },
     value::Datum,
 };
+
+/// The functions of a position in [`ENCRYPTION_MODES`] and the arguments of AES_ENCRYPT or AES_DECRYPT.
+pub static ENCRYPT_IN_MODE: &NamedFunction =
+    &NamedFunction::internal(&["aes_encrypt"], &[Argument::Any; 3], BYTES, |call| {
+        in_mode(call, Direction::Encrypt)
+    })
+    .repeats();
+pub static DECRYPT_IN_MODE: &NamedFunction =
+    &NamedFunction::internal(&["aes_decrypt"], &[Argument::Any; 3], BYTES, |call| {
+        in_mode(call, Direction::Decrypt)
+    })
+    .repeats();
 
 const BLOCK: usize = 16;
 type Block = [u8; BLOCK];

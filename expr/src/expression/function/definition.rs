@@ -234,11 +234,11 @@ impl Typed<'_> {
 
     /// The fractional digits of an argument that is read as a DATETIME.
     pub fn date_digits(&self, index: usize) -> u8 {
-        self.types.get(index).map_or(0, |of| typing::written_second_digits(self.arguments.get(index), *of))
+        self.types.get(index).map_or(0, |of| typing::second_digits_of(self.arguments.get(index), *of))
     }
 
     /// The fractional digits of an argument that is read as a TIME.
     pub fn time_digits(&self, index: usize) -> u8 {
-        self.types.get(index).map_or(0, |of| typing::written_time_digits(self.arguments.get(index), *of))
+        self.types.get(index).map_or(0, |of| typing::time_digits_of(self.arguments.get(index), *of))
     }
 }

@@ -90,7 +90,8 @@ impl Function {
     }
 
     /// The type of its value, by the types of its arguments.
-    pub fn sql_type(self, types: &[SqlType], arguments: &[Expr]) -> SqlType {
+    #[doc(hidden)]
+    pub fn result_type(self, types: &[SqlType], arguments: &[Expr]) -> SqlType {
         let call = Typed { function: self, types, arguments };
         match self.definition().returns {
             _ if types.len() < self.arguments().0 => SqlType::Null,

@@ -191,7 +191,7 @@ functions! {
     Variable = "+ variable" => define(variable::read, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
     /// `@name := value`.
     Assign = "+ assign" => define(variable::assign, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
-    /// A stored function. Its arguments follow a NULL of its result type, its database and its name.
+    /// A stored function, in encoded expressions. Its arguments follow a NULL of its result type, its database and its name.
     Stored = "+ stored" => define(stored_call::call, &[Any, Any, Any, Any, Any, Any], By(|call| call.types[0])).repeats(1).nulls(Nulls::Handled).volatile();
     /// The bytes of a text in latin1.
     Latin1Bytes = "+ latin1" => define(

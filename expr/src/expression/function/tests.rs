@@ -67,7 +67,7 @@ proptest! {
         let arguments: Vec<Expr> = values.iter().cloned().map(constant).collect();
         for &function in Function::ALL {
             for count in (0..=values.len()).filter(|count| function.takes(*count)) {
-                function.sql_type(&types[..count], &arguments[..count]);
+                function.result_type(&types[..count], &arguments[..count]);
                 let _ = call(function, &values[..count]);
             }
         }

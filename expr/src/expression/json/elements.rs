@@ -11,17 +11,28 @@ use twofold_proto::{
 use super::{arguments::Arguments, document::Json};
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, cast::cast, function::Call, named_function::NamedFunction, tree::Expr},
+    expression::{
+        Context,
+        cast::cast,
+        function::{Argument, Call},
+        named_function::{BYTES, NamedFunction},
+        tree::Expr,
+    },
     types::SqlType,
     value::Datum,
 };
 
 /// The function of a document and the text of a type. It computes the column.
-pub const ELEMENTS: &str = "+ elements";
+pub static ELEMENTS: &NamedFunction =
+    &NamedFunction::internal(&["elements"], &[Argument::Any; 2], BYTES, of_document);
 /// Likewise for the values that a condition looks for. It returns NULL if the index cannot find them.
-pub const WANTED_ELEMENTS: &str = "+ wanted elements";
+pub static WANTED_ELEMENTS: &NamedFunction =
+    &NamedFunction::internal(&["wanted elements"], &[Argument::Any; 2], BYTES, wanted);
 /// Whether the column has the wanted elements: all of them if the third argument is true, and otherwise any.
-pub const HAS_ELEMENTS: &str = "+ has elements";
+pub static HAS_ELEMENTS: &NamedFunction =
+    &NamedFunction::internal(&["has elements"], &[Argument::Any; 3], SqlType::BIGINT, has)
+        .handles_nulls()
+        .pushed();
 
 /// Bytes of a row's elements in one index, about as in MySQL.
 const BYTES_MAX: usize = 128 << 10;
@@ -29,9 +40,9 @@ const BYTES_MAX: usize = 128 << 10;
 impl Expr {
     /// `CAST(document AS element ARRAY)`, or the function [`WANTED_ELEMENTS`].
     #[doc(hidden)]
-    pub fn elements(function: &str, document: Expr, element: SqlType) -> Expr {
+    pub fn elements(function: &'static NamedFunction, document: Expr, element: SqlType) -> Expr {
         let element = Expr::Constant(element.to_string().as_str().into(), SqlType::Varchar(64));
-        NamedFunction::call_of(function, vec![document, element])
+        function.call(vec![document, element])
     }
 }
 
@@ -97,14 +108,14 @@ fn encoded(values: &[Json<'_>], sql_type: SqlType) -> Result<Datum, SqlError> {
     Ok(Datum::Binary(bytes))
 }
 
-pub(in crate::expression) fn of_document(call: &Call<'_>) -> Result<Datum, SqlError> {
+fn of_document(call: &Call<'_>) -> Result<Datum, SqlError> {
     match Arguments::of(call).document(0)? {
         Json::Object(_) => Err(SqlError::not_supported("CAST-ing JSON OBJECT type to array")),
         document => encoded(document.elements(), element_type(call)?),
     }
 }
 
-pub(in crate::expression) fn wanted(call: &Call<'_>) -> Result<Datum, SqlError> {
+fn wanted(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (arguments, sql_type) = (Arguments::of(call), element_type(call)?);
     let Ok(document) = arguments.document(0) else { return Ok(Datum::Null) };
     // As text, the equal numbers 1 and 1.0 differ.
@@ -114,7 +125,7 @@ pub(in crate::expression) fn wanted(call: &Call<'_>) -> Result<Datum, SqlError> 
     Ok(values.and_then(|values| encoded(values, sql_type).ok()).unwrap_or(Datum::Null))
 }
 
-pub(in crate::expression) fn has(call: &Call<'_>) -> Result<Datum, SqlError> {
+fn has(call: &Call<'_>) -> Result<Datum, SqlError> {
     let Some(wanted) = call.values[1].as_bytes() else { return Ok(true.into()) };
     let mut own: Vec<&[u8]> = elements(call.values[0].as_bytes().unwrap_or_default()).collect();
     own.sort_unstable();

@@ -110,8 +110,8 @@ fn output(form: usize, a: Expr, b: Expr) -> Output {
         Some(&kind) => {
             let concat = (kind == GroupConcat).then(|| Box::new(concat));
             let aggregate =
-                Aggregate { kind, argument: Some(b), distinct: false, collation: Collation::AiCi, concat };
-            Output::Groups(Grouping { keys: vec![(a, Folding::Json)], aggregates: vec![aggregate] })
+                Aggregate { kind, argument: Some(b), distinct: false, collation: Collator::AI_CI, concat };
+            Output::Groups(Grouping { keys: vec![(a, Fold::Json)], aggregates: vec![aggregate] })
         }
         None if form == 7 => {
             Output::Top { values: vec![a, b], order: vec![SortKey { column: 0, descending: true }], count: 2 }

@@ -1,3 +1,4 @@
+mod encoded_forms;
 mod hostile;
 mod joins;
 mod writes;
@@ -18,7 +19,7 @@ use super::{
     cost::{Linear, Usage},
     expr_codec::BINARY,
     source::stored_form,
-    tree::*,
+    tree::{Inner, Join, KeyFilter, Output, Program},
     *,
 };
 use crate::{
@@ -27,10 +28,10 @@ use crate::{
     bloom::BloomFilter,
     expression::{Binary, Context, Function, Unary, evaluate::binary, tree::Expr},
     group::{
-        Groups,
+        GroupTable,
         aggregate::{Aggregate, Grouping},
     },
-    key::{self, Folding},
+    key::{self, Fold},
     sort::SortKey,
     testing::{any_datum, number},
     types::SqlType,
@@ -81,7 +82,7 @@ impl Stored {
     }
 
     fn prepare(&self, program: Program) -> Result<Prepared, Malformed> {
-        Prepared::new(program, &self.schema, |_, _| Some(&self.schema))
+        Prepared::compile(program, &self.schema, |_, _| Some(&self.schema))
     }
 
     /// The replies of all steps, up to the first error.
@@ -287,19 +288,19 @@ fn a_step_stops_grouping_keys_that_do_not_repeat() {
         kind,
         argument,
         distinct: false,
-        collation: Collation::Binary,
+        collation: Collator::BINARY,
         concat: None,
     };
     let aggregates =
         vec![aggregate(AggregateKind::Count, None), aggregate(AggregateKind::Sum, Some(column(0)))];
-    let grouping = Grouping { keys: vec![(column(1), Folding::None)], aggregates };
+    let grouping = Grouping { keys: vec![(column(1), Fold::None)], aggregates };
     for (keys, partials) in [(100, 100), (400, 1000)] {
         let row = |id: i64| {
             [Datum::Int(id), Datum::Int(id % keys)].into_iter().chain(vec![Datum::Null; 4]).collect()
         };
         let rows: Vec<Vec<Datum>> = (0..1000).map(row).collect();
         let (mut merged, mut whole, context) =
-            (Groups::new(&grouping), Groups::new(&grouping), Context::default());
+            (GroupTable::new(&grouping), GroupTable::new(&grouping), Context::default());
         let found = Stored::new(&rows).run(&program(Output::Groups(grouping.clone())), UNLIMITED);
         assert_eq!(found.len(), partials);
         found.iter().for_each(|partial| merged.merge(partial, &context).unwrap());
@@ -369,11 +370,11 @@ proptest! {
 
     #[test]
     fn partial_groups_merge_into_the_whole(rows in any_rows(), work in 0u64..200) {
-        let aggregate = |kind, argument| Aggregate { kind, argument, distinct: false, collation: Collation::AiCi, concat: None };
+        let aggregate = |kind, argument| Aggregate { kind, argument, distinct: false, collation: Collator::AI_CI, concat: None };
         let product = Expr::binary(Binary::Multiply, column(2), Expr::Unary(Unary::Negate, Box::new(column(5))));
         let aggregates = vec![aggregate(AggregateKind::Count, None), aggregate(AggregateKind::Avg, Some(product)), aggregate(AggregateKind::Max, Some(column(3)))];
-        let grouping = Grouping { keys: vec![(column(4), Folding::Collation(Collation::AiCi))], aggregates };
-        let (mut merged, mut whole, context) = (Groups::new(&grouping), Groups::new(&grouping), Context::default());
+        let grouping = Grouping { keys: vec![(column(4), Fold::Text(Collator::AI_CI))], aggregates };
+        let (mut merged, mut whole, context) = (GroupTable::new(&grouping), GroupTable::new(&grouping), Context::default());
         for partial in Stored::new(&rows).run(&program(Output::Groups(grouping.clone())), Limits { work, ..UNLIMITED }) {
             merged.merge(&partial, &context).unwrap();
         }

@@ -9,7 +9,10 @@ use std::{
 };
 
 use twofold_apinode::sql::{
-    bind::*,
+    bind::{
+        tree::{Setting, Statement},
+        *,
+    },
     budget::Kept,
     error::SqlError,
     exec::{Execution, Halt, Pending, ResultWriter, statement::execute},
@@ -106,7 +109,10 @@ impl Database {
         let tables = |name: &str| self.schemas.get(name).cloned();
         let (view, definers) = (|name: &str| self.views.get(name).cloned(), BTreeMap::new());
         let views = Views::new(&view, &definers);
-        Binder::new(&tables, session, NOW_MICROS, parsed).with_values(values).with_views(&views).bind()
+        Binder::new(&tables, session, NOW_MICROS, parsed)
+            .with_values(values)
+            .with_views(&views)
+            .bind_statement()
     }
 
     pub fn statement(&mut self, text: &str, values: &[Datum], session: &mut Session) -> Result {

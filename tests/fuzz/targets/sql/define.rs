@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use twofold_apinode::sql::{
     bind::{Define, ProgramDefinition, TableName, constraint::Scope, create_statement, settle_default},
-    collation,
     information::column_rows,
     parse::text::quoted,
     program::Program,
@@ -48,7 +47,8 @@ impl Database {
             Define::CreateView { view, .. } => _ = self.views.insert(view.name.clone(), Arc::new(view)),
             Define::Program(definition) => {
                 if let ProgramDefinition::Create { mut program, table, .. } = *definition {
-                    program.database_collation = collation::name(session.database_collation).to_owned();
+                    program.database_collation =
+                        twofold_expr::collator::name(session.database_collation.into()).to_owned();
                     for statement in &Program::compile(Arc::new(program), table)?.statements {
                         _ = self.bind(statement, &[], session);
                     }

@@ -29,7 +29,9 @@ fn calls() -> Vec<String> {
         let counts = (least..=most.min(least + 2)).filter(|_| name.starts_with(char::is_alphabetic));
         calls.extend(counts.map(|count| call(name, count)));
     }
-    for function in NamedFunction::all().filter(|function| function.name().starts_with(char::is_alphabetic)) {
+    for function in
+        NamedFunction::all().filter(|function| NamedFunction::find(function.name()) == Some(function))
+    {
         calls.extend((1..=3).find(|count| function.takes(*count)).map(|count| call(function.name(), count)));
     }
     calls

@@ -14,7 +14,8 @@ use twofold_apinode::{
             backend::Backend,
         },
         expression::{Context, tree::Expr},
-        plan::{operators::SystemSource, statistics::TableStatistics},
+        plan::statistics::TableStatistics,
+        system::table::SystemTable,
     },
 };
 use twofold_expr::program::{Limits, NoPartners, Prepared, Runner, tree::Program};
@@ -129,7 +130,7 @@ impl Backend for Tables {
         let (program, ..) =
             Program::decode_whole(&query.program).expect("the executor sends only valid programs");
         let partner = |table: TableId, _| self.schemas.get(table.0 as usize).map(|schema| &**schema);
-        let prepared = Prepared::new(program, &query.schema, partner).expect("a program fits its tables");
+        let prepared = Prepared::compile(program, &query.schema, partner).expect("a program fits its tables");
         let mut runner =
             Runner::new(&prepared, Limits { work: u64::MAX, bytes: usize::MAX, rows: usize::MAX });
         let examined = self.rows_of(&query.schema).inspect(|row| _ = runner.push(row, &NoPartners)).count();
@@ -179,7 +180,8 @@ impl Backend for Tables {
 
     fn system_rows<'a>(
         &'a mut self,
-        _: SystemSource,
+        _: SystemTable,
+        _: &'a [bool],
         _: Option<&'a Expr>,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<KeptRows, SqlError>> {

@@ -15,7 +15,7 @@ use crate::{
         identifiers,
         tree::{BoundTable, From, Output, Select, Setting, Statement},
     },
-    collation::Coercibility,
+    collator::Derivation,
     error::SqlError,
     expression::{Unary, named_function::NamedFunction, tree::Expr},
     parse::{
@@ -306,7 +306,7 @@ impl<'a> Binder<'a> {
                 || UNSUPPORTED_PREFIXES.iter().any(|prefix| lower.starts_with(prefix)));
         let exists = || self.has_function(&lower);
         if name.database.is_none()
-            && let Some(function) = NamedFunction::find(&lower).filter(|_| !lower.starts_with('+'))
+            && let Some(function) = NamedFunction::find(&lower)
             && !exists()
         {
             return self.named_call(function, arguments, names);
@@ -327,8 +327,8 @@ impl<'a> Binder<'a> {
             values.push(self.assigned(self.expr(argument, names)?, parameter.sql_type, names));
         }
         let is_fixed = program.stored.deterministic && values.iter().all(needs_no_rows);
-        let (view, key) = (self.calling_view(), program.stored.key());
-        let expr = result.typed(Expr::stored_call_from(view.as_ref(), &key, result.value_type(), values));
+        let call = Expr::stored_call(program.stored.key(), self.calling_view(), result.value_type(), values);
+        let expr = result.typed(call);
         if !program.stored.deterministic {
             self.volatile_calls.update(|count| count + 1);
         }
@@ -336,8 +336,8 @@ impl<'a> Binder<'a> {
             return Ok(expr);
         }
         // As a subquery it runs once, and an index can use its value.
-        let coercibility = names.derivation(&expr).map_or(Coercibility::Coercible, Into::into);
-        let output = vec![Output { name: String::new(), expr, column: None, coercibility }];
+        let derivation = names.derivation(&expr).unwrap_or(Derivation::LITERAL);
+        let output = vec![Output { name: String::new(), expr, column: None, derivation }];
         let answer =
             self.answer(Select { output, ..Select::of(From::default()) }, names, Answer::Value, None)?;
         Ok(result.typed(answer))

@@ -5,6 +5,7 @@
 use super::index::TableChange;
 use crate::bind::{
     tests::{bind, number, table},
+    tree::Statement,
     *,
 };
 

@@ -10,7 +10,7 @@ use crate::{
     expression::{Function, named_function::NamedFunction},
     parse::{
         parse_expression,
-        search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_EXPANDED, MATCH_NATURAL},
+        search::{MatchMode, array_cast},
         text::quoted,
     },
 };
@@ -332,6 +332,9 @@ impl<'a> Printer<'a> {
                 }
                 text + "end)"
             }
+            Ast::Cast { .. } if let Some((document, element)) = array_cast(expr) => {
+                format!("cast({} as {} array)", self.value(document)?, lower(element))
+            }
             Ast::Cast { expr, data_type, .. }
             | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
                 let charset =
@@ -405,17 +408,12 @@ impl<'a> Printer<'a> {
             ("json_value", [document, path, returning, clauses @ ..]) => {
                 json_value(document, path, returning, clauses)
             }
-            (ARRAY_CAST, [cast]) => {
-                let open = cast.strip_suffix(')').unwrap_or(cast);
-                format!("{} array)", open.strip_suffix(" charset utf8mb4").unwrap_or(open))
-            }
-            (MATCH_NATURAL | MATCH_BOOLEAN | MATCH_EXPANDED, [text, columns @ ..]) => {
-                let mode = if name == MATCH_BOOLEAN {
-                    " in boolean mode"
-                } else if name == MATCH_EXPANDED {
-                    " with query expansion"
-                } else {
-                    ""
+            ("match", [text, columns @ ..]) if !columns.is_empty() => {
+                let mode = match self.view.and_then(|view| view.parsed.mysql.match_mode(function)) {
+                    Some(MatchMode::Natural) => "",
+                    Some(MatchMode::Boolean) => " in boolean mode",
+                    Some(MatchMode::Expanded) => " with query expansion",
+                    None => return Err(SqlError::not_supported("MATCH in the definition of a table")),
                 };
                 format!("(match {} against ({text}{mode}))", columns.join(","))
             }

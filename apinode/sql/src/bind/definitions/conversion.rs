@@ -40,7 +40,8 @@ pub enum ColumnSource {
 
 impl Binder<'_> {
     /// Binds the conversion of rows. `copied` pairs new columns with old ones.
-    pub fn conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
+    #[doc(hidden)]
+    pub fn row_conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
         let name = TableName::from_catalog(&old.name);
         let renamed =
             Schema::new(twofold_proto::schema::Table { name: old.name.clone(), ..new.table().clone() });

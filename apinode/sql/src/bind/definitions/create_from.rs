@@ -296,7 +296,7 @@ impl Binder<'_> {
                     column.declared_type = crate::bind::expressions::geometry::type_of(&output.expr);
                 }
                 if sql_type.is_text() && sql_type != SqlType::Json {
-                    column.collator = self.collation(output.derivation());
+                    column.collator = self.collation(output.derivation);
                 }
                 (column, !result.nullable && !sql_type.is_long() && !sql_type.is_temporal())
             }

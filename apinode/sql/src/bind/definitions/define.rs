@@ -225,9 +225,9 @@ impl Binder<'_> {
         }
     }
 
-    /// Records the strength of a database's new collation, and returns the base.
+    /// Records a database's new collation, and returns its base.
     pub(super) fn note_database_collator(&self, collator: Collator) -> Collation {
-        self.extras.borrow_mut().database_strength = collator.strength();
+        self.extras.borrow_mut().database_collator = collator;
         collator.base()
     }
 

@@ -317,7 +317,7 @@ fn replaced_as_key(expr: Expr, old: &Expr, new: &Expr) -> Expr {
 /// COLLATE does not change a value, and the comparison around it has recorded the collation.
 fn without_collate(expr: &Expr) -> &Expr {
     match expr {
-        Expr::Collated(inner, _) if !inner.compares() => inner.unmarked(),
+        Expr::Collated(inner, _) if !inner.compares() => inner,
         other => other,
     }
 }

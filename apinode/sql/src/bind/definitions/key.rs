@@ -18,7 +18,7 @@ use super::{
 use crate::{
     bind::{refuse, syntax_error},
     error::{SqlError, codes},
-    parse::search::{ARRAY_CAST, INVISIBLE_OPTION, SEARCH_OPTION},
+    parse::search::{INVISIBLE_OPTION, SEARCH_OPTION, array_cast},
     types::{Computed, SqlType},
 };
 
@@ -88,7 +88,9 @@ impl Key {
         let mut comment = String::new();
         let is_global =
             |method: &ast::IndexType| method.to_string().eq_ignore_ascii_case(global_index::METHOD);
-        let is_array = |column: &ast::IndexColumn| matches!(crate::bind::expressions::names::unwrapped(&column.column.expr), ast::Expr::Function(call) if call.name.to_string() == ARRAY_CAST);
+        let is_array = |column: &ast::IndexColumn| {
+            array_cast(crate::bind::expressions::names::unwrapped(&column.column.expr)).is_some()
+        };
         let (mut search, mut is_invisible) = (columns.iter().any(is_array).then_some(Method::Array), false);
         for option in options {
             match option {

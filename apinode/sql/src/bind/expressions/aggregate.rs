@@ -1,8 +1,8 @@
 //! Aggregates, GROUPING() and ANY_VALUE().
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause};
-use twofold_expr::{group::aggregate::Concat, key::rounded};
-use twofold_proto::collation::Collation;
+use twofold_expr::{group::aggregate::Concat, key::rounded_to_scale};
+use twofold_proto::collation::Collator;
 
 use super::names::{AGGREGATES, GROUPINGS, Names, ORDER_BY};
 use crate::{
@@ -90,7 +90,7 @@ impl Binder<'_> {
                 kind,
                 argument: None,
                 distinct,
-                collation: Collation::Binary,
+                collation: Collator::BINARY,
                 concat: None,
             });
         }
@@ -110,19 +110,13 @@ impl Binder<'_> {
             _ => return Err(wrong()),
         };
         let collation = self.collation(names.derivation(&argument)?);
-        Ok(Aggregate {
-            kind,
-            argument: Some(argument.marked(collation)),
-            distinct,
-            collation: collation.base(),
-            concat,
-        })
+        Ok(Aggregate { kind, argument: Some(argument), distinct, collation, concat })
     }
 
     /// An expression whose values are identical where those of `operand` are equal.
     pub(in crate::bind) fn key(&self, operand: Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
         let collation = self.collation(names.derivation(&operand)?);
-        Ok(names.sort_key(rounded(operand, &[]), collation))
+        Ok(names.sort_key(rounded_to_scale(operand, &[]), collation))
     }
 
     /// One value that is equal for equal rows of `operands`, and NULL if any of them is.
@@ -164,14 +158,16 @@ impl Binder<'_> {
                 FunctionArgumentClause::OrderBy(list) => {
                     // A position refers to an operand.
                     let item = |expr: &Expr| {
-                        let coercibility = names.derivation(expr)?.into();
-                        Ok(Output { name: String::new(), expr: expr.clone(), column: None, coercibility })
+                        let derivation = names.derivation(expr)?;
+                        Ok(Output { name: String::new(), expr: expr.clone(), column: None, derivation })
                     };
                     let selected = operands.iter().map(item).collect::<Result<Vec<Output>, SqlError>>()?;
                     let order =
                         self.order_list(list, &Names { selected: &selected, clause: ORDER_BY, ..*names })?;
-                    concat.order =
-                        order.into_iter().map(|key| (rounded(key.expr, &[]), key.descending)).collect();
+                    concat.order = order
+                        .into_iter()
+                        .map(|key| (rounded_to_scale(key.expr, &[]), key.descending))
+                        .collect();
                 }
                 FunctionArgumentClause::Separator(value) => {
                     let separator = self.value(value)?.literal_value().filter(Datum::is_string);

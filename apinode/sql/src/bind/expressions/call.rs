@@ -14,7 +14,7 @@ use crate::{
     error::{SqlError, codes},
     expression::{
         Binary, Conversion, Function, Unary,
-        function::{Argument, Strings},
+        function::{Argument, Strings, cipher},
         named_function::NamedFunction,
         tree::Expr,
         typing,
@@ -90,7 +90,7 @@ impl Binder<'_> {
         if let Some(call) = self.user_lock_call(&name, function, &plain, names)? {
             return Ok(call);
         }
-        if let Some(call) = self.search_call(&name, &plain, names)? {
+        if let Some(call) = self.search_call(&name, function, &plain, names)? {
             return Ok(call);
         }
         if name == "values"
@@ -233,7 +233,10 @@ impl Binder<'_> {
             }
             Function::AesEncrypt | Function::AesDecrypt if let Some(mode) = settings.encryption_mode => {
                 converted.insert(0, setting(mode));
-                return Ok(NamedFunction::call_of(&format!("+ {}", function.name()), converted));
+                let encrypts = function == Function::AesEncrypt;
+                return Ok(
+                    if encrypts { cipher::ENCRYPT_IN_MODE } else { cipher::DECRYPT_IN_MODE }.call(converted)
+                );
             }
             _ => {}
         }
@@ -390,9 +393,10 @@ impl Binder<'_> {
     /// GREATEST and LEAST compare as dates if any argument is a date, even if the result is a string.
     fn extreme(&self, function: Function, arguments: Vec<Expr>, names: &Names<'_>) -> Result<Expr, SqlError> {
         let arguments = self.same_charset(arguments, names)?;
-        let result = typing::merged_type(&arguments);
-        let date =
-            typing::merged_type(arguments.iter().filter(|argument| argument.bound_type().is_date_or_time()));
+        let result = typing::type_of_alternatives(&arguments);
+        let date = typing::type_of_alternatives(
+            arguments.iter().filter(|argument| argument.bound_type().is_date_or_time()),
+        );
         if result == SqlType::Json {
             return Ok(self.call(function, arguments, names)?.converted(Conversion::Render(result)));
         }
@@ -400,9 +404,8 @@ impl Binder<'_> {
             return self.call(function, arguments, names);
         }
         arguments.iter().try_for_each(|argument| self.copied(argument))?;
-        let digits = arguments
-            .iter()
-            .map(|argument| typing::written_second_digits(Some(argument), argument.bound_type()));
+        let digits =
+            arguments.iter().map(|argument| typing::second_digits_of(Some(argument), argument.bound_type()));
         let date = if date == SqlType::Date { date } else { SqlType::DateTime(digits.max().unwrap_or(0)) };
         let is_greatest = function == Function::Greatest;
         let to_date = if is_greatest { Conversion::DateTimeOrZero } else { Conversion::DateTime };
@@ -499,13 +502,11 @@ impl Binder<'_> {
     /// A call of a function that has no variant in [`Function`].
     pub(in crate::bind) fn named_call(
         &self,
-        function: &NamedFunction,
+        function: &'static NamedFunction,
         arguments: &[&Ast],
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        // With a second argument, ST_SRID and others are different functions.
-        let setter = NamedFunction::find(&format!("+ {}", function.name())).filter(|_| arguments.len() == 2);
-        let function = setter.unwrap_or(function);
+        let function = function.overload(arguments.len());
         if !function.takes(arguments.len()) {
             return Err(wrong_count(function.name()));
         }

@@ -114,7 +114,7 @@ impl Names<'_> {
     fn numeric_branches(&self, mut expr: Expr) -> Expr {
         let branches: Vec<&mut Expr> = match &mut expr {
             Expr::Collated(inner, _) if inner.compares() => vec![inner],
-            Expr::SortKey(inner, _) => vec![inner],
+
             Expr::Case(_, cases, otherwise) => {
                 cases.iter_mut().map(|(_, result)| result).chain(otherwise.as_deref_mut()).collect()
             }
@@ -235,7 +235,7 @@ impl Binder<'_> {
     /// Converts the operands of which one is returned, as in CASE or COALESCE, to their common type.
     pub(super) fn alternatives(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
         let operands = self.same_charset(self.typed_as_alternatives(operands), names)?;
-        let common = typing::merged_type(&operands);
+        let common = typing::type_of_alternatives(&operands);
         let formatted = |operand| if common.is_string() { names.formatted(operand) } else { operand };
         Ok(operands.into_iter().map(|operand| self.widened(formatted(operand), common)).collect())
     }

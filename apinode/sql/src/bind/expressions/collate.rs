@@ -1,6 +1,6 @@
 //! By which collation texts of a statement compare.
 
-use twofold_proto::collation::{Collation, Collator, Repertoire, Strength};
+use twofold_proto::collation::{Collation, Collator, Repertoire};
 
 use super::{
     local::result_collator,
@@ -10,10 +10,9 @@ use super::{
 use crate::{
     bind::{
         Binder, WINDOWS,
-        tree::{Made, Output, Rows, Select, Source, Subquery, What, WindowFunction},
+        tree::{Made, Rows, Select, Source, What, WindowFunction},
     },
     charset::{Charset, Encoding},
-    collation::Coercibility,
     collator::{Derivation, binary_of, illegal},
     error::SqlError,
     expression::{
@@ -24,25 +23,6 @@ use crate::{
     types::SqlType,
 };
 
-impl Output {
-    /// The source of its collation.
-    pub(crate) fn derivation(&self) -> Derivation {
-        self.coercibility.into()
-    }
-
-    /// The collator for a released field that holds `base` for this column.
-    pub(crate) fn collator(&self, base: Collation) -> Collator {
-        Collator::new(base, self.derivation().collator(Collator::BINARY).strength())
-    }
-}
-
-impl Subquery {
-    /// How its values compare with the operand of IN, ANY or ALL.
-    pub(crate) fn collator(&self) -> Collator {
-        self.select.output.first().map_or(self.collation.into(), |output| output.collator(self.collation))
-    }
-}
-
 impl Select {
     /// Whether MySQL makes an ordinary column of this item when it materializes the query: an aggregate, or a function's result.
     pub(in crate::bind) fn materializes(&self, item: usize) -> bool {
@@ -50,7 +30,7 @@ impl Select {
             (Expr::Column(at, _), Some(group)) => group.keys.get(*at),
             (expr, _) => Some(expr),
         };
-        !self.is_mergeable() && value.is_none_or(|value| result_collator(value.unmarked()).is_some())
+        !self.is_mergeable() && value.is_none_or(|value| result_collator(value).is_some())
     }
 }
 
@@ -70,13 +50,12 @@ impl Names<'_> {
         }
         let made = match expr {
             Expr::Collated(inner, _) if inner.compares() => self.derivation(inner)?,
-            Expr::Collated(..) => Explicit(expr.split_collated().1),
-            _ if let Some(inner) = expr.as_mark() => self.derivation(inner)?,
+            Expr::Collated(_, collator) => Explicit(*collator),
             Expr::Column(index, _) => self.derivation_of_column(*index)?,
             Expr::Given(index, _) => match self.frame.map(|frame| frame.given.borrow()) {
                 Some(given) => match (given.get(*index), self.frame.and_then(|frame| frame.parent)) {
                     (Some(Given::Outer(expr)), Some(parent)) => parent.derivation(expr)?,
-                    (Some(Given::Subquery(subquery)), _) => subquery.select.output[0].derivation(),
+                    (Some(Given::Subquery(subquery)), _) => subquery.select.output[0].derivation,
                     _ => Derivation::LITERAL,
                 },
                 None => Derivation::LITERAL,
@@ -155,7 +134,7 @@ impl Names<'_> {
         }
         let applied = self.frame.map(|frame| (frame.applied.borrow(), frame.first_answer()));
         let answer = applied.as_ref().and_then(|(applied, width)| applied.get(index.checked_sub(*width)?));
-        Ok(answer.map_or(Derivation::LITERAL, |apply| apply.subquery.select.output[0].derivation()))
+        Ok(answer.map_or(Derivation::LITERAL, |apply| apply.subquery.select.output[0].derivation))
     }
 }
 
@@ -169,26 +148,25 @@ impl Binder<'_> {
     pub(in crate::bind) fn with_system_collation(&self, mut source: Source) -> Source {
         if self.session.collator().is_case_sensitive() && source.is_mysql_system_table() {
             let of_column = |at| match source.derivation(at) {
-                Derivation::LITERAL => Coercibility::Implicit(Collation::Mb3GeneralCi),
-                other => other.into(),
+                Derivation::LITERAL => Derivation::Implicit(Collation::Mb3GeneralCi.into()),
+                other => other,
             };
-            source.coercibilities = (0..source.width()).map(of_column).collect();
+            source.derivations = (0..source.width()).map(of_column).collect();
         }
         source
     }
 
     /// A derivation as a select list records it.
-    pub(in crate::bind) fn recorded(&self, derivation: Derivation) -> Coercibility {
+    pub(in crate::bind) fn recorded(&self, derivation: Derivation) -> Derivation {
         match derivation {
-            Derivation::LITERAL => Derivation::Coercible(self.recorded_for_literals()).into(),
-            other => other.into(),
+            Derivation::LITERAL => Derivation::Coercible(self.recorded_for_literals()),
+            other => other,
         }
     }
 
     fn recorded_for_literals(&self) -> Option<Collator> {
         let own = self.session.collator();
-        if own.strength() == Strength::Primary && !self.within.is_some_and(|within| within.changes_collation)
-        {
+        if matches!(own, Collator::Basic(_)) && !self.within.is_some_and(|within| within.changes_collation) {
             None
         } else if own.repertoire() == Repertoire::Unicode {
             Some(own)

@@ -82,7 +82,7 @@ fn has_zone_offset(expr: &Expr) -> bool {
 /// Whether an expression is a truth value, which JSON represents as `true` or `false`.
 pub(super) fn is_condition(expr: &Expr) -> bool {
     match expr {
-        Expr::Collated(inner, _) => is_condition(inner.unmarked()),
+        Expr::Collated(inner, _) => is_condition(inner),
         Expr::Binary(operator, ..) => !operator.is_arithmetic() && !operator.is_bitwise(),
         Expr::Unary(operator, _) => !matches!(operator, Unary::Negate | Unary::BitNot),
         Expr::Constant(_, sql_type) => *sql_type == SqlType::Bool,

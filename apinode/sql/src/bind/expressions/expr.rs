@@ -8,7 +8,7 @@ use crate::{
     collator,
     error::{SqlError, codes},
     expression::{Binary, Conversion, Function, Unary, tree::Expr, typing},
-    parse::in_list::unpacked,
+    parse::{in_list::unpacked, search::array_cast},
     sql_mode::SqlMode,
     types::SqlType,
     value::Datum,
@@ -106,6 +106,9 @@ impl Binder<'_> {
             }
             Ast::Case { operand, conditions, else_result, .. } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref(), Construct::Case, names)
+            }
+            Ast::Cast { .. } if let Some((document, element)) = array_cast(expr) => {
+                self.array_cast(document, cast_type(element)?, names)
             }
             Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => {

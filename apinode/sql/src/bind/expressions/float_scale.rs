@@ -282,7 +282,7 @@ impl Binder<'_> {
     /// A constant as a column of this type and scale would hold it. One with more digits than the scale stays as it is.
     fn as_stored(&self, value: Expr, (of, scale): (SqlType, u8)) -> Result<Expr, SqlError> {
         let is_literal = !contains(&value, &|part| {
-            matches!(part, Expr::Parameter(_) | Expr::Given(..) | Expr::Among(..) | Expr::Call(..))
+            matches!(part, Expr::Parameter(_) | Expr::Given(..) | Expr::Among(..)) || part.is_call()
         });
         let value = value.converted(Conversion::Double);
         let whole = Expr::Call(Function::Floor, vec![value.clone()]);

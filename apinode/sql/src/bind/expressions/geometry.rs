@@ -18,7 +18,7 @@ fn is_geometry(expr: &Expr, is_leaf: &dyn Fn(&Expr) -> bool) -> bool {
     };
     expr.bound_type().is_binary()
         && match expr {
-            _ if let Some((function, _)) = expr.as_named() => function.returns_geometry(),
+            Expr::Named(function, _) => function.returns_geometry(),
             // No other binary type needs its declaration.
             _ if expr.declaration().is_some() => true,
             Expr::Collated(inner, _) => is_geometry(inner, is_leaf),
@@ -86,7 +86,7 @@ impl Names<'_> {
 
 /// The type of a column for a spatial expression. Only POINT() has a more specific one than GEOMETRY.
 pub(in crate::bind) fn type_of(expr: &Expr) -> DeclaredType {
-    DeclaredType::Geometry(if expr.arguments_of("point").is_some() {
+    DeclaredType::Geometry(if matches!(expr, Expr::Named(function, _) if function.name() == "point") {
         GeometryType::Point
     } else {
         GeometryType::Geometry

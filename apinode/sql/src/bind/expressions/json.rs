@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
 use twofold_expr::{group::aggregate::Concat, kind::Kind};
-use twofold_proto::{collation::Collation, limits::VALUE_BYTES_MAX};
+use twofold_proto::{collation::Collator, limits::VALUE_BYTES_MAX};
 
 use super::{comparison::is_condition, data_type::cast_type, names::Names};
 use crate::{
@@ -71,7 +71,7 @@ pub(in crate::bind) fn joined(item: Expr, separator: &[u8]) -> Aggregate {
         kind: AggregateKind::GroupConcat,
         argument: Some(item),
         distinct: false,
-        collation: Collation::Binary,
+        collation: Collator::BINARY,
         concat: Some(concat.into()),
     }
 }

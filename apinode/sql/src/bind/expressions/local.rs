@@ -63,7 +63,7 @@ impl Variable {
 pub(crate) fn variable_slot(expr: &Expr) -> Option<usize> {
     let Expr::Convert(collated, Conversion::Declare(_)) = expr else { return None };
     let Expr::Collated(value, _) = &**collated else { return None };
-    if let Expr::Parameter(slot) = value.unmarked().without_declaration() { Some(*slot) } else { None }
+    if let Expr::Parameter(slot) = value.without_declaration() { Some(*slot) } else { None }
 }
 
 /// The collation of an expression that is the result of a stored function.

@@ -175,7 +175,8 @@ impl<'a> Binder<'a> {
 
     /// Applies [`Binder::typed_like`] with the common type of the operands that are not placeholders.
     pub(super) fn typed_by_neighbours(&self, operands: Vec<Expr>) -> Vec<Expr> {
-        let others = typing::merged_type(operands.iter().filter(|operand| operand.placeholder().is_none()));
+        let others =
+            typing::type_of_alternatives(operands.iter().filter(|operand| operand.placeholder().is_none()));
         operands.into_iter().map(|operand| self.typed_like(operand, others)).collect()
     }
 
@@ -185,7 +186,8 @@ impl<'a> Binder<'a> {
         if self.parsed.placeholders() == 0 {
             return operands;
         }
-        let others = typing::merged_type(operands.iter().filter(|operand| operand.placeholder().is_none()));
+        let others =
+            typing::type_of_alternatives(operands.iter().filter(|operand| operand.placeholder().is_none()));
         let typed = |operand: Expr| match operand.placeholder() {
             Some(index) => self.alternative(operand, index, others),
             None => operand,

@@ -13,7 +13,7 @@ use crate::{
         Answer, Binder, constant,
         tree::{Given, Output, Select},
     },
-    collation::Coercibility,
+    collator::Derivation,
     error::SqlError,
     expression::{Binary, Function, Unary, tree::Expr},
     types::SqlType,
@@ -192,5 +192,5 @@ fn any_null(values: impl Iterator<Item = Expr>) -> Expr {
 }
 
 fn only_output(expr: Expr) -> Vec<Output> {
-    vec![Output { name: String::new(), expr, column: None, coercibility: Coercibility::Ignorable }]
+    vec![Output { name: String::new(), expr, column: None, derivation: Derivation::Ignorable }]
 }

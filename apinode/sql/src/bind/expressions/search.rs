@@ -1,27 +1,27 @@
 //! MATCH, vector distances, and the conditions that multi-valued indexes serve.
 
-use sqlparser::ast::Expr as Ast;
+use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
     expression::{
         json::elements::{ELEMENTS, HAS_ELEMENTS, WANTED_ELEMENTS},
         named_function::NamedFunction,
         vector::metric_named,
     },
-    search::{MATCH, SEARCH, Syntax},
+    search::{EXPANDED, MATCH, SEARCH, Syntax},
 };
 use twofold_proto::search::{Method, words::Tokenizer};
 
-use super::{call::wrong_count, data_type::cast_type, json, names::Names};
+use super::{call::wrong_count, json, names::Names};
 use crate::{
     bind::{
         Answer, Binder, SetOperation, constant,
         definitions::expression_index::INDEX_CLAUSE,
         tree::{BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, Source, What},
     },
-    collation::Coercibility,
+    collator::Derivation,
     error::{SqlError, codes},
     expression::{Function, tree::Expr},
-    parse::search::{ARRAY_CAST, MATCH_BOOLEAN, MATCH_EXPANDED, MATCH_NATURAL},
+    parse::search::MatchMode,
     rewrite::conditions::contains,
     types::SqlType,
     value::Datum,
@@ -36,15 +36,13 @@ impl Binder<'_> {
     pub(super) fn search_call(
         &self,
         name: &str,
+        call: &ast::Function,
         arguments: &[&Ast],
         names: &Names<'_>,
     ) -> Result<Option<Expr>, SqlError> {
         Ok(Some(match (name, arguments) {
-            (MATCH_NATURAL | MATCH_BOOLEAN | MATCH_EXPANDED, [text, columns @ ..]) if !columns.is_empty() => {
-                self.match_against(columns, text, name, names)?
-            }
-            (ARRAY_CAST, [Ast::Cast { expr, data_type, .. }]) => {
-                self.array_cast(expr, cast_type(data_type)?, names)?
+            (_, [text, columns @ ..]) if let Some(mode) = self.parsed.mysql.match_mode(call) => {
+                self.match_against(columns, text, mode, names)?
             }
             ("vec_distance", _) if !self.has_function(name) => self.indexed_distance(arguments, names)?,
             _ => return Ok(None),
@@ -55,7 +53,7 @@ impl Binder<'_> {
         &self,
         columns: &[&Ast],
         text: &Ast,
-        mode: &str,
+        mode: MatchMode,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         // Only checks, defaults and generated columns are bound without both.
@@ -93,13 +91,13 @@ impl Binder<'_> {
         })?;
         let tokenizer = Tokenizer { parser, collation: schema.column(found[0].1).collator };
         let syntax =
-            Datum::Binary(Syntax { tokenizer, is_boolean: mode == MATCH_BOOLEAN }.to_bytes().to_vec());
+            Datum::Binary(Syntax { tokenizer, is_boolean: mode == MatchMode::Boolean }.to_bytes().to_vec());
         let head = [Datum::UInt(schema.id.0.into()), Datum::UInt(index.0.into()), syntax];
         let score = |text: Expr, columns: Vec<Expr>| {
-            let search = NamedFunction::call_of(SEARCH, head.iter().map(constant).chain([text]).collect());
-            NamedFunction::call_of(MATCH, [search].into_iter().chain(columns).collect())
+            let search = SEARCH.call(head.iter().map(constant).chain([text]).collect());
+            MATCH.call([search].into_iter().chain(columns).collect())
         };
-        if mode != MATCH_EXPANDED {
+        if mode != MatchMode::Expanded {
             return Ok(score(text, columns));
         }
         let has_subquery = contains(&text, &|part| matches!(part, Expr::Given(..) | Expr::Among(..)));
@@ -107,10 +105,7 @@ impl Binder<'_> {
         let indexed = schema.search_index(index).into_iter().flat_map(|index| &index.columns);
         let own: Vec<Expr> = indexed.map(|&at| Expr::Column(at.into(), table.sql_type(at.into()))).collect();
         let rows = self.text_of_rows(table, score(text.clone(), own.clone()), own, names)?;
-        Ok(score(
-            NamedFunction::call_of(twofold_expr::search::EXPANDED, vec![constant(&head[2]), text, rows]),
-            columns,
-        ))
+        Ok(score(EXPANDED.call(vec![constant(&head[2]), text, rows]), columns))
     }
 
     /// A subquery for the text in some columns of the rows that satisfy a condition.
@@ -139,12 +134,7 @@ impl Binder<'_> {
                 rollup: false,
                 applied: Vec::new(),
             }),
-            output: vec![Output {
-                name: String::new(),
-                expr,
-                column: None,
-                coercibility: Coercibility::Coercible,
-            }],
+            output: vec![Output { name: String::new(), expr, column: None, derivation: Derivation::LITERAL }],
             ..Select::of(From::of_table(table.clone()))
         };
         // As a derived table, it may read the table that an UPDATE or DELETE changes.
@@ -155,7 +145,12 @@ impl Binder<'_> {
         self.answer(Select { output, ..Select::of(from) }, names, Answer::Value, None)
     }
 
-    fn array_cast(&self, document: &Ast, element: SqlType, names: &Names<'_>) -> Result<Expr, SqlError> {
+    pub(super) fn array_cast(
+        &self,
+        document: &Ast,
+        element: SqlType,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
         let of_type = |name: &str| format!("CAST-ing data to array of {name}");
         crate::bind::refuse([
             (names.clause != INDEX_CLAUSE, "CAST( .. AS .. ARRAY) outside of a functional index"),
@@ -208,15 +203,9 @@ impl Binder<'_> {
                 added.extend(
                     filter.conjuncts().iter().filter_map(|condition| wanted(condition, document)).map(
                         |(values, needs_all)| {
-                            let wanted = NamedFunction::call_of(
-                                WANTED_ELEMENTS,
-                                vec![values.clone(), element.clone()],
-                            );
+                            let wanted = WANTED_ELEMENTS.call(vec![values.clone(), element.clone()]);
                             let column = Expr::Column(offset + at, table.sql_type(at));
-                            NamedFunction::call_of(
-                                HAS_ELEMENTS,
-                                vec![column, wanted, constant(&needs_all.into())],
-                            )
+                            HAS_ELEMENTS.call(vec![column, wanted, constant(&needs_all.into())])
                         },
                     ),
                 );
@@ -239,7 +228,7 @@ fn wanted<'e>(condition: &'e Expr, document: &Expr) -> Option<(&'e Expr, bool)> 
 }
 
 /// A call of a named function, as its form that workers evaluate if it has one.
-pub(super) fn specialized(function: &NamedFunction, mut values: Vec<Expr>) -> Result<Expr, SqlError> {
+pub(super) fn specialized(function: &'static NamedFunction, mut values: Vec<Expr>) -> Result<Expr, SqlError> {
     match values.get(2).and_then(Expr::literal_value) {
         Some(Datum::Text(metric)) if function.name() == "distance" => {
             let (b, a) = (values.swap_remove(1), values.swap_remove(0));

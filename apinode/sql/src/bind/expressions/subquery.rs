@@ -7,7 +7,7 @@
 use std::cell::{Cell, RefCell};
 
 use sqlparser::ast;
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use super::{
     expr::operand_columns,
@@ -19,7 +19,6 @@ use crate::{
         queries::select::Select,
         tree::{From, Item, Window},
     },
-    collator::Derivation,
     error::SqlError,
     expression::{
         Binary,
@@ -51,7 +50,7 @@ pub struct Subquery {
     /// What it answers.
     pub answer: Answer,
     /// By what texts of a set compare.
-    pub collation: Collation,
+    pub collation: Collator,
     /// Whether it must run again for each row of the enclosing query, because it calls a volatile function.
     pub varies: bool,
 }
@@ -236,18 +235,16 @@ impl Binder<'_> {
         let varies = is_volatile && frame.width.get().is_some_and(|width| width > 0);
         // ON DUPLICATE KEY UPDATE has no plan that a subquery could be applied in.
         let fixed = select.given.iter().all(is_fixed) && !varies || names.new_row;
-        let mut collation = Collation::Binary;
+        let mut collation = Collator::BINARY;
         if let Some(quantified) = &mut quantified {
             self.match_subquery(&mut quantified.of, &mut select, names);
-            let values = select.output[0].derivation();
+            let values = select.output[0].derivation;
             let together = self.together([names.derivation(&quantified.of)?, values])?;
-            let collator = together.unwrap_or_default();
-            collation = collator.base();
+            collation = together.unwrap_or_default();
             quantified.collation = collation;
-            quantified.of = std::mem::replace(&mut quantified.of, Expr::NULL).marked(collator);
-            // `Subquery::collator` finds the strength here.
-            if collation == Collation::AiCi {
-                select.output[0].coercibility = Derivation::Explicit(collator).into();
+            // DISTINCT must keep the values that a comparison of a greater strength tells apart.
+            for own in select.distinct.iter_mut().flatten().filter(|own| own.base() == collation.base()) {
+                *own = collation;
             }
         }
         let subquery = Subquery { select, answer, collation, varies };
@@ -288,7 +285,7 @@ impl Binder<'_> {
             };
         }
         let of = self.expr(of, names)?;
-        let quantified = Quantified { of, operator, all, collation: Collation::Binary };
+        let quantified = Quantified { of, operator, all, collation: Collator::BINARY };
         self.subquery(query, names, Answer::Set, Some(quantified))
     }
 }

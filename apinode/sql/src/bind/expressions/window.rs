@@ -101,7 +101,7 @@ impl WindowFunction {
         let sql_type = match self {
             Self::RowNumber | Self::Rank | Self::DenseRank | Self::Ntile(_) => SqlType::UNSIGNED,
             Self::PercentRank | Self::CumeDist => SqlType::Double,
-            Self::Shifted { value, default, .. } => typing::merged_type([value, default]),
+            Self::Shifted { value, default, .. } => typing::type_of_alternatives([value, default]),
             Self::Nth(value, _) | Self::Last(value) => value.bound_type(),
             Self::Aggregate(aggregate) => aggregate.sql_type(&[]),
         };

@@ -20,7 +20,7 @@ impl Binder<'_> {
         self.volatile.set(true);
         let parts = tables.iter().map(|name| self.checksum_query(name, computes));
         let parsed = parse(&parts.collect::<Result<Vec<_>, _>>()?.join(" UNION ALL "))?;
-        Binder::new(self.tables, self.session, self.now, &parsed).bind()
+        Binder::new(self.tables, self.session, self.now, &parsed).bind_statement()
     }
 
     fn checksum_query(&self, written: &ast::ObjectName, computes: bool) -> Result<String, SqlError> {

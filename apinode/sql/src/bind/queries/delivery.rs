@@ -9,7 +9,7 @@ use crate::{
         expressions::{local::stored_member, names::Names, subquery::Frame},
         tree::{From, Output, Select, Setting, Statement},
     },
-    collation::Coercibility,
+    collator::Derivation,
     error::{SqlError, codes},
     expression::{Function, tree::Expr},
     parse::{Syntax, VariableName},
@@ -116,7 +116,7 @@ impl Binder<'_> {
                     name: String::new(),
                     expr,
                     column: None,
-                    coercibility: Coercibility::Coercible,
+                    derivation: Derivation::LITERAL,
                 });
             }
         }
@@ -156,9 +156,9 @@ fn lifted(select: &mut Select) -> Vec<Expr> {
             Expr::Column(..) | Expr::Given(..) | Expr::Among(..) => true,
             // Together with its operand it is exact, also in the hour that a time zone repeats.
             Expr::Call(Function::ToUtc, _) => true,
-            Expr::Call(Function::Stored, _) => {
-                expr.as_named().is_none_or(|(function, _)| function.name() == MATCH)
-            }
+            Expr::Awaited(..) => true,
+            Expr::Named(function, _) => *function == MATCH,
+            Expr::Declared(..) => false,
             // A long value need not leave its data node.
             _ => {
                 let mut is_cheaper = false;
@@ -198,7 +198,7 @@ fn lifted(select: &mut Select) -> Vec<Expr> {
             name: String::new(),
             expr: Expr::NULL,
             column: None,
-            coercibility: Coercibility::Coercible,
+            derivation: Derivation::LITERAL,
         });
     }
     select.output = items;

@@ -20,7 +20,6 @@ use crate::{
         tree::BoundTable,
         writes::partition_rows::selection_of,
     },
-    collation::Coercibility,
     collator::Derivation,
     error::{SqlError, codes},
     expression::{Binary, json::JsonTable, tree::Expr},
@@ -92,11 +91,6 @@ pub struct Made {
 }
 
 impl Made {
-    /// Why a column compares as it does.
-    pub fn coercibility(&self, column: usize) -> Coercibility {
-        self.derivation(column).into()
-    }
-
     pub(crate) fn derivation(&self, column: usize) -> Derivation {
         let is_name = |suffix: &&str| self.columns[column].0.ends_with(suffix);
         let parts = match &self.what {
@@ -136,18 +130,11 @@ impl Made {
             None => Ok(()),
         }
     }
-
-    /// By what its columns compare, for a connection whose literals compare so.
-    pub fn collations(&self, literals: Collation) -> Vec<Collation> {
-        (0..self.columns.len())
-            .map(|column| self.derivation(column).collator(literals.into()).base())
-            .collect()
-    }
 }
 
 /// Why a column of a set operation compares as it does.
 pub(super) fn derivation_of(parts: &[Part], column: usize) -> Derivation {
-    let all = parts.iter().map(|part| part.select.output[column].derivation());
+    let all = parts.iter().map(|part| part.select.output[column].derivation);
     // COLLATE in one part holds for the others; where two disagree the first one decides.
     all.reduce(|a, b| a.and(b).unwrap_or(a)).unwrap_or(Derivation::Ignorable)
 }
@@ -189,8 +176,8 @@ pub struct Source {
     pub rows: Rows,
     /// The index hints of a table.
     pub hints: IndexHints,
-    /// For [`What::Previous`], the coercibility of each column; otherwise empty.
-    pub coercibilities: Vec<Coercibility>,
+    /// For [`What::Previous`], the derivation of each column; otherwise empty.
+    pub derivations: Vec<Derivation>,
     /// The view whose query produces its rows.
     pub view: Option<TableName>,
     /// The lock of the locking clauses that apply to it.
@@ -207,7 +194,7 @@ impl Source {
             offset,
             rows,
             hints: IndexHints::default(),
-            coercibilities: Vec::new(),
+            derivations: Vec::new(),
             view: None,
             lock: Lock::None,
             when_locked: WhenLocked::Wait,
@@ -265,17 +252,12 @@ impl Source {
         }
     }
 
-    /// Why a column compares as it does.
-    pub fn coercibility(&self, column: usize) -> Coercibility {
-        self.derivation(column).into()
-    }
-
     pub(crate) fn derivation(&self, column: usize) -> Derivation {
         match &self.rows {
             _ if !self.sql_type(column).is_text() => Derivation::Ignorable,
             Rows::Table(table) => Derivation::Implicit(table.schema.column(column).collator),
             Rows::Made(made) => {
-                self.coercibilities.get(column).map_or_else(|| made.derivation(column), |own| (*own).into())
+                self.derivations.get(column).copied().unwrap_or_else(|| made.derivation(column))
             }
         }
     }
@@ -513,7 +495,7 @@ impl Binder<'_> {
             ast::TableFactor::JsonTable { columns, .. } => {
                 let (alias, made) = self.json_table(factor, names)?;
                 Source {
-                    coercibilities: self.json_collations(columns)?,
+                    derivations: self.json_collations(columns)?,
                     ..Source::new(alias, offset, Rows::Made(made))
                 }
             }

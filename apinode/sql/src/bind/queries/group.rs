@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::Collator;
 
 use super::dependence::{column, determined_by};
 use crate::{
@@ -166,7 +166,7 @@ impl Grouper<'_> {
             kind,
             argument: Some(expr),
             distinct: false,
-            collation: Collation::Binary,
+            collation: Collator::BINARY,
             concat: None,
         };
         let place = aggregates.iter().position(|known| *known == any).unwrap_or_else(|| {

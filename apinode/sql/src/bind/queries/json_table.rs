@@ -12,7 +12,6 @@ use crate::{
         syntax_error,
         tree::{Made, What},
     },
-    collation::Coercibility,
     collator::Derivation,
     error::{SqlError, codes},
     expression::{
@@ -53,7 +52,7 @@ impl Binder<'_> {
     }
 
     /// How the values of each column compare.
-    pub(super) fn json_collations(&self, columns: &[JsonTableColumn]) -> Result<Vec<Coercibility>, SqlError> {
+    pub(super) fn json_collations(&self, columns: &[JsonTableColumn]) -> Result<Vec<Derivation>, SqlError> {
         let (declared, mut all) = (&self.parsed.mysql.json_charsets, Vec::new());
         for column in columns {
             match column {
@@ -69,9 +68,9 @@ impl Binder<'_> {
                     let collator = collator.filter(|own| crate::collator::charset(*own).name == "utf8mb4");
                     let other =
                         || SqlError::not_supported("a character set other than utf8mb4 in JSON_TABLE");
-                    all.push(Derivation::Implicit(collator.ok_or_else(other)?).into());
+                    all.push(Derivation::Implicit(collator.ok_or_else(other)?));
                 }
-                _ => all.push(Coercibility::Coercible),
+                _ => all.push(Derivation::LITERAL),
             }
         }
         Ok(all)

@@ -32,7 +32,7 @@ impl Select {
         };
         if let Derivation::Implicit(collation)
         | Derivation::Coercible(Some(collation))
-        | Derivation::Explicit(collation) = output.derivation()
+        | Derivation::Explicit(collation) = output.derivation
         {
             column.details.collation = Some(collation);
         }

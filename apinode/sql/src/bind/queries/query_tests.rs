@@ -3,6 +3,7 @@
 use crate::{
     bind::{
         tests::{bind, number, refused},
+        tree::{Apply, Made, Part, Rows, Select, Statement, What},
         *,
     },
     expression::tree::Expr,

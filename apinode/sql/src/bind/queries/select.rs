@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use sqlparser::ast;
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
     expansion::{QUERY_DEPTH, QUERY_SIZE},
@@ -22,7 +22,7 @@ use crate::{
         refuse,
         tree::{Aggregate, Delivery, Window},
     },
-    collation::Coercibility,
+    collator::Derivation,
     error::{Code, SqlError, codes},
     expression::tree::Expr,
     sql_mode::SqlMode,
@@ -48,7 +48,7 @@ pub struct Output {
     /// The column of joined rows that it is, if it is one.
     pub column: Option<usize>,
     /// Why it compares as it does.
-    pub coercibility: Coercibility,
+    pub derivation: Derivation,
 }
 
 /// A key by which rows are sorted.
@@ -66,7 +66,7 @@ pub struct Group {
     /// Rows that are equal in these are one group; without any there is one group, be there rows or not.
     pub keys: Vec<Expr>,
     /// By what these compare.
-    pub collations: Vec<Collation>,
+    pub collations: Vec<Collator>,
     /// What is made of a group.
     pub aggregates: Vec<Aggregate>,
     /// Only groups for which this holds.
@@ -102,7 +102,7 @@ pub struct Select {
     /// What is given of each.
     pub output: Vec<Output>,
     /// Equal ones once: by what their columns compare.
-    pub distinct: Option<Vec<Collation>>,
+    pub distinct: Option<Vec<Collator>>,
     /// In which order.
     pub order: Vec<Order>,
     /// How many at most.
@@ -294,8 +294,8 @@ impl Binder<'_> {
         // Groups are distinct already if all their keys are selected.
         let is_selected = |key: &Expr| output.iter().any(|output| output.expr == *key);
         let merges_rows = distinct && !(is_grouped && !rollup && keys.iter().all(is_selected));
-        let distinct = distinct
-            .then(|| output.iter().map(|output| self.collation(output.derivation()).base()).collect());
+        let distinct =
+            distinct.then(|| output.iter().map(|output| self.collation(output.derivation)).collect());
         let (given, applied, windows) = (frame.given.take(), frame.applied.take(), frame.windows.take());
         let mut bound = Select { given, applied, windows, output, distinct, order, ..Select::of(from) };
         conditions.into_iter().chain(filter).for_each(|condition| bound.require(condition));
@@ -304,16 +304,13 @@ impl Binder<'_> {
         if is_grouped {
             let group = Group {
                 keys,
-                collations: collations.iter().map(|collator| collator.base()).collect(),
+                collations,
                 aggregates: aggregates.take(),
                 having,
                 rollup,
                 applied: Vec::new(),
             };
             apply_grouping(&mut bound, group, &frame, filter_answers, self.session.is_grouping_lenient())?;
-            for (key, collator) in bound.group.iter_mut().flat_map(|group| &mut group.keys).zip(collations) {
-                *key = std::mem::replace(key, Expr::NULL).marked(collator);
-            }
         } else if let Some(having) = having {
             bound.require(having);
         }
@@ -359,11 +356,11 @@ impl Binder<'_> {
             };
             let declared = || from.source_of(column?).and_then(|(source, at)| source.fixed_label(at));
             let name = alias.or_else(declared).unwrap_or_else(|| self.parsed.label(select, index, expr));
-            let coercibility = names.derivation(&bound)?.into();
-            output.push(Output { name, expr: bound, column, coercibility });
+            let derivation = names.derivation(&bound)?;
+            output.push(Output { name, expr: bound, column, derivation });
         }
         check_width(output.len())?;
-        output.iter_mut().for_each(|output| output.coercibility = self.recorded(output.derivation()));
+        output.iter_mut().for_each(|output| output.derivation = self.recorded(output.derivation));
         Ok(output)
     }
 
@@ -465,8 +462,8 @@ impl Binder<'_> {
             let (source, at) =
                 from.source_of(column).filter(|(source, at)| !source.is_hidden(*at) || is_common())?;
             let expr = Expr::Column(column, source.sql_type(at));
-            let (name, coercibility) = (source.name(at).to_owned(), source.coercibility(at));
-            Some(Output { name, expr, column: Some(column), coercibility })
+            let (name, derivation) = (source.name(at).to_owned(), source.derivation(at));
+            Some(Output { name, expr, column: Some(column), derivation })
         };
         let output: Vec<Output> = columns.into_iter().filter_map(output).collect();
         match (output.is_empty(), of) {

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::BTreeSet};
 
 use sqlparser::ast;
-use twofold_proto::{collation::Strength, message::WhenLocked};
+use twofold_proto::{collation::Collator, message::WhenLocked};
 
 use super::{
     from::{From, Made, Part, Rows, SetOperation, Source, What},
@@ -41,7 +41,7 @@ impl Select {
             name: source.name(column).to_owned(),
             expr: Expr::Column(column, source.sql_type(column)),
             column: Some(column),
-            coercibility: source.coercibility(column),
+            derivation: source.derivation(column),
         };
         Select { output: source.range().map(output).collect(), ..Select::of(From::of_source(source)) }
     }
@@ -189,7 +189,9 @@ impl Binder<'_> {
         let made = self.with_common_types(made_of(parts));
         // MySQL also refuses UNION ALL, but release 0.1.1 accepts that for its collations.
         let is_mixed = |column| match made.derivation(column) {
-            Derivation::Mixed(a, b) => compares_rows || a.strength().max(b.strength()) > Strength::Primary,
+            Derivation::Mixed(a, b) => {
+                compares_rows || !matches!((a, b), (Collator::Basic(_), Collator::Basic(_)))
+            }
             _ => false,
         };
         if (0..made.columns.len()).any(is_mixed) {

@@ -56,7 +56,7 @@ impl Binder<'_> {
                 .ok_or_else(|| SqlError::new(codes::MISPLACED_DEFAULT, text))?;
             Ok(Output {
                 name: format!("column_{at}"),
-                coercibility: self.recorded(names.derivation(&expr)?),
+                derivation: self.recorded(names.derivation(&expr)?),
                 expr,
                 column: None,
             })

@@ -350,7 +350,7 @@ impl<'a> Binder<'a> {
             // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
             let mut column = origin.map_or_else(
                 || ColumnDef {
-                    collator: self.collation(output.derivation()),
+                    collator: self.collation(output.derivation),
                     ..ColumnDef::new("", sql_type.column_type())
                 },
                 bare_copy,

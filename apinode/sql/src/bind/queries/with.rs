@@ -100,14 +100,14 @@ impl Recursion<'_> {
                 other => other,
             };
         }
-        let coercibility = |column| match super::from::derivation_of(anchor, column) {
+        let derivation = |column| match super::from::derivation_of(anchor, column) {
             Derivation::Explicit(collation) => Derivation::Implicit(collation),
             other => other,
         };
-        let coercibilities = (0..made.columns.len()).map(coercibility).map(Into::into).collect();
+        let derivations = (0..made.columns.len()).map(derivation).collect();
         made.name_columns(&self.table.alias)?;
         *self.previous.borrow_mut() =
-            Some(Source { coercibilities, ..Source::new(String::new(), 0, Rows::Made(made)) });
+            Some(Source { derivations, ..Source::new(String::new(), 0, Rows::Made(made)) });
         Ok(())
     }
 

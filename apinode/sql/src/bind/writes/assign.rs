@@ -42,7 +42,7 @@ pub(in crate::bind) fn copied_column(origin: Option<(&BoundTable, usize)>, expr:
         let lacks_empty_member = |of: &DeclaredType| matches!(of, DeclaredType::Enum(members) if !members.iter().any(String::is_empty));
         if match origin {
             Some((table, column)) => lacks_empty_member(&table.schema.column(column).declared_type),
-            None => variable_slot(&expr).and(expr.declaration()).is_some_and(|of| lacks_empty_member(&of)),
+            None => variable_slot(&expr).and(expr.declaration()).is_some_and(lacks_empty_member),
         } {
             return with_empty_member(expr);
         }
@@ -66,7 +66,7 @@ impl Select {
         let output = &mut self.output[index];
         let source = output.column.and_then(|column| self.from.source_of(column));
         let origin = source.and_then(|(source, column)| source.origin(column));
-        let is_latin1 = matches!(output.derivation(), Derivation::Implicit(of) | Derivation::Coercible(Some(of)) if of.repertoire() == Repertoire::Latin1);
+        let is_latin1 = matches!(output.derivation, Derivation::Implicit(of) | Derivation::Coercible(Some(of)) if of.repertoire() == Repertoire::Latin1);
         convert(&mut output.expr, |expr| match is_latin1 && takes_bytes(expr.bound_type(), to) {
             true => Expr::Call(Function::Latin1Bytes, vec![expr]),
             false => copied_column(origin, expr, to),

@@ -1,7 +1,6 @@
 //! LOAD DATA LOCAL INFILE, as an INSERT whose rows a [`Loader`] computes from the fields of each line.
 
 use sqlparser::ast;
-use twofold_proto::collation::Collation;
 
 use super::write::{column, refuse_reading};
 use crate::{
@@ -15,7 +14,7 @@ use crate::{
         },
     },
     charset::Charset,
-    collation::{self, Coercibility},
+    collator::Derivation,
     delimited::{Format, Line},
     error::{SqlError, codes},
     expression::{Context, Conversion, Level, tree::Expr},
@@ -48,13 +47,6 @@ pub struct Load {
 }
 
 impl Load {
-    /// The character set of the file, for a session whose database has this collation.
-    pub fn charset(&self, of_database: Collation) -> Charset {
-        self.charset
-            .or_else(|| Charset::from_name(collation::charset(of_database).name).ok())
-            .unwrap_or_default()
-    }
-
     /// The values to insert for line number `number`. A column without a field gets its default.
     ///
     /// # Errors
@@ -296,8 +288,7 @@ impl Slots<'_> {
 }
 
 fn value_query(expr: Expr, given: Vec<Given>, applied: Vec<Apply>) -> Statement {
-    let output =
-        vec![Output { name: String::new(), expr, column: None, coercibility: Coercibility::Coercible }];
+    let output = vec![Output { name: String::new(), expr, column: None, derivation: Derivation::LITERAL }];
     Statement::Select(Box::new(Select { given, applied, output, ..Select::of(From::default()) }))
 }
 

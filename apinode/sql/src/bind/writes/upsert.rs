@@ -132,13 +132,13 @@ fn carry(select: &mut Select, values: Vec<&mut Expr>, offset: usize) -> Result<(
     columns.dedup();
     for &column in &columns {
         let Some((source, at)) = select.from.source_of(column) else { continue };
-        let (expr, coercibility) = (Expr::Column(column, source.sql_type(at)), source.coercibility(at));
+        let (expr, derivation) = (Expr::Column(column, source.sql_type(at)), source.derivation(at));
         if let Some(collations) = &mut select.distinct {
             let same = select.output.iter().position(|output| output.expr == expr);
             let what = "a column in ON DUPLICATE KEY UPDATE that SELECT DISTINCT does not select";
             collations.push(collations[same.ok_or_else(|| SqlError::not_supported(what))?]);
         }
-        select.output.push(Output { name: String::new(), expr, column: Some(column), coercibility });
+        select.output.push(Output { name: String::new(), expr, column: Some(column), derivation });
     }
     for value in values {
         *value = value.with_columns(&|column, sql_type| match (column.checked_sub(offset), sql_type) {

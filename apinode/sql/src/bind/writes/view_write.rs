@@ -31,7 +31,7 @@ use crate::{
             What,
         },
     },
-    collation::Coercibility,
+    collator::Derivation,
     error::{SqlError, codes},
     expression::tree::Expr,
     privilege::{Privilege, Privileges},
@@ -258,7 +258,7 @@ impl Binder<'_> {
             name: String::new(),
             expr: expr.clone(),
             column: None,
-            coercibility: Coercibility::Coercible,
+            derivation: Derivation::LITERAL,
         };
         let (output, columns) = (values.map(item).collect(), view.columns_in(source));
         let mut select = self

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use twofold_expr::group::Accumulator;
+use twofold_expr::group::RunningAggregate;
 
 use super::buffer::Buffer;
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 const STRIDE: u64 = 512;
 
 pub(super) struct Sliding<'e> {
-    accumulator: Accumulator<'e>,
+    accumulator: RunningAggregate<&'e Aggregate>,
     /// The latest frame that was not empty.
     frame: Range<u64>,
     /// The aggregate of `frame`.
@@ -39,7 +39,7 @@ pub(super) struct Sliding<'e> {
 impl<'e> Sliding<'e> {
     pub fn new(env: &Env<'_>, aggregate: &'e Aggregate) -> Sliding<'e> {
         Sliding {
-            accumulator: Accumulator::new(aggregate),
+            accumulator: RunningAggregate::new(aggregate),
             frame: 0..0,
             result: Datum::Null,
             middle: 0,

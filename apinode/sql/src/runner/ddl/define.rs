@@ -289,7 +289,7 @@ impl Runner {
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
-        let collator = |base| Collator::new(base, statement.extras.database_strength);
+        let collator = |base| statement.extras.database_collator.unless_changed(base);
         match define {
             Define::CreateDatabase { name, if_not_exists, collation } => {
                 self.create_database(name, *if_not_exists, collator(*collation), context).await

@@ -131,7 +131,7 @@ impl Runner {
         let (now, parsed) = (self.statement_time(), parse("DO 0")?);
         let (conversion, coverage) = {
             let binder = Binder::new(&|_| None, &self.session, now, &parsed);
-            let conversion = binder.conversion(&rebuild.old, shadow, &rebuild.copied);
+            let conversion = binder.row_conversion(&rebuild.old, shadow, &rebuild.copied);
             let coverage = binder.coverage_of(&conversion.new)?;
             (conversion, coverage)
         };
@@ -144,8 +144,13 @@ impl Runner {
             constraints: rebuild.revision.clone(),
         };
         let blocks_writes = rebuild.blocks_writes;
-        let steps =
-            exec::Rebuild { conversion, swap, blocks_writes, last_pass_rows: self.last_pass_rows, now };
+        let steps = exec::rebuild::Rebuild {
+            conversion,
+            swap,
+            blocks_writes,
+            last_pass_rows: self.last_pass_rows,
+            now,
+        };
         let held = self.take_change_lock(rebuild.old.id);
         self.transaction.adopt(held);
         let (old, lock) = (&rebuild.old, if self.transaction.is_open() { Lock::Initial } else { Lock::None });

@@ -65,7 +65,7 @@ impl Runner {
             .with_views(&views)
             .with_programs(&programs)
             .with_allowance(self.share.clone());
-        let bound = binder.bind().map(|statement| {
+        let bound = binder.bind_statement().map(|statement| {
             let origin = Origin {
                 catalog: tables.version.number,
                 tables: used.take().into_values().collect(),

@@ -52,8 +52,11 @@ pub(super) struct Invocation<'i> {
 
 /// Whether a statement is one expression that has no effects and needs no state of a running statement.
 fn is_plain(statement: &Statement) -> bool {
-    let is_volatile = |part: &Expr| matches!(part, Expr::Call(function, _) if function.is_volatile());
-    matches!(statement, Statement::Set(settings) if matches!(&settings[..], [Setting::Local(_, value)] if !needs_statement(value) && !contains(value, &is_volatile)))
+    let needs_state = |part: &Expr| match part {
+        Expr::Call(function, _) => function.is_volatile(),
+        other => other.is_call(),
+    };
+    matches!(statement, Statement::Set(settings) if matches!(&settings[..], [Setting::Local(_, value)] if !needs_statement(value) && !contains(value, &needs_state)))
 }
 
 fn closed() -> SqlError {

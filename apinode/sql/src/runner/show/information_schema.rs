@@ -60,7 +60,7 @@ impl Runner {
             }
             _ => {}
         }
-        let is_wanted = view.name_filter(filter, context);
+        let is_wanted = view.wanted_names(filter, context);
         let mut catalog = Catalog { databases: Vec::new(), tables: self.permitted_tables() };
         catalog.tables.retain(|(name, _)| is_wanted(name));
         for (_, schema) in &mut catalog.tables {

@@ -7,7 +7,7 @@ mod system;
 
 use std::sync::Arc;
 
-use twofold_proto::{catalog::TableDef, collation::Collation, schema::Schema};
+use twofold_proto::{catalog::TableDef, collation::Collator, schema::Schema};
 
 use super::{
     SYSTEM_DATABASE, Stop, counters,
@@ -19,7 +19,7 @@ use crate::{
     bind::{Extras, TableName, create_statement, tree::Show, with_local_defaults},
     collator,
     error::{SqlError, codes},
-    expression::{Context, Level, evaluate::like},
+    expression::{Context, Level, evaluate::matches_pattern},
     information::{self, performance::Performance, privileges::restrict_columns},
     parse::{quoting::Quoting, text::quoted},
     privilege::Privilege,
@@ -38,12 +38,16 @@ pub(crate) fn text_columns<const N: usize>(names: [&str; N]) -> Vec<ResultColumn
 }
 
 pub fn is_like(name: &str, pattern: &Option<String>) -> bool {
-    pattern.as_ref().is_none_or(|pattern| like(name, pattern, Some('\\'), Collation::AiCi) == Some(true))
+    pattern
+        .as_ref()
+        .is_none_or(|pattern| matches_pattern(name, pattern, Some('\\'), Collator::AI_CI) == Some(true))
 }
 
 /// Matches the name of a database or a table, in which case counts.
 fn is_named(name: &str, pattern: &Option<String>) -> bool {
-    pattern.as_ref().is_none_or(|pattern| like(name, pattern, Some('\\'), Collation::Binary) == Some(true))
+    pattern
+        .as_ref()
+        .is_none_or(|pattern| matches_pattern(name, pattern, Some('\\'), Collator::BINARY) == Some(true))
 }
 
 /// The rows of SHOW COLUMNS, from those of the view `COLUMNS`.

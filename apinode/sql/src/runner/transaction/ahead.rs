@@ -130,7 +130,7 @@ impl Runner {
         self.metadata.ahead = Rc::downgrade(&ahead);
         let mut writer = Confirming { writer: &mut *output.writer, ahead: &ahead };
         let mut confirming = Output::new(&mut writer);
-        let result = exec::execute(statement, execution, context, self, &mut confirming).await;
+        let result = exec::statement::execute(statement, execution, context, self, &mut confirming).await;
         output.rows = confirming.rows;
         let confirmed = ahead.confirm().await;
         let Some(open) = &mut self.transaction.open else { return Ok(result) };
@@ -149,7 +149,7 @@ impl Runner {
         if self.must_hold_tables(statement, context) {
             self.hold_tables(statement).await?;
         }
-        Ok(exec::execute(statement, execution, context, self, output).await)
+        Ok(exec::statement::execute(statement, execution, context, self, output).await)
     }
 
     /// Sends a hold request that succeeds only if the tables have been free since before this call.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{metadata_locks::Encoder, open::Open};
 use crate::{
-    exec::{Backend, KeyRead, LockUse, Route, Snapshot},
+    exec::{KeyRead, LockUse, Route, Snapshot, backend::Backend},
     expression::Context,
     runner::Runner,
 };
@@ -149,7 +149,7 @@ impl Runner {
         result
     }
 
-    /// See [`Backend::look_up`](crate::exec::Backend::look_up).
+    /// See [`Backend::look_up`](crate::exec::backend::Backend::look_up).
     pub(crate) async fn send_lookups(
         &mut self,
         entries: &[Operation],
@@ -225,7 +225,7 @@ impl Runner {
         Ok(None)
     }
 
-    /// See [`Backend::upsert`](crate::exec::Backend::upsert).
+    /// See [`Backend::upsert`](crate::exec::backend::Backend::upsert).
     pub(crate) async fn send_upsert(
         &mut self,
         operations: &[Operation],

@@ -312,7 +312,7 @@ fn compile(cx: &mut Context, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result
         joined.push(Some((target, schema)));
     }
     let partner = |table, _| joined.iter().flatten().map(|(_, schema)| &**schema).find(|of| of.id == table);
-    let prepared = Prepared::new(program, &schema, partner).map_err(malformed)?;
+    let prepared = Prepared::compile(program, &schema, partner).map_err(malformed)?;
     Ok(Compiled { prepared, schema, joined, client_time: client_time.unwrap_or_default(), search })
 }
 

@@ -229,7 +229,7 @@ impl QueryScans {
             paused,
             stubs_suffice: cx.store.stubs_have(
                 compiled.schema.id,
-                compiled.prepared.program().columns.iter().map(|(column, _)| *column),
+                compiled.prepared.source().columns.iter().map(|(column, _)| *column),
             ),
             examined: 0,
             pushed: Ok(Pushed::Done),

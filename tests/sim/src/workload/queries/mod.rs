@@ -12,7 +12,7 @@ use twofold_apinode::{
 use twofold_expr::{
     budget::Kept,
     expression::Context,
-    group::{Groups, aggregate::Grouping},
+    group::{GroupTable, aggregate::Grouping},
     program::Reply,
     value::Datum,
 };
@@ -215,7 +215,7 @@ impl Scan {
     }
 
     fn check_groups(&self, grouping: &Grouping) -> Result<(), String> {
-        let (mut groups, context) = (Groups::new(grouping), Context::new(&[], Kept::default()));
+        let (mut groups, context) = (GroupTable::new(grouping), Context::new(&[], Kept::default()));
         self.rows.iter().for_each(|partial| groups.merge(partial, &context).expect("groups are valid"));
         let groups = groups.take_final(0..groups.len(), &context).expect("groups are valid");
         let group = |row: &[Datum]| [0, 1, 2].map(|column| integer(&row[column]).expect("nothing is NULL"));

@@ -8,7 +8,7 @@ use twofold_expr::{
     batch::Batch,
     expression::{Binary, tree::Expr},
     group::aggregate::{Aggregate, Grouping},
-    key::Folding,
+    key::Fold,
     program::{
         JoinKind,
         tree::{Inner, Join, Output, Program},
@@ -17,7 +17,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::Collation,
+    collation::Collator,
     index::EntryRange,
     key::{encode_key, hash_distribution_key},
     random::Random,
@@ -120,11 +120,11 @@ fn grouping() -> Grouping {
         kind,
         argument,
         distinct: false,
-        collation: Collation::Binary,
+        collation: Collator::BINARY,
         concat: None,
     };
     Grouping {
-        keys: vec![(Expr::binary(Binary::Remainder, column(0), number(GROUPS)), Folding::None)],
+        keys: vec![(Expr::binary(Binary::Remainder, column(0), number(GROUPS)), Fold::None)],
         aggregates: vec![
             aggregate(AggregateKind::Count, None),
             aggregate(AggregateKind::Sum, Some(column(0))),
