@@ -16,7 +16,7 @@ use twofold_expr::{
 };
 use twofold_proto::{error::counted, limits::REQUEST_OPERATIONS_MAX};
 
-use crate::{Call, Column, Connection, Error, Handle, Outcomes, Result, Table, Transaction, Value};
+use crate::{Call, Connection, Error, Handle, Outcomes, Result, Table, Transaction, Value};
 
 /// Declares an enum that other languages pass by the position of its variant.
 macro_rules! numbered {

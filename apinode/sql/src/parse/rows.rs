@@ -161,6 +161,21 @@ impl Literal<'_> {
 }
 
 impl<'t> Scanner<'t> {
+    /// Passes the tokens up to the keyword VALUES of an INSERT, and that too. False if there is none.
+    pub(crate) fn skip_past_values(&mut self) -> bool {
+        while !self.take_any(&["VALUES", "VALUE"]) {
+            if self.is_at_end() || self.is_any(&["SELECT", "SET"]) {
+                return false;
+            }
+            if self.take("(") {
+                self.skip_past_closing();
+            } else {
+                self.advance();
+            }
+        }
+        true
+    }
+
     /// Reads a row of literals; `None` if it is none.
     fn row(&mut self, take: &mut dyn FnMut(Literal<'t>)) -> Option<()> {
         self.take("(").then_some(())?;

@@ -3,8 +3,8 @@
 use std::{borrow::Cow, vec};
 
 use super::{
-    Scanner, hint,
-    lexer::{self, Kind, is_name_byte, quoted_length, starts_line_comment},
+    hint,
+    lexer::{self, is_name_byte, quoted_length, starts_line_comment},
     operand::is_introducer,
     program,
     quoting::Quoting,
