@@ -2,24 +2,24 @@
 
 use twofold_apinode::request::{Answer, Request};
 use twofold_client::handle::Handle;
-use twofold_proto::{format::ClusterVersion, ids::TableId, message::Subject};
+use twofold_proto::{format::ClusterVersion, ids::TableId, message::Subject, schema::Schema};
 
 /// The rows that have been evicted from the tables with these names, by the workers that respond, since they started.
 pub(crate) async fn count(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> u64 {
-    let caches = cache_tables(handle, is_wanted);
+    let caches = cache_tables(handle, |schema| is_wanted(&schema.name));
     if caches.is_empty() { 0 } else { inspect(handle, &caches).await }
 }
 
 /// Like [`count`] for the Redis databases, and the number of their keys that have expired.
 pub(crate) async fn count_keys(handle: &Handle) -> (u64, u64) {
-    let caches = cache_tables(handle, |name| name.starts_with("redis."));
+    let caches = cache_tables(handle, |schema| schema.def().purpose.is_redis());
     // The inspection also refreshes the number of expired keys, so it is needed even without cache tables.
     (inspect(handle, &caches).await, handle.expired_keys())
 }
 
-fn cache_tables(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> Vec<TableId> {
+fn cache_tables(handle: &Handle, is_wanted: impl Fn(&Schema) -> bool) -> Vec<TableId> {
     let tables = handle.tables().newest();
-    let caches = tables.schemas().filter(|schema| schema.is_cache() && is_wanted(&schema.name));
+    let caches = tables.schemas().filter(|schema| schema.is_cache() && is_wanted(schema));
     caches.map(|schema| schema.id).collect()
 }
 

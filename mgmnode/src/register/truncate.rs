@@ -25,7 +25,7 @@ impl Register {
             failed.table = id;
         }
         // FLUSHDB must take effect at one instant, and no page may be swept while a node still serves its old head.
-        if self.version >= ClusterVersion::V12 && name.starts_with("redis.") {
+        if self.version >= ClusterVersion::V12 && table.purpose.is_redis() {
             self.catalog.closed.insert(id, None);
         }
         self.catalog.next_table = next;

@@ -99,7 +99,7 @@ impl Binder<'_> {
             return Ok(());
         }
         columns
-            .try_for_each(|column| self.require_on_column(needed, name, &table.schema.columns[column].name))
+            .try_for_each(|column| self.require_on_column(needed, name, table.column_name(column)))
     }
 
     /// Like [`Binder::require`], but INSERT and UPDATE on a column of a table suffice.
@@ -163,7 +163,7 @@ impl Binder<'_> {
         });
         match first.filter(|_| !self.restricted.borrow().contains(name) || self.stored_view(name).is_some()) {
             Some(column) if !self.held(name).contains(Privilege::Select) => {
-                let (user, column) = (&self.session.identity.said, &table.schema.columns[column].name);
+                let (user, column) = (&self.session.identity.said, table.column_name(column));
                 let text = format!(
                     "SELECT command denied to user {user} for column '{column}' in table '{}'",
                     name.table

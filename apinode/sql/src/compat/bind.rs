@@ -68,17 +68,6 @@ released! {
     }
 
     #[derive(Clone, PartialEq, Debug)]
-    struct BoundTable = tree::BoundTable {
-        name: TableName,
-        alias: String,
-        schema: Arc<Schema>,
-        columns: Vec<Declared>,
-        computed => Vec<(usize, Expr)>,
-        time_zone: TimeZone,
-        triggers: Triggers,
-    }
-
-    #[derive(Clone, PartialEq, Debug)]
     struct Select = tree::Select [|_| {}, restore_distinct] {
         from => From,
         given => Vec<Given>,
@@ -377,6 +366,33 @@ impl Released for Output {
             column: *column,
             derivation: coercibility.current(),
         }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct BoundTable {
+    pub name: TableName,
+    pub alias: String,
+    pub schema: Arc<Schema>,
+    pub columns: Vec<Declared>,
+    pub computed: Vec<(usize, Expr)>,
+    pub time_zone: TimeZone,
+    pub triggers: Triggers,
+}
+
+impl Released for BoundTable {
+    type Current = tree::BoundTable;
+
+    /// No finished statement has aliases of columns.
+    fn of(current: &tree::BoundTable) -> BoundTable {
+        let tree::BoundTable { name, alias, schema, columns, computed, time_zone, triggers, column_aliases: _ } = current.clone();
+        BoundTable { name, alias, schema, columns, computed: Released::of(&computed), time_zone, triggers }
+    }
+
+    fn current(&self) -> tree::BoundTable {
+        let BoundTable { name, alias, schema, columns, computed, time_zone, triggers } = self.clone();
+        let computed = computed.current();
+        tree::BoundTable { name, alias, schema, columns, computed, time_zone, triggers, column_aliases: None }
     }
 }
 

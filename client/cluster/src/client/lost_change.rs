@@ -39,7 +39,7 @@ pub(super) fn fate(change: &CatalogChange, before: &Definitions, after: &Definit
 
 /// SQL locks the tables that it changes. FLUSHDB and SWAPDB do not, so their effects may be another client's.
 fn is_unlocked(table: &str) -> bool {
-    table.starts_with("redis.")
+    Purpose::of(table).is_redis()
 }
 
 /// Whether the objects of a change are the same in both catalogs.

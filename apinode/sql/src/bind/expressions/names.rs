@@ -276,6 +276,18 @@ impl<'n> Names<'n> {
         Ok(Some(Expr::Given(frame.give(Given::Outer(expr)), sql_type)))
     }
 
+    /// A column of the row that was to be inserted, as an input of each subquery between ON DUPLICATE KEY UPDATE and this one.
+    pub fn of_new_row(&self, column: usize, sql_type: SqlType) -> Expr {
+        match self.frame {
+            Some(frame @ Frame { parent: Some(parent), .. }) if !self.new_row => {
+                let outer = parent.of_new_row(column, sql_type);
+                frame.outer_columns.update(|count| count + 1);
+                Expr::Given(frame.give(Given::Outer(outer)), sql_type)
+            }
+            _ => Expr::Column(column, sql_type),
+        }
+    }
+
     fn in_groups(&self, qualifier: &[&str], name: &str) -> Found {
         let selected = self.first_of(&[Names::by_label, Names::by_column], qualifier, name)?;
         Ok(self.among(self.keys.iter(), qualifier, name)?.or(selected))
@@ -343,7 +355,11 @@ impl Binder<'_> {
         if let Some(variable) = self.local(qualifier, name)? {
             return Ok(variable.typed(Expr::Parameter(variable.slot)));
         }
-        let expr = names.resolve(qualifier, name)?;
+        self.checked_reference(names.resolve(qualifier, name)?, name, names)
+    }
+
+    /// Checks that a column may be read, by this user and in this place.
+    pub(in crate::bind) fn checked_reference(&self, expr: Expr, name: &str, names: &Names<'_>) -> Result<Expr, SqlError> {
         if !self.restricted.borrow().is_empty()
             && let Some((source, at)) = names.referenced(&expr)
         {
@@ -404,11 +420,10 @@ pub(in crate::bind) fn column_of(
 ) -> Result<Option<(usize, SqlType)>, SqlError> {
     let places = |source: &Source| {
         // A stored table can have both `é` and `É`; each name then means its own column.
-        let is_exact = |column: &usize| source.name(*column).eq_ignore_ascii_case(name);
-        let exact = name.is_ascii() || (0..source.width()).any(|column| is_exact(&column));
-        let named = (0..source.width())
-            .filter(|column| is_exact(column) || !exact && same_name(source.name(*column), name));
-        named.map(|column| (source.offset + column, source.sql_type(column))).collect::<Vec<_>>()
+        let is_exact = |own: &str| own.eq_ignore_ascii_case(name);
+        let exact = name.is_ascii() || source.named_columns().any(|(_, own)| is_exact(own));
+        let named = source.named_columns().filter(|(_, own)| is_exact(own) || !exact && same_name(own, name));
+        named.map(|(column, _)| (source.offset + column, source.sql_type(column))).collect::<Vec<_>>()
     };
     let meant = sources.iter().filter(|source| source.is_meant(qualifier));
     let mut found: Vec<(usize, SqlType)> = meant.flat_map(places).collect();

@@ -234,9 +234,15 @@ impl Source {
     /// The name of a column.
     pub fn name(&self, column: usize) -> &str {
         match &self.rows {
-            Rows::Table(table) => &table.schema.columns[column].name,
+            Rows::Table(table) => table.column_name(column),
             Rows::Made(made) => &made.columns[column].0,
         }
+    }
+
+    /// The columns that the statement can refer to, with their names.
+    pub(in crate::bind) fn named_columns(&self) -> impl Iterator<Item = (usize, &str)> {
+        let is_exposed = |column: &usize| self.table().is_none_or(|table| table.exposes(*column));
+        (0..self.width()).filter(is_exposed).map(|column| (column, self.name(column)))
     }
 
     /// Whether a column is the hidden key of a table without a primary key.

@@ -31,6 +31,8 @@ pub struct BoundTable {
     pub time_zone: TimeZone,
     /// In such a table, the triggers that the statement can fire.
     pub triggers: Triggers,
+    /// The names that a view or a row alias gives its columns. The statement cannot refer to a column that has none.
+    pub(crate) column_aliases: Option<Arc<[Option<String>]>>,
 }
 
 impl BoundTable {
@@ -45,7 +47,19 @@ impl BoundTable {
             computed: Vec::new(),
             time_zone: TimeZone::default(),
             triggers: Triggers::default(),
+            column_aliases: None,
         }
+    }
+
+    /// The name of a column in the statement, or else its own.
+    pub(crate) fn column_name(&self, column: usize) -> &str {
+        let alias = self.column_aliases.as_ref().and_then(|aliases| aliases[column].as_deref());
+        alias.unwrap_or(&self.schema.column(column).name)
+    }
+
+    /// Whether the statement can refer to a column by name.
+    pub(crate) fn exposes(&self, column: usize) -> bool {
+        self.column_aliases.as_ref().is_none_or(|aliases| aliases[column].is_some())
     }
 
     /// The type of a column.

@@ -3,10 +3,7 @@
 //! Its values read one row of three parts: the existing row, the row that was to be inserted, and those columns of a SELECT's
 //! sources that they name. The SELECT carries the latter as further items of its list.
 
-use std::sync::Arc;
-
 use sqlparser::ast;
-use twofold_proto::schema::Schema;
 
 use super::write::{reads, refuse_generated, refuse_reading};
 use crate::{
@@ -25,9 +22,6 @@ use crate::{
     types::SqlType,
 };
 
-/// The name under which subqueries find the row that was to be inserted. No statement can write it.
-const NEW_ROW: &str = "\0new row";
-
 type Assignments = Vec<(usize, Option<Expr>)>;
 
 impl Binder<'_> {
@@ -41,9 +35,6 @@ impl Binder<'_> {
         frame: &Frame<'_>,
     ) -> Result<Assignments, SqlError> {
         let (width, before) = (table.columns.len(), frame.given.borrow().len());
-        if self.parsed.has_select() {
-            from.sources.push(Source::new(NEW_ROW.to_owned(), width, Rows::Table(table.clone())));
-        }
         // As in MySQL, the sources of a grouped query are not visible.
         let mut select = match source {
             NewRows::Select(select) if select.group.is_none() => Some(&mut **select),
@@ -96,10 +87,8 @@ impl Binder<'_> {
         let of_table = Names { sources: &upsert.sources[..1], ..*upsert };
         let (index, sql_type) =
             of_table.own(qualifier, name)?.ok_or_else(|| of_table.unknown(qualifier, name))?;
-        Ok(Some(match names.new_row {
-            true => Expr::Column(upsert.sources[0].width() + index, sql_type),
-            false => self.column_reference(&[NEW_ROW], name, names)?,
-        }))
+        let value = names.of_new_row(upsert.sources[0].width() + index, sql_type);
+        Ok(Some(if names.new_row { value } else { self.checked_reference(value, name, names)? }))
     }
 }
 
@@ -108,7 +97,7 @@ fn add_sources(from: &mut From, selected: &From, offset: usize) {
     let own = from.sources.len();
     for source in selected.sources.iter().filter(|source| !source.alias.is_empty()) {
         let has_name = |name: &str| {
-            from.sources[..own].iter().any(|own| (0..own.width()).any(|at| same_name(own.name(at), name)))
+            from.sources[..own].iter().flat_map(Source::named_columns).any(|(_, own)| same_name(own, name))
         };
         let is_shown =
             |column: &usize| selected.star.contains(column) && !has_name(source.name(column - source.offset));
@@ -116,7 +105,8 @@ fn add_sources(from: &mut From, selected: &From, offset: usize) {
         from.star.extend(shown);
         let mut source = Source { offset: offset + source.offset, ..source.clone() };
         if from.sources[..own].iter().any(|own| own.alias == source.alias) {
-            source.alias.insert(0, '\0');
+            // The table hides its name.
+            source.alias.clear();
         }
         from.sources.push(source);
     }
@@ -196,17 +186,15 @@ pub(super) fn name_new_row(
                     different column counts";
         return Err(SqlError::new(codes::NAME_COUNT, text));
     }
-    let mut definition = table.schema.table().clone();
-    for (at, column) in definition.columns.iter_mut().enumerate() {
-        match columns.iter().position(|listed| *listed == at) {
-            Some(listed) if let Some(new) = renamed.get(listed) => column.name.clone_from(&new.value),
-            Some(_) => {}
-            None => column.name = format!("\0{at}"),
+    let mut aliases: Vec<Option<String>> = vec![None; table.columns.len()];
+    for (listed, &column) in columns.iter().enumerate() {
+        let alias = renamed.get(listed).map_or(table.column_name(column), |new| &new.value);
+        if renamed.iter().take(listed).any(|earlier| same_name(&earlier.value, alias)) {
+            return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{alias}'")));
         }
+        aliases[column] = Some(alias.to_owned());
     }
-    let schema =
-        Schema::new(definition).map_err(|invalid| SqlError::new(codes::DUPLICATE_COLUMN, invalid.0))?;
-    let row = BoundTable::new(table.name.clone(), Some(name.clone()), Arc::new(schema));
+    let row = BoundTable { alias: name.clone(), column_aliases: Some(aliases.into()), ..table.clone() };
     let source = Source::new(name, from.width(), Rows::Table(row));
     from.star.extend(source.range());
     from.sources.push(source);

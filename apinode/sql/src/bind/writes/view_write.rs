@@ -122,17 +122,13 @@ impl TargetView {
 }
 
 /// A copy of a table in which only the columns of a view have names, namely the view's.
-fn renamed(table: &BoundTable, view: &TargetView, columns: &[Option<usize>]) -> Result<BoundTable, SqlError> {
-    let mut renamed = table.schema.table().clone();
-    for (place, column) in renamed.columns.iter_mut().enumerate() {
-        let shown = columns.iter().position(|shown| *shown == Some(place));
-        column.name = shown.map_or_else(|| format!("\0{place}"), |shown| view.made.columns[shown].0.clone());
-    }
-    let schema = Schema::new(renamed).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
-    let schema = schema
-        .with_parts(table.schema.parts())
-        .with_constraints(table.schema.resolved_constraints().cloned());
-    Ok(BoundTable::new(table.name.clone(), Some(view.alias.clone()), Arc::new(schema)))
+fn renamed(table: &BoundTable, view: &TargetView, columns: &[Option<usize>]) -> BoundTable {
+    let alias = |place| {
+        let shown = columns.iter().position(|shown| *shown == Some(place))?;
+        Some(view.made.columns[shown].0.clone())
+    };
+    let column_aliases = Some((0..table.columns.len()).map(alias).collect());
+    BoundTable { alias: view.alias.clone(), column_aliases, ..table.clone() }
 }
 
 impl Binder<'_> {
@@ -213,7 +209,7 @@ impl Binder<'_> {
             table: table.clone(),
             columns: columns.iter().flatten().copied().collect(),
         }));
-        renamed(table, &view, &columns)
+        Ok(renamed(table, &view, &columns))
     }
 
     /// An UPDATE with these assignments, or else a DELETE.

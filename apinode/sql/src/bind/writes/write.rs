@@ -208,7 +208,7 @@ impl Binder<'_> {
         self.require_assigning(Privilege::Insert, &name, &table, columns.iter().copied())?;
         for (index, column) in columns.iter().enumerate() {
             if columns[..index].contains(column) {
-                let name = &table.schema.columns[*column].name;
+                let name = table.column_name(*column);
                 return Err(SqlError::new(codes::COLUMN_TWICE, format!("Column '{name}' specified twice")));
             }
         }
