@@ -5,6 +5,8 @@ mod columns;
 mod grants;
 mod partial;
 
+pub(crate) use columns::ColumnObject;
+
 use std::{
     fmt,
     ops::{BitAnd, BitOr, Sub},

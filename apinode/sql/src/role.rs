@@ -9,6 +9,7 @@ use crate::{
     account::{Account, Grants, Who},
     error::{SqlError, codes},
     parse::text::quoted,
+    privilege::Privilege,
 };
 
 /// The most roles that are granted to one account.
@@ -55,6 +56,8 @@ pub(crate) struct AccountClauses {
     pub ignores_missing_grant: bool,
     /// IGNORE UNKNOWN USER in REVOKE.
     pub ignores_missing_user: bool,
+    /// The privileges on columns that a GRANT or REVOKE lists, with the names of the columns.
+    pub on_columns: Vec<(String, Privilege)>,
     /// DEFAULT ROLE, or USING in SHOW GRANTS.
     pub roles: Option<RoleChoice>,
     /// The actual statement, if the parsed one is an empty GRANT.

@@ -22,9 +22,7 @@ pub fn rows(view: View, account: &Account, grants: &Grants) -> Vec<Vec<Datum>> {
         _ => (Level::Table, 2),
     };
     let (grantee, mut rows) = (account.to_string(), Vec::new());
-    for (object, privileges) in
-        grants.list().filter(|(object, _)| object.level == level && object.as_column().is_none())
-    {
+    for (object, privileges) in grants.list().filter(|(object, _)| object.level == level) {
         let grantable = yes_or_no(privileges.contains(Privilege::GrantOption));
         let mut names: Vec<&str> =
             (privileges - Privileges::GRANT_OPTION).iter().map(Privilege::name).collect();
@@ -49,8 +47,7 @@ fn members(privileges: Privileges) -> Datum {
 /// The grantor and the time of a grant are not recorded.
 fn tables_priv_rows(account: &Account, grants: &Grants) -> Vec<Vec<Datum>> {
     let mut rows = Vec::new();
-    for (object, privileges) in
-        grants.list_without_columns().filter(|(object, _)| object.level == Level::Table)
+    for (object, privileges) in grants.list_with_parents().filter(|(object, _)| object.level == Level::Table)
     {
         let mut row =
             [&*account.host, &object.database, &account.user, &object.name, ""].map(Datum::from).to_vec();
@@ -70,14 +67,14 @@ fn yes_or_no(is_so: bool) -> &'static str {
 
 fn column_rows(view: View, account: &Account, grants: &Grants) -> Vec<Vec<Datum>> {
     let (grantee, mut rows) = (account.to_string(), Vec::new());
-    for (object, privileges) in grants.list() {
-        let Some((table, column)) = object.as_column() else { continue };
+    for (object, privileges) in grants.list_columns() {
+        let (table, column, privileges) = (&*object.table, &*object.column, *privileges);
         if view == View::ColumnsPriv {
             let names = [&*account.host, &object.database, &account.user, table, column].map(Datum::from);
             rows.push(names.into_iter().chain([Datum::Null, members(privileges)]).collect());
             continue;
         }
-        let grantable = yes_or_no(grants.granted(&object.without_column()).contains(Privilege::GrantOption));
+        let grantable = yes_or_no(grants.granted(&object.parent()).contains(Privilege::GrantOption));
         let row = |privilege: Privilege| {
             [&*grantee, "def", &object.database, table, column, privilege.name(), grantable]
         };

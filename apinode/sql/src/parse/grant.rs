@@ -17,11 +17,11 @@ impl Parser<'_> {
         if self.lists_roles("TO") {
             return self.grant_roles();
         }
-        let (object, mut privileges, columns) = self.privileges_on()?;
+        let (object, mut privileges) = self.privileges_on()?;
         self.expect("TO")?;
         let users = self.accounts()?;
         privileges = privileges | Privileges::GRANT_OPTION.when(self.take("WITH GRANT OPTION"));
-        let privileges = [columns, Clause::list(object, privileges)].concat();
+        let privileges = Clause::list(object, privileges);
         self.account_statement(AccountStatement::Grant { privileges, users })
     }
 
@@ -34,8 +34,8 @@ impl Parser<'_> {
         let privileges = if self.take_any(&["ALL PRIVILEGES , GRANT OPTION", "ALL , GRANT OPTION"]) {
             Clause::everything()
         } else {
-            let (object, privileges, columns) = self.privileges_on()?;
-            [columns, Clause::list(object, privileges)].concat()
+            let (object, privileges) = self.privileges_on()?;
+            Clause::list(object, privileges)
         };
         self.expect("FROM")?;
         let users = self.accounts()?;
@@ -43,8 +43,8 @@ impl Parser<'_> {
         self.account_statement(AccountStatement::Revoke { privileges, users })
     }
 
-    /// An object, the privileges on it, and those on its columns.
-    fn privileges_on(&mut self) -> Parse<(Object, Privileges, Vec<Clause>)> {
+    /// An object and the privileges on it. Those on its columns go to the account clauses.
+    fn privileges_on(&mut self) -> Parse<(Object, Privileges)> {
         let mut columns = Vec::new();
         let listed = match self.take_any(&["ALL PRIVILEGES", "ALL"]) {
             true => None,
@@ -59,11 +59,8 @@ impl Parser<'_> {
                 if (all | Privilege::GrantOption).contains(privileges)
                     && (level == Level::Table || columns.is_empty()) =>
             {
-                let columns = columns
-                    .iter()
-                    .map(|(name, privilege)| Clause::On(object.with_column(name), (*privilege).into()))
-                    .collect();
-                Ok((object, privileges, columns))
+                self.parsed.mysql.account.on_columns = columns;
+                Ok((object, privileges))
             }
             Level::Database if columns.is_empty() => {
                 Err(SqlError::new(codes::WRONG_USAGE, "Incorrect usage of DB GRANT and GLOBAL PRIVILEGES"))

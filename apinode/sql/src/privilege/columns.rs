@@ -1,39 +1,45 @@
-//! Privileges on columns. Each is kept as a grant on a table whose name is the table's, a zero byte, and the column's in lower case.
+//! Privileges on columns.
 
 use super::{Level, Object, Privilege, Privileges};
 use crate::{account::Grants, parse::text::quoted};
 
-/// No name of a table has it.
-const SEPARATOR: char = '\0';
+/// A column that privileges can be granted on.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct ColumnObject {
+    pub database: String,
+    pub table: String,
+    /// In lower case.
+    pub column: String,
+}
 
-impl Object {
-    /// A column of this table.
-    pub(crate) fn with_column(&self, column: &str) -> Object {
-        Object { name: format!("{}{SEPARATOR}{}", self.name, column.to_lowercase()), ..self.clone() }
+impl ColumnObject {
+    pub fn new(database: &str, table: &str, column: &str) -> ColumnObject {
+        ColumnObject { database: database.to_owned(), table: table.to_owned(), column: column.to_lowercase() }
     }
 
-    /// The table and the column, if this is a column.
-    pub(crate) fn as_column(&self) -> Option<(&str, &str)> {
-        self.name.split_once(SEPARATOR).filter(|_| self.level == Level::Table)
-    }
-
-    /// The table of a column, or else the object itself.
-    pub(crate) fn without_column(&self) -> Object {
-        Object { name: self.as_column().map_or(&*self.name, |(table, _)| table).to_owned(), ..self.clone() }
+    /// Its table.
+    pub fn parent(&self) -> Object {
+        Object { level: Level::Table, database: self.database.clone(), name: self.table.clone() }
     }
 }
 
 impl Grants {
+    /// Every column with a grant of its own, in order.
+    pub(crate) fn list_columns(&self) -> &[(ColumnObject, Privileges)] {
+        self.partial.columns()
+    }
+
     /// The columns of a table that have grants of their own, in lower case and in order.
     pub(crate) fn columns<'a>(
         &'a self,
         database: &'a str,
         table: &'a str,
     ) -> impl Iterator<Item = (&'a str, Privileges)> {
-        self.partial.after_table(database, table).map_while(move |(object, privileges)| {
-            let (of, column) = object.as_column()?;
-            (object.database == database && of == table).then_some((column, *privileges))
-        })
+        let all = self.list_columns();
+        let start = all.partition_point(|(own, _)| (&*own.database, &*own.table) < (database, table));
+        let own =
+            all[start..].iter().take_while(move |(own, _)| own.database == database && own.table == table);
+        own.map(|(own, privileges)| (&*own.column, *privileges))
     }
 
     /// The privileges that were granted on some column of a table.
@@ -49,13 +55,21 @@ impl Grants {
             .map_or(Privileges::NONE, |(_, held)| held)
     }
 
+    /// Like [`Grants::granted`], for a column.
+    pub(crate) fn granted_on_column(&self, column: &ColumnObject) -> Privileges {
+        self.on_column(&column.database, &column.table, &column.column)
+    }
+
+    /// Replaces the privileges granted on a column.
+    pub(crate) fn set_column(&mut self, column: &ColumnObject, privileges: Privileges) {
+        self.partial.set_column(column, privileges);
+    }
+
     /// Revokes privileges from all columns of a table.
     pub(crate) fn revoke_columns(&mut self, table: &Object, revoked: Privileges) {
-        let columns = self.columns(&table.database, &table.name);
-        for (column, rest) in
-            columns.map(|(name, held)| (table.with_column(name), held - revoked)).collect::<Vec<_>>()
-        {
-            self.set(&column, rest);
+        let columns = self.list_columns().iter().filter(|(column, _)| column.parent() == *table);
+        for (column, held) in columns.cloned().collect::<Vec<_>>() {
+            self.set_column(&column, held - revoked);
         }
     }
 

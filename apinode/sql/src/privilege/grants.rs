@@ -98,9 +98,6 @@ impl Grants {
         let Object { level, database, name } = object;
         match level {
             Level::Global => self.global(),
-            Level::Table if let Some((table, _)) = object.as_column() => {
-                self.on_table(database, table) | self.granted(object)
-            }
             Level::Table => self.on_table(database, name),
             Level::Procedure | Level::Function => self.on_routine(*level == Level::Function, database, name),
             Level::Database => match split_pattern(database) {
@@ -127,6 +124,7 @@ impl Grants {
         };
         self.on_database(database).intersects(Privileges::DATABASE)
             || [Level::Table, Level::Procedure, Level::Function].into_iter().any(has_object)
+            || self.list_columns().iter().any(|(column, _)| column.database == database)
     }
 
     /// Whether listings include this table or view.
@@ -172,6 +170,9 @@ impl Grants {
         for (object, privileges) in other.list() {
             self.set(&object, self.granted(&object) | privileges);
         }
+        for (column, privileges) in other.list_columns() {
+            self.set_column(column, self.granted_on_column(column) | *privileges);
+        }
         self
     }
 
@@ -183,9 +184,10 @@ impl Grants {
         objects.into_iter().map(|object| (object.clone(), self.granted(&object)))
     }
 
-    /// Like [`Grants::list`], with a table in place of its columns.
-    pub(crate) fn list_without_columns(&self) -> impl Iterator<Item = (Object, Privileges)> {
-        let objects: BTreeSet<Object> = self.list().map(|(object, _)| object.without_column()).collect();
+    /// Like [`Grants::list`], and includes the tables that have grants only on columns.
+    pub(crate) fn list_with_parents(&self) -> impl Iterator<Item = (Object, Privileges)> {
+        let parents = self.list_columns().iter().map(|(column, _)| column.parent());
+        let objects: BTreeSet<Object> = self.list().map(|(object, _)| object).chain(parents).collect();
         objects.into_iter().map(|object| (object.clone(), self.granted(&object)))
     }
 
@@ -201,6 +203,10 @@ impl Grants {
         };
         self != later
             && (self.list().any(|(object, before)| loses(before, later.granted(&object)))
+                || self
+                    .list_columns()
+                    .iter()
+                    .any(|(column, before)| loses(*before, later.granted_on_column(column)))
                 || later.patterns().any(is_narrowed))
     }
 
@@ -223,7 +229,7 @@ impl Grants {
             };
             format!("GRANT {names} ON {object} {to}{option}")
         };
-        self.list_without_columns().map(line).collect()
+        self.list_with_parents().map(line).collect()
     }
 }
 

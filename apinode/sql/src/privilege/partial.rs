@@ -2,11 +2,13 @@
 
 use std::cmp::Ordering;
 
-use super::{Level, Object, Privileges};
+use super::{ColumnObject, Level, Object, Privileges};
 use crate::account::Account;
 
 /// The levels, by their numbers in the stored form.
 const LEVELS: [Level; 5] = [Level::Global, Level::Database, Level::Table, Level::Procedure, Level::Function];
+/// The stored form has a column as a table, whose name is the table's, this character, and the column's.
+const COLUMN_SEPARATOR: char = '\0';
 
 /// The grants other than ALL on `*.*`, ALL on a database, and the global GRANT OPTION.
 ///
@@ -15,6 +17,8 @@ const LEVELS: [Level; 5] = [Level::Global, Level::Database, Level::Table, Level:
 pub struct PartialGrants {
     /// Sorted by object. No set is empty.
     entries: Vec<(Object, Privileges)>,
+    /// The same for columns.
+    columns: Vec<(ColumnObject, Privileges)>,
     /// The entries as a JSON array of `[level, database, name, bits]`, or empty. Plan caches compare grants by it.
     stored: String,
     /// In the grants of a session, the roles that have contributed to them. They are not stored.
@@ -30,7 +34,16 @@ impl PartialGrants {
         };
         let mut entries: Vec<_> = rows.into_iter().filter_map(entry).collect();
         entries.sort_by(|a, b| a.0.cmp(&b.0));
-        PartialGrants { entries, stored: text.to_owned(), active_roles: Vec::new() }
+        let mut columns = Vec::new();
+        entries.retain(|(object, privileges)| {
+            let names = object.name.split_once(COLUMN_SEPARATOR).filter(|_| object.level == Level::Table);
+            columns
+                .extend(names.map(|(table, column)| {
+                    (ColumnObject::new(&object.database, table, column), *privileges)
+                }));
+            names.is_none()
+        });
+        PartialGrants { entries, columns, stored: text.to_owned(), active_roles: Vec::new() }
     }
 
     /// The stored form.
@@ -40,7 +53,7 @@ impl PartialGrants {
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.columns.is_empty()
     }
 
     pub(super) fn entries(&self) -> &[(Object, Privileges)] {
@@ -66,32 +79,49 @@ impl PartialGrants {
         self.entries[start..].iter().take_while(move |(object, _)| object.level == level)
     }
 
-    /// The entries that sort after a table's own. Those of its columns come first.
-    pub(super) fn after_table(
-        &self,
-        database: &str,
-        table: &str,
-    ) -> impl Iterator<Item = &(Object, Privileges)> {
-        let start =
-            self.position((Level::Table, database, table)).map_or_else(|place| place, |found| found + 1);
-        self.entries[start..].iter()
+    pub(super) fn columns(&self) -> &[(ColumnObject, Privileges)] {
+        &self.columns
     }
 
     pub(super) fn set(&mut self, object: &Object, privileges: Privileges) {
-        match self.position((object.level, &object.database, &object.name)) {
-            Ok(found) if privileges.is_empty() => drop(self.entries.remove(found)),
-            Ok(found) => self.entries[found].1 = privileges,
-            Err(_) if privileges.is_empty() => return,
-            Err(place) => self.entries.insert(place, (object.clone(), privileges)),
+        if replace(&mut self.entries, object, privileges) {
+            self.stored = self.encode();
         }
+    }
+
+    pub(super) fn set_column(&mut self, column: &ColumnObject, privileges: Privileges) {
+        if replace(&mut self.columns, column, privileges) {
+            self.stored = self.encode();
+        }
+    }
+
+    fn encode(&self) -> String {
+        let as_table = |(column, privileges): &(ColumnObject, Privileges)| {
+            let name = format!("{}{COLUMN_SEPARATOR}{}", column.table, column.column);
+            (Object { name, ..column.parent() }, *privileges)
+        };
+        let mut all: Vec<_> = self.entries.iter().cloned().chain(self.columns.iter().map(as_table)).collect();
+        all.sort_by(|a, b| a.0.cmp(&b.0));
         let row = |(object, privileges): &(Object, Privileges)| {
             serde_json::json!([object.level as usize, object.database, object.name, privileges.0])
         };
-        self.stored = match self.is_empty() {
-            true => String::new(),
-            false => serde_json::Value::from_iter(self.entries.iter().map(row)).to_string(),
-        };
+        if all.is_empty() {
+            String::new()
+        } else {
+            serde_json::Value::from_iter(all.iter().map(row)).to_string()
+        }
     }
+}
+
+/// Replaces the privileges of a key in a sorted list without empty sets. Returns false if there was nothing to remove.
+fn replace<K: Ord + Clone>(entries: &mut Vec<(K, Privileges)>, key: &K, privileges: Privileges) -> bool {
+    match entries.binary_search_by(|(own, _)| own.cmp(key)) {
+        Ok(found) if privileges.is_empty() => drop(entries.remove(found)),
+        Ok(found) => entries[found].1 = privileges,
+        Err(_) if privileges.is_empty() => return false,
+        Err(place) => entries.insert(place, (key.clone(), privileges)),
+    }
+    true
 }
 
 impl PartialEq for PartialGrants {
@@ -111,5 +141,30 @@ impl PartialOrd for PartialGrants {
 impl Ord for PartialGrants {
     fn cmp(&self, other: &PartialGrants) -> Ordering {
         (&self.stored, &self.active_roles).cmp(&(&other.stored, &other.active_roles))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::privilege::Privilege;
+
+    #[test]
+    fn columns_keep_their_stored_form() {
+        let select = Privileges::from(Privilege::Select);
+        let names = ["t", "t\\u0000a", "t\\u0000b", "t1", "t1\\u0000a"];
+        let stored =
+            format!("[{}]", names.map(|name| format!(r#"[2,"db","{name}",{}]"#, select.0)).join(","));
+        let columns = [("t", "a"), ("t", "B"), ("t1", "a")]
+            .map(|(table, column)| (ColumnObject::new("db", table, column), select));
+        let read = PartialGrants::from_stored(&stored);
+        assert_eq!((read.entries.len(), read.columns()), (2, &columns[..]));
+
+        let mut built = PartialGrants::default();
+        for (column, privileges) in columns.iter().rev() {
+            built.set_column(column, *privileges);
+            built.set(&column.parent(), *privileges);
+        }
+        assert_eq!(built.stored(), stored);
     }
 }

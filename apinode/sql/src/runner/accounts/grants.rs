@@ -17,7 +17,7 @@ use crate::{
     error::{SqlError, codes},
     expression::Context,
     information,
-    privilege::{Level, Object, Privilege, Privileges, privilege_needed},
+    privilege::{ColumnObject, Level, Object, Privilege, Privileges, privilege_needed},
     program,
     role::AccountClauses,
     runner::{SYSTEM_DATABASE, Stop, run::Runner},
@@ -31,7 +31,7 @@ pub(crate) struct GrantChange {
     /// `None` for REVOKE ALL PRIVILEGES, GRANT OPTION.
     target: Option<(Object, Privileges)>,
     /// The privileges on columns of the target.
-    columns: Vec<(Object, Privileges)>,
+    columns: Vec<(ColumnObject, Privileges)>,
     accounts: Vec<Account>,
 }
 
@@ -47,11 +47,12 @@ impl GrantChange {
             return Ok(());
         };
         for (column, privileges) in &self.columns {
-            let before = grants.granted(column);
+            let before = grants.granted_on_column(column);
             if !self.is_grant && !before.contains(*privileges) {
                 not_granted()?;
             }
-            grants.set(column, if self.is_grant { before | *privileges } else { before - *privileges });
+            grants
+                .set_column(column, if self.is_grant { before | *privileges } else { before - *privileges });
         }
         let before = grants.granted(object);
         if self.is_grant {
@@ -119,7 +120,7 @@ fn check_storable(user: &User, version: ClusterVersion) -> Result<(), SqlError> 
         let feature = "a grant other than ALL on *.* or on a database";
         return Err(version.unsupported(feature, ClusterVersion::V9).into());
     }
-    if version < ClusterVersion::V21 && user.grants.list().any(|(object, _)| object.as_column().is_some()) {
+    if version < ClusterVersion::V21 && !user.grants.list_columns().is_empty() {
         return Err(version.unsupported("a privilege on a column", ClusterVersion::V21).into());
     }
     let names: usize = databases.iter().map(|name| name.chars().count() + 1).sum();
@@ -139,6 +140,7 @@ impl Runner {
         &self,
         is_grant: bool,
         clauses: &[Clause],
+        on_columns: &[(String, Privilege)],
         accounts: Vec<Account>,
     ) -> Result<GrantChange, SqlError> {
         let (mut target, mut columns) = (Clause::merge(clauses), Vec::new());
@@ -156,17 +158,14 @@ impl Runner {
                 if is_grant {
                     self.check_object_exists(object, *privileges)?;
                 }
-                for clause in clauses {
-                    if let Clause::On(column, privileges) = clause
-                        && let Some((_, name)) = column.as_column()
-                    {
-                        let column = object.with_column(name);
-                        self.check_grantor(&column, *privileges)?;
-                        if is_grant {
-                            self.check_column_exists(object, name)?;
-                        }
-                        columns.push((column, *privileges));
+                for (name, privilege) in on_columns {
+                    let column = ColumnObject::new(&object.database, &object.name, name);
+                    let held = self.session.identity.grants.granted_on_column(&column);
+                    self.check_grantor(object, Privileges::from(*privilege) - held)?;
+                    if is_grant {
+                        self.check_column_exists(object, &column.column)?;
                     }
+                    columns.push((column, (*privilege).into()));
                 }
             }
         }
@@ -189,9 +188,7 @@ impl Runner {
             }
             Level::Global => Err(privilege_needed(first.name())),
             Level::Database => Err(self.session.denied(database)),
-            Level::Table => Err(self
-                .session
-                .table_denied(missing.to_string().replace(" OPTION", ""), &object.without_column().name)),
+            Level::Table => Err(self.session.table_denied(missing.to_string().replace(" OPTION", ""), name)),
             Level::Procedure | Level::Function => {
                 self.session.require_on_routine(first, *level == Level::Function, database, name)
             }

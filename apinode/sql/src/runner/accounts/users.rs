@@ -175,7 +175,12 @@ impl Runner {
             AccountStatement::Grant { privileges, users }
             | AccountStatement::Revoke { privileges, users } => {
                 let is_grant = matches!(statement, AccountStatement::Grant { .. });
-                change = Some(self.grant_change(is_grant, privileges, users.iter().map(who).collect())?);
+                change = Some(self.grant_change(
+                    is_grant,
+                    privileges,
+                    &clauses.on_columns,
+                    users.iter().map(who).collect(),
+                )?);
             }
             AccountStatement::Flush => self.session.require(Privilege::Reload)?,
             AccountStatement::ReloadTls => self.session.require(Privilege::Super)?,
