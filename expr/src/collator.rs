@@ -87,6 +87,16 @@ pub(crate) fn by_id(id: u16, base: Collation) -> Collator {
     NEWER.iter().find(|(_, named)| named.id == id).map_or(Basic(base), |(own, _)| own.unless_changed(base))
 }
 
+/// The bytes of a sort key per character as MySQL reports them, where 0 stands for a varying number.
+pub fn sort_length(named: &Named) -> u64 {
+    use Collation::{AiCi, Mb3Unicode520Ci, Mb3UnicodeCi, Unicode520Ci, UnicodeCi};
+    match NAMES.iter().find(|(_, own)| own.id == named.id).map(|(collator, _)| collator.base()) {
+        Some(AiCi) => 0,
+        Some(UnicodeCi | Unicode520Ci | Mb3UnicodeCi | Mb3Unicode520Ci) => 8,
+        _ => 1,
+    }
+}
+
 /// Its character set.
 pub const fn charset(collator: Collator) -> ColumnCharset {
     match collator.repertoire() {

@@ -1,10 +1,9 @@
 //! Events. See `docs/reference/sql-events.md`.
-//!
-//! The catalog has an event as a procedure without parameters, so that it is compiled, backed up and replicated like one. A space
-//! ends its name, which no routine's can, and its schedule takes the place of the routine's data access.
+
+pub(crate) mod legacy;
 
 use twofold_expr::interval::{self, Unit};
-use twofold_proto::stored_program::{ProgramKind, StoredProgram};
+use twofold_proto::stored_program::StoredProgram;
 
 use crate::{
     error::{SqlError, codes},
@@ -15,14 +14,14 @@ use crate::{
 
 pub(crate) const SECOND: i64 = 1_000_000;
 
-/// The name of an event's procedure.
-pub(crate) fn procedure_name(event: &str) -> String {
-    format!("{event} ")
-}
-
-/// The event of the procedure with this name, if it is one.
-pub fn name_of(procedure: &str) -> Option<&str> {
-    procedure.strip_suffix(' ')
+/// An event of the catalog.
+#[derive(Clone, Debug)]
+pub struct Event<'p> {
+    /// Its name within its database.
+    pub name: &'p str,
+    pub(crate) schedule: Schedule,
+    /// The procedure that has its body, definer and other properties.
+    pub(crate) program: &'p StoredProgram,
 }
 
 pub(crate) fn unknown(event: &str) -> SqlError {
@@ -54,42 +53,6 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// That of a program which is an event.
-    pub fn of(program: &StoredProgram) -> Option<Schedule> {
-        name_of(&program.name).filter(|_| program.kind == ProgramKind::Procedure)?;
-        let fields: Vec<&str> = program.data_access.split('\t').collect();
-        let ([time_zone, enabled, preserved, starts, ends], rest) = fields.split_first_chunk()?;
-        let period = match rest {
-            [value, declared, count, unit] => {
-                let declared = ((*value).to_owned(), (*declared).to_owned());
-                Some(Period {
-                    declared,
-                    count: count.parse().ok().filter(|count| *count > 0)?,
-                    unit: (*unit).to_owned(),
-                })
-            }
-            _ => None,
-        };
-        Some(Schedule {
-            time_zone: (*time_zone).to_owned(),
-            is_enabled: enabled.parse().ok()?,
-            is_preserved: preserved.parse().ok()?,
-            starts: starts.parse().ok()?,
-            ends: ends.parse().ok(),
-            period,
-        })
-    }
-
-    /// The text for [`StoredProgram::data_access`].
-    pub fn stored(&self) -> String {
-        let Schedule { time_zone, is_enabled, is_preserved, starts, ends, period } = self;
-        let ends = ends.map(|ends| ends.to_string()).unwrap_or_default();
-        let period = period
-            .iter()
-            .map(|it| format!("\t{}\t{}\t{}\t{}", it.declared.0, it.declared.1, it.count, it.unit));
-        format!("{time_zone}\t{is_enabled}\t{is_preserved}\t{starts}\t{ends}{}", period.collect::<String>())
-    }
-
     fn zone(&self) -> TimeZone {
         TimeZone::parse(&self.time_zone).unwrap_or_default()
     }
@@ -129,21 +92,18 @@ impl Schedule {
 /// is the offset of the event's zone at its first run. `None` for any other program.
 #[doc(hidden)]
 pub fn portable_statement(program: &StoredProgram) -> Option<(String, String)> {
-    let mut schedule = Schedule::of(program)?;
+    let mut event = Event::from_stored(program)?;
+    let schedule = &mut event.schedule;
     let minutes = (schedule.zone().local(schedule.starts) - schedule.starts) / (60 * SECOND);
     // MariaDB has no other offsets.
     let minutes = if (-12 * 60..=13 * 60).contains(&minutes) { minutes } else { 0 };
     let sign = if minutes < 0 { '-' } else { '+' };
     schedule.time_zone = format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60);
-    Some((statement_for(program, &schedule)?, schedule.time_zone))
+    Some((create_statement(&event), event.schedule.time_zone))
 }
 
-/// The statement that creates an event; `None` for any other program.
-pub(crate) fn create_statement(program: &StoredProgram) -> Option<String> {
-    statement_for(program, &Schedule::of(program)?)
-}
-
-fn statement_for(program: &StoredProgram, schedule: &Schedule) -> Option<String> {
+/// The statement that creates an event.
+pub(crate) fn create_statement(Event { name, schedule, program }: &Event<'_>) -> String {
     let time = |at| format!("'{}'", schedule.local(at).text());
     let when = match &schedule.period {
         None => format!("AT {}", time(schedule.starts)),
@@ -154,31 +114,29 @@ fn statement_for(program: &StoredProgram, schedule: &Schedule) -> Option<String>
         }
     };
     let comment = Some(&program.comment).filter(|comment| !comment.is_empty());
-    Some(format!(
+    format!(
         "CREATE DEFINER={}@{} EVENT {} ON SCHEDULE {when} ON COMPLETION {}PRESERVE {}{} DO {}",
         quoted(&program.definer_user),
         quoted(&program.definer_host),
-        quoted(name_of(&program.name)?),
+        quoted(name),
         if schedule.is_preserved { "" } else { "NOT " },
         if schedule.is_enabled { "ENABLE" } else { "DISABLE" },
         comment
             .map(|text| format!(" COMMENT '{}'", text.replace('\\', "\\\\").replace('\'', "''")))
             .unwrap_or_default(),
         program.body,
-    ))
+    )
 }
 
 /// Its row in `information_schema.EVENTS`.
 pub(crate) fn information_row(
-    program: &StoredProgram,
-    schedule: &Schedule,
+    Event { name, schedule, program }: &Event<'_>,
     last_run: Option<i64>,
 ) -> Vec<Datum> {
     let (period, time) =
         (schedule.period.as_ref(), |at: Option<i64>| at.map_or(Datum::Null, |at| schedule.local(at)));
     let definer = format!("{}@{}", program.definer_user, program.definer_host);
     let kind = if period.is_some() { "RECURRING" } else { "ONE TIME" };
-    let name = name_of(&program.name).unwrap_or_default();
     let mut row = ["def", &program.database, name, &definer, &schedule.time_zone, "SQL", &program.body, kind]
         .map(Datum::from)
         .to_vec();

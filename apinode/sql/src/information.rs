@@ -266,11 +266,7 @@ impl View {
                         Datum::UInt(known.id.into()),
                         if known.is_default { "Yes" } else { "" }.into(),
                         "Yes".into(),
-                        Datum::UInt(match known.name {
-                            name if name.contains("_0900_a") => 0,
-                            name if name.contains("_unicode_") => 8,
-                            _ => 1,
-                        }),
+                        Datum::UInt(collator::sort_length(known)),
                         if known.pads { "PAD SPACE" } else { "NO PAD" }.into(),
                     ]
                 };

@@ -108,8 +108,9 @@ impl Objects {
             Statement::new(&name.database, format!("DROP {kind} IF EXISTS {}", qualified(&name)))
         };
         let programs = self.programs_missing_in(new, recreated).map(|program| {
-            let event = event::name_of(&program.name);
-            let (kind, name) = event.map_or((program.kind.keyword(), &*program.name), |name| ("EVENT", name));
+            let event = event::Event::from_stored(program);
+            let (kind, name) =
+                event.map_or((program.kind.keyword(), &*program.name), |event| ("EVENT", event.name));
             drop(kind, TableName { database: program.database.clone(), table: name.to_owned() })
         });
         let views = self.shown_views().filter(|(_, old)| new.views.iter().all(|view| view.name != old.name));

@@ -98,8 +98,7 @@ impl Binder<'_> {
         if !self.held_on_columns(name).contains(needed) {
             return Ok(());
         }
-        columns
-            .try_for_each(|column| self.require_on_column(needed, name, table.column_name(column)))
+        columns.try_for_each(|column| self.require_on_column(needed, name, table.column_name(column)))
     }
 
     /// Like [`Binder::require`], but INSERT and UPDATE on a column of a table suffice.

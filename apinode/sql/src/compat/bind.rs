@@ -385,7 +385,16 @@ impl Released for BoundTable {
 
     /// No finished statement has aliases of columns.
     fn of(current: &tree::BoundTable) -> BoundTable {
-        let tree::BoundTable { name, alias, schema, columns, computed, time_zone, triggers, column_aliases: _ } = current.clone();
+        let tree::BoundTable {
+            name,
+            alias,
+            schema,
+            columns,
+            computed,
+            time_zone,
+            triggers,
+            column_aliases: _,
+        } = current.clone();
         BoundTable { name, alias, schema, columns, computed: Released::of(&computed), time_zone, triggers }
     }
 

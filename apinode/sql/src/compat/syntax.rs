@@ -3,7 +3,7 @@
 use twofold_proto::stored_program::ProgramKind;
 
 use crate::{
-    event::procedure_name,
+    event::legacy::procedure_name,
     parse::{
         Syntax,
         command::Command,

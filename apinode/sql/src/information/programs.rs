@@ -40,7 +40,7 @@ fn shows_body(identity: &Identity, stored: &StoredProgram) -> bool {
 
 /// Whether a user may know of a program.
 pub fn is_visible(identity: &Identity, stored: &StoredProgram) -> bool {
-    if crate::event::name_of(&stored.name).is_some() {
+    if crate::event::Event::from_stored(stored).is_some() {
         return false;
     }
     if let Some(on) = &stored.activation {
@@ -73,7 +73,8 @@ pub fn visible_definition(identity: &Identity, stored: &StoredProgram) -> Option
 /// A program's CREATE statement.
 #[doc(hidden)]
 pub fn create_statement(stored: &StoredProgram) -> String {
-    if let Some(event) = crate::event::create_statement(stored) {
+    if let Some(event) = crate::event::Event::from_stored(stored).as_ref().map(crate::event::create_statement)
+    {
         return event;
     }
     let (user, host, name) =

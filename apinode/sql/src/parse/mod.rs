@@ -221,11 +221,6 @@ impl Parsed {
         label::label(expr, list.and_then(|(_, items)| items.get(index)).map_or("", String::as_str))
     }
 
-    /// Whether it has a SELECT.
-    pub(crate) fn has_select(&self) -> bool {
-        !self.select_lists.is_empty()
-    }
-
     /// How many placeholders it has.
     pub fn placeholders(&self) -> usize {
         self.placeholders.len()

@@ -369,7 +369,9 @@ mod tests {
     #[test]
     fn dates_come_in_four_lengths() {
         let read = |kind: u8, bytes: &[u8]| {
-            Parameters::new(1).read_in(&[&[0, 1, kind, 0], bytes].concat(), Charset::Utf8mb4).map(|values| values[0].clone())
+            Parameters::new(1)
+                .read_in(&[&[0, 1, kind, 0], bytes].concat(), Charset::Utf8mb4)
+                .map(|values| values[0].clone())
         };
         let (day, micros) = (temporal::days(2024, 2, 29).unwrap(), 1_500_000);
         assert_eq!(read(10, &[4, 232, 7, 2, 29]), Ok(Datum::Date(day)));
@@ -389,8 +391,8 @@ mod tests {
     #[test]
     fn decimals_are_exact_or_refused() {
         let read = |text: &str| {
-            let values =
-                Parameters::new(1).read_in(&[&[0, 1, 246, 0, text.len() as u8], text.as_bytes()].concat(), Charset::Utf8mb4);
+            let values = Parameters::new(1)
+                .read_in(&[&[0, 1, 246, 0, text.len() as u8], text.as_bytes()].concat(), Charset::Utf8mb4);
             values.map(|values| values[0].clone()).map_err(|error| error.number())
         };
         let exact = |digits, scale| Ok(Datum::Decimal(Decimal { digits, scale }));

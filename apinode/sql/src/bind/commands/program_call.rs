@@ -213,8 +213,8 @@ impl<'a> Binder<'a> {
         let database = name.database.clone().map_or_else(|| self.database(), Ok)?;
         let stored = self.stored_program(&ProgramKey::new(kind, &database, &name.name));
         // The procedure of an event is for the scheduler, which has all privileges.
-        let stored =
-            stored.filter(|it| crate::event::name_of(&it.name).is_none() || self.session.identity.grants.all);
+        let stored = stored
+            .filter(|it| crate::event::Event::from_stored(it).is_none() || self.session.identity.grants.all);
         self.require_on_routine(Privilege::Execute, kind, &database, &name.name, stored.as_deref())?;
         let (Some(programs), Some(stored)) = (self.programs, stored) else {
             return Err(program::missing(kind, format_args!("{database}.{}", name.name)));

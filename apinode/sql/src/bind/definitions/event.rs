@@ -19,7 +19,7 @@ use crate::{
         tree::{Show, Statement},
     },
     error::{SqlError, codes},
-    event::{self, Period, SECOND, Schedule},
+    event::{self, Event, Period, SECOND, Schedule, legacy::procedure_name},
     expression::Level,
     parse::{
         event::{EventDefinition, When},
@@ -35,7 +35,7 @@ impl Binder<'_> {
     fn event(&self, name: &ProgramName) -> Result<(ProgramKey, Option<Arc<StoredProgram>>), SqlError> {
         let database = self.database_of(name)?;
         self.session.require_on_database(Privilege::Event, &database)?;
-        let key = ProgramKey::new(ProgramKind::Procedure, &database, &event::procedure_name(&name.name));
+        let key = ProgramKey::new(ProgramKind::Procedure, &database, &procedure_name(&name.name));
         let stored = self.stored_program(&key);
         Ok((key, stored))
     }
@@ -81,8 +81,8 @@ impl Binder<'_> {
         let clauses = &definition.clauses;
         let mut schedule = old
             .as_deref()
-            .and_then(Schedule::of)
-            .unwrap_or(Schedule { is_enabled: true, ..Schedule::default() });
+            .and_then(Event::from_stored)
+            .map_or(Schedule { is_enabled: true, ..Schedule::default() }, |event| event.schedule);
         schedule.is_enabled = clauses.is_enabled.unwrap_or(schedule.is_enabled);
         schedule.is_preserved = clauses.is_preserved.unwrap_or(schedule.is_preserved);
         if let Some(when) = &clauses.when {
@@ -104,16 +104,17 @@ impl Binder<'_> {
         let mut program = old.as_deref().cloned().unwrap_or_else(|| StoredProgram {
             kind: ProgramKind::Procedure,
             database: key.database.clone(),
-            name: event::procedure_name(name),
+            name: procedure_name(name),
             created: self.now,
             ..StoredProgram::default()
         });
         if let Some(new_name) = &clauses.new_name {
             (program.database, program.name) =
-                (self.check_new_event(&key, new_name)?, event::procedure_name(&new_name.name));
+                (self.check_new_event(&key, new_name)?, procedure_name(&new_name.name));
         }
         (program.definer_user, program.definer_host) = (definer.user.clone(), definer.host.clone());
-        (program.data_access, program.altered) = (schedule.stored(), self.now);
+        schedule.store_in(&mut program);
+        program.altered = self.now;
         if let Some(body) = &definition.body {
             (program.body, program.sql_mode) = (body.clone(), session.sql_mode.to_string());
             session.charsets.client.name().clone_into(&mut program.client_charset);
@@ -196,9 +197,8 @@ impl Binder<'_> {
     pub(in crate::bind) fn show_create_event(&self, event: &ProgramName) -> Result<Statement, SqlError> {
         let name = &*event.name;
         let stored = self.event(event)?.1.ok_or_else(|| event::unknown(name))?;
-        let (zone, text) = Schedule::of(&stored)
-            .map(|it| it.time_zone)
-            .zip(event::create_statement(&stored))
+        let (zone, text) = Event::from_stored(&stored)
+            .map(|it| (it.schedule.time_zone.clone(), event::create_statement(&it)))
             .unwrap_or_default();
         let row = [
             name,

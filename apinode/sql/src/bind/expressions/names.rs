@@ -359,7 +359,12 @@ impl Binder<'_> {
     }
 
     /// Checks that a column may be read, by this user and in this place.
-    pub(in crate::bind) fn checked_reference(&self, expr: Expr, name: &str, names: &Names<'_>) -> Result<Expr, SqlError> {
+    pub(in crate::bind) fn checked_reference(
+        &self,
+        expr: Expr,
+        name: &str,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
         if !self.restricted.borrow().is_empty()
             && let Some((source, at)) = names.referenced(&expr)
         {

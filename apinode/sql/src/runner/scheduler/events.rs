@@ -12,7 +12,7 @@ use crate::{
     account::{Account, LOCALHOST},
     bind::{PRIMARY, TableName},
     error::SqlError,
-    event::{self, SECOND, Schedule},
+    event::{self, Event, SECOND, Schedule},
     exec::Pending,
     parse::text::quoted,
     privilege::Privilege,
@@ -41,7 +41,7 @@ fn runs_table() -> Table {
     Table { indexes: vec![Index::new(PRIMARY, Vec::new())], ..Table::new(RUNS, columns, vec![0, 1]) }
 }
 
-struct Event {
+struct Scheduled {
     program: Arc<StoredProgram>,
     schedule: Schedule,
     /// The latest run that this node has tried to claim, and whether it has tried to end the event.
@@ -55,13 +55,15 @@ struct Event {
 
 /// The enabled events.
 #[derive(Default)]
-pub(super) struct Events(BTreeMap<ProgramKey, Event>);
+pub(super) struct Events(BTreeMap<ProgramKey, Scheduled>);
 
 impl Events {
     pub fn follow(&mut self, catalog: &Tables) {
         let mut known = std::mem::take(&mut self.0);
         for program in catalog.programs() {
-            let Some(schedule) = Schedule::of(program).filter(|schedule| schedule.is_enabled) else {
+            let Some(Event { schedule: schedule @ Schedule { is_enabled: true, .. }, .. }) =
+                Event::from_stored(program)
+            else {
                 continue;
             };
             // The source of a standby or of a replication link runs the event.
@@ -74,10 +76,10 @@ impl Events {
             // Times from before the event's definition do not count.
             let seen = program.altered - program.altered.rem_euclid(SECOND) - 1;
             let event = known.remove(&program.key()).filter(|event| event.program == *program);
-            let is_renamed = |old: &&Event| {
+            let is_renamed = |old: &&Scheduled| {
                 old.program.created == program.created && catalog.program(&old.program.key()).is_none()
             };
-            let fresh = || Event {
+            let fresh = || Scheduled {
                 former: known.values().find(is_renamed).map(|old| old.program.clone()),
                 program: program.clone(),
                 schedule,
@@ -111,7 +113,7 @@ impl Events {
                     None => due,
                 };
                 if let Err(Stop::Failed(error)) = runner.run_event(&program, schedule, due, is_last).await {
-                    let name = event::name_of(&program.name).unwrap_or_default();
+                    let name = Event::from_stored(&program).map_or("", |event| event.name);
                     runner.handle().log(
                         Severity::Warning,
                         format_args!("event {}.{name} has failed: {}", program.database, error.text),
@@ -174,7 +176,8 @@ impl Runner {
             let disabled = Schedule { is_enabled: false, ..schedule };
             let change = match disabled.is_preserved {
                 true => {
-                    let new = StoredProgram { data_access: disabled.stored(), ..program.clone() };
+                    let mut new = program.clone();
+                    disabled.store_in(&mut new);
                     ProgramChange::Replace { old: Box::new(program.clone()), new }
                 }
                 false => ProgramChange::Drop(program.key()),
@@ -240,7 +243,7 @@ impl Runner {
         }
         let grants = &self.session.identity.grants;
         let row = |program: &Arc<StoredProgram>| {
-            let schedule = Schedule::of(program)
+            let event = Event::from_stored(program)
                 .filter(|_| grants.on_database(&program.database).contains(Privilege::Event))?;
             let last = runs
                 .get(&(program.database.clone(), program.name.clone()))
@@ -248,11 +251,7 @@ impl Runner {
                 .flatten()
                 .map(|due| due as i64);
             // An earlier event may have had its name.
-            Some(event::information_row(
-                program,
-                &schedule,
-                last.filter(|due| due + SECOND > program.created),
-            ))
+            Some(event::information_row(&event, last.filter(|due| due + SECOND > program.created)))
         };
         Ok(catalog.programs().filter_map(row).collect())
     }
