@@ -42,10 +42,10 @@ pub struct NamedFunction {
     pub(crate) is_pushed: bool,
 }
 
-/// Each is declared once.
+/// Addresses cannot tell, because the compiler may copy a declaration.
 impl PartialEq for NamedFunction {
     fn eq(&self, other: &NamedFunction) -> bool {
-        std::ptr::eq(self, other)
+        (self.name(), self.form) == (other.name(), other.form)
     }
 }
 
@@ -151,7 +151,7 @@ impl NamedFunction {
     pub fn returns_geometry(&self) -> bool {
         self.returns == spatial::GEOMETRY
             && self.name() != "st_asbinary"
-            && spatial::functions().any(|own| std::ptr::eq(own, self))
+            && spatial::functions().any(|own| own == self)
     }
 
     /// Whether it takes this many arguments.
@@ -226,4 +226,21 @@ fn scaled(value: f64, units: impl Iterator<Item = (f64, &'static str)>) -> Optio
     let scientific = format!("{count:.2e}");
     let (digits, exponent) = scientific.split_once('e')?;
     Some(format!("{digits}e+{exponent:0>2} {unit}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_functions_are_equal() {
+        for function in NamedFunction::all() {
+            assert_eq!(
+                NamedFunction::all().filter(|other| *other == function).count(),
+                1,
+                "{}",
+                function.name()
+            );
+        }
+    }
 }
