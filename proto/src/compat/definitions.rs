@@ -3,7 +3,6 @@
 use crate::{
     catalog::{ColumnDef, TableDef, legacy::table::split_storage},
     constraint::{Constraints, ForeignKey, ParentKey, Relation, TableConstraints},
-    disk_table::Storage,
     error::Error,
     format::ClusterVersion,
     redefine::Redefinition,
@@ -35,18 +34,6 @@ impl Table {
     #[deprecated = "use `Schema::is_cache`"]
     pub fn is_cache(&self) -> bool {
         TableDef::from_stored(self).is_cache()
-    }
-
-    /// Whether its cold rows are kept on disk.
-    #[deprecated = "use `Schema::is_on_disk`"]
-    pub fn is_on_disk(&self) -> bool {
-        self.storage() == Storage::Disk
-    }
-
-    /// Where its rows are kept.
-    #[deprecated = "use `Schema::is_on_disk`"]
-    pub fn storage(&self) -> Storage {
-        split_storage(&self.comment).0
     }
 
     /// [`Table::comment`] without the mark of a disk table.

@@ -192,7 +192,18 @@ impl TableDef {
     }
 }
 
+// Applications define and inspect tables in the stored form.
 impl Table {
+    /// Whether its cold rows are kept on disk.
+    pub fn is_on_disk(&self) -> bool {
+        self.storage() == Storage::Disk
+    }
+
+    /// Where its rows are kept.
+    pub fn storage(&self) -> Storage {
+        split_storage(&self.comment).0
+    }
+
     /// The same table as a disk table.
     #[must_use]
     pub fn on_disk(self) -> Table {
