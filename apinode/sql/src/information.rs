@@ -411,63 +411,76 @@ pub fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> 
     rows
 }
 
-/// The keys of a table: name, columns, whether it is unique, kind, and the index with its options.
-fn keys(schema: &Schema) -> Vec<(&str, &[u16], bool, &'static str, Option<&IndexDef>)> {
+/// A key of a table, as the views show it.
+struct ShownKey<'s> {
+    name: &'s str,
+    columns: &'s [u16],
+    is_unique: bool,
+    kind: &'static str,
+    /// A primary key may have none.
+    index: Option<&'s IndexDef>,
+}
+
+fn keys(schema: &Schema) -> Vec<ShownKey<'_>> {
     let ordered = schema.indexes.iter().any(|index| index.columns.is_empty());
-    let primary = (
-        PRIMARY,
-        schema.def().declared_key(),
-        true,
-        if ordered { "BTREE" } else { "HASH" },
-        schema.def().primary_index(),
-    );
-    let others = schema
-        .def()
-        .shown_indexes()
-        .map(|index| (index.name.as_str(), &index.columns[..], index.is_unique(), "BTREE", Some(index)));
-    iter::once(primary).filter(|(_, columns, ..)| !columns.is_empty()).chain(others).collect()
+    let primary = ShownKey {
+        name: PRIMARY,
+        columns: schema.def().declared_key(),
+        is_unique: true,
+        kind: if ordered { "BTREE" } else { "HASH" },
+        index: schema.def().primary_index(),
+    };
+    let others = schema.def().shown_indexes().map(|index| ShownKey {
+        name: &index.name,
+        columns: &index.columns,
+        is_unique: index.is_unique(),
+        kind: "BTREE",
+        index: Some(index),
+    });
+    iter::once(primary).filter(|key| !key.columns.is_empty()).chain(others).collect()
 }
 
 /// The columns of a table's keys, as the view `STATISTICS` has them.
 pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
-    let rows = keys(schema).into_iter().flat_map(|(key, columns, unique, kind, index)| {
-        columns.iter().enumerate().map(move |(place, &column)| {
-            let column = schema.column(column);
-            let part = index.map(|index| index.part(place)).unwrap_or_default();
-            let is_expression = column.key_expression().is_some();
-            let search = crate::bind::search_kind(index.and_then(IndexDef::search_method));
-            let method = index.and_then(|index| index.method.name());
-            vec![
-                "def".into(),
-                name.database.as_str().into(),
-                name.table.as_str().into(),
-                (!unique).into(),
-                name.database.as_str().into(),
-                key.into(),
-                Datum::UInt(place as u64 + 1),
-                if is_expression { Datum::Null } else { column.name.as_str().into() },
-                match search {
-                    Some("FULLTEXT") => Datum::Null,
-                    _ => if part.descending { "D" } else { "A" }.into(),
-                },
-                Datum::Null,
-                part.prefix.map_or(Datum::Null, |length| Datum::Int(length.into())),
-                Datum::Null,
-                if column.nullable { "YES" } else { "" }.into(),
-                search.or(method).unwrap_or(kind).into(),
-                "".into(),
-                index.map_or("", |index| &index.comment).into(),
-                if index.is_some_and(|index| index.is_invisible) { "NO" } else { "YES" }.into(),
-                if is_expression { Datum::Text(escaped_expression(column)) } else { Datum::Null },
-            ]
-        })
-    });
+    let rows =
+        keys(schema).into_iter().flat_map(|ShownKey { name: key, columns, is_unique, kind, index }| {
+            columns.iter().enumerate().map(move |(place, &column)| {
+                let column = schema.column(column);
+                let part = index.map(|index| index.part(place)).unwrap_or_default();
+                let is_expression = column.key_expression().is_some();
+                let search = crate::bind::search_kind(index.and_then(IndexDef::search_method));
+                let method = index.and_then(|index| index.method.name());
+                vec![
+                    "def".into(),
+                    name.database.as_str().into(),
+                    name.table.as_str().into(),
+                    (!is_unique).into(),
+                    name.database.as_str().into(),
+                    key.into(),
+                    Datum::UInt(place as u64 + 1),
+                    if is_expression { Datum::Null } else { column.name.as_str().into() },
+                    match search {
+                        Some("FULLTEXT") => Datum::Null,
+                        _ => if part.descending { "D" } else { "A" }.into(),
+                    },
+                    Datum::Null,
+                    part.prefix.map_or(Datum::Null, |length| Datum::Int(length.into())),
+                    Datum::Null,
+                    if column.nullable { "YES" } else { "" }.into(),
+                    search.or(method).unwrap_or(kind).into(),
+                    "".into(),
+                    index.map_or("", |index| &index.comment).into(),
+                    if index.is_some_and(|index| index.is_invisible) { "NO" } else { "YES" }.into(),
+                    if is_expression { Datum::Text(escaped_expression(column)) } else { Datum::Null },
+                ]
+            })
+        });
     rows.collect()
 }
 
 fn usage_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
-    let rows =
-        keys(schema).into_iter().filter(|(_, _, unique, ..)| *unique).flat_map(|(key, columns, ..)| {
+    let rows = keys(schema).into_iter().filter(|key| key.is_unique).flat_map(
+        |ShownKey { name: key, columns, .. }| {
             let is_shown = move |(_, at): &(usize, &u16)| schema.column(**at).key_expression().is_none();
             columns.iter().enumerate().filter(is_shown).map(move |(place, &column)| {
                 let (database, table) = (name.database.as_str(), name.table.as_str());
@@ -478,13 +491,14 @@ fn usage_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
                 row.extend(iter::repeat_n(Datum::Null, 4));
                 row
             })
-        });
+        },
+    );
     rows.collect()
 }
 
 fn constraint_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
     let (database, table) = (name.database.as_str(), name.table.as_str());
-    let rows = keys(schema).into_iter().filter(|(_, _, unique, ..)| *unique).map(|(key, ..)| {
+    let rows = keys(schema).into_iter().filter(|key| key.is_unique).map(|ShownKey { name: key, .. }| {
         let kind = if key == PRIMARY { "PRIMARY KEY" } else { "UNIQUE" };
         ["def", database, key, database, table, kind, "YES"].map(Datum::from).to_vec()
     });

@@ -50,7 +50,7 @@ fn filter(condition: &str) -> Expr {
 fn statements_and_plans_survive_their_views() {
     for text in [
         "SELECT DISTINCT b, SUM(c), RANK() OVER (ORDER BY b) FROM t GROUP BY b ORDER BY 2 LIMIT 3",
-        "SELECT t.a FROM t LEFT JOIN u ON u.id = t.a WHERE b IN (SELECT ci FROM f) AND format_bytes(t.c) > ''",
+        "SELECT t.a FROM t LEFT JOIN u ON u.id = t.a WHERE t.b IN (SELECT ci FROM f) AND format_bytes(t.c) > ''",
         "WITH RECURSIVE r (n) AS (SELECT 1 UNION SELECT n + 1 FROM r WHERE n < 3) SELECT * FROM r",
         "SELECT DISTINCT b COLLATE utf8mb4_0900_as_cs, MIN(b COLLATE utf8mb4_0900_as_ci) FROM t GROUP BY 1 ORDER BY 1",
         "SELECT a FROM t WHERE b IN (SELECT ci COLLATE utf8mb4_0900_as_cs FROM f) OR b < 'x' COLLATE utf8mb4_0900_as_ci",

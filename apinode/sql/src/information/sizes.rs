@@ -97,7 +97,7 @@ pub fn index_rows(
     };
     let prefixes = keys(schema)
         .into_iter()
-        .flat_map(|(_, columns, ..)| (1..=columns.len()).map(move |length| &columns[..length]));
+        .flat_map(|key| (1..=key.columns.len()).map(move |length| &key.columns[..length]));
     for (row, prefix) in rows.iter_mut().zip(prefixes) {
         let columns: Vec<usize> = prefix.iter().copied().map(usize::from).collect();
         row[position] =

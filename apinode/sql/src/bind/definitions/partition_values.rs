@@ -30,7 +30,7 @@ pub(super) fn key_column<'t>(table: &'t TableDef, key: &str) -> Option<&'t Colum
 /// The collations of the table's columns must be final.
 pub(crate) fn check_partition_values(table: &TableDef, session: &Session) -> Result<(), SqlError> {
     let Some(text) = &table.partitioning else { return Ok(()) };
-    let all = LogicalPartitions::parse(&text)?;
+    let all = LogicalPartitions::parse(text)?;
     let mut tuples = tuples_of(&all.partitions, &all, table, session)?;
     if all.is_list() {
         tuples.sort_by(compare);

@@ -81,9 +81,7 @@ impl TypeName {
     /// A vector or spatial type, which [`SqlType`] knows only as a binary string.
     pub fn special_type(&self) -> Option<DeclaredType> {
         match &*self.name {
-            "vector" => {
-                Some(DeclaredType::Vector(*self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS) as u32))
-            }
+            "vector" => Some(DeclaredType::Vector(*self.arguments.first().unwrap_or(&DEFAULT_DIMENSIONS))),
             "geometrycollection" => Some(DeclaredType::Geometry(GeometryType::Collection)),
             name => GeometryType::from_name(name).map(DeclaredType::Geometry),
         }
