@@ -36,7 +36,7 @@ pub fn parses_dates(expr: &Expr) -> bool {
     })
 }
 
-/// The stored value behind an expression that [`localized`](crate::rewrite::local_time::localized) has made of a column.
+/// The stored value behind an expression that `localized` has made of a column.
 pub fn stored(expr: &Expr) -> &Expr {
     expr.utc_operand()
         .filter(|column| matches!(column, Expr::Column(_, SqlType::Timestamp(_))))
