@@ -142,7 +142,7 @@ kinds! {
     UndoOrd = 33;
     /// Primary to TC: a bincode [`WoundOrd`].
     WoundOrd = 34;
-    /// TC to primary: a bincode [`TransactionId`] that has ended without Prepare, or was refused.
+    /// TC to primary: a bincode [`TransactionId`](crate::ids::TransactionId) that has ended without Prepare, or was refused.
     EndOrd = 35;
     /// TC to primary: a bincode [`PrepareReq`], then the [reply](crate::reply), if any, that the first of its
     /// `partitions` keeps.
