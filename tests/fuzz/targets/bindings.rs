@@ -10,8 +10,11 @@ use twofold_client::{
     handle::{self, HandedOut, SharedTables, Tables},
     schema,
 };
-use twofold_expr::types::Declared;
-use twofold_proto::{format::ClusterVersion, ids::TableId, message::Catalog, wire::Writer};
+use twofold_expr::types::SqlType;
+use twofold_proto::{
+    catalog::ColumnDef, format::ClusterVersion, ids::TableId, message::Catalog, schema::ColumnType,
+    wire::Writer,
+};
 
 /// The types of the columns `a`, `b` and so on.
 const TYPES: &str = "int mediumint year bit(9) decimal(6,2) decimal(65,30) float char(3) binary(3) json date datetime(3) \
@@ -20,8 +23,12 @@ const TYPES: &str = "int mediumint year bit(9) decimal(6,2) decimal(65,30) float
 /// A connection and its table.
 static HANDLES: LazyLock<[Handle; 2]> = LazyLock::new(|| {
     let columns = ('a'..).zip(TYPES.split(' ')).map(|(name, declared)| {
-        let column = Column::new(name.to_string(), Declared::parse(declared).unwrap().sql_type.column_type());
-        Column { declared: declared.into(), nullable: name != 'a', ..column }
+        let column = Column { declared: declared.into(), ..Column::new(name, ColumnType::U8) };
+        Column {
+            column_type: SqlType::of(&ColumnDef::from_stored(&column)).column_type(),
+            nullable: name != 'a',
+            ..column
+        }
     });
     let table = schema::Table { id: TableId(1), ..schema::Table::new("t", columns.collect(), vec![0]) };
     let catalog = Catalog { version: 1, tables: vec![table], next_table: 2, ..Catalog::default() };

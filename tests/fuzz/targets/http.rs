@@ -4,10 +4,11 @@
 use std::sync::LazyLock;
 
 use twofold_apinode_server::http::read_body;
-use twofold_expr::types::Declared;
+use twofold_expr::types::SqlType;
 use twofold_proto::{
+    catalog::ColumnDef,
     ids::IndexId,
-    schema::{Column, Index, Schema, Table},
+    schema::{Column, ColumnType, Index, Schema, Table},
 };
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| {
@@ -20,8 +21,9 @@ const TYPES: &str = "int|varchar(9)|bigint unsigned|mediumint|decimal(18,4)|deci
 /// The columns are named `a`, `b` and so on.
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let column = |(name, declared): (char, &str)| {
-        let sql_type = Declared::parse(declared).unwrap_or_else(|| panic!("{declared}")).sql_type;
-        let column = Column { declared: declared.into(), ..Column::new(name, sql_type.column_type()) };
+        let column = Column { declared: declared.into(), ..Column::new(name, ColumnType::U8) };
+        let column =
+            Column { column_type: SqlType::of(&ColumnDef::from_stored(&column)).column_type(), ..column };
         if name == 'a' { column } else { column.nullable() }
     };
     let mut table = Table::new("t", ('a'..).zip(TYPES.split('|')).map(column).collect(), vec![0]);
