@@ -72,6 +72,38 @@ def test_a_long_file_is_one_statement():
     assert run(c, "SELECT COUNT(*) FROM t") == ((0,),)
 
 
+def test_a_view_checks_the_rows():
+    c = prepared("id INT PRIMARY KEY, n INT")
+    run(c, "CREATE OR REPLACE VIEW small (m, k) AS SELECT n, id FROM t WHERE n < 100 WITH CHECK OPTION")
+    summary = load(c, b"5\t1\n500\t2\n", "INTO TABLE small")
+    assert summary == ": 1  Deleted: 0  Skipped: 0  Warnings: 1", summary
+    assert run(c, "SHOW WARNINGS")[0][1] == 1369
+    assert number(lambda: load(c, b"6\t1\n500\t2\n", "REPLACE INTO TABLE small")) == 1369
+    assert rows(c, "id, n") == [(1, 5)]
+    run(c, "DROP VIEW small")
+
+
+def test_replace_keeps_the_rows_that_a_view_hides():
+    # Unlike in MySQL.
+    c = prepared("id INT PRIMARY KEY, n INT")
+    run(c, "INSERT INTO t VALUES (1, 500)")
+    run(c, "CREATE OR REPLACE VIEW small AS SELECT id, n FROM t WHERE n < 100")
+    assert number(lambda: load(c, b"1\t5\n", "REPLACE INTO TABLE small")) == 3059
+    assert rows(c, "id, n") == [(1, 500)]
+    run(c, "DROP VIEW small")
+
+
+def test_a_row_needs_a_partition():
+    c = prepared("id INT PRIMARY KEY")
+    run(c, "ALTER TABLE t PARTITION BY RANGE (id) (PARTITION a VALUES LESS THAN (10), PARTITION b VALUES LESS THAN (20))")
+    load(c, b"1\n25\n")
+    assert [code for _, code, _ in run(c, "SHOW WARNINGS")] == [1526]
+    load(c, b"2\n12\n", "INTO TABLE t PARTITION (b)")
+    assert [code for _, code, _ in run(c, "SHOW WARNINGS")] == [1748]
+    assert number(lambda: load(c, b"3\n25\n", "REPLACE INTO TABLE t")) == 1526
+    assert rows(c, "id") == [(1,), (12,)]
+
+
 def test_the_client_must_allow_it():
     c = prepared()
     assert number(lambda: load(c, b"", "INTO TABLE t (nothing)")) == 1054

@@ -8,7 +8,10 @@ use super::{
     run::{Outcome, Runner},
 };
 use crate::{
-    bind::tree::{Conflict, Load},
+    bind::{
+        Extras,
+        tree::{Conflict, Load},
+    },
     delimited::Line,
     error::{SqlError, codes},
     exec::{backend::Backend, statement::Compiled},
@@ -59,7 +62,7 @@ impl Runner {
         }
         writer.send().await?;
         let (entered, mut progress) = (self.enter_statement(), Progress::default());
-        let result = self.load_lines(load, loader, &mut progress, context, writer).await;
+        let result = self.load_lines(load, loader, &statement.extras, &mut progress, context, writer).await;
         let result = self.leave(entered, result).await;
         // The client reads no reply before it has sent everything.
         while !progress.is_received && !matches!(result, Err(Stop::Gone(_))) {
@@ -82,6 +85,7 @@ impl Runner {
         &mut self,
         load: &Load,
         loader: &Loader,
+        extras: &Extras,
         progress: &mut Progress,
         context: &Context<'_>,
         writer: &mut dyn Writer,
@@ -124,7 +128,7 @@ impl Runner {
                 if warnings.count > 0 && context.warnings.borrow().kept.len() < WARNINGS_MAX
                     || matches!(&row, Err(Stop::Failed(error)) if error.failure.is_none())
                 {
-                    self.insert_pending(load, progress, context).await?;
+                    self.insert_pending(load, extras, progress, context).await?;
                 }
                 context.warnings.borrow_mut().append(warnings);
                 let (row, values) = row?;
@@ -133,14 +137,14 @@ impl Runner {
                     size_of::<Expr>() * values.iter().flatten().map(Expr::size).sum::<usize>().max(1);
                 progress.pending.push(values);
                 if is_observed || progress.pending_bytes >= BATCH_BYTES {
-                    self.insert_pending(load, progress, context).await?;
+                    self.insert_pending(load, extras, progress, context).await?;
                 }
             }
         }
         if let Some(row) = last.filter(|_| !shares_variables) {
             loading.publish_variables(&row.slots, context);
         }
-        self.insert_pending(load, progress, context).await
+        self.insert_pending(load, extras, progress, context).await
     }
 
     /// Reads the fields of a line, and applies the SET clause.
@@ -212,6 +216,7 @@ impl Runner {
     async fn insert_pending(
         &mut self,
         load: &Load,
+        extras: &Extras,
         progress: &mut Progress,
         context: &Context<'_>,
     ) -> Result<(), Stop> {
@@ -224,7 +229,9 @@ impl Runner {
         (inner.sql_mode, inner.loaded_rows) =
             (inner.sql_mode.without(SqlMode::NO_ZERO_DATE), Some(progress.records));
         (progress.records, progress.pending_bytes) = (progress.records + rows.len(), 0);
-        let statement = Compiled::from(load.batch(rows));
+        let mut statement = Compiled::from(load.batch(rows));
+        // They have the conditions of a view and of logical partitions.
+        statement.extras = extras.clone();
         let outcome =
             self.run_query(&statement, None, &inner, &mut Output::new(&mut Collected::default())).await;
         context.warnings.borrow_mut().append(inner.warnings.take());
