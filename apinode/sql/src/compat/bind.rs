@@ -459,6 +459,7 @@ impl Released for What {
             tree::What::Previous(id) => What::Previous(*id),
             tree::What::Json(document, table) => What::Json(Released::of(document), table.clone()),
             tree::What::Redis(source) => What::Redis(source.clone()),
+            tree::What::Supplied => What::View(View::Tables),
         }
     }
 

@@ -74,6 +74,7 @@ impl Lowering<'_> {
             What::System(table) => leaf(Node::System { source: *table, filter: Vec::new() })?,
             What::Redis(source) => self.redis(source)?,
             What::Previous(id) => leaf(Node::Previous { id: *id })?,
+            What::Supplied => return Err(SqlError::not_supported("a query of a statement's own variables")),
             What::Json(document, table) => {
                 let node = Node::Json { document: self.expr(document, scope, block)?, table: table.clone() };
                 let columns = self.new_columns(made.columns.len())?;

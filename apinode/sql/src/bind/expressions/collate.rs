@@ -100,7 +100,7 @@ impl Names<'_> {
     fn is_connection_text(&self, expr: &Expr) -> bool {
         let is_computed = |source: &Source| {
             source.is_mysql_system_table()
-                || matches!(source.rows, Rows::Made(Made { what: What::Json(..), .. }))
+                || matches!(source.rows, Rows::Made(Made { what: What::Json(..) | What::Supplied, .. }))
         };
         // A lateral JSON_TABLE is bound as a derived table.
         let is_lateral = |source: &Source| {

@@ -154,6 +154,8 @@ pub enum What {
     Json(Box<Expr>, Arc<JsonTable>),
     /// Redis data.
     Redis(RedisSource),
+    /// Values that the statement itself supplies: the variables of LOAD DATA. No plan reads them.
+    Supplied,
 }
 
 /// What a source's rows are.

@@ -105,7 +105,7 @@ impl Made {
                 anchor.chain(&recursive.steps).for_each(|select| select.each_table(visit));
             }
             What::Redis(source) => source.databases.iter().for_each(|database| visit(&database.heads)),
-            What::System(_) | What::Previous(_) | What::Json(..) => {}
+            What::System(_) | What::Previous(_) | What::Json(..) | What::Supplied => {}
         }
     }
 }

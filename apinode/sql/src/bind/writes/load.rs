@@ -19,11 +19,9 @@ use crate::{
     error::{SqlError, codes},
     expression::{Context, Conversion, Level, tree::Expr},
     file_charset::FileCharset,
-    information::View,
     loader::{Assigned, Loader, Usage, Variable},
     parse::{load::LoadData, rows::PlainRows},
     privilege::{Privilege, Privileges},
-    system::table::SystemTable,
     types::SqlType,
     value::Datum,
 };
@@ -182,8 +180,7 @@ impl Binder<'_> {
         }
 
         let variables = loader.variables.iter().map(|variable| (format!("@{}", variable.name), TEXT));
-        let made =
-            Made { columns: variables.collect(), what: What::System(SystemTable::Information(View::Tables)) };
+        let made = Made { columns: variables.collect(), what: What::Supplied };
         let mut line = of_table.clone();
         line.sources.push(Source::new(table.alias.clone(), width, Rows::Made(made)));
         line.star.extend(width..line.width());
