@@ -76,14 +76,19 @@ impl Collator {
     /// `utf8mb4_0900_as_cs`.
     pub const AS_CS: Collator = Collator::CaseSensitive;
 
+    /// Those that [`Collation`] lacks.
+    const NEWER: &[Collator] = &[Collator::AS_CI, Collator::AS_CS];
+
     /// All of them, by [number](Collator::number).
-    pub const ALL: [Collator; 18] = {
-        let (mut all, mut at) = ([Collator::AS_CS; 18], 0);
-        while at < Collation::ALL.len() {
-            all[at] = Collator::Basic(Collation::ALL[at]);
+    pub const ALL: [Collator; Collation::ALL.len() + Collator::NEWER.len()] = {
+        let (mut all, mut at) = ([Collator::BINARY; _], 0);
+        while at < all.len() {
+            all[at] = match at.checked_sub(Collation::ALL.len()) {
+                None => Collator::Basic(Collation::ALL[at]),
+                Some(newer) => Collator::NEWER[newer],
+            };
             at += 1;
         }
-        all[at] = Collator::AS_CI;
         all
     };
 
@@ -278,6 +283,11 @@ impl Collator {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_are_positions() {
+        assert!((0..).zip(Collator::ALL).all(|(number, collator)| collator.number() == number));
+    }
 
     #[test]
     fn prefixes_are_padded_and_uppercased_like_single_bytes() {
