@@ -84,7 +84,6 @@ def test_a_view_checks_the_rows():
 
 
 def test_replace_keeps_the_rows_that_a_view_hides():
-    # Unlike in MySQL.
     c = prepared("id INT PRIMARY KEY, n INT")
     run(c, "INSERT INTO t VALUES (1, 500)")
     run(c, "CREATE OR REPLACE VIEW small AS SELECT id, n FROM t WHERE n < 100")
