@@ -45,9 +45,7 @@ impl Run<'_> {
         let mut all = Rows::new();
         for table in self.definitions(client) {
             let schema = Schema::new(table.clone()).expect("the register checks tables");
-            if table.primary_key.len() > 1
-                || table.purpose().is_cluster_local()
-                || table.name.starts_with("redis.")
+            if table.primary_key.len() > 1 || table.purpose().is_cluster_local() || table.purpose().is_redis()
             {
                 // `Rows` cannot name such rows. `check_stores` has compared their indexes.
                 continue;
@@ -192,7 +190,7 @@ impl Run<'_> {
         assert_eq!(found, expected, "entries of index {} of {}", index.name, schema.table().name);
     }
 
-    /// Keys and bodies of all rows in these partitions.
+    /// Keys and bodies of all rows in these partitions, in the newest layout. A row and its copies can be stored in different ones.
     fn read_bodies(
         &mut self,
         client: usize,
@@ -202,8 +200,17 @@ impl Run<'_> {
         let mut found = BTreeMap::new();
         self.scan(client, schema, Cursor::rows(partitions), |bytes| {
             let result = ResultRef::parse(&mut Reader::new(bytes, "row")).expect("workers answer results");
-            let Some(ReturnedRow::Whole { body, .. }) = result.before else { panic!("{result:?}") };
-            found.insert(result.head.key.expect("rows have keys").to_vec(), body.to_vec());
+            let Some(ReturnedRow::Whole { schema_version, body }) = result.before else {
+                panic!("{result:?}")
+            };
+            let key = result.head.key.expect("rows have keys");
+            let row = RowRef::new(schema, schema_version, key, body).expect("rows are whole");
+            let mut newest = Vec::new();
+            match row.has_newest_layout() {
+                true => newest.extend(body),
+                false => row.encode_as_of(schema.version, &mut newest).expect("rows fit"),
+            }
+            found.insert(key.to_vec(), newest);
         });
         found
     }
