@@ -82,9 +82,16 @@ impl Leaf {
         self.prefix.len() + self.entries.capacity() * size_of::<Entry>()
     }
 
+    /// The rest of a key that begins with the prefix.
+    #[inline]
+    fn strip_prefix<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        // An empty prefix has no memory. With AVX-512, `memcmp` still loads from its address under a mask, which is very slow.
+        if self.prefix.is_empty() { Some(key) } else { key.strip_prefix(&*self.prefix) }
+    }
+
     #[inline]
     pub fn sought<'k>(&self, bytes: &'k [u8]) -> Sought<'k> {
-        let (slot, are_ties_below) = match bytes.strip_prefix(&*self.prefix) {
+        let (slot, are_ties_below) = match self.strip_prefix(bytes) {
             // A tie begins with a key that fits into the slot, unless the key's last zeros are the tie's padding.
             Some(rest) => {
                 (slot_of(rest), (rest.len() <= SLOT_BYTES && rest.last() != Some(&0)).then_some(false))
@@ -120,7 +127,7 @@ impl Leaf {
 
     /// The position of a key's entry, or else the one at which it belongs.
     pub fn search(&self, key: &[u8], keys: &Keys, arena: &Arena) -> Result<usize, usize> {
-        let Some(rest) = key.strip_prefix(&*self.prefix) else {
+        let Some(rest) = self.strip_prefix(key) else {
             return Err(if key < &*self.prefix { 0 } else { self.len() });
         };
         let (start, ties) = self.ties(slot_of(rest));
@@ -139,7 +146,7 @@ impl Leaf {
 
     /// The position of the entry of a row that has this key. No row is read.
     pub fn position(&self, key: &[u8], row: RowId) -> Option<usize> {
-        let (start, ties) = self.ties(slot_of(key.strip_prefix(&*self.prefix)?));
+        let (start, ties) = self.ties(slot_of(self.strip_prefix(key)?));
         ties.iter().position(|entry| entry.row == row).map(|at| start + at)
     }
 
