@@ -3,27 +3,32 @@
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
+    sync::Arc,
     time::Duration,
 };
 
 use futures_util::future::{try_join, try_join_all};
 use mysql_async::prelude::Queryable;
 use tokio::sync::{Mutex, mpsc};
-use twofold_binlog::table::{STATEMENT_BYTES, STATEMENT_ROWS, Table};
+use twofold_binlog::table::Table;
+use twofold_proto::{ids::PartitionId, schema::Schema};
 use twofold_sql::{parse::text::quoted, types::SqlType};
 
 use super::{
     Console, Session,
+    batcher::{Batcher, Rows},
     inventory::SourceTable,
     link::superseded,
     source::{Source, cells},
-    values::{describe, put_literal, select},
+    values::{Partitioner, put_row, select},
     writer,
 };
 use crate::{Error, Result};
 
 /// A table with an integer key is read in ranges of about this many rows.
 const RANGE_ROWS: u64 = 250_000;
+/// The text of the rows that all readers together hold back, to group them by partition.
+const HELD_BYTES: usize = 32 << 20;
 const WRITE_ATTEMPTS: u32 = 60;
 const WRITE_PAUSE: Duration = Duration::from_millis(500);
 const INSERT: &str = "INSERT";
@@ -32,6 +37,7 @@ const ALL: &str = " WHERE TRUE";
 /// A table, and the rows that have been read from it.
 struct Copied {
     table: Table,
+    schema: Arc<Schema>,
     rows: Cell<u64>,
 }
 
@@ -51,7 +57,8 @@ pub(super) async fn copy(
     fence: Option<&str>,
 ) -> Result<u64> {
     let copied = |table: &SourceTable| {
-        Ok(Copied { table: describe(console.handle(), &table.name)?, rows: Cell::new(0) })
+        let schema = console.handle().tables().newest().table(&table.name.catalog())?.clone();
+        Ok(Copied { table: Table::new(schema.def()), schema, rows: Cell::new(0) })
     };
     let all = tables.iter().map(copied).collect::<Result<Vec<_>>>()?;
     let mut ranges = VecDeque::new();
@@ -75,7 +82,9 @@ pub(super) async fn copy(
         }
         Ok(())
     }));
-    let reading = try_join_all(readers.into_iter().map(|reader| read(reader, &ranges, sender.clone())));
+    let held_bytes = HELD_BYTES / readers.len();
+    let reading =
+        try_join_all(readers.into_iter().map(|reader| read(reader, &ranges, sender.clone(), held_bytes)));
     drop(sender);
     try_join(reading, writing).await?;
     check_counts(console, &all).await?;
@@ -109,6 +118,7 @@ async fn read<'a>(
     mut reader: Source,
     ranges: &RefCell<VecDeque<(&'a Copied, String)>>,
     batches: mpsc::Sender<Batch<'a>>,
+    held_bytes: usize,
 ) -> Result<()> {
     // A conversion would replace invalid bytes silently.
     reader.execute("SET character_set_results = NULL").await?;
@@ -120,27 +130,24 @@ async fn read<'a>(
         let query = select(&of.table, columns.iter().copied()) + &condition;
         let (mut result, start) =
             (reader.connection.query_iter(query).await.map_err(failed)?, of.table.insertion(INSERT));
-        let mut has_more = true;
-        while has_more {
-            let mut batch = Batch { of, sql: start.clone(), rows: 0 };
-            while batch.sql.len() < STATEMENT_BYTES && batch.rows < STATEMENT_ROWS {
-                let Some(row) = result.next().await.map_err(failed)? else {
-                    has_more = false;
-                    break;
-                };
-                batch.sql.push_str(if batch.rows == 0 { "(" } else { ",(" });
-                for (column, cell) in columns.iter().zip(&cells(&row)) {
-                    put_literal(column, cell, &mut batch.sql).map_err(within)?;
-                    batch.sql.push(',');
-                }
-                batch.sql.pop();
-                batch.sql.push(')');
-                batch.rows += 1;
+        let (mut batcher, mut text) = (Batcher::new(held_bytes), String::new());
+        let partitioner = Partitioner::new(&of.schema, &columns);
+        let send = async |rows: Rows| {
+            of.rows.set(of.rows.get() + rows.count);
+            let batch = Batch { of, sql: [&start, rows.values()].concat(), rows: rows.count };
+            batches.send(batch).await.map_err(|_| Error::new("the copy has stopped"))
+        };
+        while let Some(row) = result.next().await.map_err(failed)? {
+            let cells = cells(&row);
+            text.clear();
+            put_row(&columns, &cells, &mut text).map_err(within)?;
+            let partition = partitioner.partition(&cells).unwrap_or(PartitionId(0));
+            if let Some(rows) = batcher.push(partition, &text) {
+                send(rows).await?;
             }
-            of.rows.set(of.rows.get() + batch.rows);
-            if batch.rows > 0 && batches.send(batch).await.is_err() {
-                return Ok(());
-            }
+        }
+        while let Some(rows) = batcher.take() {
+            send(rows).await?;
         }
     }
     Ok(())
@@ -192,7 +199,7 @@ async fn write(
 async fn check_counts(console: &dyn Console, all: &[Copied]) -> Result<()> {
     twofold_stream::feed::head(console.handle()).await?;
     let mut session = console.session().await?;
-    for Copied { table, rows } in all.iter().filter(|copied| copied.rows.get() > 0) {
+    for Copied { table, rows, .. } in all.iter().filter(|copied| copied.rows.get() > 0) {
         let found = session.rows(format!("SELECT COUNT(*) FROM {table}")).await?.concat().concat();
         if found != rows.get().to_string() {
             return Err(Error::new(format!(

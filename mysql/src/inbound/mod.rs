@@ -2,6 +2,7 @@
 
 mod accounts;
 pub mod apply;
+mod batcher;
 mod canonical;
 mod channels;
 pub mod check;
