@@ -60,13 +60,17 @@ impl Batcher {
 
     /// Returns the rows of the next statement, unless none is held. It can have twice the usual size.
     pub fn take(&mut self) -> Option<Rows> {
-        let mut rows = Rows::default();
+        let mut rows = Rows { text: String::with_capacity(self.held_bytes.min(STATEMENT_BYTES)), count: 0 };
+        // A queue that is due holds twice the average. It keeps room for twice that, which spares most allocations.
+        let kept_bytes = 4 * self.limit_bytes / self.queues.len();
         while self.held_bytes > 0 && !rows.fill_a_statement() {
-            let queue = std::mem::take(&mut self.queues[self.next]);
-            self.next = (self.next + 1) % self.queues.len();
+            let queue = &mut self.queues[self.next];
             self.held_bytes -= queue.text.len();
             rows.text.push_str(&queue.text);
-            rows.count += queue.count;
+            rows.count += std::mem::take(&mut queue.count);
+            queue.text.clear();
+            queue.text.shrink_to(kept_bytes);
+            self.next = (self.next + 1) % self.queues.len();
         }
         (rows.count > 0).then_some(rows)
     }

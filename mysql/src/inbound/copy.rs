@@ -27,8 +27,8 @@ use crate::{Error, Result};
 
 /// A table with an integer key is read in ranges of about this many rows.
 const RANGE_ROWS: u64 = 250_000;
-/// The text of the rows that all readers together hold back, to group them by partition.
-const HELD_BYTES: usize = 32 << 20;
+/// The text that all readers together hold back, to group rows by partition. More costs as much in cache misses as it saves.
+const HELD_BYTES: usize = 8 << 20;
 const WRITE_ATTEMPTS: u32 = 60;
 const WRITE_PAUSE: Duration = Duration::from_millis(500);
 const INSERT: &str = "INSERT";
