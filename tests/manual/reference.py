@@ -2,7 +2,6 @@
 
 import argparse
 import difflib
-import re
 import sys
 from pathlib import Path
 
@@ -10,18 +9,9 @@ import commands
 import errors
 import metrics
 import settings
-from markup import Block, markdown
+from markup import regenerated
 
 REGENERATE = "tests/manual/run reference --write"
-REGION = re.compile(r"(<!-- generated: (.+?) -->\n).*?(<!-- end -->\n)", re.DOTALL)
-
-
-def regenerated(page: Path, regions: dict[str, list[Block]]) -> str:
-    text = page.read_text()
-    if unmatched := {region[2] for region in REGION.finditer(text)} ^ set(regions):
-        raise ValueError(f"{page} must have one `<!-- generated: NAME -->` for each part; check {sorted(unmatched)}")
-    contents = {name: "\n\n".join(map(markdown, blocks)) for name, blocks in regions.items()}
-    return REGION.sub(lambda region: f"{region[1]}\n{contents[region[2]]}\n\n{region[3]}", text)
 
 
 def main() -> int:
