@@ -26,6 +26,10 @@ NOT_SOURCE = re.compile(r"/(\.git|target|node_modules|__pycache__)$|^\./(run|ven
 # Crates that the diagram of dependencies leaves out.
 SUPPORT = ("bench/", "examples/", "packaging/", "tests/")
 SOURCE_SUFFIXES = (".rs", ".py", ".proto")
+USER_PARTS = ("docs/getting-started/", "docs/operating/", "docs/reference/")
+GENERATED_PAGES = tuple(f"docs/reference/{name}.md" for name in ("commands", "errors", "metrics", "settings"))
+# For all hand-written user pages together, as `wc -w` counts them.
+WORDS_MAX = 57_000
 
 
 class Repository:
@@ -111,6 +115,13 @@ def version_history(repository: Repository) -> Iterator[str]:
                     yield f"{path}:{passage.line}: '{match[0]}' is version history, which belongs in {HISTORY_PAGES[0]}"
 
 
+def length(repository: Repository) -> Iterator[str]:
+    paths = (path for path in repository.pages if path.startswith(USER_PARTS) and path not in GENERATED_PAGES)
+    words = sum(len(repository.files[path].split()) for path in paths)
+    if words > WORDS_MAX:
+        yield f"docs: the hand-written user pages have {words:,} words; shorten them to {WORDS_MAX:,}"
+
+
 def crate_imports(repository: Repository) -> set[tuple[str, str]]:
     """The direct dependencies between the product's crates, by their directories."""
     directories = dict(re.findall(r'^(twofold[\w-]*) = { path = "(.*)" }', repository.files["Cargo.toml"], re.MULTILINE))
@@ -137,7 +148,7 @@ def diagram(repository: Repository) -> Iterator[str]:
         yield f"ARCHITECTURE.md: {'add' if (user, used) in wanted else 'remove'} the arrow {user} --> {used}"
 
 
-CHECKS = (links, manual_paths_in_source, source_paths_in_pages, contents, version_history, diagram)
+CHECKS = (links, manual_paths_in_source, source_paths_in_pages, contents, version_history, length, diagram)
 
 
 def read_checkout() -> Repository:

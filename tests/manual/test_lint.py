@@ -51,5 +51,12 @@ def test_version_history_is_confined():
     assert not faults(lint.version_history, {"docs/a.md": present})
 
 
+def test_user_pages_share_a_budget_of_words():
+    files = {"docs/operating/a.md": "word " * (lint.WORDS_MAX - 1), "docs/reference/b.md": "word"}
+    exempt = {"docs/reference/errors.md": "word", "docs/internals/c.md": "word", "docs/operating/d.png": "word"}
+    assert not faults(lint.length, files | exempt)
+    assert len(faults(lint.length, files | {"docs/getting-started/e.md": "word"})) == 1
+
+
 if __name__ == "__main__":
     suite.run(sys.modules[__name__])
