@@ -130,6 +130,20 @@ def test_stored_generated_columns_keep_their_values():
         assert copies() == before
 
 
+def test_floats_with_a_scale_are_not_rounded_again():
+    # A multi-table UPDATE stores -0.1 in its second table, whereas an INSERT would round it to -0.09999999999999998.
+    update = "UPDATE u JOIN t SET u.n = u.n + 1, t.d = {1} WHERE t.id = {0}"
+    tables = "CREATE TABLE t (id INT PRIMARY KEY, d DOUBLE(16,4))", "CREATE TABLE u (n INT)"
+    child = "CREATE TABLE c (t INT, FOREIGN KEY (t) REFERENCES t (id) ON UPDATE CASCADE)", "INSERT INTO c VALUES (3)"
+    rows = "INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)", "INSERT INTO u VALUES (1), (2)"
+    with Move("mysql", *tables, *rows, *child, update.format(1, -0.1), update.format(3, -0.1)) as move:
+        query = "SELECT id, d * 1e0 FROM t ORDER BY 1"
+        move.start().follow([update.format(2, -0.1), "UPDATE t SET id = 4 WHERE id = 3"], query)
+        assert [value for _, value in move.here(query)] == ["-0.1"] * 3
+        move.follow(["ALTER TABLE t MODIFY d DOUBLE(16,3)"], query)
+        assert_equal(move)
+
+
 def test_partitions_are_dropped_truncated_and_exchanged():
     ranges = ", ".join(f"PARTITION p{n} VALUES LESS THAN ({n}0)" for n in range(1, 5))
     setup = [

@@ -394,6 +394,7 @@ impl Released for BoundTable {
             time_zone,
             triggers,
             column_aliases: _,
+            copies_values: _,
         } = current.clone();
         BoundTable { name, alias, schema, columns, computed: Released::of(&computed), time_zone, triggers }
     }
@@ -401,7 +402,17 @@ impl Released for BoundTable {
     fn current(&self) -> tree::BoundTable {
         let BoundTable { name, alias, schema, columns, computed, time_zone, triggers } = self.clone();
         let computed = computed.current();
-        tree::BoundTable { name, alias, schema, columns, computed, time_zone, triggers, column_aliases: None }
+        tree::BoundTable {
+            name,
+            alias,
+            schema,
+            columns,
+            computed,
+            time_zone,
+            triggers,
+            column_aliases: None,
+            copies_values: false,
+        }
     }
 }
 

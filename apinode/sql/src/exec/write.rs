@@ -26,7 +26,7 @@ use crate::{
     },
     counter::Counter,
     error::{SqlError, codes},
-    expression::{Context, Level, store::stored_value, tree::Expr},
+    expression::{Context, Level, tree::Expr},
     plan::{
         range::is_indexed,
         sequence::limit_after_cascades,
@@ -389,7 +389,7 @@ pub(super) fn assign(
             }
             Some(expr) => match expr.evaluate(&current, context)? {
                 Datum::Null if allows_null => Value::Null,
-                value => stored_value(&value, definition, sql_type, number, context)?,
+                value => rows::assigned(table, *column, &value, number, context)?,
             },
             None if table.columns[*column].is_generated() => continue,
             None if let Some(default) = table.computed.iter().find(|(computed, _)| computed == column) => {

@@ -5,9 +5,9 @@ use twofold_proto::{operation::Change, value::ValueRef};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::plan::interpreted;
 use crate::{
-    bind::tree::BoundTable,
+    bind::{table::rows, tree::BoundTable},
     error::SqlError,
-    expression::{Binary, Context, store::stored_value, tree::Expr},
+    expression::{Binary, Context, tree::Expr},
     rewrite::conditions::all_columns,
     types::SqlType,
     value::Datum,
@@ -55,13 +55,7 @@ pub(crate) fn simple_change(
         return sum(table, column, expr, row, context);
     }
     let datum = expr.evaluate(row, context)?;
-    Ok(Some(Change::Set(stored_value(
-        &datum,
-        table.schema.column(column),
-        table.sql_type(column),
-        1,
-        context,
-    )?)))
+    Ok(Some(Change::Set(rows::assigned(table, column, &datum, 1, context)?)))
 }
 
 /// Whether an expression reads the row that changes. Later columns are those of an upsert's new row.

@@ -96,13 +96,14 @@ impl Binder<'_> {
     }
 
     /// Lets the link from MySQL, and EXCHANGE PARTITION, assign the STORED columns among these, whose values depend on the session
-    /// that computed them. Their expressions then act as defaults.
+    /// that computed them. Their expressions then act as defaults. Other values are not rounded again.
     pub(in crate::bind) fn accept_stored_values(
         &self,
         table: &mut BoundTable,
         assigned: impl Iterator<Item = usize>,
     ) {
-        for column in assigned.filter(|_| self.session.is_replica || self.session.duty == Duty::Partitions) {
+        table.copies_values = self.session.is_replica || self.session.duty == Duty::Partitions;
+        for column in assigned.filter(|_| table.copies_values) {
             let computed = &mut table.columns[column].computed;
             if *computed == Some(Computed::Stored) {
                 *computed = Some(Computed::Default);

@@ -33,6 +33,8 @@ pub struct BoundTable {
     pub triggers: Triggers,
     /// The names that a view or a row alias gives its columns. The statement cannot refer to a column that has none.
     pub(crate) column_aliases: Option<Arc<[Option<String>]>>,
+    /// Whether the statement assigns values that another table has already stored.
+    pub(crate) copies_values: bool,
 }
 
 impl BoundTable {
@@ -48,6 +50,7 @@ impl BoundTable {
             time_zone: TimeZone::default(),
             triggers: Triggers::default(),
             column_aliases: None,
+            copies_values: false,
         }
     }
 

@@ -144,6 +144,27 @@ pub fn compute(
     Ok(value)
 }
 
+/// Converts a value that a statement assigns to a column. `number` is the row's in the statement.
+#[inline]
+pub(crate) fn assigned(
+    table: &BoundTable,
+    column: usize,
+    datum: &Datum,
+    number: usize,
+    context: &Context<'_>,
+) -> Result<Value, SqlError> {
+    let (definition, sql_type) = (table.schema.column(column), table.sql_type(column));
+    // MySQL does not always round and clamp the values of FLOAT(M,D) and DOUBLE(M,D), so doing that could change a copy.
+    if table.copies_values
+        && let (Datum::Double(value), SqlType::Float | SqlType::Double) = (datum, sql_type)
+        && table.columns[column].format.digits.is_some()
+        && let Ok(value) = definition.column_type.fit(Value::Float(*value))
+    {
+        return Ok(value);
+    }
+    stored_value(datum, definition, sql_type, number, context)
+}
+
 /// The values of a row as the cluster keeps them; `None` for those that come from counters. `given` are those of `columns`;
 /// `number` is the row's in the statement.
 ///
@@ -168,13 +189,7 @@ pub fn stored(
             // NULL, and whatever converts to 0, ask for the next id.
             Some(Datum::Null) if counts => None,
             Some(datum) => {
-                let value = stored_value(
-                    datum,
-                    table.schema.column(column),
-                    table.sql_type(column),
-                    number,
-                    context,
-                )?;
+                let value = assigned(table, column, datum, number, context)?;
                 let asks = counts && !context.no_auto_value_on_zero && value.as_integer() == Some(0);
                 (!asks).then_some(value)
             }
