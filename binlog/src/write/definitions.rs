@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_expr::{types::SqlType, value::Datum};
+use twofold_expr::{collator, types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog::{CatalogTable, ColumnDef, DeclaredType},
+    catalog::{CatalogTable, ColumnDef, DeclaredType, DefaultCollation},
+    collation::Repertoire,
     constraint::split_name,
     ids::TableId,
     message::Catalog,
@@ -169,16 +170,23 @@ impl<'a> Shown<'a> {
         let (mut constraints, mut keys): (Vec<_>, Vec<_>) =
             lines.partition(|line| line.starts_with("CONSTRAINT"));
         if replica.is_mariadb() {
+            let repertoire = match &entry.default_collation {
+                Some(DefaultCollation::Named(name)) if let Ok(collator) = collator::by_name(name) => {
+                    collator.repertoire()
+                }
+                _ => Repertoire::Unicode,
+            };
             let lines: Vec<String> = columns.iter().map(|(.., line)| line.clone()).collect();
             for (at, _, line) in &mut columns {
                 let is_stored = find(line, " STORED").is_some()
                     || keys.iter().any(|key| key.contains(first_name(line).0));
                 let is_plain =
                     entry.declared_key().contains(at) || is_stored && mariadb::depends_on_mode(line, &lines);
-                *line = mariadb::column(line, is_plain);
+                *line = mariadb::column(line, is_plain, repertoire);
             }
             keys = keys.iter().filter_map(|line| mariadb::key(line)).collect();
-            constraints = constraints.iter().filter_map(|line| mariadb::constraint(line)).collect();
+            constraints =
+                constraints.iter().filter_map(|line| mariadb::constraint(line, repertoire)).collect();
         }
         keys.retain(|line| !line.starts_with("VECTOR"));
         let options = options

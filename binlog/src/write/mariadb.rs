@@ -1,11 +1,17 @@
 //! Rewrites MySQL's definitions for MariaDB 10.11. It gets the nearest equivalent, or else a table without the feature. The rows
 //! are the same either way, because the log has the values of all columns.
 
+use std::ops::Range;
+
+use twofold_proto::collation::Repertoire;
+
 use super::{
     Statement,
     words::{find, pieces, replace},
 };
+use crate::table::put_bytes;
 
+const DEFAULT: &str = " DEFAULT ";
 const GENERATED: &str = " GENERATED ALWAYS AS ";
 const COLLATIONS: [(&str, &str); 4] = [
     ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci"),
@@ -60,9 +66,9 @@ fn is_computable(line: &str) -> bool {
     MISSING.iter().all(|phrase| find(line, phrase).is_none())
 }
 
-/// A line without a clause that consists of this start and an expression in parentheses.
-fn without_clause(line: &str, start: &str) -> String {
-    let Some(at) = find(line, &format!("{start}(")) else { return line.to_owned() };
+/// The clause that consists of this start and an expression in parentheses. The range is empty if there is none.
+fn clause(line: &str, start: &str) -> Range<usize> {
+    let Some(at) = find(line, &format!("{start}(")) else { return 0..0 };
     let (mut depth, mut end) = (0, at + start.len());
     for piece in pieces(&line[end..]) {
         depth += i32::from(piece == "(") - i32::from(piece == ")");
@@ -71,7 +77,36 @@ fn without_clause(line: &str, start: &str) -> String {
             break;
         }
     }
-    [&line[..at], &line[end..]].concat()
+    at..end
+}
+
+fn without_clause(line: &str, start: &str) -> String {
+    let Range { start, end } = clause(line, start);
+    [&line[..start], &line[end..]].concat()
+}
+
+/// MariaDB stores an expression in its table's character set. It refuses other strings, or mangles them if they have an introducer.
+fn can_store(expression: &str, table: Repertoire) -> bool {
+    pieces(expression).all(|piece| !piece.starts_with('\'') || piece.chars().all(|char| table.contains(char)))
+}
+
+/// Writes such strings of a default in hexadecimal. In other expressions, that could make collations conflict.
+fn with_storable_default(line: &str, table: Repertoire) -> String {
+    let range = clause(line, DEFAULT);
+    let (mut result, mut previous) = (line[..range.start].to_owned(), "");
+    for piece in pieces(&line[range.clone()]) {
+        let is_plain = !piece.contains('\\') && !previous.starts_with('_');
+        match piece.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) {
+            Some(text) if is_plain && !can_store(piece, table) => {
+                result.push_str("convert(");
+                put_bytes(text.replace("''", "'").as_bytes(), &mut result);
+                result.push_str(" using utf8mb4)");
+            }
+            _ => result.push_str(piece),
+        }
+        previous = piece;
+    }
+    result + &line[range.end..]
 }
 
 /// Whether MariaDB refuses to store or index a generated column, because an `sql_mode` could change its value. `columns` are all of its table.
@@ -87,10 +122,12 @@ pub(super) fn depends_on_mode(line: &str, columns: &[String]) -> bool {
 }
 
 /// The definition of a column. `is_plain` is for one that MariaDB cannot generate, as in a primary key.
-pub(super) fn column(line: &str, is_plain: bool) -> String {
-    let mut line = replace(&with_equivalents(line), " geomcollection", " geometrycollection");
-    if !is_computable(&line) || is_plain && find(&line, GENERATED).is_some() {
-        line = without_clause(&without_clause(&line, " DEFAULT "), GENERATED);
+pub(super) fn column(line: &str, is_plain: bool, table: Repertoire) -> String {
+    let line = replace(&with_equivalents(line), " geomcollection", " geometrycollection");
+    let mut line = with_storable_default(&line, table);
+    let is_storable = [DEFAULT, GENERATED].iter().all(|start| can_store(&line[clause(&line, start)], table));
+    if !is_computable(&line) || !is_storable || is_plain && find(&line, GENERATED).is_some() {
+        line = without_clause(&without_clause(&line, DEFAULT), GENERATED);
         line = replace(&replace(&line, " VIRTUAL", ""), " STORED", "");
     }
     if find(&line, GENERATED).is_some() {
@@ -100,7 +137,7 @@ pub(super) fn column(line: &str, is_plain: bool) -> String {
     }
     // An invisible column must have a default.
     let has = |phrase| find(&line, phrase).is_some();
-    let can_hide = !has(" NOT NULL") || has(" DEFAULT ") || has(" AUTO_INCREMENT");
+    let can_hide = !has(" NOT NULL") || has(DEFAULT) || has(" AUTO_INCREMENT");
     replace(&line, " /*!80023 INVISIBLE */", if can_hide { " INVISIBLE" } else { "" })
 }
 
@@ -112,9 +149,10 @@ pub(super) fn key(line: &str) -> Option<String> {
 }
 
 /// The definition of a constraint; `None` if MariaDB cannot evaluate it, or must not enforce it.
-pub(super) fn constraint(line: &str) -> Option<String> {
-    Some(with_equivalents(line))
-        .filter(|line| is_computable(line) && find(line, "/*!80016 NOT ENFORCED").is_none())
+pub(super) fn constraint(line: &str, table: Repertoire) -> Option<String> {
+    Some(with_equivalents(line)).filter(|line| {
+        is_computable(line) && can_store(line, table) && find(line, "/*!80016 NOT ENFORCED").is_none()
+    })
 }
 
 /// Replaces `column -> 'path'` and `column ->> 'path'` by functions.

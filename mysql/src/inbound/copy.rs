@@ -127,7 +127,7 @@ async fn read<'a>(
         let within = |error: Error| error.within(format_args!("cannot read table {}", of.table));
         let failed = |error| within(Error::from(error));
         let columns: Vec<_> = of.table.writable().map(|(_, column)| column).collect();
-        let query = select(&of.table, columns.iter().copied()) + &condition;
+        let query = select(&of.table, columns.iter().copied(), reader.is_mariadb) + &condition;
         let (mut result, start) =
             (reader.connection.query_iter(query).await.map_err(failed)?, of.table.insertion(INSERT));
         let (mut batcher, mut text) = (Batcher::new(held_bytes), String::new());

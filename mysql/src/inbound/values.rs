@@ -16,8 +16,16 @@ pub(super) fn describe(handle: &Handle, name: &TableName) -> Result<Table> {
 }
 
 /// A query for these columns of all rows.
-pub(super) fn select<'a>(table: &Table, columns: impl Iterator<Item = &'a Column>) -> String {
+pub(super) fn select<'a>(
+    table: &Table,
+    columns: impl Iterator<Item = &'a Column>,
+    is_mariadb: bool,
+) -> String {
     let item = |column: &Column| match column.sql_type {
+        // MariaDB omits the sign of a zero, yet compares it to find a row without a key. In MySQL, this IF would lose digits.
+        SqlType::Float | SqlType::Double if is_mariadb => {
+            format!("IF({0} * 1e0 = 0 AND ATAN2({0}, -1) < 0, '-0', {0} * 1e0)", quoted(&column.name))
+        }
         // Their own text is rounded.
         SqlType::Float | SqlType::Double => format!("{} * 1e0", quoted(&column.name)),
         SqlType::Bit(_) | SqlType::Year => format!("{} + 0", quoted(&column.name)),

@@ -280,6 +280,23 @@ def test_mariadb_gets_its_own_dialect():
         assert (text.count("### DELETE FROM"), text.count("CREATE TABLE")) == (1, 2)
 
 
+def test_mariadb_finds_a_copied_row_with_a_negative_zero():
+    rows = "INSERT INTO z VALUES (1, -1e-50, 0), (2, 0, -2.2250738585072014e-308)"
+    with moved("mariadb", "CREATE TABLE z (n INT, f FLOAT, d DOUBLE)", rows) as move:
+        move.back(["UPDATE z SET n = n + 10"], "SELECT n, ATAN2(f, -1) < 0, d FROM z ORDER BY n")
+
+
+def test_mariadb_gets_no_expression_that_its_table_cannot_store():
+    create = (
+        "CREATE TABLE a (s VARCHAR(9) CHARSET utf8mb4, t TEXT CHARSET utf8mb4 DEFAULT ('é 日'), "
+        r"u TEXT CHARSET utf8mb4 DEFAULT ('é\\'), g VARCHAR(10) CHARSET utf8mb4 AS (CONCAT(s, 'é')), "
+        "CHECK (s <> 'é')) CHARSET ascii"
+    )
+    with moved("mariadb", *TABLE) as move:
+        move.back([create, "INSERT INTO a (s) VALUES ('x')"], "SELECT * FROM a")
+        assert move.source("FLUSH LOCAL TABLES", "SELECT DEFAULT(t) FROM a") == [("é 日",)]
+
+
 def test_other_databases_neither_stop_nor_change_the_old_server():
     def objects(database):
         return [
