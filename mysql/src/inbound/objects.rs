@@ -26,6 +26,9 @@ use super::{
 use crate::{Error, Result};
 
 const DUPLICATE_CHECK_NAME: u16 = 3822;
+/// MySQL's DROP TRIGGER locks its trigger, and then waits for the backup lock that another of our connections may hold. The source
+/// cannot detect that cycle, so reading a definition gives up after this time.
+const LOCK_WAIT_SECONDS: u32 = 5;
 
 /// An object, and the statement that creates it here. An event is created disabled.
 #[derive(Clone, Debug)]
@@ -210,7 +213,12 @@ pub(super) async fn of_source(
     databases: &[String],
     is_wanted: impl Fn(&Listed) -> bool,
 ) -> Result<Vec<Definition>> {
-    let mut definitions = of(source, databases, is_wanted).await?;
+    source.execute(&format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}")).await?;
+    let definitions = of(source, databases, is_wanted).await;
+    let reset = source.execute("SET lock_wait_timeout = DEFAULT").await;
+    let mut definitions =
+        definitions.map_err(|error| error.within("cannot read the source's definitions"))?;
+    reset?;
     for definition in definitions.iter_mut().filter(|definition| definition.time_zone == "SYSTEM") {
         definition.time_zone = source.system_offset("UNIX_TIMESTAMP()").await?;
     }

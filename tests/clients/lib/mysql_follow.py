@@ -266,6 +266,23 @@ def test_check_finds_what_the_log_would_lack():
         assert "invalid in ascii" in refusal(lambda: command("import", *move.scope()))
 
 
+def test_reading_definitions_does_not_wait_for_a_blocked_drop_trigger():
+    waiting = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE = 'Waiting for backup lock'"
+    with (
+        Move("mysql", *TABLE, "CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW DO 1") as move,
+        ThreadPoolExecutor(2) as pool,
+    ):
+        # This stands for the lock that an import or a link takes on another connection.
+        with Session(move.server.port) as blocker:
+            blocker("LOCK INSTANCE FOR BACKUP")
+            dropped = pool.submit(move.source, "DROP TRIGGER g")
+            until(lambda: blocker(waiting), PATIENCE)
+            checked = pool.submit(refusal, lambda: command("check", *move.scope()))
+            assert "error 1205" in checked.result(PATIENCE / 2)
+        dropped.result()
+        assert_equal(move.start())
+
+
 def test_the_grants_of_an_earlier_release_give_warnings():
     for name, hidden in zip(BOTH, ["XA_RECOVER_ADMIN", "SLAVE MONITOR"], strict=True):
         with Move(name, *TABLE) as move, user(move, OLD_GRANTS) as scope:
