@@ -49,6 +49,8 @@ pub struct TableEncoder {
     normalized: Vec<u16>,
     /// The stored columns that old images omit.
     omitted: Vec<u16>,
+    /// Whether a negative zero is written as zero.
+    has_unsigned_zeros: bool,
 }
 
 /// Whether an unpartitioned table has what MySQL takes for a generated invisible primary key, whoever has declared it.
@@ -235,7 +237,7 @@ impl TableEncoder {
         TableEncoder::describing(stored, Table::new(stored), 0)
     }
 
-    /// The encoder for MariaDB, whose JSON is LONGTEXT; `None` for a table without JSON. `has_normal_json` is whether SQL shows
+    /// The encoder for MariaDB, whose JSON is LONGTEXT; `None` if the ordinary one will do. `has_normal_json` is whether SQL shows
     /// documents in their normal form.
     pub fn for_mariadb(stored: &TableDef, has_normal_json: bool) -> Option<TableEncoder> {
         let (mut table, mut documents) = (Table::new(stored), Vec::new());
@@ -243,7 +245,11 @@ impl TableEncoder {
             column.sql_type = SqlType::Text(u32::MAX);
             documents.push(column.stored);
         }
-        (!documents.is_empty()).then(|| TableEncoder {
+        // MariaDB finds a row without a key by its bytes, and drops the sign of a zero whenever it copies the table.
+        let has_unsigned_zeros = table.key.is_empty()
+            && table.columns.iter().any(|column| matches!(column.sql_type, SqlType::Float | SqlType::Double));
+        (!documents.is_empty() || has_unsigned_zeros).then(|| TableEncoder {
+            has_unsigned_zeros,
             normalized: if has_normal_json { documents } else { Vec::new() },
             ..TableEncoder::describing(stored, table, 0)
         })
@@ -261,6 +267,7 @@ impl TableEncoder {
             map: self.map.clone(),
             normalized: Vec::new(),
             omitted,
+            has_unsigned_zeros: false,
         })
     }
 
@@ -330,7 +337,7 @@ impl TableEncoder {
             });
         }
         put_field(PRIMARY_KEY, &mut map, |out| table.key.iter().for_each(|&at| out.packed(at as u64)));
-        TableEncoder { table, map, normalized: Vec::new(), omitted: Vec::new() }
+        TableEncoder { table, map, normalized: Vec::new(), omitted: Vec::new(), has_unsigned_zeros: false }
     }
 
     /// The reason why a row has no image, given the values of all its stored columns.
@@ -370,6 +377,9 @@ impl TableEncoder {
                         && let Some(normal) = normal_column(text) =>
                 {
                     out.prefixed(normal.as_bytes(), column.width());
+                }
+                ValueRef::Float(float) if self.has_unsigned_zeros && *float == 0.0 => {
+                    column.put(&ValueRef::Float(0.0), out)
                 }
                 _ => column.put(value, out),
             }

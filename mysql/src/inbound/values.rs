@@ -15,6 +15,11 @@ pub(super) fn describe(handle: &Handle, name: &TableName) -> Result<Table> {
     Ok(Table::new(handle.tables().newest().table(&name.catalog())?.def()))
 }
 
+/// A condition on a floating-point column.
+pub(super) fn is_negative_zero(column: &str) -> String {
+    format!("{column} * 1e0 = 0 AND ATAN2({column}, -1) < 0")
+}
+
 /// A query for these columns of all rows.
 pub(super) fn select<'a>(
     table: &Table,
@@ -22,9 +27,10 @@ pub(super) fn select<'a>(
     is_mariadb: bool,
 ) -> String {
     let item = |column: &Column| match column.sql_type {
-        // MariaDB omits the sign of a zero, yet compares it to find a row without a key. In MySQL, this IF would lose digits.
+        // MariaDB omits the sign of a zero. In MySQL, this IF would lose digits.
         SqlType::Float | SqlType::Double if is_mariadb => {
-            format!("IF({0} * 1e0 = 0 AND ATAN2({0}, -1) < 0, '-0', {0} * 1e0)", quoted(&column.name))
+            let name = quoted(&column.name);
+            format!("IF({}, '-0', {name} * 1e0)", is_negative_zero(&name))
         }
         // Their own text is rounded.
         SqlType::Float | SqlType::Double => format!("{} * 1e0", quoted(&column.name)),

@@ -18,7 +18,12 @@ use twofold_proto::{
 use twofold_sql::{bind::TableName, parse::text::quoted};
 use twofold_stream::host;
 
-use super::{Console, Scope, Session, inventory, link::Origin, source::Source, values::describe};
+use super::{
+    Console, Scope, Session, inventory,
+    link::Origin,
+    source::Source,
+    values::{describe, is_negative_zero},
+};
 use crate::{Error, Result, log};
 
 /// The name of the source's replication channel.
@@ -88,18 +93,21 @@ async fn add_coverage(handle: &Handle, session: &mut (dyn Session + 'static), or
     Ok(())
 }
 
-/// The tables without a key in which MySQL has a document that differs from its own text, as one with a date does. A replica finds such
-/// rows by all their values, and ours have only the text. The old server must therefore get our rows before any of them changes.
-async fn with_typed_documents(handle: &Handle, source: &mut Source, origin: &Origin) -> Result<Vec<String>> {
-    let mut found = Vec::new();
+/// The tables without a key in which the source has a value that the log would write differently: a document that differs from its own
+/// text, as one with a date does, or in MariaDB a negative zero. A replica finds such rows by all their values, so the old server must
+/// get our rows before any of them changes.
+async fn with_other_images(handle: &Handle, source: &mut Source, origin: &Origin) -> Result<Vec<String>> {
+    let (mut found, is_mariadb) = (Vec::new(), source.is_mariadb);
     for table in inventory::tables(source, &Vec::from_iter(origin.databases.clone())).await? {
-        let documents = table
-            .columns
-            .iter()
-            .filter(|column| column.data_type == "json")
-            .map(|column| quoted(&column.name));
-        let tests: Vec<String> =
-            documents.map(|name| format!("{name} <> CAST(CAST({name} AS CHAR) AS JSON)")).collect();
+        let tests = table.columns.iter().filter_map(|column| {
+            let name = quoted(&column.name);
+            match &*column.data_type {
+                "json" => Some(format!("{name} <> CAST(CAST({name} AS CHAR) AS JSON)")),
+                "float" | "double" if is_mariadb => Some(is_negative_zero(&name)),
+                _ => None,
+            }
+        });
+        let tests: Vec<String> = tests.collect();
         if !tests.is_empty() && describe(handle, &table.name).is_ok_and(|own| own.key.is_empty()) {
             let name = qualified(&table.name);
             if !source
@@ -213,7 +221,7 @@ impl WayBack {
             error.within("the cutover has not begun, because the source cannot replicate from --way-back")
         })?;
         let resent = if record.is_some() {
-            with_typed_documents(console.handle(), source, origin).await?
+            with_other_images(console.handle(), source, origin).await?
         } else {
             Vec::new()
         };
@@ -239,7 +247,7 @@ impl WayBack {
     /// Logs all rows of those tables, and unlocks them.
     pub async fn resend(&self, console: &dyn Console, session: &mut (dyn Session + 'static)) -> Result<()> {
         for table in &self.resent {
-            console.note(&format!("the old server gets the rows of {table} again, because it has no key and its JSON has typed values"));
+            console.note(&format!("the old server gets the rows of {table} again, because it has no key and the log cannot repeat some of its values exactly"));
             session.execute(format!("ALTER TABLE {table} FORCE")).await?;
         }
         session.execute("UNLOCK TABLES").await.map(drop)

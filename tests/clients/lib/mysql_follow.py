@@ -132,7 +132,7 @@ def test_stored_generated_columns_keep_their_values():
 
 def test_floats_with_a_scale_are_not_rounded_again():
     # A multi-table UPDATE stores -0.1 in its second table, whereas an INSERT would round it to -0.09999999999999998.
-    update = "UPDATE u JOIN t SET u.n = u.n + 1, t.d = {1} WHERE t.id = {0}"
+    update = "UPDATE u STRAIGHT_JOIN t SET u.n = u.n + 1, t.d = {1} WHERE t.id + 0 = {0}"
     tables = "CREATE TABLE t (id INT PRIMARY KEY, d DOUBLE(16,4))", "CREATE TABLE u (n INT)"
     child = "CREATE TABLE c (t INT, FOREIGN KEY (t) REFERENCES t (id) ON UPDATE CASCADE)", "INSERT INTO c VALUES (3)"
     rows = "INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)", "INSERT INTO u VALUES (1), (2)"

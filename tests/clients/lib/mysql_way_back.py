@@ -280,10 +280,14 @@ def test_mariadb_gets_its_own_dialect():
         assert (text.count("### DELETE FROM"), text.count("CREATE TABLE")) == (1, 2)
 
 
-def test_mariadb_finds_a_copied_row_with_a_negative_zero():
+def test_mariadb_finds_rows_with_a_negative_zero():
     rows = "INSERT INTO z VALUES (1, -1e-50, 0), (2, 0, -2.2250738585072014e-308)"
     with moved("mariadb", "CREATE TABLE z (n INT, f FLOAT, d DOUBLE)", rows) as move:
-        move.back(["UPDATE z SET n = n + 10"], "SELECT n, ATAN2(f, -1) < 0, d FROM z ORDER BY n")
+        assert move.here("SELECT f FROM z ORDER BY n") == [("-0",), ("0",)]
+        update, query = "UPDATE z SET n = n + 10", "SELECT n, f = 0, d + 0e0 FROM z ORDER BY n"
+        move.back([update, "INSERT INTO z VALUES (3, -0e0, -0e0)"], query)
+        # MariaDB copies the table for this.
+        move.back(["ALTER TABLE z PARTITION BY RANGE (n) (PARTITION a VALUES LESS THAN MAXVALUE)", update], query)
 
 
 def test_mariadb_gets_no_expression_that_its_table_cannot_store():

@@ -143,13 +143,18 @@ impl Runner {
         let way_backs = self.handle().tables().definitions().way_backs();
         let is_strict = context.sql_mode.has(SqlMode::STRICT);
         let mut columns = (0..).zip(&new.columns);
-        // The cutover relies on this to replace documents that the old server would not find again.
-        let has_documents = new.columns.iter().any(|column| SqlType::of(column) == SqlType::Json);
-        let is_found_by_documents = has_documents
-            && new.is_keyless()
-            && way_backs.of_table(&old.name).is_some_and(|it| !it.is_mariadb);
+        // The cutover relies on this to replace documents and negative zeros that the old server would not find again.
+        let may_differ = |column: &ColumnDef, is_mariadb: bool| match SqlType::of(column) {
+            SqlType::Json => !is_mariadb,
+            SqlType::Float | SqlType::Double => is_mariadb,
+            _ => false,
+        };
+        let is_found_by_such_values = new.is_keyless()
+            && way_backs
+                .of_table(&old.name)
+                .is_some_and(|it| new.columns.iter().any(|column| may_differ(column, it.is_mariadb)));
         self.enters_way_back(old, new)
-            || is_found_by_documents
+            || is_found_by_such_values
             || old.def().is_logged() && starts_with_row_id(old.def()) && !starts_with_row_id(new)
             || old.def().is_logged()
                 && !columns.all(|(at, column)| {
