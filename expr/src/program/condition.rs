@@ -94,6 +94,8 @@ impl Domain {
     fn bounds(self, constant: &Expr) -> Option<(i64, i64)> {
         let Expr::Constant(value, _) = constant else { return None };
         match (self.integer(value), self, value) {
+            // The microseconds of days that are out of range saturate, so they would all equal this constant.
+            (Some(i64::MIN | i64::MAX), Domain::Instant, _) => None,
             (Some(integer), ..) => Some((integer, integer)),
             (
                 _,

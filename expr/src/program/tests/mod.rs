@@ -230,6 +230,29 @@ fn any_condition() -> impl Strategy<Value = Expr> {
 }
 
 #[test]
+fn days_that_are_out_of_range_keep_their_order() {
+    let days = [i32::MIN, -106_751_992, 0, 106_751_992, i32::MAX];
+    let row = |(key, day)| {
+        vec![Datum::Int(key), Datum::Null, Datum::Null, Datum::Date(day), Datum::Null, Datum::Null]
+    };
+    let rows: Vec<_> = (0..).zip(days).map(row).collect();
+    for (index, day) in days.into_iter().enumerate() {
+        let day = || constant(Datum::Date(day));
+        let cases = [
+            (Expr::binary(Binary::Equal, column(3), day()), &rows[index..=index]),
+            (Expr::In(Box::new(column(3)), vec![day()]), &rows[index..=index]),
+            (Expr::binary(Binary::Less, column(3), day()), &rows[..index]),
+            (Expr::binary(Binary::GreaterOrEqual, column(3), day()), &rows[index..]),
+        ];
+        for (condition, expected) in cases {
+            let program =
+                Program { filter: vec![condition], ..program(Output::Rows((0..6).map(column).collect())) };
+            assert_eq!(Stored::new(&rows).run(&program, UNLIMITED), expected, "{:?}", program.filter);
+        }
+    }
+}
+
+#[test]
 fn only_bounded_expressions_are_pushable() {
     let call = |function, arguments: &[Expr]| Expr::Call(function, arguments.to_vec());
     let like = |pattern| Expr::Like(Box::new(column(4)), Box::new(pattern), None);
