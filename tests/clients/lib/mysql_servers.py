@@ -49,6 +49,10 @@ class Server:
     def __init__(self, directory: Path, port: int, is_mariadb: bool, *options: str):
         self.port, self.is_mariadb, self.log = port, is_mariadb, directory.with_suffix(".log")
         own = ["--no-defaults", f"--user={getpass.getuser()}", f"--datadir={directory}", "--innodb-doublewrite=0"]
+        # A server that starts deletes the temporary tables that it finds, even those of another server.
+        temporary = directory.with_suffix(".tmp")
+        temporary.mkdir(parents=True, exist_ok=True)
+        own.append(f"--tmpdir={temporary}")
         if is_mariadb:
             program = "mariadbd"
             install = ["mariadb-install-db", *own, "--auth-root-authentication-method=normal", "--skip-test-db"]
