@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -18,7 +19,7 @@ import mysql.connector
 import twofold_pb2 as tf
 import twofold_pb2_grpc
 from histories import checked_history, create_tables
-from local_cluster import OFFSET, connect, metric, ports, report, twofold, until
+from local_cluster import OFFSET, connect, metric, ports, repeated, report, twofold, until
 from redis_connection import Connection
 from suite import run
 
@@ -177,8 +178,49 @@ def queries(sql):
     ]
 
 
+def set_profile(profile):
+    twofold("config", "set", "sql_profile", profile)
+    until(lambda: all(connect(port)("SELECT @@sql_profile") == [(profile,)] for port in SQL))
+
+
 def test_queries_are_direct():
-    assert_direct(*queries(connect(SQL[0])))
+    for profile in "innodb", "twofold":
+        set_profile(profile)
+        sql = connect(SQL[0])
+
+        def missing(id, sql=sql):
+            assert sql(f"SELECT other FROM t WHERE code = {id + 1}") == []
+
+        assert_direct(*queries(sql), missing)
+
+
+def test_a_direct_lookup_by_unique_key_waits_for_a_locked_table():
+    set_profile("innodb")
+    holder, observer = connect(SQL[1]), connect(SQL[0])
+    holder("CREATE TABLE codes (id INT PRIMARY KEY, code INT UNIQUE)")
+    holder("INSERT INTO codes VALUES (1, 1)")
+    waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for table%'"
+    # The wanted value stays, is replaced, appears, and stays absent.
+    for wanted, code, expected in (1, 1, [(1,)]), (1, 2, []), (1, 1, [(1,)]), (2, 1, []):
+        holder("LOCK TABLES codes WRITE")
+        with ThreadPoolExecutor(1) as pool:
+            pending = pool.submit(connect(SQL[0]), f"SELECT id FROM codes WHERE code = {wanted}")
+            until(lambda pending=pending: pending.done() or observer(waiting) == [(1,)])
+            has_waited = not pending.done()
+            holder(f"UPDATE codes SET code = {code}")
+            holder("UNLOCK TABLES")
+            assert (has_waited, pending.result()) == (True, expected), (wanted, code)
+
+
+def test_a_direct_lookup_by_unique_key_survives_schema_changes():
+    def look_up(sql, _):
+        assert sql("SELECT id FROM codes WHERE code = 1") == [(1,)]
+        assert sql("SELECT id FROM codes WHERE code = 2") == []
+
+    sql = connect(SQL[1])
+    with repeated(look_up, SQL[:1]):
+        for change in ["FORCE", "DROP INDEX code", "ADD UNIQUE (code)"] * 2:
+            sql(f"ALTER TABLE codes {change}")
 
 
 def test_a_prepared_point_select_is_direct():
@@ -195,8 +237,7 @@ def test_a_prepared_point_select_is_direct():
 
 def test_reads_in_transactions_are_direct():
     for profile in "innodb", "twofold":
-        twofold("config", "set", "sql_profile", profile)
-        until(lambda profile=profile: connect(SQL[0])("SELECT @@sql_profile") == [(profile,)])
+        set_profile(profile)
         sql = connect(SQL[0])
         sql("BEGIN")
         assert_direct(*queries(sql))

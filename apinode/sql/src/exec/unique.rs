@@ -123,10 +123,20 @@ impl Env<'_> {
             let (mut keys, rows) = match self.look_up_at_once(table, &schema, &entries, &all, mode).await? {
                 Some(both) => both,
                 None => {
-                    if mode.snapshot.is_none() {
+                    if mode.lock != LockMode::None {
                         self.hold_tables().await?;
                     }
                     let mut keys = self.keys_of(table.schema.id, &schema, &entries, mode).await?;
+                    // The read of a row notices a table lock, but that of a missing entry does so only in a snapshot.
+                    if keys.len() < entries.len()
+                        && mode.snapshot.is_none()
+                        && self.backend.has_deferred_hold()
+                    {
+                        let mode = ReadMode { snapshot: Some(self.snapshot().await?), ..mode.clone() };
+                        let rest = Box::pin(self.read_unique(table, index, entries, columns, &mode)).await?;
+                        found.extend(rest);
+                        return Ok(found);
+                    }
                     keys.sort_unstable();
                     keys.dedup();
                     let mut list: Vec<Vec<u8>> = keys.iter().map(|(key, _)| key.clone()).collect();

@@ -158,10 +158,8 @@ impl Runner {
     ) -> Result<Option<Results>, Failure> {
         let is_supported = self.handle.cluster_version() >= ClusterVersion::V16;
         let Some(binding) = self.metadata.binding.filter(|_| is_supported) else { return Ok(None) };
-        // Two direct reads cost less than one request to a coordinator, unless they must first hold the table.
-        if self.handle.host().has_only_local_primaries()
-            && (snapshot.is_some() || self.metadata.deferred.is_empty())
-        {
+        // Two direct reads cost less than one request to a coordinator.
+        if self.handle.host().has_only_local_primaries() {
             return Ok(None);
         }
         let moment = match snapshot {
