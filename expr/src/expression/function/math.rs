@@ -4,7 +4,7 @@ use super::{Call, Function};
 use crate::{
     error::{SqlError, codes},
     expression::{arithmetic::out_of_range, convert::warn_truncated, numeric::round_double},
-    value::Datum,
+    value::{Datum, number_prefix},
     wide::Rounding,
 };
 
@@ -108,7 +108,11 @@ fn parse_in_base(text: &[u8], base: u32, signed: bool) -> (u64, bool) {
             let clamped = (sign * size).clamp(i64::MIN.into(), i64::MAX.into());
             (clamped as u64, clamped == sign * size)
         }
-        false if size > u64::MAX.into() => (u64::MAX, false),
+        // MySQL reads the text again as a decimal number to learn its sign, so `-z…` counts as positive.
+        false if size > u64::MAX.into() => match number_prefix(&String::from_utf8_lossy(text)).0 < 0.0 {
+            true => (0, false),
+            false => (u64::MAX, false),
+        },
         false => ((sign * size) as u64, true),
     }
 }
