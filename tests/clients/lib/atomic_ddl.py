@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pymysql
 import suite
@@ -159,6 +159,19 @@ def test_a_running_statement_that_is_killed_reports_its_outcome():
         assert result.result() in (None, INTERRUPTED), (statement, result.result())
         expected = before if result.result() else after
         eventually(lambda expected=expected: state() == expected, lambda statement=statement: (statement, state()))
+
+
+def test_drop_database_finishes_if_it_is_killed_after_its_tables_are_gone():
+    create()
+    session, holder, killer = Session(1), Session(database=None), Session(1, database=None)
+    holder("BEGIN", "SELECT * FROM mysql.databases WHERE name = 'd' FOR UPDATE")
+    result = pool.submit(session.error, "DROP DATABASE d")
+    eventually(lambda: killer("SELECT COUNT(*) FROM twofold.lock_waits") == ((1,),), result.result)
+    killer(f"KILL QUERY {session.connection.thread_id()}")
+    assert not wait([result], timeout=0.5).done, result.result()
+    holder("COMMIT")
+    assert result.result() is None
+    assert admin("SHOW DATABASES LIKE 'd'") == ()
 
 
 def interrupted_statements():

@@ -413,7 +413,12 @@ impl Runner {
                     drops.insert(0, CatalogChange::Program(Box::new(ProgramChange::DropAll(name.clone()))));
                 }
                 drop_all(&handle, drops).await?;
-                on_database(&handle, name, OperationKind::Delete, collator::DEFAULT).await?;
+                let delete = || on_database(&handle, name, OperationKind::Delete, collator::DEFAULT);
+                match delete().await {
+                    // KILL cancels this write, but the tables are gone already.
+                    Err(_) if self.presence.check().is_err() => delete().await?,
+                    deleted => deleted?,
+                };
                 if self.session.database.as_ref() == Some(name) {
                     self.session.database = None;
                     self.session.set_database_collator(collator::DEFAULT);
