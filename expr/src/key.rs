@@ -319,6 +319,12 @@ mod tests {
             vec![Datum::Double(0.0), Datum::Double(-0.0)],
             vec![Datum::Int(0), number("0.000"), padded("0")],
             vec![Datum::Date(3), Datum::DateTime(3 * temporal::DAY)],
+            // These days are out of range, so they have the same hash as the first or last microsecond.
+            vec![Datum::Date(i32::MIN)],
+            vec![Datum::Date(i32::MIN + 1)],
+            vec![Datum::DateTime(i64::MIN)],
+            vec![Datum::Date(i32::MAX)],
+            vec![Datum::DateTime(i64::MAX)],
             vec!["twelve bytes".into(), Datum::Binary(b"twelve bytes".to_vec())],
             vec![Datum::Null, Datum::Null],
         ];

@@ -47,8 +47,9 @@ pub fn order(a: &Datum, b: &Datum) -> Ordering {
         (Datum::Double(a), Datum::Double(b)) => a.partial_cmp(b).unwrap_or(Ordering::Equal),
         (Datum::Binary(a), Datum::Binary(b)) => a.cmp(b),
         (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
-        (Datum::Date(a), Datum::DateTime(b)) => temporal::date_time(*a, 0).cmp(b),
-        (Datum::DateTime(a), Datum::Date(b)) => a.cmp(&temporal::date_time(*b, 0)),
+        // A day that is out of range has no exact microsecond, but every microsecond has a day.
+        (Datum::Date(a), Datum::DateTime(b)) => (*a, 0).cmp(&temporal::split(*b)),
+        (Datum::DateTime(a), Datum::Date(b)) => temporal::split(*a).cmp(&(*b, 0)),
         (Datum::DateTime(a), Datum::DateTime(b)) | (Datum::Time(a), Datum::Time(b)) => a.cmp(b),
         _ => {
             let strings = || Some(a.as_bytes()?.cmp(b.as_bytes()?));
