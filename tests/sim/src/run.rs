@@ -912,12 +912,14 @@ impl Run<'_> {
         })
     }
 
-    /// Writes all that busy workers hold to the trace.
+    /// Writes all that busy workers and clients hold to the trace.
     fn describe_busy(&mut self) {
         let now = self.world.now();
         let workers = self.world.processes().iter().flat_map(Process::worker_machines);
-        let busy: Vec<String> =
-            workers.filter(|worker| !worker.is_idle()).map(|worker| format!("busy: {worker:?}")).collect();
+        let clients = self.world.processes().iter().filter_map(Process::client_machine);
+        let workers = workers.filter(|worker| !worker.is_idle()).map(|worker| format!("busy: {worker:?}"));
+        let clients = clients.filter(|client| !client.is_idle()).map(|client| format!("busy: {client:?}"));
+        let busy: Vec<String> = workers.chain(clients).collect();
         busy.into_iter().for_each(|text| self.world.trace.say(now, || text));
     }
 

@@ -194,7 +194,12 @@ impl Worker {
             }
         }
         for slot in self.write_sets.unapplied.of(partition) {
-            self.write_sets.slab.get_mut(slot).expect("queued write sets exist").step_down();
+            let write_set = self.write_sets.slab.get_mut(slot).expect("queued write sets exist");
+            let outcome = Outcome::Committed(write_set.applying().expect("it is queued").epoch);
+            // An independent write is otherwise answered when it is applied, but its transaction ends here.
+            if let Some(local) = write_set.step_down() {
+                self.participant.independent_decided(&mut self.cx, local, outcome);
+            }
         }
         self.participant.lose_partition(&mut self.cx, &mut self.write_sets, partition);
         self.copies.retain(|_, copied| copied != partition);
