@@ -19,17 +19,15 @@ impl Replicated {
         let declared =
             PortablePartitions::new(table, table.partitioning.as_deref().filter(|_| !has_foreign_keys)?)?;
         let is_certain = table.coverage.is_some();
-        // The purge is logged as deletions, whose rows must still be there.
-        Some(
-            match table
-                .purge
-                .as_ref()
-                .and_then(|purge| PortablePartitions::new(table, purge.former_partitioning.as_ref()?))
-            {
-                Some(former) => Replicated { partitions: former, is_certain, after_purge: Some(declared) },
-                None => Replicated { partitions: declared, is_certain, after_purge: None },
+        // The purge is logged as deletions, whose rows must still be there and fit the partitions.
+        Some(match table.purge.as_ref().and_then(|purge| purge.former_partitioning.as_ref()) {
+            Some(former) => Replicated {
+                partitions: PortablePartitions::new(table, former)?,
+                is_certain,
+                after_purge: Some(declared),
             },
-        )
+            None => Replicated { partitions: declared, is_certain, after_purge: None },
+        })
     }
 }
 
