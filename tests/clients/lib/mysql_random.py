@@ -196,6 +196,10 @@ class Trial:
         if not is_done:
             self.import_all()
 
+    def cut_over(self) -> None:
+        for remedy in re.findall(r"run (ALTER TABLE `\S+` FORCE)", self.move.cut_over()):
+            self.move.here(remedy)
+
     def run(self) -> None:
         move = self.move
         move.here = Session(SQL_PORT)
@@ -216,7 +220,7 @@ class Trial:
                 schema.add_unsupported()
             schema.detach()
         self.catch_up()
-        self.with_remedies(move.cut_over)
+        self.with_remedies(self.cut_over)
         for schema in self.schemas:
             schema.attach(SQL_PORT, move.here, True)
             schema.work(CHANGES_BACK)

@@ -137,6 +137,39 @@ def test_constraints_keep_the_stored_values_of_both_servers_equal():
         move.back(["ALTER TABLE u ALTER CHECK c ENFORCED"], "SELECT h FROM u")
 
 
+def test_stored_values_from_another_time_zone():
+    columns = "id INT PRIMARY KEY, p INT, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED, KEY (h)"
+    key = "FOREIGN KEY (p) REFERENCES p (id) ON UPDATE CASCADE"
+    insert = "INSERT INTO {} (id, p, at) VALUES (1, 1, '2024-07-01 12:00:00')".format
+    setup = [
+        "CREATE TABLE p (id INT PRIMARY KEY)",
+        "INSERT INTO p VALUES (1)",
+        *[f"CREATE TABLE {name} ({columns}, {key})" for name in ("local", "utc")],
+        f"CREATE TABLE plain ({columns})",
+        f"CREATE TABLE parted ({columns}) PARTITION BY RANGE (id) {RANGES}",
+        UTC,
+        insert("utc"),
+        "SET time_zone = '+05:00'",
+        insert("local"),
+        insert("plain"),
+    ]
+    for kind in KINDS:
+        with Move(kind, *setup) as move:
+            remedies = re.findall(r"run (ALTER TABLE \S+ FORCE)", move.start().cut_over())
+            assert remedies == (["ALTER TABLE `shop`.`local` FORCE"] if kind == "mysql" else []), remedies
+            move.back([*remedies, "UPDATE p SET id = 2"], "SELECT p, h FROM local", "SELECT p, h FROM utc")
+            move.back(["ALTER TABLE parted EXCHANGE PARTITION a WITH TABLE plain"], "SELECT id, h FROM parted")
+
+
+def test_dropping_the_only_partition_that_the_old_server_refuses():
+    lists = "(PARTITION a VALUES IN (0, -1), PARTITION b VALUES IN (1))"
+    create = f"CREATE TABLE u (id INT UNSIGNED PRIMARY KEY) PARTITION BY LIST (id) {lists}"
+    for kind in KINDS:
+        with moved(kind, *TABLE) as move:
+            move.back([create, "INSERT INTO u VALUES (0), (1)"], "SELECT id FROM u ORDER BY id")
+            move.back(["ALTER TABLE u DROP PARTITION a"], "SELECT id FROM u", PARTITIONS)
+
+
 def test_partitions():
     setup = f"CREATE TABLE t (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) {RANGES}", TABLE[1]
     for kind in KINDS:
