@@ -334,6 +334,13 @@ def test_mariadb_gets_no_expression_that_its_table_cannot_store():
         assert move.source("FLUSH LOCAL TABLES", "SELECT DEFAULT(t) FROM a") == [("é 日",)]
 
 
+def test_verify_accepts_the_default_that_mariadb_adds():
+    with moved("mariadb", *TABLE) as move:
+        move.back(["CREATE TABLE u (id INT PRIMARY KEY, at DATETIME NOT NULL ON UPDATE CURRENT_TIMESTAMP)"], ROWS)
+        text = command("verify", "--from", move.server.url())
+        assert "all agree" in text and "DEFAULT '0000-00-00 00:00:00'" in text, text
+
+
 def test_other_databases_neither_stop_nor_change_the_old_server():
     def objects(database):
         return [

@@ -39,7 +39,8 @@ fn is_rewritten(line: &str, is_mariadb: bool) -> bool {
     let has = |parts: &[&str]| parts.iter().any(|part| line.contains(part));
     line.starts_with("CHECK")
         || has(&["GENERATED ALWAYS", "DEFAULT (", "((", ",(", "PARTITION"])
-        || is_mariadb && has(&[" json", "utf8mb4_", "INVISIBLE"])
+        // MariaDB adds a zero default to a column that has only ON UPDATE.
+        || is_mariadb && has(&[" json", "utf8mb4_", "INVISIBLE", "NOT NULL ON UPDATE"])
 }
 
 /// The part of a long line in which it first differs from another.
