@@ -150,7 +150,7 @@ impl Cutover<'_> {
             && let Err(error) = way_back.resend(console, &mut *session).await
         {
             console.warn(&format!(
-                "{error}; run ALTER TABLE … FORCE for that table, or the way back can stop at its rows"
+                "{error}; run ALTER TABLE … FORCE for the tables without a key, or the way back can stop at their rows"
             ));
             session = writer(console).await?;
         }

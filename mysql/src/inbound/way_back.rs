@@ -20,7 +20,7 @@ use twofold_sql::{bind::TableName, parse::text::quoted, types::SqlType};
 use twofold_stream::host;
 
 use super::{
-    Console, Scope, Session, inventory,
+    Console, Scope, Session, WRITER_SETTINGS, inventory,
     link::Origin,
     source::Source,
     values::{describe, is_negative_zero},
@@ -294,10 +294,17 @@ impl WayBack {
 
     /// Logs all rows of those tables, and unlocks them.
     pub async fn resend(&self, console: &dyn Console, session: &mut (dyn Session + 'static)) -> Result<()> {
+        // The source can have truncated the value of a generated column, which the rebuild computes again.
+        session.execute("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'").await?;
         for table in &self.resent {
             console.note(&format!("the old server gets the rows of {table} again, because it has no key and the log cannot repeat some of its values exactly"));
-            session.execute(format!("ALTER TABLE {table} FORCE")).await?;
+            if let Err(error) = session.execute(format!("ALTER TABLE {table} FORCE")).await {
+                console.warn(&format!(
+                    "{error}; run ALTER TABLE {table} FORCE, or the way back can stop at its rows"
+                ));
+            }
         }
+        session.execute(WRITER_SETTINGS).await?;
         session.execute("UNLOCK TABLES").await.map(drop)
     }
 
