@@ -220,6 +220,18 @@ impl<'a> Shown<'a> {
         (!clauses.is_empty()).then(|| alter_table(&self.name, &clauses.join(", ")))
     }
 
+    /// Removes from both the CHECK constraints that differ only in the table's name within their own. MySQL renames those with
+    /// the table, and MariaDB keeps their names.
+    fn omit_renamed_checks(&mut self, new: &mut Shown<'_>) {
+        let prefix = |name: &TableName| format!("CONSTRAINT `{}_chk_", name.table.replace('`', "``"));
+        let (old_prefix, new_prefix) = (prefix(&self.name), prefix(&new.name));
+        self.constraints.retain(|line| {
+            let renamed = line.strip_prefix(&old_prefix).map(|rest| format!("{new_prefix}{rest}"));
+            let found = new.constraints.iter().position(|other| Some(other) == renamed.as_ref());
+            found.map(|at| new.constraints.remove(at)).is_none()
+        });
+    }
+
     fn has_layout_of(&self, other: &Shown<'_>) -> bool {
         self.keys == other.keys
             && self.columns.iter().map(|(.., line)| line).eq(other.columns.iter().map(|(.., line)| line))
@@ -420,7 +432,12 @@ fn of_tables(
             TableChange::Altered { old, new, .. } if !has(new) => first.push(on("DROP TABLE IF EXISTS", old)),
             TableChange::Altered { old, new, sources } => {
                 let (former, present) = (partitions_of(old, &before.parents), partitions_of(new, parents));
-                let (entry, old, new) = (new, Shown::of(old, replica), Shown::of(new, replica));
+                let (entry, mut old, mut new) = (new, Shown::of(old, replica), Shown::of(new, replica));
+                // To add a CHECK again, the old server would copy the table and compute these columns again.
+                let is_stored = |column: &ColumnDef| column.generated.as_ref().is_some_and(|it| it.is_stored);
+                if matches!(replica, Replica::Old(..)) && entry.columns.iter().any(is_stored) {
+                    old.omit_renamed_checks(&mut new);
+                }
                 let (early, late) = partitions::clauses(former, present, old.has_layout_of(&new));
                 unpartition.extend(early.iter().map(|clause| alter_table(&old.name, clause)));
                 partition.extend(partitioning(entry, late, replica));

@@ -161,6 +161,27 @@ def test_stored_values_from_another_time_zone():
             move.back(["ALTER TABLE parted EXCHANGE PARTITION a WITH TABLE plain"], "SELECT id, h FROM parted")
 
 
+def test_a_rename_keeps_stored_values():
+    create = "CREATE TABLE t (id INT PRIMARY KEY, p INT, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED, j JSON, "
+    create += "CHECK (id > 0), FOREIGN KEY (p) REFERENCES t (id))"
+    insert = "INSERT INTO t (id, at) VALUES (1, '2024-07-01 12:00:00')"
+    for kind in KINDS:
+        with moved(kind, create, "SET time_zone = '+05:00'", insert) as move:
+            move.back(["RENAME TABLE t TO u"], "SELECT h FROM u")
+            move.back(["CREATE TABLE t (id INT)", "RENAME TABLE t TO x, u TO t, x TO u"], "SELECT h FROM t")
+            assert move.source("SELECT h FROM t") == [("12",)]
+            move.back(["RENAME TABLE t TO v", "ALTER TABLE v DROP CHECK v_chk_1"], "SELECT id FROM v")
+
+
+def test_the_cutover_sends_a_table_with_truncated_generated_values():
+    setup = [
+        "CREATE TABLE t (j JSON, s VARCHAR(9), g VARCHAR(1) AS (s) STORED)",
+        "INSERT IGNORE INTO t (j, s) VALUES (JSON_ARRAY(DATE '2024-02-29'), 'ab')",
+    ]
+    with moved("mysql", *setup) as move:
+        move.back(["DELETE FROM t"], "SELECT s FROM t")
+
+
 def test_dropping_the_only_partition_that_the_old_server_refuses():
     lists = "(PARTITION a VALUES IN (0, -1), PARTITION b VALUES IN (1))"
     create = f"CREATE TABLE u (id INT UNSIGNED PRIMARY KEY) PARTITION BY LIST (id) {lists}"
