@@ -198,6 +198,7 @@ class Trial:
 
     def cut_over(self) -> None:
         for remedy in re.findall(r"run (ALTER TABLE `\S+` FORCE)", self.move.cut_over()):
+            self.stopped |= {schema.seed for schema in self.report("stop", f"the cutover asks for {remedy}")}
             self.move.here(remedy)
 
     def run(self) -> None:
