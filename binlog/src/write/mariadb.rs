@@ -3,7 +3,12 @@
 
 use std::ops::Range;
 
-use twofold_proto::collation::Repertoire;
+use twofold_proto::{catalog::TableDef, collation::Repertoire, constraint::CheckState};
+use twofold_sql::{
+    bind::table_text::{ColumnText, Constraint, ConstraintText, TableText},
+    parse::text::quoted,
+    types::{Declared, SqlType},
+};
 
 use super::{
     Statement,
@@ -109,50 +114,66 @@ fn with_storable_default(line: &str, table: Repertoire) -> String {
     result + &line[range.end..]
 }
 
-/// Whether MariaDB refuses to store or index a generated column, because an `sql_mode` could change its value. `columns` are all of its table.
-pub(super) fn depends_on_mode(line: &str, columns: &[String]) -> bool {
-    let Some(expression) = find(line, GENERATED).map(|at| &line[at..]) else { return false };
-    let is_read = |column: &&String| pieces(expression).any(|piece| pieces(column).next() == Some(piece));
-    let reads = |part: &str| {
-        let has_type = |column: &String| pieces(column).skip(1).take(8).collect::<String>().contains(part);
-        columns.iter().filter(is_read).any(has_type)
+/// Whether MariaDB refuses to store or index a column with this expression, because an `sql_mode` could change its value.
+fn depends_on_mode(expression: &str, table: &TableDef) -> bool {
+    let reads = |has_type: fn(Declared) -> bool| {
+        let columns = table.columns.iter().filter(|column| has_type(Declared::of(column)));
+        columns.map(|column| quoted(&column.name)).any(|name| pieces(expression).any(|piece| piece == name))
     };
-    reads(" char(") && find(expression, "rtrim(").is_none()
-        || reads(" unsigned") && find(expression, " - ").is_some()
+    let is_char = |of: Declared| matches!(of.sql_type, SqlType::Char(_));
+    let is_unsigned =
+        |of: Declared| of.format.unsigned || matches!(of.sql_type, SqlType::Integer { unsigned: true, .. });
+    reads(is_char) && find(expression, "rtrim(").is_none()
+        || reads(is_unsigned) && find(expression, " - ").is_some()
 }
 
-/// The definition of a column. `is_plain` is for one that MariaDB cannot generate, as in a primary key.
-pub(super) fn column(line: &str, is_plain: bool, table: Repertoire) -> String {
-    let line = replace(&with_equivalents(line), " geomcollection", " geometrycollection");
-    let mut line = with_storable_default(&line, table);
-    let is_storable = [DEFAULT, GENERATED].iter().all(|start| can_store(&line[clause(&line, start)], table));
-    if !is_computable(&line) || !is_storable || is_plain && find(&line, GENERATED).is_some() {
+/// The definition of a column of `table`, whose default character set has this repertoire.
+fn column(column: &ColumnText<'_>, table: &TableDef, repertoire: Repertoire) -> String {
+    let ColumnText { position, def, text, .. } = column;
+    let line = replace(&with_equivalents(text), " geomcollection", " geometrycollection");
+    let mut line = with_storable_default(&line, repertoire);
+    let is_storable =
+        [DEFAULT, GENERATED].iter().all(|start| can_store(&line[clause(&line, start)], repertoire));
+    let cannot_generate = def.generated.as_ref().is_some_and(|generated| {
+        let is_stored =
+            generated.is_stored || table.shown_indexes().any(|index| index.columns.contains(position));
+        table.declared_key().contains(position)
+            || is_stored && depends_on_mode(&text[clause(text, GENERATED)], table)
+    });
+    let keeps_expression = is_computable(&line) && is_storable && !cannot_generate;
+    if !keeps_expression {
         line = without_clause(&without_clause(&line, DEFAULT), GENERATED);
         line = replace(&replace(&line, " VIRTUAL", ""), " STORED", "");
-    }
-    if find(&line, GENERATED).is_some() {
+    } else if def.generated.is_some() {
         for kind in [" VIRTUAL", " STORED"] {
             line = replace(&replace(&line, &format!("{kind} NOT NULL"), kind), &format!("{kind} NULL"), kind);
         }
     }
-    // An invisible column must have a default.
-    let has = |phrase| find(&line, phrase).is_some();
-    let can_hide = !has(" NOT NULL") || has(DEFAULT) || has(" AUTO_INCREMENT");
+    // An invisible column must have a default. A generated one has lost its NOT NULL.
+    let can_hide = def.nullable
+        || match def.expression() {
+            Some(_) => keeps_expression,
+            None => def.default.is_some() || def.default_now || def.auto_increment,
+        };
     replace(&line, " /*!80023 INVISIBLE */", if can_hide { " INVISIBLE" } else { "" })
 }
 
-/// The definition of a key; `None` if it has an expression.
-pub(super) fn key(line: &str) -> Option<String> {
-    let has_expression = find(line, "((").or(find(line, ",(")).is_some();
-    let line = replace(line, " /*!50100 WITH PARSER `ngram` */", "");
-    (!has_expression).then(|| replace(&line, " /*!80000 INVISIBLE */", " IGNORED"))
-}
-
-/// The definition of a constraint; `None` if MariaDB cannot evaluate it, or must not enforce it.
-pub(super) fn constraint(line: &str, table: Repertoire) -> Option<String> {
-    Some(with_equivalents(line)).filter(|line| {
-        is_computable(line) && can_store(line, table) && find(line, "/*!80016 NOT ENFORCED").is_none()
-    })
+/// Rewrites the parts of a table, whose default character set has this repertoire. It omits keys on expressions, and the constraints
+/// that MariaDB cannot evaluate or must not enforce.
+pub(super) fn adapt_table(table: &TableDef, parts: &mut TableText<'_>, repertoire: Repertoire) {
+    for part in &mut parts.columns {
+        part.text = column(part, table, repertoire);
+    }
+    parts.keys.retain(|key| !key.has_expression());
+    for key in &mut parts.keys {
+        let text = replace(&key.text, " /*!50100 WITH PARSER `ngram` */", "");
+        key.text = replace(&text, " /*!80000 INVISIBLE */", " IGNORED");
+    }
+    parts.constraints.retain_mut(|ConstraintText { def, text }| {
+        *text = with_equivalents(text);
+        let is_ignored = matches!(def, Constraint::Check(check) if check.state != CheckState::Enforced);
+        !is_ignored && is_computable(text) && can_store(text, repertoire)
+    });
 }
 
 /// Replaces `column -> 'path'` and `column ->> 'path'` by functions.

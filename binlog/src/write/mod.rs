@@ -5,6 +5,7 @@ pub mod definitions;
 mod mariadb;
 mod objects;
 pub mod partitions;
+mod replica_table;
 mod request;
 mod rows;
 mod words;

@@ -213,6 +213,11 @@ impl TableDef {
         self.columns.iter().enumerate().filter(|(_, column)| !column.is_hidden)
     }
 
+    /// Whether any column is a stored generated column.
+    pub fn has_stored_generated(&self) -> bool {
+        self.columns.iter().any(|column| column.generated.as_ref().is_some_and(|it| it.is_stored))
+    }
+
     /// The position of its AUTO_INCREMENT column.
     pub fn auto_increment_column(&self) -> Option<u16> {
         self.columns.iter().position(|column| column.auto_increment).map(|at| at as u16)

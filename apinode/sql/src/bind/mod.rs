@@ -30,10 +30,8 @@ use twofold_proto::schema::Schema;
 pub use self::commands::implicit_commit::ImplicitCommit;
 pub(crate) use self::definitions::alter_method::keeps_meaning;
 #[doc(hidden)]
-pub use self::definitions::portable_partitions;
-#[doc(hidden)]
 pub use self::definitions::{
-    alter::TableAlteration, alter_method::AlterMethod, charset::settle_default, describe::create_statement,
+    alter::TableAlteration, alter_method::AlterMethod, charset::settle_default, table_text::create_statement,
 };
 pub(crate) use self::definitions::{
     charset::inherit_collator,
@@ -44,6 +42,8 @@ pub(crate) use self::definitions::{
     },
 };
 pub use self::definitions::{constraint, index};
+#[doc(hidden)]
+pub use self::definitions::{portable_partitions, table_text};
 pub(crate) use self::expressions::local::{variable_column, variable_slot};
 #[doc(hidden)]
 pub use self::extras::Extras;

@@ -18,16 +18,17 @@ use super::{
     ddl::{define::ensure, rebuild::Rebuild},
 };
 use crate::{
-    bind::{TableAlteration, create_statement, keeps_meaning},
+    bind::{TableAlteration, keeps_meaning, table_text::TableText},
     charset::Charset,
     collation::UTF8MB4,
     collator,
     error::{SqlError, codes},
     expression::{Context, tree::Expr},
+    parse::logical_partitions::LogicalPartitions,
     privilege::Privilege,
     session::GTID_VARIABLES,
     sql_mode::SqlMode,
-    types::{Computed, Declared, SqlType},
+    types::SqlType,
     value::Datum,
 };
 
@@ -76,16 +77,16 @@ fn is_reproducible(
     (old.auto_increment || !new.auto_increment) && !depends_on_clock && (keeps_values || way_back.is_none())
 }
 
-/// The lines of SHOW CREATE TABLE for the columns, the options and the partitioning, without its ranges and lists.
-fn layout(table: &TableDef) -> Vec<String> {
-    let text = create_statement("", table, None, &Default::default());
-    let is_key = |line: &&str| line.starts_with("  ") && !line.starts_with("  `");
-    let (rest, function) = text.split_once("PARTITION BY").unwrap_or((&text, ""));
-    let lines = rest
-        .lines()
-        .filter(|line| !is_key(line))
-        .chain(function.lines().take_while(|line| !line.contains(" VALUES ")));
-    lines.map(|line| line.trim_end_matches(',').into()).collect()
+/// What an old server may copy a table to change: its columns, options and partitioning, except for the ranges and lists.
+fn layout(table: &TableDef) -> impl PartialEq + use<> {
+    let TableText { columns, options, partitioning, .. } = TableText::new(table, &Default::default());
+    let columns: Vec<String> = columns.into_iter().map(|column| column.text).collect();
+    let mut logical = table.partitioning.as_deref().and_then(|text| LogicalPartitions::parse(text).ok());
+    if let Some(logical) = logical.as_mut().filter(|logical| !logical.is_hashed()) {
+        logical.partitions.clear();
+    }
+    let placement = partitioning.filter(|_| logical.is_none());
+    (columns, table.storage, options, logical, placement)
 }
 
 /// Whether a table's first column may be a generated invisible key. MySQL keeps that first, even when a column is added FIRST.
@@ -129,10 +130,9 @@ impl Runner {
     /// columns again whenever it copies a table, which it does for many changes that are made in place here.
     pub(crate) fn must_rebuild_for_log(&self, alteration: &TableAlteration) -> bool {
         let TableAlteration { old, new, .. } = alteration;
-        let is_stored = |column: &ColumnDef| Declared::of(column).computed == Some(Computed::Stored);
         self.enters_way_back(old, new)
             || old.has_way_back()
-                && new.columns.iter().any(is_stored)
+                && new.has_stored_generated()
                 && (alteration.may_validate_rows() || layout(old.def()) != layout(new))
     }
 

@@ -618,14 +618,3 @@ pub fn has_unpublished(constraints: &Constraints) -> bool {
     constraints.foreign_keys.iter().any(|key| key.is_pending)
         || constraints.checks.iter().any(|check| is_changing(check.state))
 }
-
-/// The lines of SHOW CREATE TABLE for a table's constraints.
-pub(super) fn definitions(table: &TableDef, constraints: &Constraints) -> Vec<String> {
-    let Constraints { foreign_keys, checks, .. } = published(constraints);
-    let keys = foreign_keys.iter().map(|key| format!("  {}", key.definition(&table.name)));
-    let checks = checks.iter().map(|check| {
-        let suffix = if check.state == CheckState::Enforced { "" } else { " /*!80016 NOT ENFORCED */" };
-        format!("  CONSTRAINT {} CHECK ({}){suffix}", quoted(&check.name), check.text)
-    });
-    keys.chain(checks).collect()
-}

@@ -32,6 +32,8 @@ pub(super) mod rename;
 pub(super) mod retention;
 pub(crate) mod search_index;
 pub(super) mod storage;
+#[doc(hidden)]
+pub mod table_text;
 pub(super) mod view_definition;
 pub(super) mod view_statement;
 pub(super) mod view_text;
