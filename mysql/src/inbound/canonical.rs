@@ -6,8 +6,7 @@ use twofold_binlog::{object::Kind, read::words::words};
 use twofold_proto::{catalog::TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql::{
     bind::{
-        Binder, Define, ProgramDefinition, TableName, Views, constraint, create_statement, settle_default,
-        tree::Statement,
+        Binder, Define, ProgramDefinition, TableName, Views, constraint, settle_default, tree::Statement,
     },
     budget::Kept,
     collator,
@@ -20,7 +19,11 @@ use twofold_sql::{
     value::Datum,
 };
 
-use super::{Scope, objects::Definition};
+use super::{
+    Scope,
+    definition_line::{Line, Part},
+    objects::Definition,
+};
 
 /// The cluster's catalog, and definitions that would be added to it.
 pub(super) struct Draft {
@@ -33,7 +36,7 @@ pub(super) struct Draft {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Canonical {
     /// A table's columns, keys, constraints and options, or the whole statement of another object.
-    pub lines: Vec<String>,
+    lines: Vec<Line>,
     /// The tables whose changes cascade to this one.
     cascading_parents: Vec<TableName>,
 }
@@ -99,7 +102,7 @@ impl Draft {
                 settle_default(&mut table, collator::DEFAULT);
                 let constraints = constraint::Scope { session: &session, tables: &[] }
                     .declare_for(&mut table, &constraints)?;
-                let lines = table_lines(&create_statement(&name.table, &table, None, &constraints));
+                let lines = Line::of_table(&table, &constraints);
                 let cascading = constraints
                     .foreign_keys
                     .iter()
@@ -133,7 +136,7 @@ impl Draft {
             }
             _ => without_comments(&text, mode),
         };
-        Ok(Canonical { lines: vec![line], ..Canonical::default() })
+        Ok(Canonical { lines: vec![Line::of_statement(line)], ..Canonical::default() })
     }
 }
 
@@ -142,48 +145,21 @@ fn without_comments(text: &str, sql_mode: &str) -> String {
     words(text, sql_mode, false).into_iter().map(|word| &text[word.range]).collect::<Vec<_>>().join(" ")
 }
 
-/// The lines of SHOW CREATE TABLE, without what only Twofold has, and without names and actions that servers print differently.
-fn table_lines(text: &str) -> Vec<String> {
-    let line = |line: &str| {
-        let mut line = line
-            .trim_start_matches([' ', ')', '('])
-            .trim_end_matches(',')
-            .replace("/*!50100 STORAGE DISK */ ", "")
-            .replace(" DEFAULT '-0'", " DEFAULT '0'");
-        while let Some((before, (_, after))) =
-            line.split_once(" /*!99999").and_then(|(before, rest)| Some((before, rest.split_once("*/")?)))
-        {
-            line = [before, after].concat();
-        }
-        match line.split_once("` ").filter(|_| line.starts_with("CONSTRAINT")) {
-            Some((_, check)) if check.starts_with("CHECK") => check.into(),
-            Some(_) => {
-                [" ON DELETE RESTRICT", " ON UPDATE RESTRICT", " ON DELETE NO ACTION", " ON UPDATE NO ACTION"]
-                    .iter()
-                    .fold(line.clone(), |line, action| line.replace(action, ""))
-            }
-            None => line.trim_start_matches("ENGINE=InnoDB ").into(),
-        }
-    };
-    // Servers print a character outside the Basic Multilingual Plane as a question mark.
-    text.replace(|character| character > '\u{ffff}', "?").lines().skip(1).map(line).collect()
-}
-
 impl Canonical {
     /// Its lines that another lacks.
-    pub fn missing_in<'a>(&'a self, other: &'a Canonical) -> impl Iterator<Item = &'a String> {
+    pub fn missing_in<'a>(&'a self, other: &'a Canonical) -> impl Iterator<Item = &'a Line> {
         self.lines.iter().filter(|line| !other.lines.contains(line))
     }
 
-    fn columns(&self) -> impl Iterator<Item = &String> {
-        self.lines.iter().filter(|line| line.starts_with('`'))
+    fn columns(&self) -> impl Iterator<Item = &Line> {
+        self.lines.iter().filter(|line| matches!(line.part, Part::Column(_)))
     }
 
     /// Whether a table here behaves like this one of the source. It may have further indexes that are not unique.
     pub fn is_matched_by(&self, ours: &Canonical) -> bool {
         self.columns().eq(ours.columns())
             && self.missing_in(ours).next().is_none()
-            && ours.missing_in(self).all(|line| line.starts_with("KEY "))
+            && ours.missing_in(self).all(|line| matches!(line.part, Part::Key { is_plain: true, .. }))
     }
 
     /// Why the link could not follow this table of the source, with the remedy.

@@ -8,6 +8,7 @@ mod channels;
 pub mod check;
 mod copy;
 pub mod cutover;
+mod definition_line;
 mod events;
 pub mod import;
 mod inventory;

@@ -103,6 +103,11 @@ impl Definition {
         words(self.statement.as_deref().unwrap_or_default(), &self.sql_mode, is_mariadb)
     }
 
+    /// Whether its statement has PARTITION BY.
+    pub fn is_partitioned(&self) -> bool {
+        self.words(false).windows(2).any(|pair| pair[0].is("PARTITION") && pair[1].is("BY"))
+    }
+
     /// Whether two statements differ only in spacing, comments and the case of keywords.
     pub fn has_words_of(&self, other: &Definition) -> bool {
         let texts = |definition: &Definition| {

@@ -130,10 +130,8 @@ async fn warn_of_local_times(
     session: &mut (dyn Session + 'static),
     origin: &Origin,
 ) -> Result<()> {
-    let updates_children = |key: &ForeignKey| {
-        matches!(key.on_update, ReferentialAction::Cascade | ReferentialAction::SetNull)
-            || key.on_delete == ReferentialAction::SetNull
-    };
+    let updates_children =
+        |key: &ForeignKey| key.on_update.writes() || key.on_delete == ReferentialAction::SetNull;
     let catalog = host::catalog(console.handle()).await?;
     for table in catalog.tables.iter().map(|table| CatalogTable::from(catalog.entry(table))) {
         let name = TableName::from_catalog(&table.name);

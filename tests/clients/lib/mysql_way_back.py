@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 
 import pymysql
 from local_cluster import report, twofold
-from mysql_harness import ROWS, SQL_PORT, TABLE, Move, Session, Stopped, command
+from mysql_harness import ROWS, SQL_PORT, TABLE, Move, Session, Stopped, attempt, command
 from mysql_servers import client
 from suite import raises, run
 
@@ -357,9 +357,45 @@ def test_mariadb_gets_no_expression_that_its_table_cannot_store():
 
 def test_verify_accepts_the_default_that_mariadb_adds():
     with moved("mariadb", *TABLE) as move:
-        move.back(["CREATE TABLE u (id INT PRIMARY KEY, at DATETIME NOT NULL ON UPDATE CURRENT_TIMESTAMP)"], ROWS)
+        columns = "at DATETIME NOT NULL ON UPDATE NOW(), exact DATETIME(3) NOT NULL ON UPDATE NOW(3)"
+        move.back([f"CREATE TABLE u (id INT PRIMARY KEY, {columns})"], ROWS)
         text = command("verify", "--from", move.server.url())
         assert "all agree" in text and "DEFAULT '0000-00-00 00:00:00'" in text, text
+        move.source("ALTER TABLE u ALTER at SET DEFAULT '2000-01-01 00:00:00'")
+        code, text = attempt("mysql", "verify", "--from", move.server.url())
+        assert code and "DEFAULT '2000-01-01 00:00:00'" in text, text
+
+
+def test_verify_judges_a_column_by_its_definition_and_not_by_its_words():
+    with moved("mysql", *TABLE) as move:
+        move.back(["CREATE TABLE u (id INT PRIMARY KEY, n INT COMMENT 'PARTITION')"], ROWS)
+        move.source("SET GLOBAL super_read_only = OFF", "ALTER TABLE u ALTER n SET DEFAULT 1")
+        code, text = attempt("mysql", "verify", "--from", move.server.url())
+        assert code and "DEFAULT '1'" in text, text
+
+
+def test_verify_accepts_what_the_old_server_has_in_place_of_search_columns_and_keys():
+    columns = "e VECTOR(3) NOT NULL, s TEXT, VECTOR KEY (e), FULLTEXT (s) WITH PARSER ngram"
+    for kind in KINDS:
+        with moved(kind, *TABLE) as move:
+            move.back([f"CREATE TABLE u (id INT PRIMARY KEY, {columns})"], ROWS)
+            assert "all agree" in command("verify", "--from", move.server.url())
+
+
+def test_a_name_can_look_like_the_end_of_a_line():
+    for kind in KINDS:
+        with moved(kind, *TABLE) as move:
+            create = "CREATE TABLE u (id INT PRIMARY KEY, `a,\n  b` INT, c INT)"
+            move.back([create, "ALTER TABLE u MODIFY c BIGINT", "INSERT INTO u VALUES (1, 2, 3)"], "SELECT * FROM u")
+
+
+def test_a_second_foreign_key_on_two_columns_keeps_the_name_of_their_index():
+    key = "CONSTRAINT {0} FOREIGN KEY (a, b) REFERENCES {0} (a, b)".format
+    parents = [f"CREATE TABLE {name} (a INT, b INT, PRIMARY KEY (a, b))" for name in "pq"]
+    indexes = "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS WHERE TABLE_NAME = 'c' ORDER BY 1"
+    for kind in KINDS:
+        with moved(kind, *parents, f"CREATE TABLE c (id INT PRIMARY KEY, a INT, b INT, {key('p')})") as move:
+            move.back([f"ALTER TABLE c ADD {key('q')}"], indexes)
 
 
 def test_other_databases_neither_stop_nor_change_the_old_server():

@@ -17,6 +17,7 @@ use crate::{
     Result,
     inbound::{
         canonical::{Canonical, Draft},
+        definition_line::Line,
         events,
         inventory::{self, Server, SourceColumn, SourceTable},
         objects::{self, Definition},
@@ -34,18 +35,10 @@ pub(super) struct Sides<'a> {
     pub writer: Writer,
 }
 
-/// Whether the way back, or the old server, may write this line of a table's definition in another way without changing a row.
-fn is_rewritten(line: &str, is_mariadb: bool) -> bool {
-    let has = |parts: &[&str]| parts.iter().any(|part| line.contains(part));
-    line.starts_with("CHECK")
-        || has(&["GENERATED ALWAYS", "DEFAULT (", "((", ",(", "PARTITION"])
-        // MariaDB adds a zero default to a column that has only ON UPDATE.
-        || is_mariadb && has(&[" json", "utf8mb4_", "INVISIBLE", "NOT NULL ON UPDATE"])
-}
-
 /// The part of a long line in which it first differs from another.
-fn excerpt(line: &str, other: Option<&String>) -> String {
-    let common = other.map_or(0, |other| line.chars().zip(other.chars()).take_while(|(a, b)| a == b).count());
+fn excerpt(Line { text: line, .. }: &Line, other: Option<&Line>) -> String {
+    let common =
+        other.map_or(0, |other| line.chars().zip(other.text.chars()).take_while(|(a, b)| a == b).count());
     let skipped = if common < QUOTED_CHARS / 2 { 0 } else { common - QUOTED_CHARS / 4 };
     let shown: String = line
         .chars()
@@ -129,10 +122,7 @@ impl Sides<'_> {
             }
         }
         let is_partitioned = |name: &TableName| {
-            let text = theirs
-                .get(&Object::table(name))
-                .and_then(|(_, definition)| definition.statement.as_deref().ok());
-            text.is_some_and(|text| text.contains("PARTITION BY"))
+            theirs.get(&Object::table(name)).is_some_and(|(_, definition)| definition.is_partitioned())
         };
         self.compare_counters(is_partitioned, verified).await
     }
@@ -145,22 +135,17 @@ impl Sides<'_> {
         report: &mut impl FnMut(bool, String),
     ) {
         let is_mariadb = self.source.is_mariadb;
-        let is_certain = |lines: &[&String]| match kind {
+        let is_certain = |lines: &[&Line]| match kind {
             _ if self.writer == Writer::Source => true,
             // The old server stores its own version of a view's query and of a routine's types.
             Kind::View | Kind::Function => false,
-            _ => !lines.iter().any(|line| is_rewritten(line, is_mariadb)),
+            _ if is_mariadb && matches!(lines, [theirs, ours] if theirs.only_adds_default_to(ours)) => false,
+            _ => !lines.iter().any(|line| line.is_rewritten(is_mariadb)),
         };
         let (only_theirs, mut only_ours): (Vec<_>, Vec<_>) =
             (theirs.missing_in(ours).collect(), ours.missing_in(theirs).collect());
-        let subject =
-            |line: &str| if kind == Kind::Table { line.split("` ").next().map(String::from) } else { None };
         for line in &only_theirs {
-            match only_ours
-                .iter()
-                .position(|own| subject(own) == subject(line))
-                .map(|at| only_ours.remove(at))
-            {
+            match only_ours.iter().position(|own| own.is_version_of(line)).map(|at| only_ours.remove(at)) {
                 Some(own) => {
                     let text = format!(
                         "the source has {} where this cluster has {}",

@@ -1,0 +1,150 @@
+//! The lines in which the definitions of two servers are compared.
+
+use twofold_proto::{
+    catalog::{DeclaredType, IndexMethod, TableDef},
+    collation::Collator,
+    constraint::{Constraints, ReferentialAction},
+    search::{Method, words::Parser},
+};
+use twofold_sql::{
+    bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText, check_clause},
+    collation::UTF8MB4,
+    collator,
+};
+
+/// A part of a definition. Lines are equal if their texts are.
+#[derive(Clone, Eq, Debug)]
+pub(super) struct Line {
+    pub text: String,
+    pub part: Part,
+    rewriting: Rewriting,
+}
+
+/// What a line defines. Two different lines for the same part are versions of each other.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Part {
+    Column(String),
+    /// A key other than the primary key. A plain one is not unique, FULLTEXT, SPATIAL or VECTOR.
+    Key {
+        name: String,
+        is_plain: bool,
+    },
+    ForeignKey(String),
+    /// The whole statement of an object that is not a table.
+    Statement,
+    /// Any other part of a table.
+    Other,
+}
+
+/// On which old servers a line may be written in another way without changing a row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Rewriting {
+    Never,
+    OnMariaDb,
+    OnAny,
+}
+
+impl PartialEq for Line {
+    fn eq(&self, other: &Line) -> bool {
+        self.text == other.text
+    }
+}
+
+/// MariaDB has other names for the newer collations of utf8mb4.
+fn may_be_renamed(collation: Collator) -> bool {
+    collator::charset(collation).name == UTF8MB4.name
+}
+
+impl Line {
+    /// The lines of a table, without what only Twofold has, and without names and actions that servers print differently.
+    pub fn of_table(table: &TableDef, constraints: &Constraints) -> Vec<Line> {
+        let (mut table, mut constraints) = (TableDef { expiry: None, ..table.clone() }, constraints.clone());
+        for index in table.indexes.iter_mut().filter(|index| index.method == IndexMethod::Global) {
+            index.method = IndexMethod::Unspecified;
+        }
+        let actions =
+            constraints.foreign_keys.iter_mut().flat_map(|key| [&mut key.on_delete, &mut key.on_update]);
+        for action in actions.filter(|action| **action == ReferentialAction::Restrict) {
+            *action = ReferentialAction::NoAction;
+        }
+        let parts = TableText::new(&table, &constraints);
+        let mut lines: Vec<Line> = parts.columns.iter().map(Line::of_column).collect();
+        lines.extend(parts.keys.iter().map(Line::of_key));
+        lines.extend(parts.constraints.iter().map(Line::of_constraint));
+        let rewriting = if may_be_renamed(parts.collator) { Rewriting::OnMariaDb } else { Rewriting::Never };
+        lines.push(Line::in_table(&parts.options, Part::Other, rewriting));
+        for line in parts.partitioning.iter().flat_map(|clause| clause.lines()) {
+            let text = line.trim_start_matches([' ', '(']).trim_end_matches(',');
+            lines.push(Line::in_table(text, Part::Other, Rewriting::OnAny));
+        }
+        lines
+    }
+
+    /// The only line of another object.
+    pub fn of_statement(text: String) -> Line {
+        // For MariaDB, JSON operators become functions, and collations are renamed.
+        let is_adapted = [" json", "utf8mb4_"].iter().any(|word| text.contains(word));
+        let rewriting = if is_adapted { Rewriting::OnMariaDb } else { Rewriting::Never };
+        Line { text, part: Part::Statement, rewriting }
+    }
+
+    fn in_table(text: &str, part: Part, rewriting: Rewriting) -> Line {
+        // Servers print a character outside the Basic Multilingual Plane as a question mark.
+        Line { text: text.replace(|character| character > '\u{ffff}', "?"), part, rewriting }
+    }
+
+    fn of_column(ColumnText { def, names_collation, text, .. }: &ColumnText<'_>) -> Line {
+        let rewriting = match def.declared_type {
+            _ if def.expression().is_some() => Rewriting::OnAny,
+            DeclaredType::Vector(_) => Rewriting::OnAny,
+            DeclaredType::Json => Rewriting::OnMariaDb,
+            _ if def.is_invisible || *names_collation && may_be_renamed(def.collator) => Rewriting::OnMariaDb,
+            _ => Rewriting::Never,
+        };
+        let text = text.replace(" DEFAULT '-0'", " DEFAULT '0'");
+        Line::in_table(&text, Part::Column(def.name.clone()), rewriting)
+    }
+
+    fn of_key(key: &KeyText<'_>) -> Line {
+        let Some(index) = key.index else { return Line::in_table(&key.text, Part::Other, Rewriting::Never) };
+        let rewriting = match index.search_method() {
+            _ if key.has_expression() => Rewriting::OnAny,
+            Some(Method::Vector { .. }) => Rewriting::OnAny,
+            Some(Method::Words(Parser::Ngram)) => Rewriting::OnMariaDb,
+            _ if index.is_invisible => Rewriting::OnMariaDb,
+            _ => Rewriting::Never,
+        };
+        let part = Part::Key { name: index.name.clone(), is_plain: key.plain_index().is_some() };
+        Line::in_table(&key.text, part, rewriting)
+    }
+
+    fn of_constraint(ConstraintText { def, text }: &ConstraintText) -> Line {
+        match def {
+            Constraint::ForeignKey(key) => {
+                Line::in_table(text, Part::ForeignKey(key.name.clone()), Rewriting::Never)
+            }
+            Constraint::Check(check) => Line::in_table(&check_clause(check), Part::Other, Rewriting::OnAny),
+        }
+    }
+
+    /// Whether both define the same named part, or the same object.
+    pub fn is_version_of(&self, other: &Line) -> bool {
+        self.part == other.part && self.part != Part::Other
+    }
+
+    /// Whether the way back, or the old server, may write it in another way without changing a row.
+    pub fn is_rewritten(&self, is_mariadb: bool) -> bool {
+        match self.rewriting {
+            Rewriting::Never => false,
+            Rewriting::OnMariaDb => is_mariadb,
+            Rewriting::OnAny => true,
+        }
+    }
+
+    /// Whether it differs from another only in the zero default that MariaDB adds to a NOT NULL column with ON UPDATE.
+    pub fn only_adds_default_to(&self, other: &Line) -> bool {
+        let Some((head, rest)) = self.text.split_once(" DEFAULT '0000-00-00 00:00:00") else { return false };
+        let rest = rest.trim_start_matches(['.', '0']).strip_prefix("' ON UPDATE");
+        rest.is_some_and(|rest| format!("{head} ON UPDATE{rest}") == other.text)
+    }
+}
