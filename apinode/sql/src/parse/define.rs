@@ -202,8 +202,8 @@ impl Parser<'_> {
         let using = self.index_method()?.or(using);
         let columns = self.key_parts()?;
         let index_options = match search {
-            Some(method) => self.search_options(method)?,
-            None => self.index_options()?,
+            Some(method) => self.search_options(&columns, method)?,
+            None => self.index_options(&columns)?,
         };
         let mut alter_options = Vec::new();
         while let Some(clause) = self.alter_method()? {

@@ -3,13 +3,16 @@
 //! Some clauses of other dialects are accepted without an effect: INCLUDE, NULLS DISTINCT, NO INHERIT, operator classes, and
 //! DEFERRABLE on keys.
 
-use sqlparser::ast::{
-    self, ConstraintReferenceMatchKind, Expr, Ident, IndexOption, IndexType, KeyOrIndexDisplay,
-    NullsDistinctOption, ReferentialAction, TableConstraint,
+use sqlparser::{
+    ast::{
+        self, ConstraintReferenceMatchKind, Expr, Ident, IndexOption, IndexType, KeyOrIndexDisplay,
+        NullsDistinctOption, ReferentialAction, Spanned, TableConstraint,
+    },
+    tokenizer::Location,
 };
-use twofold_proto::global_index;
+use twofold_proto::{global_index, search::Method};
 
-use super::{Parse, Parser, call::call, lexer::Kind};
+use super::{MysqlClauses, Parse, Parser, call::call, lexer::Kind};
 use crate::error::SqlError;
 
 const ACTIONS: [(&str, ReferentialAction); 5] = [
@@ -50,6 +53,30 @@ pub(super) fn unique_key() -> ast::UniqueConstraint {
     }
 }
 
+/// A property of a key that the syntax tree has no place for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum KeyOption {
+    Invisible,
+    /// FULLTEXT, SPATIAL or VECTOR, with its parser or distance.
+    Search(Method),
+}
+
+fn position(parts: &[ast::IndexColumn]) -> Location {
+    parts.first().map_or(Location::empty(), |part| part.column.expr.span().start)
+}
+
+impl MysqlClauses {
+    pub(super) fn add_key_option(&mut self, parts: &[ast::IndexColumn], option: KeyOption) {
+        self.key_options.push((position(parts), option));
+    }
+
+    /// The options of the key with these parts.
+    pub(crate) fn options_of_key(&self, parts: &[ast::IndexColumn]) -> impl Iterator<Item = KeyOption> {
+        let own = position(parts);
+        self.key_options.iter().filter(move |(at, _)| *at == own).map(|(_, option)| *option)
+    }
+}
+
 impl Parser<'_> {
     /// A key, index or constraint of a table, if one comes next.
     pub(super) fn table_constraint(&mut self) -> Parse<Option<TableConstraint>> {
@@ -58,7 +85,7 @@ impl Parser<'_> {
         }
         if let Some(display_as_key) = self.choose(&[("KEY", true), ("INDEX", false)]) {
             let (name, index_type, columns) = (self.index_name()?, self.index_method()?, self.key_parts()?);
-            let index_options = self.index_options()?;
+            let index_options = self.index_options(&columns)?;
             return Ok(Some(
                 ast::IndexConstraint { display_as_key, name, index_type, columns, index_options }.into(),
             ));
@@ -66,15 +93,7 @@ impl Parser<'_> {
         let is_constraint = self.is("CONSTRAINT");
         let name = self.constraint_name()?;
         Ok(Some(match self.take_one(&["PRIMARY KEY", "UNIQUE", "FOREIGN KEY", "CHECK"]) {
-            Some("PRIMARY KEY") => TableConstraint::PrimaryKey(ast::PrimaryKeyConstraint {
-                name,
-                index_name: self.index_name()?,
-                index_type: self.index_method()?,
-                columns: self.key_parts()?,
-                include: self.after("INCLUDE", Self::optional_names)?.unwrap_or_default(),
-                index_options: self.index_options()?,
-                characteristics: self.key_characteristics(),
-            }),
+            Some("PRIMARY KEY") => TableConstraint::PrimaryKey(self.primary_key(name)?),
             Some("UNIQUE") => TableConstraint::Unique(self.unique(name)?),
             Some("FOREIGN KEY") => {
                 let (index_name, columns) =
@@ -93,22 +112,36 @@ impl Parser<'_> {
         is_named.then(|| self.ident()).transpose()
     }
 
+    fn primary_key(&mut self, name: Option<Ident>) -> Parse<ast::PrimaryKeyConstraint> {
+        let (index_name, index_type, columns) = (self.index_name()?, self.index_method()?, self.key_parts()?);
+        Ok(ast::PrimaryKeyConstraint {
+            name,
+            index_name,
+            index_type,
+            include: self.after("INCLUDE", Self::optional_names)?.unwrap_or_default(),
+            index_options: self.index_options(&columns)?,
+            characteristics: self.key_characteristics(),
+            columns,
+        })
+    }
+
     fn unique(&mut self, name: Option<Ident>) -> Parse<ast::UniqueConstraint> {
         let display = self.choose(&[("KEY", KeyOrIndexDisplay::Key), ("INDEX", KeyOrIndexDisplay::Index)]);
         let nulls = self.choose(&[
             ("NULLS DISTINCT", NullsDistinctOption::Distinct),
             ("NULLS NOT DISTINCT", NullsDistinctOption::NotDistinct),
         ]);
+        let (index_name, index_type, columns) = (self.index_name()?, self.index_method()?, self.key_parts()?);
         Ok(ast::UniqueConstraint {
             name,
             index_type_display: display.unwrap_or(KeyOrIndexDisplay::None),
             nulls_distinct: nulls.unwrap_or(NullsDistinctOption::None),
-            index_name: self.index_name()?,
-            index_type: self.index_method()?,
-            columns: self.key_parts()?,
+            index_name,
+            index_type,
             include: self.after("INCLUDE", Self::optional_names)?.unwrap_or_default(),
-            index_options: self.index_options()?,
+            index_options: self.index_options(&columns)?,
             characteristics: self.key_characteristics(),
+            columns,
         })
     }
 
@@ -151,15 +184,15 @@ impl Parser<'_> {
         })
     }
 
-    /// KEY_BLOCK_SIZE only tunes InnoDB's pages, and VISIBLE is the default.
-    pub(super) fn index_options(&mut self) -> Parse<Vec<IndexOption>> {
+    /// The options of the key with these parts. KEY_BLOCK_SIZE only tunes InnoDB's pages, and VISIBLE is the default.
+    pub(super) fn index_options(&mut self, parts: &[ast::IndexColumn]) -> Parse<Vec<IndexOption>> {
         let mut options = Vec::new();
         loop {
             self.refuse_named("index option ", &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"])?;
             if let Some(method) = self.index_method()? {
                 options.push(IndexOption::Using(method));
             } else if self.take("INVISIBLE") {
-                options.push(super::search::option(super::search::INVISIBLE_OPTION));
+                self.parsed.mysql.add_key_option(parts, KeyOption::Invisible);
             } else if self.take("GLOBAL") {
                 options.push(IndexOption::Using(IndexType::Custom(global_index::METHOD.into())));
             } else if self.take("COMMENT") {

@@ -33,7 +33,7 @@ pub mod flush;
 mod grant;
 pub mod hint;
 pub(crate) mod in_list;
-mod key;
+pub(crate) mod key;
 mod kind;
 mod label;
 pub(crate) mod lexer;
@@ -147,6 +147,8 @@ pub(crate) struct MysqlClauses {
     pub json_charsets: Vec<(sqlparser::tokenizer::Location, [Option<ast::ObjectName>; 2])>,
     /// The mode of each MATCH, by the position of that word.
     pub match_modes: Vec<(sqlparser::tokenizer::Location, search::MatchMode)>,
+    /// The options of keys, by the position of each key's first part.
+    pub key_options: Vec<(sqlparser::tokenizer::Location, key::KeyOption)>,
     /// The PARTITION clause of INSERT or LOAD DATA.
     pub written_partitions: Vec<ast::Ident>,
     /// Whether it is the expression that chooses the branch of a CASE statement.

@@ -1,9 +1,9 @@
 //! MATCH … AGAINST, and the clauses of search indexes.
 
-use sqlparser::ast::{self, Expr, Ident, IndexOption, IndexType, TableConstraint};
+use sqlparser::ast::{self, Expr, Ident, IndexOption, TableConstraint};
 use twofold_proto::search::{Method, vector::Metric, words};
 
-use super::{MysqlClauses, Parse, Parser, call::call};
+use super::{MysqlClauses, Parse, Parser, call::call, key::KeyOption};
 use crate::error::{SqlError, codes};
 
 /// How MATCH reads its text.
@@ -35,16 +35,8 @@ pub(crate) fn array_cast(expr: &Expr) -> Option<(&Expr, &ast::DataType)> {
     }
 }
 
-/// Index options. The first is followed by a [`Method`].
-pub(crate) const SEARCH_OPTION: &str = "+ method ";
-pub(crate) const INVISIBLE_OPTION: &str = "+ invisible";
-
 const FULLTEXT: Method = Method::Words(words::Parser::Default);
 const VECTOR: Method = Method::Vector { metric: Metric::Euclidean, generation: 0 };
-
-pub(super) fn option(name: impl Into<String>) -> IndexOption {
-    IndexOption::Using(IndexType::Custom(Ident::new(name)))
-}
 
 impl Parser<'_> {
     /// `columns AGAINST (text [mode])` after `name`, the word MATCH.
@@ -82,7 +74,7 @@ impl Parser<'_> {
         let Some(method) = self.search_kind() else { return Ok(None) };
         self.take_any(&["INDEX", "KEY"]);
         let (name, columns) = (self.index_name()?, self.key_parts()?);
-        let index_options = self.search_options(method)?;
+        let index_options = self.search_options(&columns, method)?;
         Ok(Some(
             ast::IndexConstraint { display_as_key: true, name, index_type: None, columns, index_options }
                 .into(),
@@ -94,8 +86,12 @@ impl Parser<'_> {
     }
 
     /// The options of any index, with `WITH PARSER ngram` or `DISTANCE = metric`.
-    pub(super) fn search_options(&mut self, mut method: Method) -> Parse<Vec<IndexOption>> {
-        let mut options = self.index_options()?;
+    pub(super) fn search_options(
+        &mut self,
+        parts: &[ast::IndexColumn],
+        mut method: Method,
+    ) -> Parse<Vec<IndexOption>> {
+        let mut options = self.index_options(parts)?;
         loop {
             match &mut method {
                 Method::Words(parser) if self.take("WITH PARSER") => {
@@ -124,9 +120,9 @@ impl Parser<'_> {
                 }
                 _ => break,
             }
-            options.extend(self.index_options()?);
+            options.extend(self.index_options(parts)?);
         }
-        options.push(option(format!("{SEARCH_OPTION}{method}")));
+        self.parsed.mysql.add_key_option(parts, KeyOption::Search(method));
         Ok(options)
     }
 }

@@ -223,14 +223,14 @@ impl Binder<'_> {
         for clause in clauses {
             match clause {
                 Clause::Add(key) if matches!(**key, ast::TableConstraint::PrimaryKey(_)) => {
-                    columns.set_key(Key::of_constraint(key)?)?
+                    columns.set_key(Key::of_constraint(key, &self.parsed.mysql)?)?
                 }
                 Clause::Add(key)
                     if matches!(
                         **key,
                         ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_)
                     ) => {}
-                Clause::Add(key) => columns.indexes.push(Key::of_constraint(key)?),
+                Clause::Add(key) => columns.indexes.push(Key::of_constraint(key, &self.parsed.mysql)?),
                 _ => {}
             }
         }

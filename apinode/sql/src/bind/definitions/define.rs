@@ -298,9 +298,11 @@ impl Binder<'_> {
         }
         for constraint in &create.constraints {
             match constraint {
-                ast::TableConstraint::PrimaryKey(_) => columns.set_key(Key::of_constraint(constraint)?)?,
+                ast::TableConstraint::PrimaryKey(_) => {
+                    columns.set_key(Key::of_constraint(constraint, &self.parsed.mysql)?)?
+                }
                 ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_) => {}
-                other => columns.indexes.push(Key::of_constraint(other)?),
+                other => columns.indexes.push(Key::of_constraint(other, &self.parsed.mysql)?),
             }
         }
         if columns.list.is_empty() {

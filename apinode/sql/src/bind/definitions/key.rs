@@ -18,7 +18,7 @@ use super::{
 use crate::{
     bind::{refuse, syntax_error},
     error::{SqlError, codes},
-    parse::search::{INVISIBLE_OPTION, SEARCH_OPTION, array_cast},
+    parse::{MysqlClauses, key::KeyOption, search::array_cast},
     types::{Computed, SqlType},
 };
 
@@ -61,7 +61,7 @@ impl Key {
     }
 
     /// The key of a PRIMARY KEY, UNIQUE or INDEX clause.
-    pub fn of_constraint(constraint: &ast::TableConstraint) -> Result<Key, SqlError> {
+    pub fn of_constraint(constraint: &ast::TableConstraint, clauses: &MysqlClauses) -> Result<Key, SqlError> {
         use ast::TableConstraint as Ast;
         let (name, columns, method, options) = match constraint {
             Ast::PrimaryKey(key) => (None, &key.columns, &key.index_type, &key.index_options),
@@ -75,15 +75,16 @@ impl Key {
             other => return Err(SqlError::not_supported(other)),
         };
         let unique = !matches!(constraint, Ast::Index(_));
-        Key::new(name.map(|name| name.value.clone()), columns, unique, method.as_ref(), options)
+        Key::new(name.map(|name| name.value.clone()), columns, unique, method.as_ref(), options, clauses)
     }
 
-    pub fn new<'a>(
+    fn new<'a>(
         name: Option<String>,
         columns: &[ast::IndexColumn],
         unique: bool,
         mut method: Option<&'a ast::IndexType>,
         options: &'a [ast::IndexOption],
+        clauses: &MysqlClauses,
     ) -> Result<Key, SqlError> {
         let mut comment = String::new();
         let is_global =
@@ -92,16 +93,14 @@ impl Key {
             array_cast(crate::bind::expressions::names::unwrapped(&column.column.expr)).is_some()
         };
         let (mut search, mut is_invisible) = (columns.iter().any(is_array).then_some(Method::Array), false);
+        for option in clauses.options_of_key(columns) {
+            match option {
+                KeyOption::Invisible => is_invisible = true,
+                KeyOption::Search(method) => search = Some(method),
+            }
+        }
         for option in options {
             match option {
-                ast::IndexOption::Using(ast::IndexType::Custom(name)) if name.value == INVISIBLE_OPTION => {
-                    is_invisible = true
-                }
-                ast::IndexOption::Using(ast::IndexType::Custom(name))
-                    if let Some(text) = name.value.strip_prefix(SEARCH_OPTION) =>
-                {
-                    search = Method::parse(text);
-                }
                 // BTREE and HASH have no effect, so they give way.
                 ast::IndexOption::Using(named) => {
                     method = method.filter(|first| is_global(first)).or(Some(named))
