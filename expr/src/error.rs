@@ -864,9 +864,7 @@ impl SqlError {
 
     /// Likewise, of a unique index; `values` as [`twofold_proto::unique::entry_text`] has them.
     pub fn duplicate_values(values: &str, table: &str, key: &str) -> SqlError {
-        let inner = values.strip_prefix('(').and_then(|values| values.strip_suffix(')')).unwrap_or(values);
-        let values: Vec<&str> = inner.split(", ").map(|value| value.trim_matches('"')).collect();
-        SqlError::duplicate_entry(&values.join("-"), table, key)
+        SqlError::duplicate_entry(&twofold_proto::unique::entry_values(values).join("-"), table, key)
     }
 
     /// This version does not do that.

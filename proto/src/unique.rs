@@ -219,6 +219,28 @@ pub fn entry_text(schema: &Schema, index: &Index, entry: &[u8]) -> String {
     format!("({})", texts.join(", "))
 }
 
+/// The values in an [`entry_text`], without the quotes of strings. A data node reports a duplicate only in that form.
+#[doc(hidden)]
+pub fn entry_values(text: &str) -> Vec<String> {
+    let list = text.strip_prefix('(').and_then(|list| list.strip_suffix(')')).unwrap_or(text);
+    let (mut values, mut value) = (Vec::new(), String::new());
+    let (mut characters, mut is_quoted) = (list.chars().peekable(), false);
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => value.push(characters.next_if(|next| matches!(next, '"' | '\\')).unwrap_or('\\')),
+            '"' => is_quoted = !is_quoted,
+            // A string that was cut short has no closing quote.
+            ',' if (!is_quoted || value.ends_with('…')) && characters.next_if_eq(&' ').is_some() => {
+                values.push(std::mem::take(&mut value));
+                is_quoted = false;
+            }
+            other => value.push(other),
+        }
+    }
+    values.push(value);
+    values
+}
+
 /// The error for an entry that another row has.
 #[doc(hidden)]
 pub fn duplicate(schema: &Schema, index: &Index, entry: &[u8]) -> Error {
@@ -337,6 +359,14 @@ pub fn entry_changes(
 mod tests {
     use super::*;
     use crate::{ids::IndexId, row::encode_row};
+
+    #[test]
+    fn the_values_of_an_entry_survive_its_text() {
+        let (odd, long) = (r#"a, "b" \"#, "x".repeat(50));
+        let texts = [odd, "", &long, "007"].map(|text| ValueRef::from(text).excerpt());
+        let values = entry_values(&format!("({}, -1)", texts.join(", ")));
+        assert_eq!(values, [odd, "", &format!("{}…", &long[..39]), "007", "-1"]);
+    }
 
     fn schema(state: IndexState) -> Schema {
         let unique = |number: u32, columns: Vec<u16>| Index {

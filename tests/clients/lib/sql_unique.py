@@ -34,6 +34,13 @@ def test_no_two_rows_have_the_same():
     assert run(c, "SELECT id FROM t WHERE a = 1 AND b = 2") == ((1,),)
 
 
+def test_the_error_keeps_the_commas_and_quotes_of_a_value():
+    c = fresh("id INT PRIMARY KEY, s VARCHAR(9), n INT, UNIQUE sn (s, n)")
+    run(c, """INSERT INTO t VALUES (1, 'x, "y"', 1), (2, 'x, "y"', 2)""")
+    error = suite.raises(pymysql.IntegrityError, lambda: run(c, "UPDATE t SET n = 1 WHERE id = 2"))
+    assert error.args == (1062, """Duplicate entry 'x, "y"-1' for key 't.sn'"""), error.args
+
+
 def test_inserts_that_meet_rows():
     c = fresh(COLUMNS)
     run(c, "INSERT INTO t (id, mail, a, b) VALUES (1, 'x', 1, 1), (2, 'y', 2, 2)")

@@ -4,7 +4,8 @@ use twofold_proto::{
     catalog::IndexRole,
     operation::{Change, Operation, OperationRef},
     row::RowRef,
-    schema::{Index, Schema},
+    schema::{ColumnType, Index, Schema},
+    unique::entry_values,
     value::{Value, ValueRef},
     wire::Reader,
 };
@@ -23,8 +24,7 @@ pub(super) fn duplicate_entry(
 ) -> SqlError {
     let schema = &table.schema;
     let mut written = operation.and_then(|operation| written_values(schema, operation)).unwrap_or_default();
-    let listed = entry.strip_prefix('(').and_then(|list| list.strip_suffix(')')).unwrap_or(entry);
-    let listed: Vec<&str> = listed.split(", ").collect();
+    let listed = entry_values(entry);
     let text = |(at, &column): (usize, &u16)| {
         if let Some(value) = written.get_mut(usize::from(column)).and_then(Option::take) {
             let prefix = schema.index_def(index).and_then(|index| index.part(at).prefix);
@@ -33,9 +33,11 @@ pub(super) fn duplicate_entry(
         }
         // Dates and decimals are integers in an entry.
         let value = listed.get(at).filter(|_| listed.len() == index.columns.len())?;
+        let is_string =
+            matches!(schema.column(column).column_type, ColumnType::Text { .. } | ColumnType::Binary { .. });
         Some(match value.parse() {
-            Ok(number) => rows::value_text(table, column, ValueRef::Int(number)),
-            Err(_) => value.trim_matches('"').to_owned(),
+            Ok(number) if !is_string => rows::value_text(table, column, ValueRef::Int(number)),
+            _ => value.clone(),
         })
     };
     let name = if schema.index_def(index).is_some_and(|it| it.role == IndexRole::KeyPrefixes) {
