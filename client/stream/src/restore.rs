@@ -68,10 +68,7 @@ impl Choice {
 
 /// Identifies the tables that are only restored together: the heads and the pages of a Redis database.
 fn unit(name: &str) -> (&str, &str) {
-    match split_name(name) {
-        ("redis", table) => ("redis", table.strip_suffix("_pages").unwrap_or(table)),
-        other => other,
-    }
+    split_name(Purpose::redis_keys_of(name).unwrap_or(name))
 }
 
 /// The chosen definitions.
@@ -415,9 +412,10 @@ mod tests {
 
     #[test]
     fn both_tables_of_a_redis_database_are_chosen() {
-        let tables = ["redis.db0", "redis.db1_pages", "shop.web"].map(String::from).into();
+        let tables = ["redis.db0", "redis.db1_pages", "shop.web", "redis.web"].map(String::from).into();
         let choice = Choice { tables, ..Choice::default() };
         assert!(choice.has_table("redis.db0_pages") && choice.has_table("redis.db1"));
         assert!(!choice.has_table("redis.db2") && !choice.has_table("shop.web_pages"));
+        assert!(!choice.has_table("redis.web_pages"));
     }
 }

@@ -11,7 +11,7 @@ use twofold_grpc::v1::{
     subscribe_response::Event,
     value::Kind::{BytesValue, UintValue},
 };
-use twofold_proto::error::counted;
+use twofold_proto::{catalog::Purpose, error::counted};
 use twofold_redis::layout::{DATABASES, heads_name};
 
 use super::{
@@ -92,7 +92,8 @@ impl Mirror {
         let [db, old_db] =
             [&change.name, &change.old_name].map(|name| self.databases.get(name).copied().unwrap_or(SPARE));
         self.sees_database |= db != SPARE;
-        self.sees_pages.extend(change.name.strip_suffix("_pages").and_then(|name| self.databases.get(name)));
+        self.sees_pages
+            .extend(Purpose::redis_keys_of(&change.name).and_then(|name| self.databases.get(name)));
         match change.action() {
             Action::Renamed => self.batch.slots.swap(old_db, db),
             Action::Truncated | Action::Replaced | Action::Dropped if db != SPARE => {
@@ -105,7 +106,7 @@ impl Mirror {
     }
 
     fn change_row(&self, row: &RowChange) -> Result<()> {
-        let Some(&db) = self.databases.get(row.table.strip_suffix("_pages").unwrap_or(&row.table)) else {
+        let Some(&db) = self.databases.get(Purpose::redis_keys_of(&row.table).unwrap_or(&row.table)) else {
             return Ok(());
         };
         // Without its pages, a chunked string would read as zeros.

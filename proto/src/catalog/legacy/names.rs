@@ -31,6 +31,13 @@ impl Purpose {
             _ => Purpose::User,
         }
     }
+
+    /// If this catalog name is that of one of Redis's page tables, the name of its key table.
+    pub fn redis_keys_of(pages: &str) -> Option<&str> {
+        let has_pages =
+            |keys: &&str| matches!(Purpose::of(keys), Purpose::RedisKeys | Purpose::RedisInternal);
+        pages.strip_suffix(REDIS_PAGES).filter(has_pages)
+    }
 }
 
 /// The reverse of [`hidden_name`], for a catalog name.
@@ -57,6 +64,6 @@ impl TableDef {
 
     /// The reverse of [`TableDef::redis_pages`].
     pub(crate) fn redis_keys(&self) -> Option<&str> {
-        self.name.strip_suffix(REDIS_PAGES).filter(|keys| Purpose::of(keys) == Purpose::RedisKeys)
+        Purpose::redis_keys_of(&self.name).filter(|keys| Purpose::of(keys) == Purpose::RedisKeys)
     }
 }
