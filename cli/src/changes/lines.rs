@@ -15,7 +15,7 @@ use twofold_grpc::v1::{
     subscribe_response::Event,
     value::Kind,
 };
-use twofold_proto::ids::Epoch;
+use twofold_proto::{catalog::DeclaredType, ids::Epoch};
 
 /// The interval between printed checkpoints that follow no change.
 const IDLE_CHECKPOINT: Duration = Duration::from_secs(30);
@@ -120,12 +120,16 @@ impl Lines {
 
 impl Column {
     fn new(column: &schema_change::Column) -> Column {
-        let bits = column.r#type.strip_prefix("bit(").and_then(|rest| rest.strip_suffix(')')?.parse().ok());
-        let is_wide = column.r#type.starts_with("bigint") || bits > Some(f64::MANTISSA_DIGITS);
+        let declared = DeclaredType::named(&column.r#type);
+        let is_wide = match declared {
+            DeclaredType::Integer { bytes, .. } => bytes == 8,
+            DeclaredType::Bit(bits) => u32::from(bits) > f64::MANTISSA_DIGITS,
+            _ => false,
+        };
         Column {
             name: json!(column.name).to_string(),
             is_wide,
-            is_float32: column.r#type.starts_with("float"),
+            is_float32: matches!(declared, DeclaredType::Float(..)),
         }
     }
 

@@ -1,6 +1,7 @@
 //! A table's columns, and the SQL value that a field has in each.
 
 use twofold_grpc::v1::value::Kind as Parameter;
+use twofold_proto::catalog::DeclaredType;
 
 use super::{NULL, dates, formula, numbers::Numbers, records::Field};
 
@@ -28,20 +29,23 @@ pub enum Kind {
 impl Kind {
     /// The kind of a type such as `decimal(10,2) unsigned`.
     pub fn of(sql_type: &str) -> Kind {
-        let mut words = sql_type.split(['(', ',', ')', ' ']);
-        match words.next().unwrap_or_default() {
-            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => Kind::Integer,
-            "decimal" => Kind::Decimal(words.nth(1).and_then(|scale| scale.parse().ok()).unwrap_or(0)),
-            "float" => Kind::Float,
-            "double" => Kind::Double,
-            "year" => Kind::Year,
-            "date" => Kind::Date,
-            "datetime" | "timestamp" => Kind::DateTime,
-            "time" => Kind::Time,
-            "bit" => Kind::Bit,
-            "json" => Kind::Json,
-            name if name.ends_with("binary") || name.ends_with("blob") => Kind::Binary,
-            _ => Kind::Text,
+        use DeclaredType as Type;
+        match Type::named(sql_type) {
+            Type::Bool | Type::Integer { .. } => Kind::Integer,
+            Type::Decimal { scale, .. } => Kind::Decimal(scale.into()),
+            Type::Float(..) => Kind::Float,
+            Type::Double(..) => Kind::Double,
+            Type::Year => Kind::Year,
+            Type::Date => Kind::Date,
+            Type::DateTime(_) | Type::Timestamp(_) => Kind::DateTime,
+            Type::Time(_) => Kind::Time,
+            Type::Bit(_) => Kind::Bit,
+            Type::Json => Kind::Json,
+            Type::Binary(_) | Type::Varbinary(_) | Type::Blob(_) | Type::Vector(_) | Type::Geometry(_) => {
+                Kind::Binary
+            }
+            Type::Char(_) | Type::Varchar(_) | Type::Text(_) | Type::Enum(_) | Type::Set(_) => Kind::Text,
+            Type::Native | Type::Unknown(_) => Kind::Text,
         }
     }
 }

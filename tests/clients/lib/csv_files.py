@@ -51,12 +51,18 @@ def test_every_type_survives_a_round_trip():
         INSERT INTO every (s) VALUES ('NULL'), ('\\N'), (' '), ('a\r\nb\rc\n'), ('"'), ('\0😀'), ('=1+1'), ('''=1+1'),
           ('''a'), ('-5'), ('\t@x'), (' +x'), ('a;b');
         CREATE TABLE every_copy LIKE every;
+        CREATE TABLE shapes (s CHAR(1), e VECTOR(2), p POINT SRID 4326, c GEOMETRYCOLLECTION, n INT(5) ZEROFILL);
+        INSERT INTO shapes VALUES ('a', STRING_TO_VECTOR('[1,2.5]'), ST_GeomFromText('POINT(1 2)', 4326),
+          ST_GeomFromText('GEOMETRYCOLLECTION(POINT(3 4))'), 7);
+        INSERT INTO shapes (s) VALUES ('b'), ('c'), ('d');
+        CREATE TABLE shapes_copy LIKE shapes;
         CREATE TABLE bare (s VARCHAR(5)); INSERT INTO bare VALUES (NULL), (''), (' '), (NULL);
         CREATE TABLE bare_copy LIKE bare""")
     for table, options in [
         ("every", []),
         ("every", ["--delimiter", "tab", "--bom"]),
         ("every", ["--delimiter", ";"]),
+        ("shapes", []),
         ("bare", []),
     ]:
         sql(f"DELETE FROM {table}_copy")
