@@ -116,15 +116,17 @@ fn with_storable_default(line: &str, table: Repertoire) -> String {
 
 /// Whether MariaDB refuses to store or index a column with this expression, because an `sql_mode` could change its value.
 fn depends_on_mode(expression: &str, table: &TableDef) -> bool {
-    let reads = |has_type: fn(Declared) -> bool| {
-        let columns = table.columns.iter().filter(|column| has_type(Declared::of(column)));
-        columns.map(|column| quoted(&column.name)).any(|name| pieces(expression).any(|piece| piece == name))
-    };
-    let is_char = |of: Declared| matches!(of.sql_type, SqlType::Char(_));
-    let is_unsigned =
-        |of: Declared| of.format.unsigned || matches!(of.sql_type, SqlType::Integer { unsigned: true, .. });
-    reads(is_char) && find(expression, "rtrim(").is_none()
-        || reads(is_unsigned) && find(expression, " - ").is_some()
+    let all = Vec::from_iter(pieces(expression));
+    let has_subtraction = find(expression, " - ").is_some();
+    table.columns.iter().any(|column| {
+        let (name, Declared { sql_type, format, .. }) = (quoted(&column.name), Declared::of(column));
+        let mut uses = (0..all.len()).filter(|&at| all[at] == name);
+        match sql_type {
+            SqlType::Char(_) => uses.any(|at| !all[..at].ends_with(&["rtrim", "("])),
+            SqlType::Integer { unsigned: true, .. } => has_subtraction && uses.next().is_some(),
+            _ => format.unsigned && has_subtraction && uses.next().is_some(),
+        }
+    })
 }
 
 /// The definition of a column of `table`, whose default character set has this repertoire.
@@ -222,17 +224,21 @@ fn without_conversions(text: &str) -> String {
     all.concat()
 }
 
-/// Replaces the collations and the operators that MariaDB lacks.
+fn equivalent_collation(name: &str) -> Option<&'static str> {
+    COLLATIONS.iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, other)| *other)
+}
+
+/// The text of a statement as MariaDB gets it, without the collations and the operators that it lacks.
+pub fn mariadb_text(text: &str) -> String {
+    let text = pieces(text).map(|piece| equivalent_collation(piece).unwrap_or(piece)).collect();
+    without_conversions(&without_arrows(text))
+}
+
+/// The same for a statement and the collation of its session.
 pub(super) fn statement(statement: Statement) -> Statement {
-    let equivalent = |name: &str| {
-        COLLATIONS.iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, other)| *other)
-    };
-    let text =
-        without_arrows(pieces(&statement.text).map(|piece| equivalent(piece).unwrap_or(piece)).collect());
-    let text = without_conversions(&text);
-    let collation =
-        if equivalent(&statement.collation).is_some() { String::new() } else { statement.collation.clone() };
-    Statement { text, collation, ..statement }
+    let is_missing = equivalent_collation(&statement.collation).is_some();
+    let collation = if is_missing { String::new() } else { statement.collation.clone() };
+    Statement { text: mariadb_text(&statement.text), collation, ..statement }
 }
 
 #[cfg(test)]

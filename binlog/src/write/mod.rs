@@ -12,6 +12,8 @@ mod words;
 
 use twofold_proto::mysql_replication::BinaryLog;
 
+#[doc(hidden)]
+pub use self::mariadb::mariadb_text;
 pub use self::{
     audience::{Audience, Recipient},
     request::{Request, Start},

@@ -136,7 +136,7 @@ impl Draft {
             }
             _ => without_comments(&text, mode),
         };
-        Ok(Canonical { lines: vec![Line::of_statement(line)], ..Canonical::default() })
+        Ok(Canonical { lines: vec![Line::of_statement(line, &text)], ..Canonical::default() })
     }
 }
 

@@ -1,14 +1,15 @@
 //! The lines in which the definitions of two servers are compared.
 
+use twofold_binlog::write::mariadb_text;
 use twofold_proto::{
     catalog::{DeclaredType, IndexMethod, TableDef},
     collation::Collator,
     constraint::{Constraints, ReferentialAction},
     search::{Method, words::Parser},
+    value::Value,
 };
 use twofold_sql::{
     bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText, check_clause},
-    collation::UTF8MB4,
     collator,
 };
 
@@ -52,13 +53,22 @@ impl PartialEq for Line {
 
 /// MariaDB has other names for the newer collations of utf8mb4.
 fn may_be_renamed(collation: Collator) -> bool {
-    collator::charset(collation).name == UTF8MB4.name
+    let name = collator::name(collation);
+    mariadb_text(name) != name
 }
 
 impl Line {
     /// The lines of a table, without what only Twofold has, and without names and actions that servers print differently.
     pub fn of_table(table: &TableDef, constraints: &Constraints) -> Vec<Line> {
         let (mut table, mut constraints) = (TableDef { expiry: None, ..table.clone() }, constraints.clone());
+        for column in &mut table.columns {
+            if let Some(Value::Float(default)) = &mut column.default
+                && *default == 0.0
+            {
+                // Servers disagree about the sign of a zero.
+                *default = 0.0;
+            }
+        }
         for index in table.indexes.iter_mut().filter(|index| index.method == IndexMethod::Global) {
             index.method = IndexMethod::Unspecified;
         }
@@ -68,7 +78,8 @@ impl Line {
             *action = ReferentialAction::NoAction;
         }
         let parts = TableText::new(&table, &constraints);
-        let mut lines: Vec<Line> = parts.columns.iter().map(Line::of_column).collect();
+        let mut lines: Vec<Line> =
+            parts.columns.iter().map(|column| Line::of_column(column, parts.collator)).collect();
         lines.extend(parts.keys.iter().map(Line::of_key));
         lines.extend(parts.constraints.iter().map(Line::of_constraint));
         let rewriting = if may_be_renamed(parts.collator) { Rewriting::OnMariaDb } else { Rewriting::Never };
@@ -80,10 +91,9 @@ impl Line {
         lines
     }
 
-    /// The only line of another object.
-    pub fn of_statement(text: String) -> Line {
-        // For MariaDB, JSON operators become functions, and collations are renamed.
-        let is_adapted = [" json", "utf8mb4_"].iter().any(|word| text.contains(word));
+    /// The only line of another object, which `statement` defines.
+    pub fn of_statement(text: String, statement: &str) -> Line {
+        let is_adapted = [&*text, statement].iter().any(|text| mariadb_text(text) != *text);
         let rewriting = if is_adapted { Rewriting::OnMariaDb } else { Rewriting::Never };
         Line { text, part: Part::Statement, rewriting }
     }
@@ -93,16 +103,17 @@ impl Line {
         Line { text: text.replace(|character| character > '\u{ffff}', "?"), part, rewriting }
     }
 
-    fn of_column(ColumnText { def, names_collation, text, .. }: &ColumnText<'_>) -> Line {
+    fn of_column(column: &ColumnText<'_>, table_default: Collator) -> Line {
+        let ColumnText { def, names_collation, text, .. } = column;
+        let has_renamed = *names_collation && [def.collator, table_default].into_iter().any(may_be_renamed);
         let rewriting = match def.declared_type {
             _ if def.expression().is_some() => Rewriting::OnAny,
             DeclaredType::Vector(_) => Rewriting::OnAny,
             DeclaredType::Json => Rewriting::OnMariaDb,
-            _ if def.is_invisible || *names_collation && may_be_renamed(def.collator) => Rewriting::OnMariaDb,
+            _ if def.is_invisible || has_renamed => Rewriting::OnMariaDb,
             _ => Rewriting::Never,
         };
-        let text = text.replace(" DEFAULT '-0'", " DEFAULT '0'");
-        Line::in_table(&text, Part::Column(def.name.clone()), rewriting)
+        Line::in_table(text, Part::Column(def.name.clone()), rewriting)
     }
 
     fn of_key(key: &KeyText<'_>) -> Line {

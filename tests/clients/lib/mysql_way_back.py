@@ -374,6 +374,27 @@ def test_verify_judges_a_column_by_its_definition_and_not_by_its_words():
         assert code and "DEFAULT '1'" in text, text
 
 
+def test_verify_finds_differences_in_what_mariadb_gets_unchanged():
+    procedure = "CREATE PROCEDURE p() SELECT 'not json', {}".format
+    arrow = "CREATE PROCEDURE q() SELECT j->'$.a', ANY_VALUE(id) FROM u"
+    with moved("mariadb", *TABLE) as move:
+        create = "CREATE TABLE u (id INT PRIMARY KEY, j JSON, s VARCHAR(5) DEFAULT '-0', d DOUBLE DEFAULT -0e0)"
+        move.back([create, procedure(1), arrow], ROWS)
+        assert "all agree" in command("verify", "--from", move.server.url())
+        move.source("ALTER TABLE u ALTER s SET DEFAULT '0'", "DROP PROCEDURE p", procedure(2))
+        code, text = attempt("mysql", "verify", "--from", move.server.url())
+        assert code and {"u", "p"} == set(re.findall(r"^shop\.(\w+): ", text, re.MULTILINE)), text
+
+
+def test_mariadb_gets_a_plain_column_unless_every_char_is_trimmed():
+    columns = "c CHAR(5), v VARCHAR(5), g VARCHAR(10) AS (CONCAT(RTRIM(v), c)) STORED, h TEXT AS (RTRIM(c)) STORED"
+    with moved("mariadb", *TABLE) as move:
+        insert = "INSERT INTO u (id, c, v) VALUES (1, 'a', 'b')"
+        move.back([f"CREATE TABLE u (id INT PRIMARY KEY, {columns})", insert], "SELECT g, h FROM u")
+        generated = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_NAME = 'u' AND EXTRA <> ''"
+        assert move.source(generated) == [("h",)]
+
+
 def test_verify_accepts_what_the_old_server_has_in_place_of_search_columns_and_keys():
     columns = "e VECTOR(3) NOT NULL, s TEXT, VECTOR KEY (e), FULLTEXT (s) WITH PARSER ngram"
     for kind in KINDS:
