@@ -20,6 +20,8 @@ const STRAIGHT_METERS: f64 = 5000.0;
 const POINTS_MAX: usize = 8192;
 /// Larger coordinates overflow in products.
 const COORDINATE_MAX: f64 = 1e100;
+/// Smaller ones, other than zero, underflow in products, so that a point's side of a line is no longer exact.
+const COORDINATE_MIN: f64 = 1e-100;
 
 /// How one geometry lies to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -152,7 +154,9 @@ pub(super) fn relates(a: &Shape, b: &Shape, relation: Relation, function: &str) 
             return Err(SqlError::not_supported(format_args!("{function} of a geometry collection")));
         }
         // The library's result is undefined otherwise, and it can panic.
-        geometry.is_valid().then_some(()).ok_or_else(|| invalid(function))?;
+        let is_tiny = |value: f64| value != 0.0 && value.abs() < COORDINATE_MIN;
+        let is_exact = !geometry.coords_iter().any(|Coord { x, y }| is_tiny(x) || is_tiny(y));
+        (is_exact && geometry.is_valid()).then_some(()).ok_or_else(|| invalid(function))?;
     }
     Ok(holds(&a.relate(&b)))
 }
@@ -177,11 +181,20 @@ pub(super) fn bounds_relate(
     relation: Relation,
     function: &str,
 ) -> Result<bool, SqlError> {
-    let planar = |geometry: Geometry| Some(Shape { srid: 0, geometry: envelope(geometry.bounding_rect()?) });
-    match in_plane(a, b, function)?.map(planar) {
-        [Some(a), Some(b)] => relates(&a, &b, relation, function),
-        _ => Ok(false),
-    }
+    let [Some(a), Some(b)] = in_plane(a, b, function)?.map(|geometry| geometry.bounding_rect()) else {
+        return Ok(false);
+    };
+    // Only the order of the edges matters. Their ranks keep it, and are never rounded.
+    let corners = [a.min(), a.max(), b.min(), b.max()];
+    let ranked = |at: Coord| Coord {
+        x: corners.iter().filter(|other| other.x < at.x).count() as f64,
+        y: corners.iter().filter(|other| other.y < at.y).count() as f64,
+    };
+    let [a, b] = [a, b].map(|bounds| Shape {
+        srid: 0,
+        geometry: envelope(Rect::new(ranked(bounds.min()), ranked(bounds.max()))),
+    });
+    relates(&a, &b, relation, function)
 }
 
 /// The meters between two points on the ellipsoid, by Andoyer's approximation as in MySQL.
