@@ -22,7 +22,7 @@ const RENEW_EVERY: Duration = Duration::from_millis(500);
 const MARGIN: Duration = Duration::from_secs(1);
 /// An adaptive lease lasts this many times as long as its slowest write has taken, up to a limit.
 const LATENCY_FACTOR: u32 = 16;
-const ADAPTIVE_LEASE_MAX: Duration = Duration::from_secs(20);
+const ADAPTIVE_LEASE_MAX: Duration = Duration::from_secs(45);
 
 #[derive(Debug)]
 struct Lock {
