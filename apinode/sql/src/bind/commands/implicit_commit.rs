@@ -3,7 +3,7 @@
 use sqlparser::ast::{ColumnDef, ColumnOption, Expr, Statement as Ast, Value};
 
 use crate::{
-    bind::{Binder, TableName, expressions::data_type::TypeName},
+    bind::{Binder, TableName},
     error::{SqlError, codes},
     parse::{
         Parsed, Syntax,
@@ -25,9 +25,7 @@ fn is_from_parser(parsed: &Parsed, error: &SqlError) -> bool {
     // The limit of CHAR is fixed, whereas that of VARCHAR depends on the table's character set.
     PARSER_ERRORS.contains(&error.number())
         || error.code == codes::COLUMN_TOO_LONG
-            && defined_columns(parsed)
-                .into_iter()
-                .any(|column| TypeName::new(&column.data_type).is_too_long_for_char())
+            && error.text.ends_with("(max = 255); use BLOB or TEXT instead")
         || error.code == codes::INVALID_DEFAULT
             && defined_columns(parsed).into_iter().any(|column| {
                 error.text.ends_with(&format!(" '{}'", column.name.value)) && has_misplaced_default(column)

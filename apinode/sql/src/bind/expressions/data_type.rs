@@ -87,11 +87,6 @@ impl TypeName {
         }
     }
 
-    /// Whether it is a CHAR or BINARY beyond their fixed limit.
-    pub fn is_too_long_for_char(&self) -> bool {
-        matches!(self.sql_type(""), Ok(SqlType::Char(256..) | SqlType::Binary(256..)))
-    }
-
     /// Whether it implies NOT NULL, AUTO_INCREMENT and UNIQUE.
     pub fn is_serial(&self) -> bool {
         self.name == "serial"
