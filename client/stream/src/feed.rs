@@ -39,6 +39,8 @@ const SECRET_TABLES: [&str; 3] =
     ["mysql.token_key", "mysql.replication_sources", twofold_proto::sql_profile::SQL_SETTINGS_TABLE];
 /// The pause of a reader that has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The size up to which the copied rows of several partitions are joined.
+const JOINED_BYTES: usize = 256 << 10;
 
 /// Where a stream begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -155,6 +157,18 @@ impl<H: Host> Feed<H> {
             }
             event => event,
         })
+    }
+
+    /// Appends the [`Event::Copy`]s that are ready to the rows of the last one, for readers that pay for each event and ignore
+    /// partitions.
+    pub(crate) fn join_copies(&mut self, mut rows: Vec<u8>) -> Vec<u8> {
+        while let Some(Event::Copy(next)) = self.ready.front()
+            && rows.len() + next.len() <= JOINED_BYTES
+        {
+            rows.extend_from_slice(next);
+            self.ready.pop_front();
+        }
+        rows
     }
 
     async fn next_as_logged(&mut self) -> Result<Event, Error> {

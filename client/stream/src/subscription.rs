@@ -232,7 +232,9 @@ impl<H: Host> Subscription<H> {
             }
             match self.feed.next().await? {
                 Event::Schema { epoch, time, delta } => self.adopt(&delta, epoch, time)?,
-                Event::Copy(rows) => self.unresolved = Some(RowBatch::new(&self.tables, None, rows)),
+                Event::Copy(rows) => {
+                    self.unresolved = Some(RowBatch::new(&self.tables, None, self.feed.join_copies(rows)));
+                }
                 Event::Changes { epoch, time, rows } => {
                     self.unresolved = Some(RowBatch::new(&self.tables, Some((epoch, time)), rows));
                 }

@@ -48,6 +48,7 @@ fn rows_and_schema_changes_are_delivered() {
     schema_changes_hide_internal_steps(&cluster);
     large_values_are_whole_or_reported(&cluster);
     privileges_apply(&cluster);
+    crate::block_on(small_partitions_share_responses(&cluster));
     crate::block_on(messages_and_subscriptions_are_limited(&cluster));
 
     let output = run(Command::new(binary("twofold-bench"))
@@ -208,6 +209,28 @@ fn privileges_apply(cluster: &Cluster) {
     assert_eq!(summary(&named.log), "existing d.open, write d.open, write d.open");
     sql(cluster, "DROP USER ann");
     assert_eq!(other.exit().0, Some(1));
+}
+
+async fn small_partitions_share_responses(cluster: &Cluster) {
+    let rows: Vec<_> = (0..5000).map(|id| format!("({id})")).collect();
+    sql(
+        cluster,
+        &format!("CREATE TABLE small (id INT PRIMARY KEY); INSERT INTO small VALUES {}", rows.join(",")),
+    );
+    let address = format!("http://127.0.0.1:{}", cluster.port("api1", "grpc_port"));
+    let channel = tonic::transport::Endpoint::try_from(address).unwrap().connect().await.unwrap();
+    let request = SubscribeRequest { tables: vec!["small".into()], initial_copy: true, ..Default::default() };
+    let mut stream = ChangesClient::new(channel).subscribe(request).await.unwrap().into_inner();
+    let mut sizes = Vec::new();
+    loop {
+        match stream.message().await.unwrap().unwrap().event {
+            Some(Event::Rows(changes)) => sizes.push(changes.rows.len()),
+            Some(Event::Checkpoint(_)) => break,
+            _ => {}
+        }
+    }
+    assert_eq!(sizes.iter().sum::<usize>(), rows.len());
+    assert!(sizes.len() < 100, "the copy took {} responses", sizes.len());
 }
 
 async fn messages_and_subscriptions_are_limited(cluster: &Cluster) {
