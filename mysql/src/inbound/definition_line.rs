@@ -2,11 +2,12 @@
 
 use twofold_binlog::write::mariadb_text;
 use twofold_proto::{
-    catalog::{DeclaredType, IndexMethod, TableDef},
+    catalog::{ColumnDef, DeclaredType, IndexMethod, TableDef},
     collation::Collator,
     constraint::{Constraints, ReferentialAction},
     search::{Method, words::Parser},
     value::Value,
+    way_back::ZERO_TIMESTAMP,
 };
 use twofold_sql::{
     bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText, check_clause},
@@ -19,6 +20,8 @@ pub(super) struct Line {
     pub text: String,
     pub part: Part,
     rewriting: Rewriting,
+    /// For a column, its text without the default that [MariaDB adds](has_added_default).
+    without_added_default: Option<String>,
 }
 
 /// What a line defines. Two different lines for the same part are versions of each other.
@@ -57,6 +60,12 @@ fn may_be_renamed(collation: Collator) -> bool {
     mariadb_text(name) != name
 }
 
+/// MariaDB gives the zero date as a default to a NOT NULL column with ON UPDATE.
+fn has_added_default(column: &ColumnDef) -> bool {
+    let default = column.default.as_ref().and_then(|default| default.borrowed().as_integer());
+    column.update_now && !column.nullable && default == Some(ZERO_TIMESTAMP.into())
+}
+
 impl Line {
     /// The lines of a table, without what only Twofold has, and without names and actions that servers print differently.
     pub fn of_table(table: &TableDef, constraints: &Constraints) -> Vec<Line> {
@@ -78,8 +87,7 @@ impl Line {
             *action = ReferentialAction::NoAction;
         }
         let parts = TableText::new(&table, &constraints);
-        let mut lines: Vec<Line> =
-            parts.columns.iter().map(|column| Line::of_column(column, parts.collator)).collect();
+        let mut lines = Line::of_columns(&table, &parts);
         lines.extend(parts.keys.iter().map(Line::of_key));
         lines.extend(parts.constraints.iter().map(Line::of_constraint));
         let rewriting = if may_be_renamed(parts.collator) { Rewriting::OnMariaDb } else { Rewriting::Never };
@@ -95,12 +103,25 @@ impl Line {
     pub fn of_statement(text: String, statement: &str) -> Line {
         let is_adapted = [&*text, statement].iter().any(|text| mariadb_text(text) != *text);
         let rewriting = if is_adapted { Rewriting::OnMariaDb } else { Rewriting::Never };
-        Line { text, part: Part::Statement, rewriting }
+        Line { text, part: Part::Statement, rewriting, without_added_default: None }
     }
 
     fn in_table(text: &str, part: Part, rewriting: Rewriting) -> Line {
         // Servers print a character outside the Basic Multilingual Plane as a question mark.
-        Line { text: text.replace(|character| character > '\u{ffff}', "?"), part, rewriting }
+        let text = text.replace(|character| character > '\u{ffff}', "?");
+        Line { text, part, rewriting, without_added_default: None }
+    }
+
+    fn of_columns(table: &TableDef, parts: &TableText<'_>) -> Vec<Line> {
+        let lines = |parts: &TableText<'_>| -> Vec<Line> {
+            parts.columns.iter().map(|column| Line::of_column(column, parts.collator)).collect()
+        };
+        let mut declared = table.clone();
+        for column in declared.columns.iter_mut().filter(|column| has_added_default(column)) {
+            column.default = None;
+        }
+        let pairs = lines(parts).into_iter().zip(lines(&TableText::new(&declared, &Constraints::default())));
+        pairs.map(|(line, declared)| Line { without_added_default: Some(declared.text), ..line }).collect()
     }
 
     fn of_column(column: &ColumnText<'_>, table_default: Collator) -> Line {
@@ -152,10 +173,8 @@ impl Line {
         }
     }
 
-    /// Whether it differs from another only in the zero default that MariaDB adds to a NOT NULL column with ON UPDATE.
+    /// Whether it differs from another only in the default that [MariaDB adds](has_added_default).
     pub fn only_adds_default_to(&self, other: &Line) -> bool {
-        let Some((head, rest)) = self.text.split_once(" DEFAULT '0000-00-00 00:00:00") else { return false };
-        let rest = rest.trim_start_matches(['.', '0']).strip_prefix("' ON UPDATE");
-        rest.is_some_and(|rest| format!("{head} ON UPDATE{rest}") == other.text)
+        self != other && self.without_added_default.as_ref() == Some(&other.text)
     }
 }
