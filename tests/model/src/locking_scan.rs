@@ -2,7 +2,8 @@
 //!
 //! Each transaction writes its keys in ascending order, and locks each until it ends. A step of the scan reads all keys at once.
 //! Every key is at a worker of its own, so a range lock is granted key by key, in any order.
-//! A scan that locks ranges may first be tried as a range write, whose steps run at the workers in any order and never wait.
+//! A scan that locks ranges may first be tried as a range write, whose steps run at the workers in any order and never wait for an
+//! open transaction. A step that waits for a prepared one is a step that runs later.
 
 use stateright::{Model, Property};
 

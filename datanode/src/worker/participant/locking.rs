@@ -41,7 +41,7 @@ impl Worker {
             (is_free, held) = self.participant.locks.peek(key, slot, mode);
             // The client of a prepared holder may know that it has committed, so its lock must not count as taken.
             if !is_free && (is_tentative || !self.participant.locks.is_ending(key, slot)) {
-                return Ok(Err(Progress::Conflict));
+                return Ok(Err(Progress::Conflict(None)));
             }
         }
         loop {

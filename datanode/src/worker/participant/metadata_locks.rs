@@ -382,7 +382,7 @@ impl ParticipantState {
         if local.statement.as_ref().is_some_and(|statement| statement.tentative)
             || local.options().when_locked != WhenLocked::Wait
         {
-            return Ok(Progress::Conflict);
+            return Ok(Progress::Conflict(None));
         }
         Ok(Progress::Waits(self.await_end(
             cx,

@@ -171,7 +171,8 @@ impl Worker {
                 let awaited = match blocker {
                     Blocker::Lock(_, holder) => self.participant.locals.get(holder).map(|local| local.id),
                     Blocker::WriteSet(set) => self.write_sets.get(set).map(|set| set.header.transaction),
-                    Blocker::Range(_) | Blocker::Writer(_) | Blocker::Transaction(_) => None,
+                    Blocker::Range(range) => self.participant.range_owner(range).map(|local| local.id),
+                    Blocker::Writer(_) | Blocker::Transaction(_) => None,
                 };
                 step.waits +=
                     u32::from(awaited.is_none() || std::mem::replace(&mut step.awaited, awaited) != awaited);
@@ -248,7 +249,7 @@ impl Worker {
         Ok(chunk)
     }
 
-    /// Locks the ranges of a step exclusively, without waiting.
+    /// Locks the ranges of a step exclusively. They can reach beyond its chunk, and so meet further prepared transactions.
     fn lock_ranges(
         &mut self,
         (slot, position, binding): (u32, u16, Option<Binding>),
@@ -313,7 +314,7 @@ impl Worker {
     }
 }
 
-/// Declines a step unless its operation has finished.
+/// Interrupts a step unless its operation has finished.
 fn check_done(progress: Result<Progress, (bool, Error)>, result: &mut RangeResult) -> Result<(), Obstacle> {
     match progress {
         Ok(Progress::Done) => Ok(()),
@@ -321,7 +322,8 @@ fn check_done(progress: Result<Progress, (bool, Error)>, result: &mut RangeResul
             result.is_declined = true;
             Err(Obstacle::Waits(wait))
         }
-        Ok(Progress::Conflict) | Err((true, _)) => Err(Obstacle::Declined),
+        Ok(Progress::Conflict(Some(blocker))) => Err(Obstacle::Prepared(blocker)),
+        Ok(Progress::Conflict(None)) | Err((true, _)) => Err(Obstacle::Declined),
         Err((false, error)) => Err(Obstacle::Failed(error)),
     }
 }

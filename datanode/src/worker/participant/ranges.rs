@@ -140,7 +140,10 @@ impl Worker {
         if is_tentative || (options.when_locked != WhenLocked::Wait && !are_prepared) {
             self.participant.ranges.release_one(id, &mut self.participant.woken);
             self.participant.wake(&mut self.cx);
-            return Ok(Progress::Conflict);
+            let is_prepared = |blocker| self.participant.is_prepared(blocker);
+            return Ok(Progress::Conflict(
+                blockers.last().copied().filter(|_| blockers.iter().all(is_prepared)),
+            ));
         }
         Ok(Progress::Waits(self.participant.await_end(&mut self.cx, &mut self.write_sets, slot, blockers)))
     }
@@ -256,6 +259,19 @@ impl Worker {
 }
 
 impl ParticipantState {
+    /// Whether this blocker of a range belongs to a prepared transaction, which ends without waiting for another lock.
+    fn is_prepared(&self, blocker: &Blocker) -> bool {
+        match *blocker {
+            Blocker::WriteSet(_) => true,
+            Blocker::Range(range) => self.range_owner(range).is_some_and(|owner| owner.prepared),
+            Blocker::Lock(..) | Blocker::Writer(_) | Blocker::Transaction(_) => false,
+        }
+    }
+
+    pub(super) fn range_owner(&self, range: RangeId) -> Option<&Local> {
+        self.locals.get(self.ranges.get(range)?.owner)
+    }
+
     /// Whether two overlapping ranges may have a committed row of this worker in common. Like InnoDB's gap locks, the ranges of SQL
     /// statements do not exclude each other where they are empty.
     fn share_a_row(&self, cx: &Context, own: RangeId, rival: RangeId) -> bool {
@@ -368,7 +384,7 @@ impl ParticipantState {
             if !is_tentative {
                 self.release_if_new(cx, slot, lock, self.locks.key(lock).partition);
             }
-            return Some(Progress::Conflict);
+            return Some(Progress::Conflict(None));
         }
         let (age, mut blockers) = (local.age(), Vec::new());
         for &id in barring {

@@ -18,6 +18,7 @@ use twofold_proto::{
 use super::{
     BlindPart, ParticipantState,
     local::{Local, Origin, Statement, Wait},
+    lock_wait::Blocker,
     locking::lock_mode,
     metadata_locks::name_taken,
 };
@@ -39,8 +40,9 @@ pub(in crate::worker) const PACED: u8 = message::COMMIT;
 pub(in crate::worker) enum Progress {
     Done,
     Waits(Wait),
-    /// It would have to wait for a lock, and its statement must not.
-    Conflict,
+    /// It would have to wait for a lock, and its statement must not. A range lock that only prepared transactions block names the
+    /// last of its blockers, for which a [range write](super::range_write) waits nevertheless.
+    Conflict(Option<Blocker>),
 }
 
 /// How a statement went.
@@ -268,11 +270,11 @@ impl Worker {
             }
             self.cx.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
             let progress = match self.run_operation(slot, index, &operation, binding) {
-                Ok(Progress::Conflict) => self.participant.on_conflict(&self.cx, slot, index, &operation),
+                Ok(Progress::Conflict(_)) => self.participant.on_conflict(&self.cx, slot, index, &operation),
                 progress => progress,
             };
             match progress {
-                Ok(Progress::Conflict) => return Ran::Blocked(index),
+                Ok(Progress::Conflict(_)) => return Ran::Blocked(index),
                 Ok(Progress::Done) => {
                     let local = self.participant.locals.get_mut(slot).expect("it goes on");
                     let statement = local.statement.as_mut().expect("it goes on");
@@ -341,9 +343,9 @@ impl ParticipantState {
     ) -> Result<Progress, (bool, Error)> {
         let local = self.locals.get(slot).expect("it runs");
         match local.options().when_locked {
-            WhenLocked::Wait => Ok(Progress::Conflict),
+            WhenLocked::Wait => Ok(Progress::Conflict(None)),
             _ if local.statement.as_ref().is_some_and(|statement| statement.tentative) => {
-                Ok(Progress::Conflict)
+                Ok(Progress::Conflict(None))
             }
             WhenLocked::Skip if operation.kind == OperationKind::Read => {
                 Ok(self.plain_result(slot, index, ResultCode::NotFound))

@@ -592,7 +592,7 @@ impl Worker {
                     .expect("it runs")
                     .tentative
             {
-                return Err(Progress::Conflict);
+                return Err(Progress::Conflict(None));
             }
         }
         way

@@ -119,3 +119,35 @@ fn a_cascade_that_is_too_large_for_the_workers_deletes_all_its_rows() {
     let left = "SELECT COUNT(*), COUNT(editor), (SELECT COUNT(*) FROM tags) FROM posts";
     assert_eq!(console.run(&session, left), [[20, 0, 20]]);
 }
+
+#[test]
+fn a_range_write_waits_for_a_commit_beyond_its_first_chunk() {
+    const UPDATE_ALL: &str = "UPDATE counters SET hits = hits + 1";
+    let mut console = Console::new(config(2, 2, 1, 1, 24), true);
+    let (session, rival) = (console.connect(0), console.connect(0));
+    console.run(&session, "CREATE TABLE counters (id INT PRIMARY KEY, hits INT)");
+    console.run(&session, &insert("counters", 0..3000, |id| format!("{id}, 0")));
+    console.world.fix_latency(HOP);
+    // Returns the requests of both statements. The rival starts after so many half hops.
+    let mut requests = |write: &str, delay: u32| {
+        console.run(&session, "INSERT IGNORE INTO counters VALUES (2999, 0)");
+        console.pass(10 * HOP);
+        let before = console.world.totals().statements;
+        console.start(&session, UPDATE_ALL);
+        console.pass(delay * HOP / 2);
+        assert_eq!(console.run(&rival, write), [[1]]);
+        assert!(matches!(console.finish(&session).unwrap()[0][0], 2999 | 3000));
+        console.world.totals().statements - before
+    };
+    for (write, delays) in [
+        ("UPDATE counters SET hits = hits + 1 WHERE id = 2999", 0..12),
+        ("DELETE FROM counters WHERE id = 2999", 0..12),
+        // A range write that starts later meets an open transaction, and is declined itself.
+        ("UPDATE counters SET hits = hits + 1 WHERE id > 2998", 0..6),
+    ] {
+        let undisturbed = requests(write, 100);
+        for delay in delays {
+            assert_eq!(requests(write, delay), undisturbed, "`{write}` after {delay} half hops");
+        }
+    }
+}
