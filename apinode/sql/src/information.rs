@@ -35,7 +35,7 @@ use super::{
     types::{Declared, SqlType},
     value::Datum,
 };
-use crate::{bind::described_columns, collator, types::type_text};
+use crate::{bind::described_columns, collator};
 
 /// The database's name.
 pub const DATABASE: &str = crate::session::INFORMATION_SCHEMA;
@@ -336,9 +336,12 @@ pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec
         described_columns(table).into_iter().zip(table.shown_columns().map(|(_, column)| column)).enumerate();
     let row = |(place, (described, column)): (usize, (Vec<Datum>, &ColumnDef))| {
         let declared = Declared::of(column);
-        let (sql_type, words) = (declared.sql_type, type_text(column));
+        let sql_type = declared.sql_type;
         let generation = declared.is_generated().then(|| escaped_expression(column));
-        let data_type = words.split(['(', ' ']).next().unwrap_or_default();
+        let data_type = match &column.declared_type {
+            own if own.is_sql() => own.keyword(),
+            _ => declared.declared_type(Vec::new()).keyword(),
+        };
         let text = sql_type.is_text() && sql_type != SqlType::Json;
         let charset = collator::charset(column.collator);
         let chars =
@@ -377,7 +380,7 @@ pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec
             Datum::UInt(place as u64 + 1),
             default.clone(),
             nullable.clone(),
-            data_type.into(),
+            Datum::Text(data_type.into()),
             chars.map_or(Datum::Null, |chars| Datum::Int(chars as i64)),
             octets.map_or(Datum::Null, |octets| Datum::Int(octets as i64)),
             number(precision),

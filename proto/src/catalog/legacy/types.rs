@@ -1,6 +1,6 @@
 //! The text of a declared type, which is also what SHOW CREATE TABLE prints.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use super::when;
 use crate::catalog::{DeclaredType, GeometryType, LongSize, NumberFlags};
@@ -20,6 +20,39 @@ impl DeclaredType {
             "" => DeclaredType::Native,
             _ => decode_known(text).unwrap_or_else(|| DeclaredType::Unknown(text.to_owned())),
         }
+    }
+
+    /// Its name without arguments and attributes, such as `int`. Empty unless [SQL knows it](DeclaredType::is_sql).
+    pub fn keyword(&self) -> Cow<'static, str> {
+        use DeclaredType::*;
+        let size = |size: LongSize| SIZES.iter().find(|(own, _)| *own == size).map_or("", |(_, name)| name);
+        Cow::Borrowed(match *self {
+            Native | Unknown(_) => "",
+            Bool => "tinyint",
+            Integer { bytes, .. } => {
+                INTEGERS.iter().find(|(own, _)| *own == bytes).map_or("bigint", |(_, name)| name)
+            }
+            Bit(_) => "bit",
+            Decimal { .. } => "decimal",
+            Float(..) => "float",
+            Double(..) => "double",
+            Char(_) => "char",
+            Varchar(_) => "varchar",
+            Text(own) => return format!("{}text", size(own)).into(),
+            Binary(_) => "binary",
+            Varbinary(_) => "varbinary",
+            Blob(own) => return format!("{}blob", size(own)).into(),
+            Enum(_) => "enum",
+            Set(_) => "set",
+            Json => "json",
+            Year => "year",
+            Time(_) => "time",
+            Date => "date",
+            DateTime(_) => "datetime",
+            Timestamp(_) => "timestamp",
+            Vector(_) => "vector",
+            Geometry(of) => of.name(),
+        })
     }
 }
 
@@ -99,11 +132,6 @@ impl fmt::Display for NumberFlags {
 impl fmt::Display for DeclaredType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use DeclaredType::*;
-        let fraction = |digits: u8| if digits == 0 { String::new() } else { format!("({digits})") };
-        let pair = |digits: Option<(u8, u8)>| {
-            digits.map(|(all, scale)| format!("({all},{scale})")).unwrap_or_default()
-        };
-        let size = |size: LongSize| SIZES.iter().find(|(own, _)| *own == size).map_or("", |(_, name)| name);
         let list = |members: &[String]| {
             members
                 .iter()
@@ -111,34 +139,24 @@ impl fmt::Display for DeclaredType {
                 .collect::<Vec<_>>()
                 .join(",")
         };
+        f.write_str(&self.keyword())?;
         match *self {
-            Native => Ok(()),
-            Bool => f.write_str("tinyint(1)"),
-            Integer { bytes, unsigned, zerofill } => {
-                let name = INTEGERS.iter().find(|(own, _)| *own == bytes).map_or("bigint", |(_, name)| name);
+            Bool => f.write_str("(1)"),
+            Integer { unsigned, zerofill, .. } => {
                 let width = zerofill.map(|width| format!("({width})")).unwrap_or_default();
-                write!(f, "{name}{width}{}", NumberFlags { unsigned, zerofill: zerofill.is_some() })
+                write!(f, "{width}{}", NumberFlags { unsigned, zerofill: zerofill.is_some() })
             }
-            Bit(bits) => write!(f, "bit({bits})"),
-            Decimal { precision, scale, flags } => write!(f, "decimal({precision},{scale}){flags}"),
-            Float(digits, flags) => write!(f, "float{}{flags}", pair(digits)),
-            Double(digits, flags) => write!(f, "double{}{flags}", pair(digits)),
-            Char(length) => write!(f, "char({length})"),
-            Varchar(length) => write!(f, "varchar({length})"),
-            Text(own) => write!(f, "{}text", size(own)),
-            Binary(length) => write!(f, "binary({length})"),
-            Varbinary(length) => write!(f, "varbinary({length})"),
-            Blob(own) => write!(f, "{}blob", size(own)),
-            Enum(ref members) => write!(f, "enum({})", list(members)),
-            Set(ref members) => write!(f, "set({})", list(members)),
-            Json => f.write_str("json"),
-            Year => f.write_str("year"),
-            Time(digits) => write!(f, "time{}", fraction(digits)),
-            Date => f.write_str("date"),
-            DateTime(digits) => write!(f, "datetime{}", fraction(digits)),
-            Timestamp(digits) => write!(f, "timestamp{}", fraction(digits)),
-            Vector(dimensions) => write!(f, "vector({dimensions})"),
-            Geometry(of) => f.write_str(of.name()),
+            Decimal { precision, scale, flags }
+            | Float(Some((precision, scale)), flags)
+            | Double(Some((precision, scale)), flags) => write!(f, "({precision},{scale}){flags}"),
+            Float(None, flags) | Double(None, flags) => write!(f, "{flags}"),
+            Time(0) | DateTime(0) | Timestamp(0) => Ok(()),
+            Bit(digits) | Time(digits) | DateTime(digits) | Timestamp(digits) => write!(f, "({digits})"),
+            Char(length) | Varchar(length) | Binary(length) | Varbinary(length) | Vector(length) => {
+                write!(f, "({length})")
+            }
+            Enum(ref members) | Set(ref members) => write!(f, "({})", list(members)),
+            Native | Text(_) | Blob(_) | Json | Year | Date | Geometry(_) => Ok(()),
             Unknown(ref text) => f.write_str(text),
         }
     }

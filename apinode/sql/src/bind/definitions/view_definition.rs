@@ -12,7 +12,7 @@ use sqlparser::ast;
 use twofold_proto::sql_view::SqlView;
 
 use super::{
-    view_statement::column_name,
+    view_statement::{column_name, substitute_name},
     view_text::{Style, ViewText},
 };
 use crate::{
@@ -175,12 +175,12 @@ impl Binder<'_> {
         // Storing a query changes the labels of some expressions. A list that only restores those was not written by the user.
         let is_word =
             |name: &str| name.chars().all(|character| character.is_alphanumeric() || character == '_');
-        let is_implied = |(label, column): (&String, &String)| {
-            label == column || !is_word(label) && !is_word(column) || column.starts_with("Name_exp_")
+        let is_implied = |((label, column), position): ((&String, &String), usize)| {
+            label == column || !is_word(label) && !is_word(column) || *column == substitute_name(position)
         };
         let was_needed = !stored.made.columns.iter().map(|(label, _)| label).eq(&view.columns);
         let lists_columns =
-            view.lists_columns && !(was_needed && labels.iter().zip(&view.columns).all(is_implied));
+            view.lists_columns && !(was_needed && labels.iter().zip(&view.columns).zip(1..).all(is_implied));
         if !lists_columns {
             labels.clone_from(&view.columns);
         }

@@ -168,7 +168,12 @@ impl Binder<'_> {
 /// The name of the column with this label, at a position that counts from 1.
 pub(super) fn column_name(label: String, position: usize) -> String {
     let is_valid = (1..=NAME_MAX).contains(&label.chars().count()) && !label.ends_with(' ');
-    if is_valid { label } else { format!("Name_exp_{position}") }
+    if is_valid { label } else { substitute_name(position) }
+}
+
+/// The name of the column at this position if its label is not a valid name.
+pub(super) fn substitute_name(position: usize) -> String {
+    format!("Name_exp_{position}")
 }
 
 /// The names of a view's columns: those listed, or else the query's labels where they are valid names.
