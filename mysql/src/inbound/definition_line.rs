@@ -20,7 +20,7 @@ pub(super) struct Line {
     pub text: String,
     pub part: Part,
     rewriting: Rewriting,
-    /// For a column, its text without the default that [MariaDB adds](has_added_default).
+    /// For a column with the default that [MariaDB adds](has_added_default), its text without it.
     without_added_default: Option<String>,
 }
 
@@ -116,12 +116,19 @@ impl Line {
         let lines = |parts: &TableText<'_>| -> Vec<Line> {
             parts.columns.iter().map(|column| Line::of_column(column, parts.collator)).collect()
         };
+        if !table.columns.iter().any(has_added_default) {
+            return lines(parts);
+        }
         let mut declared = table.clone();
         for column in declared.columns.iter_mut().filter(|column| has_added_default(column)) {
             column.default = None;
         }
         let pairs = lines(parts).into_iter().zip(lines(&TableText::new(&declared, &Constraints::default())));
-        pairs.map(|(line, declared)| Line { without_added_default: Some(declared.text), ..line }).collect()
+        let join = |(line, declared): (Line, Line)| Line {
+            without_added_default: (declared != line).then_some(declared.text),
+            ..line
+        };
+        pairs.map(join).collect()
     }
 
     fn of_column(column: &ColumnText<'_>, table_default: Collator) -> Line {
@@ -175,6 +182,6 @@ impl Line {
 
     /// Whether it differs from another only in the default that [MariaDB adds](has_added_default).
     pub fn only_adds_default_to(&self, other: &Line) -> bool {
-        self != other && self.without_added_default.as_ref() == Some(&other.text)
+        self.without_added_default.as_ref() == Some(&other.text)
     }
 }
