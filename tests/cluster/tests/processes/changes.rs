@@ -11,6 +11,7 @@ use std::{
 
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
+use tonic::transport::{Channel, Endpoint};
 use twofold_client::{
     Cluster as Client, ErrorCode,
     changes::{Change, Field, Filter, Origin, RowKind},
@@ -217,10 +218,8 @@ async fn small_partitions_share_responses(cluster: &Cluster) {
         cluster,
         &format!("CREATE TABLE small (id INT PRIMARY KEY); INSERT INTO small VALUES {}", rows.join(",")),
     );
-    let address = format!("http://127.0.0.1:{}", cluster.port("api1", "grpc_port"));
-    let channel = tonic::transport::Endpoint::try_from(address).unwrap().connect().await.unwrap();
     let request = SubscribeRequest { tables: vec!["small".into()], initial_copy: true, ..Default::default() };
-    let mut stream = ChangesClient::new(channel).subscribe(request).await.unwrap().into_inner();
+    let mut stream = connect_over_grpc(cluster).await.subscribe(request).await.unwrap().into_inner();
     let mut sizes = Vec::new();
     loop {
         match stream.message().await.unwrap().unwrap().event {
@@ -238,12 +237,11 @@ async fn messages_and_subscriptions_are_limited(cluster: &Cluster) {
         let open = figure(cluster, "api1", "metrics_port", "twofold_grpc_subscriptions");
         (open != Some(0)).then(|| format!("{open:?} subscriptions have outlived their clients"))
     });
-    let address = format!("http://127.0.0.1:{}", cluster.port("api1", "grpc_port"));
     let request = SubscribeRequest { tables: vec!["big".into()], ..Default::default() };
     let mut streams = Vec::new();
     let refusal = loop {
-        let channel = tonic::transport::Endpoint::try_from(address.clone()).unwrap().connect().await.unwrap();
-        match ChangesClient::new(channel)
+        match connect_over_grpc(cluster)
+            .await
             .max_decoding_message_size(256 << 10)
             .subscribe(request.clone())
             .await
@@ -365,4 +363,9 @@ fn a_stalled_subscriber_gets_a_gap_instead_of_stalling_writers() {
     let (code, message) = stalled.exit();
     assert!(code == Some(3) && message.contains("TF-1026"), "{message}");
     assert_refused(&cluster, &["--after", &token], 3, "gap in the change stream");
+}
+
+async fn connect_over_grpc(cluster: &Cluster) -> ChangesClient<Channel> {
+    let address = format!("http://127.0.0.1:{}", cluster.port("api1", "grpc_port"));
+    ChangesClient::new(Endpoint::try_from(address).unwrap().connect().await.unwrap())
 }
