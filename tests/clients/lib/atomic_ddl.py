@@ -161,6 +161,19 @@ def test_a_running_statement_that_is_killed_reports_its_outcome():
         eventually(lambda expected=expected: state() == expected, lambda statement=statement: (statement, state()))
 
 
+def test_create_table_select_that_is_killed_in_its_commit_has_a_known_outcome():
+    statement = "CREATE TABLE n SELECT * FROM u"
+    *_, seconds = outcomes(statement)
+    session, killer = Session(1), Session(1)
+    # The commit takes about a tenth of the time.
+    for step in range(50):
+        result = pool.submit(session.error, statement)
+        time.sleep(seconds * step / 50)
+        killer(f"KILL QUERY {session.connection.thread_id()}")
+        assert (result.result(), len(killer("SHOW TABLES LIKE 'n'"))) in ((None, 1), (INTERRUPTED, 0)), result.result()
+        killer("DROP TABLE IF EXISTS n")
+
+
 def test_drop_database_finishes_if_it_is_killed_after_its_tables_are_gone():
     create()
     session, holder, killer = Session(1), Session(database=None), Session(1, database=None)

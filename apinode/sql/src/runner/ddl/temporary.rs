@@ -166,7 +166,14 @@ impl Runner {
         let (insert, _) = bound?;
         let entered = self.enter_statement();
         let inserted = self.run_query(&insert, None, context, output).await;
-        Ok(match self.leave(entered, inserted).await? {
+        let result = self.leave(entered, inserted).await;
+        // The table is discarded whatever becomes of this commit. Only a stored function can have written another one.
+        if matches!(&result, Err(Stop::Failed(error)) if error.code == codes::COMMIT_PENDING)
+            && insert.program_tables.is_none()
+        {
+            self.presence.check()?;
+        }
+        Ok(match result? {
             Outcome::Done(done) => done,
             Outcome::Rows => Done::default(),
         })
