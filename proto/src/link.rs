@@ -512,7 +512,7 @@ pub const MAGIC: [u8; 8] = *b"TWOFOLD\x01";
 /// or a later one accept each other, and use only the messages of the active cluster version.
 ///
 /// Release 0.1.0 announces version 1 and is refused.
-pub const PROTOCOL_VERSION: u16 = 24;
+pub const PROTOCOL_VERSION: u16 = 25;
 /// Release 0.1.1 refuses a hello that begins with a higher version. It ignores the end of a hello, which has the real version.
 pub(crate) const LEADING_VERSION_MAX: u16 = 14;
 /// Bytes of a handshake message at most, after its length.
