@@ -214,12 +214,11 @@ impl Builder {
             permits,
             grant: found.directory.credentials().grant(),
         });
-        let durability = Durability::Memory;
         let cluster = Cluster {
             snapshot: None,
             shared,
             deadline: self.deadline,
-            durability,
+            durability: None,
             in_flight: self.in_flight,
         };
         let serves = async {
@@ -322,7 +321,7 @@ impl Drop for Shared {
 pub struct Cluster {
     shared: Arc<Shared>,
     deadline: Option<Duration>,
-    durability: Durability,
+    durability: Option<Durability>,
     in_flight: usize,
     /// In a [`Snapshot`], the handle that all requests use.
     snapshot: Option<Handle>,
@@ -350,7 +349,7 @@ impl Cluster {
         let threads = vec![Thread { handle, mailbox: Mailbox::new(), ended: Mutex::new(None) }];
         let permits = Semaphore::new(in_flight);
         let shared = Arc::new(Shared { threads, tables, next: AtomicUsize::new(0), permits, grant: None });
-        Cluster { shared, deadline: None, durability: Durability::Memory, snapshot: None, in_flight }
+        Cluster { shared, deadline: None, durability: None, snapshot: None, in_flight }
     }
 
     /// Connects to the cluster of these management nodes, with all else as usual. In a tokio runtime.
@@ -367,10 +366,10 @@ impl Cluster {
         Cluster { deadline: Some(deadline), ..self.clone() }
     }
 
-    /// The same cluster and threads, with another durability: whether commits are answered once every replica has them in memory, as
-    /// is usual, or once they are on all disks.
+    /// The same cluster and threads, with a choice of when commits are answered. Without one, the tables and the cluster
+    /// decide, and their default is [`Durability::Disk`].
     pub fn with_durability(&self, durability: Durability) -> Cluster {
-        Cluster { durability, ..self.clone() }
+        Cluster { durability: Some(durability), ..self.clone() }
     }
 
     /// Whether all of the cluster can be reached now.

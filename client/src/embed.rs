@@ -51,9 +51,9 @@ pub trait Workload {
     /// Submits, after [`Turn::Submit`].
     fn submit(&mut self, now: Time, submit: &mut impl FnMut(u64, OperationRef<'_>));
 
-    /// When what it submits counts as done.
-    fn durability(&self) -> Durability {
-        Durability::Memory
+    /// When what it submits counts as done; `None` leaves that to the tables and the cluster.
+    fn durability(&self) -> Option<Durability> {
+        None
     }
 
     /// When it wants a turn, whatever else happens.

@@ -10,6 +10,7 @@ use toml::{
     de::{DeTable, DeValue},
 };
 use twofold_proto::{
+    Durability,
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix},
     error::Error,
     format::ClusterVersion,
@@ -81,6 +82,7 @@ settings! {
     "cluster": "snapshot_memory" = "\"256MiB\"", "memory of each data node for old row versions that snapshots need, 1MiB or more";
     "cluster": "repeatable_read" = "\"serializable\"", "default behavior of SQL's REPEATABLE READ: \"serializable\" or \"snapshot\"";
     "cluster": "change_retention" = "\"1GiB\"", "recent redo that each data node keeps on disk for change streams, backups and replication, 64MiB or more";
+    "cluster": "durability" = "\"disk\"", "when commits are acknowledged, unless the client, API node or table chooses: \"disk\", once all replicas have flushed them, or \"memory\"";
     "cluster": "sql_profile" = "\"twofold\"", "defaults for SQL: \"innodb\" gives MySQL's isolation level, lock waits and JSON text; repeatable_read and lock_wait_timeout_ms override it if they are given";
     "mgm": "id" = "1", "management node ID, 1 to 255; without any [[mgm]] section, node 1 is implied";
     "mgm": "host" = "\"127.0.0.1\"", "host name or address at which other nodes reach this node";
@@ -162,7 +164,7 @@ const NODE_KEYS: [&str; 9] = ["id", "mgm", "data", "api", "nodes", "revision", "
 const LONGEST_VALUE: usize = 100;
 
 /// The settings of `[cluster]`, and their values as a file has them.
-fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 15] {
+fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 16] {
     let repeatable_read = if config.snapshot_repeatable_read { "snapshot" } else { "serializable" };
     [
         ("name", format!("\"{}\"", config.name)),
@@ -180,6 +182,7 @@ fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 15] {
         ("snapshot_memory", format!("\"{}\"", size_text(config.snapshot_memory))),
         ("repeatable_read", format!("\"{repeatable_read}\"")),
         ("change_retention", format!("\"{}\"", size_text(config.change_retention))),
+        ("durability", format!("\"{}\"", config.durability)),
     ]
 }
 
@@ -191,6 +194,7 @@ pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), 
         "redis_port" | "http_port" => ClusterVersion::V12,
         SQL_PROFILE => ClusterVersion::V14,
         READ_ONLY => ClusterVersion::V15,
+        "durability" => ClusterVersion::V25,
         _ => ClusterVersion::OLDEST,
     };
     if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }
@@ -215,11 +219,14 @@ pub(crate) fn version_of_nodes(config: &ClusterConfig) -> ClusterVersion {
 
 /// Returns `config` with defaults in place of the settings that `version` lacks.
 pub(crate) fn supported_part(config: &ClusterConfig, version: ClusterVersion) -> ClusterConfig {
-    if version >= ClusterVersion::V10 {
+    if version >= ClusterVersion::V25 {
         return config.clone();
     }
-    let config =
-        ClusterConfig { change_retention: ClusterConfig::default().change_retention, ..config.clone() };
+    let config = ClusterConfig { durability: Durability::Disk, ..config.clone() };
+    if version >= ClusterVersion::V10 {
+        return config;
+    }
+    let config = ClusterConfig { change_retention: ClusterConfig::default().change_retention, ..config };
     if version >= ClusterVersion::V6 {
         return config;
     }
@@ -567,8 +574,17 @@ impl<'a> Reader<'a> {
             snapshot_memory: self.size(cluster, "snapshot_memory", BUDGET_MIN, others.snapshot_memory),
             snapshot_repeatable_read: self.snapshot_repeatable_read(cluster, others.snapshot_repeatable_read),
             change_retention: self.size(cluster, "change_retention", RETENTION_MIN, others.change_retention),
+            durability: self.durability(cluster, others.durability),
             ..others.clone()
         }
+    }
+
+    fn durability(&mut self, cluster: &Section<'a>, default: Durability) -> Durability {
+        let Some((value, line)) = self.value(cluster, "durability", true) else { return default };
+        value.as_str().unwrap_or_default().parse().unwrap_or_else(|wanted| {
+            self.fault(line, format!("`durability` is {}; {wanted}", shown(value)));
+            default
+        })
     }
 
     fn snapshot_repeatable_read(&mut self, cluster: &Section<'a>, default: bool) -> bool {

@@ -41,6 +41,7 @@ fn the_example_is_complete_with_defaults() {
         change_retention: 1 << 30,
         roster: Default::default(),
         snapshot_repeatable_read: false,
+        durability: twofold_proto::Durability::Disk,
         version: 0,
         management_nodes: vec![ManagementNodeConfig {
             id: NodeId(1),
@@ -149,7 +150,7 @@ fn unknown_names_are_refused_with_the_nearest_known_one() {
             "2: unknown key `replicsa` in [cluster]; did you mean `replicas`?",
             "3: unknown key `foo` in [cluster]; [cluster] accepts name, replicas, data_memory, redo_bytes, flush_ms, heartbeat_ms, lease_ms, \
              failure_ms, epoch_ms, lock_wait_timeout_ms, idle_transaction_ms, transaction_memory, \
-             snapshot_memory, repeatable_read, change_retention, sql_profile",
+             snapshot_memory, repeatable_read, change_retention, durability, sql_profile",
             "4: unknown section `cluser`; did you mean `cluster`?",
             "5: unknown section `other`; the sections are [cluster], [[mgm]], [[data]], [[api]], [[memcached]]",
             "12: unknown key `prt` in [[data]]; did you mean `port`?",
@@ -398,6 +399,7 @@ fn settings_are_changed_by_the_rules_of_the_file() {
         ("flush_ms", "1\nname = 'x'", "the value must be a number, a word, or a size such as 1GiB"),
         ("transaction_memory", "512KiB", "`transaction_memory` is \"512KiB\"; the minimum is \"1MiB\""),
         ("snapshot_memory", "0MiB", "`snapshot_memory` is \"0MiB\"; the minimum is \"1MiB\""),
+        ("durability", "tape", "`durability` is \"tape\"; it must be \"disk\" or \"memory\""),
         ("repeatable_read", "on", "`repeatable_read` is \"on\"; it must be \"serializable\" or \"snapshot\""),
     ] {
         let refused = set(key, value).unwrap_err();

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    Durability,
     ids::{GroupId, NodeId},
     limits::PARTITIONS,
     time::Duration,
@@ -260,6 +261,10 @@ pub struct ClusterConfig {
     #[cbor(n(21), default, encode_with = "Encode::encode", is_nil = "Roster::is_initial")]
     #[serde(skip)]
     pub roster: Roster,
+    /// The durability of tables that have none of their own. `memory` requires cluster version 25.
+    #[cbor(n(22), default, encode_with = "Encode::encode", is_nil = "Durability::is_disk")]
+    #[serde(skip)]
+    pub durability: Durability,
 }
 
 /// The record of online changes to a cluster's node lists.
@@ -328,6 +333,7 @@ impl Default for ClusterConfig {
             snapshot_repeatable_read: false,
             change_retention: DEFAULT_CHANGE_RETENTION,
             roster: Roster::default(),
+            durability: Durability::Disk,
         }
     }
 }
@@ -396,6 +402,7 @@ impl ClusterConfig {
             snapshot_memory: other.snapshot_memory,
             snapshot_repeatable_read: other.snapshot_repeatable_read,
             change_retention: other.change_retention,
+            durability: other.durability,
             version: other.version,
             ..self.clone()
         }

@@ -150,6 +150,9 @@ impl ClusterVersion {
 
     /// Names an option of `table` that this version lacks, with the version that introduced it.
     fn missing_option(self, table: &TableDef) -> Option<(&'static str, ClusterVersion)> {
+        if self < ClusterVersion::V25 && table.durability.is_some() {
+            return Some(("a table's DURABILITY", ClusterVersion::V25));
+        }
         if self < ClusterVersion::V23 && table.purge.is_some() {
             return Some(("an unfinished DROP PARTITION", ClusterVersion::V23));
         }
@@ -188,7 +191,7 @@ impl ClusterVersion {
                 Some(("dropping several objects at once", ClusterVersion::V23))
             }
             // Every replica applies a patch, and an older one would ignore these options.
-            CatalogChange::Patch(delta) if self < ClusterVersion::V23 => {
+            CatalogChange::Patch(delta) if self < ClusterVersion::V25 => {
                 let mut entries = CatalogDelta::parse(delta).into_iter().flat_map(|delta| delta.tables);
                 entries.find_map(|entry| self.missing_option(&TableDef::from_stored(&entry.table)))
             }

@@ -18,6 +18,7 @@ pub mod direct;
 pub mod disk_table;
 #[doc(hidden)]
 pub mod dropped_columns;
+pub mod durability;
 pub mod error;
 pub mod evaluate;
 pub mod eviction;
@@ -79,3 +80,4 @@ pub mod way_back;
 pub mod wire;
 
 pub use compat::{annotation, key_part};
+pub use durability::Durability;

@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    Durability,
     catalog::{ColumnDef, IndexDef, Purpose, TableDef},
     collation::Collation,
     constraint::TableConstraints,
@@ -413,6 +414,10 @@ pub struct Table {
     /// Its SQL comment, with its encoded storage, default collation and other options.
     #[n(8)]
     pub comment: String,
+    /// The durability of requests that choose none; `None` follows the cluster. Requires cluster version 25.
+    #[n(9)]
+    #[serde(skip)]
+    pub durability: Option<Durability>,
 }
 
 /// An index. It is ordered: it has an entry for each row, in the order of some columns and then of the primary key.
@@ -517,6 +522,7 @@ impl Table {
             copies: None,
             indexes: Vec::new(),
             comment: String::new(),
+            durability: None,
         }
     }
 

@@ -230,8 +230,8 @@ pub struct Session {
     pub isolation: Isolation,
     /// Of the next transaction alone.
     pub next_isolation: Option<Isolation>,
-    /// When commits are answered.
-    pub durability: Durability,
+    /// When commits are answered; `None` leaves that to the tables and the cluster.
+    pub durability: Option<Durability>,
     /// Whether transactions to come may only read.
     pub read_only: bool,
     /// Of the next transaction alone.
@@ -313,7 +313,7 @@ impl Session {
             autocommit: true,
             isolation: Isolation::ReadCommitted,
             next_isolation: None,
-            durability: Durability::Memory,
+            durability: None,
             read_only: false,
             next_read_only: None,
             last_insert_id: 0,
@@ -745,9 +745,9 @@ mod tests {
         assert_eq!(number(&mut session, "durability", "Disk"), Ok(()));
         assert_eq!(session.variable("durability"), Ok("DISK".into()));
         assert_eq!(number(&mut session, "durability", "tape"), Err(1231));
-        assert_eq!(session.durability, Durability::Disk);
+        assert_eq!(session.durability, Some(Durability::Disk));
         assert_eq!(session.set("durability", None, &Context::default()), Ok(()));
-        assert_eq!(session.durability, Durability::Memory);
+        assert_eq!(session.durability, None);
         assert_eq!(session.set_names("latin2", None, &context).unwrap_err().number(), 1235);
         assert_eq!(session.set_names("utf8mb4", Some("utf8mb4_bin"), &context), Ok(()));
         assert_eq!(session.variable("collation_connection"), Ok("utf8mb4_bin".into()));

@@ -403,8 +403,8 @@ impl Workload for Keeper {
         self.work = Some(Work::new(task));
     }
 
-    fn durability(&self) -> Durability {
-        self.work.as_ref().map_or(Durability::Memory, |work| work.task.durability)
+    fn durability(&self) -> Option<Durability> {
+        self.work.as_ref().map(|work| work.task.durability)
     }
 
     fn reply(&mut self, now: Time, token: u64, result: Result<&[u8], &Failure>) {

@@ -267,8 +267,8 @@ impl Workload for Definers {
         if work.ready.is_empty() { Turn::Wait } else { Turn::Submit }
     }
 
-    fn durability(&self) -> Durability {
-        self.work.as_ref().map_or(Durability::Memory, |work| work.plan.durability)
+    fn durability(&self) -> Option<Durability> {
+        self.work.as_ref().map(|work| work.plan.durability)
     }
 
     fn submit(&mut self, now: Time, submit: &mut impl FnMut(u64, OperationRef<'_>)) {

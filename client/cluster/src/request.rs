@@ -6,7 +6,10 @@ mod extension;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-pub use twofold_proto::failure::{Failure, TransactionToken};
+pub use twofold_proto::{
+    Durability,
+    failure::{Failure, TransactionToken},
+};
 use twofold_proto::{
     config::ClusterConfig,
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TableSet},
@@ -46,16 +49,6 @@ impl Operations {
     }
 }
 
-/// Which commits count as answered.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Durability {
-    /// Every replica has it in memory.
-    #[default]
-    Memory,
-    /// Its epoch is durable.
-    Disk,
-}
-
 /// What a transaction's reads are protected from.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Isolation {
@@ -69,8 +62,8 @@ pub enum Isolation {
 /// What goes for every kind of request that runs operations.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Options {
-    /// When a commit is answered.
-    pub durability: Durability,
+    /// When a commit is answered; `None` leaves that to the tables and the cluster.
+    pub durability: Option<Durability>,
     /// How long to try; `None`: the client's default.
     pub deadline: Option<Duration>,
     /// Coordinate where this distribution key lives; `None`: where the first operation's does.

@@ -69,6 +69,7 @@ fn config() -> ClusterConfig {
         change_retention: 1 << 30,
         roster: Default::default(),
         snapshot_repeatable_read: false,
+        durability: twofold_proto::Durability::Disk,
     }
 }
 
@@ -140,6 +141,7 @@ fn table() -> Table {
         copies: Some(TableId(31)),
         indexes: indexes.collect(),
         comment: "table".into(),
+        durability: None,
     }
 }
 

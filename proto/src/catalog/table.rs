@@ -7,6 +7,7 @@ use super::{
     legacy::{TableComment, TableRemainder},
 };
 use crate::{
+    Durability,
     disk_table::Storage,
     dropped_columns::DroppedColumn,
     ids::{IndexId, TableId},
@@ -124,6 +125,8 @@ pub struct TableDef {
     pub copies: Option<TableId>,
     /// Where its rows are kept.
     pub storage: Storage,
+    /// The durability of requests that choose none; `None` follows the cluster.
+    pub durability: Option<Durability>,
     /// Its SQL comment.
     pub comment: TableComment,
     /// `None` if it is that of the first text column.
@@ -159,6 +162,7 @@ impl TableDef {
             centroids: BTreeMap::new(),
             copies: None,
             storage: Storage::Memory,
+            durability: None,
             comment: TableComment::default(),
             default_collation: None,
             partitioning: None,

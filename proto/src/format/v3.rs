@@ -118,7 +118,7 @@ v3_structs! {
         memcached
     } later {
         transaction_memory = DEFAULT_TRANSACTION_MEMORY, snapshot_memory = DEFAULT_SNAPSHOT_MEMORY,
-        snapshot_repeatable_read, change_retention = DEFAULT_CHANGE_RETENTION, roster
+        snapshot_repeatable_read, change_retention = DEFAULT_CHANGE_RETENTION, roster, durability
     };
 
     Member { node, incarnation, state, workers, restored };
@@ -129,7 +129,9 @@ v3_structs! {
 
     Column { name, column_type, collation, nullable, default, initial, since, declared, comment };
     Index { id, name, columns, state, entries };
-    Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
+    Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment } later {
+        durability
+    };
     FailedBuild { table, index, error };
     Catalog { version, tables, next_table, failed_builds } later {
         views, first_ids, parts, constraints, closed, programs, identity, replication

@@ -262,8 +262,8 @@ pub fn options(
 ) -> Result<(Options, Isolation), Error> {
     let given = given.cloned().unwrap_or_default();
     let durability = match pb::Durability::try_from(given.durability) {
-        Ok(pb::Durability::Memory) => Durability::Memory,
-        Ok(pb::Durability::Disk) => Durability::Disk,
+        Ok(pb::Durability::Memory) => None,
+        Ok(pb::Durability::Disk) => Some(Durability::Disk),
         Err(_) => return error(ErrorCode::Malformed, format!("unknown durability {}", given.durability)),
     };
     let isolation = match pb::Isolation::try_from(given.isolation) {

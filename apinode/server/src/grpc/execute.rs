@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use twofold_apinode::{
-    request::{
-        Answer, Begin, Durability, End, Failure, Isolation, Request, Results, Statement, TransactionToken,
-    },
+    request::{Answer, Begin, End, Failure, Isolation, Request, Results, Statement, TransactionToken},
     sql::session::Identity,
 };
 use twofold_client::{
@@ -280,8 +278,7 @@ impl Twofold {
         // A transaction of one committed read needs no coordinator, and can then be a direct read.
         if self.handle.has_only_local_primaries()
             && matches!(&assembled.shapes[..], [only] if only.kind == OperationKind::Read)
-            && (assembled.locks, isolation, options.durability)
-                == (false, Isolation::ReadCommitted, Durability::Memory)
+            && (assembled.locks, isolation) == (false, Isolation::ReadCommitted)
         {
             let (shapes, results, held) =
                 batch.handle.execute_assembled(assembled, options, Ok(admitted)).await;

@@ -239,7 +239,7 @@ impl Runner {
         let row = [Value::UInt(shadow.id.0.into()), Value::Binary(pairs.collect::<Vec<_>>().into())];
         let mut write = twofold_stream::rows::write(&*ensure(handle, rebuilds_table).await?, &row)?;
         write.expiry = Some(ClusterTime(handle.cluster_time().0 + REBUILD_NOTE_MS));
-        let options = Options { durability: Durability::Disk, ..Options::default() };
+        let options = Options { durability: Some(Durability::Disk), ..Options::default() };
         let results = handle.execute(Operations::encode(&[write]), options).await;
         results.get(0).map(drop).map_err(|failure| Error::clone(&failure.error).into())
     }

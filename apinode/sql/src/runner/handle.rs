@@ -254,7 +254,7 @@ impl Handle {
     }
 
     /// The options of a request that must be answered by `deadline`.
-    pub fn options(&self, durability: Durability, deadline: Option<Time>) -> Options {
+    pub fn options(&self, durability: Option<Durability>, deadline: Option<Time>) -> Options {
         let left = deadline.map(|deadline| deadline.since(self.now()));
         Options { durability, deadline: left.filter(|left| *left < DEFAULT_DEADLINE), ..Options::default() }
     }

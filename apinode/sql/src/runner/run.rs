@@ -133,7 +133,7 @@ impl Runner {
     /// One for our own tables, whoever asks and whatever is open. What people are told of a user is known after a restart, too.
     pub(super) fn of_ours(thread: Rc<Thread>) -> Runner {
         let mut runner = Runner::new(thread, Rc::new(Unlisted));
-        runner.session.durability = Durability::Disk;
+        runner.session.durability = Some(Durability::Disk);
         runner
     }
 

@@ -80,10 +80,7 @@ impl Session {
             "auto_increment_offset" if let Some(site) = self.replication.site => Datum::Int(site.into()),
             REPLICA => self.is_replica.into(),
             _ if let Some(value) = self.binary_log.and_then(|log| self.log_variable(log, name)) => value,
-            "durability" => match self.durability {
-                Durability::Memory => "MEMORY".into(),
-                Durability::Disk => "DISK".into(),
-            },
+            "durability" => self.durability.map_or("DEFAULT", Durability::keyword).into(),
             "last_insert_id" | "identity" => Datum::UInt(self.last_insert_id),
             "pseudo_thread_id" => Datum::UInt(self.connection.into()),
             "warning_count" => Datum::UInt(self.warnings.count as u64),
@@ -254,11 +251,9 @@ impl Session {
             }
             "transaction_read_only" | "tx_read_only" => self.read_only = flag(value, false)?,
             "durability" => {
-                let word = value.map_or("memory".into(), Datum::text);
-                self.durability = match word.to_lowercase().as_str() {
-                    "memory" => Durability::Memory,
-                    "disk" => Durability::Disk,
-                    _ => return Err(wrong(&Datum::Text(word))),
+                self.durability = match value.filter(|value| !value.text().eq_ignore_ascii_case("default")) {
+                    Some(value) => Some(value.text().parse().map_err(|_| wrong(value))?),
+                    None => None,
                 };
             }
             "transaction_isolation" | "tx_isolation" => {

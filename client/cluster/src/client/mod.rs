@@ -181,8 +181,8 @@ pub enum Input<'a> {
     Operation {
         /// Comes back with the answer.
         token: u64,
-        /// When it counts as done.
-        durability: Durability,
+        /// When it counts as done; `None` leaves that to the table and the cluster.
+        durability: Option<Durability>,
         /// The operation.
         operation: OperationRef<'a>,
     },
@@ -649,6 +649,11 @@ impl Client {
         }
     }
 
+    /// The durability of a call with this choice.
+    fn durability(&self, choice: Option<Durability>) -> Durability {
+        choice.or(self.config.as_ref().map(|config| config.durability)).unwrap_or_default()
+    }
+
     fn submit_single(&mut self, token: u64, durability: Durability, operation: &OperationRef<'_>) {
         self.counters.submitted += 1;
         let terms =
@@ -730,7 +735,7 @@ impl Machine for Client {
             Input::Link(input) => self.step_link(input),
             Input::Submit { token, request } => self.submit(token, request),
             Input::Operation { token, durability, operation } => {
-                self.submit_single(token, durability, &operation)
+                self.submit_single(token, self.durability(durability), &operation)
             }
             Input::Abandon { handle } => {
                 self.jobs.abandon(handle);

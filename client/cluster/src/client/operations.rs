@@ -278,7 +278,8 @@ impl Client {
         }
         let terms = self.terms(options.deadline, within);
         let bytes_max = options.result_bytes.unwrap_or(TRANSACTION_BYTES_MAX);
-        let (left, deferred, for_job) = (operations.count, Vec::new(), (terms, options.durability));
+        let (left, deferred, for_job) =
+            (operations.count, Vec::new(), (terms, self.durability(options.durability)));
         let batch = self.batches.insert(Batch { token, results, bytes_max, left, deferred, terms: for_job });
         match &mut self.direct {
             Some(direct) if operations.count <= direct::BATCH_MAX => {

@@ -145,7 +145,7 @@ impl Client {
             Err(error) => return self.answer_error(token, error),
         };
         if needs_job(&operations) {
-            let terms = (self.terms(options.deadline, within), options.durability);
+            let terms = (self.terms(options.deadline, within), self.durability(options.durability));
             return self.start_transaction_job(
                 token,
                 terms,
@@ -174,8 +174,9 @@ impl Client {
             .open_call(work, Owner::Request(token), terms, partition, |body| body.put(&operations.bytes))
         {
             Ok(slot) => {
+                let durability = self.durability(options.durability);
                 let call = self.calls.get_mut(slot);
-                call.durability = options.durability;
+                call.durability = durability;
                 call.token.partition = locked.map_or(partition, |locked| locked.partition);
                 self.launch(slot);
             }
@@ -501,9 +502,10 @@ impl Client {
             .open_call(work, Owner::Request(token), terms, partition, |body| body.put(&operations.bytes))
         {
             Ok(slot) => {
+                let durability = self.durability(options.durability);
                 let call = self.calls.get_mut(slot);
                 call.timestamp = timestamp;
-                call.durability = options.durability;
+                call.durability = durability;
                 call.token = known.unwrap_or_default();
                 call.token.partition = locked.map_or(partition, |locked| locked.partition);
                 self.transactions.get_mut(&handle).expect("just seen").call = Some(slot);

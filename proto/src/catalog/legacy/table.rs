@@ -80,6 +80,7 @@ impl TableDef {
             centroids: take_centroids(&mut sections, &columns, &indexes),
             copies: table.copies,
             storage,
+            durability: table.durability,
             comment: TableComment::new(comment.unwrap_or(rest)),
             default_collation: collation.map(|name| match name {
                 BINARY => DefaultCollation::Binary,
@@ -119,6 +120,7 @@ impl TableDef {
             distribution_key: self.distribution_key.clone(),
             copies: self.copies,
             comment: self.stored_comment(),
+            durability: self.durability,
         }
     }
 
@@ -134,6 +136,7 @@ impl TableDef {
             distribution_key: _,
             indexes: _,
             copies: _,
+            durability: _,
             dropped_columns,
             centroids,
             storage,

@@ -58,6 +58,7 @@ proptest! {
             expiry: Some(text.clone()),
             purge: Some(purge),
             pending_index: Some(text),
+            durability: is_stored.then_some(crate::Durability::Memory),
             ..TableDef::new("t", vec![column], vec![0])
         };
         let stored = table.to_stored();

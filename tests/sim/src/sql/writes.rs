@@ -101,12 +101,13 @@ impl Writes {
         let is_durable = value.is_some() && session.random.one_in(30);
         let retires = is_durable && self.0.borrow().len() < 2 * ROWS;
         self.change(id, |row| *row.history.last_mut().expect("it has a value") = value);
-        session.runner.session.durability = if is_durable { Durability::Disk } else { Durability::Memory };
+        session.runner.session.durability =
+            Some(if is_durable { Durability::Disk } else { Durability::Memory });
         let result = match session.random.one_in(4) {
             true => in_transaction(&text, session).await,
             false => session.run(&text).await.map(drop),
         };
-        session.runner.session.durability = Durability::Memory;
+        session.runner.session.durability = Some(Durability::Memory);
         self.change(id, |row| match &result {
             _ if !session.is_current() => {}
             Ok(()) => {

@@ -462,7 +462,7 @@ impl<W> User<'_, W> {
         let impatient = self.patience.is_some() && self.random.one_in(one_in);
         let deadline = impatient.then(|| Duration::from_millis(self.random.between(least, most)));
         self.seat.durable = self.random.one_in(4);
-        let durability = if self.seat.durable { Durability::Disk } else { Durability::Memory };
+        let durability = Some(if self.seat.durable { Durability::Disk } else { Durability::Memory });
         Options { deadline, durability, ..Options::default() }
     }
 

@@ -364,7 +364,7 @@ fn step_client(machine: &mut Client, now: Time, input: Input<'_>, wanted: &mut V
             let operation = OperationRef::parse(&mut Reader::new(&bytes, "operation"));
             {
                 let operation = operation.expect("workloads encode operations");
-                client::Input::Operation { token, durability: Durability::Memory, operation }
+                client::Input::Operation { token, durability: Some(Durability::Memory), operation }
             }
         }
         Input::Message(Message::Abandon(handle)) => client::Input::Abandon { handle },

@@ -158,7 +158,7 @@ async fn on_database(
     }
     let operations = Operations { bytes: operation.to_bytes(), count: 1 };
     // As with tables, what people are told of it is known after a restart.
-    let options = Options { durability: Durability::Disk, ..Options::default() };
+    let options = Options { durability: Some(Durability::Disk), ..Options::default() };
     let results = handle.execute(operations, options).await;
     let result = results.get(0)?;
     let result = ResultRef::parse(&mut Reader::new(result, "database")).map_err(Error::from)?;

@@ -124,7 +124,7 @@ impl Runner {
             let durability = self.session.durability;
             // A system restart keeps the catalog, so the rows must be on disk before the table gets its name.
             if !is_temporary {
-                self.session.durability = Durability::Disk;
+                self.session.durability = Some(Durability::Disk);
             }
             filled = self.fill(&hidden.name, fill, context, output).await;
             self.session.durability = durability;

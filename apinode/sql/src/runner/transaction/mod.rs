@@ -72,7 +72,7 @@ impl TransactionState {
         self.lost_age = Some(timestamp).filter(|age| ![0, Begin::YIELDING].contains(age));
     }
 
-    pub fn set_durability(&mut self, durability: Durability) {
+    pub fn set_durability(&mut self, durability: Option<Durability>) {
         if let Some(open) = &mut self.open {
             open.durability = durability;
         }

@@ -99,7 +99,7 @@ pub(crate) struct Open {
     /// When its last statement was sent, and the client's membership view then. See [`Open::may_have_lost_locks`].
     sent: (Time, ViewNumber),
     /// When its commit is answered.
-    pub(super) durability: Durability,
+    pub(super) durability: Option<Durability>,
     deadline: Option<Time>,
 }
 
@@ -144,7 +144,7 @@ impl Open {
         handle: &Handle,
         isolation: Isolation,
         read_only: bool,
-        durability: Durability,
+        durability: Option<Durability>,
         deadline: Option<Time>,
     ) -> Open {
         Open {
@@ -178,7 +178,7 @@ impl Open {
 
     /// Begins one that only takes locks on tables.
     pub(crate) fn for_locks(handle: &Handle, deadline: Option<Time>) -> Open {
-        Open::new(handle, Isolation::ReadCommitted, true, Durability::Memory, deadline)
+        Open::new(handle, Isolation::ReadCommitted, true, Some(Durability::Memory), deadline)
     }
 
     /// Makes a new transaction the victim of any deadlock that it is part of.
@@ -247,7 +247,7 @@ impl Open {
     pub(super) fn can_commit_blind(&self) -> bool {
         self.begin.is_some()
             && self.scan_restart.is_none()
-            && self.durability == Durability::Memory
+            && self.durability == Some(Durability::Memory)
             && self.deadline.is_none()
     }
 

@@ -38,7 +38,7 @@ pub(crate) struct OpenSnapshot {
 impl Snapshot for OpenSnapshot {
     fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results> {
         Box::pin(async move {
-            let options = self.handle.options(Durability::Memory, self.deadline);
+            let options = self.handle.options(Some(Durability::Memory), self.deadline);
             match self.is_admitted {
                 true => self.handle.execute_admitted(Operations::encode(reads), options).await,
                 false => self.handle.execute(Operations::encode(reads), options).await,

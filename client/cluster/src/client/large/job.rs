@@ -308,7 +308,7 @@ impl Job {
     }
 
     async fn options(&self) -> Options {
-        Options { durability: self.durability, deadline: self.time_left().await, ..Options::default() }
+        Options { durability: Some(self.durability), deadline: self.time_left().await, ..Options::default() }
     }
 
     /// Runs operations in the transaction.

@@ -223,7 +223,8 @@ impl Client {
         statement: Statement,
         later: VecDeque<(u64, Terms, Statement)>,
     ) {
-        let (handle, terms) = (Some(statement.handle), (terms, statement.options.durability));
+        let (handle, terms) =
+            (Some(statement.handle), (terms, self.durability(statement.options.durability)));
         self.start_job(token, handle, terms, |job| job.run_statement(statement)).waiting =
             later.into_iter().map(|(token, terms, statement)| (token, terms.within, statement)).collect();
     }
@@ -253,7 +254,7 @@ impl Client {
                     undo: false,
                     operations,
                     end: if sent.has(COMMIT) { End::Commit } else { End::Stay },
-                    options: Options { durability, ..Options::default() },
+                    options: Options { durability: Some(durability), ..Options::default() },
                 };
                 let later = self.take_queue(handle);
                 self.start_statement_job(token, terms, statement, later);

@@ -9,7 +9,7 @@ use super::*;
 use crate::request::{Durability, Isolation, TransactionToken};
 
 const ON_DISK: Options =
-    Options { durability: Durability::Disk, deadline: None, hint: None, result_bytes: None };
+    Options { durability: Some(Durability::Disk), deadline: None, hint: None, result_bytes: None };
 
 fn epoch(counter: u64) -> Epoch {
     Epoch::new(1, counter)

@@ -87,6 +87,8 @@ pub(crate) fn config(workers: u16, data_nodes: &[u16]) -> ClusterConfig {
             http_port: None,
             threads: 1,
         }],
+        // Tests that wait for the disks choose that for their requests.
+        durability: crate::request::Durability::Memory,
         ..ClusterConfig::default()
     }
 }
@@ -372,7 +374,7 @@ impl Net {
     }
 
     fn operate(&mut self, token: u64, operation: OperationRef<'_>) {
-        self.step(Input::Operation { token, durability: crate::request::Durability::Memory, operation });
+        self.step(Input::Operation { token, durability: None, operation });
     }
 
     /// What single operations were answered since the last time.
