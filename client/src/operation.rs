@@ -7,6 +7,7 @@ use std::{
 
 use smallvec::SmallVec;
 use twofold_proto::{
+    Durability,
     disk_table::Storage,
     error::{self, ErrorCode},
     filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
@@ -107,6 +108,7 @@ pub struct NewTable {
     indexes: Vec<NewIndex>,
     fully_replicated: bool,
     storage: Storage,
+    durability: Option<Durability>,
 }
 
 impl NewTable {
@@ -120,6 +122,7 @@ impl NewTable {
             indexes: Vec::new(),
             fully_replicated: false,
             storage: Storage::Memory,
+            durability: None,
         }
     }
 
@@ -172,11 +175,25 @@ impl NewTable {
         NewTable { storage: Storage::Disk, ..self }
     }
 
+    /// With this durability for requests that choose none, instead of the cluster's. Requires cluster version 25.
+    pub fn durability(self, durability: Durability) -> NewTable {
+        NewTable { durability: Some(durability), ..self }
+    }
+
     pub(crate) fn checked(self) -> Result<schema::Table, error::Error> {
-        let NewTable { name, columns, primary_key, distribution_key, indexes, fully_replicated, storage } =
-            self;
+        let NewTable {
+            name,
+            columns,
+            primary_key,
+            distribution_key,
+            indexes,
+            fully_replicated,
+            storage,
+            durability,
+        } = self;
         let table =
             assemble::table(name, columns, &primary_key, &distribution_key, indexes)?.with_storage(storage);
+        let table = schema::Table { durability, ..table };
         Ok(if fully_replicated { table.fully_replicated() } else { table })
     }
 }

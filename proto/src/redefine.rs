@@ -54,8 +54,8 @@ impl Redefinition {
             let staying = table.indexes.iter().filter(|index| !index.state.is_going());
             staying.map(|index| index.name.clone()).collect::<std::collections::BTreeSet<_>>()
         };
-        (table.id, &table.name, &table.columns, &table.comment)
-            == (new.id, &new.name, &new.columns, &new.comment)
+        (table.id, &table.name, &table.columns, &table.comment, table.durability)
+            == (new.id, &new.name, &new.columns, &new.comment, new.durability)
             && names(table) == names(new)
     }
 }

@@ -315,13 +315,13 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
     row.push(number(counter));
     row.extend(iter::repeat_n(Datum::Null, 3));
     let collation = default_collation_name(schema.def());
-    let options = match (schema.is_on_disk(), schema.def().partitioning.is_some()) {
-        (true, true) => "storage=DISK partitioned",
-        (true, false) => "storage=DISK",
-        (false, true) => "partitioned",
-        (false, false) => "",
-    };
-    row.extend([collation.into(), Datum::Null, options.into(), shown_comment(schema.def()).into()]);
+    let options = [
+        schema.is_on_disk().then(|| "storage=DISK".to_owned()),
+        schema.durability.map(|durability| format!("durability={}", durability.keyword())),
+        schema.def().partitioning.is_some().then(|| "partitioned".to_owned()),
+    ];
+    let options = options.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    row.extend([collation.into(), Datum::Null, Datum::Text(options), shown_comment(schema.def()).into()]);
     row
 }
 

@@ -197,7 +197,9 @@ impl Engine {
         let mut retries = Retries::default();
         loop {
             let mut error = Error::new(ErrorCode::StaleSchema, format!("database {db} is being created"));
-            for table in [layout::pages_table(db), layout::heads_table(db)] {
+            let mut pages = layout::pages_table(db);
+            pages.durability = self.cluster.table(&layout::heads_name(db)).and_then(|heads| heads.durability);
+            for table in [pages, layout::heads_table(db)] {
                 if self.cluster.table(&table.name).is_none()
                     && let Answer::Failed(failure) =
                         self.cluster.submit(Request::Change(CatalogChange::CreateTable(table))).await

@@ -23,7 +23,7 @@ pub(super) async fn list(client: &mut Client, json: bool) -> Result<(), Failure>
 }
 
 /// A table's columns and keys, for people.
-fn shown(table: &TableDefinition, is_on_disk: bool) -> String {
+fn shown(table: &TableDefinition, is_on_disk: bool, durability: pb::Durability) -> String {
     let mut shown = String::new();
     for column in &table.columns {
         let null = if column.nullable { "null" } else { "not null" };
@@ -48,6 +48,11 @@ fn shown(table: &TableDefinition, is_on_disk: bool) -> String {
     if is_on_disk {
         shown += "storage disk\n";
     }
+    shown += match durability {
+        pb::Durability::MemoryOnly => "durability memory\n",
+        pb::Durability::Disk => "durability disk\n",
+        _ => "",
+    };
     for index in &table.indexes {
         let kind = if index.unique { "unique index" } else { "index" };
         shown += &format!("{kind} {} ({})\n", index.name, index.columns.join(", "));
@@ -57,8 +62,8 @@ fn shown(table: &TableDefinition, is_on_disk: bool) -> String {
 
 async fn fetch_shown(client: &mut Client, name: &str) -> Result<String, Failure> {
     let answer = client.describe_table(DescribeTableRequest { name: name.into() }).await?.into_inner();
-    let is_on_disk = answer.storage() == pb::Storage::Disk;
-    Ok(shown(&answer.table.unwrap_or_default(), is_on_disk))
+    let (is_on_disk, durability) = (answer.storage() == pb::Storage::Disk, answer.durability());
+    Ok(shown(&answer.table.unwrap_or_default(), is_on_disk, durability))
 }
 
 pub(super) async fn show(client: &mut Client, name: &str, json: bool) -> Result<(), Failure> {
@@ -87,7 +92,7 @@ pub(super) async fn create(
     };
     if if_not_exists {
         let there = fetch_shown(client, &table.name).await?;
-        if there != shown(&table, storage == Storage::Disk) {
+        if there != shown(&table, storage == Storage::Disk, pb::Durability::default()) {
             eprintln!(
                 "table `{}` already exists with a different definition:\n{}",
                 table.name,

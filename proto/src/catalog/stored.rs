@@ -40,7 +40,7 @@ pub(super) fn entry_bytes(entry: &TableEntry) -> usize {
     encoded_len(entry) + 3 * encoded_len(&entry.table.id)
 }
 
-/// The tables of a table's indexes, copies, large values and stamps. `stored` is the stored form of `table`.
+/// The tables of a table's indexes, copies, large values and stamps, which have its durability. `stored` is the stored form of `table`.
 pub(crate) fn internal_tables(
     table: &TableDef,
     stored: &Table,
@@ -50,7 +50,8 @@ pub(crate) fn internal_tables(
     let entries = table.indexes.iter().filter_map(IndexDef::entry_table);
     let parts = parts.map(|id| parts_table(id).with_storage(table.storage));
     let stamps = replication.active.get(&table.id).map(|active| stamps_table(stored, active.stamps));
-    entries.chain(copies_table(stored)).chain(parts).chain(stamps).collect()
+    let all = entries.chain(copies_table(stored)).chain(parts).chain(stamps);
+    all.map(|internal| Table { durability: table.durability, ..internal }).collect()
 }
 
 impl Definitions {

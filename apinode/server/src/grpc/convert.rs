@@ -262,7 +262,9 @@ pub fn options(
 ) -> Result<(Options, Isolation), Error> {
     let given = given.cloned().unwrap_or_default();
     let durability = match pb::Durability::try_from(given.durability) {
+        // The name of 0 predates the default `disk`.
         Ok(pb::Durability::Memory) => None,
+        Ok(pb::Durability::MemoryOnly) => Some(Durability::Memory),
         Ok(pb::Durability::Disk) => Some(Durability::Disk),
         Err(_) => return error(ErrorCode::Malformed, format!("unknown durability {}", given.durability)),
     };
@@ -281,6 +283,15 @@ pub fn options(
         None => None,
     };
     Ok((Options { durability, deadline, hint, result_bytes: None }, isolation))
+}
+
+/// A choice of durability in protobuf.
+pub(crate) fn durability_message(choice: Option<Durability>) -> pb::Durability {
+    match choice {
+        None => pb::Durability::default(),
+        Some(Durability::Memory) => pb::Durability::MemoryOnly,
+        Some(Durability::Disk) => pb::Durability::Disk,
+    }
 }
 
 /// The type of a column.

@@ -292,6 +292,9 @@ fn options_are_checked() {
     }
     let disk = pb::Options { durability: pb::Durability::Disk.into(), ..Default::default() };
     assert_eq!(read(disk, None).unwrap().0.durability, Some(Durability::Disk));
+    let memory = pb::Options { durability: pb::Durability::MemoryOnly.into(), ..Default::default() };
+    assert_eq!(read(memory, None).unwrap().0.durability, Some(Durability::Memory));
+    assert_eq!(read(pb::Options::default(), None).unwrap().0.durability, None);
     let hint = pb::Hint { table: "t".into(), distribution_key: vec![int(1)] };
     let given = pb::Options { deadline_ms: 100, isolation: 1, hint: Some(hint), ..Default::default() };
     let (options, isolation) = read(given, Some(Duration::from_millis(30))).unwrap();

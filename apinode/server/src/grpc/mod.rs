@@ -514,6 +514,7 @@ impl twofold_server::Twofold for Twofold {
             table,
             version: schema.version,
             storage: storage.into(),
+            durability: convert::durability_message(schema.durability).into(),
         }))
     }
 

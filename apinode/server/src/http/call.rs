@@ -119,7 +119,7 @@ impl Parameters {
                     choice(name, value, &[("string", JsonFormat::Text), ("value", JsonFormat::Value)])?
             }
             "durability" => {
-                let levels = [("memory", pb::Durability::Memory), ("disk", pb::Durability::Disk)];
+                let levels = [("memory", pb::Durability::MemoryOnly), ("disk", pb::Durability::Disk)];
                 self.options.set_durability(choice(name, value, &levels)?);
             }
             "isolation" => {

@@ -12,6 +12,9 @@ use super::{
 };
 use crate::error::SqlError;
 
+/// The key of that option in the tree. Its value is `MEMORY`, `DISK` or `DEFAULT`.
+pub(crate) const DURABILITY: &str = "DURABILITY";
+
 /// The options of the form `name [=] value`. The binder honours or refuses each.
 const OPTIONS: [&str; 24] = [
     "AUTO_INCREMENT",
@@ -171,6 +174,10 @@ impl Parser<'_> {
             let storage =
                 Some(self.expect_choice(&[("DISK", StorageType::Disk), ("MEMORY", StorageType::Memory)])?);
             SqlOption::TableSpace(ast::TablespaceOption { name: String::new(), storage })
+        } else if self.take(DURABILITY) {
+            self.take("=");
+            let level = self.expect_choice(&["MEMORY", "DISK", "DEFAULT"].map(|level| (level, level)))?;
+            SqlOption::KeyValue { key: Ident::new(DURABILITY), value: Expr::Identifier(Ident::new(level)) }
         } else if let Some(key) = self.choose(&TEXT_OPTIONS).or_else(|| self.take_one(&OPTIONS)) {
             self.take("=");
             let value =

@@ -28,6 +28,8 @@ const COMMENT_VERSION: u32 = 80_036;
 pub(crate) const GLOBAL_INDEX: &str = "/*!99999 GLOBAL */";
 /// Likewise the start of the option TTL.
 pub(crate) const TTL_COMMENT: &str = "/*!99999 TTL=";
+/// Likewise the start of the option DURABILITY.
+pub(crate) const DURABILITY_COMMENT: &str = "/*!99999 DURABILITY=";
 
 /// Cuts a query in UTF-8 into its statements as a [`Script`] does, and [decodes](decode) them.
 ///
@@ -238,7 +240,9 @@ pub(super) fn comment(text: &[u8], executable: &mut bool) -> Result<Option<usize
             let version =
                 body[..digits].iter().fold(0, |version, digit| version * 10 + u32::from(digit - b'0'));
             if version > COMMENT_VERSION
-                && ![GLOBAL_INDEX, TTL_COMMENT].iter().any(|own| text.starts_with(own.as_bytes()))
+                && ![GLOBAL_INDEX, TTL_COMMENT, DURABILITY_COMMENT]
+                    .iter()
+                    .any(|own| text.starts_with(own.as_bytes()))
             {
                 return block_comment(text, true).map(Some);
             }

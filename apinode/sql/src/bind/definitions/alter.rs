@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use sqlparser::ast;
 use twofold_proto::{
-    catalog::TableDef, collation::Collator, constraint::Constraints, disk_table::Storage,
+    Durability, catalog::TableDef, collation::Collator, constraint::Constraints, disk_table::Storage,
     format::ClusterVersion, schema::Schema,
 };
 
@@ -87,6 +87,8 @@ struct Options<'c> {
     next_id: Option<u64>,
     comment: Option<String>,
     storage: Option<Storage>,
+    /// The inner `None` is DEFAULT.
+    durability: Option<Option<Durability>>,
     new_name: Option<&'c ast::ObjectName>,
     removes_partitioning: bool,
     forces_rebuild: bool,
@@ -163,6 +165,7 @@ impl Binder<'_> {
         self.volatile.set(true);
         let (alteration, version) =
             (self.alteration(self.changed_with(needed, name)?, clauses)?, self.session.cluster_version);
+        super::storage::check_pages_follow(alteration.old.def(), clauses)?;
         if self.parsed.mysql.orders_rows {
             refuse([(
                 alteration.new.is_keyless(),
@@ -255,6 +258,8 @@ impl Binder<'_> {
             _ => None,
         });
         self.check_storage(&new, definitions)?;
+        new.durability = options.durability.unwrap_or(old.schema.def().durability);
+        self.check_durability(&new)?;
         refuse([(new.is_cache() && self.has_temporary(&name), "eviction from a temporary table")])?;
         if is_binary {
             record_binary(&mut new);
@@ -306,7 +311,7 @@ impl Binder<'_> {
                 _ => {}
             }
         }
-        let TableOptions { charset, counts_from: next_id, comment, storage } =
+        let TableOptions { charset, counts_from: next_id, comment, storage, durability } =
             self.table_options(&table.table, list)?;
         let default = charset.resolve_or_binary(self.session)?;
         options.is_binary = converted.is_none() && charset.is_binary();
@@ -319,7 +324,15 @@ impl Binder<'_> {
             );
             return Err(SqlError::new(codes::CONFLICTING_DECLARATIONS, text));
         }
-        Ok(Options { collation: converted.or(default), converted, next_id, comment, storage, ..options })
+        Ok(Options {
+            collation: converted.or(default),
+            converted,
+            next_id,
+            comment,
+            storage,
+            durability,
+            ..options
+        })
     }
 
     /// Applies ALTER INDEX … INVISIBLE, ALTER COLUMN … SET INVISIBLE, and their opposites.

@@ -190,6 +190,7 @@ impl Binder<'_> {
             indexes: source_def.indexes.iter().filter(is_copied).cloned().collect(),
             copies: source.copies,
             storage: source_def.storage,
+            durability: source_def.durability,
             comment: source_def.comment.clone(),
             ..TableDef::new(name.catalog(), columns, source.primary_key.clone())
         };

@@ -2,6 +2,7 @@
 
 use sqlparser::ast;
 use twofold_proto::{
+    Durability,
     catalog::{ColumnDef, Purpose, TableComment, TableDef},
     collation::{Collation, Collator},
     disk_table::Storage,
@@ -19,7 +20,7 @@ use super::{
     describe::FULLY_REPLICATED,
     index::TableChange,
     key::{Key, check_auto_increment, keyed_table, positions},
-    storage::table_storage,
+    storage::{table_durability, table_storage},
 };
 use crate::{
     bind::{Alteration, Binder, HiddenCreation, NAME_MAX, TableName, identifier, refuse},
@@ -165,6 +166,8 @@ pub(super) struct TableOptions {
     pub counts_from: Option<u64>,
     pub comment: Option<String>,
     pub storage: Option<Storage>,
+    /// The inner `None` is DEFAULT.
+    pub durability: Option<Option<Durability>>,
 }
 
 impl Binder<'_> {
@@ -286,7 +289,7 @@ impl Binder<'_> {
     ) -> Result<Define, SqlError> {
         let name = self.changed(&create.name)?;
         name.check_new()?;
-        let TableOptions { charset, counts_from, comment, storage } = self.check_rest(create)?;
+        let TableOptions { charset, counts_from, comment, storage, durability } = self.check_rest(create)?;
         let (collation, is_binary) = (charset.resolve_or_binary(self.session)?, charset.is_binary());
         let comment = comment.unwrap_or_default();
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
@@ -315,6 +318,8 @@ impl Binder<'_> {
         set_comment(&mut table, comment)?;
         table.storage = storage.unwrap_or_default();
         self.check_storage(&table, &create.columns)?;
+        table.durability = durability.flatten();
+        self.check_durability(&table)?;
         if is_binary {
             record_binary(&mut table);
         } else if let Some(collation) = collation {
@@ -404,8 +409,8 @@ impl Binder<'_> {
         table: &dyn std::fmt::Display,
         options: impl IntoIterator<Item = &'o ast::SqlOption>,
     ) -> Result<TableOptions, SqlError> {
-        let (mut clauses, mut counts_from, mut text, mut storage) =
-            (CharsetClauses::default(), None, None, None);
+        let (mut clauses, mut counts_from, mut text, mut storage, mut durability) =
+            (CharsetClauses::default(), None, None, None, None);
         for option in options {
             match option {
                 ast::SqlOption::KeyValue { key, value }
@@ -415,6 +420,7 @@ impl Binder<'_> {
                 }
                 ast::SqlOption::Comment(comment) => text = Some(comment.to_string()),
                 ast::SqlOption::TableSpace(option) => storage = table_storage(option).or(storage),
+                _ if let Some(given) = table_durability(option) => durability = Some(given),
                 other => check_option(other, &mut clauses)?,
             }
         }
@@ -422,7 +428,7 @@ impl Binder<'_> {
             let error = format!("Comment for table '{table}' is too long (max = {TABLE_COMMENT_MAX})");
             return Err(SqlError::new(codes::LONG_TABLE_COMMENT, error));
         }
-        Ok(TableOptions { charset: clauses, counts_from, comment: text, storage })
+        Ok(TableOptions { charset: clauses, counts_from, comment: text, storage, durability })
     }
 }
 

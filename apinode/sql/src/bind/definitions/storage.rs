@@ -1,12 +1,17 @@
-//! The STORAGE option of CREATE TABLE and ALTER TABLE. See `docs/reference/disk-tables.md`.
+//! The options STORAGE and DURABILITY of CREATE TABLE and ALTER TABLE. See `docs/reference/disk-tables.md`.
 
 use sqlparser::ast;
-use twofold_proto::{catalog::TableDef, disk_table::Storage, format::ClusterVersion};
+use twofold_proto::{
+    Durability,
+    catalog::{Purpose, TableDef},
+    disk_table::Storage,
+    format::ClusterVersion,
+};
 
 use crate::{
     bind::{Binder, TableAlteration, TableName, refuse},
     error::SqlError,
-    parse::{alter::Clause, column::Attribute},
+    parse::{alter::Clause, column::Attribute, define::DURABILITY},
 };
 
 impl Binder<'_> {
@@ -39,17 +44,26 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// If `clauses` set the storage of a Redis database: the same change of its pages, which needs no further privilege.
+    /// Checks that the cluster can store a table's durability.
+    pub(super) fn check_durability(&self, table: &TableDef) -> Result<(), SqlError> {
+        let version = self.session.cluster_version;
+        if table.durability.is_some() && version < ClusterVersion::V25 {
+            return Err(version.unsupported("a table's DURABILITY", ClusterVersion::V25).into());
+        }
+        Ok(())
+    }
+
+    /// If `clauses` set the storage or durability of a Redis database: the same change of its pages, which needs no further privilege.
     pub(super) fn alter_redis_pages(
         &self,
         heads: &TableDef,
         clauses: &[Clause],
     ) -> Result<Option<Box<TableAlteration>>, SqlError> {
-        let pages = heads.redis_pages().filter(|_| clauses.iter().any(sets_storage));
+        let is_shared = |clause: &Clause| sets_storage(clause) || sets_durability(clause);
+        let pages = heads.redis_pages().filter(|_| clauses.iter().any(is_shared));
         let Some(pages) = pages.filter(|name| (self.tables)(name).is_some()) else { return Ok(None) };
-        let applies = |clause: &&Clause| {
-            sets_storage(clause) || matches!(clause, Clause::Algorithm(_) | Clause::Lock(_))
-        };
+        let applies =
+            |clause: &&Clause| is_shared(clause) || matches!(clause, Clause::Algorithm(_) | Clause::Lock(_));
         let clauses: Vec<Clause> = clauses.iter().filter(applies).cloned().collect();
         Ok(Some(Box::new(self.alteration(TableName::from_catalog(&pages), &clauses)?)))
     }
@@ -61,6 +75,28 @@ pub(super) fn table_storage(option: &ast::TablespaceOption) -> Option<Storage> {
         ast::StorageType::Disk => Storage::Disk,
         ast::StorageType::Memory => Storage::Memory,
     })
+}
+
+/// The durability that a table option specifies. The inner `None` is DEFAULT.
+pub(super) fn table_durability(option: &ast::SqlOption) -> Option<Option<Durability>> {
+    match option {
+        ast::SqlOption::KeyValue { key, value } if key.value == DURABILITY => {
+            Some(value.to_string().parse().ok())
+        }
+        _ => None,
+    }
+}
+
+/// Refuses a durability for the pages of a Redis database alone, because commands follow that of its keys.
+pub(super) fn check_pages_follow(table: &TableDef, clauses: &[Clause]) -> Result<(), SqlError> {
+    refuse([(
+        table.purpose == Purpose::RedisPages && clauses.iter().any(sets_durability),
+        "DURABILITY for the pages of a Redis database: specify it for `redis.dbN`",
+    )])
+}
+
+fn sets_durability(clause: &Clause) -> bool {
+    matches!(clause, Clause::Option(option) if table_durability(option).is_some())
 }
 
 /// The storage that a column's definition specifies.

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     collator,
     information::ENGINE,
-    parse::text::{GLOBAL_INDEX, TTL_COMMENT, quoted},
+    parse::text::{DURABILITY_COMMENT, GLOBAL_INDEX, TTL_COMMENT, quoted},
     types::{Declared, SqlType, type_text},
     value::Datum,
 };
@@ -129,6 +129,10 @@ pub fn create_statement(
         text += &format!(" AUTO_INCREMENT={next}");
     }
     text.extend([" ", &parts.options]);
+    // It is not among the parts, because the binary log and comparisons with MySQL must not depend on it.
+    if let Some(durability) = table.durability {
+        text.extend([" ", DURABILITY_COMMENT, durability.keyword(), " */"]);
+    }
     if let Some(partitioning) = &parts.partitioning {
         text.extend(["\n", partitioning]);
     }
