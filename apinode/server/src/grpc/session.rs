@@ -14,7 +14,7 @@ use tokio::{
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
 use twofold_apinode::{
-    request::{Answer, Begin, End, Failure, Request, Statement},
+    request::{Answer, Begin, Durability, End, Failure, Request, Statement},
     sql::{runner::accounts::revoked, session::Identity},
 };
 use twofold_client::{
@@ -69,6 +69,8 @@ struct Open {
     ending: bool,
     /// Its user has lost a privilege since it began, so it can only be rolled back.
     is_revoked: bool,
+    /// The last choice of one of its requests.
+    durability: Option<Durability>,
 }
 
 /// A request that was sent on.
@@ -325,7 +327,7 @@ impl Session {
         self.check_account(&request)?;
         let tables = self.handle.tables().newest();
         let tables = Permitted { tables: &tables, identity: &self.identity };
-        let (options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
+        let (mut options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
         let mut converted = Assembled::of_drafts(assemblies(operations.iter(), &tables, &self.handle, ids))?;
         if ids.is_incomplete() {
             converted = Box::pin(self.with_ids(operations, &tables, ids)).await?;
@@ -348,6 +350,8 @@ impl Session {
         let undo = !request.rollback_to.is_empty();
         let number = open.number_statement(&request.rollback_to, request.savepoint)?;
         open.ending = end != End::Stay;
+        open.durability = options.durability.or(open.durability);
+        options.durability = open.durability;
         let handle = open.transaction.handle();
         let (keys, operations) = (Keys::of(&converted), converted.operations);
         Ok((Statement { handle, begin, number, undo, operations, end, options }, converted.shapes, keys))
@@ -369,6 +373,7 @@ impl Session {
                     savepoints: Vec::new(),
                     ending: false,
                     is_revoked: false,
+                    durability: None,
                 });
                 Ok(())
             }
