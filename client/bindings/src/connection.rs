@@ -36,11 +36,21 @@ pub struct Options {
     pub connect_timeout_ms: u32,
     /// How long a request is retried.
     pub timeout_ms: u32,
-    /// Whether commits wait for the disks.
-    pub durable: bool,
+    /// When commits are acknowledged; `None` leaves that to the tables and the cluster.
+    pub durability: Option<Durability>,
 }
 
 impl Options {
+    /// The choice that the bindings pass as 0 (none), 1 (disk) or 2 (memory).
+    ///
+    /// # Errors
+    /// For any other number.
+    pub fn durability_of(number: u8) -> Result<Option<Durability>> {
+        let choice =
+            [None, Some(Durability::Disk), Some(Durability::Memory)].get(usize::from(number)).copied();
+        choice.ok_or_else(|| Error::misuse(format!("{number} is not a valid durability")))
+    }
+
     fn builder(&self) -> Builder {
         let mut builder = Cluster::builder(self.addresses.split(',').map(str::trim)).zone(&self.zone);
         if !self.tls.is_empty() {
@@ -149,7 +159,7 @@ async fn serve(options: Options, connected: oneshot::Sender<Result<Connection>>)
     block_signals();
     let cluster =
         match options.builder().connect_here_with(Some(|| Box::new(RowExpressions::default()))).await {
-            Ok(cluster) if options.durable => cluster.with_durability(Durability::Disk),
+            Ok(cluster) if let Some(durability) = options.durability => cluster.with_durability(durability),
             Ok(cluster) => cluster,
             Err(error) => return drop(connected.send(Err(error.into()))),
         };

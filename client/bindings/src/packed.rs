@@ -132,7 +132,7 @@ fn options(reader: &mut Reader<'_>) -> Result<Options> {
         zone: text(reader)?.into(),
         connect_timeout_ms: reader.u32()?,
         timeout_ms: reader.u32()?,
-        durable: reader.u8()? != 0,
+        durability: Options::durability_of(reader.u8()?)?,
     })
 }
 

@@ -10,6 +10,15 @@
 #include <stddef.h>
 #include <stdint.h>
 
+// The tables and the cluster decide when commits are acknowledged. By default they wait for the disks.
+#define TF_DURABILITY_DEFAULT 0
+
+// Commits wait until every replica has them on disk.
+#define TF_DURABILITY_DISK 1
+
+// Commits wait until every replica has them in memory.
+#define TF_DURABILITY_MEMORY 2
+
 #define TF_NULL 0
 
 // `integer`.
@@ -134,8 +143,8 @@ typedef struct tf_options {
   uint32_t connect_timeout_ms;
   // How long a request is retried; 5 s by default.
   uint32_t timeout_ms;
-  // Whether commits wait for the disks.
-  bool durable;
+  // TF_DURABILITY_DEFAULT (false), TF_DURABILITY_DISK (true) or TF_DURABILITY_MEMORY.
+  uint8_t durable;
 } tf_options;
 
 // A connection. Handles can be copied and shared between threads. Using a closed one is an error.

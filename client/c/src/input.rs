@@ -108,7 +108,7 @@ pub(crate) unsafe fn options(addresses: *const c_char, options: *const tf_option
             zone: name(given.zone)?.into(),
             connect_timeout_ms: given.connect_timeout_ms,
             timeout_ms: given.timeout_ms,
-            durable: given.durable,
+            durability: Options::durability_of(given.durable)?,
         })
     }
 }

@@ -43,9 +43,16 @@ pub struct tf_options {
     pub connect_timeout_ms: u32,
     /// How long a request is retried; 5 s by default.
     pub timeout_ms: u32,
-    /// Whether commits wait for the disks.
-    pub durable: bool,
+    /// TF_DURABILITY_DEFAULT (false), TF_DURABILITY_DISK (true) or TF_DURABILITY_MEMORY.
+    pub durable: u8,
 }
+
+/// The tables and the cluster decide when commits are acknowledged. By default they wait for the disks.
+pub const TF_DURABILITY_DEFAULT: u8 = 0;
+/// Commits wait until every replica has them on disk.
+pub const TF_DURABILITY_DISK: u8 = 1;
+/// Commits wait until every replica has them in memory.
+pub const TF_DURABILITY_MEMORY: u8 = 2;
 
 /// Bytes or UTF-8 text, without a terminating zero.
 #[repr(C)]

@@ -2,15 +2,26 @@ package twofold;
 
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Objects;
 
 /** The options of {@link Cluster#connect(String, Options)}. */
 public final class Options {
+    /** When commits are acknowledged. The native library receives the ordinal. */
+    public enum Durability {
+        /** The tables and the cluster decide. Their default is {@link #DISK}. */
+        DEFAULT,
+        /** Once every replica has them on disk. */
+        DISK,
+        /** Once every replica has them in memory. */
+        MEMORY
+    }
+
     private String tls = "";
     private String secretFile = "";
     private String zone = "";
     private int connectTimeoutMs;
     private int timeoutMs;
-    private boolean durable;
+    private Durability durability = Durability.DEFAULT;
 
     /** The defaults. */
     public Options() {}
@@ -45,10 +56,15 @@ public final class Options {
         return this;
     }
 
-    /** Whether commits wait for the disks. */
-    public Options durable(boolean waits) {
-        durable = waits;
+    /** When commits are acknowledged. */
+    public Options durability(Durability choice) {
+        durability = Objects.requireNonNull(choice);
         return this;
+    }
+
+    /** Chooses {@link Durability#DISK}, or else {@link Durability#DEFAULT}. */
+    public Options durable(boolean waits) {
+        return durability(waits ? Durability.DISK : Durability.DEFAULT);
     }
 
     private static int milliseconds(Duration time) {
@@ -60,6 +76,7 @@ public final class Options {
 
     Request request(String addresses) {
         var request = new Request(Request.Command.CONNECT, 0, null).text(addresses);
-        return request.text(tls).text(secretFile).text(zone).count(connectTimeoutMs).count(timeoutMs).flag(durable);
+        request.text(tls).text(secretFile).text(zone).count(connectTimeoutMs).count(timeoutMs);
+        return request.octet(durability.ordinal());
     }
 }

@@ -17,7 +17,9 @@ export interface Options {
   connectTimeoutMs?: number;
   /** How long a request is retried; 5 s by default. */
   timeoutMs?: number;
-  /** Whether commits wait for the disks. */
+  /** When commits are acknowledged. Without it the tables and the cluster decide, and their default is "disk". */
+  durability?: "disk" | "memory";
+  /** `true` means `durability: "disk"`, and `false` makes no choice. */
   durable?: boolean;
 }
 
@@ -52,6 +54,13 @@ export type Status = (typeof STATUSES)[number];
 function wholeNumber(name: string, value: number | undefined, least: number): number | undefined {
   if (value === undefined || (Number.isSafeInteger(value) && value >= least)) return value;
   throw new RangeError(`${name} must be an integer of at least ${least}, not ${value}`);
+}
+
+function durabilityNumber({ durability, durable }: Options): number {
+  const number = [undefined, "disk", "memory"].indexOf(durability);
+  if (number < 0) throw new RangeError(`durability must be 'disk' or 'memory', not '${durability}'`);
+  if (durable && durability === "memory") throw new RangeError("durable: true contradicts durability: 'memory'");
+  return durable ? 1 : number;
 }
 
 async function execute<T extends Operations, Failure = never>(handle: number, mode: Mode, operations: T, keepsErrors = false) {
@@ -207,10 +216,10 @@ export type { Cluster, Transaction };
 
 /** Connects to management nodes: `host` or `host:port`, separated by commas. */
 export async function connect(addresses: string, options: Options = {}): Promise<Cluster> {
-  checkOptions(options, ["tls", "secretFile", "zone", "connectTimeoutMs", "timeoutMs", "durable"]);
+  checkOptions(options, ["tls", "secretFile", "zone", "connectTimeoutMs", "timeoutMs", "durability", "durable"]);
   const request = new Request(Command.Connect, 0).text(addresses);
   request.text(options.tls ?? "").text(options.secretFile ?? "").text(options.zone ?? "");
   request.count(wholeNumber("connectTimeoutMs", options.connectTimeoutMs, 1) ?? 0);
-  request.count(wholeNumber("timeoutMs", options.timeoutMs, 1) ?? 0).byte(options.durable ? 1 : 0);
+  request.count(wholeNumber("timeoutMs", options.timeoutMs, 1) ?? 0).byte(durabilityNumber(options));
   return new Cluster((await request.start()).handle(), Mode.Independent);
 }

@@ -45,9 +45,11 @@ impl Object {
         zone: String,
         connect_timeout_ms: u32,
         timeout_ms: u32,
-        durable: bool,
+        durability: u8,
     ) -> PyResult<Request> {
-        let options = Options { addresses, tls, secret_file, zone, connect_timeout_ms, timeout_ms, durable };
+        let durability = checked(|| Options::durability_of(durability))?;
+        let options =
+            Options { addresses, tls, secret_file, zone, connect_timeout_ms, timeout_ms, durability };
         Request::new(|| Ok(Connection::open(options).map(|open| Reply::Object(Some(Object::new(open))))))
     }
 

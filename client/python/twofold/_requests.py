@@ -18,13 +18,14 @@ STATUSES: tuple[Status, ...] = get_args(Status)
 
 
 class Options(TypedDict, total=False):
-    """The options of `connect`. Timeouts are in seconds."""
+    """The options of `connect`. Timeouts are in seconds. `durable=True` means `durability="disk"`."""
 
     tls: str | os.PathLike[str] | None
     secret_file: str | os.PathLike[str] | None
     zone: str | None
     connect_timeout: float | None
     timeout: float | None
+    durability: Literal["disk", "memory"] | None
     durable: bool
 
 
@@ -51,6 +52,15 @@ def milliseconds(seconds: float | None) -> int:
     return math.ceil((seconds or 0) * 1000)
 
 
+def durability_number(choice: str | None, durable: bool) -> int:
+    choices = (None, "disk", "memory")
+    if choice not in choices:
+        raise ValueError(f"durability must be 'disk' or 'memory', not {choice!r}")
+    if durable and choice == "memory":
+        raise ValueError("durable=True contradicts durability='memory'")
+    return choices.index("disk" if durable else choice)
+
+
 def connect(addresses: str, **options: Unpack[Options]) -> Request[Object]:
     check_names(options, Options.__optional_keys__)
     return Object.connect(
@@ -60,7 +70,7 @@ def connect(addresses: str, **options: Unpack[Options]) -> Request[Object]:
         options.get("zone") or "",
         milliseconds(options.get("connect_timeout")),
         milliseconds(options.get("timeout")),
-        options.get("durable", False),
+        durability_number(options.get("durability"), options.get("durable", False)),
     )
 
 
