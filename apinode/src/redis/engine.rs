@@ -34,7 +34,7 @@ use super::{
     multikey::checked,
     stop::{Retries, results},
 };
-use crate::request::{Answer, CatalogVersion, Operations, Options, Request};
+use crate::request::{Answer, CatalogVersion, Durability, Operations, Options, Request};
 
 /// The tables of a Redis database.
 #[derive(Debug)]
@@ -253,10 +253,9 @@ impl Engine {
                 LockMode::None,
                 &mut operations.bytes,
             );
-            let answer = self
-                .cluster
-                .submit_unmetered(Request::Independent { operations, options: Options::default() })
-                .await;
+            // No client sees the result: the command or EXEC that follows reads the key again.
+            let options = Options { durability: Some(Durability::Memory), ..Options::default() };
+            let answer = self.cluster.submit_unmetered(Request::Independent { operations, options }).await;
             match results(answer).and_then(|results| Ok(token(results.get(0)?)?.to_vec())) {
                 Ok(token) => return Ok(token),
                 Err(stop) => retries.after(self.cluster(), stop).await?,

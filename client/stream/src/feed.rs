@@ -410,7 +410,7 @@ pub async fn large_value(
     let reads: Vec<_> = (0..reference.parts()).map(|index| reference.read(&schema, index)).collect();
     let mut found = BTreeMap::new();
     for reads in reads.chunks(PARTS_AT_ONCE) {
-        let results = match rows::transact(host, reads).await {
+        let results = match rows::transact_in_memory(host, reads).await {
             Err(error) if error.code == ErrorCode::NoSuchTable => break,
             results => results?.1,
         };

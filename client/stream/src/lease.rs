@@ -79,12 +79,12 @@ impl<H: Host> Lease<H> {
     /// If it has expired, or the cluster stays unavailable.
     pub async fn release(self) -> Result<(), Error> {
         let delete = Operation::new(OperationKind::Delete, &self.schema, self.write.key)?;
-        rows::transact(&self.host, &[delete]).await.map(drop)
+        rows::transact_in_memory(&self.host, &[delete]).await.map(drop)
     }
 
     async fn renew(&self) -> Result<(), Error> {
         let mut write = self.write.clone();
         write.expiry = Some(ClusterTime(self.host.time().0 + LEASE_MS));
-        rows::transact(&self.host, &[write]).await.map(drop)
+        rows::transact_in_memory(&self.host, &[write]).await.map(drop)
     }
 }

@@ -349,7 +349,7 @@ impl<H: Host> Restore<H> {
                 if !(is_whole && self.choice.overwrite) {
                     write.keep_existing();
                 }
-                self.loader.committed(rows::transact(&self.host, &[write]).await?.0).await?;
+                self.loader.committed(rows::transact_in_memory(&self.host, &[write]).await?.0).await?;
             }
         }
         Ok(())

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use twofold_cluster_client::request::{
-    Answer, Begin, End, Isolation, Locking, Operations, Options, RangeStep, Request, Results, Scope,
-    Statement,
+    Answer, Begin, Durability, End, Isolation, Locking, Operations, Options, RangeStep, Request, Results,
+    Scope, Statement,
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -147,16 +147,31 @@ pub fn operation(schema: &Schema, kind: OperationKind, key: &[ValueRef<'_>]) -> 
 /// # Errors
 /// The first operation that fails.
 pub async fn transact(host: &impl Host, operations: &[Operation]) -> Result<(Epoch, Results), Error> {
+    let (operations, options) = (Operations::encode(operations), Options { durability: None, ..in_memory() });
+    let request = Request::Transaction { operations, isolation: Isolation::ReadCommitted, options };
+    settle(host, ask(host, request.clone()).await, &request).await
+}
+
+/// Like [`transact`], but it never waits for the disks. It is for work that promises nothing, or whose caller waits later.
+///
+/// # Errors
+/// The first operation that fails.
+pub async fn transact_in_memory(
+    host: &impl Host,
+    operations: &[Operation],
+) -> Result<(Epoch, Results), Error> {
     let request = one_shot(Operations::encode(operations));
     settle(host, ask(host, request.clone()).await, &request).await
 }
 
+/// A transaction that does not wait for the disks.
 pub(crate) fn one_shot(operations: Operations) -> Request {
-    Request::Transaction { operations, isolation: Isolation::ReadCommitted, options: options() }
+    Request::Transaction { operations, isolation: Isolation::ReadCommitted, options: in_memory() }
 }
 
-fn options() -> Options {
-    Options { deadline: Some(DEADLINE), ..Options::default() }
+/// The options of bulk work. A load waits for the disks at its end, and an applier commits its position with the rows.
+pub(crate) fn in_memory() -> Options {
+    Options { durability: Some(Durability::Memory), deadline: Some(DEADLINE), ..Options::default() }
 }
 
 pub(crate) fn verbatim(request: Request) -> Request {
@@ -263,7 +278,7 @@ impl Batch {
     }
 }
 
-/// An interactive transaction whose writes are verbatim. Dropping it rolls it back.
+/// An interactive transaction whose writes are verbatim, and whose commit does not wait for the disks. Dropping it rolls it back.
 pub(crate) struct Transaction<H: Host> {
     handle: u64,
     _guard: H::Guard,
@@ -287,7 +302,8 @@ impl<H: Host> Transaction<H> {
     ) -> Result<(Epoch, Results), Error> {
         self.statements += 1;
         let (handle, begin, number) = (self.handle, self.begin.take(), self.statements);
-        let statement = Statement { handle, begin, number, undo: false, operations, end, options: options() };
+        let statement =
+            Statement { handle, begin, number, undo: false, operations, end, options: in_memory() };
         match ask(host, verbatim(Request::Statement(statement))).await {
             Answer::Statement { epoch, results, .. } => Ok((epoch, results)),
             other => Err(failure(other)),

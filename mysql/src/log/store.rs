@@ -263,7 +263,7 @@ impl Store {
         update.assign(SEQUENCE, Change::Set(Value::UInt(next)));
         update.assign(STATE, Change::Set(Value::Binary(serde_json::to_vec(state)?.into())));
         operations.insert(0, update);
-        let epoch = rows::transact(&self.handle, &operations).await?.0;
+        let epoch = rows::transact_in_memory(&self.handle, &operations).await?.0;
         *sequence = next;
         Ok(epoch)
     }

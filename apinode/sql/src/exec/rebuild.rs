@@ -10,6 +10,7 @@ use twofold_cluster_client::{
     scan::Ranges,
 };
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
     index::EntryRange,
@@ -350,7 +351,12 @@ impl Copier<'_> {
 
     /// Sends writes to the shadow. With a unique index each insert is a distributed transaction, so they share one.
     async fn send(&mut self, writes: &[Operation]) -> Result<Results, SqlError> {
-        let options = Options { deadline: Some(WRITE_DEADLINE), ..Options::default() };
+        // The swap waits for the disks once.
+        let options = Options {
+            durability: Some(Durability::Memory),
+            deadline: Some(WRITE_DEADLINE),
+            ..Options::default()
+        };
         let is_insert = |write: &Operation| write.kind == OperationKind::Insert;
         if self.converter.conversion.new.schema.has_unique() && writes.iter().all(is_insert) {
             let (operations, isolation) = (Operations::encode(writes), Isolation::ReadCommitted);

@@ -71,7 +71,7 @@ impl<H: Host> ActiveApplier<H> {
                 self.flush().await?;
                 self.progress.reach(position, time);
                 if has_changes || self.progress.is_stale() {
-                    rows::transact(&self.host, &[self.progress.update(0)?]).await?;
+                    rows::transact_in_memory(&self.host, &[self.progress.update(0)?]).await?;
                     self.progress.committed();
                 }
             }

@@ -48,7 +48,7 @@ pub async fn take(host: &impl Host, name: &str, candidate: Candidate) -> Result<
         rows::write(&schema, &[name.into(), Value::UInt(candidate.node.0.into()), process.clone()])?;
     write.expiry = Some(ClusterTime(host.time().0 + LEASE.as_millis() as u64));
     write.conditions.any(|any| any.absent().compare(PROCESS, Comparison::Equal, &process));
-    match rows::transact(host, &[write]).await {
+    match rows::transact_in_memory(host, &[write]).await {
         Err(error) if error.code == ErrorCode::ConditionFalse => Ok(false),
         result => result.map(|_| true),
     }

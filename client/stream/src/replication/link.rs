@@ -253,7 +253,8 @@ pub async fn close_gap(host: &impl Host, name: &str) -> Result<(), Error> {
 pub async fn set_error(host: &impl Host, name: &str, error: &str) -> Result<(), Error> {
     let mut update = operation(&rows::ensure_table(host, definition()).await?, OperationKind::Update, name)?;
     update.assign(ERROR, Change::Set(error.chars().take(ERROR_MAX as usize).collect::<String>().into()));
-    rows::transact(host, &[update]).await.map(drop)
+    // An error must be reported while the disks fail, too.
+    rows::transact_in_memory(host, &[update]).await.map(drop)
 }
 
 /// Takes over a link that is not paused, and returns its state. No earlier applier of it can commit after this.

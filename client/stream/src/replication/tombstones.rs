@@ -2,6 +2,7 @@
 
 use twofold_cluster_client::request::{Answer, Operations, Options, Request};
 use twofold_proto::{
+    Durability,
     error::Error,
     filter::{Comparison, FilterBuilder},
     ids::PartitionId,
@@ -90,8 +91,9 @@ async fn purge_table(host: &impl Host, stamps: &Schema, horizon: u64) -> Result<
             if deletes.is_empty() {
                 continue;
             }
-            let request =
-                Request::Independent { operations: Operations::encode(deletes), options: Options::default() };
+            // A later sweep deletes the tombstones that a restart brings back.
+            let options = Options { durability: Some(Durability::Memory), ..Options::default() };
+            let request = Request::Independent { operations: Operations::encode(deletes), options };
             let Answer::Operations(results) = insist(host, request).await? else { return Err(unexpected()) };
             let is_deleted = |at: &usize| {
                 rows::result(&results, *at).is_ok_and(|result| result.head.code == ResultCode::Ok)

@@ -134,7 +134,10 @@ impl<'a> Applier<'a> {
         let events = stream.events(&committed, u128::from_le_bytes(hash) as u32 | 1 << 30).await?;
         let mut session = console.session().await?;
         session
-            .execute(format!("{WRITER_SETTINGS}, autocommit = 0, transaction_isolation = 'READ-COMMITTED'"))
+            // The position commits with the rows, so the source sends again what a restart undoes.
+            .execute(format!(
+                "{WRITER_SETTINGS}, durability = 'MEMORY', autocommit = 0, transaction_isolation = 'READ-COMMITTED'"
+            ))
             .await?;
         Ok(Applier {
             follower: Follower::new(upstream, committed.clone(), local(handle, &marks)),

@@ -10,6 +10,7 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
+    Durability,
     catalog::{IndexDef, TableDef},
     constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
     error::{Error, ErrorCode},
@@ -454,9 +455,12 @@ fn stage(mut constraints: Constraints, keys: &[&ForeignKey], checks: &[&Check]) 
     constraints
 }
 
-/// Runs operations as one transaction, and returns its epoch.
+/// Runs operations as one transaction, and returns its epoch, which need not be on disk yet.
 async fn commit(handle: &Handle, operations: &[Operation]) -> Result<Epoch, Error> {
-    let (operations, options) = (Operations::encode(operations), Options::default());
+    let (operations, options) = (
+        Operations::encode(operations),
+        Options { durability: Some(Durability::Memory), ..Options::default() },
+    );
     match handle
         .submit(Request::Transaction { operations, isolation: Isolation::ReadCommitted, options })
         .await

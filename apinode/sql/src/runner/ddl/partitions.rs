@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
+    Durability,
     catalog::{Purge, TableDef},
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -102,12 +103,12 @@ impl Runner {
         result
     }
 
-    /// A session with all privileges that stores rows unchanged.
+    /// A session with all privileges that stores rows unchanged. Its commits do not wait for the disks.
     pub(in crate::runner) fn assistant(&self) -> Runner {
         let mut assistant = Runner::of_ours(self.thread.clone());
         let session = &mut assistant.session;
         (session.duty, session.is_replica, session.durability) =
-            (Duty::Partitions, self.session.is_replica, Default::default());
+            (Duty::Partitions, self.session.is_replica, Some(Durability::Memory));
         session.use_sql_mode(SqlMode::parse("NO_AUTO_VALUE_ON_ZERO", drop).unwrap_or_default());
         assistant
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use twofold_cluster_client::request::{Operations, Options};
+use twofold_cluster_client::request::{Durability, Operations, Options};
 use twofold_proto::{
     error::{Error, ErrorCode},
     filter::Comparison,
@@ -29,6 +29,11 @@ const PROCESS: u16 = 2;
 const CONNECTION: u16 = 3;
 const WAITS_FOR: u16 = 4;
 const WAIT_ID: u16 = 5;
+
+/// A lock is a lease, whose holder learns of its loss at the next renewal. A slow disk must not cost sessions their locks.
+fn options() -> Options {
+    Options { durability: Some(Durability::Memory), ..Options::default() }
+}
 
 /// A session, anywhere in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +89,7 @@ impl LockRows {
         let mut write = Operation::new(OperationKind::Write, &self.schema, key)?;
         (write.row, write.expiry) = (Some(body), Some(self.expiry(length)));
         write.conditions.any(|any| any.absent().compare(TOKEN, Comparison::Equal, &ValueRef::UInt(token)));
-        let results = self.handle.execute_admitted(Operations::encode([write]), Options::default()).await;
+        let results = self.handle.execute_admitted(Operations::encode([write]), options()).await;
         Ok(applied(results.get(0).map_err(|failure| failure.error.clone())?)?.is_some())
     }
 
@@ -117,7 +122,7 @@ impl LockRows {
     pub async fn holder(&self, name: &str) -> Result<Option<Holder>, Error> {
         let mut read = self.operation(OperationKind::Read, name)?;
         read.before = Columns::List(vec![PROCESS, CONNECTION, WAITS_FOR, WAIT_ID]);
-        let results = self.handle.execute_admitted(Operations::encode([read]), Options::default()).await;
+        let results = self.handle.execute_admitted(Operations::encode([read]), options()).await;
         let result = applied(results.get(0).map_err(|failure| failure.error.clone())?)?;
         let Some(row) = result.and_then(|result| result.before) else { return Ok(None) };
         let values = row.values().collect::<Result<Vec<_>, _>>()?;
@@ -152,7 +157,7 @@ impl LockRows {
             Err(error) => return vec![Err(error); locks.len()],
         };
         // Waiting for admission behind the statements of an overloaded node would cost sessions their locks.
-        let results = self.handle.execute_admitted(Operations::encode(&operations), Options::default()).await;
+        let results = self.handle.execute_admitted(Operations::encode(&operations), options()).await;
         results
             .iter()
             .map(|result| Ok(applied(result.map_err(|failure| failure.error.clone())?)?.is_some()))
