@@ -24,7 +24,7 @@ pub(crate) mod column;
 pub(crate) mod command;
 pub mod create_as;
 mod data_type;
-mod define;
+pub(crate) mod define;
 pub mod digest;
 pub(crate) mod event;
 pub(crate) mod expiry;
