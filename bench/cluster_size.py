@@ -56,6 +56,9 @@ def cluster(programs: Path, shape: str, offset: int) -> Iterator[list[Path]]:
         try:
             options = ["start", "--data-nodes", nodes, "--workers", workers, "--offset", str(offset)]
             subprocess.run(command + options, env=environment, check=True, stdout=subprocess.DEVNULL)
+            in_memory = [command[0], "config", "set", "durability", "memory"]
+            environment["TWOFOLD_MGM"] = f"127.0.0.1:{1186 + offset}"
+            subprocess.run(in_memory, env=environment, check=True, stdout=subprocess.DEVNULL)
             yield processes(directory)
         finally:
             subprocess.run([*command, "stop"], env=environment, check=False, stdout=subprocess.DEVNULL)

@@ -204,6 +204,7 @@ def main() -> None:
         stack.callback(run, *cluster, "stop")
         run(*cluster, "start", "--offset", options.offset, "--api-nodes=2", "--sql-profile=innodb")
         run(options.programs / "twofold", "config", "set", "data_memory", "2GiB")
+        run(options.programs / "twofold", "config", "set", "durability", "memory")
         {"move": move, "log": log}[options.part](options, Path(directory), stack)
     print("\nMedians:")
     for name, values in FIGURES.items():

@@ -114,6 +114,7 @@ def twofold(directory: Path, offset: int, memory_mib: int, replicas: int) -> Ite
     try:
         server.start("--offset", offset, "--data-nodes", replicas, "--replicas", replicas)
         run("twofold", "config", "set", "data_memory", f"{memory_mib}MiB")
+        run("twofold", "config", "set", "durability", "memory")
         print(f"{run('twofold', '--version').strip()}: {replicas} data nodes, each with all rows and {memory_mib} MiB")
         yield server
     finally:

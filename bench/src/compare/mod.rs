@@ -44,7 +44,7 @@ use std::{
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use twofold_proto::config::Address;
+use twofold_proto::{Durability, config::Address};
 
 use crate::{
     Failure, Verdict,
@@ -84,6 +84,9 @@ const VALKEY: &str = "valkey-server";
 ///
 /// Both sides of a workload use the same transport: Unix sockets where Twofold's native client uses them, and
 /// otherwise TCP. Data nodes that run with --tcp-only make it TCP throughout.
+///
+/// The cluster's setting `durability` applies to both sides: with `disk`, all other servers but memcached
+/// flush at each commit. The built-in targets and reference results are for `memory`.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     /// Management nodes of the cluster: HOST or HOST:PORT, separated by commas
@@ -188,6 +191,8 @@ struct Comparison<'a> {
     competitors: BTreeMap<Server, Vec<Competitor>>,
     /// Whether the data nodes are reached through Unix sockets.
     has_unix_sockets: bool,
+    /// The cluster's setting, which the other servers match.
+    durability: Durability,
     /// The SQL port of the cluster's API node.
     sql_port: u16,
     redis_port: u16,
@@ -269,6 +274,10 @@ fn compare_workloads(arguments: &Arguments, has_other_work: bool) -> Result<Vec<
         // The built-in references were measured without a delay.
         works.iter_mut().for_each(|work| work.reference = None);
     }
+    if cluster::config(arguments)?.durability.is_disk() {
+        // The built-in targets and references are those of `memory` durability.
+        works.iter_mut().for_each(|work| (work.target, work.reference) = (None, None));
+    }
     if let Some(path) = &arguments.reference {
         reference::load(path, &mut works)?;
     }
@@ -342,7 +351,7 @@ impl Comparison<'_> {
         let data_node = config.data_nodes.first().ok_or("the cluster has no data node")?.address.to_string();
         let has_unix_sockets = cluster::is_on_unix_socket(&data_node)?;
         let port = |usual: u16| usual + arguments.offset;
-        let mut competitors = BTreeMap::new();
+        let (durability, mut competitors) = (config.durability, BTreeMap::new());
         let servers: BTreeSet<Server> =
             works.iter().flat_map(|work| [work.ours.server, work.theirs.server]).collect();
         for server in servers {
@@ -356,17 +365,24 @@ impl Comparison<'_> {
                         .chain(local)
                         .collect::<Result<_, _>>()?
                 }
-                Server::Redis => vec![Competitor::volatile("redis-server", port(6383), &dir("redis")?)?],
-                Server::Valkey => vec![Competitor::volatile(VALKEY, port(6382), &dir("valkey")?)?],
+                Server::Redis => {
+                    vec![Competitor::single("redis-server", port(6383), &dir("redis")?, durability)?]
+                }
+                Server::Valkey => vec![Competitor::single(VALKEY, port(6382), &dir("valkey")?, durability)?],
                 Server::ReplicatedRedis => {
-                    let first = Competitor::redis(port(6380), &dir("first")?, None)?;
-                    let second = Competitor::redis(port(6381), &dir("second")?, Some(port(6380)))?;
+                    let first = Competitor::redis(port(6380), &dir("first")?, None, durability)?;
+                    let second =
+                        Competitor::redis(port(6381), &dir("second")?, Some(port(6380)), durability)?;
                     first.await_replica()?;
                     vec![first, second]
                 }
-                Server::MariaDb => vec![Competitor::mariadb(port(3406), &dir("mariadb")?)?],
-                Server::ReplicatedMariaDb => semisync::start(arguments.offset, &dir("semisync")?)?,
-                Server::PostgreSql => vec![Competitor::postgresql(port(5532), &dir("postgresql")?)?],
+                Server::MariaDb => vec![Competitor::mariadb(port(3406), &dir("mariadb")?, durability)?],
+                Server::ReplicatedMariaDb => {
+                    semisync::start(arguments.offset, &dir("semisync")?, durability)?
+                }
+                Server::PostgreSql => {
+                    vec![Competitor::postgresql(port(5532), &dir("postgresql")?, durability)?]
+                }
             };
             competitors.insert(server, started);
         }
@@ -374,6 +390,7 @@ impl Comparison<'_> {
             arguments,
             competitors,
             has_unix_sockets,
+            durability,
             sql_port: sql.port,
             grpc_port,
             http_port,
@@ -394,6 +411,7 @@ impl Comparison<'_> {
             "data nodes are reached through {}",
             if self.has_unix_sockets { "Unix sockets" } else { "TCP" }
         );
+        println!("durability: {}", self.durability);
         self.competitors.values().flatten().for_each(|server| println!("{}", server.told));
         println!(
             "{rows} rows and items of 100 bytes; {rounds} rounds of {measure} s each, SQL {SQL_TIMES} times \
@@ -533,7 +551,9 @@ impl Comparison<'_> {
             .map_or(format!("--server 127.0.0.1:{port}"), |path| format!("--socket {}", path.display()));
         let what = rate.map_or(side.words.to_owned(), |rate| format!("--rate={rate:.0} {}", side.words));
         let target = match (side.client, side.server) {
-            (Client::Lookup, _) => format!("lookup --mgm {mgm} --rows {rows}"),
+            (Client::Lookup, _) => {
+                format!("lookup --mgm {mgm} --rows {rows} --durability {}", self.durability)
+            }
             (Client::Memcached, Server::Twofold) => {
                 format!("memcached --mgm {mgm} --server {server} --items {rows}")
             }

@@ -12,9 +12,11 @@ use crate::{
     queries::{self, Login},
 };
 
+use twofold_proto::Durability;
+
 use super::{
     cluster::local,
-    servers::Competitor,
+    servers::{Competitor, mariadb_flushing},
     works::{Server, Side, Work},
 };
 
@@ -24,7 +26,7 @@ const REPLICA_PORT: u16 = 3408;
 /// With AFTER_SYNC, no client sees a commit before the replica has received it. The timeout, in milliseconds, keeps the
 /// primary from falling back to asynchronous replication.
 const PRIMARY: &str = "--innodb-buffer-pool-size=2G --server-id=1 --log-bin=binlog --binlog-format=ROW \
-    --sync-binlog=0 --rpl-semi-sync-master-enabled=ON --rpl-semi-sync-master-wait-point=AFTER_SYNC \
+    --rpl-semi-sync-master-enabled=ON --rpl-semi-sync-master-wait-point=AFTER_SYNC \
     --rpl-semi-sync-master-timeout=3600000";
 const REPLICA: &str =
     "--innodb-buffer-pool-size=2G --server-id=2 --relay-log=relay --rpl-semi-sync-slave-enabled=ON";
@@ -44,7 +46,7 @@ pub fn with_counterpart(work: Work) -> impl Iterator<Item = Work> {
 }
 
 /// Starts the primary and the replica in `dir`, and returns them in that order once the replica is connected.
-pub fn start(offset: u16, dir: &Path) -> Result<Vec<Competitor>, Failure> {
+pub fn start(offset: u16, dir: &Path, durability: Durability) -> Result<Vec<Competitor>, Failure> {
     let start = |name: &str, port: u16, settings: &str| {
         let dir = dir.join(name);
         fs::create_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -53,7 +55,10 @@ pub fn start(offset: u16, dir: &Path) -> Result<Vec<Competitor>, Failure> {
         Competitor::mariadb_with(port + offset, &dir, &format!("{settings} --log-error={}", log.display()))
             .map_err(|error| Failure(format!("{error}\n{}", fs::read_to_string(&log).unwrap_or_default())))
     };
-    let pair = vec![start("primary", PRIMARY_PORT, PRIMARY)?, start("replica", REPLICA_PORT, REPLICA)?];
+    // The replica confirms a commit before it applies it, so its own flushes guarantee nothing.
+    let primary = format!("{PRIMARY} {}", mariadb_flushing(durability));
+    let replica = format!("{REPLICA} {}", mariadb_flushing(Durability::Memory));
+    let pair = vec![start("primary", PRIMARY_PORT, &primary)?, start("replica", REPLICA_PORT, &replica)?];
     let Monitor { primary, replica } = Monitor::new(&pair)?;
     let source = format!("MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'root'", pair[0].port());
     last_field(&replica, &format!("CHANGE MASTER TO {source}, MASTER_USE_GTID = slave_pos"))?;

@@ -12,6 +12,8 @@ use std::{
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
+use twofold_proto::Durability;
+
 use crate::Failure;
 
 /// How long a server has to open its port, or a replica to have its copy.
@@ -22,6 +24,15 @@ const NOBODY: u32 = 65534;
 /// The options that all instances of these servers have. The two blanks after `--save` enclose an empty word.
 const MEMCACHED: &str = "-m 1024 -c 16384 -u nobody";
 const REDIS: &str = "--bind 127.0.0.1 --save  --daemonize no --loglevel warning";
+const REDIS_FLUSHING: &str = "--appendonly yes --appendfsync always";
+
+/// The options with which MariaDB flushes its logs at each commit, or once a second.
+pub fn mariadb_flushing(durability: Durability) -> &'static str {
+    match durability {
+        Durability::Memory => "--innodb-flush-log-at-trx-commit=2 --sync-binlog=0",
+        Durability::Disk => "--innodb-flush-log-at-trx-commit=1 --sync-binlog=1",
+    }
+}
 
 /// A server on this machine. Dropping it ends it.
 #[derive(Debug)]
@@ -73,13 +84,22 @@ impl Competitor {
         )
     }
 
-    /// Redis or Valkey without files, on a port and on a Unix socket in `dir`.
+    /// Redis or Valkey without a replica, on a port and on a Unix socket in `dir`. It has files only for `disk` durability.
     ///
     /// # Errors
     /// As above.
-    pub fn volatile(program: &str, port: u16, dir: &Path) -> Result<Competitor, Failure> {
+    pub fn single(
+        program: &str,
+        port: u16,
+        dir: &Path,
+        durability: Durability,
+    ) -> Result<Competitor, Failure> {
         let socket = dir.join("socket");
-        let words = format!("{REDIS} --port {port} --appendonly no --unixsocket {}", socket.display());
+        let files = match durability {
+            Durability::Memory => "--appendonly no".to_owned(),
+            Durability::Disk => format!("{REDIS_FLUSHING} --dir {}", dir.display()),
+        };
+        let words = format!("{REDIS} --port {port} {files} --unixsocket {}", socket.display());
         Competitor::start(program, &words, port, Some(socket))
     }
 
@@ -87,21 +107,28 @@ impl Competitor {
     ///
     /// # Errors
     /// As above.
-    pub fn redis(port: u16, dir: &Path, replica_of: Option<u16>) -> Result<Competitor, Failure> {
-        let mut words =
-            format!("{REDIS} --port {port} --appendonly yes --appendfsync everysec --dir {}", dir.display());
+    pub fn redis(
+        port: u16,
+        dir: &Path,
+        replica_of: Option<u16>,
+        durability: Durability,
+    ) -> Result<Competitor, Failure> {
+        let files =
+            if durability.is_disk() { REDIS_FLUSHING } else { "--appendonly yes --appendfsync everysec" };
+        let mut words = format!("{REDIS} --port {port} {files} --dir {}", dir.display());
         if let Some(of) = replica_of {
             words += &format!(" --replicaof 127.0.0.1 {of}");
         }
         Competitor::start("redis-server", &words, port, None)
     }
 
-    /// MariaDB with an empty directory, and root without a password. It flushes its log once a second.
+    /// MariaDB with an empty directory, and root without a password.
     ///
     /// # Errors
     /// As above.
-    pub fn mariadb(port: u16, dir: &Path) -> Result<Competitor, Failure> {
-        Competitor::mariadb_with(port, dir, "--innodb-buffer-pool-size=2G")
+    pub fn mariadb(port: u16, dir: &Path, durability: Durability) -> Result<Competitor, Failure> {
+        let settings = format!("--innodb-buffer-pool-size=2G {}", mariadb_flushing(durability));
+        Competitor::mariadb_with(port, dir, &settings)
     }
 
     /// MariaDB for the query suites. Data, temporary tables and sorts stay in memory, ANALYZE TABLE collects
@@ -112,7 +139,8 @@ impl Competitor {
     pub fn mariadb_for_queries(port: u16, dir: &Path, buffer_pool_mib: u64) -> Result<Competitor, Failure> {
         let settings = format!(
             "--innodb-buffer-pool-size={buffer_pool_mib}M --query-cache-type=0 --query-cache-size=0 \
-             --tmp-table-size=1G --max-heap-table-size=1G --sort-buffer-size=64M --use-stat-tables=preferably"
+             --tmp-table-size=1G --max-heap-table-size=1G --sort-buffer-size=64M --use-stat-tables=preferably {}",
+            mariadb_flushing(Durability::Memory)
         );
         Competitor::mariadb_with(port, dir, &settings)
     }
@@ -126,26 +154,27 @@ impl Competitor {
         let install = format!("{data} --skip-test-db --auth-root-authentication-method=normal");
         run("mariadb-install-db", install.split(' '))?;
         let words = format!(
-            "{data} --bind-address=127.0.0.1 --port={port} --socket={}/socket --innodb-flush-log-at-trx-commit=2 \
+            "{data} --bind-address=127.0.0.1 --port={port} --socket={}/socket \
              --innodb-log-file-size=1G --skip-log-bin --log-warnings=1 {settings}",
             dir.display()
         );
         Competitor::start("mariadbd", &words, port, Some(dir.join("socket")))
     }
 
-    /// PostgreSQL with an empty directory, and root without a password. It flushes its log some times a second.
+    /// PostgreSQL with an empty directory, and root without a password. For `memory` durability, it flushes its log some times a second.
     ///
     /// # Errors
     /// As above.
-    pub fn postgresql(port: u16, dir: &Path) -> Result<Competitor, Failure> {
+    pub fn postgresql(port: u16, dir: &Path, durability: Durability) -> Result<Competitor, Failure> {
         if refuses_this_user("postgres") {
             give_to_nobody(dir)?;
         }
         let data = format!("-D {}", dir.display());
         let install = format!("{data} --username=root --auth=trust --no-locale --encoding=UTF8 --no-sync");
         run("initdb", install.split(' '))?;
+        let waits = if durability.is_disk() { "on" } else { "off" };
         let words = format!(
-            "{data} -h 127.0.0.1 -p {port} --unix-socket-directories= --synchronous-commit=off --shared-buffers=2GB \
+            "{data} -h 127.0.0.1 -p {port} --unix-socket-directories= --synchronous-commit={waits} --shared-buffers=2GB \
              --log-min-messages=panic"
         );
         Competitor::start("postgres", &words, port, None)

@@ -7,7 +7,7 @@ pub enum Server {
     Twofold,
     /// memcached.
     Memcached,
-    /// Redis, without a replica and without files.
+    /// Redis, without a replica.
     Redis,
     /// Valkey, configured like [`Server::Redis`].
     Valkey,

@@ -224,6 +224,7 @@ fn config(offset: u16, sql_profile: &str) -> String {
         ]
         [cluster]
         sql_profile = '{sql_profile}'
+        durability = 'memory'
         heartbeat_ms = 1000
         lease_ms = 4000
         failure_ms = 120000

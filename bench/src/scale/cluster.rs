@@ -14,6 +14,7 @@ use twofold_datanode::{
 };
 use twofold_mgmnode::{log::Stored, node::ManagementNode};
 use twofold_proto::{
+    Durability,
     config::{Address, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     time::Duration,
@@ -57,6 +58,7 @@ impl Cluster {
         let data_node = |place| DataNodeConfig { id: NodeId(FIRST + place), address: address(), workers };
         let config = ClusterConfig {
             data_memory: 16 << 30,
+            durability: Durability::Memory,
             management_nodes: vec![ManagementNodeConfig { id: MANAGEMENT, address: address(), web_port: 1 }],
             data_nodes: (0..size.count(Series::DataNodes)).map(data_node).collect(),
             ..ClusterConfig::default()

@@ -132,8 +132,9 @@ pub fn compare(
     let timeout = Duration::from_secs(queries::TIMEOUT_SECONDS);
     let login = Login { user: "root".into(), password: None, timeout };
     let twofold = find_twofold(arguments, &login)?;
-    let plain = [Competitor::mariadb(3406 + arguments.offset, dirs[0].path())?];
-    let replicated = semisync::start(arguments.offset, dirs[1].path())?;
+    let durability = super::cluster::config(arguments)?.durability;
+    let plain = [Competitor::mariadb(3406 + arguments.offset, dirs[0].path(), durability)?];
+    let replicated = semisync::start(arguments.offset, dirs[1].path(), durability)?;
     plain.iter().chain(&replicated).for_each(|process| println!("{}", process.told));
     let servers = [twofold, find_peer(&plain, &login)?, find_peer(&replicated, &login)?];
 
