@@ -77,6 +77,6 @@ public final class Options {
     Request request(String addresses) {
         var request = new Request(Request.Command.CONNECT, 0, null).text(addresses);
         request.text(tls).text(secretFile).text(zone).count(connectTimeoutMs).count(timeoutMs);
-        return request.octet(durability.ordinal());
+        return request.choice(durability);
     }
 }
