@@ -32,6 +32,8 @@ settings:
   failure_ms: 500
   epoch_ms: 20
   idle_transaction_ms: 60000
+  # When commits are acknowledged: disk (the default) or memory.
+  # durability: disk
   # For applications that were written for MySQL:
   # sql_profile: innodb
   # These are the defaults. If they are given, they override sql_profile.
@@ -80,6 +82,9 @@ api:
   http: false
   # Host names that HTTP clients use, besides those of the Service.
   httpHosts: []
+  # The durability of each protocol's clients, unless they choose one: for example {redis: memory, memcached: memory}.
+  # The keys are sql, grpc, http, redis and memcached. Without one, the tables and the cluster decide.
+  durability: {}
   nodeSelector: {}
   tolerations: []
 

@@ -78,6 +78,9 @@ api: {sql: 3306, grpc: 50051, memcached: 11211, metrics: 9464{{ if .Values.api.r
 - --spill-dir=/var/tmp
 - --spill-limit={{ include "twofold.mib" $values.spillLimit }}MiB
 - --sql-password-file=/etc/twofold/root/password
+{{- range $protocol, $level := $values.durability }}
+- --{{ $protocol }}-durability={{ $level }}
+{{- end }}
 {{- if $values.requireTls }}
 - --require-tls
 {{- end }}
