@@ -69,6 +69,7 @@ pub fn operations(request: &Request) -> usize {
         | Request::OpenSnapshot { .. }
         | Request::Status(_)
         | Request::AwaitDurable(_)
+        | Request::AwaitSafe(_)
         | Request::Change(_)
         | Request::Stream(_)
         | Request::Schema

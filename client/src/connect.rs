@@ -124,14 +124,15 @@ impl Owner<Client> for ClientOwner {
 
     fn effect(&mut self, effect: Effect) {
         match effect {
-            Effect::Answer { token, answer } => {
+            Effect::Answer { token, answer, dependency } => {
                 let waiting = self.waiting.borrow_mut().remove(&token);
                 let waiting =
                     waiting.unwrap_or_else(|| panic!("request {token} is answered twice, or was not made"));
-                waiting.send(answer);
+                waiting.send_dependent(answer, dependency);
             }
             Effect::Config(config) => {
                 self.directory.publish(&config);
+                self.learned.is_memory_default.store(!config.durability.is_disk(), Ordering::Relaxed);
                 self.tables.map_keys(&config.memcached);
             }
             Effect::Serves(serves) => (self.connected, self.is_serving_stale) = (serves, true),

@@ -138,7 +138,7 @@ impl<W: Workload> Load<W> {
                         self.workload.reply(now, token, result);
                     }
                 }
-                client::Effect::Answer { token, answer } => {
+                client::Effect::Answer { token, answer, .. } => {
                     let place = self.requests.iter().position(|(request, _)| *request == token);
                     let place =
                         place.unwrap_or_else(|| panic!("request {token} is answered twice: {answer:?}"));
@@ -175,7 +175,7 @@ impl<W: Workload> Machine for Load<W> {
                 let token = self.next_request;
                 self.next_request += 1;
                 self.requests.push((token, sender));
-                client::Input::Submit { token, request }
+                client::Input::Submit { token, request, policy: Default::default() }
             }
             Input::Say(Say::Await(version, sender)) => {
                 self.awaited.push((version, sender));

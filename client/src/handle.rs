@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     rc::Rc,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering},
     },
     task::{Context, Poll},
@@ -19,7 +19,9 @@ use tokio::{
         oneshot, watch,
     },
 };
-use twofold_cluster_client::request::{Answer, Failure, Operations, Options, Request, Results, Scope};
+use twofold_cluster_client::request::{
+    Answer, Dependency, Durability, Failure, Operations, Options, Policy, Request, Results, Scope,
+};
 pub use twofold_cluster_client::tables::{TOKEN_KEY_TABLE, Tables};
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -58,13 +60,35 @@ pub enum Submission {
 pub struct Reply {
     answer: oneshot::Sender<(Answer, Held)>,
     pub(crate) handed_out: HandedOut,
+    pub(crate) policy: Policy,
+    deferred: Option<Arc<Deferred>>,
     /// What the request takes until it is answered.
     _places: Places,
+}
+
+/// What the answers of a deferring handle rest on, until somebody has waited for it.
+#[derive(Debug, Default)]
+struct Deferred(Mutex<Dependency>);
+
+impl Deferred {
+    #[inline]
+    fn with<T>(&self, access: impl FnOnce(&mut Dependency) -> T) -> T {
+        access(&mut self.0.lock().expect("no access panics"))
+    }
 }
 
 impl Reply {
     /// Answers. Its results count as handed out until the frontend has written them, or is found to be gone.
     pub fn send(self, answer: Answer) {
+        self.send_dependent(answer, Dependency::default());
+    }
+
+    /// Likewise, with what the answer of a deferred request rests on.
+    #[inline]
+    pub fn send_dependent(self, answer: Answer, dependency: Dependency) {
+        if let Some(deferred) = self.deferred.as_ref().filter(|_| !dependency.is_empty()) {
+            deferred.with(|all| all.merge(dependency));
+        }
         let held = self.handed_out.into_held(answer.result_bytes());
         // A frontend that has gone needs no answer.
         let _ = self.answer.send((answer, held));
@@ -81,6 +105,7 @@ pub(crate) struct Learned {
     pub is_all_local: AtomicBool,
     pub epoch: AtomicU64,
     pub expired_keys: AtomicU64,
+    pub is_memory_default: AtomicBool,
 }
 
 /// The way to a thread's cluster client.
@@ -94,6 +119,8 @@ pub struct Handle {
     admission: Option<Admission>,
     pub(crate) clock: SharedClock,
     pub(crate) learned: Arc<Learned>,
+    durability: Option<Durability>,
+    deferred: Option<Arc<Deferred>>,
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle has it.
     _snapshot: Option<Arc<Transaction>>,
@@ -118,6 +145,8 @@ impl Handle {
                 admission,
                 clock,
                 learned,
+                durability: None,
+                deferred: None,
                 scope: None,
                 _snapshot: None,
             },
@@ -182,6 +211,50 @@ impl Handle {
         let mut handle = self.clone();
         handle.handed_out.holder = Some(holder);
         handle
+    }
+
+    /// A handle with this choice for the requests that make none.
+    #[must_use]
+    pub fn with_durability(&self, durability: Option<Durability>) -> Handle {
+        Handle { durability, ..self.clone() }
+    }
+
+    /// The durability of tables that have none of their own.
+    pub fn default_durability(&self) -> Durability {
+        match self.learned.is_memory_default.load(Ordering::Relaxed) {
+            true => Durability::Memory,
+            false => Durability::Disk,
+        }
+    }
+
+    /// A handle whose requests do not wait for the disks, unless they choose `Disk` themselves. It collects what their answers rest
+    /// on, together with its clones. Nothing that derives from an answer may leave the process before [`Handle::await_safe`].
+    #[must_use]
+    pub fn deferring(&self) -> Handle {
+        Handle { deferred: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// What the answers of a deferring handle rest on, since it was last taken.
+    #[inline]
+    pub fn dependency(&self) -> Dependency {
+        self.deferred.as_ref().map_or_else(Dependency::default, |deferred| deferred.with(|all| *all))
+    }
+
+    /// Likewise, and begins anew.
+    #[inline]
+    pub fn take_dependency(&self) -> Dependency {
+        self.deferred.as_ref().map_or_else(Dependency::default, |deferred| deferred.with(std::mem::take))
+    }
+
+    /// Waits until no restart can undo what answers rest on.
+    ///
+    /// # Errors
+    /// The error that replaces those answers.
+    pub async fn await_safe(&self, dependency: Dependency) -> Result<(), Error> {
+        if !dependency.must_wait() {
+            return Ok(());
+        }
+        dependency.outcome(self.submit(Request::AwaitSafe(dependency)).await)
     }
 
     /// The tables.
@@ -323,15 +396,19 @@ impl Handle {
     fn scoped(&self, request: Request) -> Request {
         panics::provoke("panic-in-request", &request);
         match self.scope {
-            Some(scope) => Request::Within(scope, Box::new(request)),
-            None => request,
+            Some(scope) if !matches!(request, Request::AwaitSafe(_)) => {
+                Request::Within(scope, Box::new(request))
+            }
+            _ => request,
         }
     }
 
     #[inline]
     fn reply(&self, places: Places) -> (Reply, Pending) {
         let (answer, receiver) = oneshot::channel();
-        (Reply { answer, handed_out: self.handed_out.clone(), _places: places }, Pending(receiver))
+        let (handed_out, deferred) = (self.handed_out.clone(), self.deferred.clone());
+        let policy = Policy { durability: self.durability, is_deferred: deferred.is_some() };
+        (Reply { answer, handed_out, policy, deferred, _places: places }, Pending(receiver))
     }
 
     /// Hands a request over and waits for its answer. For those who have done with its results at once.

@@ -106,8 +106,9 @@ impl Submitter {
             {
                 self.note_begun(handle, holder);
             }
+            let policy = reply.policy;
             self.waiting.borrow_mut().insert(token, reply);
-            self.client.step(Input::Submit { token, request });
+            self.client.step(Input::Submit { token, request, policy });
         });
     }
 

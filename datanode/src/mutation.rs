@@ -215,6 +215,16 @@ pub enum Mutation {
     DirectReadPassesWriteSets,
     /// A direct read that has overtaken the seal of its snapshot reads the latest rows.
     ReadBeforeSeal,
+    /// A worker closes an epoch although a write set with that stamp is undecided.
+    ClosePastOpenStamp,
+    /// A worker closes an epoch without the word of the workers that share its partitions.
+    CloseWithoutPeers,
+    /// An epoch counts as safe when one node has flushed it.
+    TrustOneDisk,
+    /// A `CloseOrd` of an earlier view still counts.
+    CloseAcrossViews,
+    /// A worker does not report the epochs that a read depends on.
+    HideDependencies,
 }
 
 impl Mutation {
@@ -324,5 +334,10 @@ impl Mutation {
         Mutation::DirectReadIgnoresLease,
         Mutation::DirectReadPassesWriteSets,
         Mutation::ReadBeforeSeal,
+        Mutation::ClosePastOpenStamp,
+        Mutation::CloseWithoutPeers,
+        Mutation::TrustOneDisk,
+        Mutation::CloseAcrossViews,
+        Mutation::HideDependencies,
     ];
 }

@@ -33,8 +33,15 @@ pub enum Requests<'a> {
 /// The result of an attempt at a direct read. Unless it is answered, the client sends the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Attempt {
-    /// The reply has a block for each answer: a message of this kind, which a frame of this epoch would have carried.
-    Answered(Kind, Epoch),
+    /// The reply has a block for each answer.
+    Answered {
+        /// The kind of these messages.
+        kind: Kind,
+        /// The epoch of the frame that would have carried them.
+        epoch: Epoch,
+        /// The newest epoch that a [`Kind::DependencyOrd`] would have named.
+        dependency: Option<Epoch>,
+    },
     /// The read would wait, fail, take long or change the worker.
     Declined,
     /// Another thread is using the worker.

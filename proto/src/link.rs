@@ -32,6 +32,8 @@ pub const FRAME_HEADER: usize = 32;
 pub const MESSAGE_HEADER: usize = 8;
 /// Frame flag: acknowledge after this turn, do not wait for something to send.
 const ACKNOWLEDGE_NOW: u8 = 1;
+/// Frame flag, from cluster version 25: a commit that the frame requests will wait for the disks.
+const AWAITS_DISK: u8 = 2;
 /// Acknowledge unasked after so many frames, so that the sender's buffers empty.
 const FRAMES_UNACKNOWLEDGED_MAX: u64 = 64;
 /// Spare buffers kept.
@@ -66,11 +68,17 @@ impl FrameHeader {
             acknowledged: reader.u64()?,
             epoch: Epoch(reader.u64()?),
         };
-        if !(FRAME_HEADER..=FRAME_BYTES_MAX).contains(&length) || flags > ACKNOWLEDGE_NOW || padding != [0; 3]
-        {
+        let has_unknown_flag = flags > ACKNOWLEDGE_NOW | AWAITS_DISK;
+        if !(FRAME_HEADER..=FRAME_BYTES_MAX).contains(&length) || has_unknown_flag || padding != [0; 3] {
             return Err(Malformed("frame header"));
         }
         Ok(Some(header))
+    }
+
+    /// Whether the sender has called [`Link::note_durable_commit`] for this frame.
+    #[inline]
+    pub fn awaits_disk(&self) -> bool {
+        self.flags & AWAITS_DISK != 0
     }
 }
 
@@ -158,7 +166,8 @@ pub struct Link {
     open: Vec<u8>,
     /// Whether `open` should go out at the end of this turn, not with the next tick.
     urgent: bool,
-    acknowledge_now: bool,
+    /// The flags of the frame that is sealed next.
+    flags: u8,
     /// Sealed frames, from the oldest unacknowledged one.
     sent: VecDeque<SentFrame>,
     /// A mere acknowledgement to write before `sent`, and how much of it is written.
@@ -186,7 +195,7 @@ impl Link {
             has_written: false,
             open: Vec::new(),
             urgent: false,
-            acknowledge_now: false,
+            flags: 0,
             sent: VecDeque::new(),
             bare: Vec::new(),
             bare_written: 0,
@@ -259,15 +268,21 @@ impl Link {
     #[inline]
     pub fn want_acknowledgement(&mut self) {
         if self.acknowledged < self.position() {
-            self.acknowledge_now = true;
+            self.flags |= ACKNOWLEDGE_NOW;
             self.urgent = true;
         }
+    }
+
+    /// Tells the peer that the commit appended last will wait for the disks, so that it starts their flush without being asked.
+    #[inline]
+    pub fn note_durable_commit(&mut self) {
+        self.flags |= AWAITS_DISK;
     }
 
     /// Asks the peer for a sign of life, with a frame of its own if need be. Once [`Link::acknowledged`] is as large as the number that
     /// it returns, the peer's machine has worked since.
     pub fn ask_for_sign(&mut self) -> u64 {
-        self.acknowledge_now = true;
+        self.flags |= ACKNOWLEDGE_NOW;
         self.urgent = true;
         self.next_number
     }
@@ -312,7 +327,7 @@ impl Link {
     /// At the end of a turn: closes the open frame if something in it is urgent (or `all` is asked), and sees that
     /// an acknowledgement that is due leaves. All frames of the turn get this epoch.
     pub fn seal(&mut self, epoch: Epoch, all: bool) {
-        if self.acknowledge_now && self.open.is_empty() {
+        if self.flags & ACKNOWLEDGE_NOW != 0 && self.open.is_empty() {
             // What is to be acknowledged has left already: a frame of its own asks for it.
             self.open = self.spare.pop().unwrap_or_default();
             self.open.resize(FRAME_HEADER, 0);
@@ -345,7 +360,7 @@ impl Link {
 
     fn seal_open(&mut self) {
         let mut bytes = std::mem::take(&mut self.open);
-        let flags = if self.acknowledge_now { ACKNOWLEDGE_NOW } else { 0 };
+        let flags = std::mem::take(&mut self.flags);
         // The epoch is stamped when the turn ends: u64::MAX marks it as missing.
         write_header(&mut bytes, flags, self.next_number, self.received, Epoch(u64::MAX));
         self.kept_bytes += bytes.len();
@@ -354,7 +369,6 @@ impl Link {
         self.received_announced = self.received;
         self.due = false;
         self.urgent = false;
-        self.acknowledge_now = false;
     }
 
     fn stamp(&mut self, epoch: Epoch) {

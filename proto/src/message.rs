@@ -35,7 +35,7 @@ pub use commit::{
     ALONE, DecideConf, DecideReq, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Known, OutcomeConf, OutcomeReq,
     Participant, PrepareConf, PrepareRef, PrepareReq, TENTATIVE, UndoOrd, WoundOrd,
 };
-pub use epoch::{EpochDoneRep, EpochOrd};
+pub use epoch::{CloseOrd, EpochDoneRep, EpochOrd};
 pub use inspect::{
     FragmentReport, IndexReport, InspectConf, InspectReq, LockReport, Report, Subject, TransactionReport,
     TransactionStage, WorkerReport,
@@ -292,6 +292,19 @@ kinds! {
     UsageConf = 122;
     /// Data node to the president: the bincode epoch that a step waits to become durable.
     ExpediteOrd = 123;
+
+    /// From cluster version 25, like all later kinds. Worker to worker: a bincode [`CloseOrd`].
+    CloseOrd = 150;
+    /// A node's first worker to the president's: the bincode epoch that its node has closed and flushed.
+    ClosedRep = 151;
+    /// Client to the president's first worker: the u64 epoch that it waits for to be safe.
+    SafeReq = 152;
+    /// The answer, each time that more epochs are safe until that one is: u64 the newest.
+    SafeConf = 153;
+    /// Worker to client, before the answer to a request that has read recent commits: u32 request number, u64 their newest epoch.
+    DependencyOrd = 154;
+    /// Primary to TC, likewise for a statement: in bincode, the transaction's ID and that epoch.
+    StatementDependencyOrd = 155;
 }
 
 /// Appends the bincode of a control message.

@@ -38,8 +38,23 @@ impl fmt::Debug for Time {
 }
 
 /// Milliseconds since 1970 as the president stamps them on epochs: monotone, at nearly the rate of real time. Rows expire by it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
-pub struct ClusterTime(pub u64);
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    Debug,
+    Serialize,
+    Deserialize,
+    minicbor::Encode,
+    minicbor::Decode,
+)]
+#[cbor(transparent)]
+pub struct ClusterTime(#[n(0)] pub u64);
 
 /// How much faster or slower than the president's monotonic clock cluster time may run, as a fraction of 1,000.
 pub const SLEW_PER_MILLE: u32 = 50;

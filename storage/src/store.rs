@@ -286,7 +286,36 @@ impl Store {
     /// The rows for such a read. Its result is valid unless it [has met a change](Store::has_met_change).
     #[doc(hidden)]
     pub fn unchanged_since(&self, epoch: Epoch) -> AsOf<'_> {
-        AsOf::watching(&self.watch, epoch)
+        AsOf::optimistic(&self.watch, epoch)
+    }
+
+    /// The rows of a table for a read in a pinned snapshot.
+    #[inline]
+    pub fn as_of(&self, table: TableId, epoch: Epoch) -> AsOf<'_> {
+        self.versions.as_of(table, epoch).watched_by(&self.watch)
+    }
+
+    /// The current rows for a read.
+    #[inline]
+    pub fn latest(&self) -> AsOf<'_> {
+        AsOf::LATEST.watched_by(&self.watch)
+    }
+
+    /// Commits up to this epoch cannot be undone, so no read [depends](Store::dependency) on them. At first that holds for all.
+    pub fn settle_through(&mut self, epoch: Epoch) {
+        self.watch.settled = epoch;
+    }
+
+    /// Begins a request whose [`Store::dependency`] is wanted. Without this call, that can only be too late.
+    #[inline]
+    pub fn forget_dependency(&self) {
+        self.watch.forget_dependency();
+    }
+
+    /// The newest epoch of the rows that the request has examined, and of the deletions that it may have noticed, unless that is settled.
+    #[inline]
+    pub fn dependency(&self) -> Option<Epoch> {
+        self.watch.dependency()
     }
 
     /// Whether the rows that the read has examined or missed may have changed after its epoch.
@@ -351,7 +380,13 @@ impl Store {
     /// The row of a key. In a disk table it can be a stub.
     #[inline]
     pub fn row(&self, table: TableId, partition: PartitionId, tag: u32, key: &[u8]) -> Option<StoredRow<'_>> {
-        self.find(Place { table, partition, tag }, key).map(|id| self.arena.row(id))
+        self.depend_on_key(tag, self.find(Place { table, partition, tag }, key).map(|id| self.arena.row(id)))
+    }
+
+    #[inline(always)]
+    fn depend_on_key<'a>(&self, tag: u32, row: Option<StoredRow<'a>>) -> Option<StoredRow<'a>> {
+        self.watch.depend_on(row.map_or_else(|| self.watch.deletion_of_tag(tag), |row| row.version().epoch));
+        row
     }
 
     /// The same for somebody who reads it, which is counted.
@@ -365,12 +400,12 @@ impl Store {
     ) -> Option<StoredRow<'_>> {
         let of = self.of_table(table, partition)?;
         of.reads.set(of.reads.get() + 1);
-        let id = of.fragment.find(tag, key, &self.arena)?;
+        let Some(id) = of.fragment.find(tag, key, &self.arena) else { return self.depend_on_key(tag, None) };
         let row = self.arena.row(id);
         if self.recency.covers(table) {
             self.recency.read(Place { table, partition, tag }, id, row);
         }
-        Some(row)
+        self.depend_on_key(tag, Some(row))
     }
 
     /// What there is to tell of a partition's fragments, by table.
@@ -484,7 +519,10 @@ impl Store {
                 *units = units.wrapping_sub(self.arena.units(old));
                 self.arena.free(old);
             }
-            None => fragment.insert(tag, new, &mut self.arena),
+            None => {
+                self.watch.note_insertion(table, version.epoch);
+                fragment.insert(tag, new, &mut self.arena);
+            }
         }
     }
 

@@ -315,7 +315,7 @@ impl Versions {
 
     /// A table's versions as a snapshot of this epoch sees them.
     pub fn as_of(&self, table: TableId, epoch: Epoch) -> AsOf<'_> {
-        AsOf { epoch, table: self.tables.get(&table), watch: None }
+        AsOf::new(epoch, self.tables.get(&table))
     }
 
     /// The keys of a partition that have retained versions, from a tag on. Each comes with its tag and with the epoch in which

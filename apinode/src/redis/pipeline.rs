@@ -143,7 +143,7 @@ impl Engine {
         let options = operation::Options { assumed: Some(Assumed::Ok), ..self.options(db) };
         let operations =
             encode((db, database.heads.id), batch, (program, options), Protocol::Resp2, lock_for);
-        match results(self.cluster().submit(Extension::BlindTransaction(operations).into()).await) {
+        match results(self.cluster().submit(Extension::BlindTransaction(operations, None).into()).await) {
             Ok(_) => {
                 if let Some(hooks) = self.hooks(db) {
                     batch.groups().for_each(|parts| hooks.written(db, parts[0].key(), false));

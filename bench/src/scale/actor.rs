@@ -294,7 +294,7 @@ impl Programs {
                 Submission::Request(request, reply) => {
                     self.next += 1;
                     self.waiting.insert(self.next, reply);
-                    client::Input::Submit { token: self.next, request }
+                    client::Input::Submit { token: self.next, request, policy: Default::default() }
                 }
                 Submission::Abandon(handle) => client::Input::Abandon { handle },
             };
@@ -308,7 +308,7 @@ impl Programs {
         for effect in mem::take(&mut self.effects) {
             match effect {
                 client::Effect::Link(effect) => wanted.push(Wanted::Link(effect)),
-                client::Effect::Answer { token, answer } => {
+                client::Effect::Answer { token, answer, .. } => {
                     self.waiting.remove(&token).expect("each request is answered once").send(answer);
                 }
                 client::Effect::Catalog { begun, catalog } => {

@@ -433,7 +433,9 @@ impl World {
                     self.schedule(at + FLUSH[usize::from(urgent)], Event::Flush(place));
                 }
             }
-            ToDisk::Config(_)
+            // Its clients do not wait for the disks.
+            ToDisk::Close { .. }
+            | ToDisk::Config(_)
             | ToDisk::Durable(_)
             | ToDisk::Loaded(_)
             | ToDisk::Begin(..)

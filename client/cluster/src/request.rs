@@ -2,6 +2,7 @@
 //!
 //! Each request is submitted with a token that its frontend chose, and is answered exactly once under that token.
 
+mod dependency;
 mod extension;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -25,6 +26,7 @@ use twofold_proto::{
     view::View,
 };
 
+pub use self::dependency::{Dependency, Policy};
 #[doc(hidden)]
 pub use self::extension::{Extension, SnapshotDescription};
 
@@ -114,7 +116,7 @@ pub struct Statement {
     pub operations: Operations,
     /// What then.
     pub end: End,
-    /// Durability counts with [`End::Commit`], the hint with `begin`.
+    /// The hint counts with `begin`. Without a choice of durability, a commit is durable if one of its statements was.
     pub options: Options,
 }
 
@@ -245,8 +247,11 @@ pub enum Request {
     RangeStep(RangeStep),
     /// What became of a transaction? [`Answer::Status`] or [`Answer::Failed`].
     Status(TransactionToken),
-    /// Waits until an epoch is on all disks. [`Answer::Status`], as for a commit in that epoch, or [`Answer::Failed`].
+    /// Waits until an epoch is complete and on all disks. [`Answer::Status`], as for a commit in that epoch, or [`Answer::Failed`].
     AwaitDurable(Epoch),
+    /// Waits until no restart can undo what deferred answers rest on. [`Answer::Safe`], or [`Answer::Failed`] with the error that
+    /// replaces them.
+    AwaitSafe(Dependency),
     /// Change the catalog. [`Answer::Catalog`] or [`Answer::Failed`].
     Change(CatalogChange),
     /// What the client knows of the cluster, and what every worker tells of this. [`Answer::Inspected`] or [`Answer::Failed`].
@@ -326,6 +331,8 @@ pub enum Answer {
     Stream(Box<StreamReply>, Vec<u8>),
     /// The catalog.
     Schema(Arc<Catalog>),
+    /// No restart can undo the commits of [`Request::AwaitSafe`].
+    Safe,
 }
 
 impl Answer {
@@ -424,6 +431,16 @@ impl Results {
         Results { bytes: Vec::with_capacity(bytes), slots: Vec::with_capacity(results), has_failure: false }
     }
 
+    /// The result of one operation.
+    pub(crate) fn of(result: Result<&[u8], Failure>) -> Results {
+        let mut results = Results::new(1);
+        match result {
+            Ok(result) => results.set(0, result),
+            Err(failure) => results.fail(0, failure),
+        }
+        results
+    }
+
     /// This failure, of so many operations.
     pub fn failed(operations: usize, failure: &Failure) -> Results {
         let slots = vec![Slot::Failed(Box::new(failure.clone())); operations];
@@ -453,6 +470,12 @@ impl Results {
     pub fn fail(&mut self, operation: usize, failure: Failure) {
         self.has_failure = true;
         self.fill(operation, Slot::Failed(Box::new(failure)));
+    }
+
+    /// Withdraws what an operation answered.
+    pub(crate) fn replace(&mut self, operation: usize, failure: Failure) {
+        self.slots[operation] = Slot::Missing;
+        self.fail(operation, failure);
     }
 
     /// The failures among the results. This takes constant time if there are none.

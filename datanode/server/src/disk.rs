@@ -1,7 +1,7 @@
 //! The files of the node's directory: carries out what the disk's machine asks for.
 //!
 //! A thread steps the machine; one more for each lane does the IO, so that a slow request holds up those behind it in its
-//! lane, and nothing else.
+//! lane, and nothing else. While flushes are quick, the first thread does small ones itself, which spares a commit two hand-offs.
 
 use std::{
     fs::{self, File},
@@ -34,6 +34,10 @@ use crate::{
 
 /// How often the disk tells its figures, while there is something to do.
 const TELL_EVERY: Duration = Duration::from_secs(1);
+/// The machine's own thread does a flush of at most so many bytes, if the previous flush took at most this time. Checkpoints, streams
+/// and disk tables wait meanwhile.
+const OWN_FLUSH_BYTES_MAX: usize = 256 << 10;
+const OWN_FLUSH_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// What the disk's thread receives.
 #[derive(Debug)]
@@ -79,7 +83,7 @@ pub fn start(
     (to_node, hold_node): (impl Fn(Word) + Send + 'static, impl Fn() -> Hold + Send + 'static),
 ) -> io::Result<()> {
     let files = Arc::new(Files { directory: directory.into(), reserve: Reserve::new(directory), open_files });
-    let answers = mailbox.0.clone();
+    let (answers, own_files) = (mailbox.0.clone(), files.clone());
     let lane = move |lane: Lane, name: &'static str| -> io::Result<Sender<Request>> {
         let (sender, requests) = channel();
         let (answers, files) = (answers.clone(), files.clone());
@@ -90,13 +94,22 @@ pub fn start(
     let stream = lane(Lane::Stream, "stream")?;
     let mut rows = None;
     spawn("disk", move || {
-        run(disk, &inputs, &metrics, |effects| {
+        let log = LogLane {
+            files: own_files,
+            writer: Writer::new(),
+            thread: log,
+            answers: mailbox.0.clone(),
+            in_flight: 0,
+            began: Time(0),
+            is_quick: true,
+        };
+        run(disk, log, &inputs, &metrics, |effects| {
             // The workers that a flush concerns report to the node together.
             let _hold = (effects.len() > 1).then(&hold_node);
             for effect in effects.drain(..) {
                 match effect {
+                    Effect::Io(Lane::Log, request) => unreachable!("`run` takes {request:?}"),
                     // A lane ends with the process.
-                    Effect::Io(Lane::Log, request) => _ = log.send(request),
                     Effect::Io(Lane::Background, request) => _ = background.send(request),
                     Effect::Io(Lane::Stream, request) => _ = stream.send(request),
                     Effect::Io(Lane::Rows, request) => {
@@ -125,15 +138,51 @@ fn spawn(name: &str, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name(name.into()).spawn(main).map(drop)
 }
 
-/// Steps the machine until nobody can say anything to it.
+/// Chooses the thread for each request of [`Lane::Log`].
+struct LogLane {
+    files: Arc<Files>,
+    writer: Writer,
+    thread: Sender<Request>,
+    answers: Sender<Message>,
+    /// The requests that are not answered, and when the oldest began.
+    in_flight: usize,
+    began: Time,
+    /// Whether the last one took at most [`OWN_FLUSH_TIME_MAX`].
+    is_quick: bool,
+}
+
+impl LogLane {
+    fn start(&mut self, request: Request, is_alone: bool) {
+        let is_small =
+            matches!(&request, Request::WriteThrough(.., bytes) if bytes.len() <= OWN_FLUSH_BYTES_MAX);
+        self.in_flight += 1;
+        if self.in_flight == 1 {
+            self.began = Clock.now();
+            if is_alone && is_small && self.is_quick {
+                // The answer queues behind the inputs that have arrived meanwhile, so flushes cannot starve them.
+                let answer = self.files.answer(Lane::Log, &mut self.writer, &request);
+                _ = self.answers.send(Message::Input(Input::Io(Lane::Log, answer)));
+                return;
+            }
+        }
+        _ = self.thread.send(request);
+    }
+
+    fn note_answer(&mut self, now: Time) {
+        self.in_flight -= 1;
+        self.is_quick = now.since(std::mem::replace(&mut self.began, now)) <= OWN_FLUSH_TIME_MAX;
+    }
+}
+
+/// Steps the machine until nobody can say anything to it. `carry_out` gets all effects but the requests of the log's lane.
 fn run(
     mut disk: Disk,
+    mut log: LogLane,
     inputs: &Receiver<Message>,
     metrics: &Metrics,
     mut carry_out: impl FnMut(&mut Vec<Effect>),
 ) {
-    let mut effects = Vec::new();
-    let mut told = Time(0);
+    let (mut effects, mut told) = (Vec::new(), Time(0));
     loop {
         let now = Clock.now();
         let input = match disk.next_timeout() {
@@ -141,13 +190,26 @@ fn run(
             Some(due) => inputs.recv_timeout(due.since(now)),
             None => inputs.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
+        let now = Clock.now();
         match input {
-            Ok(Message::Input(input)) => disk.step(Clock.now(), input, &mut effects),
-            Ok(Message::Remember(view, catalog)) => disk.remember(Clock.now(), &view, *catalog, &mut effects),
-            Err(RecvTimeoutError::Timeout) => disk.step(Clock.now(), Input::Timer, &mut effects),
+            Ok(Message::Input(input)) => {
+                if matches!(input, Input::Io(Lane::Log, _)) {
+                    log.note_answer(now);
+                }
+                disk.step(now, input, &mut effects);
+            }
+            Ok(Message::Remember(view, catalog)) => disk.remember(now, &view, *catalog, &mut effects),
+            Err(RecvTimeoutError::Timeout) => disk.step(now, Input::Timer, &mut effects),
             Err(RecvTimeoutError::Disconnected) => return,
         }
+        let requests: Vec<Effect> =
+            effects.extract_if(.., |effect| matches!(effect, Effect::Io(Lane::Log, _))).collect();
         carry_out(&mut effects);
+        let is_alone = requests.len() == 1;
+        for request in requests {
+            let Effect::Io(_, request) = request else { unreachable!("only those were taken") };
+            log.start(request, is_alone);
+        }
         if now.since(told) >= TELL_EVERY {
             told = now;
             metrics.tell("disk", &disk);
@@ -235,6 +297,9 @@ fn carry_out(
         Request::Write(name, offset, bytes) => done(at(name), writer.write_at(&at(name), *offset, bytes)),
         Request::Sync(name) => {
             done(at(name), File::options().write(true).open(at(name)).and_then(|file| file.sync_data()))
+        }
+        Request::WriteThrough(name, offset, bytes) => {
+            done(at(name), writer.write_through(&at(name), *offset, bytes))
         }
         Request::Replace(name, bytes) => done(at(name), replace(directory, writer, name, bytes)),
         Request::Rename(old, new) => {

@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io,
     os::unix::fs::{FileExt, OpenOptionsExt},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use rustix::fs::OFlags;
@@ -19,6 +19,24 @@ const MEMORY_ALIGNMENT: usize = 4096;
 /// The sector size to try where the kernel does not report it, as before Linux 6.1.
 const SECTOR: usize = 512;
 
+/// A file, opened for writes through the page cache and, where possible, past it.
+#[derive(Debug)]
+struct Target {
+    cached: File,
+    direct: Option<File>,
+}
+
+impl Target {
+    fn new(path: &Path, cached: File) -> Target {
+        let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path).ok();
+        Target { cached, direct }
+    }
+
+    fn open(path: &Path) -> io::Result<Target> {
+        Ok(Target::new(path, File::options().write(true).open(path)?))
+    }
+}
+
 /// Writes files. It has the memory that the kernel takes their bytes from.
 #[derive(Debug)]
 pub struct Writer {
@@ -27,6 +45,8 @@ pub struct Writer {
     start: usize,
     /// The offsets and lengths of direct writes are multiples of this. All files are on one file system.
     sector: Option<usize>,
+    /// The file of the last [`Writer::write_through`].
+    current: Option<(PathBuf, Target)>,
 }
 
 impl Writer {
@@ -34,7 +54,7 @@ impl Writer {
     pub fn new() -> Writer {
         let memory = vec![0; PIECE + MEMORY_ALIGNMENT];
         let start = memory.as_ptr().align_offset(MEMORY_ALIGNMENT);
-        Writer { memory, start, sector: None }
+        Writer { memory, start, sector: None, current: None }
     }
 
     /// Writes `bytes` to a new file, in place of any of that name, and flushes it.
@@ -42,9 +62,9 @@ impl Writer {
     /// # Errors
     /// What the system says.
     pub fn create(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let file = File::create(path)?;
-        self.write(path, &file, 0, pieces_of(bytes))?;
-        file.sync_all()
+        let file = Target::new(path, File::create(path)?);
+        self.write(&file, 0, pieces_of(bytes))?;
+        file.cached.sync_all()
     }
 
     /// Makes a new file of so many zeros, in place of any of that name, and flushes it.
@@ -52,9 +72,9 @@ impl Writer {
     /// # Errors
     /// What the system says.
     pub fn create_zeros(&mut self, path: &Path, bytes: usize) -> io::Result<()> {
-        let file = File::create(path)?;
+        let file = Target::new(path, File::create(path)?);
         let (mut left, mut are_zeros) = (bytes, false);
-        self.write(path, &file, 0, |piece| {
+        self.write(&file, 0, |piece| {
             if !are_zeros {
                 piece.fill(0);
                 are_zeros = true;
@@ -63,7 +83,7 @@ impl Writer {
             left -= length;
             length
         })?;
-        file.sync_all()
+        file.cached.sync_all()
     }
 
     /// Writes `bytes` to a file, from an offset on. They may still be in the page cache, or in the disk's.
@@ -71,20 +91,33 @@ impl Writer {
     /// # Errors
     /// What the system says.
     pub fn write_at(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        let file = File::options().write(true).open(path)?;
-        self.write(path, &file, offset, pieces_of(bytes))
+        self.write(&Target::open(path)?, offset, pieces_of(bytes))
+    }
+
+    /// Like [`Writer::write_at`], but also flushes the file, and keeps it open for the next call. Its name must never be given to
+    /// another file.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn write_through(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        let (path, file) = match self.current.take().filter(|(current, _)| current == path) {
+            Some(current) => current,
+            None => (path.into(), Target::open(path)?),
+        };
+        self.write(&file, offset, pieces_of(bytes))?;
+        file.cached.sync_data()?;
+        self.current = Some((path, file));
+        Ok(())
     }
 
     /// `next` puts what is to be written next at the start of the memory, which has what it was left with, and says how
     /// much that is: less than there is room for is the last.
     fn write(
         &mut self,
-        path: &Path,
-        cached: &File,
+        Target { cached, direct }: &Target,
         mut offset: usize,
         mut next: impl FnMut(&mut [u8]) -> usize,
     ) -> io::Result<()> {
-        let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path).ok();
         let sector =
             *self.sector.get_or_insert_with(|| direct_alignment(cached).unwrap_or(SECTOR).min(PIECE));
         loop {
@@ -150,7 +183,8 @@ mod tests {
         let mut expected = bytes.clone();
         for (offset, length) in [(SECTOR, 3 * SECTOR), (5, 2 * SECTOR), (PIECE - SECTOR, PIECE), (0, 1)] {
             let changed: Vec<u8> = bytes[..length].iter().map(|byte| !byte).collect();
-            writer.write_at(&path, offset, &changed).unwrap();
+            let write = if offset % 2 == 0 { Writer::write_through } else { Writer::write_at };
+            write(&mut writer, &path, offset, &changed).unwrap();
             expected[offset..offset + length].copy_from_slice(&changed);
             assert!(fs::read(&path).unwrap() == expected, "{length} bytes from {offset} on");
         }

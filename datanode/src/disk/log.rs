@@ -6,12 +6,13 @@ use std::{
 };
 
 use twofold_proto::{
-    ids::WorkerId,
-    time::{Duration, Time},
+    format::ClusterVersion,
+    ids::{Epoch, WorkerId},
+    time::{ClusterTime, Duration, Time},
 };
 use twofold_storage::disk::{
     frame::{ALIGNMENT, FrameHeader, frame_bytes, put_end_mark, put_frame},
-    redo::Position,
+    redo::{Position, put_closed},
 };
 
 use super::{Disk, Effect, FromDisk, Lane, Purpose, Request, SEGMENT, number_of, segment_name};
@@ -28,6 +29,27 @@ const QUEUED_BYTES: RangeInclusive<usize> = 2 << 20..=32 << 20;
 const MEASURED_BYTES_MIN: usize = 1 << 20;
 /// Segments that are made ahead.
 const SPARE_SEGMENTS: usize = 2;
+/// A frame of less than this also takes its worker's next records, if they are as few, because each frame is padded.
+const MERGED_BYTES_MAX: usize = 16 << 10;
+
+/// The payload of a frame that is yet to be written.
+#[derive(Debug)]
+struct Queued {
+    worker: WorkerId,
+    records: Vec<u8>,
+    /// The bytes of them that the worker has appended. The others are the node's records of closed epochs.
+    appended: usize,
+    /// The last such epoch, or 0.
+    closed: Epoch,
+}
+
+/// What a prefix of the log contains.
+#[derive(Clone, Debug)]
+struct Progress {
+    /// Bytes of each worker's records.
+    appended: Vec<u64>,
+    closed: Epoch,
+}
 
 /// Redo as it is written.
 #[derive(Debug)]
@@ -47,25 +69,27 @@ pub(super) struct Log {
     pub(super) spare: VecDeque<u64>,
     /// The number of the next segment that is made.
     next_segment: u64,
-    queue: VecDeque<(WorkerId, Vec<u8>)>,
+    queue: VecDeque<Queued>,
     queued: usize,
     /// Since when something waits.
     due: Option<Time>,
     urgent: bool,
-    /// The flush under way: up to where, and how many bytes of each worker's are flushed by then.
-    flushing: Option<(Position, Vec<u64>)>,
+    /// Where the flush in flight ends.
+    flushing: Option<Position>,
     /// When it began, and its size.
     last_flush: (Time, usize),
     /// What the disk has lately written in [`QUEUED_TIME`].
     queue_limit: usize,
-    /// Bytes that each worker has appended and that are written or being written; and those that are flushed.
-    written: Vec<u64>,
-    told: Vec<u64>,
+    /// What is written or being written, and what is flushed.
+    written: Progress,
+    told: Progress,
+    /// The epoch that each worker has closed.
+    closed: Vec<Epoch>,
 }
 
 impl Log {
     pub(super) fn new(workers: u16) -> Log {
-        let none = vec![0; usize::from(workers)];
+        let none = Progress { appended: vec![0; workers.into()], closed: Epoch::default() };
         Log {
             next: Position::default(),
             is_open: false,
@@ -84,6 +108,7 @@ impl Log {
             queue_limit: *QUEUED_BYTES.end(),
             written: none.clone(),
             told: none,
+            closed: vec![Epoch::default(); workers.into()],
         }
     }
 
@@ -112,7 +137,22 @@ impl Log {
     pub(super) fn check(&self, segment_bytes: usize) {
         assert!(self.next.offset() <= segment_bytes, "{:?} in segments of {segment_bytes}", self.next);
         assert!(self.flushed <= self.previous, "{:?} is flushed of {:?}", self.flushed, self.previous);
-        assert_eq!(self.queued, self.queue.iter().map(|(_, records)| records.len()).sum::<usize>());
+        assert_eq!(self.queued, self.queue.iter().map(|frame| frame.records.len()).sum::<usize>());
+    }
+
+    fn enqueue(&mut self, frame: Queued) {
+        self.queued += frame.records.len();
+        let can_join = |last: &&mut Queued| {
+            (last.worker == frame.worker || frame.appended == 0)
+                && last.records.len().max(frame.records.len()) < MERGED_BYTES_MAX
+        };
+        let Some(last) = self.queue.back_mut().filter(can_join) else { return self.queue.push_back(frame) };
+        last.records.extend_from_slice(&frame.records);
+        (last.appended, last.closed) = (last.appended + frame.appended, last.closed.max(frame.closed));
+    }
+
+    fn closed_by_all(&self) -> Epoch {
+        self.closed.iter().copied().min().unwrap_or_default()
     }
 }
 
@@ -122,10 +162,33 @@ impl Disk {
         assert!(fits, "{} bytes of records in segments of {}", records.len(), self.settings.segment_bytes);
         let log = &mut self.log;
         log.urgent |= urgent;
-        log.queued += records.len();
-        log.queue.push_back((worker, records));
-        let due = now + self.settings.flush;
-        log.due.get_or_insert(due);
+        log.enqueue(Queued { worker, appended: records.len(), records, closed: Epoch::default() });
+        log.due.get_or_insert(now + self.settings.flush);
+    }
+
+    /// Logs a closed epoch for the whole node once the last worker has closed it, and has that flushed at once.
+    pub(super) fn close(
+        &mut self,
+        now: Time,
+        worker: WorkerId,
+        records: Vec<u8>,
+        (epoch, time): (Epoch, ClusterTime),
+    ) {
+        if !records.is_empty() {
+            self.append(now, worker, records, false);
+        }
+        // A worker can learn the cluster version first. Its commits then wait for complete epochs.
+        if self.version < ClusterVersion::V25 {
+            return;
+        }
+        let (before, log) = (self.log.closed_by_all(), &mut self.log);
+        log.closed[usize::from(worker.0)] = epoch;
+        let (closed, mut records) = (log.closed_by_all(), Vec::new());
+        if closed > before {
+            put_closed(closed, time, &mut records);
+            log.enqueue(Queued { worker, records, appended: 0, closed });
+            log.urgent = true;
+        }
     }
 
     /// Writes and flushes what waits, if it is time and no flush is under way.
@@ -136,26 +199,22 @@ impl Disk {
         if log.queue.is_empty() || log.flushing.is_some() || !is_time {
             return;
         }
-        let (mut files, queued) = (Vec::new(), log.queued);
+        let (mut writes, queued) = (Vec::new(), log.queued);
         while !self.log.queue.is_empty() {
             let Some(file) = self.current_segment() else { break };
             let (offset, bytes) = self.fill(file);
-            if !bytes.is_empty() {
-                files.push(segment_name(file));
-                let request = Request::Write(segment_name(file), offset, bytes);
-                self.request(Lane::Log, Purpose::Flush(false), request, effects);
-            }
+            writes.push(Request::WriteThrough(segment_name(file), offset, bytes));
         }
-        let Some(last) = files.pop() else {
+        let Some(last) = writes.pop() else {
             self.log.stalled = true;
             return self.make_segment(effects);
         };
-        for file in files {
-            self.request(Lane::Log, Purpose::Flush(false), Request::Sync(file), effects);
+        for write in writes {
+            self.request(Lane::Log, Purpose::Flush(false), write, effects);
         }
-        self.request(Lane::Log, Purpose::Flush(true), Request::Sync(last), effects);
+        self.request(Lane::Log, Purpose::Flush(true), last, effects);
         let log = &mut self.log;
-        log.flushing = Some((log.previous, log.written.clone()));
+        log.flushing = Some(log.previous);
         log.last_flush = (now, queued - log.queued);
         log.urgent &= !log.queue.is_empty();
         log.due = if log.queue.is_empty() { None } else { Some(now) };
@@ -165,7 +224,7 @@ impl Disk {
     /// The segment that the first of the queue goes to; `None`: it has yet to be made.
     fn current_segment(&mut self) -> Option<u64> {
         let log = &mut self.log;
-        let (_, records) = log.queue.front().expect("something waits");
+        let Queued { records, .. } = log.queue.front().expect("something waits");
         let has_room =
             log.next.offset() + frame_bytes(records.len()) + ALIGNMENT <= self.settings.segment_bytes;
         if log.is_open && has_room {
@@ -180,12 +239,12 @@ impl Disk {
     fn fill(&mut self, file: u64) -> (usize, Vec<u8>) {
         let (log, settings, mark) = (&mut self.log, &self.settings, self.manifest.mark(file));
         let start = log.next.offset();
-        let waiting: usize = log.queue.iter().map(|(_, records)| frame_bytes(records.len())).sum();
+        let waiting: usize = log.queue.iter().map(|frame| frame_bytes(frame.records.len())).sum();
         let mut bytes = Vec::with_capacity(waiting.min(settings.segment_bytes - start) + ALIGNMENT);
-        while let Some((_, records)) = log.queue.front()
+        while let Some(Queued { records, .. }) = log.queue.front()
             && start + bytes.len() + frame_bytes(records.len()) + ALIGNMENT <= settings.segment_bytes
         {
-            let (worker, records) = log.queue.pop_front().expect("just seen");
+            let Queued { worker, records, appended, closed } = log.queue.pop_front().expect("just seen");
             let header = FrameHeader {
                 file: mark,
                 life: settings.life,
@@ -199,7 +258,8 @@ impl Disk {
             log.previous = Position::new(file, start + bytes.len());
             self.retained.current.add(&header, &records, at..log.previous);
             log.queued -= records.len();
-            log.written[usize::from(worker.0)] += records.len() as u64;
+            log.written.appended[usize::from(worker.0)] += appended as u64;
+            log.written.closed = log.written.closed.max(closed);
             self.checkpoints.grew(records.len() as u64);
         }
         log.next = Position::new(file, start + bytes.len());
@@ -214,15 +274,18 @@ impl Disk {
             log.queue_limit =
                 limit.clamp(*QUEUED_BYTES.start() as u128, *QUEUED_BYTES.end() as u128) as usize;
         }
-        let (position, bytes) = log.flushing.take().expect("a flush is under way");
-        log.flushed = position;
-        for (worker, flushed) in (0..).map(WorkerId).zip(&bytes) {
-            let told = &mut log.told[usize::from(worker.0)];
-            if told != flushed {
-                *told = *flushed;
-                effects.push(Effect::Worker(worker, FromDisk::Flushed(*flushed)));
+        log.flushed = log.flushing.take().expect("a flush is in flight");
+        let (Log { written, told, .. }, workers) = (log, (0..).map(WorkerId));
+        for (worker, (&flushed, &known)) in workers.zip(written.appended.iter().zip(&told.appended)) {
+            if flushed > known {
+                effects.push(Effect::Worker(worker, FromDisk::Flushed(flushed)));
+            }
+            if written.closed > told.closed {
+                effects.push(Effect::Worker(worker, FromDisk::Closed(written.closed)));
             }
         }
+        told.appended.clone_from(&written.appended);
+        told.closed = written.closed;
     }
 
     /// Has some segments ahead.

@@ -104,6 +104,8 @@ pub enum Request {
     Write(String, usize, Vec<u8>),
     /// Flushes what was written to a file (fdatasync(2)).
     Sync(String),
+    /// A [`Request::Write`] and a [`Request::Sync`] in one, for redo. The file can stay open for the next one.
+    WriteThrough(String, usize, Vec<u8>),
     /// Makes these bytes the file, all or nothing, and flushes that.
     Replace(String, Vec<u8>),
     /// Gives a file another name, and flushes that.
@@ -190,6 +192,17 @@ pub enum ToDisk {
         /// Whether somebody waits for them to be flushed.
         urgent: bool,
     },
+    /// A worker has closed epochs. To be answered with [`FromDisk::Closed`] once all workers have, and that is flushed.
+    Close {
+        /// Which worker.
+        worker: WorkerId,
+        /// Its last records of those epochs, which may be none.
+        records: Vec<u8>,
+        /// The newest of the epochs.
+        epoch: Epoch,
+        /// Its cluster time.
+        time: ClusterTime,
+    },
     /// A worker has taken in [`FromDisk::Load`].
     Loaded(WorkerId),
     /// A worker begins its checkpoint; it has appended all that it has logged. Its rows take about so many bytes.
@@ -219,6 +232,8 @@ pub enum FromDisk {
     LoadEnd(Epoch),
     /// So many bytes of its records are on disk, of all that it has appended.
     Flushed(u64),
+    /// The disk has all commits of the node's group up to this epoch, and a system restart can use them.
+    Closed(Epoch),
     /// It is to begin a checkpoint.
     Checkpoint,
     /// It may send so many bytes more of its checkpoint's rows.
@@ -236,6 +251,8 @@ pub struct Found {
     pub life: Incarnation,
     /// The last epoch of which all stands there.
     pub complete: Epoch,
+    /// The last epoch that a system restart can restore, which is at least that. It may not be complete in the cluster.
+    pub closed: Epoch,
     /// Cluster time when it wrote last, about.
     pub time: ClusterTime,
     /// The newest view that it had adopted.
@@ -559,6 +576,7 @@ impl Disk {
             }
             ToDisk::Durable(epoch) => self.durable = self.durable.max(epoch),
             ToDisk::Append { worker, records, urgent } => self.append(now, worker, records, urgent),
+            ToDisk::Close { worker, records, epoch, time } => self.close(now, worker, records, (epoch, time)),
             ToDisk::Moved(worker, bytes) => self.checkpoints.moved_in(worker, self.log.end(), bytes),
             ToDisk::RowFiles(worker, message) => self.on_row_files(now, worker, message, effects),
             ToDisk::Loaded(worker) => self.on_loaded(worker, effects),

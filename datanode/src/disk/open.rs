@@ -26,6 +26,8 @@ struct Life {
     workers: u16,
     /// The last complete epoch that each has written.
     complete: BTreeMap<WorkerId, Epoch>,
+    /// The last epoch that all have closed.
+    closed: Epoch,
 }
 
 /// Redo as one chain of frames, each of which says where the one before ends.
@@ -177,7 +179,8 @@ impl Open {
         // A life that ended before its first epoch was on disk leaves what it knew of the cluster.
         let complete = self.logged(manifest).max(begun).unwrap_or_default();
         let (view, catalog) = (manifest.view.clone(), manifest.catalog.clone());
-        Some(Found { life: manifest.life, complete, time: self.time, view, catalog })
+        let closed = self.lives.get(&manifest.life).map_or(complete, |life| life.closed.max(complete));
+        Some(Found { life: manifest.life, complete, closed, time: self.time, view, catalog })
     }
 
     fn replay_catalog_log(&mut self, log: &[u8]) -> Result<(), ManifestError> {
@@ -256,6 +259,9 @@ impl Open {
                             .map_err(|error| Unusable::Unreadable(format!("{}: {error}", place(at))))?;
                         match record {
                             Record::Complete(epoch) => _ = life.complete.insert(header.worker, epoch),
+                            Record::Closed(epoch, time) => {
+                                (life.closed, self.time) = (epoch, self.time.max(time))
+                            }
                             Record::Time(time) => self.time = self.time.max(time),
                             Record::Images(_)
                             | Record::Rows(_)

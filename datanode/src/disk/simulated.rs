@@ -91,6 +91,10 @@ impl Files {
                 let file = self.files.get_mut(name).ok_or_else(|| fault(false, name))?;
                 (file.before, file.flushed_length) = Default::default();
             }
+            Request::WriteThrough(name, offset, bytes) => {
+                self.carry_out(&Request::Write(name.clone(), *offset, bytes.clone()))?;
+                return self.carry_out(&Request::Sync(name.clone()));
+            }
             Request::Replace(name, bytes) => {
                 self.find_room(bytes.len()).ok_or_else(|| fault(true, name))?;
                 self.files.insert(name.clone(), File { bytes: bytes.clone(), ..File::default() });
@@ -136,7 +140,8 @@ impl Files {
     /// one piece is done or not.
     pub fn lose_power(&mut self, under_way: &[Request], random: &mut Random) {
         for request in under_way {
-            let partly = matches!(request, Request::Write(..)) || random.one_in(2);
+            let partly =
+                matches!(request, Request::Write(..) | Request::WriteThrough(..)) || random.one_in(2);
             if partly && !matches!(request, Request::Sync(_)) {
                 self.carry_out_partly(request, random);
             }
@@ -172,6 +177,9 @@ impl Files {
             Request::Remove(names) => {
                 let gone = names.iter().filter(|_| random.one_in(2)).cloned().collect();
                 self.carry_out(&Request::Remove(gone))
+            }
+            Request::WriteThrough(name, offset, bytes) => {
+                self.carry_out(&Request::Write(name.clone(), *offset, bytes.clone()))
             }
             _ => self.carry_out(request),
         };

@@ -10,6 +10,7 @@ use twofold_proto::{
     ids::{Epoch, Incarnation, WorkerId},
     links::LinkId,
     message::{Image, LogPage, LogRead, LoggedCommit, StreamReply, StreamResult},
+    time::ClusterTime,
     wire::{Malformed, Reader},
 };
 use twofold_storage::disk::{
@@ -19,6 +20,7 @@ use twofold_storage::disk::{
 };
 
 use super::{Answer, Disk, Effect, Fault, FromDisk, Lane, Request, Stage, segment_name};
+use crate::local::IDLE_EPOCH;
 
 /// The redo that a range of epochs usually takes at most.
 const RANGE_BYTES: usize = 4 << 20;
@@ -173,7 +175,15 @@ impl Disk {
     }
 
     fn empty_page(&self, read: &LogRead) -> LogPage {
-        LogPage { through: read.through, durable: self.durable, ..LogPage::default() }
+        // No worker has logged a time for these epochs. Their commits are at most one long epoch younger than the last time known.
+        let tail = self.retained.span(read.after).and_then(Span::closed_tail);
+        let times = tail.map(|(epoch, time)| (epoch, ClusterTime(time.0 + IDLE_EPOCH.as_millis() as u64)));
+        LogPage {
+            through: read.through,
+            durable: self.durable,
+            times: times.into_iter().collect(),
+            ..LogPage::default()
+        }
     }
 
     /// Unlike other I/O errors, one of a stream's read does not fail the disk: its segment may have been reused.

@@ -91,7 +91,7 @@ impl Storage {
         let (view, catalog) = &self.remembered;
         found.as_ref().map(|found| Restorable {
             life: found.life,
-            complete: found.complete,
+            complete: found.closed,
             view: view.number,
             catalog: catalog.version,
         })
@@ -172,12 +172,12 @@ impl Node {
             Stage::Initial => None,
             _ => return,
         };
-        let complete = found.map_or(Epoch::default(), |found| found.complete);
+        let (complete, closed) = found.map_or_else(Default::default, |found| (found.complete, found.closed));
         let limit = match state {
             MemberState::Up => {
                 let cut = self.view.cuts.last().filter(|cut| cut.restart == self.view.restart);
                 let limit = cut.map_or(Epoch::default(), |cut| cut.epoch);
-                assert!(complete >= limit, "{complete} is on disk, and the cluster goes back to {limit}");
+                assert!(closed >= limit, "{closed} is on disk, and the cluster goes back to {limit}");
                 limit
             }
             // All that it has, up to the first restart that went back behind it. What is newer is copied. It may be of a cluster

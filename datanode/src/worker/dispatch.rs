@@ -105,6 +105,7 @@ impl Worker {
         let Some(client) = self.cx.peers.remove_client(link) else { return };
         self.cx.links.remove(link);
         self.access.forget(link, self.cx.now);
+        self.safety.forget(link);
         self.cx.link_effect(LinkEffect::Close { link });
         self.cx.outcomes.session_gone(client.session, self.cx.now);
         self.coordinator.abort_session(&mut self.cx, client.session);
@@ -122,12 +123,14 @@ impl Worker {
             return self.on_malformed(id, Malformed("epoch from a client"));
         }
         let payload = if received == Received::New { payload } else { &[] };
+        self.cx.demand.is_in_durable_frame = header.awaits_disk();
         let handled = if self.access.restricts(id) {
             self.on_restricted_frame(id, header.epoch, payload)
         } else {
             self.cx.epoch = self.cx.epoch.max(header.epoch);
             self.dispatch_messages(id, is_client, payload)
         };
+        self.cx.demand.is_in_durable_frame = false;
         if let Err(malformed) = handled {
             return self.on_malformed(id, malformed);
         }
@@ -281,6 +284,18 @@ impl Worker {
             Kind::CopyRowsOrd => self.on_copy_rows(Said { sender, under: said_under }, body)?,
             Kind::CopyEndOrd => self.on_copy_end(Said { sender, under: said_under }, body)?,
             Kind::IncludeOrd => self.on_include(Said { sender, under: said_under }),
+            Kind::CloseOrd => {
+                let said = Said { sender, under: said_under };
+                self.closing.on_close_ord(&self.cx, (id, said), message::control(body)?)
+            }
+            Kind::ClosedRep => {
+                let said = Said { sender, under: said_under };
+                self.safety.on_closed_rep(&mut self.cx, said, message::control(body)?)
+            }
+            Kind::StatementDependencyOrd => {
+                let (transaction, epoch) = message::control(body)?;
+                self.coordinator.forward_dependency(&mut self.cx, transaction, epoch)
+            }
             _ => return Err(Malformed("message between workers")),
         }
         Ok(())
@@ -350,6 +365,9 @@ impl Worker {
             }
             Kind::DurableReq => {
                 self.redo.on_durable_req(&mut self.cx, client, Epoch(Reader::new(body, "DurableReq").u64()?))
+            }
+            Kind::SafeReq => {
+                self.safety.on_safe_req(&mut self.cx, client, Epoch(Reader::new(body, "SafeReq").u64()?))
             }
             Kind::CancelOrd => {
                 let number = Reader::new(body, "CancelOrd").u64()?;

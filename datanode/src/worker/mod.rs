@@ -76,7 +76,7 @@ use self::{
     participant::ParticipantState,
     read::{CatalogMarks, Observers, QueryScans, Snapshots},
     redis::Redis,
-    replica::{Copies, Disowned, Redo, Takeover, WriteSets},
+    replica::{Closing, Copies, Disowned, Redo, Safety, Takeover, WriteSets},
     upkeep::{
         ApiNodes, Eviction, Idleness, Marker, Measuring, Moves, Purge, Reclaim, Steps, TableSums, Ticker,
     },
@@ -131,6 +131,8 @@ pub struct Worker {
     takeover: Takeover,
     copies: Copies,
     redo: Redo,
+    closing: Closing,
+    safety: Safety,
     observers: Observers,
     snapshots: Snapshots,
     query_scans: QueryScans,
@@ -169,6 +171,8 @@ impl Worker {
             takeover: Takeover::default(),
             copies: Copies::default(),
             redo: Redo::default(),
+            closing: Closing::default(),
+            safety: Safety::default(),
             observers: Observers::default(),
             snapshots: Snapshots::default(),
             query_scans: QueryScans::default(),
@@ -296,6 +300,7 @@ impl Worker {
             }
             ToWorker::Version(version) => {
                 self.cx.version = version;
+                self.safety.advance(&mut self.cx, self.redo.durable());
                 self.redis.find_redis_databases(&mut self.cx);
                 self.eviction.find_caches(&mut self.cx, &self.redis);
                 // Older workers neither forward deadlock probes nor yield locks.
@@ -312,6 +317,7 @@ impl Worker {
                     self.coordinator.note_durable();
                 }
                 self.redo.written(&mut self.cx, durable, wanted, congested);
+                self.safety.advance(&mut self.cx, durable);
                 self.on_epoch(epoch, complete, time);
                 self.report_step();
             }
@@ -490,6 +496,7 @@ impl Linked for Worker {
     fn end_turn(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.cx.now = self.cx.now.max(now);
         std::mem::swap(&mut self.cx.effects, effects);
+        self.close_epochs();
         self.query_scans.end_turn();
         self.cx.store.record_reads();
         self.cx.pacing.end_turn();

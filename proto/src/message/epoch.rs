@@ -1,4 +1,4 @@
-//! Between the president and the data nodes: the beginning and completion of epochs.
+//! The beginning, closing and completion of epochs.
 
 use serde::{Deserialize, Serialize};
 
@@ -41,4 +41,13 @@ pub struct EpochDoneRep {
     pub congested: bool,
     /// Whether its workers have stopped serving for good: it ends once what it has is durable.
     pub stopped: bool,
+}
+
+/// Closes epochs for commits that wait for the disks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CloseOrd {
+    /// The receiver is to close the epochs up to this one.
+    pub wanted: Epoch,
+    /// The sender stamps no more write sets with this epoch or an earlier one, and this link has carried all their decisions.
+    pub decided: Epoch,
 }

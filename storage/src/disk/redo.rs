@@ -55,6 +55,7 @@ const RESET: u8 = 7;
 const STUBS: u8 = 8;
 const VACATED: u8 = 9;
 const CONTINUES: u8 = 10;
+const CLOSED: u8 = 11;
 
 /// What one version made of some keys of a partition: a commit, or a removal that a copy brought.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -130,6 +131,9 @@ pub enum Record<'a> {
     Reset(PartitionId),
     /// Rows of a checkpoint whose bodies are [stubs](crate::cold). Requires cluster version 13.
     Stubs(Rows<'a>),
+    /// The commits of this epoch and the earlier ones precede this record, for all workers of the node. Other nodes may lack some.
+    /// It was written at this cluster time. Requires cluster version 25.
+    Closed(Epoch, ClusterTime),
 }
 
 impl Record<'_> {
@@ -148,7 +152,11 @@ impl Record<'_> {
             Record::Stubs(rows) => {
                 rows.rows().try_for_each(|row| crate::cold::parse_stub(row?.body).and(fits(row?.image())))?
             }
-            Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
+            Record::Complete(_)
+            | Record::Closed(..)
+            | Record::Time(_)
+            | Record::Catalog(..)
+            | Record::Reset(_) => {}
         }
         Ok(self)
     }
@@ -199,6 +207,13 @@ pub fn put_stubs(partition: PartitionId, stubs: &[u8], out: &mut Vec<u8>) {
 pub fn put_complete(epoch: Epoch, out: &mut Vec<u8>) {
     out.put_u8(COMPLETE);
     out.put_u64(epoch.0);
+}
+
+/// Appends a [`Record::Closed`].
+pub fn put_closed(epoch: Epoch, time: ClusterTime, out: &mut Vec<u8>) {
+    out.put_u8(CLOSED);
+    out.put_u64(epoch.0);
+    out.put_u64(time.0);
 }
 
 /// Appends the record of cluster time.
@@ -281,6 +296,7 @@ fn parse<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed>
         ROWS => Ok(Record::Rows(Rows { partition: PartitionId(reader.u16()?), rows: reader.block()? })),
         STUBS => Ok(Record::Stubs(Rows { partition: PartitionId(reader.u16()?), rows: reader.block()? })),
         COMPLETE => Ok(Record::Complete(Epoch(reader.u64()?))),
+        CLOSED => Ok(Record::Closed(Epoch(reader.u64()?), ClusterTime(reader.u64()?))),
         TIME => Ok(Record::Time(ClusterTime(reader.u64()?))),
         CATALOG => Ok(Record::Catalog(Epoch(reader.u64()?), reader.u64()?)),
         _ => Err(Malformed("record")),
@@ -322,9 +338,10 @@ mod tests {
         put_rows(PartitionId(5), &mut out, |out| [row, row].iter().for_each(|row| row.encode(out)));
         put_complete(Epoch(11), &mut out);
         put_time(ClusterTime(12), &mut out);
+        put_closed(Epoch(13), ClusterTime(14), &mut out);
 
         let read: Vec<Record<'_>> = records(&out).collect::<Result<_, _>>().unwrap();
-        let [Record::Images(images), Record::Rows(copied), complete, time] = read[..] else {
+        let [Record::Images(images), Record::Rows(copied), complete, time, closed] = read[..] else {
             panic!("{read:?}")
         };
         assert_eq!((images.partition, images.version), (PartitionId(3), version));
@@ -332,6 +349,7 @@ mod tests {
         assert_eq!(copied.partition, PartitionId(5));
         assert_eq!(copied.rows().collect::<Result<Vec<_>, _>>().unwrap(), [row, row]);
         assert_eq!((complete, time), (Record::Complete(Epoch(11)), Record::Time(ClusterTime(12))));
+        assert_eq!(closed, Record::Closed(Epoch(13), ClusterTime(14)));
     }
 
     #[test]

@@ -3,7 +3,10 @@
 use std::{collections::VecDeque, ops::Range};
 
 use minicbor::{Decode, Encode};
-use twofold_proto::ids::{Epoch, Incarnation};
+use twofold_proto::{
+    ids::{Epoch, Incarnation},
+    time::ClusterTime,
+};
 
 use super::{
     frame::FrameHeader,
@@ -50,6 +53,9 @@ pub struct Span {
     pub through: Option<Epoch>,
     #[n(3)]
     extents: VecDeque<Extent>,
+    /// The last [`Record::Closed`].
+    #[n(4)]
+    closed: Option<(Epoch, ClusterTime)>,
     /// The latest complete epoch that each worker has logged.
     #[cbor(skip)]
     workers: Vec<Epoch>,
@@ -58,7 +64,14 @@ pub struct Span {
 impl Span {
     /// An incarnation that has logged nothing.
     pub fn new(life: Incarnation) -> Span {
-        Span { life, after: Epoch::default(), through: None, extents: VecDeque::new(), workers: Vec::new() }
+        Span {
+            life,
+            after: Epoch::default(),
+            through: None,
+            extents: VecDeque::new(),
+            closed: None,
+            workers: Vec::new(),
+        }
     }
 
     /// Indexes the next frame, which is at `place`.
@@ -70,6 +83,7 @@ impl Span {
             newest = newest.max(match record {
                 Record::Images(images) => images.version.epoch,
                 Record::Catalog(epoch, _) => epoch,
+                Record::Closed(epoch, time) => self.closed.insert((epoch, time)).0,
                 Record::Complete(epoch) => {
                     self.workers
                         .get_mut(usize::from(header.worker.0))
@@ -106,8 +120,18 @@ impl Span {
 
     /// The last epoch that it has.
     pub fn last_epoch(&self) -> Epoch {
-        let complete = self.extents.back().map_or(self.after, |last| last.complete);
-        self.through.map_or(complete, |through| through.min(complete))
+        let last = self.closed_tail().map_or(self.last_complete(), |(closed, _)| closed);
+        self.through.map_or(last, |through| through.min(last))
+    }
+
+    fn last_complete(&self) -> Epoch {
+        self.extents.back().map_or(self.after, |last| last.complete)
+    }
+
+    /// The last closed epoch and its time, if a system restart has kept epochs that were closed but not complete.
+    pub fn closed_tail(&self) -> Option<(Epoch, ClusterTime)> {
+        let kept = self.through?;
+        self.closed.filter(|&(closed, _)| closed.min(kept) > self.last_complete())
     }
 
     /// The first segment that it needs.
@@ -142,7 +166,7 @@ impl Span {
             read += extent.bytes();
             read >= bytes && extent.complete > after
         });
-        Some((self.extents.get(first)?.start, last.or(self.extents.back())?.complete))
+        Some((self.extents.get(first)?.start, last.map_or(self.last_epoch(), |last| last.complete)))
     }
 
     /// The next frames from `cursor` on, within one segment, until the epoch `through` is complete. `None` if there are no more.

@@ -111,7 +111,9 @@ impl<'a> IndexReader<'a> {
             for entry in run {
                 ahead.next();
                 self.index.count_read();
-                if !visit(self.key(entry.row), entry.partition, arena.row(entry.row)) {
+                let row = arena.row(entry.row);
+                self.as_of.depend_on(row.version().epoch);
+                if !visit(self.key(entry.row), entry.partition, row) {
                     return;
                 }
             }
@@ -141,7 +143,9 @@ impl<'a> IndexReader<'a> {
                 let row = is_read(entry.partition).then(|| {
                     ahead.next();
                     self.index.count_read();
-                    (entry.partition, arena.row(entry.row))
+                    let row = arena.row(entry.row);
+                    self.as_of.depend_on(row.version().epoch);
+                    (entry.partition, row)
                 });
                 if !visit(row) {
                     return Some(self.key(entry.row).to_vec());

@@ -123,6 +123,8 @@ impl Store {
     ) -> Option<(Vec<u64>, Stop, u64)> {
         let table = step.target.table;
         let index = self.indexes.built_inverted(table, step.target.index?)?;
+        self.watch.pass_count(table);
+        self.watch.depend_on(index.removal);
         let mut reader = Reader::new(from, "position");
         let mut resume = || {
             let (number, partition, tag) = (reader.u32().ok()?, reader.u16().ok()?, reader.u32().ok()?);

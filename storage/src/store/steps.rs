@@ -142,7 +142,7 @@ impl Store {
         out: &mut Vec<u8>,
     ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
         let is_read = |partition, entry: &Entry| is_read(partition, self.arena.row(entry.row));
-        self.scan_current_range(AsOf::LATEST, schema, step, is_read, now, out)
+        self.scan_current_range(self.latest(), schema, step, is_read, now, out)
     }
 
     /// A step of a scan that has no retained versions to merge.

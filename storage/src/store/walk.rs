@@ -119,7 +119,7 @@ pub(super) trait Source<'a> {
 impl Store {
     /// A reader of an ordered index; `None` if the index does not exist or is not built yet.
     pub fn index_reader(&self, table: TableId, index: IndexId) -> Option<IndexReader<'_>> {
-        self.index_reader_as_of(AsOf::LATEST, table, index)
+        self.index_reader_as_of(self.latest(), table, index)
     }
 
     /// Likewise in a snapshot. The caller merges the reader's entries with the retained versions.
@@ -152,6 +152,7 @@ impl Store {
         };
         Some(match &step.source {
             StepSource::Count => {
+                self.watch.pass_count(schema.id);
                 self.drain(fragments(0), AsOf::LATEST.merger(std::iter::empty()), from, visitor)
             }
             StepSource::Fragments(tags) => {

@@ -10,10 +10,14 @@ use crate::arena::StoredRow;
 /// The retained versions of one table, and the epoch of a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct AsOf<'a> {
-    pub(super) epoch: Epoch,
-    pub(super) table: Option<&'a TableVersions>,
-    /// Set for an optimistic snapshot, which has no retained versions.
-    pub(super) watch: Option<&'a Watch>,
+    epoch: Epoch,
+    table: Option<&'a TableVersions>,
+    /// Set for a read whose dependencies count.
+    watch: Option<&'a Watch>,
+    /// An optimistic snapshot has no retained versions, and reports later changes to `watch`.
+    is_optimistic: bool,
+    /// Rows up to this epoch are visible, and are no dependencies.
+    plain: Epoch,
 }
 
 /// A position in a scan that has retained versions.
@@ -28,17 +32,38 @@ pub(crate) struct OldEntry<'a> {
 }
 
 impl<'a> AsOf<'a> {
-    /// Reads the current rows.
-    pub const LATEST: AsOf<'static> = AsOf { epoch: Epoch(u64::MAX), table: None, watch: None };
+    /// Reads the current rows, for the store's own use.
+    pub const LATEST: AsOf<'static> = AsOf::new(Epoch(u64::MAX), None);
 
-    pub(crate) fn watching(watch: &'a Watch, epoch: Epoch) -> AsOf<'a> {
-        AsOf { epoch, table: None, watch: Some(watch) }
+    pub(super) const fn new(epoch: Epoch, table: Option<&'a TableVersions>) -> AsOf<'a> {
+        AsOf { epoch, table, watch: None, is_optimistic: false, plain: epoch }
+    }
+
+    /// The same rows for a read that reports its dependencies.
+    #[inline]
+    pub(crate) fn watched_by(self, watch: &'a Watch) -> AsOf<'a> {
+        AsOf { watch: Some(watch), plain: self.epoch.min(watch.settled), ..self }
+    }
+
+    pub(crate) fn optimistic(watch: &'a Watch, epoch: Epoch) -> AsOf<'a> {
+        AsOf { is_optimistic: true, ..AsOf::new(epoch, None).watched_by(watch) }
+    }
+
+    /// A later change hides the epoch of the state that the snapshot sees, which is at most its own.
+    #[inline]
+    pub(crate) fn depend_on(&self, change: Epoch) {
+        if change > self.plain
+            && let Some(watch) = self.watch
+        {
+            watch.depend_on(change.min(self.epoch));
+        }
     }
 
     /// Notes that a read has passed index entries, among which one was removed in this epoch.
     #[inline]
     pub(crate) fn pass_removal(&self, epoch: Epoch) {
-        if let Some(watch) = self.watch {
+        self.depend_on(epoch);
+        if let Some(watch) = self.watch.filter(|_| self.is_optimistic) {
             watch.pass_gap(epoch > self.epoch);
         }
     }
@@ -72,11 +97,17 @@ impl<'a> AsOf<'a> {
     /// A current row, if the snapshot sees it.
     #[inline]
     pub(crate) fn current(&self, row: StoredRow<'a>) -> Option<StoredRow<'a>> {
-        let is_newer = row.version().epoch > self.epoch;
-        if let Some(watch) = self.watch {
-            watch.pass_row(is_newer, row.expiry());
+        let epoch = row.version().epoch;
+        if self.is_optimistic
+            && let Some(watch) = self.watch
+        {
+            watch.pass_row(epoch > self.epoch, row.expiry());
         }
-        (!is_newer).then_some(row)
+        if epoch <= self.plain {
+            return Some(row);
+        }
+        self.depend_on(epoch);
+        (epoch <= self.epoch).then_some(row)
     }
 
     pub(crate) fn old_row(&self, partition: PartitionId, tag: u32, key: &[u8]) -> Option<StoredRow<'a>> {

@@ -220,6 +220,8 @@ pub struct Transaction {
     pub isolation: Isolation,
     /// Whether the commit was to be answered only once its epoch was on disk.
     pub durable: bool,
+    /// Whether it was to be answered only once no restart could undo what it had read.
+    pub has_safe_reads: bool,
     /// When the client sent its first message.
     pub invoked: Time,
     /// When the client was told how it ended, and what; `None` if it is still open.
@@ -319,6 +321,7 @@ impl History {
             id,
             isolation,
             durable: false,
+            has_safe_reads: false,
             invoked: now,
             answer: None,
             forgotten: false,
@@ -382,7 +385,7 @@ impl History {
     ///
     /// Drops what was committed in a lost epoch, and what only read and saw something of a lost epoch, or may have: who found no
     /// row within the `window` before the crash may have seen a delete that was lost. What was answered in that time without
-    /// an epoch may have survived or not, if it was not to be on disk.
+    /// an epoch may have survived or not, if it was not to be on disk. Safe reads all stay.
     pub fn surviving(&self, restart: &SystemRestart, window: Duration) -> History {
         let in_window = |transaction: &Transaction| {
             transaction.invoked < restart.back && restart.crashed.since(transaction.completed()) <= window
@@ -391,6 +394,7 @@ impl History {
             operation.version_seen().is_some_and(|version| restart.lost(version.epoch))
         };
         let gone = |transaction: &Transaction| match transaction.epoch() {
+            _ if transaction.has_safe_reads => false,
             Some(epoch) => restart.lost(epoch),
             None if transaction.changes() => false,
             None => in_window(transaction) || transaction.operations.iter().any(saw_lost),

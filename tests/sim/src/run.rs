@@ -450,7 +450,7 @@ impl Run<'_> {
 
     fn on_output(&mut self, output: Output) {
         match output {
-            Output::Answer { process, token, answer } => {
+            Output::Answer { process, token, answer, dependency } => {
                 if token & OWN == OWN {
                     self.answer = Some((token, answer));
                     return;
@@ -469,7 +469,7 @@ impl Run<'_> {
                 }
                 if token & OWN == sql::TOKENS {
                     if let Some(sql) = &self.sql {
-                        sql.answered(process, token, answer);
+                        sql.answered(process, token, answer, dependency);
                     }
                     return;
                 }
@@ -590,6 +590,7 @@ impl Run<'_> {
             catalog,
             version: process.client_machine().map(|client| client.cluster_version()).unwrap_or_default(),
             client: process.client_machine(),
+            durability: self.scenario.config.durability,
             number: &mut self.number,
         };
         act(&mut *self.workloads[user.workload], user.number, context)

@@ -5,6 +5,7 @@ mod disk_tables;
 pub use disk_tables::{DISK_SEEDS, DiskTables, has_disk_tables};
 use twofold_datanode::{mutation::Mutation, worker::Pace};
 use twofold_proto::{
+    Durability,
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
     format::ClusterVersion,
     ids::NodeId,
@@ -162,6 +163,20 @@ pub const COMBINED_SEEDS: std::ops::Range<u64> = 12_000_000..13_000_000;
 /// The deliberate faults in direct reads.
 const DIRECT_READ_MUTATIONS: [Mutation; 3] =
     [Mutation::DirectReadIgnoresLease, Mutation::DirectReadPassesWriteSets, Mutation::ReadBeforeSeal];
+
+/// The deliberate faults in durable commits.
+const DURABILITY_MUTATIONS: [Mutation; 5] = [
+    Mutation::ClosePastOpenStamp,
+    Mutation::CloseWithoutPeers,
+    Mutation::TrustOneDisk,
+    Mutation::CloseAcrossViews,
+    Mutation::HideDependencies,
+];
+
+/// Whether the cluster of a seed keeps the default durability, as one that starts with an old release also does.
+pub fn has_default_durability(seed: u64) -> bool {
+    seed % 11 < 5
+}
 
 /// A feature of large clusters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -321,7 +336,7 @@ impl Scenario {
             22..28 => Profile::Everything,
             _ => Profile::Loss,
         };
-        Scenario::with(seed, profile, &mut random).with_extras().with_disk_tables()
+        Scenario::with(seed, profile, &mut random).with_extras().with_disk_tables().with_durability()
     }
 
     /// The scenario of this seed with faults of this profile.
@@ -329,7 +344,7 @@ impl Scenario {
         let mut random = Random::new(seed);
         // As much as is drawn where the profile is.
         random.next_u64();
-        Scenario::with(seed, profile, &mut random).with_extras().with_disk_tables()
+        Scenario::with(seed, profile, &mut random).with_extras().with_disk_tables().with_durability()
     }
 
     /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, two run
@@ -431,6 +446,32 @@ impl Scenario {
             self.mix.extend((!self.is_upgrade()).then_some((Mix::RangeUpdates, 3)));
         }
         self
+    }
+
+    /// Sets the cluster's durability. With `memory`, more is in flight when a fault strikes, and more is lost in a system restart.
+    fn with_durability(mut self) -> Scenario {
+        let has_default = match self.mutation {
+            Some(mutation) => DURABILITY_MUTATIONS.contains(&mutation),
+            None => has_default_durability(self.seed),
+        };
+        if !has_default && !self.starts_with_old_release() {
+            self.config.durability = Durability::Memory;
+        }
+        self
+    }
+
+    /// Fits the scenario to a deliberate fault in durable commits: busy users, and frequent losses of whole node groups.
+    fn aim_at_durability(&mut self, mutation: Mutation) {
+        let (replicas, nodes) = match mutation {
+            // Only a second backup can miss a decision that the new primary has.
+            Mutation::CloseAcrossViews => (3, 3),
+            Mutation::ClosePastOpenStamp => (2, 4),
+            _ if DURABILITY_MUTATIONS.contains(&mutation) => (2, 2),
+            _ => return,
+        };
+        (self.config, self.workers) = (config(replicas, nodes, 1, 2, 8), vec![1; nodes.into()]);
+        self.mix = vec![(Mix::Lists(16), 8), (Mix::Bank(16), 8), (Mix::Registers(40), 8)];
+        (self.rest, self.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
     }
 
     /// Keeps the workloads that need none of SQL's operations.
@@ -782,6 +823,7 @@ impl Scenario {
             | Mutation::UpBeforeDurable
             | Mutation::HideSealedEpochs
             | Mutation::CommitUnheardOf => Profile::Loss,
+            _ if DURABILITY_MUTATIONS.contains(&mutation) => Profile::Loss,
             Mutation::NotFoundMeansAborted => *random.pick(&[Profile::Network, Profile::Pauses]),
             _ => *random.pick(&[Profile::Deaths, Profile::Everything, Profile::Pauses]),
         };
@@ -889,7 +931,8 @@ impl Scenario {
         scenario.aim_at_redis(mutation);
         scenario.aim_at_direct_reads(mutation);
         scenario.aim_at_disk_tables(mutation);
-        scenario
+        scenario.aim_at_durability(mutation);
+        scenario.with_durability()
     }
 
     /// Much is committed that is not on disk yet, in little redo, so that checkpoints follow each other; and the next fault comes

@@ -206,7 +206,7 @@ impl Thread {
         presence: &Arc<Presence>,
         share: Rc<crate::auth::limits::Share>,
     ) {
-        let handle = presence.handle(&self.handle, share.account());
+        let handle = presence.handle(&self.handle, share.account()).deferring();
         runner.charge_to(share, host::new(self.server.clone(), handle));
     }
 

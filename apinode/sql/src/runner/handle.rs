@@ -227,9 +227,7 @@ impl Handle {
 
     async fn describe_snapshot(&self) -> Option<SnapshotDescription> {
         let request = Extension::DescribeSnapshot(self.snapshot.as_ref()?.handle).into();
-        let answer =
-            InFlight { host: &*self.host, ticket: Some(self.host.start(request, Admission::Bypass)) };
-        SnapshotDescription::of(&answer.await)
+        SnapshotDescription::of(&send_aside(&*self.host, request).await)
     }
 
     fn send(&self, request: Request, admission: Admission) -> InFlight<'_> {
@@ -343,6 +341,11 @@ impl Drop for Early {
             self.host.forget(self.ticket);
         }
     }
+}
+
+/// Sends a request that is in no scope, needs no admission, and does not count as a round trip.
+pub(super) fn send_aside(host: &dyn Host, request: Request) -> InFlight<'_> {
+    InFlight { host, ticket: Some(host.start(request, Admission::Bypass)) }
 }
 
 /// The future of a request's answer.

@@ -10,7 +10,7 @@ use std::{
 
 use twofold_cluster_client::{
     query::Query,
-    request::{Answer, CatalogVersion, Request, Results},
+    request::{Answer, CatalogVersion, Dependency, Durability, Request, Results},
 };
 use twofold_proto::{
     config::ClusterConfig,
@@ -67,6 +67,15 @@ pub trait Cluster {
 
     /// Ends a ticket whose answer nobody awaits. The request may still run.
     fn forget(&self, ticket: Ticket);
+
+    /// What the answers so far rest on, if this host defers the wait for the disks. Otherwise it is empty.
+    fn dependency(&self) -> Dependency;
+
+    /// Likewise, and begins anew.
+    fn take_dependency(&self) -> Dependency;
+
+    /// The durability of tables that have none of their own.
+    fn default_durability(&self) -> Durability;
 
     /// An unused handle for a transaction or snapshot.
     fn new_handle(&self) -> u64;

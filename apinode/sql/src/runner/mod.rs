@@ -22,6 +22,7 @@ mod cursor;
 mod ddl;
 mod delivery;
 mod digest;
+mod durable;
 mod handle;
 mod host;
 mod load;

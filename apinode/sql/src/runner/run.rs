@@ -19,6 +19,7 @@ use super::{
         change_locks::ChangeLock, define, hidden::HiddenNames, rebuild::LAST_PASS_ROWS,
         temporary::TemporaryTables,
     },
+    durable::{UsedTables, await_safe, withdraw},
     handle::Handle,
     named::NamedStatements,
     output::Output,
@@ -73,6 +74,7 @@ pub struct Runner {
     /// Its results are charged to the account of `share`.
     pub(super) handle: Handle,
     pub(super) transaction: TransactionState,
+    pub(super) used_tables: UsedTables,
     pub(super) table_locks: Option<TableLocks>,
     pub(super) change_lock: Option<ChangeLock>,
     pub(super) metadata: Metadata,
@@ -113,6 +115,7 @@ impl Runner {
             skipped_rows: 0,
             share,
             transaction: TransactionState::default(),
+            used_tables: UsedTables::default(),
             table_locks: None,
             change_lock: None,
             metadata: Metadata::default(),
@@ -275,6 +278,7 @@ impl Runner {
         let binding = self.binding_of(statement);
         let outer_binding = std::mem::replace(&mut self.metadata.binding, binding);
         self.metadata.is_stale = false;
+        statement.origin().into_iter().for_each(|origin| self.used_tables.add(&origin.tables));
         let is_autocommit = !self.transaction.is_open() && self.session.autocommit;
         let entered = match statement.program_tables {
             Some(_) => self.enter_with_programs(statement),
@@ -303,6 +307,12 @@ impl Runner {
             && let Err(interrupted) = self.presence.check()
         {
             *error = interrupted;
+        }
+        if depth == 0
+            && let Some(dependency) = self.awaited_after(statement, &result)
+            && let Err(error) = await_safe(&*host, dependency).await
+        {
+            result = Err(withdraw(result, error, output));
         }
         self.programs.tables = outer_tables;
         (self.metadata.binding, self.metadata.holder) = (outer_binding, None);

@@ -149,6 +149,9 @@ impl Runner {
             {
                 self.count(kind);
             }
+            if planned.is_err() {
+                Box::pin(self.await_implicit_commit()).await;
+            }
             let statement = planned.inspect_err(|error| {
                 self.session.warnings = error_warnings(error);
                 self.session.row_count = -1;
@@ -168,7 +171,7 @@ impl Runner {
                 self.programs.forget_statement();
             }
             let round_trips = self.handle().round_trips();
-            let result = self.run(&statement, values, output).await;
+            let result = self.run_gated(&statement, values, output).await;
             // Those of a procedure's statements are counted with its CALL.
             if self.programs.depth() == 0 {
                 let own = self.handle().round_trips().saturating_sub(round_trips);

@@ -12,7 +12,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use crate::request::{Durability, TransactionToken};
+use crate::request::{Durability, Policy, TransactionToken};
 
 use super::{Bounds, NEVER};
 
@@ -51,7 +51,7 @@ pub(super) enum Stage {
     Asking(LinkId),
     /// Its outcome is asked for at this time, or with the next view.
     AskLater(Time),
-    /// Committed in this epoch, which is to be durable before it is answered.
+    /// Committed in this epoch, which is to be safe before it is answered.
     Held(Epoch),
 }
 
@@ -141,11 +141,12 @@ pub(super) struct Terms {
     /// Whether the deadline is a default, which a busy worker may put off.
     pub is_extensible: bool,
     pub within: Within,
+    pub policy: Policy,
 }
 
 impl From<Time> for Terms {
     fn from(deadline: Time) -> Terms {
-        Terms { deadline, is_extensible: false, within: Within::Nothing }
+        Terms { deadline, is_extensible: false, within: Within::Nothing, policy: Policy::default() }
     }
 }
 
@@ -161,7 +162,13 @@ pub(super) struct Call {
     /// See [`Terms`].
     pub is_extensible: bool,
     pub within: Within,
+    pub policy: Policy,
+    /// That of its policy or its tables. For a read, it is resolved only once there is a dependency.
     pub durability: Durability,
+    /// The newest epoch that its answer rests on, if that may not be safe.
+    pub dependency: Epoch,
+    /// Whether that is the epoch of its own commit.
+    pub has_committed: bool,
     /// Where it is sent.
     pub partition: PartitionId,
     pub attempts: u32,
@@ -284,7 +291,10 @@ impl Calls {
                 deadline: NEVER,
                 is_extensible: false,
                 within: Within::Nothing,
+                policy: Policy::default(),
                 durability: Durability::Memory,
+                dependency: Epoch::default(),
+                has_committed: false,
                 partition: PartitionId(0),
                 attempts: 0,
                 error: None,

@@ -20,7 +20,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use super::{Client, Effect, NEVER, calls::AHEAD};
+use super::{Client, Effect, NEVER, calls::AHEAD, dependencies::TableDurability};
 use crate::request::CatalogVersion;
 
 /// How soon workers are told that the mark has moved, if something goes to them anyway; and at the latest.
@@ -262,7 +262,8 @@ impl Client {
             Kind::TransactionConf => self.on_transaction_conf(link, body),
             Kind::TransactionRef => self.on_transaction_ref(link, message::control(body)?),
             Kind::StreamConf => self.on_stream_conf(body),
-            Kind::DurableConf => self.on_durable_conf(body),
+            Kind::DurableConf | Kind::SafeConf => self.on_durable_conf(kind, body),
+            Kind::DependencyOrd => self.on_dependency_ord(link, body),
             Kind::InspectConf => {
                 self.on_inspect_conf(link, message::control(body)?, body.len());
                 Ok(())
@@ -333,6 +334,7 @@ impl Client {
             self.outdated_config = Some(Box::new(config));
             return;
         }
+        self.tables = TableDurability::new(config.durability);
         let config = Arc::new(config);
         self.effects.push(Effect::Config(config.clone()));
         if !config.roster.is_initial() {
@@ -364,6 +366,7 @@ impl Client {
         }
         self.has_catalog = true;
         self.catalog = catalog;
+        self.tables.clear();
         self.announce_catalog();
         self.tell_catalog();
         self.changes_known();
@@ -420,12 +423,14 @@ impl Client {
     /// The cluster was begun anew: nothing of what the former one had is there. Of tables it hears when there are some.
     fn forget_cluster(&mut self) {
         self.catalog = Definitions::default();
+        self.tables.clear();
         self.epoch = Epoch::default();
         self.lose_held();
         // Revisions of the node lists start again too.
         if let Some(config) = self.outdated_config.take().map(Arc::<ClusterConfig>::from) {
             self.effects.push(Effect::Config(config.clone()));
             self.relink_management(&config);
+            self.tables = TableDurability::new(config.durability);
             self.config = Some(config);
         }
     }

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, mem, ops::Range};
 use twofold_proto::{
     direct::{Attempt, DirectRead, LocalWorkers, Requests},
     figure::{Figure, FigureKind},
-    ids::WorkerId,
+    ids::{Epoch, WorkerId},
     limits::KEY_BYTES_MAX,
     links::LinkId,
     message::{Kind, Life},
@@ -18,11 +18,11 @@ use twofold_proto::{
 
 use super::{
     Client, Effect,
-    calls::{Owner, Stage, Terms, Within},
+    calls::{Owner, Stage, Terms},
     cluster::Peer,
     dispatch::Address,
 };
-use crate::request::Operations;
+use crate::request::{Dependency, Durability, Operations};
 
 /// A larger batch pays little for its message, and gains from prefetching and from several workers.
 pub(super) const BATCH_MAX: u16 = u128::BITS as u16;
@@ -103,7 +103,7 @@ impl Client {
                 Deferred::Call(slot) if !self.read_step(slot, workers) => self.send_call(slot),
                 Deferred::Call(_) => {}
                 Deferred::Batch(batch, terms, operations) => {
-                    let answered = self.read_keys(batch, terms.within, &operations, workers);
+                    let answered = self.read_keys(batch, terms, &operations, workers);
                     if answered.count_ones() < operations.count.into() {
                         self.start_batch(batch, terms, &operations, answered);
                     }
@@ -129,8 +129,9 @@ impl Client {
         let (link, kind) = (address.link(call.partition), call.work.kind());
         let kind = address.begin_read(kind, call.spread_from(), &mut direct.request);
         call.encode(slot, &mut direct.request);
-        let accept = |client: &mut Client, kind, reply: &[u8]| {
+        let accept = |client: &mut Client, kind, reply: &[u8], dependency: Option<Epoch>| {
             client.calls.get_mut(slot).stage = Stage::Sent(link);
+            dependency.into_iter().for_each(|epoch| client.add_dependency(slot, epoch));
             client.on_worker_message(link, kind, reply).expect("a worker's reply fits its request");
             true
         };
@@ -141,7 +142,7 @@ impl Client {
     fn read_keys(
         &mut self,
         batch: u32,
-        within: Within,
+        Terms { within, policy, .. }: Terms,
         operations: &Operations,
         workers: &mut dyn LocalWorkers,
     ) -> u128 {
@@ -183,10 +184,18 @@ impl Client {
                     out.put(&operations.bytes[bytes.clone()]);
                 });
             }
-            let mut positions = reads.iter().map(|&(_, position, _)| position);
-            self.try_read((reads[0].0, kind), Some(reads.len()), workers, |client, _, reply| {
-                let operation = positions.next().expect("each answer has its request");
-                let is_whole = client.tell_read(Owner::Part { batch, operation }, &reply[size_of::<u32>()..]);
+            let mut rest = reads.iter();
+            self.try_read((reads[0].0, kind), Some(reads.len()), workers, |client, _, reply, epoch| {
+                let (_, operation, bytes) = rest.next().expect("each answer has its request").clone();
+                let mut dependency = Dependency::default();
+                if let Some(epoch) = epoch.filter(|&epoch| !client.held.is_safe(epoch))
+                    && policy.durability != Some(Durability::Memory)
+                {
+                    let is_durable = client.durability_of(policy, &operations.bytes[bytes]).is_disk();
+                    dependency = Dependency { epoch, is_durable, ..dependency };
+                }
+                let (owner, result) = (Owner::Part { batch, operation }, &reply[size_of::<u32>()..]);
+                let is_whole = client.tell_read(owner, result, dependency);
                 answered |= u128::from(is_whole) << operation;
                 is_whole
             });
@@ -197,14 +206,14 @@ impl Client {
     }
 
     /// Offers [`Direct::request`], a step of a scan or so many `keys`, to the worker at the other end of a link. Passes each answer to
-    /// `accept`, and returns the number of those that it takes.
+    /// `accept` with the epoch that they rest on, and returns the number of those that it takes.
     #[inline]
     fn try_read(
         &mut self,
         (link, kind): (LinkId, Kind),
         keys: Option<usize>,
         workers: &mut dyn LocalWorkers,
-        mut accept: impl FnMut(&mut Client, Kind, &[u8]) -> bool,
+        mut accept: impl FnMut(&mut Client, Kind, &[u8], Option<Epoch>) -> bool,
     ) -> u64 {
         let (worker, asked) = (self.local_worker(link), keys.unwrap_or(1) as u64);
         let Some(direct) = &mut self.direct else { return 0 };
@@ -215,7 +224,7 @@ impl Client {
         let (attempt, mut accepted) = (worker.map(|worker| workers.try_read(worker, &read, &mut reply)), 0);
         direct.request.clear();
         direct.request.shrink_to(SPARE_BYTES_MAX);
-        if let Some(Attempt::Answered(kind, epoch)) = attempt {
+        if let Some(Attempt::Answered { kind, epoch, dependency }) = attempt {
             // As with a frame, no later commit of this client precedes what it has read.
             self.epoch = self.epoch.max(epoch);
             if let Some(Peer::Worker { epoch: heard, .. }) = self.peers.get_mut(&link) {
@@ -223,8 +232,8 @@ impl Client {
             }
             let mut answers = Reader::new(&reply, "direct reply");
             while !answers.is_empty() {
-                accepted +=
-                    u64::from(accept(self, kind, answers.block().expect("a reply consists of blocks")));
+                let answer = answers.block().expect("a reply consists of blocks");
+                accepted += u64::from(accept(self, kind, answer, dependency));
             }
         }
         if let Some(direct) = &mut self.direct {

@@ -3,6 +3,7 @@
 use twofold_proto::{
     access::transaction_number,
     error::{Error, ErrorClass, ErrorCode},
+    format::ClusterVersion,
     ids::{Epoch, PartitionId, ViewNumber},
     links::LinkId,
     message::{
@@ -13,7 +14,7 @@ use twofold_proto::{
     wire::Writer,
 };
 
-use crate::request::{Answer, Durability, Failure, TransactionToken};
+use crate::request::{Answer, Dependency, Durability, Failure, TransactionToken};
 
 use super::{
     Client, LEARNED_MAX, NEVER,
@@ -119,7 +120,7 @@ impl Client {
         partition: PartitionId,
         fill: impl FnOnce(&mut Vec<u8>),
     ) -> Result<u32, Error> {
-        let (bounds, Terms { deadline, is_extensible, within }) = (&self.setup.bounds, terms.into());
+        let (bounds, Terms { deadline, is_extensible, within, policy }) = (&self.setup.bounds, terms.into());
         if self.stopping {
             return Err(Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
@@ -143,6 +144,7 @@ impl Client {
         (call.deadline, call.partition, call.attempts, call.since) = (deadline, partition, 0, now);
         (call.durability, call.is_extensible, call.within) = (Durability::Memory, is_extensible, within);
         (call.timestamp, call.committing, call.disowned, call.cancelled) = (timestamp, false, false, false);
+        (call.policy, call.dependency, call.has_committed) = (policy, Epoch::default(), false);
         fill(&mut call.body);
         self.calls.bytes += call.body.len();
         self.next_sweep = self.next_sweep.min(deadline);
@@ -249,6 +251,9 @@ impl Client {
         let kind = call.work.kind();
         if address.snapshot.is_none() {
             link.send_locking(kind, call.within.lock_options(), |out| call.encode(slot, out));
+            if commits && call.durability == Durability::Disk && self.cluster_version >= ClusterVersion::V25 {
+                link.note_durable_commit();
+            }
             return Ok(());
         }
         link.send(Kind::SnapshotReq as u8, 0, |out| {
@@ -272,6 +277,8 @@ impl Client {
             return self.conclude_failed(slot, error, None, TransactionState::Aborted);
         }
         call.error = Some(Box::new(error));
+        // Only a call that begins its transaction waits, and the next attempt reads everything again.
+        call.dependency = Epoch::default();
         self.set_stage(slot, Stage::Waiting(at));
     }
 
@@ -496,17 +503,23 @@ impl Client {
         let token = (error.code == ErrorCode::OutcomePending).then(|| call.users_token());
         let timestamp = if is_transaction { call.timestamp } else { 0 };
         let failure = Failure { error, operation, state, token, timestamp };
+        // Only a permanent failure says something about the rows.
+        let is_informative = failure.error.code.class() == ErrorClass::Permanent;
+        let mut basis = self.basis(slot, state);
+        if !is_informative {
+            basis.dependency = Dependency::default();
+        }
         for &owner in &sharers {
-            self.tell_operation(owner, Err(failure.clone()));
+            self.tell_dependent(owner, Err(failure.clone()), basis);
         }
         self.calls.put_back(slot, sharers);
         match owner {
             Owner::Nobody => {}
-            Owner::Operation(_) | Owner::Part { .. } => self.tell_operation(owner, Err(failure)),
+            Owner::Operation(_) | Owner::Part { .. } => self.tell_dependent(owner, Err(failure), basis),
             Owner::Piece(number) => self.piece_failed(number, failure),
             Owner::Request(token) => {
                 let handle = self.handle_of(slot);
-                self.answer(token, Answer::Failed(failure));
+                self.answer_on(token, Answer::Failed(failure), basis);
                 self.statement_over(handle, state);
             }
         }
@@ -550,6 +563,7 @@ impl Client {
 
     /// A worker is busy with a large commit, for which requests may have to wait.
     pub(super) fn extend_deadlines(&mut self) {
+        self.held.extend_deadlines(self.now + BUSY_EXTENSION, BUSY_EXTENSION_MAX);
         for call in self.calls.slots.iter_mut().filter(|call| call.is_extensible && !call.cancelled) {
             call.deadline =
                 call.deadline.max((self.now + BUSY_EXTENSION).min(call.since + BUSY_EXTENSION_MAX));
@@ -688,6 +702,12 @@ impl Client {
 }
 
 impl Call {
+    #[inline]
+    pub(super) fn terms(&self) -> Terms {
+        let &Call { deadline, is_extensible, within, policy, .. } = self;
+        Terms { deadline, is_extensible, within, policy }
+    }
+
     /// The name of its transaction, for the user who may ask what became of it.
     pub(super) fn users_token(&self) -> TransactionToken {
         TransactionToken { durable: self.durability == Durability::Disk, ..self.token }

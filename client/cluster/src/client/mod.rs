@@ -15,7 +15,8 @@
 //! | `transactions` | transactions in one request, and interactive ones |
 //! | `large` | requests with large values, which take several requests of their own |
 //! | `outcome` | what became of a commit whose answer was lost |
-//! | `durable` | commits that are answered once they are on all disks |
+//! | `dependencies` | which requests are durable, and what their answers rest on |
+//! | `durable` | answers that wait for the disks |
 //! | `session` | numbers of transactions and commits, and the mark |
 //! | `catalog` | changes of the catalog |
 //! | `stream` | requests of the change stream |
@@ -39,6 +40,7 @@
 mod calls;
 mod catalog;
 mod cluster;
+mod dependencies;
 mod direct;
 mod dispatch;
 mod durable;
@@ -86,11 +88,14 @@ use twofold_proto::{
 };
 
 pub use self::origins::Origin;
-use crate::request::{Answer, CatalogVersion, Durability, Extension, HandedOut, Request, Scope};
-use calls::{Calls, Terms, Within};
+use crate::request::{
+    Answer, CatalogVersion, Dependency, Durability, Extension, HandedOut, Options, Policy, Request, Scope,
+};
+use calls::{Calls, Owner, Terms, Within};
 use catalog::Change;
 use cluster::{Peer, Routes};
-use durable::Held;
+use dependencies::TableDurability;
+use durable::{Basis, Held};
 use inspect::Inspections;
 use large::Jobs;
 use operations::{Batches, UnsentReads};
@@ -175,6 +180,8 @@ pub enum Input<'a> {
         token: u64,
         /// What it asks.
         request: Request,
+        /// How durable it is, and who waits for that.
+        policy: Policy,
     },
     /// One operation as a transaction of its own, in the default deadline; answered in one of [`Effect::Replies`].
     /// What is asked so costs no allocation.
@@ -209,6 +216,8 @@ pub enum Effect {
         token: u64,
         /// The answer.
         answer: Answer,
+        /// What it rests on, if its request was deferred.
+        dependency: Dependency,
     },
     /// Answers to [`Input::Operation`]s, in the order in which they came.
     Replies(Replies),
@@ -313,6 +322,9 @@ pub struct Client {
     ranges: Ranges,
     unsent_reads: UnsentReads,
     held: Held,
+    tables: TableDurability,
+    /// That of the request that is being submitted.
+    policy: Policy,
     /// By the frontend's handle.
     transactions: BTreeMap<u64, Interactive>,
     jobs: Jobs,
@@ -386,6 +398,8 @@ impl Client {
             ranges: Ranges::default(),
             unsent_reads: UnsentReads::default(),
             held: Held::default(),
+            tables: TableDurability::default(),
+            policy: Policy::default(),
             transactions: BTreeMap::new(),
             jobs: Jobs::default(),
             changes: BTreeMap::new(),
@@ -505,6 +519,7 @@ impl Client {
     /// Whether nothing is under way: no request, no question, no open transaction.
     pub fn is_idle(&self) -> bool {
         self.calls.len() == 0
+            && !self.held.has_answers()
             && self.changes.is_empty()
             && self.transactions.is_empty()
             && self.snapshots.len() == 0
@@ -526,7 +541,14 @@ impl Client {
             deadline: self.now + deadline.unwrap_or(DEFAULT_DEADLINE.max(lock_wait)),
             is_extensible: deadline.is_none(),
             within,
+            policy: self.policy,
         }
+    }
+
+    /// The terms of a request with these options.
+    #[inline]
+    fn terms_of(&self, options: &Options, within: Within) -> Terms {
+        Terms { policy: self.policy.with(options.durability), ..self.terms(options.deadline, within) }
     }
 
     /// Whether the cluster has this version. Fails temporarily while that is unknown.
@@ -570,12 +592,18 @@ impl Client {
         self.effects.push(Effect::Link(effect));
     }
 
+    /// Gives an answer that rests on no commit.
     fn answer(&mut self, token: u64, answer: Answer) {
+        self.deliver(token, answer, Dependency::default());
+    }
+
+    #[inline]
+    fn deliver(&mut self, token: u64, answer: Answer, dependency: Dependency) {
         if self.jobs.has_asked(token) {
-            return self.jobs.deliver(token, answer);
+            return self.jobs.deliver_answer(token, answer, dependency);
         }
         self.counters.answered += 1;
-        self.effects.push(Effect::Answer { token, answer });
+        self.effects.push(Effect::Answer { token, answer, dependency });
     }
 
     fn answer_error(&mut self, token: u64, error: Error) {
@@ -584,7 +612,7 @@ impl Client {
 
     fn submit(&mut self, token: u64, request: Request) {
         self.counters.submitted += 1;
-        if self.stopping {
+        if self.stopping && !matches!(request, Request::AwaitSafe(_)) {
             return self.answer_error(token, Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
         let (within, request) = match request {
@@ -605,10 +633,11 @@ impl Client {
 
     fn submit_extension(&mut self, token: u64, extension: Extension) {
         match extension {
-            Extension::BlindTransaction(operations) => {
+            Extension::BlindTransaction(operations, durability) => {
                 match self.require(ClusterVersion::V20, "blind transactions") {
                     Ok(()) => {
-                        let (isolation, options) = Default::default();
+                        let (isolation, options) =
+                            (Default::default(), Options { durability, ..Options::default() });
                         self.submit_transaction(token, operations, isolation, &options, Within::Blind);
                     }
                     Err(error) => self.answer_error(token, error),
@@ -640,6 +669,10 @@ impl Client {
             Request::RangeStep(step) => self.submit_range(token, step, within),
             Request::Status(question) => self.submit_question(token, question),
             Request::AwaitDurable(epoch) => self.await_durable(token, epoch),
+            Request::AwaitSafe(dependency) => {
+                let basis = Basis::new(dependency, self.terms(None, within));
+                self.hold_answer(Owner::Request(token), Answer::Safe, basis);
+            }
             Request::Change(change) => self.submit_change(token, change),
             Request::Inspect(subject) => self.submit_inspection(token, subject),
             Request::Stream(request) => self.submit_stream(token, &request),
@@ -649,16 +682,11 @@ impl Client {
         }
     }
 
-    /// The durability of a call with this choice.
-    fn durability(&self, choice: Option<Durability>) -> Durability {
-        choice.or(self.config.as_ref().map(|config| config.durability)).unwrap_or_default()
-    }
-
-    fn submit_single(&mut self, token: u64, durability: Durability, operation: &OperationRef<'_>) {
+    fn submit_single(&mut self, token: u64, durability: Option<Durability>, operation: &OperationRef<'_>) {
         self.counters.submitted += 1;
-        let terms =
-            Terms { deadline: self.now + DEFAULT_DEADLINE, is_extensible: true, within: Within::Nothing };
-        if let Err(error) = self.operate(calls::Owner::Operation(token), terms, durability, operation) {
+        let (deadline, policy) = (self.now + DEFAULT_DEADLINE, Policy { durability, is_deferred: false });
+        let terms = Terms { deadline, is_extensible: true, within: Within::Nothing, policy };
+        if let Err(error) = self.operate(Owner::Operation(token), terms, operation) {
             self.counters.answered += 1;
             self.replies.push_error(token, error);
         }
@@ -680,7 +708,7 @@ impl Client {
         self.tick_snapshots();
         self.tick_mark();
         self.tick_heartbeats();
-        self.ask_durable();
+        self.tick_held();
         self.tick_changes();
         self.tick_inspections();
         self.expire_stream_requests();
@@ -704,6 +732,7 @@ impl Client {
     fn try_end(&mut self) {
         if self.ended
             || self.calls.has_owned()
+            || self.held.has_answers()
             || !self.changes.is_empty()
             || !self.inspections.is_empty()
             || !self.streams.is_empty()
@@ -733,9 +762,12 @@ impl Machine for Client {
         }
         match input {
             Input::Link(input) => self.step_link(input),
-            Input::Submit { token, request } => self.submit(token, request),
+            Input::Submit { token, request, policy } => {
+                self.policy = policy;
+                self.submit(token, request);
+            }
             Input::Operation { token, durability, operation } => {
-                self.submit_single(token, self.durability(durability), &operation)
+                self.submit_single(token, durability, &operation)
             }
             Input::Abandon { handle } => {
                 self.jobs.abandon(handle);

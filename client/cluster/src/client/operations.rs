@@ -18,13 +18,14 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use crate::request::{Answer, Durability, Failure, Operations, Options, Request, ResultDemand, Results};
+use crate::request::{Answer, Dependency, Failure, Operations, Options, Request, ResultDemand, Results};
 
 use super::{
     Client,
     calls::{Call, Owner, Stage, Terms, Within, Work},
     direct::{self, Deferred},
     dispatch::SWEEP_EVERY,
+    durable::Basis,
 };
 
 /// An independent request, until all its operations are answered.
@@ -37,7 +38,11 @@ struct Batch {
     left: u16,
     /// The encoded operations that involve large values, by position. A job completes them after the others.
     deferred: Vec<(u16, Vec<u8>)>,
-    terms: (Terms, Durability),
+    terms: Terms,
+    /// What the results rest on.
+    dependency: Dependency,
+    /// The operations whose results are withdrawn if that does not become safe.
+    dependent: Vec<u16>,
 }
 
 /// Independent requests by slot.
@@ -184,7 +189,6 @@ impl Client {
         &mut self,
         owner: Owner,
         mut terms: Terms,
-        durability: Durability,
         operation: &OperationRef<'_>,
     ) -> Result<u32, Error> {
         let partitions = self.partitions()?;
@@ -217,7 +221,11 @@ impl Client {
         let operation = OperationRef { lock, ..*operation };
         let slot = self.open_call(work, owner, terms, partition, |body| operation.encode(body))?;
         let call = self.calls.get_mut(slot);
-        (call.token.partition, call.durability) = (partition, durability);
+        call.token.partition = partition;
+        if operation.writes() {
+            let of_table = || self.tables.of(&self.catalog, operation.table, true);
+            call.durability = terms.policy.durability.unwrap_or_else(of_table);
+        }
         self.launch(slot);
         Ok(slot)
     }
@@ -232,7 +240,7 @@ impl Client {
             let call = self.calls.get(slot);
             matches!(call.work, Work::Read)
                 && call.owner != Owner::Nobody
-                && (call.within, call.is_extensible) == (terms.within, terms.is_extensible)
+                && (call.within, call.is_extensible, call.policy) == (terms.within, terms.is_extensible, terms.policy)
                 // Deadlines are kept no more exactly than that.
                 && call.deadline.since(deadline).max(deadline.since(call.deadline)) <= SWEEP_EVERY
                 && OperationRef::parse(&mut Reader::new(&call.body, "operation"))
@@ -246,7 +254,7 @@ impl Client {
             self.calls.share(slot, owner);
             return Ok(());
         }
-        let slot = self.operate(owner, terms, Durability::Memory, operation)?;
+        let slot = self.operate(owner, terms, operation)?;
         self.unsent_reads.0.insert_unique(hash, (hash, slot), |&(hash, _)| hash);
         Ok(())
     }
@@ -276,11 +284,11 @@ impl Client {
         if operations.count == 0 {
             return self.answer(token, Answer::Operations(results));
         }
-        let terms = self.terms(options.deadline, within);
+        let terms = self.terms_of(options, within);
         let bytes_max = options.result_bytes.unwrap_or(TRANSACTION_BYTES_MAX);
-        let (left, deferred, for_job) =
-            (operations.count, Vec::new(), (terms, self.durability(options.durability)));
-        let batch = self.batches.insert(Batch { token, results, bytes_max, left, deferred, terms: for_job });
+        let (left, (deferred, dependency, dependent)) = (operations.count, Default::default());
+        let batch = Batch { token, results, bytes_max, left, deferred, terms, dependency, dependent };
+        let batch = self.batches.insert(batch);
         match &mut self.direct {
             Some(direct) if operations.count <= direct::BATCH_MAX => {
                 direct.deferred.push_back(Deferred::Batch(batch, terms, operations));
@@ -292,7 +300,7 @@ impl Client {
     /// Starts the operations of a new batch. `answered` has a bit for each that was read directly.
     #[inline(always)]
     pub(super) fn start_batch(&mut self, batch: u32, terms: Terms, operations: &Operations, answered: u128) {
-        let (within, durability) = (terms.within, self.batches.get_mut(batch).terms.1);
+        let within = terms.within;
         let mut reader = Reader::new(&operations.bytes, "operations");
         for index in 0..operations.count {
             let (owner, before) = (Owner::Part { batch, operation: index }, reader.rest());
@@ -305,7 +313,7 @@ impl Client {
                 continue;
             }
             let begun = match operation.writes() || usize::from(operations.count) > SHARING_BATCH_MAX {
-                true => self.operate(owner, terms, durability, &operation).map(drop),
+                true => self.operate(owner, terms, &operation).map(drop),
                 false => self.read(owner, terms, &operation),
             };
             if let Err(error) = begun {
@@ -322,12 +330,43 @@ impl Client {
         }
     }
 
-    fn end_batch(&mut self, Batch { token, results, mut deferred, terms, .. }: Batch) {
+    fn end_batch(&mut self, Batch { token, results, mut deferred, terms, dependency, dependent, .. }: Batch) {
+        let basis = Basis::new(dependency, terms);
         if deferred.is_empty() {
-            return self.answer(token, Answer::Operations(results));
+            return self.answer_operations(token, results, basis, dependent);
         }
         deferred.sort_unstable_by_key(|(operation, _)| *operation);
-        self.start_independent_job(token, terms, deferred, results);
+        self.start_independent_job(token, terms, deferred, results, (dependency, dependent));
+    }
+
+    /// Like [`Client::tell_operation`], for a result that may rest on recent commits.
+    #[inline]
+    pub(super) fn tell_dependent(&mut self, owner: Owner, result: Result<&[u8], Failure>, basis: Basis) {
+        match owner {
+            Owner::Operation(_) if basis.dependency.must_wait() => {
+                self.hold_answer(owner, Answer::Operations(Results::of(result)), basis);
+            }
+            _ => {
+                self.note_in_batch(owner, basis.dependency);
+                self.tell_operation(owner, result);
+            }
+        }
+    }
+
+    /// Records what the next result of an operation rests on, if it is part of a batch.
+    #[inline]
+    pub(super) fn note_in_batch(&mut self, owner: Owner, dependency: Dependency) {
+        let Owner::Part { batch, operation } = owner else { return };
+        if dependency.is_empty() {
+            return;
+        }
+        let batch = self.batches.get_mut(batch);
+        if batch.terms.policy.is_deferred {
+            batch.dependency.merge(dependency);
+        } else if dependency.is_durable {
+            batch.dependency.merge(dependency);
+            batch.dependent.push(operation);
+        }
     }
 
     /// Tells who submitted an operation.
@@ -365,12 +404,13 @@ impl Client {
             self.release(request);
             return Ok(());
         }
+        let is_settled = call.dependency == Epoch::default();
         let (owner, sharers) = self.calls.take_owners(request);
         for &owner in &sharers {
             self.tell_done(request, owner, result);
         }
         self.calls.put_back(request, sharers);
-        if !self.collect(owner, result) {
+        if !(is_settled && self.collect(owner, result)) {
             self.tell_done(request, owner, result);
         }
         self.release(request);
@@ -415,9 +455,9 @@ impl Client {
     /// Answers a committed write with its result, or reports that the result is lost.
     #[inline]
     pub(super) fn deliver_write(&mut self, slot: u32, epoch: Epoch, result: Option<&[u8]>) {
-        let &Call { owner, durability, .. } = self.calls.get(slot);
+        let (is_held, owner) = (self.note_commit(slot, epoch), self.calls.get(slot).owner);
         let room = match result {
-            Some(result) if durability == Durability::Disk && result.len() > SMALL_RESULT => {
+            Some(result) if is_held && result.len() > SMALL_RESULT => {
                 self.room_for_results(owner, result.len())
             }
             Some(result) => self.room_in_batch(owner, result),
@@ -426,21 +466,17 @@ impl Client {
         let result = result
             .filter(|_| room.is_ok())
             .ok_or_else(|| self.result_lost(slot, TransactionState::Committed, epoch, room.as_ref().err()));
-        if durability == Durability::Memory {
-            return self.tell_write(slot, result);
+        match is_held {
+            true => self.hold(slot, epoch, Results::of(result)),
+            false => self.tell_write(slot, result),
         }
-        let mut results = Results::new(1);
-        match result {
-            Ok(result) => results.set(0, result),
-            Err(failure) => results.fail(0, failure),
-        }
-        self.hold(slot, epoch, results);
     }
 
     /// Answers a write that is committed and durable enough, and frees its call.
     #[inline]
     pub(super) fn tell_write(&mut self, slot: u32, result: Result<&[u8], Failure>) {
         let owner = std::mem::replace(&mut self.calls.get_mut(slot).owner, Owner::Nobody);
+        self.note_in_batch(owner, self.calls.get(slot).dependency());
         self.tell_operation(owner, result);
         self.release(slot);
     }
@@ -456,14 +492,15 @@ impl Client {
             return self.defer(batch, operation, self.calls.get(slot).body.clone());
         }
         let result = self.room_in_batch(owner, result).map(|()| result).map_err(Failure::from);
-        self.tell_operation(owner, result);
+        self.tell_dependent(owner, result, self.basis(slot, TransactionState::Aborted));
     }
 
     /// Answers a read that had no call. Returns false for a row with large values, which needs one.
     #[inline]
-    pub(super) fn tell_read(&mut self, owner: Owner, result: &[u8]) -> bool {
+    pub(super) fn tell_read(&mut self, owner: Owner, result: &[u8], dependency: Dependency) -> bool {
         let is_whole = result.first() != Some(&(ResultCode::RowTooBig as u8));
         if is_whole {
+            self.note_in_batch(owner, dependency);
             let result = self.room_in_batch(owner, result).map(|()| result).map_err(Failure::from);
             self.tell_operation(owner, result);
         }
@@ -587,7 +624,8 @@ impl Client {
         reader.finish()?;
         let owner = std::mem::replace(&mut self.calls.get_mut(conf.request).owner, Owner::Nobody);
         if let Owner::Request(token) = owner {
-            self.answer(token, Answer::Scan { cursor: conf.cursor, rows });
+            let basis = self.basis(conf.request, TransactionState::Aborted);
+            self.answer_on(token, Answer::Scan { cursor: conf.cursor, rows }, basis);
         }
         self.release(conf.request);
         Ok(())

@@ -45,9 +45,10 @@ impl Client {
     /// Ends the call of a step with this answer.
     pub(super) fn conclude_query(&mut self, slot: u32, answer: Answer) {
         let owner = std::mem::replace(&mut self.calls.get_mut(slot).owner, Owner::Nobody);
+        let basis = self.basis(slot, TransactionState::Aborted);
         self.release(slot);
         if let Owner::Request(token) = owner {
-            self.answer(token, answer);
+            self.answer_on(token, answer, basis);
         }
     }
 

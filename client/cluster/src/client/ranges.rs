@@ -24,8 +24,9 @@ use twofold_proto::{
 use super::{
     Client,
     calls::{Owner, Stage, Terms, Within, Work},
+    durable::Basis,
 };
-use crate::request::{Answer, Failure, RangeStep, Results};
+use crate::request::{Answer, Dependency, Failure, RangeStep, Results};
 
 /// What a worker has answered.
 #[derive(Debug)]
@@ -68,6 +69,7 @@ struct Range {
     left: usize,
     pieces: Vec<Piece>,
     failure: Option<Failure>,
+    dependency: Dependency,
 }
 
 /// Steps under way, by number.
@@ -88,6 +90,11 @@ impl Ranges {
     /// The token of a step's request.
     pub fn token(&self, number: u32) -> Option<u64> {
         self.open.get(&number).map(|range| range.token)
+    }
+
+    /// Records what a worker's answer to a step rests on.
+    pub fn add_dependency(&mut self, number: u32, dependency: Dependency) {
+        self.open.get_mut(&number).expect("a step stays until its last answer").dependency.merge(dependency);
     }
 
     /// Every answer that a step waits for has a call.
@@ -141,6 +148,7 @@ impl Client {
             left: 0,
             pieces: Vec::new(),
             failure: None,
+            dependency: Dependency::default(),
         };
         self.ranges.open.insert(number, range);
         self.begin_range(number);
@@ -154,7 +162,7 @@ impl Client {
             .partition
             .map_or_else(|| self.routes_within(range.terms.within).spread(), |partition| vec![partition]);
         let range = self.ranges.open.get_mut(&number).expect("it is under way");
-        (range.view, range.failure) = (self.view.number, None);
+        (range.view, range.failure, range.dependency) = (self.view.number, None, Dependency::default());
         range.until.clone_from(&range.step.range.to);
         let is_plain = !range.grouped && LockingProgram::parse(&range.step.program).is_none();
         let probes = to.len() >= PROBED_WORKERS_MIN.max(2 * range.step.rows as usize);
@@ -280,7 +288,7 @@ impl Client {
         }
         let range = self.ranges.open.remove(&number).expect("just seen");
         self.ranges.bytes -= range.pieces.iter().map(|piece| piece.rows.len()).sum::<usize>();
-        self.answer(range.token, answer);
+        self.answer_on(range.token, answer, Basis::new(range.dependency, range.terms));
     }
 }
 

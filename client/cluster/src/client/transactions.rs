@@ -20,13 +20,14 @@ use twofold_proto::{
 };
 
 use crate::request::{
-    self, Answer, Begin, Durability, End, Failure, Isolation, Locking, Operations, Options, Results,
-    TransactionToken,
+    self, Answer, Begin, Dependency, Durability, End, Failure, Isolation, Locking, Operations, Options,
+    Results, TransactionToken,
 };
 
 use super::{
     Client, DEFAULT_DEADLINE, LOCK_ANSWER_TIME, NEVER,
     calls::{Owner, Stage, Statement, Terms, Within, Work},
+    durable::Basis,
     large::needs_job,
     operations::{SMALL_RESULT, read_operations},
 };
@@ -63,6 +64,8 @@ pub(super) struct Interactive {
     call: Option<u32>,
     /// Statements that wait for it: each with its token and deadline.
     queue: VecDeque<(u64, Terms, request::Statement)>,
+    /// What its statements have read, and whether one of them was durable.
+    dependency: Dependency,
     /// When it began or a statement was answered last.
     last_used: Time,
 }
@@ -144,8 +147,8 @@ impl Client {
             Ok(partitions) => partitions,
             Err(error) => return self.answer_error(token, error),
         };
+        let terms = self.terms_of(options, within);
         if needs_job(&operations) {
-            let terms = (self.terms(options.deadline, within), self.durability(options.durability));
             return self.start_transaction_job(
                 token,
                 terms,
@@ -169,12 +172,12 @@ impl Client {
             operations: operations.count,
             writes: locked.is_some_and(|locked| locked.writes),
         };
-        let (work, terms) = (Work::Statement(statement), self.terms(options.deadline, within));
+        let work = Work::Statement(statement);
         match self
             .open_call(work, Owner::Request(token), terms, partition, |body| body.put(&operations.bytes))
         {
             Ok(slot) => {
-                let durability = self.durability(options.durability);
+                let durability = self.durability_of(terms.policy, &operations.bytes);
                 let call = self.calls.get_mut(slot);
                 call.durability = durability;
                 call.token.partition = locked.map_or(partition, |locked| locked.partition);
@@ -247,7 +250,8 @@ impl Client {
         let lock_wait = lock_wait.max(within.lock_options().timeout_ms);
         let patience = DEFAULT_DEADLINE.max(Duration::from_millis(lock_wait.into()) + LOCK_ANSWER_TIME);
         let deadline = self.deadline(statement.options.deadline.or(Some(patience)));
-        let terms = Terms { deadline, is_extensible: statement.options.deadline.is_none(), within };
+        let policy = self.policy.with(statement.options.durability);
+        let terms = Terms { deadline, is_extensible: statement.options.deadline.is_none(), within, policy };
         let queued_max = self.setup.bounds.queued_statements;
         let interactive = self.transactions.get_mut(&handle).expect("just seen");
         if interactive.call.is_none() {
@@ -300,6 +304,7 @@ impl Client {
             catalog: self.catalog.version,
             call: None,
             queue: VecDeque::new(),
+            dependency: Dependency::default(),
             last_used: self.now,
         };
         self.transactions.insert(handle, interactive);
@@ -438,6 +443,30 @@ impl Client {
         interactive.keep_tables(&self.calls.get(slot).body);
     }
 
+    /// Records what a statement of an interactive transaction has read.
+    pub(super) fn keep_dependency(&mut self, slot: u32) {
+        if let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+        {
+            // After a restart, the transaction is one that has begun again.
+            interactive.dependency.epoch = self.calls.get(slot).dependency;
+        }
+    }
+
+    /// What the answer of a call rests on, if it leaves its transaction in this state.
+    #[inline]
+    pub(super) fn basis(&self, slot: u32, state: TransactionState) -> Basis {
+        let call = self.calls.get(slot);
+        let mut basis = Basis::new(call.dependency(), call.terms());
+        // Within a transaction, only the commit waits.
+        if let Work::Statement(statement) = call.work
+            && !call.policy.is_deferred
+            && (state == TransactionState::Open || !statement.has(COMMIT))
+        {
+            basis.dependency = Dependency::default();
+        }
+        basis
+    }
+
     /// Records the writes that the TC has made for a routine, as if this client had sent them.
     fn keep_routine_writes(&mut self, slot: u32, result: RoutineResult<'_>) {
         let partitions = self.map.partitions();
@@ -466,7 +495,7 @@ impl Client {
         if needs_job(&statement.operations) && statement.end != End::Rollback {
             return self.start_large_statement(token, terms, statement);
         }
-        let request::Statement { handle, number, undo, mut operations, end, options, .. } = statement;
+        let request::Statement { handle, number, undo, mut operations, end, .. } = statement;
         if end == End::Commit
             && let Err(error) = self.check_written_tables(handle, &operations)
         {
@@ -502,13 +531,19 @@ impl Client {
             .open_call(work, Owner::Request(token), terms, partition, |body| body.put(&operations.bytes))
         {
             Ok(slot) => {
-                let durability = self.durability(options.durability);
+                let interactive = self.transactions.get_mut(&handle).expect("just seen");
+                let mut of_tables = || match interactive.dependency.is_durable {
+                    true => Durability::Disk,
+                    false => self.tables.of_operations(&self.catalog, &operations.bytes),
+                };
                 let call = self.calls.get_mut(slot);
                 call.timestamp = timestamp;
-                call.durability = durability;
+                call.durability = terms.policy.durability.unwrap_or_else(&mut of_tables);
+                interactive.dependency.is_durable |= call.durability.is_disk();
+                call.dependency = interactive.dependency.epoch;
                 call.token = known.unwrap_or_default();
                 call.token.partition = locked.map_or(partition, |locked| locked.partition);
-                self.transactions.get_mut(&handle).expect("just seen").call = Some(slot);
+                interactive.call = Some(slot);
                 self.launch(slot);
             }
             Err(error) if undo && known.is_some() => {
@@ -673,22 +708,22 @@ impl Client {
         epoch: Epoch,
         results: Results,
     ) {
-        let call = self.calls.get(slot);
-        let writes = call.commits_writes();
-        if state == TransactionState::Committed && writes && call.durability == Durability::Disk {
+        let writes = self.calls.get(slot).commits_writes();
+        if state == TransactionState::Committed && writes && self.note_commit(slot, epoch) {
             return self.hold(slot, epoch, results);
         }
         if state == TransactionState::Open {
             self.keep_transaction(slot);
             self.keep_locks(slot);
         }
-        let handle = self.handle_of(slot);
+        let (handle, basis) = (self.handle_of(slot), self.basis(slot, state));
         let call = self.calls.get_mut(slot);
         let owner = std::mem::replace(&mut call.owner, Owner::Nobody);
         let (timestamp, transaction) = (call.timestamp, writes.then(|| call.users_token()));
         self.release(slot);
         if let Owner::Request(token) = owner {
-            self.answer(token, Answer::Statement { state, epoch, token: transaction, timestamp, results });
+            let answer = Answer::Statement { state, epoch, token: transaction, timestamp, results };
+            self.answer_on(token, answer, basis);
             self.statement_over(handle, state);
         }
     }

@@ -5,7 +5,7 @@
 
 use twofold_proto::{ids::TableSet, message::Optimistic};
 
-use super::{Answer, Operations, Request, Results, Scope};
+use super::{Answer, Durability, Operations, Options, Request, Results, Scope};
 
 /// No snapshot has this handle.
 const NO_SNAPSHOT: u64 = u64::MAX;
@@ -15,7 +15,7 @@ const NO_SNAPSHOT: u64 = u64::MAX;
 pub enum Extension {
     /// Like [`Request::Transaction`], for writes whose results do not matter, in one round trip less. It fails instead of waiting,
     /// and is not retried. Requires cluster version 20.
-    BlindTransaction(Operations),
+    BlindTransaction(Operations, Option<Durability>),
     /// Opens an optimistic snapshot, which takes no round trip. Its reads fail with `SnapshotTooOld` if they meet a later change.
     /// Otherwise it is like [`Request::OpenSnapshot`], which it becomes where the cluster has no such snapshots.
     OpenOptimisticSnapshot {
@@ -34,8 +34,8 @@ impl From<Extension> for Request {
     #[inline]
     fn from(extension: Extension) -> Request {
         let (handle, request) = match extension {
-            Extension::BlindTransaction(operations) => {
-                let (isolation, options) = Default::default();
+            Extension::BlindTransaction(operations, durability) => {
+                let (isolation, options) = (Default::default(), Options { durability, ..Options::default() });
                 (NO_SNAPSHOT, Request::Transaction { operations, isolation, options })
             }
             Extension::OpenOptimisticSnapshot { handle, tables, is_exact } => {
@@ -56,8 +56,8 @@ impl Extension {
     pub fn decode(scope: Scope, request: Box<Request>) -> Result<Extension, Box<Request>> {
         let Scope::Snapshot(snapshot) = scope else { return Err(request) };
         match *request {
-            Request::Transaction { operations, .. } if snapshot == NO_SNAPSHOT => {
-                Ok(Extension::BlindTransaction(operations))
+            Request::Transaction { operations, options, .. } if snapshot == NO_SNAPSHOT => {
+                Ok(Extension::BlindTransaction(operations, options.durability))
             }
             Request::OpenSnapshot { handle, tables, is_exact } => {
                 Ok(Extension::OpenOptimisticSnapshot { handle, tables, is_exact })
@@ -115,7 +115,7 @@ mod tests {
     fn extensions_survive_their_encoding_and_differ_from_reads_in_a_snapshot() {
         let operations = Operations { bytes: vec![1, 2], count: 1 };
         for extension in [
-            Extension::BlindTransaction(operations.clone()),
+            Extension::BlindTransaction(operations.clone(), Some(Durability::Memory)),
             Extension::OpenOptimisticSnapshot { handle: 7, tables: TableSet::ALL, is_exact: true },
             Extension::DescribeSnapshot(7),
         ] {

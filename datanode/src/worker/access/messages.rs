@@ -88,7 +88,7 @@ impl Session {
             Kind::WriteReq => self.check_write(cx, epoch, body)?,
             Kind::TransactionReq => self.check_statement(cx, coordinator, epoch, body)?,
             Kind::ViewOrd => after(cx, Awaited::View(View::parse(body)?.number), Verdict::Ignore),
-            Kind::DurableReq => {
+            Kind::DurableReq | Kind::SafeReq => {
                 after(cx, Awaited::Epoch(Epoch(Reader::new(body, "DurableReq").u64()?)), Verdict::Pass)
             }
             Kind::SealReq => after(cx, end_of(control::<SealReq>(body)?.epoch), Verdict::Pass),

@@ -16,6 +16,8 @@ pub trait NodeEpoch: Debug + Send + Sync {
     fn get(&self) -> Epoch;
     /// Does nothing unless `epoch` is newer.
     fn raise(&self, epoch: Epoch);
+    /// Whether the caller is the first to ask for this epoch, or a later one, to be closed.
+    fn is_first_to_close(&self, epoch: Epoch) -> bool;
 }
 
 /// A snapshot in whose epoch another node group may still stamp write sets.
@@ -43,6 +45,10 @@ pub(in crate::worker) struct CommitOrder {
 impl CommitOrder {
     pub fn new(node: Arc<dyn NodeEpoch>) -> CommitOrder {
         CommitOrder { node: Some(node), ..CommitOrder::default() }
+    }
+
+    pub fn is_first_to_close(&self, epoch: Epoch) -> bool {
+        self.node.as_ref().is_none_or(|node| node.is_first_to_close(epoch))
     }
 
     pub fn note_pin(&mut self, pin: (LinkId, u64), tables: TableSet) {

@@ -3,9 +3,10 @@
 use std::mem;
 
 use twofold_proto::{
+    ids::Epoch,
     links::{LinkId, Links},
     message::Kind,
-    wire::put_block_with,
+    wire::{Writer, put_block_with},
 };
 
 /// The reply to the direct read in progress. A handler declines such a read by leaving it unanswered.
@@ -16,6 +17,7 @@ pub(in crate::worker) struct DirectReply {
     bytes: Vec<u8>,
     /// The answers in `bytes`, each in a block.
     answers: usize,
+    dependency: Option<Epoch>,
 }
 
 impl DirectReply {
@@ -31,7 +33,26 @@ impl DirectReply {
     pub fn begin(&mut self, buffer: &mut Vec<u8>) {
         buffer.clear();
         mem::swap(&mut self.bytes, buffer);
-        (self.is_active, self.answers) = (true, 0);
+        (self.is_active, self.answers, self.dependency) = (true, 0, None);
+    }
+
+    /// Announces that the answer to a read, direct or not, depends on the commits of this epoch.
+    #[inline(never)]
+    pub fn send_dependency(&mut self, links: &mut Links, client: LinkId, request: u32, epoch: Epoch) {
+        if self.is_active {
+            self.dependency = self.dependency.max(Some(epoch));
+        } else if let Some(link) = links.get_mut(client) {
+            link.send_later(Kind::DependencyOrd as u8, 0, |out| {
+                out.put_u32(request);
+                out.put_u64(epoch.0);
+            });
+        }
+    }
+
+    /// The newest epoch that the answers depend on.
+    #[inline]
+    pub fn dependency(&self) -> Option<Epoch> {
+        self.dependency
     }
 
     /// The requests that are answered.

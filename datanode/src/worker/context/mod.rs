@@ -3,6 +3,7 @@
 //! Nothing here calls a part. Work for another part is left as a [`Task`].
 
 mod commit_order;
+mod demand;
 mod direct;
 mod epochs;
 mod memory;
@@ -37,7 +38,8 @@ pub(super) use self::{
 };
 pub use self::{commit_order::NodeEpoch, pacing::Pace};
 use self::{
-    direct::DirectReply, epochs::OpenEpochs, memory::Memory, pacing::Pacing, peers::Peers, waits::Waits,
+    demand::Demand, direct::DirectReply, epochs::OpenEpochs, memory::Memory, pacing::Pacing, peers::Peers,
+    waits::Waits,
 };
 #[cfg(feature = "mutations")]
 use super::observe::Observed;
@@ -89,6 +91,7 @@ pub(super) struct Context {
     pub tables: Tables,
     pub outcomes: Outcomes,
     pub epochs: OpenEpochs,
+    pub demand: Demand,
     pub commit_order: CommitOrder,
     pub memory: Memory,
     pub pacing: Pacing,
@@ -139,6 +142,7 @@ impl Context {
             tables: Tables::default(),
             outcomes: Outcomes::default(),
             epochs: OpenEpochs::default(),
+            demand: Demand::default(),
             commit_order: CommitOrder::default(),
             memory: Memory::new(&config),
             pacing: Pacing::default(),

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     error::Error,
-    ids::{PartitionId, TransactionId},
+    ids::{Epoch, PartitionId, TransactionId},
     links::LinkId,
     message::{Kind, Outcome, TransactionConf, TransactionRef, TransactionState, put_control},
     reply,
@@ -46,6 +46,15 @@ impl Committing {
 }
 
 impl CoordinatorState {
+    /// Tells the client that its running statement has read a commit of this epoch.
+    pub fn forward_dependency(&self, cx: &mut Context, id: TransactionId, epoch: Epoch) {
+        if let Some(coordinated) = self.coordinated.get(&id)
+            && let Some(statement) = &coordinated.statement
+        {
+            cx.send_dependency(coordinated.client, statement.request, epoch);
+        }
+    }
+
     /// The reply of a transaction that this TC has committed and not yet finished; empty for any other.
     pub fn committed_reply(&self, id: TransactionId) -> &[u8] {
         match self.coordinated.get(&id) {

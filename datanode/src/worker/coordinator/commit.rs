@@ -95,6 +95,7 @@ impl CoordinatorState {
             workers: Workers::default(),
             statement: None,
             wrote: true,
+            awaits_disk: false,
             is_unchecked: false,
             everywhere: false,
             uses_copies: false,
@@ -192,7 +193,7 @@ impl CoordinatorState {
         let (client, committing) = (coordinated.client, coordinated.committing.take());
         let commit_number = coordinated.commit_number;
         cx.counters.rows_entered += u64::from(self.entering.decided(id, outcome));
-        let read_only = !coordinated.wrote;
+        let (read_only, awaits_disk) = (!coordinated.wrote, coordinated.awaits_disk);
         match outcome {
             Outcome::Committed(epoch) => {
                 cx.counters.commits += 1;
@@ -212,6 +213,9 @@ impl CoordinatorState {
                     // Participants let go when they confirmed, and keep nothing that could be asked for.
                     cx.outcomes.keep_read(id, commit_number, epoch);
                     return self.finish(cx, id);
+                }
+                if awaits_disk {
+                    cx.demand.add(epoch);
                 }
             }
             Outcome::Aborted => cx.counters.aborts += 1,

@@ -179,6 +179,8 @@ struct Coordinated {
     workers: Workers,
     statement: Option<Box<Statement>>,
     wrote: bool,
+    /// Whether its client will wait for the commit to reach the disks.
+    awaits_disk: bool,
     /// It has only asked for locks on tables, so nothing has checked yet whether the cluster accepts writes.
     is_unchecked: bool,
     /// It has locked rows of all partitions, under the view of then.

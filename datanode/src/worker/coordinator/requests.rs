@@ -142,6 +142,7 @@ impl Worker {
         if request.has(COMMIT) {
             let coordinated = self.coordinator.coordinated.get_mut(&id).expect("checked above");
             coordinated.commit_number = request.commit_number;
+            coordinated.awaits_disk = self.cx.demand.is_in_durable_frame;
         }
         if let Some(call) = routine::call_in(request.operations, operations) {
             return self.coordinator.begin_routine(&mut self.cx, id, request, options, call);
@@ -206,6 +207,7 @@ impl CoordinatorState {
             workers: Workers::default(),
             statement: None,
             wrote: false,
+            awaits_disk: false,
             is_unchecked: false,
             everywhere: false,
             uses_copies: false,
@@ -238,7 +240,8 @@ impl CoordinatorState {
         let flags = BEGIN | COMMIT;
         let request =
             TransactionReq { request, flags, number, timestamp, commit_number, statement: 1, operations: 1 };
-        self.coordinate(cx, client, id, &request).commit_number = commit_number;
+        let coordinated = self.coordinate(cx, client, id, &request);
+        (coordinated.commit_number, coordinated.awaits_disk) = (commit_number, cx.demand.is_in_durable_frame);
         self.begin_statement(cx, id, &request, operation, true, options)
     }
 

@@ -87,6 +87,9 @@ impl Worker {
         let &LocalPartition { partition, operations, .. } =
             local.partitions.iter().next().expect("it has written");
         let participants = [message::Participant { partition, operations }];
+        if origin != Origin::Housekeeping {
+            self.cx.demand.note_write(self.cx.epoch);
+        }
         self.prepare_partition(
             slot,
             partition,

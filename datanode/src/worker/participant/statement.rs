@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::{TransactionId, ViewNumber},
+    ids::{Epoch, TransactionId, ViewNumber},
     limits::TRANSACTION_BYTES_MAX,
     message::{
         self, ALONE, Coordinator, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, IndependentWrite, Kind,
@@ -191,7 +191,12 @@ impl Worker {
 
     pub(super) fn run_statement(&mut self, slot: u32, operations: &[u8]) {
         let mut reader = Reader::new(operations, "operations");
-        match self.run_operations(slot, &mut reader) {
+        self.cx.store.forget_dependency();
+        let ran = self.run_operations(slot, &mut reader);
+        if let Some(epoch) = self.cx.store.dependency() {
+            self.report_statement_dependency(slot, epoch, matches!(ran, Ran::Complete));
+        }
+        match ran {
             Ran::Waits { wait, operations } => {
                 self.participant.suspend(&mut self.cx, &mut self.write_sets, slot, wait, operations)
             }
@@ -205,6 +210,25 @@ impl Worker {
                 open,
                 error,
             ),
+        }
+    }
+
+    /// Tells the client, through the TC, that a statement has read a commit of this epoch.
+    fn report_statement_dependency(&mut self, slot: u32, epoch: Epoch, is_complete: bool) {
+        let Some(local) = self.participant.locals.get(slot) else { return };
+        match local.origin {
+            Origin::Coordinated(coordinator) if coordinator.endpoint == self.cx.own => {
+                self.coordinator.forward_dependency(&mut self.cx, local.id, epoch);
+            }
+            Origin::Coordinated(coordinator) => {
+                if let Some(&link) = self.cx.peers.data_links().get(&coordinator.endpoint) {
+                    self.cx.send_control(link, Kind::StatementDependencyOrd, &(local.id, epoch));
+                }
+            }
+            // Its own commit is at least as late.
+            Origin::Independent { .. } if is_complete && local.writes > 0 => {}
+            Origin::Independent { client, request, .. } => self.cx.send_dependency(client, request, epoch),
+            Origin::Housekeeping => {}
         }
     }
 

@@ -60,7 +60,7 @@ impl Worker {
             return Attempt::Declined;
         };
         self.cx.publish_epoch();
-        Attempt::Answered(kind, self.cx.epoch)
+        Attempt::Answered { kind, epoch: self.cx.epoch, dependency: self.cx.direct.dependency() }
     }
 
     #[inline]

@@ -112,10 +112,14 @@ impl Worker {
     ) {
         self.cx.counters.reads += 1;
         self.cx.sampler.note(self.cx.now, table, partition, operation.key);
+        self.cx.store.forget_dependency();
         if is_command(operation) {
             return self.answer_command(client, request, operation, Place { table, partition, tag });
         }
         let row = self.cx.store.read(table, partition, tag, operation.key);
+        if let Some(epoch) = self.cx.store.dependency() {
+            self.cx.direct.send_dependency(&mut self.cx.links, client, request, epoch);
+        }
         let current = row.map(|row| CurrentRow::stored(schema, self.cx.store.or_fetched(row)));
         let (time, scratch) = (self.cx.time, &mut self.cx.scratch);
         self.cx.direct.answer(&mut self.cx.links, client, Kind::OperationConf, |out| {

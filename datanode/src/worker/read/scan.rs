@@ -177,6 +177,7 @@ impl Worker {
         };
         let mut rows = std::mem::take(&mut self.cx.scratch);
         rows.clear();
+        self.cx.store.forget_dependency();
         let scanned = match locking.filter(|_| moment.is_none()) {
             Some(program) => self.participant.scan_candidates(
                 &mut self.cx,
@@ -195,6 +196,7 @@ impl Worker {
                 &mut rows,
             ),
         };
+        self.cx.report_dependency(client, range.request);
         let answered = match scanned {
             _ if self.cx.store.has_missed() => Ok(()),
             _ if let Err(changed) = check_unchanged(&self.cx.store, moment) => Err(changed),
@@ -247,7 +249,9 @@ pub(super) fn answer_scan(
     let &ScanReq { request, schema_version, partition, cursor, program, .. } = scan;
     let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
     let (as_of, time) = (as_of(&cx.store, schema.id, moment), moment.map_or(cx.time, |moment| moment.time));
+    cx.store.forget_dependency();
     let scanned = cx.store.scan_as_of(as_of, schema, &step, time, &mut rows);
+    cx.report_dependency(client, request);
     if cx.store.has_missed() {
         cx.scratch = rows;
         return Ok(());

@@ -76,8 +76,8 @@ pub(super) fn check_unchanged(store: &Store, moment: Option<Moment>) -> Result<(
 pub(super) fn as_of(store: &Store, table: TableId, moment: Option<Moment>) -> AsOf<'_> {
     match moment {
         Some(Moment { epoch, is_optimistic: true, .. }) => store.unchanged_since(epoch),
-        Some(Moment { epoch, .. }) => store.versions().as_of(table, epoch),
-        None => AsOf::LATEST,
+        Some(Moment { epoch, .. }) => store.as_of(table, epoch),
+        None => store.latest(),
     }
 }
 
@@ -595,8 +595,12 @@ impl Worker {
 
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let current = self.cx.store.read(table, partition, tag, operation.key);
+        self.cx.store.forget_dependency();
         let row = as_of(&self.cx.store, table, Some(moment)).row(partition, tag, operation.key, current);
         check_unchanged(&self.cx.store, Some(moment))?;
+        if let Some(epoch) = self.cx.store.dependency() {
+            self.cx.direct.send_dependency(&mut self.cx.links, client, number, epoch);
+        }
         let row = match row.filter(|_| self.cx.store.is_disk_table(table)) {
             Some(stored) => {
                 let Some(whole) = self.cx.store.whole(table, partition, stored) else { return Ok(()) };

@@ -194,7 +194,10 @@ impl Worker {
         });
         match done {
             Ok(()) if result.is_empty() => {}
-            Ok(()) => self.cx.answer_operation(client, request, &result),
+            Ok(()) => {
+                self.cx.report_dependency(client, request);
+                self.cx.answer_operation(client, request, &result);
+            }
             Err(error) => self.cx.refuse_operation(client, request, &error),
         }
         spare(&mut result);

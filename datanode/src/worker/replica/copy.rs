@@ -78,6 +78,8 @@ struct Pull {
 /// The partitions that this worker is sending, and those that it is receiving.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Copies {
+    /// The view under which it has last sent an `IncludeOrd`.
+    included_under: ViewNumber,
     /// Only of partitions that it serves, to their other replicas.
     outgoing: Vec<CopyOut>,
     incoming: CopyIn,
@@ -109,7 +111,7 @@ impl Copies {
 
     /// Tells a joining node that it has been sent all copies that it needs from this worker, if so, and waits for it from
     /// here on.
-    fn include(&self, cx: &mut Context, link: LinkId) {
+    fn include(&mut self, cx: &mut Context, link: LinkId) {
         if self.outgoing.iter().any(|copy| copy.link == link) {
             return;
         }
@@ -126,11 +128,17 @@ impl Copies {
         }
         if let Some(link) = cx.links.get_mut(link) {
             link.send(Kind::IncludeOrd as u8, 0, |_| ());
+            self.included_under = cx.membership.view().number;
         }
     }
 
+    /// Whether it has sent an `IncludeOrd` under the adopted view.
+    pub fn has_included(&self, cx: &Context) -> bool {
+        self.included_under == cx.membership.view().number
+    }
+
     /// Under a new view: the joining nodes want to hear it again.
-    pub(super) fn include_joining(&self, cx: &mut Context) {
+    pub(super) fn include_joining(&mut self, cx: &mut Context) {
         for link in cx.joining().collect::<Vec<_>>() {
             self.include(cx, link);
         }

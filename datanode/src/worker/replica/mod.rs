@@ -9,7 +9,7 @@
 //! | `settle`, `apply` | committing them, at once or in slices |
 //! | `outcomes`, `doubt`, `status` | what became of transactions, for participants and clients that ask |
 //! | `copy` | partitions that are copied to a joining node or to another group |
-//! | `redo` | the log, checkpoints and loading |
+//! | `redo` | the log, closed and safe epochs, checkpoints and loading |
 
 mod apply;
 mod backup;
@@ -31,7 +31,7 @@ pub(super) use self::{
     membership::Membership,
     outcomes::Outcomes,
     partition::{Parked, Part, Partitions},
-    redo::Redo,
+    redo::{Closing, Redo, Safety},
     status::Disowned,
     takeover::Takeover,
     view::on_counted,

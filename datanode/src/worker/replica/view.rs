@@ -78,11 +78,13 @@ impl Worker {
             }
             self.cx.partitions.update_served();
             self.cx.membership.map = PartitionMap::default();
-            return;
+            return self.closing.adopt_view(&self.cx);
         }
         let held = self.cx.membership.map.partitions_at(self.cx.own).collect();
         self.cx.membership.map = PartitionMap::new(&self.cx.config, &view);
         self.cx.membership.spread = self.cx.membership.map.spread();
+        self.closing.adopt_view(&self.cx);
+        self.safety.adopt_view(&mut self.cx, self.closing.flushed());
         self.takeover.remember_unfenced(&self.cx, &mut self.write_sets, &before);
         self.moves.adopt_batch(&self.cx, &mut self.reclaim, &before);
         let changed = self.update_partitions(&before, &held);

@@ -133,7 +133,9 @@ fn a_power_cut_at_any_step_of_a_chain_loses_nothing_durable() {
         host.settle(|host| {
             let (_, request) = host.requests.front().expect("it is in flight");
             // Other tests cut flushes of redo short.
-            if matches!(request, Request::Write(..) | Request::Sync(_)) && !random.one_in(8) {
+            if matches!(request, Request::Write(..) | Request::Sync(_) | Request::WriteThrough(..))
+                && !random.one_in(8)
+            {
                 return;
             }
             let mut files = host.files.clone();

@@ -140,6 +140,10 @@ impl Batches {
         self.all.is_empty()
     }
 
+    pub fn oldest_stamp(&self) -> Option<Epoch> {
+        self.all.iter().map(|(_, batch)| batch.stamp).min()
+    }
+
     /// Whether a write to a key with this tag is batched.
     pub fn has(&self, place: Place) -> bool {
         self.find(place).is_some()
@@ -195,6 +199,7 @@ impl Batches {
             cx.peers.opened(client, writes);
             cx.epochs.open(stamp);
             cx.epochs.note_write(stamp);
+            cx.demand.note_write(stamp);
             cx.pacing.charge(writes as u64 * ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
             cx.counters.writes += writes as u64;
             cx.counters.write_sets += writes as u64;
@@ -347,6 +352,7 @@ impl Worker {
         let session = self.batches.all.get(slot).expect("it is open").session;
         self.cx.scratch.clear();
         self.batches.result.clear();
+        self.cx.store.forget_dependency();
         let (mut commanded, mut events) = (None, Vec::new());
         if is_command(operation) {
             let mut result = std::mem::take(&mut self.batches.result);
@@ -384,6 +390,7 @@ impl Worker {
             Ok(Change::Delete) => None,
             Ok(Change::Nothing) | Err(_) => {
                 let result = std::mem::take(result);
+                self.cx.report_dependency(client, write.request);
                 self.cx.answer_operation(client, write.request, &result);
                 self.batches.result = result;
                 self.cx.counters.writes += 1;

@@ -173,10 +173,18 @@ fn inversion(group: Vec<&Transaction>) -> Option<(&Transaction, &Transaction)> {
     None
 }
 
-/// Checks what a restart of the whole cluster lost: nothing that was to be on disk, and nothing that had been
+/// Checks what a restart of the whole cluster lost: nothing that was to be on disk or that a safe read saw, and nothing that had been
 /// acknowledged for longer than the window when the cluster died.
 pub fn check_restart(history: &History, restart: &SystemRestart, window: Duration) -> Verdict {
     for transaction in history.transactions() {
+        let mut seen = transaction.operations.iter().filter_map(Operation::version_seen);
+        if let Some(version) = seen.find(|version| transaction.has_safe_reads && restart.lost(version.epoch))
+            && !transaction.changes()
+        {
+            let lost =
+                format!("{:?} read version {version:?}, but the cut is {}", transaction.id, restart.cut);
+            return Err(Violation::new("lost durable read", lost));
+        }
         let Some(epoch) = transaction.epoch().filter(|&epoch| restart.lost(epoch)) else { continue };
         if !transaction.changes() {
             continue;

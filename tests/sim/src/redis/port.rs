@@ -151,7 +151,7 @@ impl Cluster for Port {
     fn submit(&self, request: Request) -> Pending<'_, Answer> {
         Box::pin(async move {
             let slot = Slot::default();
-            let is_blind = matches!(Extension::of(&request), Some(Extension::BlindTransaction(_)));
+            let is_blind = matches!(Extension::of(&request), Some(Extension::BlindTransaction(..)));
             self.exchange.borrow_mut().commands.push(Command::Submit(Box::new(request), slot.clone()));
             let answer = poll_fn(|_| slot.take().map_or(Poll::Pending, Poll::Ready)).await;
             let has_failed = match &answer {

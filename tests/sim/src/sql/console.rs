@@ -146,10 +146,10 @@ impl Console {
         let mut outputs = Vec::new();
         let has_advanced = self.world.advance(end, &mut outputs);
         for output in outputs {
-            if let Output::Answer { process, token, answer } = output
+            if let Output::Answer { process, token, answer, dependency } = output
                 && let Some((_, node)) = self.nodes.iter().find(|(place, _)| *place == process)
             {
-                node.answered(token, answer);
+                node.answered(token, answer, dependency);
             }
         }
         self.run_sessions();

@@ -13,7 +13,9 @@ use std::{
 
 use twofold_apinode::{
     query::{Query, StepLimits},
-    request::{Answer, Begin, CatalogVersion, End, Failure, Request, Results},
+    request::{
+        Answer, Begin, CatalogVersion, Dependency, Durability, End, Failure, Policy, Request, Results,
+    },
     sql::{
         account::Account,
         auto_increment::IdCache,
@@ -33,6 +35,7 @@ use twofold_apinode::{
 use twofold_datanode::mutation::Mutation;
 use twofold_expr::program::tree::Program;
 use twofold_proto::{
+    config::ClusterConfig,
     error::Error,
     format::ClusterVersion,
     ids::{Epoch, NodeId, TableId, ViewNumber},
@@ -53,7 +56,7 @@ use crate::world::{World, process::Process};
 pub const TOKENS: u64 = 0x7ffd_0000 << 32;
 
 enum Command {
-    Submit(u64, Box<Request>),
+    Submit(u64, Box<Request>, Policy),
     Abandon(u64),
 }
 
@@ -63,6 +66,7 @@ struct InFlight {
     waker: Option<Waker>,
     /// Under a mutation, the state to report instead of a failure.
     pretends: Option<TransactionState>,
+    deferred: Option<Rc<Cell<Dependency>>>,
 }
 
 /// The state that an API node keeps for all its threads.
@@ -89,6 +93,9 @@ pub struct Port {
     restart: Cell<u16>,
     view: Cell<ViewNumber>,
     version: Cell<ClusterVersion>,
+    durability: Durability,
+    /// What the answers to the running task rest on, if that is a session's.
+    pub(super) deferred: RefCell<Option<Rc<Cell<Dependency>>>>,
     tables: RefCell<Arc<Tables>>,
     catalog_waiters: RefCell<Vec<Waker>>,
     commands: RefCell<Vec<Command>>,
@@ -112,7 +119,12 @@ impl fmt::Debug for Port {
 }
 
 impl Port {
-    pub(super) fn new(shared: Rc<Shared>, partitions: u16, node: NodeId, mut random: Random) -> Rc<Port> {
+    pub(super) fn new(
+        shared: Rc<Shared>,
+        config: &ClusterConfig,
+        node: NodeId,
+        mut random: Random,
+    ) -> Rc<Port> {
         Rc::new_cyclic(|this| Port {
             this: this.clone(),
             node,
@@ -124,8 +136,10 @@ impl Port {
             restart: Cell::default(),
             view: Cell::default(),
             version: Cell::default(),
+            durability: config.durability,
+            deferred: RefCell::default(),
             tables: RefCell::new(Arc::new(
-                Tables::new(0, &Catalog::default(), partitions).expect("it is empty"),
+                Tables::new(0, &Catalog::default(), config.partitions).expect("it is empty"),
             )),
             catalog_waiters: RefCell::default(),
             commands: RefCell::default(),
@@ -209,15 +223,19 @@ impl Port {
     pub fn flush(&self, world: &mut World, place: usize) {
         for command in self.commands.take() {
             match command {
-                Command::Submit(token, request) => world.submit(place, token, *request),
+                Command::Submit(token, request, policy) => world.submit_with(place, token, *request, policy),
                 Command::Abandon(handle) => world.abandon(place, handle),
             }
         }
     }
 
-    pub fn answered(&self, token: u64, answer: Answer) {
+    pub fn answered(&self, token: u64, answer: Answer, mut dependency: Dependency) {
         let mut in_flight = self.in_flight.borrow_mut();
         let Some(request) = in_flight.get_mut(&token) else { return };
+        if let Some(deferred) = &request.deferred {
+            dependency.merge(deferred.get());
+            deferred.set(dependency);
+        }
         request.answer = Some(match (answer, request.pretends) {
             (Answer::Failed(_), Some(state)) => Answer::Statement {
                 state,
@@ -263,7 +281,9 @@ impl Port {
 impl Cluster for Port {
     fn start(&self, request: Request, _: Admission) -> Ticket {
         let token = self.new_handle();
-        let mut in_flight = InFlight { pretends: self.pretended_state(&request), ..InFlight::default() };
+        let (pretends, deferred) = (self.pretended_state(&request), self.deferred.borrow().clone());
+        let policy = Policy { durability: None, is_deferred: deferred.is_some() };
+        let mut in_flight = InFlight { pretends, deferred, ..InFlight::default() };
         match request {
             Request::AwaitDurable(epoch) if self.shared.mutation == Some(Mutation::SwapBeforeDurable) => {
                 in_flight.answer = Some(Answer::Status(Status::Decided(Outcome::Committed(epoch))));
@@ -272,7 +292,7 @@ impl Cluster for Port {
                 self.shared.mark("a rebuild stopped with its table closed");
                 self.has_crashed.set(true);
             }
-            request => self.commands.borrow_mut().push(Command::Submit(token, Box::new(request))),
+            request => self.commands.borrow_mut().push(Command::Submit(token, Box::new(request), policy)),
         }
         self.requests.update(|count| count + 1);
         self.in_flight.borrow_mut().insert(token, in_flight);
@@ -292,6 +312,18 @@ impl Cluster for Port {
 
     fn forget(&self, ticket: Ticket) {
         self.in_flight.borrow_mut().remove(&ticket.0);
+    }
+
+    fn dependency(&self) -> Dependency {
+        self.deferred.borrow().as_ref().map_or_else(Dependency::default, |deferred| deferred.get())
+    }
+
+    fn take_dependency(&self) -> Dependency {
+        self.deferred.borrow().as_ref().map_or_else(Dependency::default, |deferred| deferred.take())
+    }
+
+    fn default_durability(&self) -> Durability {
+        self.durability
     }
 
     /// An odd number, because the world abandons some transactions with even handles.

@@ -32,7 +32,7 @@ use std::{
 
 pub(crate) use host::TOKENS;
 use twofold_apinode::{
-    request::{Answer, CatalogVersion},
+    request::{Answer, CatalogVersion, Dependency},
     sql::exec::Pending,
 };
 use twofold_datanode::mutation::Mutation;
@@ -236,9 +236,9 @@ impl Sql {
         }
     }
 
-    pub fn answered(&self, client: usize, token: u64, answer: Answer) {
+    pub fn answered(&self, client: usize, token: u64, answer: Answer, dependency: Dependency) {
         if let Some((_, Some(node))) = self.nodes.iter().find(|(place, _)| *place == client) {
-            node.answered(token, answer);
+            node.answered(token, answer, dependency);
         }
     }
 

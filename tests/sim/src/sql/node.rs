@@ -12,7 +12,7 @@ use std::{
 };
 
 use twofold_apinode::{
-    request::Answer,
+    request::{Answer, Dependency},
     sql::{
         budget::STATEMENT_MIN,
         error::SqlError,
@@ -35,6 +35,8 @@ pub struct Connection {
     shared: Rc<Shared>,
     /// The true time at which it closes, whatever its session is doing.
     pub closes_at: Cell<Option<Time>>,
+    /// What the answers to its session rest on.
+    deferred: Rc<Cell<Dependency>>,
 }
 
 impl Presence for Connection {
@@ -132,7 +134,7 @@ impl ApiNode {
     ) -> Option<ApiNode> {
         let process = &world.processes()[place];
         process.client_machine().filter(|client| process.state == State::Running && client.is_ready())?;
-        let port = Port::new(shared.clone(), world.config().partitions, process.node, random.fork());
+        let port = Port::new(shared.clone(), world.config(), process.node, random.fork());
         port.read_catalog(process);
         let settings = NodeSettings {
             query_memory: STATEMENT_MIN,
@@ -158,15 +160,19 @@ impl ApiNode {
     /// Gives a new session to a task.
     pub fn connect(&mut self, random: Random, task: impl FnOnce(Session) -> Pending<'static, ()>) {
         let shared = self.port.shared.clone();
-        let connection =
-            Rc::new(Connection { number: shared.fresh() as u32, shared, closes_at: Cell::new(None) });
+        let connection = Rc::new(Connection {
+            number: shared.fresh() as u32,
+            shared,
+            closes_at: Cell::new(None),
+            deferred: Rc::default(),
+        });
         let runner = Runner::new(self.thread.clone(), connection.clone());
         let session = Session::new(runner, connection.clone(), self.port.clone(), random);
         self.tasks.push(Task::new(task(session), Some(connection)));
     }
 
-    pub fn answered(&self, token: u64, answer: Answer) {
-        self.port.answered(token, answer);
+    pub fn answered(&self, token: u64, answer: Answer, dependency: Dependency) {
+        self.port.answered(token, answer, dependency);
     }
 
     /// Runs the tasks until all of them wait, and hands their requests to the client.
@@ -180,7 +186,10 @@ impl ApiNode {
         if self.tasks.iter().any(|task| task.is_due(now)) {
             self.port.read_clocks(process, now);
             while self.tasks.iter().any(|task| task.is_due(now)) && !self.port.has_crashed() {
-                self.tasks.retain_mut(|task| task.run(now));
+                self.tasks.retain_mut(|task| {
+                    self.port.deferred.replace(task.connection.as_ref().map(|own| own.deferred.clone()));
+                    task.run(now)
+                });
                 self.tasks.extend(self.port.take_spawned().into_iter().map(|future| Task::new(future, None)));
             }
             if self.port.has_crashed() {

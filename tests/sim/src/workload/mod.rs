@@ -96,6 +96,8 @@ pub struct Context<'a> {
     pub version: ClusterVersion,
     /// The client, unless it has died.
     pub client: Option<&'a Client>,
+    /// The cluster's default.
+    pub durability: twofold_proto::Durability,
     /// Grows; no number is used twice in a run.
     pub number: &'a mut u64,
 }

@@ -197,7 +197,8 @@ impl<W: Work> Users<W> {
     }
 
     fn user<'a>(&'a mut self, number: usize, context: Context<'a>) -> (&'a mut W, User<'a, W::Waits>) {
-        let Context { now, ending, random, session, catalog, version, client, number: last } = context;
+        let Context { now, ending, random, session, catalog, version, client, durability, number: last } =
+            context;
         let (record, seat, patience) = (&mut self.record, &mut self.seats[number], self.patience);
         let user = User {
             now,
@@ -207,6 +208,7 @@ impl<W: Work> Users<W> {
             catalog,
             version,
             client,
+            is_durable_by_default: durability.is_disk(),
             last,
             record,
             patience,
@@ -377,6 +379,7 @@ pub struct User<'a, W> {
     /// The cluster version that its client knows.
     pub version: ClusterVersion,
     client: Option<&'a Client>,
+    is_durable_by_default: bool,
     last: &'a mut u64,
     /// What all users saw.
     pub record: &'a mut Record,
@@ -461,8 +464,10 @@ impl<W> User<'_, W> {
         let (one_in, least, most) = self.patience.unwrap_or_default();
         let impatient = self.patience.is_some() && self.random.one_in(one_in);
         let deadline = impatient.then(|| Duration::from_millis(self.random.between(least, most)));
-        self.seat.durable = self.random.one_in(4);
-        let durability = Some(if self.seat.durable { Durability::Disk } else { Durability::Memory });
+        // One in four chooses the opposite of the default.
+        let other = if self.is_durable_by_default { Durability::Memory } else { Durability::Disk };
+        let durability = self.random.one_in(4).then_some(other);
+        self.seat.durable = durability.is_some() != self.is_durable_by_default;
         Options { deadline, durability, ..Options::default() }
     }
 
@@ -474,7 +479,7 @@ impl<W> User<'_, W> {
 
     /// Asks for a single operation, in the shortest way.
     pub fn operate(&mut self, waits: W, operation: &Operation) -> Step {
-        self.seat.durable = false;
+        self.seat.durable = self.is_durable_by_default;
         self.seat.waiting = Waiting::For(waits);
         Step::Operate(operation.to_bytes())
     }
@@ -533,7 +538,11 @@ impl<W> User<'_, W> {
     pub fn end(&mut self, outcome: Outcome) {
         let handle = self.seat.open.pop_front().expect("it has begun one");
         if matches!(outcome, Outcome::Committed { .. }) {
-            self.record.history.transaction(handle).durable = self.seat.durable;
+            let transaction = self.record.history.transaction(handle);
+            transaction.durable = self.seat.durable;
+            // Some requests are made without `options`, and so have the default.
+            transaction.has_safe_reads =
+                self.seat.durable && self.is_durable_by_default && self.version >= ClusterVersion::V25;
             self.record.finished += 1;
         }
         self.record.history.answer(handle, self.now, outcome);

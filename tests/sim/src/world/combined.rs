@@ -43,11 +43,11 @@ impl LocalWorkers for Latches<'_> {
             .trace
             .say(world.now, || format!("process {place} is read directly by {:?}: {attempt:?}", read.kind));
         world.mark(match (attempt, read.kind) {
-            (Attempt::Answered(..), _) if is_paused => "a paused worker was read directly",
-            (Attempt::Answered(..), MessageKind::ReadReq) => "a key was read directly",
-            (Attempt::Answered(..), MessageKind::RangeReq) => "a range was read directly",
-            (Attempt::Answered(..), MessageKind::QueryReq) => "a query scan was read directly",
-            (Attempt::Answered(..), _) => "a snapshot was read directly",
+            (Attempt::Answered { .. }, _) if is_paused => "a paused worker was read directly",
+            (Attempt::Answered { .. }, MessageKind::ReadReq) => "a key was read directly",
+            (Attempt::Answered { .. }, MessageKind::RangeReq) => "a range was read directly",
+            (Attempt::Answered { .. }, MessageKind::QueryReq) => "a query scan was read directly",
+            (Attempt::Answered { .. }, _) => "a snapshot was read directly",
             _ => "a direct read was declined",
         });
         attempt

@@ -441,8 +441,8 @@ impl World {
                 }
                 Effect::Persist(number, write) => self.persist(id, number, write),
                 Effect::Administered(reply) => self.hear(&reply),
-                Effect::Answer(token, answer) => {
-                    self.outputs.push(Output::Answer { process: id.process, token, answer });
+                Effect::Answer(token, answer, dependency) => {
+                    self.outputs.push(Output::Answer { process: id.process, token, answer, dependency });
                 }
                 Effect::Note(text) => self.trace.say(self.now, || format!("{id} says: {text}")),
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use twofold_apinode::{
     client::{self, Client},
-    request::{Answer, Durability, Request, Results},
+    request::{Answer, Dependency, Policy, Request, Results},
 };
 use twofold_datanode::{
     disk::{self, Answer as FileAnswer, Disk, Fault, Lane, Request as FileRequest, ToDisk},
@@ -79,7 +79,7 @@ pub enum Message {
     /// Likewise.
     ChangeHome(twofold_mgmnode::topology::HomeChange),
     /// To a client.
-    Submit(u64, Box<Request>),
+    Submit(u64, Box<Request>, Policy),
     /// To a client: nobody waits for the transaction of this handle any more.
     Abandon(u64),
     /// To a client: one encoded operation.
@@ -131,7 +131,7 @@ pub enum Effect {
     /// Of a management node: to the operator.
     Administered(AdminReply),
     /// Of a client.
-    Answer(u64, Answer),
+    Answer(u64, Answer, Dependency),
     /// For people.
     Note(String),
 }
@@ -358,13 +358,15 @@ fn step_client(machine: &mut Client, now: Time, input: Input<'_>, wanted: &mut V
     let input = match input {
         Input::Link(input) => client::Input::Link(input),
         Input::Timer => client::Input::Timer,
-        Input::Message(Message::Submit(token, request)) => client::Input::Submit { token, request: *request },
+        Input::Message(Message::Submit(token, request, policy)) => {
+            client::Input::Submit { token, request: *request, policy }
+        }
         Input::Message(Message::Operation(token, encoded)) => {
             bytes = encoded;
             let operation = OperationRef::parse(&mut Reader::new(&bytes, "operation"));
             {
                 let operation = operation.expect("workloads encode operations");
-                client::Input::Operation { token, durability: Some(Durability::Memory), operation }
+                client::Input::Operation { token, durability: None, operation }
             }
         }
         Input::Message(Message::Abandon(handle)) => client::Input::Abandon { handle },
@@ -377,7 +379,9 @@ fn step_client(machine: &mut Client, now: Time, input: Input<'_>, wanted: &mut V
 fn of_client(effect: client::Effect, effects: &mut Vec<Effect>) {
     match effect {
         client::Effect::Link(effect) => effects.push(Effect::Link(effect)),
-        client::Effect::Answer { token, answer } => effects.push(Effect::Answer(token, answer)),
+        client::Effect::Answer { token, answer, dependency } => {
+            effects.push(Effect::Answer(token, answer, dependency))
+        }
         client::Effect::Replies(replies) => {
             for (token, result) in replies.iter() {
                 let mut results = Results::new(1);
@@ -385,7 +389,7 @@ fn of_client(effect: client::Effect, effects: &mut Vec<Effect>) {
                     Ok(bytes) => results.set(0, bytes),
                     Err(failure) => results.fail(0, failure.clone()),
                 }
-                effects.push(Effect::Answer(token, Answer::Operations(results)));
+                effects.push(Effect::Answer(token, Answer::Operations(results), Dependency::default()));
             }
         }
         client::Effect::Config(_)

@@ -26,7 +26,7 @@ use std::{
     sync::Arc,
 };
 
-use twofold_apinode::request::{Answer, Request, Statement};
+use twofold_apinode::request::{Answer, Dependency, Policy, Request, Statement};
 use twofold_datanode::{
     disk::{Lane, RowRead},
     mutation::Mutation,
@@ -130,6 +130,8 @@ pub enum Output {
         token: u64,
         /// The answer.
         answer: Answer,
+        /// What it rests on, if its request was deferred.
+        dependency: Dependency,
     },
     /// A client has died.
     Died {
@@ -235,6 +237,10 @@ pub struct World {
     pub adapts_failure_timeout: bool,
     /// Redo is written slowly.
     pub redo_is_slow: bool,
+    /// The time of every request for a redo file, if it is not random.
+    pub redo_time: Option<Duration>,
+    /// Likewise for a message between the threads of a process.
+    pub hand_off_time: Option<Duration>,
     /// Whether redo segments must hold the records of large values.
     pub has_large_values: bool,
     /// How the cluster uses disk tables, if it does.
@@ -284,6 +290,8 @@ impl World {
             grant: None,
             adapts_failure_timeout: false,
             redo_is_slow: false,
+            redo_time: None,
+            hand_off_time: None,
             has_large_values: false,
             disk_tables: None,
             speed: Speed::default(),
@@ -529,7 +537,7 @@ impl World {
             0 => self.random.between(1_000, 600_000),
             _ => self.random.between(200, 12_000),
         };
-        let due = self.now + Duration::from_nanos(nanos);
+        let due = self.now + self.hand_off_time.unwrap_or(Duration::from_nanos(nanos));
         let id = MachineId { index, ..from };
         self.with_driver(id, |world, driver| {
             let due = driver.post(from.index, due, message);
@@ -553,7 +561,12 @@ impl World {
     }
 
     /// Asks a client. No answer comes if it dies before. Some users do not wait for the end of their transactions.
-    pub fn submit(&mut self, place: usize, token: u64, mut request: Request) {
+    pub fn submit(&mut self, place: usize, token: u64, request: Request) {
+        self.submit_with(place, token, request, Policy::default());
+    }
+
+    /// Likewise, for a frontend with this policy.
+    pub fn submit_with(&mut self, place: usize, token: u64, mut request: Request, policy: Policy) {
         self.choose_storage(&mut request);
         let id = self.client(place);
         if let Request::Statement(Statement { handle, begin: Some(_), .. }) = &request
@@ -562,7 +575,7 @@ impl World {
             let wait = Duration::from_millis(handle / ABANDONED_EVERY % ABANDONED_MILLIS);
             self.schedule(self.now + wait, Event::Abandon(id, *handle));
         }
-        self.post(id, Message::Submit(token, Box::new(request)));
+        self.post(id, Message::Submit(token, Box::new(request), policy));
     }
 
     /// Tells a client that nobody uses the transaction or snapshot of this handle any more.

@@ -101,6 +101,8 @@ pub struct Process {
     /// A data node's files, and what is asked for of them, by lane: when the last one is done.
     pub(super) files: Files,
     requests: BTreeMap<Lane, (VecDeque<Request>, Time)>,
+    /// How often its redo was flushed.
+    pub flushes: u64,
     /// How many workers it runs.
     pub workers: u16,
     /// Whether its previous incarnation had another number.
@@ -178,6 +180,7 @@ impl World {
             files: Files::default(),
             requests: BTreeMap::new(),
             has_changed_workers: false,
+            flushes: 0,
             row_files: RowFiles::default(),
             routes: Routes::default(),
             workers,
@@ -603,9 +606,13 @@ impl World {
             1..10 => self.random.between(1_000, 30_000),
             _ => self.random.between(20, 1_000),
         };
+        let time = self.redo_time.filter(|_| lane == Lane::Log).unwrap_or(Duration::from_micros(micros));
+        if lane == Lane::Log && matches!(request, Request::Sync(_) | Request::WriteThrough(..)) {
+            self.processes[id.process].flushes += 1;
+        }
         let (queue, done) = self.processes[id.process].requests.entry(lane).or_default();
         queue.push_back(request);
-        *done = (*done).max(self.now) + Duration::from_micros(micros);
+        *done = (*done).max(self.now) + time;
         let at = *done;
         self.schedule(at, Event::File(id, lane));
     }

@@ -46,8 +46,7 @@ impl World {
     }
 
     fn old_version(&self) -> ClusterVersion {
-        // Release 0.1.1 is upgraded in one step.
-        ClusterVersion(self.new_version().0 - 1).min(ClusterVersion::V13)
+        ClusterVersion(self.new_version().0 - 1)
     }
 
     /// The process that the operator restarts next.
@@ -86,10 +85,11 @@ impl World {
     }
 
     pub(super) fn check_frame_version(&self, payload: &[u8]) {
-        use MessageKind::{CatalogOrd, CatalogReq, ConfigOrd, LockingReq, QueryReq, RegisterConf};
+        use MessageKind::{CatalogOrd, CatalogReq, CloseOrd, ConfigOrd, LockingReq, QueryReq, RegisterConf};
         self.check_readable("a message", || {
             let kinds = [CatalogOrd, CatalogReq, ConfigOrd, RegisterConf].map(|kind| kind as u8);
             let version = |message: Message<'_>| match message.kind {
+                kind if kind >= CloseOrd as u8 => ClusterVersion::V25,
                 kind if kind >= LockingReq as u8 => ClusterVersion::V6,
                 kind if kind == QueryReq as u8 => ClusterVersion::V5,
                 kind if kinds.contains(&kind) => version_of(message.body),

@@ -7,14 +7,21 @@ use twofold_datanode::worker::NodeEpoch;
 use twofold_proto::ids::Epoch;
 
 #[derive(Debug, Default)]
-pub(super) struct SharedEpoch(AtomicU64);
+pub(super) struct SharedEpoch {
+    current: AtomicU64,
+    closing: AtomicU64,
+}
 
 impl NodeEpoch for SharedEpoch {
     fn get(&self) -> Epoch {
-        Epoch(self.0.load(Relaxed))
+        Epoch(self.current.load(Relaxed))
     }
 
     fn raise(&self, epoch: Epoch) {
-        self.0.fetch_max(epoch.0, Relaxed);
+        self.current.fetch_max(epoch.0, Relaxed);
+    }
+
+    fn is_first_to_close(&self, epoch: Epoch) -> bool {
+        self.closing.fetch_max(epoch.0, Relaxed) < epoch.0
     }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use twofold_apinode::{
     query::Query,
-    request::{Answer, CatalogVersion, Failure, Request, Results, Scope},
+    request::{Answer, CatalogVersion, Dependency, Durability, Failure, Request, Results, Scope},
     sql::{
         exec::{IndexScan, Pending, Replies},
         runner::{Admission, Cluster, Name, Tables, Ticket},
@@ -95,6 +95,18 @@ impl Cluster for ThreadHost {
     fn forget(&self, ticket: Ticket) {
         self.requests.slots.borrow_mut()[ticket.0 as usize] = None;
         self.requests.free.borrow_mut().push(ticket);
+    }
+
+    fn dependency(&self) -> Dependency {
+        self.handle.dependency()
+    }
+
+    fn take_dependency(&self) -> Dependency {
+        self.handle.take_dependency()
+    }
+
+    fn default_durability(&self) -> Durability {
+        self.handle.default_durability()
     }
 
     fn new_handle(&self) -> u64 {

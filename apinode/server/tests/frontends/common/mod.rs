@@ -352,6 +352,7 @@ impl Fake {
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
             Request::OpenSnapshot { .. }
             | Request::AwaitDurable(_)
+            | Request::AwaitSafe(_)
             | Request::Within(..)
             | Request::Stream(_)
             | Request::Schema => {

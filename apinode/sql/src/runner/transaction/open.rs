@@ -243,12 +243,9 @@ impl Open {
         }
     }
 
-    /// Whether it has done nothing yet, and has the default options, which are those of a blind transaction.
+    /// Whether it has done nothing yet, and has no deadline, like a blind transaction.
     pub(super) fn can_commit_blind(&self) -> bool {
-        self.begin.is_some()
-            && self.scan_restart.is_none()
-            && self.durability == Some(Durability::Memory)
-            && self.deadline.is_none()
+        self.begin.is_some() && self.scan_restart.is_none() && self.deadline.is_none()
     }
 
     /// Ends it without a request, because the data nodes do not have it.

@@ -34,6 +34,7 @@ impl Runner {
         binding: Binding,
         tables: &[Arc<Schema>],
     ) -> Result<Option<Outcome>, Failure> {
+        self.used_tables.add(tables);
         let scoped = self.handle_for(&[], WhenLocked::Wait);
         let Some(open) = &mut self.transaction.open else { return Ok(None) };
         open.check_names(tables)?;

@@ -135,7 +135,8 @@ impl Runner {
     async fn commit_blind(&mut self, inserts: &[Operation]) -> Result<Option<Results>, Failure> {
         let operations =
             Encoder { binding: self.metadata.binding, ..Encoder::default() }.encode(inserts.iter(), &[]);
-        let result = match self.handle.submit(Extension::BlindTransaction(operations).into()).await {
+        let request = Extension::BlindTransaction(operations, self.session.durability);
+        let result = match self.handle.submit(request.into()).await {
             Answer::Statement { results, .. } => Ok(Some(results)),
             Answer::Failed(failure) if failure.error.code.class() != ErrorClass::Unknown => return Ok(None),
             Answer::Failed(failure) => Err(failure),

@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::Arc};
 
 use twofold_cluster_client::{
     query::Query,
-    request::{Durability, Failure, Operations, Results},
+    request::{Failure, Operations, Results},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -38,7 +38,7 @@ pub(crate) struct OpenSnapshot {
 impl Snapshot for OpenSnapshot {
     fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results> {
         Box::pin(async move {
-            let options = self.handle.options(Some(Durability::Memory), self.deadline);
+            let options = self.handle.options(None, self.deadline);
             match self.is_admitted {
                 true => self.handle.execute_admitted(Operations::encode(reads), options).await,
                 false => self.handle.execute(Operations::encode(reads), options).await,

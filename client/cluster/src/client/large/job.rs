@@ -18,8 +18,7 @@ use super::{parse, port::Port};
 use crate::{
     client::calls::{Terms, Within},
     request::{
-        Answer, Begin, Durability, End, Failure, Operations, Options, Request, Results, Statement,
-        TransactionToken,
+        Answer, Begin, End, Failure, Operations, Options, Request, Results, Statement, TransactionToken,
     },
 };
 
@@ -61,7 +60,6 @@ pub(super) struct Job {
     pub within: Within,
     /// Set if the caller has one. Otherwise each of the job's requests has the default.
     pub deadline: Option<Time>,
-    durability: Durability,
     transaction: Transaction,
     /// [Expanded](Schema::expanded) schemas; `None` for internal and unknown tables.
     pub schemas: BTreeMap<TableId, Option<Arc<Schema>>>,
@@ -116,7 +114,7 @@ fn encode_borrowed(operations: &[OperationRef<'_>]) -> Operations {
 }
 
 impl Job {
-    pub fn new(port: Port, terms: Terms, durability: Durability, evaluator: Option<super::Evaluator>) -> Job {
+    pub fn new(port: Port, terms: Terms, evaluator: Option<super::Evaluator>) -> Job {
         let (within, deadline) = (terms.within, (!terms.is_extensible).then_some(terms.deadline));
         let (transaction, schemas, unsent) = Default::default();
         Job {
@@ -124,7 +122,6 @@ impl Job {
             evaluator,
             within,
             deadline,
-            durability,
             transaction,
             schemas,
             returned: 0,
@@ -308,7 +305,7 @@ impl Job {
     }
 
     async fn options(&self) -> Options {
-        Options { durability: Some(self.durability), deadline: self.time_left().await, ..Options::default() }
+        Options { deadline: self.time_left().await, ..Options::default() }
     }
 
     /// Runs operations in the transaction.

@@ -27,9 +27,10 @@ use twofold_proto::{
 use super::{
     Client, NEVER,
     calls::{Owner, Terms, Within, Work},
+    durable::Basis,
     operations::check_operations,
 };
-use crate::request::{Answer, Begin, Durability, End, Isolation, Operations, Options, Results, Statement};
+use crate::request::{Answer, Begin, Dependency, End, Isolation, Operations, Policy, Results, Statement};
 use job::Job;
 use port::Port;
 
@@ -47,7 +48,12 @@ struct Running {
     port: Port,
     /// The frontend's transaction. Its later statements wait for the job.
     handle: Option<u64>,
-    waiting: VecDeque<(u64, Within, Statement)>,
+    waiting: VecDeque<(u64, Within, Policy, Statement)>,
+    /// The terms of the request, and what the job's answers rest on. Only the job's own answer waits for that.
+    terms: Terms,
+    dependency: Dependency,
+    /// As in a batch.
+    dependent: Vec<u16>,
     is_abandoned: bool,
     /// Its share of [`WORKING_BYTES`].
     reserved: usize,
@@ -103,6 +109,11 @@ impl Jobs {
     pub fn deliver(&mut self, id: u64, value: impl Send + 'static) {
         self.running[&id].port.put(value);
         self.ready.push_back(id);
+    }
+
+    pub fn deliver_answer(&mut self, id: u64, answer: Answer, dependency: Dependency) {
+        self.running.get_mut(&id).expect("it has asked").dependency.merge(dependency);
+        self.deliver(id, answer);
     }
 
     pub fn abandon(&mut self, handle: u64) {
@@ -179,17 +190,28 @@ impl Client {
         &mut self,
         token: u64,
         handle: Option<u64>,
-        (terms, durability): (Terms, Durability),
+        terms: Terms,
         run: impl FnOnce(Job) -> F,
     ) -> &mut Running {
         self.counters.large_requests += 1;
         self.jobs.started += 1;
         let id = INTERNAL + self.jobs.started;
         let port = Port::new(id);
-        let future = Box::pin(run(Job::new(port.clone(), terms, durability, self.jobs.evaluator)));
+        let future = Box::pin(run(Job::new(port.clone(), terms, self.jobs.evaluator)));
         self.jobs.ready.push_back(id);
-        let waiting = VecDeque::new();
-        let running = Running { token, future, port, handle, waiting, is_abandoned: false, reserved: 0 };
+        let (waiting, dependency, dependent, is_abandoned, reserved) = Default::default();
+        let running = Running {
+            token,
+            future,
+            port,
+            handle,
+            waiting,
+            terms,
+            dependency,
+            dependent,
+            is_abandoned,
+            reserved,
+        };
         self.jobs.running.entry(id).or_insert(running)
     }
 
@@ -197,18 +219,21 @@ impl Client {
     pub(super) fn start_independent_job(
         &mut self,
         token: u64,
-        terms: (Terms, Durability),
+        terms: Terms,
         deferred: Vec<(u16, Vec<u8>)>,
         results: Results,
+        (dependency, mut dependent): (Dependency, Vec<u16>),
     ) {
-        self.start_job(token, None, terms, |job| job.run_independent(deferred, results));
+        dependent.extend(deferred.iter().map(|(operation, _)| operation));
+        let job = self.start_job(token, None, terms, |job| job.run_independent(deferred, results));
+        (job.dependency, job.dependent) = (dependency, dependent);
     }
 
     /// Runs a transaction of one request.
     pub(super) fn start_transaction_job(
         &mut self,
         token: u64,
-        terms: (Terms, Durability),
+        terms: Terms,
         operations: Operations,
         begin: Begin,
     ) {
@@ -223,10 +248,10 @@ impl Client {
         statement: Statement,
         later: VecDeque<(u64, Terms, Statement)>,
     ) {
-        let (handle, terms) =
-            (Some(statement.handle), (terms, self.durability(statement.options.durability)));
-        self.start_job(token, handle, terms, |job| job.run_statement(statement)).waiting =
-            later.into_iter().map(|(token, terms, statement)| (token, terms.within, statement)).collect();
+        let queued =
+            |(token, terms, statement): (u64, Terms, _)| (token, terms.within, terms.policy, statement);
+        self.start_job(token, Some(statement.handle), terms, |job| job.run_statement(statement)).waiting =
+            later.into_iter().map(queued).collect();
     }
 
     /// Turns a statement that was refused as `RowTooLarge`, and undone, into a job. Returns false if it must fail.
@@ -241,11 +266,10 @@ impl Client {
             if sent.has(SERIALIZABLE) { Isolation::Serializable } else { Isolation::ReadCommitted };
         let begin = Begin { isolation, timestamp: Some(call.timestamp) };
         let operations = Operations { bytes: call.body.clone(), count: sent.operations };
-        let terms = Terms { deadline: call.deadline, is_extensible: call.is_extensible, within: call.within };
-        let durability = call.durability;
+        let terms = call.terms();
         match sent.handle {
             None if !has_ended => return false,
-            None => self.start_transaction_job(token, (terms, durability), operations, begin),
+            None => self.start_transaction_job(token, terms, operations, begin),
             Some(handle) => {
                 let statement = Statement {
                     handle,
@@ -254,7 +278,7 @@ impl Client {
                     undo: false,
                     operations,
                     end: if sent.has(COMMIT) { End::Commit } else { End::Stay },
-                    options: Options { durability: Some(durability), ..Options::default() },
+                    options: Default::default(),
                 };
                 let later = self.take_queue(handle);
                 self.start_statement_job(token, terms, statement, later);
@@ -274,12 +298,13 @@ impl Client {
         statement: Statement,
     ) -> Option<Statement> {
         let (is_own, queued_max) = (self.jobs.has_asked(token), self.setup.bounds.queued_statements);
+        let policy = self.policy;
         let Some(job) = self.jobs.holder(statement.handle).filter(|_| !is_own) else {
             return Some(statement);
         };
-        let is_ending = job.waiting.back().is_some_and(|(_, _, last)| last.end == End::Rollback);
+        let is_ending = job.waiting.back().is_some_and(|(.., last)| last.end == End::Rollback);
         if job.waiting.len() < queued_max || statement.end == End::Rollback && !is_ending {
-            job.waiting.push_back((token, within, statement));
+            job.waiting.push_back((token, within, policy, statement));
             return None;
         }
         // The transaction may not have reached its coordinator yet, so it cannot be reported as open.
@@ -320,8 +345,20 @@ impl Client {
             Poll::Pending => return job.port.take_call()(self),
         };
         let job = self.jobs.running.remove(&id).expect("it has just run");
-        self.answer(job.token, answer);
-        for (token, within, statement) in job.waiting {
+        let mut basis = Basis::new(job.dependency, job.terms);
+        match answer {
+            Answer::Operations(results) => self.answer_operations(job.token, results, basis, job.dependent),
+            answer => {
+                // The transaction keeps what it has read until its commit.
+                if !job.terms.policy.is_deferred && job.handle.is_some_and(|open| self.has_transaction(open))
+                {
+                    basis.dependency = Dependency::default();
+                }
+                self.answer_on(job.token, answer, basis);
+            }
+        }
+        for (token, within, policy, statement) in job.waiting {
+            self.policy = policy;
             if statement.end == End::Rollback && !self.transactions.contains_key(&statement.handle) {
                 self.answer_empty(token, TransactionState::Aborted, self.timestamp());
             } else {

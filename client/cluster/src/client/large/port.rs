@@ -14,7 +14,7 @@ use twofold_proto::{
 
 use crate::{
     client::{Client, calls::Within},
-    request::{Answer, Request},
+    request::{Answer, Policy, Request},
 };
 
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
@@ -92,6 +92,7 @@ impl Port {
                 let error = Error::new(ErrorCode::NoSuchTransaction, "the transaction was abandoned");
                 return client.answer_error(id, error);
             }
+            client.policy = Policy { is_deferred: true, ..client.jobs.running[&id].terms.policy };
             client.submit_within(id, request, within);
         })
         .await

@@ -365,13 +365,13 @@ impl World {
                         self.say(key, result.map(|_| ()).map_err(Clone::clone));
                     }
                 }
-                Effect::Answer { token, answer: Answer::Operations(results) } => {
+                Effect::Answer { token, answer: Answer::Operations(results), .. } => {
                     self.say(token, results.get(0).map(|_| ()).map_err(Clone::clone));
                 }
-                Effect::Answer { token, answer: Answer::Failed(failure) } => {
+                Effect::Answer { token, answer: Answer::Failed(failure), .. } => {
                     self.say(token & !INTERACTIVE, Err(failure))
                 }
-                Effect::Answer { token, answer: Answer::Statement { state, .. } } => match state {
+                Effect::Answer { token, answer: Answer::Statement { state, .. }, .. } => match state {
                     TransactionState::Open => {
                         let handle = token & !INTERACTIVE;
                         let statement =

@@ -370,7 +370,7 @@ impl Net {
     }
 
     fn submit(&mut self, token: u64, request: Request) {
-        self.step(Input::Submit { token, request });
+        self.step(Input::Submit { token, request, policy: Default::default() });
     }
 
     fn operate(&mut self, token: u64, operation: OperationRef<'_>) {
@@ -405,7 +405,7 @@ impl Net {
         let taken = std::mem::take(&mut self.effects).into_iter();
         taken
             .map(|effect| match effect {
-                Effect::Answer { token, answer } => (token, answer),
+                Effect::Answer { token, answer, .. } => (token, answer),
                 other => panic!("{other:?}"),
             })
             .collect()

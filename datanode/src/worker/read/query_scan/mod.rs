@@ -208,7 +208,9 @@ impl Worker {
                         undecided,
                     );
                 }
+                self.cx.store.forget_dependency();
                 let conf = self.query_scans.run_query(&mut self.cx, &step, &compiled, moment);
+                self.cx.report_dependency(client, step.request);
                 let is_void = self.cx.store.has_missed();
                 let promotes =
                     |store: &Store| !matches!(step.source, StepSource::Fragments(_)) && store.is_step_short();

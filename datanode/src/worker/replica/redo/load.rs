@@ -128,7 +128,11 @@ fn load(cx: &mut Context, block: &Arc<[u8]>, horizon: &Horizon) -> Result<(), Ma
                 apply_restored(cx, &mut group);
                 cx.store.discard(partition, &mut { usize::MAX });
             }
-            Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
+            Record::Complete(_)
+            | Record::Closed(..)
+            | Record::Time(_)
+            | Record::Catalog(..)
+            | Record::Reset(_) => {}
         }
     }
     apply_restored(cx, &mut group);

@@ -1,9 +1,11 @@
 //! The redo log of a worker. See `docs/internals/disk.md`.
 
 mod checkpoint;
+mod closing;
 mod delay;
 mod durability;
 mod load;
+mod safety;
 mod sweep;
 
 use std::{collections::VecDeque, sync::Arc};
@@ -23,6 +25,7 @@ use twofold_storage::disk::{
 };
 
 use self::{checkpoint::Walk, delay::Delayed, sweep::Sweep};
+pub(in crate::worker) use self::{closing::Closing, safety::Safety};
 use crate::{
     disk::{FromDisk, Horizon, ToDisk},
     local::Word,
@@ -224,6 +227,17 @@ impl Redo {
 
     /// Hands over what is logged; `urgent`: to be flushed at once.
     fn append(&mut self, cx: &mut Context, urgent: bool) {
+        let records = self.take_records(cx);
+        cx.effects.push(Effect::Disk(ToDisk::Append { worker: cx.own.worker, records, urgent }));
+    }
+
+    /// The worker has logged all its commits up to this epoch.
+    fn log_closed(&mut self, cx: &mut Context, epoch: Epoch) {
+        let records = self.take_records(cx);
+        cx.effects.push(Effect::Disk(ToDisk::Close { worker: cx.own.worker, records, epoch, time: cx.time }));
+    }
+
+    fn take_records(&mut self, cx: &mut Context) -> Vec<u8> {
         // The next ones will be about as many.
         let room = Vec::with_capacity(self.records.len() + self.records.len() / 8);
         let records = std::mem::replace(&mut self.records, room);
@@ -236,8 +250,7 @@ impl Redo {
         if self.moved > 0 {
             cx.effects.push(Effect::Disk(ToDisk::Moved(cx.own.worker, std::mem::take(&mut self.moved))));
         }
-        let message = ToDisk::Append { worker: cx.own.worker, records, urgent };
-        cx.effects.push(Effect::Disk(message));
+        records
     }
 
     /// Whether it holds all that it has to hold.
@@ -301,6 +314,10 @@ impl Worker {
             }
             FromDisk::LoadEnd(restored) => self.on_load_end(restored),
             FromDisk::Flushed(bytes) => self.on_flushed(bytes),
+            FromDisk::Closed(epoch) => {
+                self.closing.note_flushed(epoch);
+                self.safety.report(&mut self.cx, epoch);
+            }
             FromDisk::Checkpoint => self.redo.begin_checkpoint(&mut self.cx, &self.write_sets, &self.reclaim),
             FromDisk::Log(client, request, result) => answer_stream(&mut self.cx, client, request, &result),
             FromDisk::RowFiles(message) => self.on_row_files(message),

@@ -86,7 +86,7 @@ impl Trigger {
             Request::Remove(names) if self == Trigger::RowFile => {
                 names.iter().any(|name| row_file_number(name).is_some())
             }
-            Request::Sync(_) => self == Trigger::Flush,
+            Request::Sync(_) | Request::WriteThrough(..) => self == Trigger::Flush,
             Request::Create(..) | Request::Replace(..) | Request::Rename(..) | Request::Remove(_) => {
                 self == Trigger::File
             }

@@ -1,0 +1,209 @@
+//! Keeps a statement's reply back until no restart can undo it. See `docs/internals/durability.md`.
+//!
+//! A session's host defers the wait for the disks, so a statement waits once, however many requests and commits it has made.
+
+use std::{cell::Cell, io, pin::Pin, sync::Arc};
+
+use twofold_cluster_client::request::{Dependency, Durability, Request};
+use twofold_proto::{
+    error::{Error, ErrorClass},
+    schema::Schema,
+};
+
+use super::{
+    Host, Stop,
+    handle::send_aside,
+    output::{Output, Writer},
+    run::{Outcome, Runner},
+};
+use crate::{
+    bind::{Transaction, tree::Statement},
+    exec::{Pending, StoredRow, statement::Compiled},
+    value::Datum,
+    wire::result::{DefinitionCache, ResultColumn},
+};
+
+/// The DURABILITY options of the tables that the session's transaction, or its statement, has used. The cluster client cannot see
+/// those of joins and routines.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct UsedTables {
+    has_disk: bool,
+    has_default: bool,
+}
+
+impl UsedTables {
+    #[inline]
+    pub fn add(&mut self, tables: &[Arc<Schema>]) {
+        for table in tables {
+            self.has_disk |= table.durability == Some(Durability::Disk);
+            self.has_default |= table.durability.is_none();
+        }
+    }
+
+    /// Whether a session with this choice waits for the dependency.
+    #[inline]
+    fn are_durable(self, choice: Option<Durability>, dependency: Dependency, host: &dyn Host) -> bool {
+        let of_tables = || {
+            dependency.is_durable || self.has_disk || self.has_default && host.default_durability().is_disk()
+        };
+        choice.map_or_else(of_tables, |choice| choice.is_disk())
+    }
+}
+
+pub(super) async fn await_safe(host: &dyn Host, dependency: Dependency) -> Result<(), Error> {
+    dependency.outcome(send_aside(host, Request::AwaitSafe(dependency)).await)
+}
+
+/// Replaces the result of a statement, and its unsent rows, by the error of [`await_safe`].
+#[cold]
+pub(super) fn withdraw(result: Result<Outcome, Stop>, error: Error, output: &mut Output<'_>) -> Stop {
+    output.rewind();
+    match result {
+        Err(gone @ Stop::Gone(_)) => gone,
+        _ => error.into(),
+    }
+}
+
+impl Runner {
+    /// What the reply to a statement that has just ended must wait for. Within a transaction, only commits wait.
+    #[inline]
+    pub(super) fn awaited_after(
+        &mut self,
+        statement: &Statement,
+        result: &Result<Outcome, Stop>,
+    ) -> Option<Dependency> {
+        let commits = matches!(statement, Statement::Transaction(Transaction::Commit { .. }));
+        let is_open = self.transaction.is_alive();
+        if is_open && !commits && !self.handle.dependency().has_commit {
+            return None;
+        }
+        let dependency = self.handle.take_dependency();
+        let used = if is_open && !commits { self.used_tables } else { std::mem::take(&mut self.used_tables) };
+        let says_nothing = || match result {
+            Ok(_) => matches!(statement, Statement::Transaction(Transaction::Rollback { .. })),
+            Err(Stop::Failed(error)) => error
+                .failure
+                .as_ref()
+                .is_some_and(|failure| failure.error.code.class() != ErrorClass::Permanent),
+            Err(Stop::Gone(_)) => true,
+        };
+        let waits = !dependency.is_empty()
+            && used.are_durable(self.session.durability, dependency, &*self.handle)
+            && (dependency.has_commit || !says_nothing());
+        waits.then_some(dependency)
+    }
+
+    /// Waits for the commit that precedes a statement that could not be bound. The client is told that statement's error either way.
+    pub(super) async fn await_implicit_commit(&mut self) {
+        let dependency = self.handle.dependency();
+        if dependency.has_commit
+            && self.used_tables.are_durable(self.session.durability, dependency, &*self.handle)
+        {
+            _ = await_safe(&*self.handle, self.handle.take_dependency()).await;
+        }
+    }
+
+    /// Like [`Runner::run`], and also keeps back the rows that are sent before the statement ends.
+    pub(super) async fn run_gated(
+        &mut self,
+        statement: &Compiled,
+        parameters: &[Datum],
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        let (host, failure) = (self.handle.host(), Cell::new(None));
+        // The tables of a program are not known yet.
+        let mut used = UsedTables { has_disk: statement.program_tables.is_some(), ..self.used_tables };
+        statement.origin().into_iter().for_each(|origin| used.add(&origin.tables));
+        let mut gate = Gate {
+            writer: &mut *output.writer,
+            host: &*host,
+            choice: self.session.durability,
+            used,
+            in_transaction: self.transaction.is_open() || !self.session.autocommit,
+            failure: &failure,
+        };
+        let mut gated =
+            Output { writer: &mut gate, warnings: output.warnings, rows: output.rows, limit: output.limit };
+        let result = self.run(statement, parameters, &mut gated).await;
+        (output.warnings, output.rows, output.limit) = (gated.warnings, gated.rows, gated.limit);
+        match failure.take() {
+            Some(error) => Err(withdraw(Ok(Outcome::Rows), error, output)),
+            None => result,
+        }
+    }
+}
+
+/// Waits before it lets rows leave.
+struct Gate<'g> {
+    writer: &'g mut dyn Writer,
+    host: &'g dyn Host,
+    choice: Option<Durability>,
+    used: UsedTables,
+    in_transaction: bool,
+    /// Why it has stopped the statement. A writer can only report that its client is gone.
+    failure: &'g Cell<Option<Error>>,
+}
+
+impl Gate<'_> {
+    async fn pass(&self) -> io::Result<()> {
+        let dependency = self.host.dependency();
+        if dependency.is_empty()
+            || self.in_transaction && !dependency.has_commit
+            || !self.used.are_durable(self.choice, dependency, self.host)
+        {
+            return Ok(());
+        }
+        await_safe(self.host, dependency).await.map_err(|error| {
+            self.failure.set(Some(error));
+            io::ErrorKind::Interrupted.into()
+        })
+    }
+}
+
+impl Writer for Gate<'_> {
+    fn rewind(&mut self) -> bool {
+        self.writer.rewind()
+    }
+
+    fn begin(&mut self, columns: &[ResultColumn]) {
+        self.writer.begin(columns);
+    }
+
+    fn begin_cached(&mut self, columns: &[ResultColumn], cache: &DefinitionCache) {
+        self.writer.begin_cached(columns, cache);
+    }
+
+    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
+        self.writer.row(columns, row)
+    }
+
+    fn stored_row(&mut self, columns: &[ResultColumn], row: &StoredRow<'_>) -> Option<bool> {
+        self.writer.stored_row(columns, row)
+    }
+
+    fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
+        Box::pin(async {
+            self.pass().await?;
+            self.writer.send().await
+        })
+    }
+
+    fn begin_results(&mut self) -> bool {
+        self.writer.begin_results()
+    }
+
+    fn end_result(&mut self, status: u16, warnings: u16) -> Pending<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.pass().await?;
+            self.writer.end_result(status, warnings).await
+        })
+    }
+
+    fn request_file(&mut self, name: &str) -> bool {
+        self.writer.request_file(name)
+    }
+
+    fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
+        self.writer.receive()
+    }
+}
