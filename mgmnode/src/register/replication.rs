@@ -209,6 +209,24 @@ mod tests {
     }
 
     #[test]
+    fn no_change_gives_a_table_a_durability_before_version_25() {
+        let before = patched(|_| {}).catalog().clone();
+        let old = before.tables[0].clone();
+        let new = Table { durability: Some(twofold_proto::Durability::Memory), ..old.clone() };
+        let restored = Catalog { tables: vec![new.clone()], ..before.clone() };
+        let tables = vec![Redefinition { old, new: new.clone(), constraints: None }];
+        for change in [
+            CatalogChange::CreateTable(new),
+            CatalogChange::Redefine { tables, views: Vec::new() },
+            CatalogChange::Patch(CatalogDelta::between(&before, &restored).to_bytes()),
+        ] {
+            let refused = ClusterVersion::V24.objection(&change).unwrap();
+            assert!(refused.text.starts_with("a table's DURABILITY requires cluster version 25"));
+            assert_eq!(ClusterVersion::V25.objection(&change), None);
+        }
+    }
+
+    #[test]
     fn several_drops_make_one_version() {
         let mut register = Register { version: ClusterVersion::V23, ..patched(|_| {}) };
         let version = change(&mut register, CatalogChange::CreateTable(table("u"))).unwrap();

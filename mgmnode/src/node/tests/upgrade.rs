@@ -1,6 +1,7 @@
 //! Mixed releases, and finalizing an upgrade.
 
 use raft::eraftpb::Entry;
+use twofold_proto::Durability;
 use twofold_proto::{
     collation::{Collation, Collator},
     format::ClusterVersion,
@@ -217,6 +218,27 @@ fn a_new_cluster_applies_the_newest_settings_of_its_file() {
     driver.run(200);
     let published = driver.probe_ref(node).config().unwrap();
     assert_eq!(published, ClusterConfig { version: published.version, ..file });
+}
+
+#[test]
+fn memory_durability_waits_for_cluster_version_25() {
+    let (mut driver, config, api) = upgraded_from(ClusterVersion::V24);
+    let file = ClusterConfig { durability: Durability::Memory, ..config };
+    (1..=3).for_each(|id| restart(&mut driver, &file, id, NEW));
+    driver.run(4000);
+    let command = AdminCommand::Set { key: "durability".into(), value: Some("memory".into()) };
+    let refused = driver.ask(driver.leader().unwrap(), command);
+    let expected = "the setting `durability` requires cluster version 25";
+    assert!(
+        matches!(&refused, AdminReply::Refused(error) if error.text.starts_with(expected)),
+        "{refused:?}"
+    );
+    let log = driver.ask(1, AdminCommand::Log { after_ms: 0, most: usize::MAX });
+    assert!(format!("{log:?}").contains(&format!("was rejected: {expected}")), "{log:?}");
+    assert_eq!(driver.probe_ref(api).config().unwrap().durability, Durability::Disk);
+
+    assert_eq!(finalize(&mut driver), Ok(NEW));
+    assert_eq!(driver.probe_ref(api).config().unwrap().durability, Durability::Memory);
 }
 
 #[test]
