@@ -25,6 +25,7 @@ UPGRADE = ("upgrade", "db", CHART, "--reset-then-reuse-values")
 GOOD_VALUES = [
     "logLevel=info",
     "data.storage=4608Mi",
+    "settings.durability=memory,api.durability.redis=memory,api.durability.sql=disk",
     "mgm.count=1,data.replicas=1,api.count=1,api.requireTls=false",
     "api.redis=true,api.http=true,api.httpHosts={db.example.com},combined.enabled=true,data.groups=2",
     "mgm.count=5,data.groups=24,data.replicas=4,api.count=55,data.dataMemory=1Ti,data.memory=2Ti,data.storage=4Ti",
@@ -37,6 +38,7 @@ BAD_VALUES = {
     "image=": "image is required",
     "tlsSecret=": "tlsSecret is required",
     "rootPasswordSecret=": "rootPasswordSecret is required",
+    "api.durability.redis=tape": "/api/durability/redis",
     "mgm.count=2": "must be one of 1, 3, 5",
     "data.replicas=5": "/data/replicas",
     "data.group=2": "'group' not allowed",

@@ -196,8 +196,10 @@ final class Driver {
 
     static void perform(String command) {
         switch (command) {
-            case "connect" ->
-                cluster = Cluster.connect(word(), new Options().tls(Path.of(word())).timeout(Duration.ofMillis(number())));
+            case "connect" -> {
+                var options = new Options().durability(Options.Durability.DISK);
+                cluster = Cluster.connect(word(), options.tls(Path.of(word())).timeout(Duration.ofMillis(number())));
+            }
             case "table" -> table = cluster.table(word(), many(Driver::word).toArray(String[]::new));
             case "begin" -> transaction = cluster.begin(Transaction.Isolation.values()[number()]);
             case "commit" -> transaction.commit();

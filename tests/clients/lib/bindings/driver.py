@@ -129,7 +129,7 @@ class Driver:
             case "connect":
                 connect = twofold.aio.connect if IS_ASYNC else twofold.connect
                 address, tls, timeout = self.word(), self.word(), int(self.word()) / 1000
-                self.cluster = await done(connect(address, tls=tls, timeout=timeout))
+                self.cluster = await done(connect(address, tls=tls, timeout=timeout, durability="disk"))
             case "table":
                 self.table = self.cluster.table(self.word(), self.many(self.word))
             case "batch" | "batch_settled" | "atomic" as method:

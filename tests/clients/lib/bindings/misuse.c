@@ -31,7 +31,8 @@ int main(int count, char **arguments) {
     tf_result *result;
     expect(tf_connect(arguments[1], NULL, NULL), "output argument is NULL");
     expect(tf_table_open(cluster, "app.numbers", NULL, 0, &table), "connection is closed");
-    expect(tf_connect(arguments[1], &(tf_options){.tls = arguments[2]}, &cluster), NULL);
+    expect(tf_connect(arguments[1], &(tf_options){.durable = 3}, &cluster), "not a valid durability");
+    expect(tf_connect(arguments[1], &(tf_options){.tls = arguments[2], .durable = TF_DURABILITY_MEMORY}, &cluster), NULL);
     expect(tf_table_open(cluster, NULL, NULL, 0, &table), "no table specified");
     expect(tf_table_open(cluster, "\xff", NULL, 0, &table), "not valid UTF-8");
     expect(tf_table_open(cluster, "app.numbers", NULL, 0, &table), NULL);
