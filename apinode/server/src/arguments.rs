@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use twofold_apinode::sql::{budget::STATEMENT_MIN, session::QUERY_MEMORY_MAX};
-use twofold_proto::config::Address;
+use twofold_proto::{Durability, config::Address};
 use twofold_runtime::{logging::Format, memory::parse_size};
 
 /// Twofold API node: serves SQL, gRPC, HTTP, Redis and memcached clients. It is stateless; run as many as you need.
@@ -77,6 +77,26 @@ pub struct Arguments {
     /// node's host in the config
     #[arg(long, env = "TWOFOLD_HTTP_HOSTS", value_name = "NAME", value_delimiter = ',', value_parser = host_name)]
     pub http_hosts: Vec<String>,
+
+    /// Durability for SQL clients that choose none: disk or memory. Without it, the tables and the cluster decide
+    #[arg(long, env = "TWOFOLD_SQL_DURABILITY", value_name = "LEVEL")]
+    pub sql_durability: Option<Durability>,
+
+    /// Likewise for gRPC clients
+    #[arg(long, env = "TWOFOLD_GRPC_DURABILITY", value_name = "LEVEL")]
+    pub grpc_durability: Option<Durability>,
+
+    /// Likewise for HTTP clients
+    #[arg(long, env = "TWOFOLD_HTTP_DURABILITY", value_name = "LEVEL")]
+    pub http_durability: Option<Durability>,
+
+    /// Likewise for Redis clients
+    #[arg(long, env = "TWOFOLD_REDIS_DURABILITY", value_name = "LEVEL")]
+    pub redis_durability: Option<Durability>,
+
+    /// Likewise for memcached clients
+    #[arg(long, env = "TWOFOLD_MEMCACHED_DURABILITY", value_name = "LEVEL")]
+    pub memcached_durability: Option<Durability>,
 
     /// This node's certificate directory, created by `twofold certs`. Use it on all nodes of a cluster or on
     /// none

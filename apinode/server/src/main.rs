@@ -34,6 +34,7 @@ use twofold_client::{
 };
 use twofold_datanode_server::{Failure, Frontends, Host, LocalNode};
 use twofold_proto::{
+    Durability,
     config::{ApiNodeConfig, ClusterConfig},
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
 };
@@ -162,6 +163,16 @@ struct Servers {
     http: Arc<HttpServer>,
     monitor: Monitor,
     web: Arc<Web>,
+    choices: Choices,
+}
+
+/// The durability of each protocol's requests that choose none. SQL's belongs to its sessions.
+#[derive(Clone, Copy)]
+struct Choices {
+    grpc: Option<Durability>,
+    http: Option<Durability>,
+    redis: Option<Durability>,
+    memcached: Option<Durability>,
 }
 
 /// What a thread tells the process.
@@ -326,7 +337,13 @@ fn start(
     }
     let commands = redis.clone();
     metrics.ask(move |tell| commands.figures(tell));
-    let servers = Servers { auth, memcached, sql, redis, http, monitor: Monitor::default(), web };
+    let choices = Choices {
+        grpc: arguments.grpc_durability,
+        http: arguments.http_durability,
+        redis: arguments.redis_durability,
+        memcached: arguments.memcached_durability,
+    };
+    let servers = Servers { auth, memcached, sql, redis, http, monitor: Monitor::default(), web, choices };
     let (items, statements) = (servers.memcached.clone(), servers.sql.clone());
     metrics.ask(move |tell| items.figures(tell));
     metrics.ask(move |tell| statements.figures(tell));
@@ -486,9 +503,14 @@ async fn serve(
                 Some((servers.sql.clone(), for_leases)),
             ));
         }
-        let access = Access::new(servers.auth, handle.clone());
+        let (access, choices) = (Access::new(servers.auth, handle.clone()), servers.choices);
         let items = sockets.memcached.listen(BACKLOG)?;
-        spawn_local(servers.memcached.serve(place, items, handle.clone(), access.clone()));
+        spawn_local(servers.memcached.serve(
+            place,
+            items,
+            handle.with_durability(choices.memcached),
+            access.with_durability(choices.memcached),
+        ));
         let statements = sockets.sql.listen(BACKLOG)?;
         spawn_local(servers.sql.clone().serve(place, statements, handle.clone()));
         if let Some(socket) = sockets.redis {
@@ -496,14 +518,25 @@ async fn serve(
                 socket.listen(BACKLOG)?,
                 sockets.redis_discovery.map(|socket| socket.listen(BACKLOG)).transpose()?,
             );
-            spawn_local(servers.redis.serve_ports(place, listeners, handle.clone(), access.clone()));
+            spawn_local(servers.redis.serve_ports(
+                place,
+                listeners,
+                handle.with_durability(choices.redis),
+                access.clone(),
+            ));
         }
         if let Some(socket) = sockets.http {
             let (requests, sql) = (socket.listen(BACKLOG)?, servers.sql.clone());
-            spawn_local(servers.http.serve(place, requests, handle.clone(), sql, access.clone()));
+            spawn_local(servers.http.serve(
+                place,
+                requests,
+                handle.clone(),
+                sql,
+                access.with_durability(choices.http),
+            ));
         }
         let calls: TcpListener = sockets.grpc.listen(BACKLOG)?;
-        let server = grpc::Server::new(handle.clone(), servers.sql, access)?;
+        let server = grpc::Server::new(handle.clone(), servers.sql, access.with_durability(choices.grpc))?;
         servers.web.add_thread(handle.clone());
         // The process that does not listen any more is about to end.
         let _ = report.send(Report::Serves);
@@ -540,13 +573,13 @@ impl Arguments {
         Ok(auth::Settings { password, certificate, require_tls, insecure })
     }
 
-    /// The memory and disk space of SQL statements.
+    /// The memory, disk space and durability of SQL statements.
     fn resources(&self) -> Result<sql::Resources, Failure> {
         let spill = match &self.spill_dir {
             Some(directory) => self.spill_in(directory.clone())?,
             None => sql::Spill::in_default_directory(self.spill_limit),
         };
-        Ok(sql::Resources { query_memory: self.query_memory, spill })
+        Ok(sql::Resources { query_memory: self.query_memory, spill, durability: self.sql_durability })
     }
 
     fn spill_in(&self, directory: PathBuf) -> Result<sql::Spill, Failure> {

@@ -232,6 +232,8 @@ pub struct Session {
     pub next_isolation: Option<Isolation>,
     /// When commits are answered; `None` leaves that to the tables and the cluster.
     pub durability: Option<Durability>,
+    /// The API node's choice for the session's protocol, which is the default of `durability`.
+    node_durability: Option<Durability>,
     /// Whether transactions to come may only read.
     pub read_only: bool,
     /// Of the next transaction alone.
@@ -314,6 +316,7 @@ impl Session {
             isolation: Isolation::ReadCommitted,
             next_isolation: None,
             durability: None,
+            node_durability: None,
             read_only: false,
             next_read_only: None,
             last_insert_id: 0,
@@ -354,6 +357,8 @@ impl Session {
     /// A session of the same connection and user, with every variable at its default.
     pub fn with_defaults(&self) -> Session {
         Session {
+            durability: self.node_durability,
+            node_durability: self.node_durability,
             node_query_memory: self.node_query_memory,
             node_variables: self.node_variables.clone(),
             cluster: self.cluster,
@@ -366,6 +371,11 @@ impl Session {
             isolation: self.default_isolation(),
             ..Session::new(self.connection, self.identity.clone())
         }
+    }
+
+    /// Gives a new session the API node's choice of durability.
+    pub fn set_node_durability(&mut self, choice: Option<Durability>) {
+        (self.durability, self.node_durability) = (choice, choice);
     }
 
     /// Adopts the current cluster settings. A change of `repeatable_read` affects only new sessions.
@@ -748,6 +758,12 @@ mod tests {
         assert_eq!(session.durability, Some(Durability::Disk));
         assert_eq!(session.set("durability", None, &Context::default()), Ok(()));
         assert_eq!(session.durability, None);
+        assert_eq!(session.variable("durability"), Ok("DEFAULT".into()));
+        session.set_node_durability(Some(Durability::Memory));
+        assert_eq!(number(&mut session, "durability", "disk"), Ok(()));
+        assert_eq!(session.with_defaults().durability, Some(Durability::Memory));
+        assert_eq!(number(&mut session, "durability", "Default"), Ok(()));
+        assert_eq!(session.variable("durability"), Ok("MEMORY".into()));
         assert_eq!(session.set_names("latin2", None, &context).unwrap_err().number(), 1235);
         assert_eq!(session.set_names("utf8mb4", Some("utf8mb4_bin"), &context), Ok(()));
         assert_eq!(session.variable("collation_connection"), Ok("utf8mb4_bin".into()));

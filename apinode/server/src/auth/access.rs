@@ -13,6 +13,7 @@ use twofold_apinode::sql::{
 };
 use twofold_client::handle::{Handle, TOKEN_KEY_TABLE, Tables};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     schema::Schema,
 };
@@ -61,8 +62,10 @@ pub(crate) struct Principal {
     /// As of the login. Connections and streams keep a copy up to date with a clone of `watch`.
     pub identity: Identity,
     pub share: Share,
-    /// Charges results to the account of `share`.
+    /// Charges results to the account of `share`, and has `durability`.
     pub handle: Handle,
+    /// The API node's choice for the client's protocol.
+    pub durability: Option<Durability>,
     pub watch: AccountWatch,
     pub signer: Signer,
 }
@@ -97,6 +100,7 @@ impl Principal {
 pub struct Access {
     auth: Arc<Authenticator>,
     handle: Handle,
+    durability: Option<Durability>,
     /// To where the cluster can be asked for its users. What that needs does not leave its thread.
     questions: mpsc::UnboundedSender<(Option<Login>, Way, Answer)>,
 }
@@ -119,7 +123,13 @@ impl Access {
                 });
             }
         });
-        Access { auth, handle: own, questions }
+        Access { auth, handle: own, durability: None, questions }
+    }
+
+    /// The same door for a protocol whose requests have this choice unless they make their own.
+    #[must_use]
+    pub fn with_durability(&self, durability: Option<Durability>) -> Access {
+        Access { durability, ..self.clone() }
     }
 
     /// Hears a client of this protocol, with TLS if it wants that.
@@ -135,7 +145,7 @@ impl Access {
         let identity = Identity::root();
         let signer = self.auth.token_key.signer(&identity.account, 0).trusting();
         let (share, watch) = (Share::default(), AccountWatch::default());
-        Principal { identity, share, handle: self.handle.clone(), watch, signer }
+        Principal { identity, share, handle: self.handle.clone(), durability: None, watch, signer }
     }
 
     /// Authenticates a client. A local one without credentials is `root`, unless that has a password. The result follows later
@@ -182,6 +192,11 @@ impl Access {
     }
 
     pub(crate) async fn check(&self, login: Option<Login>, way: Way) -> Result<Principal, Error> {
+        let (principal, durability) = (self.find_principal(login, way).await?, self.durability);
+        Ok(Principal { handle: principal.handle.with_durability(durability), durability, ..principal })
+    }
+
+    async fn find_principal(&self, login: Option<Login>, way: Way) -> Result<Principal, Error> {
         let settings = &self.auth.settings;
         let (is_local, refused) = (way.peer.ip().to_canonical().is_loopback(), |text: &str| {
             Err(Error::new(ErrorCode::NotKnown, text))

@@ -69,6 +69,7 @@ pub(super) async fn identify(
         identity: Identity { said, grants: user.default_grants(), account: user.account },
         share,
         handle: handle.clone(),
+        durability: None,
         watch,
         signer,
     })

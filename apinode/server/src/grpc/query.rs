@@ -135,6 +135,7 @@ impl Call {
         runner.session.identity = self.known.identity.clone();
         runner.watch = Some(Box::new(self.known.watch.clone()));
         runner.session.unicode_only = true;
+        runner.session.set_node_durability(self.known.durability);
         thread.charge(&mut runner, &place.presence, Rc::new(self.known.share.clone()));
         place.presence.is_of(&self.known.identity.account);
         if let Some(name) = self.known.certificate() {

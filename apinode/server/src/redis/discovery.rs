@@ -143,10 +143,10 @@ impl Discovery {
         let mark = [(COMBINED, "")].into_iter().filter(|_| self.is_combined);
         for (key, value) in mark.chain([(MEMBERS, &address[..])]) {
             let words = [b"hsetex", key, b"px", LEASE_MS, b"fields", b"1", id.as_bytes(), value.as_bytes()];
-            thread.engine.call(INTERNAL, &words).await?;
+            thread.volatile.call(INTERNAL, &words).await?;
         }
-        let fields = thread.engine.call(INTERNAL, &[b"hgetall", MEMBERS]).await?.into_items();
-        let combined = thread.engine.call(INTERNAL, &[b"hkeys", COMBINED]).await?.into_items();
+        let fields = thread.volatile.call(INTERNAL, &[b"hgetall", MEMBERS]).await?.into_items();
+        let combined = thread.volatile.call(INTERNAL, &[b"hkeys", COMBINED]).await?.into_items();
         let others =
             fields.chunks(2).filter_map(|pair| Member::parse(pair[0].as_bytes()?, pair.get(1)?.as_bytes()?));
         let mut members: Vec<_> =

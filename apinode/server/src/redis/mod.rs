@@ -38,7 +38,7 @@ use tokio::{
 };
 use twofold_apinode::redis::Engine;
 use twofold_client::handle::Handle;
-use twofold_proto::figure::Figure;
+use twofold_proto::{Durability, figure::Figure};
 use twofold_runtime::revocation::Watch;
 
 #[doc(hidden)]
@@ -152,8 +152,16 @@ impl Server {
         let (seats, stats) = (self.seats.clone(), self.stats[place].clone());
         let engine =
             cluster::engine(handle.clone()).with_hooks(Box::new(EngineHooks(self.clone(), stats.clone())));
-        let thread =
-            Rc::new(Thread { server: self, stats, engine, handle, access, habits: Default::default() });
+        let volatile = cluster::engine(handle.with_durability(Some(Durability::Memory)));
+        let thread = Rc::new(Thread {
+            server: self,
+            stats,
+            engine,
+            volatile,
+            handle,
+            access,
+            habits: Default::default(),
+        });
         if place == 0 {
             spawn_local(thread.clone().run_services());
         }
@@ -182,6 +190,8 @@ struct Thread {
     server: Arc<Server>,
     stats: Arc<Stats>,
     engine: Engine,
+    /// For messages and leases in the internal database, which no restart has to keep. It never waits for the disks.
+    volatile: Engine,
     handle: Handle,
     access: Access,
     habits: script::KnownHabits,
@@ -197,7 +207,7 @@ impl Thread {
             }
         };
         tokio::join!(
-            server.broker.run(&self.engine, &self.stats),
+            server.broker.run(&self.volatile, &self.stats),
             server.settings.follow(&self),
             server.changes.run(&self),
             discovery

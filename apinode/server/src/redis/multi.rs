@@ -353,14 +353,14 @@ impl Caller for Runner<'_> {
     ) -> Result<(), Stop> {
         let result = match (command.spec.class, &mut self.outbox) {
             (Class::PubSub, Some(outbox)) if pubsub::is_publish(command) => {
-                pubsub::count_receivers(&self.thread.engine, command).await.and_then(|receivers| {
+                pubsub::count_receivers(&self.thread.volatile, command).await.and_then(|receivers| {
                     outbox.queue(command, &self.user.share)?;
                     out.count(receivers);
                     Ok(())
                 })
             }
             (Class::PubSub, Some(_)) => {
-                pubsub::run(&mut Store::Autocommit(&self.thread.engine), command, out).await
+                pubsub::run(&mut Store::Autocommit(&self.thread.volatile), command, out).await
             }
             (Class::PubSub, None) => pubsub::run(&mut Store::Transaction(tx), command, out).await,
             _ => admin::run(self.thread, self.user, command, out).await,

@@ -299,7 +299,7 @@ impl Session {
                 Ok(()) if last.spec.class == Class::Script => Box::pin(self.run_scripts(rest)).await,
                 Ok(()) => {
                     Box::pin(pubsub::publish(
-                        &mut Store::Autocommit(&self.thread.engine),
+                        &mut Store::Autocommit(&self.thread.volatile),
                         rest,
                         &mut self.output,
                     ))

@@ -101,11 +101,13 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
     let counters = SessionCounters::new(thread.counters.clone());
     counters.ending.set(Some(Counter::AbortedConnects));
     let memory = memory::connect("SQL", Some(presence.number.into()), peer, None);
+    let mut runner = thread.counted_runner(presence.clone(), counters.clone());
+    runner.session.set_node_durability(server.durability);
     let mut connection = Connection {
         stream,
         tls: None,
         packets: Packets::new(handshake::PAYLOAD_MAX),
-        runner: thread.counted_runner(presence.clone(), counters.clone()),
+        runner,
         counters,
         thread,
         presence: presence.clone(),

@@ -32,7 +32,10 @@ use twofold_apinode::sql::{
     wire::{packet::Packets, result},
 };
 use twofold_client::handle::Handle;
-use twofold_proto::figure::{Figure, FigureKind};
+use twofold_proto::{
+    Durability,
+    figure::{Figure, FigureKind},
+};
 
 pub use self::host::set_node_id;
 pub use crate::auth::Settings;
@@ -51,18 +54,24 @@ use status::{NodeCounters, SessionCounters, ThreadCounters};
 /// `long_query_time` if the slow log is off. It is MySQL's default.
 const LONG_QUERY_TIME: Duration = Duration::from_secs(10);
 
-/// The memory and disk space that statements may use.
+/// The memory and disk space that statements may use, and whether they wait for the disks.
 #[derive(Debug)]
 pub struct Resources {
     /// The default limit of one statement, in bytes.
     pub query_memory: usize,
     /// Temporary files for rows that exceed it.
     pub spill: Spill,
+    /// The choice for the sessions of the SQL port that make none.
+    pub durability: Option<Durability>,
 }
 
 impl Default for Resources {
     fn default() -> Resources {
-        Resources { query_memory: STATEMENT_MAX, spill: Spill::in_default_directory(Spill::DEFAULT_LIMIT) }
+        Resources {
+            query_memory: STATEMENT_MAX,
+            spill: Spill::in_default_directory(Spill::DEFAULT_LIMIT),
+            durability: None,
+        }
     }
 }
 
@@ -81,6 +90,8 @@ pub struct Server {
     statistics: statistics::Statistics,
     sizes: Mutex<Arc<Sizes>>,
     node: NodeSettings,
+    /// See [`Resources::durability`].
+    durability: Option<Durability>,
     pub(crate) spill: Spill,
     status: NodeCounters,
     /// Statements that take longer count in `Slow_queries`.
@@ -117,6 +128,7 @@ impl Server {
                 has_root_password: auth.settings.password.is_some(),
                 account_propagation: PROPAGATION_TIME,
             },
+            durability: resources.durability,
             spill: resources.spill,
             seats: Seats::new(threads, connections_max),
             auth,

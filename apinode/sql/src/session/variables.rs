@@ -253,7 +253,7 @@ impl Session {
             "durability" => {
                 self.durability = match value.filter(|value| !value.text().eq_ignore_ascii_case("default")) {
                     Some(value) => Some(value.text().parse().map_err(|_| wrong(value))?),
-                    None => None,
+                    None => self.node_durability,
                 };
             }
             "transaction_isolation" | "tx_isolation" => {

@@ -1,8 +1,8 @@
 //! Mixed releases, and finalizing an upgrade.
 
 use raft::eraftpb::Entry;
-use twofold_proto::Durability;
 use twofold_proto::{
+    Durability,
     collation::{Collation, Collator},
     format::ClusterVersion,
 };

@@ -94,7 +94,7 @@ async fn measure(thread: &Thread) -> Option<Usage> {
     (usage.evicted, usage.expired) = evictions::count_keys(&thread.handle).await;
     usage.peak_bytes =
         thread.server.usage.peak_bytes.fetch_max(usage.bytes, Ordering::Relaxed).max(usage.bytes);
-    usage.channels = pubsub::count_channels(&thread.engine).await.unwrap_or(0);
+    usage.channels = pubsub::count_channels(&thread.volatile).await.unwrap_or(0);
     Some(usage)
 }
 

@@ -43,7 +43,7 @@ impl Session {
 
     pub async fn pubsub(&mut self, command: &Command<'_>) -> Result<(), Stop> {
         if !changes_subscriptions(command) {
-            return run(&mut Store::Autocommit(&self.thread.engine), command, &mut self.output).await;
+            return run(&mut Store::Autocommit(&self.thread.volatile), command, &mut self.output).await;
         }
         let (verb, names) = (command.spec.name, &command.args[1..]);
         check_names(names)?;

@@ -58,7 +58,7 @@ fn a_time_limit_does_not_cut_a_packet() {
 /// A client of a server with the least `query_memory`, and a table `big` of about 800 KiB.
 fn spilling(spill_limit: u64) -> (Client, Spill, SocketAddr) {
     let spill = Spill::new(std::env::temp_dir(), spill_limit).unwrap();
-    let resources = Resources { query_memory: STATEMENT_MIN, spill: spill.clone() };
+    let resources = Resources { query_memory: STATEMENT_MIN, spill: spill.clone(), durability: None };
     let server = Server::with_resources(1, 10, Authenticator::new(Default::default()), resources);
     let address = serve_with(server, with_long_steps());
     let mut client = client_of(address);
