@@ -1,22 +1,29 @@
-"""Compares the interfaces with the facts that were recorded for each release. See docs/reference/interfaces.md."""
+"""Checks the interfaces against the recorded facts and programs of each release. See docs/reference/interfaces.md."""
 
 import argparse
 import difflib
 import os
-import shutil
 import subprocess
 import sys
-import tempfile
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
+import manual
 import surfaces
-from rust import Api, names_in
 
 HERE = Path(__file__).resolve().parent
 RELEASED = HERE / "released"
-TARGET_DIR = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
+# The same packages as in the job `lint clippy`, so that they are not type-checked again.
+PACKAGES = (
+    "--locked",
+    "--workspace",
+    "--exclude=twofold",
+    "--exclude=twofold-sim",
+    "--exclude=twofold-model",
+    "--features=twofold-fuzz/targets",
+)
 # Each describes an interface, given the directory of the sources and that of the programs.
-SURFACES = {
+SURFACES: dict[str, Callable[[Path, Path], Iterable[str]]] = {
     "grpc": lambda source, _: surfaces.grpc(source),
     "openapi": lambda source, _: surfaces.openapi(source),
     "flags": lambda _, programs: surfaces.flags(programs),
@@ -24,35 +31,23 @@ SURFACES = {
 }
 
 
-def rust_api(source, target, *options, rustdoc_flags=""):
-    flags = f"-Zunstable-options --output-format=json {rustdoc_flags}"
-    environment = {"RUSTDOC": str(HERE / "rustdoc"), "RUSTDOCFLAGS": flags, "CARGO_TARGET_DIR": str(target)}
-    # Cargo knows only rustdoc's HTML output. Without the index pages, it runs rustdoc again for every crate.
-    for stale in [*target.glob("doc/twofold*.json"), *target.glob("doc/twofold*/index.html")]:
-        stale.unlink()
-    command = ["cargo", "doc", "--quiet", "--no-deps", "--lib", *options]
-    subprocess.run(command, cwd=source, env=os.environ | environment, check=True)
-    return Api(target / "doc")
-
-
-def read_facts(file):
+def read_facts(file: Path) -> set[str]:
     lines = file.read_text().splitlines() if file.exists() else []
     return {line for line in lines if line and not line.startswith("#")}
 
 
-def report(test, problems):
+def report(test: str, problems: Sequence[str]) -> bool:
     print(*problems, f"test {test} ... {'FAILED' if problems else 'ok'}", sep="\n", flush=True)
     return not problems
 
 
-def check(name, describe):
-    """Every recorded fact must still hold, unless it is listed as changed in a compatible way."""
+def check_facts(name: str, current: set[str]) -> bool:
+    """Every recorded fact must still hold, unless the release's `changed.txt` lists it."""
     results = []
     for file in sorted(RELEASED.glob(f"*/{name}.txt")):
-        released, compatible = read_facts(file), read_facts(file.with_name("compatible.txt"))
-        current = describe(released)
-        problems = [f"compatible.txt lists a fact that still holds: {fact}" for fact in compatible & released & current]
-        for fact in sorted(released - current - compatible):
+        released, changed = read_facts(file), read_facts(file.with_name("changed.txt"))
+        problems = [f"changed.txt lists a fact that still holds: {fact}" for fact in changed & released & current]
+        for fact in sorted(released - current - changed):
             problems.append(f"release {file.parent.name}: {fact}")
             subject = fact.partition(" ")[2][:30]
             similar = [other for other in current - released if subject in other]
@@ -61,32 +56,44 @@ def check(name, describe):
     return bool(results) and all(results)
 
 
-def check_examples():
-    """The Rust check must report exactly the breaking changes in the example crates."""
-    with tempfile.TemporaryDirectory() as directory:
-        source = shutil.copytree(HERE / "example", Path(directory, "example"))
-        before = rust_api(source, source / "target", "--workspace").facts()
-        after = rust_api(source, source / "target", "--workspace", "--features=after").facts(names_in(before))
-    differences = (before - after) ^ read_facts(HERE / "example/broken.txt")
-    return report(
-        "breaking changes are found", [f"in only one of broken.txt and the report: {fact}" for fact in differences]
-    )
+def check_programs(test: str, programs: dict[str, str], libraries: Sequence[str]) -> bool:
+    errors = {name: manual.compile_errors(program, libraries) for name, program in programs.items()}
+    problems = [f"{name}:\n{text}" for name, text in errors.items() if text]
+    return report(test, problems if programs else ["no programs were found"])
 
 
-def record(version, source, programs):
-    facts = {name: describe(source, programs) for name, describe in SURFACES.items()}
-    public = rust_api(source, source / "target", "--locked").facts()
-    # The check sees hidden items too, and so spells a fact that mentions one differently.
-    with_hidden = rust_api(source, source / "target", "--locked", rustdoc_flags="--document-hidden-items")
-    facts["rust"] = public & with_hidden.facts(names_in(public))
-    for fact in sorted(public - facts["rust"]):
-        print(f"omitted, because it mentions a hidden item: {fact}")
-    (RELEASED / version).mkdir(parents=True, exist_ok=True)
-    for name, lines in facts.items():
-        (RELEASED / version / f"{name}.txt").write_text("".join(f"{line}\n" for line in sorted(set(lines))))
+def check_manual(source: Path, libraries: Sequence[str]) -> bool:
+    """The Rust programs of today's manual and of the released manuals must compile."""
+    released = {str(file.relative_to(HERE)): file.read_text() for file in sorted(RELEASED.glob("*/programs/*.rs"))}
+    errors = manual.compile_errors(manual.as_program("cluster.missing_method();\n"), libraries)
+    results = [
+        report("a missing method is found", [] if "E0599" in errors else [f"expected error E0599, got: {errors}"]),
+        check_programs("programs of the manual", dict(manual.programs(source)), libraries),
+        check_programs("programs of released manuals", released, libraries),
+    ]
+    return all(results)
 
 
-def main():
+def check_rustdoc(source: Path) -> bool:
+    """The `docs` layer does the same for the programs and the simulator."""
+    flags = "-D warnings -Zunstable-options --check --document-hidden-items"
+    environment = os.environ | {"RUSTDOC": str(HERE / "rustdoc"), "RUSTDOCFLAGS": flags}
+    command = ["cargo", "doc", "--quiet", "--no-deps", "--lib", *PACKAGES]
+    status = subprocess.run(command, cwd=source, env=environment, check=False).returncode
+    return report("rustdoc of the libraries", [f"cargo doc exited with status {status}"] if status else [])
+
+
+def record(version: str, source: Path, programs: Path) -> None:
+    directory = RELEASED / version
+    (directory / "programs").mkdir(parents=True, exist_ok=True)
+    for name, describe in SURFACES.items():
+        facts = sorted(set(describe(source, programs)))
+        (directory / f"{name}.txt").write_text("".join(f"{fact}\n" for fact in facts))
+    for name, program in manual.programs(source):
+        (directory / "programs" / name).write_text(program)
+
+
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("source", type=Path)
     parser.add_argument("programs", type=Path)
@@ -96,19 +103,11 @@ def main():
     if options.record:
         record(options.record, source, programs)
         return 0
-    # Hidden items are no promise, but a released item may be re-exported from a hidden module. Denying warnings spares the `docs`
-    # layer its own pass over the libraries.
-    flags = "--document-hidden-items -D warnings"
-    # The same packages as in the job `lint clippy`, so that their dependencies are not checked again.
-    packages = ["--workspace", "--exclude=twofold", "--exclude=twofold-sim", "--exclude=twofold-model"]
-    api = rust_api(source, TARGET_DIR, "--locked", *packages, "--features=twofold-fuzz/targets", rustdoc_flags=flags)
-    results = [check_examples(), check("rust", lambda released: api.facts(names_in(released)))]
-    for name, describe in SURFACES.items():
-        current = set(describe(source, programs))
-        results.append(check(name, lambda _, current=current: current))
+    results = [check_facts(name, set(describe(source, programs))) for name, describe in SURFACES.items()]
+    results.append(check_manual(source, manual.library_options(source, PACKAGES)))
     if not all(results):
-        print("A released interface has changed. docs/reference/interfaces.md explains how to keep it.")
-    return 0 if all(results) else 1
+        print("An interface has changed. See docs/internals/development.md#change-an-interface.")
+    return 0 if check_rustdoc(source) and all(results) else 1
 
 
 if __name__ == "__main__":

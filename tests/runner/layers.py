@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from build import TARGET_DIR, WORKSPACE, TestBinary, cargo_environment
+from build import WORKSPACE, TestBinary, cargo_environment
 from jobs import Job, Lane
 
 LAYERS = {
     "lint": "rustfmt, clippy, shellcheck, ruff, mypy, the purity and compat rules, the manual's links and the time budget",
     "docs": "rustdoc warnings, documentation tests and the generated references",
-    "api": "the released interfaces are intact",
+    "api": "the released interfaces are intact, and the manual's Rust programs compile",
     "unit": "the crates' unit and integration tests",
     "model": "the model checker",
     "sim": "the simulator",
@@ -77,15 +77,12 @@ def clippy_environment() -> dict[str, str]:
 
 
 def early_jobs() -> list[Job]:
-    example = "--manifest-path=tests/api/example/Cargo.toml"
     commands = {
         "lint format": "cargo fmt --all --check",
         "lint format purity fixture": "cargo fmt --manifest-path=tests/lint/Cargo.toml --check",
-        "lint format API example": f"cargo fmt --all {example} --check",
         "lint scripts": "scripts/lib/lint-scripts",
         "lint manual": "tests/manual/run lint",
         "lint bindings": "scripts/lib/lint-bindings",
-        "lint clippy API example": f"cargo clippy --locked {example} --target-dir={TARGET_DIR / 'lint'} -- -D warnings",
         "lint purity": "scripts/lib/purity",
         "lint compat": "python3 -B scripts/lib/compat.py",
         "lint compat rules": "env PYTHONPATH=tests/clients/lib:scripts/lib python3 -B tests/lint/test_compat.py",
