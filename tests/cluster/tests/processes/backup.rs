@@ -93,6 +93,24 @@ fn a_backup_and_log_of_release_0_1_2_keep_their_meaning() {
 }
 
 #[test]
+fn a_backup_and_log_of_release_0_1_3_keep_their_meaning() {
+    let cluster = Cluster::start(ONE_NODE);
+    Backups::new(&cluster, &fixture("0.1.3/backup")).run("restore --until latest");
+    check_fixture_data(&cluster);
+    upgrade::check_parts(&cluster, "0.1.3", &["accents", "dropped"]);
+    // The event `after` starts when it was created, and the backup was recorded apart from the stored cluster.
+    let expected = fs::read_to_string(fixture("0.1.3/expected-search.txt")).unwrap();
+    let expected = expected.replace("2027-01-08 12:03:30", "2027-01-08 12:02:08");
+    assert_eq!(run_script(&cluster, "check-search"), expected);
+    assert_eq!(rows(&cluster, "SELECT id FROM parts.hashed PARTITION (p0, p2) ORDER BY id"), "4");
+    upgrade::check_redis_values(&cluster);
+    upgrade::check_redis_streams(&cluster);
+    upgrade::check_rankings(&cluster);
+    upgrade::check_writes_to_rankings(&cluster);
+    upgrade::check_writes_after_dropped_columns(&cluster);
+}
+
+#[test]
 fn an_encrypted_backup_and_log_of_format_2_keep_their_meaning() {
     let (cluster, location) = (Cluster::start(ONE_NODE), fixture("backup-2"));
     let key = location.join("key.txt");

@@ -128,9 +128,8 @@ pub fn check_parts(cluster: &Cluster, release: &str, parts: &[&str]) {
     }
 }
 
-/// Opens the fixture of a release from 0.1.1 on, finalizes, restarts, and checks what all those fixtures contain.
-fn upgrade_release(release: &str, cluster_version: u64) -> Cluster {
-    let cluster = open(release);
+/// Finalizes and restarts the opened fixture of a release from 0.1.1 on, and checks what all those fixtures contain.
+fn upgrade_release(cluster: Cluster, release: &str, cluster_version: u64) -> Cluster {
     assert_eq!(versions(&cluster), [cluster_version, NEWEST]);
     assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
     cluster.done(&["stop"]);
@@ -146,15 +145,40 @@ fn upgrade_release(release: &str, cluster_version: u64) -> Cluster {
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn data_of_release_0_1_1_survives_finalizing_and_a_restart() {
-    upgrade_release("0.1.1", 13);
+    upgrade_release(open("0.1.1"), "0.1.1", 13);
 }
 
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn data_of_release_0_1_2_survives_finalizing_and_a_restart() {
-    let cluster = upgrade_release("0.1.2", 22);
+    let cluster = upgrade_release(open("0.1.2"), "0.1.2", 22);
     check_parts(&cluster, "0.1.2", &["search", "accents"]);
     check_redis_streams(&cluster);
+}
+
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn data_of_release_0_1_3_survives_finalizing_and_a_restart() {
+    let cluster = open("0.1.3");
+    check_parts(&cluster, "0.1.3", &["dropped"]);
+    check_rankings(&cluster);
+
+    let cluster = upgrade_release(cluster, "0.1.3", 24);
+    check_parts(&cluster, "0.1.3", &["search", "accents", "partitions", "dropped"]);
+    check_redis_streams(&cluster);
+    check_rankings(&cluster);
+    check_writes_to_rankings(&cluster);
+    check_writes_after_dropped_columns(&cluster);
+}
+
+/// Rewrites the rows of every layout in `fixtures/sql/dropped.sql`. The remaining columns must keep their values.
+pub fn check_writes_after_dropped_columns(cluster: &Cluster) {
+    for table in ["early", "late", "cold"] {
+        let select = |n| sql(cluster, &format!("SELECT id, name, {n} AS n FROM dropped.{table} ORDER BY id"));
+        let expected = select("n + 1");
+        assert_eq!(sql(cluster, &format!("UPDATE dropped.{table} SET n = n + 1")), "");
+        assert_eq!(select("n"), expected, "{table}");
+    }
 }
 
 #[test]
@@ -279,7 +303,7 @@ fn redis(cluster: &Cluster, requests: &str) -> String {
 }
 
 /// Reads every element that `fixtures/redis.lua` wrote to a string, list, hash, set or sorted set.
-fn check_redis_values(cluster: &Cluster) {
+pub fn check_redis_values(cluster: &Cluster) {
     let (mut requests, mut expected) =
         (String::from("EXPIRETIME expiring\r\n"), String::from(":40000000000\r\n"));
     let bulk = |text: String| format!("${}\r\n{text}\r\n", text.len());
@@ -307,6 +331,70 @@ fn check_rescoring(cluster: &Cluster) {
     assert!(redis(cluster, &each(|n| format!("ZADD zset3000 {n} member{n}\r\n"))) == ":0\r\n".repeat(3000));
     let ranks = redis(cluster, &each(|n| format!("ZRANK zset3000 member{n}\r\n")));
     assert!(ranks == each(|n| format!(":{}\r\n", n - 1)), "{ranks}");
+}
+
+/// The keys that `fixtures/sorted-set.lua` wrote, each with its last round.
+const RANKINGS: [(&str, u32); 3] = [("ranking:stored", 1), ("ranking:changed", 2), ("ranking:logged", 1)];
+const RANKING_MEMBERS: u32 = 5000;
+
+/// The score of member `n` after a round of `fixtures/sorted-set.lua`, or `None` if the member is absent.
+fn ranking_score(n: u32, round: u32) -> Option<f64> {
+    match round {
+        0 => Some(f64::from(n * 7919 % 10007)),
+        _ if n % 7 == round => None,
+        _ if n % 5 == round => Some(f64::from(n * 31 % 500 * 21) - 100.5),
+        _ => ranking_score(n, round - 1),
+    }
+}
+
+/// Checks the order of a sorted set, and the rank and score of each member that it has ever had.
+fn check_ranking(cluster: &Cluster, key: &str, round: u32) {
+    let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
+    let (mut present, mut requests, mut expected) = (Vec::new(), String::new(), String::new());
+    for n in 1..=RANKING_MEMBERS {
+        if let Some(score) = ranking_score(n, round) {
+            present.push((score, format!("member{n}")));
+        } else {
+            requests += &format!("ZSCORE {key} member{n}\r\n");
+            expected += "$-1\r\n";
+        }
+    }
+    present.sort_by(|a, b| a.partial_cmp(b).unwrap());
+    let mut range = format!("*{}\r\n", 2 * present.len());
+    for (rank, (score, member)) in present.iter().enumerate() {
+        let score = bulk(&score.to_string());
+        requests += &format!("ZRANK {key} {member}\r\nZSCORE {key} {member}\r\n");
+        expected += &format!(":{rank}\r\n{score}");
+        range += &format!("{}{score}", bulk(member));
+    }
+    requests += &format!("ZCARD {key}\r\nZRANGE {key} 0 -1 WITHSCORES\r\n");
+    expected += &format!(":{}\r\n{range}", present.len());
+    let replies = redis(cluster, &requests);
+    let difference =
+        replies.lines().zip(expected.lines()).enumerate().find(|(_, (got, wanted))| got != wanted);
+    assert!(replies == expected, "{key} after round {round}: {difference:?}");
+}
+
+/// Reads the sorted sets whose inner pages were stored with buffered insertions and removals.
+pub fn check_rankings(cluster: &Cluster) {
+    for (key, round) in RANKINGS {
+        check_ranking(cluster, key, round);
+    }
+}
+
+/// Applies one more round to each sorted set, which merges new changes with the stored buffers.
+pub fn check_writes_to_rankings(cluster: &Cluster) {
+    for (key, round) in RANKINGS {
+        let changed =
+            (1..=RANKING_MEMBERS).filter(|&n| ranking_score(n, round + 1) != ranking_score(n, round));
+        let requests = changed.map(|n| match ranking_score(n, round + 1) {
+            Some(score) => format!("ZADD {key} {score} member{n}\r\n"),
+            None => format!("ZREM {key} member{n}\r\n"),
+        });
+        let replies = redis(cluster, &requests.collect::<String>());
+        assert_eq!(replies.lines().find(|reply| !reply.starts_with(':')), None);
+        check_ranking(cluster, key, round + 1);
+    }
 }
 
 /// The fixture has fixed ports, so only this test may open it.
