@@ -1,5 +1,7 @@
 //! The types and attributes of columns, as expressions and statements need them.
 
+use std::borrow::Cow;
+
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, LongSize, NumberFlags},
     search::vector::COMPONENT_BYTES,
@@ -235,13 +237,18 @@ impl SqlType {
     }
 }
 
+/// The SQL type of a column, also of one that was created through another interface.
+pub fn effective_type(column: &ColumnDef) -> Cow<'_, DeclaredType> {
+    match &column.declared_type {
+        declared if declared.is_sql() => Cow::Borrowed(declared),
+        _ => Cow::Owned(Declared::of(column).declared_type(Vec::new())),
+    }
+}
+
 /// The type of a column as SHOW CREATE TABLE writes it.
 #[doc(hidden)]
 pub fn type_text(column: &ColumnDef) -> String {
-    match &column.declared_type {
-        declared if declared.is_sql() => declared.to_string(),
-        _ => SqlType::of(column).to_string(),
-    }
+    effective_type(column).to_string()
 }
 
 /// The type of an ENUM or SET with these members; `None` if there are none.

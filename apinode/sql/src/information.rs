@@ -338,10 +338,7 @@ pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec
         let declared = Declared::of(column);
         let sql_type = declared.sql_type;
         let generation = declared.is_generated().then(|| escaped_expression(column));
-        let data_type = match &column.declared_type {
-            own if own.is_sql() => own.keyword(),
-            _ => declared.declared_type(Vec::new()).keyword(),
-        };
+        let data_type = twofold_expr::declared::effective_type(column).keyword();
         let text = sql_type.is_text() && sql_type != SqlType::Json;
         let charset = collator::charset(column.collator);
         let chars =

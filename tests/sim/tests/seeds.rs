@@ -8,6 +8,7 @@
 
 mod api_failures;
 mod availability;
+mod durability;
 mod lost_locks;
 mod rounds;
 

@@ -40,9 +40,9 @@ pub(in crate::worker) enum Blocker {
 
 /// The transaction behind a [`Blocker`]. Slots and lock IDs are reused, so a blocker counts only while its owner is the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Owner {
-    slot: u32,
-    transaction: TransactionId,
+pub(super) struct Owner {
+    pub slot: u32,
+    pub transaction: TransactionId,
     /// The tag of the locked key, or 0.
     tag: u32,
 }
@@ -262,7 +262,7 @@ impl ParticipantState {
         Some(WaitReport { table, partition, lock, waiter: local.id, blockers: blockers.collect() })
     }
 
-    fn owner(&self, blocker: Blocker) -> Option<Owner> {
+    pub(super) fn owner(&self, blocker: Blocker) -> Option<Owner> {
         let (slot, tag) = match blocker {
             Blocker::Lock(lock, holder) if self.locks.is_exclusive_to(lock, holder) => {
                 (holder, self.locks.key(lock).tag)

@@ -171,7 +171,7 @@ impl Worker {
                 let awaited = match blocker {
                     Blocker::Lock(_, holder) => self.participant.locals.get(holder).map(|local| local.id),
                     Blocker::WriteSet(set) => self.write_sets.get(set).map(|set| set.header.transaction),
-                    Blocker::Range(range) => self.participant.range_owner(range).map(|local| local.id),
+                    Blocker::Range(_) => self.participant.owner(blocker).map(|owner| owner.transaction),
                     Blocker::Writer(_) | Blocker::Transaction(_) => None,
                 };
                 step.waits +=

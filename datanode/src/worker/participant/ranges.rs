@@ -136,8 +136,8 @@ impl Worker {
             }
             return Ok(self.participant.plain_result(slot, index, ResultCode::Ok));
         }
-        let are_prepared = matches!(blockers[0], Blocker::WriteSet(_));
-        if is_tentative || (options.when_locked != WhenLocked::Wait && !are_prepared) {
+        let meets_write_set = matches!(blockers[0], Blocker::WriteSet(_));
+        if is_tentative || (options.when_locked != WhenLocked::Wait && !meets_write_set) {
             self.participant.ranges.release_one(id, &mut self.participant.woken);
             self.participant.wake(&mut self.cx);
             let is_prepared = |blocker| self.participant.is_prepared(blocker);
@@ -263,13 +263,12 @@ impl ParticipantState {
     fn is_prepared(&self, blocker: &Blocker) -> bool {
         match *blocker {
             Blocker::WriteSet(_) => true,
-            Blocker::Range(range) => self.range_owner(range).is_some_and(|owner| owner.prepared),
+            Blocker::Range(_) => self
+                .owner(*blocker)
+                .and_then(|owner| self.locals.get(owner.slot))
+                .is_some_and(|local| local.prepared),
             Blocker::Lock(..) | Blocker::Writer(_) | Blocker::Transaction(_) => false,
         }
-    }
-
-    pub(super) fn range_owner(&self, range: RangeId) -> Option<&Local> {
-        self.locals.get(self.ranges.get(range)?.owner)
     }
 
     /// Whether two overlapping ranges may have a committed row of this worker in common. Like InnoDB's gap locks, the ranges of SQL

@@ -101,10 +101,12 @@ pub struct Process {
     /// A data node's files, and what is asked for of them, by lane: when the last one is done.
     pub(super) files: Files,
     requests: BTreeMap<Lane, (VecDeque<Request>, Time)>,
-    /// How often its redo was flushed.
-    pub flushes: u64,
+    /// No request is carried out before this time.
+    disk_hangs_until: Time,
     /// How many workers it runs.
     pub workers: u16,
+    /// How often its redo was flushed.
+    pub flushes: u64,
     /// Whether its previous incarnation had another number.
     pub(super) has_changed_workers: bool,
     pub(super) row_files: RowFiles,
@@ -179,6 +181,7 @@ impl World {
             written_by: Time(0),
             files: Files::default(),
             requests: BTreeMap::new(),
+            disk_hangs_until: Time(0),
             has_changed_workers: false,
             flushes: 0,
             row_files: RowFiles::default(),
@@ -370,7 +373,14 @@ impl World {
         self.schedule(self.now + span, Event::MendDisk(place));
     }
 
-    pub(super) fn mend_disk(&mut self, place: usize) {
+    /// The disk of a data node completes no request for a time, also for the node's later incarnations.
+    pub fn hang_disk(&mut self, place: usize, span: Duration) {
+        self.processes[place].disk_hangs_until = self.now + span;
+        self.trace.say(self.now, || format!("the disk of process {place} hangs for {span:?}"));
+    }
+
+    /// Ends the effect of [`World::break_disk`].
+    pub fn mend_disk(&mut self, place: usize) {
         let files = &mut self.processes[place].files;
         files.limit(None);
         files.fail(false);
@@ -621,6 +631,10 @@ impl World {
         let process = &mut self.processes[id.process];
         if process.life != id.life {
             return;
+        }
+        if self.now < process.disk_hangs_until {
+            let at = process.disk_hangs_until;
+            return self.schedule(at, Event::File(id, lane));
         }
         let Some((queue, _)) = process.requests.get_mut(&lane) else { return };
         if let Some(request) = queue.front()

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_cluster_client::request::Durability;
-use twofold_proto::redefine::Redefinition;
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    redefine::Redefinition,
+};
 
 use super::hidden::HiddenTable;
 use crate::{
@@ -172,6 +175,8 @@ impl Runner {
             && insert.program_tables.is_none()
         {
             self.presence.check()?;
+            let text = "the table was not created, because its rows were not committed in time";
+            return Err(Error::new(ErrorCode::Timeout, text).into());
         }
         Ok(match result? {
             Outcome::Done(done) => done,
