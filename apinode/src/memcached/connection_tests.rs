@@ -145,7 +145,7 @@ fn commands_that_are_there_run_together_and_are_answered_in_order() {
         code(ResultCode::Ok),
     ]);
     // 5 << 20 | 7
-    let expected = "VALUE a 9 2\r\nva\r\nEND\r\nSTORED\r\nVERSION 1.6.18-twofold-0.1.3\r\nVALUE a 9 2 5242887\r\nva\r\nEND\r\n";
+    let expected = "VALUE a 9 2\r\nva\r\nEND\r\nSTORED\r\nVERSION 1.6.18-twofold-0.1.4\r\nVALUE a 9 2 5242887\r\nva\r\nEND\r\n";
     assert_eq!(answer, expected);
     assert_eq!(client.step(), Step::Read);
 }
@@ -169,7 +169,7 @@ fn a_get_that_fails_says_only_that() {
     client.batch("version\r\nget a b c\r\nget d\r\n");
     let answer = client.answer(&[hit(0, "x"), failure(ErrorCode::Overloaded), hit(0, "y"), hit(0, "z")]);
     let error = "SERVER_ERROR TF-3003: out of order; try again at a lower request rate\r\n";
-    assert_eq!(answer, format!("VERSION 1.6.18-twofold-0.1.3\r\n{error}VALUE d 0 1\r\nz\r\nEND\r\n"));
+    assert_eq!(answer, format!("VERSION 1.6.18-twofold-0.1.4\r\n{error}VALUE d 0 1\r\nz\r\nEND\r\n"));
     // What was sent cannot be taken back; the get ends with the error all the same.
     let keys: Vec<String> = (0..129).map(|n| format!("k{n}")).collect();
     assert_eq!(client.batch(&format!("get {}\r\n", keys.join(" "))).len(), 128);
@@ -327,7 +327,7 @@ fn who_wins_is_told_once_it_is_certain_and_later_answers_wait() {
     // Of a another client was told, so it is read again. b is certain, but comes later.
     assert_eq!(client.answer(&[code(ResultCode::ConditionFalse), code(ResultCode::Ok)]), "");
     assert_eq!(operations(client.step()), [on(Read, "a")]);
-    let version = "VERSION 1.6.18-twofold-0.1.3";
+    let version = "VERSION 1.6.18-twofold-0.1.4";
     let later = format!("VA 2 X W\r\nvb\r\nVALUE y 0 2\r\nvy\r\nEND\r\n{version}\r\n");
     assert_eq!(client.answer(&[seen(9, "other", &[3])]), format!("VA 5 c5242889 Z X\r\nother\r\n{later}"));
     assert_eq!(client.step(), Step::Read);

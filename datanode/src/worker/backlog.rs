@@ -18,7 +18,7 @@ impl Worker {
             || self.redo.can_resume(&self.cx)
             || self.redo.can_load(&self.cx, &self.cold)
             || self.cold.has_disk_table_work(&self.cx)
-            || !self.write_sets.unapplied().is_empty()
+            || self.write_sets.next_to_apply(&self.cx).is_some()
             || self.participant.is_releasing()
             || self.cx.store.versions().has_garbage()
     }

@@ -33,6 +33,8 @@ counters! {
     postponed;
     /// Committed write sets that were applied in later event-loop iterations.
     applied_later;
+    /// Large commits that were logged ahead of their epochs, so that other commits did not wait for them.
+    reserved_epochs;
     /// Snapshots pinned.
     pins;
     /// Reads and scan steps in a snapshot that waited for a commit decision.

@@ -158,15 +158,16 @@ impl Span {
         Span { extents, workers: Vec::new(), ..*self }
     }
 
-    /// Where the records after an epoch begin, and the epoch that is complete about `bytes` later.
+    /// Where the records after an epoch begin, and the epoch that is complete about `bytes` later. That includes the first of those
+    /// records, so that a large commit that was logged long before its epoch is not passed over again and again.
     pub fn seek(&self, after: Epoch, bytes: usize) -> Option<(Position, Epoch)> {
         let first = self.extents.partition_point(|extent| extent.newest <= after);
-        let mut read = 0;
+        let (mut read, Extent { start, newest, .. }) = (0, *self.extents.get(first)?);
         let last = self.extents.range(first..).find(|extent| {
             read += extent.bytes();
-            read >= bytes && extent.complete > after
+            read >= bytes && extent.complete >= newest
         });
-        Some((self.extents.get(first)?.start, last.map_or(self.last_epoch(), |last| last.complete)))
+        Some((start, last.map_or(self.last_epoch(), |last| last.complete)))
     }
 
     /// The next frames from `cursor` on, within one segment, until the epoch `through` is complete. `None` if there are no more.

@@ -967,6 +967,7 @@ impl Run<'_> {
             ("a statement yielded its later locks", totals.ordered_waits),
             ("the rest of a request was postponed", totals.postponed),
             ("a write set was applied in slices", totals.applied_later),
+            ("a large commit reserved an epoch", totals.reserved_epochs),
             ("a snapshot read waited for a decision", totals.snapshot_waits),
             ("a backup answered a snapshot read", totals.backup_reads),
             ("an operation waited for a lock", totals.lock_waits),

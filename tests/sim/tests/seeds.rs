@@ -218,6 +218,7 @@ const RARE_IN_ISOLATION: &[&str] = &[
     "a request's own lock timeout expired",
     "a transaction committed under table locks",
     "a large transaction was committed",
+    "a large commit reserved an epoch",
     "statements of a large transaction were undone",
     "a transaction exceeded transaction_memory",
     "a node died between two slices of a request",

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    ids::{Endpoint, PartitionId, TransactionId},
+    format::ClusterVersion,
+    ids::{Endpoint, Epoch, PartitionId, TransactionId},
     links::LinkId,
     message::{
         DecideConf, DecideReq, Kind, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq,
         TransactionConf, TransactionState, WriteSetHeader, put_control,
     },
+    view::MemberState,
     wire::Writer,
 };
 
@@ -17,17 +19,45 @@ use super::{
     answers::{Reply, answer_transaction, refuse_transaction},
     by_worker::{ByWorker, Workers},
 };
-use crate::worker::{context::Context, participant::Origin, tasks::Task};
+use crate::{
+    local::Word,
+    worker::{
+        context::{Context, ROW_WORK},
+        participant::Origin,
+        tasks::Task,
+    },
+};
+
+/// A commit is large if it takes more slices than this.
+const LARGE_SLICES: u64 = 64;
+/// A large commit reserves an epoch that is one ahead for each so much work. Small commits cannot end epochs at that rate.
+const WORK_PER_EPOCH: u64 = 8 * ROW_WORK;
 
 impl Coordinated {
+    /// The least epoch of its commit. That of a large one lies ahead, so that the current epochs can close while it is logged.
+    fn least_epoch(&self, cx: &Context) -> Epoch {
+        let view = cx.membership.view();
+        let reserves = self.work > LARGE_SLICES * cx.pacing.pace().slice
+            && self.parts.len() > 1
+            && cx.version >= ClusterVersion::V25
+            && view.members.iter().all(|member| member.state == MemberState::Up)
+            && view.topology.as_ref().is_none_or(|topology| topology.is_settled());
+        Epoch(cx.epoch.0 + if reserves { self.work / WORK_PER_EPOCH } else { 0 })
+    }
+
     /// From here on, only a participant's refusal aborts it.
     pub(super) fn begin_prepare(&mut self, cx: &mut Context) {
-        (self.stage, self.unconfirmed, self.prepared) = (Stage::Preparing, self.parts.len(), cx.epoch);
+        (self.stage, self.unconfirmed, self.prepared) =
+            (Stage::Preparing, self.parts.len(), self.least_epoch(cx));
         if let Some(committing) = self.committing.as_ref().filter(|_| self.wrote) {
             self.reply.bytes = committing.reply();
             cx.memory.hold_for_statement(self.reply.bytes.len());
         }
-        cx.epochs.open(cx.epoch);
+        cx.epochs.open(self.prepared);
+        if self.prepared > cx.epoch {
+            cx.counters.reserved_epochs += 1;
+            cx.epochs.note_stamp(self.prepared, cx.epoch);
+        }
     }
 
     /// The Prepare for each primary of the selected participants, with the reply that it is to keep.
@@ -53,6 +83,23 @@ impl Coordinated {
             };
             (worker, request, reply)
         })
+    }
+
+    /// Tells the client of the commit, unless that has been done.
+    #[inline]
+    fn answer_commit(&mut self, cx: &mut Context, epoch: Epoch) {
+        match self.committing.take() {
+            Some(Committing::Transaction { request, results, held }) => {
+                cx.memory.release_from_statement(held);
+                let state = TransactionState::Committed;
+                let conf = TransactionConf { request, state, epoch, results: results.len() as u16 };
+                answer_transaction(cx, self.client, &conf, &results);
+            }
+            Some(Committing::Operation { request, result }) => {
+                cx.answer_write(self.client, request, epoch, &result)
+            }
+            None => {}
+        }
     }
 
     /// The selected participants by their primary.
@@ -95,6 +142,7 @@ impl CoordinatorState {
             workers: Workers::default(),
             statement: None,
             wrote: true,
+            work: 0,
             awaits_disk: false,
             is_unchecked: false,
             everywhere: false,
@@ -190,25 +238,16 @@ impl CoordinatorState {
     fn conclude(&mut self, cx: &mut Context, id: TransactionId, outcome: Outcome) {
         let coordinated = self.coordinated.get_mut(&id).expect("it was prepared");
         (coordinated.stage, coordinated.unconfirmed) = (Stage::Decided(outcome), coordinated.parts.len());
-        let (client, committing) = (coordinated.client, coordinated.committing.take());
         let commit_number = coordinated.commit_number;
         cx.counters.rows_entered += u64::from(self.entering.decided(id, outcome));
         let (read_only, awaits_disk) = (!coordinated.wrote, coordinated.awaits_disk);
         match outcome {
+            Outcome::Committed(epoch) if !read_only && cx.epochs.is_reserved(epoch) => {
+                cx.counters.commits += 1
+            }
             Outcome::Committed(epoch) => {
                 cx.counters.commits += 1;
-                match committing {
-                    Some(Committing::Transaction { request, results, held }) => {
-                        cx.memory.release_from_statement(held);
-                        let state = TransactionState::Committed;
-                        let conf = TransactionConf { request, state, epoch, results: results.len() as u16 };
-                        answer_transaction(cx, client, &conf, &results);
-                    }
-                    Some(Committing::Operation { request, result }) => {
-                        cx.answer_write(client, request, epoch, &result)
-                    }
-                    None => {}
-                }
+                coordinated.answer_commit(cx, epoch);
                 if read_only {
                     // Participants let go when they confirmed, and keep nothing that could be asked for.
                     cx.outcomes.keep_read(id, commit_number, epoch);
@@ -252,14 +291,36 @@ impl CoordinatorState {
         if let Some(part) = part {
             coordinated.unconfirmed -= usize::from(!std::mem::replace(&mut part.knows, true));
         }
-        if coordinated.unconfirmed == 0 {
-            self.finish(cx, conf.transaction);
+        if coordinated.unconfirmed > 0 {
+            return;
+        }
+        if !cx.epochs.is_reserved(coordinated.prepared) {
+            return self.finish(cx, conf.transaction);
+        }
+        // Nothing is left to log, so the cluster can skip to the reserved epoch.
+        cx.epoch = cx.epoch.max(coordinated.prepared);
+        cx.demand.add(coordinated.prepared);
+        cx.tell_node(Word::Expedite(coordinated.prepared));
+        self.logged.push(conf.transaction);
+    }
+
+    /// Ends the large commits whose reserved epochs every worker has reached.
+    pub fn finish_logged(&mut self, cx: &mut Context) {
+        for id in std::mem::take(&mut self.logged) {
+            match self.coordinated.get(&id) {
+                Some(coordinated) if cx.epochs.is_reserved(coordinated.prepared) => self.logged.push(id),
+                Some(_) => self.finish(cx, id),
+                None => {}
+            }
         }
     }
 
     /// Everybody knows: forgets the transaction.
     fn finish(&mut self, cx: &mut Context, id: TransactionId) {
-        let coordinated = self.coordinated.remove(&id).expect("it was decided");
+        let mut coordinated = self.coordinated.remove(&id).expect("it was decided");
+        if let Stage::Decided(Outcome::Committed(epoch)) = coordinated.stage {
+            coordinated.answer_commit(cx, epoch);
+        }
         cx.memory.release_from_statement(coordinated.reply.bytes.len());
         cx.peers.ended(coordinated.client, 1);
         cx.epochs.close(coordinated.prepared);

@@ -50,7 +50,10 @@ use self::{
     answers::Reply, backfill::Entering, by_worker::Workers, entries::Entries, lookups::Lookups,
     range_write::Collected, rounds::Round, routines::Running, segments::Segments,
 };
-use super::{context::Context, tasks::Task};
+use super::{
+    context::{Context, ROW_WORK},
+    tasks::Task,
+};
 
 /// A participant, as its TC sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -179,6 +182,8 @@ struct Coordinated {
     workers: Workers,
     statement: Option<Box<Statement>>,
     wrote: bool,
+    /// An estimate of its writes, in the units of [`Pace`](crate::worker::Pace).
+    work: u64,
     /// Whether its client will wait for the commit to reach the disks.
     awaits_disk: bool,
     /// It has only asked for locks on tables, so nothing has checked yet whether the cluster accepts writes.
@@ -191,7 +196,7 @@ struct Coordinated {
     committing: Option<Committing>,
     reply: Reply,
     commit_number: u64,
-    /// The epoch in which Prepare was sent.
+    /// The epoch in which Prepare was sent, or the one that a large commit has reserved.
     prepared: Epoch,
     began: Time,
     last_used: Time,
@@ -218,7 +223,7 @@ impl Coordinated {
                 return Err(Error::new(ErrorCode::PrimaryChanged, text));
             }
             self.count_operation(partition, sender);
-            self.wrote = true;
+            (self.wrote, self.work) = (true, self.work + ROW_WORK);
         }
         Ok(())
     }
@@ -258,6 +263,8 @@ pub(super) struct CoordinatorState {
     coordinated: BTreeMap<TransactionId, Coordinated>,
     /// Transactions that ended without their client's wish; it hears why with its next request.
     failed: BTreeMap<TransactionId, (Time, Error)>,
+    /// Large commits that all replicas have logged, until every worker has reached their reserved epochs.
+    logged: Vec<TransactionId>,
     /// Whether all workers can yield locks, so that statements can take theirs in [order](rounds).
     orders_locks: bool,
     entering: Entering,

@@ -15,7 +15,7 @@ use twofold_proto::{
 };
 
 use super::{Coordinated, CoordinatorState, Statement, answers::answer_open, by_worker::ByWorker};
-use crate::worker::context::Context;
+use crate::worker::context::{Context, ROW_WORK};
 
 /// A request is declined if its keys or its cursors exceed this size.
 const LISTED_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 4;
@@ -77,6 +77,7 @@ impl Coordinated {
         if all.partitions.is_empty() && !statement.commit {
             all.partitions.extend(step.partitions.first());
         }
+        self.work += u64::from(step.changed) * ROW_WORK;
         self.count_added(cx, sender, step.partitions)
     }
 }

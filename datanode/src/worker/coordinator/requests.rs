@@ -207,6 +207,7 @@ impl CoordinatorState {
             workers: Workers::default(),
             statement: None,
             wrote: false,
+            work: 0,
             awaits_disk: false,
             is_unchecked: false,
             everywhere: false,

@@ -27,7 +27,7 @@ use super::{
     tell_worker,
 };
 use crate::worker::{
-    context::{Context, check_statement_bytes},
+    context::{BYTES_PER_UNIT, Context, ROW_WORK, check_statement_bytes},
     participant::{PACED, Results, lock_mode, parse_result, results_too_large},
     tasks::Task,
 };
@@ -110,7 +110,10 @@ impl CoordinatorState {
                     false if copy.is_some() => operation.encode(buffer),
                     false => buffer.put(bytes),
                 }
-                coordinated.wrote |= operation.writes();
+                if operation.writes() {
+                    coordinated.wrote = true;
+                    coordinated.work += ROW_WORK + (bytes.len() / BYTES_PER_UNIT) as u64;
+                }
                 if is_locked {
                     coordinated.count_operation(partition, primary);
                     locks_at_several |= *locking.get_or_insert(primary) != primary;

@@ -166,7 +166,7 @@ impl Worker {
             commit_number,
             coordinator,
             prepared,
-            stamp: self.cx.epoch,
+            stamp: self.cx.epoch.max(prepared),
             refusal: false,
             participants: participants.len() as u16,
             images: count as u32,

@@ -2,7 +2,7 @@
 //!
 //! Such a write set is logged and its outcome is recorded at the decision, so it does not hold its epoch open. Until it is
 //! applied, it keeps its locks at the primary, and readers of its rows wait. A replica has no locks, so it queues the later
-//! write sets of the partition behind it.
+//! write sets of the partition behind it. One whose epoch is reserved stays queued until every worker has reached that.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use twofold_proto::{
 };
 use twofold_storage::store::Place;
 
-use super::write_sets::WriteSets;
+use super::write_sets::{WriteSet, WriteSets};
 use crate::worker::{
     Worker,
     context::{BYTES_PER_UNIT, Context, ROW_WORK},
@@ -56,6 +56,24 @@ impl Unapplied {
 }
 
 impl WriteSets {
+    /// Whether the write set in this slot of a queue can be applied now.
+    fn is_due(&self, cx: &Context, slot: u32) -> bool {
+        self.get(slot)
+            .and_then(WriteSet::applying)
+            .is_some_and(|applying| !cx.epochs.is_reserved(applying.epoch))
+    }
+
+    /// The next partition in turn that has something to apply now.
+    #[inline]
+    pub fn next_to_apply(&self, cx: &Context) -> Option<PartitionId> {
+        let Unapplied { queues, next } = &self.unapplied;
+        if queues.is_empty() {
+            return None;
+        }
+        let mut in_turn = queues.range(next..).chain(queues.range(..next));
+        in_turn.find(|(_, queue)| self.is_due(cx, queue[0])).map(|(&partition, _)| partition)
+    }
+
     /// Whether a committed write set is applied in the step that decides it.
     #[inline]
     pub(super) fn applies_at_once(&self, cx: &Context, header: &WriteSetHeader) -> bool {
@@ -64,7 +82,7 @@ impl WriteSets {
         let overtakes = self.unapplied.has(header.partition) && !cx.partitions.serves(header.partition);
         #[cfg(feature = "mutations")]
         let overtakes = overtakes && !cx.mutated(crate::mutation::Mutation::OvertakeUnapplied);
-        rows == 0 || (is_small && !overtakes)
+        (rows == 0 || is_small && !overtakes) && !cx.epochs.is_reserved(header.stamp)
     }
 }
 
@@ -89,8 +107,7 @@ impl Worker {
 
     pub(in crate::worker) fn apply_slice(&mut self) {
         while self.cx.pacing.may_apply() {
-            let Unapplied { queues, next } = &self.write_sets.unapplied;
-            let Some((&partition, _)) = queues.range(next..).chain(queues).next() else { return };
+            let Some(partition) = self.write_sets.next_to_apply(&self.cx) else { return };
             self.write_sets.unapplied.next = PartitionId(partition.0 + 1);
             while self.cx.pacing.may_apply() && self.apply_group(partition) {}
         }
@@ -98,12 +115,14 @@ impl Worker {
 
     /// Applies all committed write sets of a partition now.
     pub(super) fn apply_all(&mut self, partition: PartitionId) {
+        self.cx.enter_reserved_epochs();
         while self.apply_group(partition) {}
     }
 
-    /// Applies the next few rows of a partition. Returns false if there are none.
+    /// Applies the next few rows of a partition. Returns false if there are none, or if their epoch is reserved.
     fn apply_group(&mut self, partition: PartitionId) -> bool {
-        let Some(slot) = self.write_sets.unapplied.of(partition).next() else { return false };
+        let first = self.write_sets.unapplied.of(partition).next();
+        let Some(slot) = first.filter(|&slot| self.write_sets.is_due(&self.cx, slot)) else { return false };
         let write_set = self.write_sets.slab.get_mut(slot).expect("queued write sets exist");
         let Applying { epoch, offset } = write_set.applying().expect("it is queued");
         let version = Version { epoch, number: write_set.header.number };

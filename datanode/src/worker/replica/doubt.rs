@@ -26,6 +26,7 @@ impl Worker {
     /// Asks other participants about a prepared transaction whose TC is gone.
     pub(super) fn doubt(&mut self, slot: u32) {
         self.cx.counters.in_doubt += 1;
+        self.cx.enter_reserved_epochs();
         let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
         let (first, rest) = write_set.participants().split_first().expect("it is one itself");
         let asked = if write_set.leads() { rest } else { std::slice::from_ref(first) };

@@ -68,6 +68,12 @@ impl Worker {
             Some((outcome, reply)) => (Status::Decided(outcome), reply),
             None => (self.status(client, request), self.coordinator.committed_reply(id)),
         };
+        let (status, reply) = match status {
+            Status::Decided(Outcome::Committed(epoch)) if self.cx.epochs.is_reserved(epoch) => {
+                (Status::Pending, &[][..])
+            }
+            _ => (status, reply),
+        };
         // Only the session that sent the operations can use their results.
         let reply = if self.cx.session(client) == id.session { reply.to_vec() } else { Vec::new() };
         let conf = StatusConf { request: request.request, status };

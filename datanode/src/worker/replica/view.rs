@@ -45,6 +45,7 @@ impl Worker {
 
     fn adopt_next_view(&mut self, view: Arc<View>) {
         self.cx.counters.views += 1;
+        self.cx.enter_reserved_epochs();
         #[cfg(feature = "mutations")]
         let promotes = !self.cx.mutated(crate::mutation::Mutation::KeepBatchesAtView);
         #[cfg(not(feature = "mutations"))]

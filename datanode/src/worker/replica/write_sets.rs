@@ -283,7 +283,7 @@ impl WriteSets {
     /// Adds a write set to its partition's open ones.
     pub fn open_write_set(&mut self, cx: &mut Context, write_set: Box<WriteSet>) -> u32 {
         let header = write_set.header;
-        cx.epochs.note_write(header.stamp);
+        cx.epochs.note_stamp(header.stamp, cx.epoch);
         let slot = self.slab.insert(write_set);
         cx.partitions.get_mut(header.partition).open.push(slot);
         slot

@@ -31,6 +31,7 @@ impl Worker {
         let previous = std::mem::replace(&mut self.cx.tables.catalog, catalog.clone());
         self.cx.tables.has_binary_log = catalog.binary_log().is_some();
         self.cx.counters.catalogs += 1;
+        self.cx.enter_reserved_epochs();
         self.marks.mark_catalog(&mut self.cx, &mut self.redo);
         self.batches.promote_all(&mut self.cx, &mut self.participant, &mut self.write_sets);
         let affected = catalog.affected_tables(&previous);

@@ -81,7 +81,9 @@ impl Worker {
             assert!(complete < self.cx.epoch, "epoch {complete:?} is complete in {:?}", self.cx.epoch);
             self.cx.complete = complete;
             self.cx.commit_order.note_reached(complete.next());
+            self.cx.epochs.note_complete(complete);
         }
+        self.coordinator.finish_logged(&mut self.cx);
         if self.redo.is_hurried() && self.cx.now.since(self.ticker.ticked) < self.cx.config.epoch() {
             self.redo.log_epoch(&mut self.cx);
             self.ticker.seal_all = true;

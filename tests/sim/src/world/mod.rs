@@ -163,6 +163,7 @@ impl Totals {
         sum.ordered_waits += counters.ordered_waits;
         sum.postponed += counters.postponed;
         sum.applied_later += counters.applied_later;
+        sum.reserved_epochs += counters.reserved_epochs;
         sum.snapshot_waits += counters.snapshot_waits;
         sum.backup_reads += counters.backup_reads;
         sum.lock_waits += counters.lock_waits;

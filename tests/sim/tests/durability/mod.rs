@@ -1,11 +1,12 @@
 //! What a durable commit costs, and which replies wait for the disks.
 
+use twofold_datanode::worker::Pace;
 use twofold_proto::{Durability, config::ClusterConfig, time::Duration};
 use twofold_sim::{
     fault::are_all_up,
     scenario::config,
     sql::console::{Console, Terminal},
-    world::process::Kind,
+    world::{World, process::Kind},
 };
 
 const TIMEOUT: u16 = 1205;
@@ -85,6 +86,37 @@ fn an_autocommit_write_takes_one_flush_and_few_hand_offs() {
             assert!(!flushes.contains(&0) && flushes.iter().sum::<u64>() <= WRITES + 1, "{flushes:?}");
         }
     }
+}
+
+#[test]
+fn small_commits_overtake_a_large_one() {
+    let configure = |world: &mut World| world.speed.pace = Pace { slice: 300, least: 300 };
+    let mut console = Console::with(config(2, 4, 1, 2, 128), false, configure);
+    let (large, small) = (console.connect(0), console.connect(1));
+    for table in ["big", "t"] {
+        console.run(&large, &format!("CREATE TABLE {table} (id INT PRIMARY KEY)"));
+    }
+    console.run(&large, "BEGIN");
+    let rows: Vec<String> = (0..1500).map(|id| format!("({id})")).collect();
+    console.run(&large, &format!("INSERT INTO big VALUES {}", rows.join(", ")));
+    console.world.fix_latency(Duration::from_millis(2));
+    console.world.redo_time = Some(Duration::from_micros(200));
+    console.start(&large, "COMMIT");
+    console.pass(Duration::from_millis(10));
+    let mut overtaken = 0;
+    while !large.has_reply() {
+        console.run(&small, &format!("INSERT INTO t VALUES ({overtaken})"));
+        overtaken += 1;
+    }
+    assert!(console.finish(&large).is_ok());
+    // One that had to wait for the large commit would be the last but one.
+    assert!(overtaken >= 6, "{overtaken} commits");
+    console.world.places(Kind::Data).into_iter().for_each(|place| console.world.kill(place, true));
+    console.world.heal();
+    console.pass(Duration::from_secs(1));
+    console.until(|console| are_all_up(&console.world));
+    let counts = "SELECT (SELECT COUNT(*) FROM big), (SELECT COUNT(*) FROM t)";
+    assert_eq!(console.run(&small, counts), [[1500, overtaken]]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use twofold_proto::{
 };
 
 use super::*;
-use crate::request::{Durability, Isolation, TransactionToken};
+use crate::request::{Dependency, Isolation, TransactionToken};
 
 const ON_DISK: Options =
     Options { durability: Some(Durability::Disk), deadline: None, hint: None, result_bytes: None };
@@ -166,4 +166,77 @@ fn who_asks_what_became_of_it_hears_that_it_is_committed_once_it_is_durable() {
         net.submit(3, Request::Status(token));
         assert_eq!(net.answer(), Answer::Status(Status::Decided(Outcome::Committed(epoch(7)))));
     }
+}
+
+/// Node 11 answers a read with a row of this epoch.
+fn answer_recent(net: &mut Net, request: u32, counter: u64) {
+    net.epoch = net.epoch.max(epoch(counter));
+    net.tell(worker(11), Kind::DependencyOrd, |out| {
+        out.put_u32(request);
+        out.put_u64(epoch(counter).0);
+    });
+    net.confirm(11, request, &[0, 0]);
+}
+
+#[test]
+fn only_the_reads_of_recent_commits_fail_at_the_deadline() {
+    let mut net = Net::ready(1);
+    let operations = operations(&[read(0), read(1)]);
+    net.submit(1, Request::Independent { operations, options: ON_DISK });
+    let (recent, old) = (net.one_read(11), net.one_read(12));
+    answer_recent(&mut net, recent, 7);
+    net.confirm(12, old, &[0, 1]);
+    assert_eq!(net.effects, []);
+    assert_eq!(asked(&mut net, 11), epoch(7));
+    net.pass(5100);
+    let Answer::Operations(results) = net.answer() else { panic!() };
+    assert_eq!(results.get(0).unwrap_err().error.code, ErrorCode::Timeout);
+    assert_eq!(results.get(1), Ok(&[0, 1][..]));
+    assert!(net.client.is_idle());
+}
+
+#[test]
+fn a_single_read_is_held_until_its_row_is_safe() {
+    let mut net = Net::ready(1);
+    net.step(Input::Operation { token: 1, durability: None, operation: read(0) });
+    let request = net.one_read(11);
+    answer_recent(&mut net, request, 7);
+    assert_eq!(net.effects, []);
+    net.tell(worker(11), Kind::SafeConf, |out| out.put_u64(epoch(7).0));
+    assert_eq!(net.replies(), [(1, Ok(vec![0, 0]))]);
+}
+
+#[test]
+fn a_deferred_commit_is_answered_at_once_and_awaited_later() {
+    let policy = Policy { durability: None, is_deferred: true };
+    for (cut, code) in [(7, None), (6, Some(ErrorCode::OutcomePending))] {
+        let mut net = Net::ready(1);
+        let request =
+            Request::Independent { operations: operations(&[write(0)]), options: Options::default() };
+        net.step(Input::Submit { token: 1, request, policy });
+        let request = net.one_write(11).request;
+        net.epoch = epoch(7);
+        net.written(11, request, epoch(7), &[0, 0]);
+        let Some(Effect::Answer { dependency, .. }) = net.effects.pop() else { panic!() };
+        assert_eq!(
+            dependency,
+            Dependency { epoch: epoch(7), is_durable: true, has_commit: true, spans_restart: false }
+        );
+        net.step(Input::Submit { token: 2, request: Request::AwaitSafe(dependency), policy });
+        assert_eq!(net.effects, []);
+        restart(&mut net, epoch(cut));
+        net.effects.retain(|effect| matches!(effect, Effect::Answer { .. }));
+        assert_eq!(dependency.outcome(net.answer()).err().map(|error| error.code), code);
+    }
+}
+
+#[test]
+fn a_safe_epoch_says_nothing_about_commits_before_the_last_restart() {
+    let mut net = Net::ready(1);
+    restart(&mut net, epoch(6));
+    net.effects.clear();
+    let mut dependency = Dependency { epoch: epoch(7), is_durable: true, ..Dependency::default() };
+    dependency.merge(Dependency { epoch: Epoch::new(2, 1), ..Dependency::default() });
+    net.submit(1, Request::AwaitSafe(dependency));
+    assert_eq!(net.failure().error.code, ErrorCode::PrimaryChanged);
 }

@@ -26,7 +26,7 @@ use twofold_proto::{
 };
 
 use super::*;
-use crate::request::{Failure, Operations, Options, Results};
+use crate::request::{Failure, Operations, Results};
 
 const OWN: Endpoint = Endpoint::new(NodeId(21), WorkerId(0));
 const SESSION: Incarnation = Incarnation(77);
@@ -87,8 +87,6 @@ pub(crate) fn config(workers: u16, data_nodes: &[u16]) -> ClusterConfig {
             http_port: None,
             threads: 1,
         }],
-        // Tests that wait for the disks choose that for their requests.
-        durability: crate::request::Durability::Memory,
         ..ClusterConfig::default()
     }
 }
@@ -369,12 +367,14 @@ impl Net {
         self.now = until;
     }
 
+    /// Tests that wait for the disks choose that for their requests.
     fn submit(&mut self, token: u64, request: Request) {
-        self.step(Input::Submit { token, request, policy: Default::default() });
+        let policy = Policy::default().with(Some(Durability::Memory));
+        self.step(Input::Submit { token, request, policy });
     }
 
     fn operate(&mut self, token: u64, operation: OperationRef<'_>) {
-        self.step(Input::Operation { token, durability: None, operation });
+        self.step(Input::Operation { token, durability: Some(Durability::Memory), operation });
     }
 
     /// What single operations were answered since the last time.
