@@ -219,6 +219,7 @@ impl Builder {
             shared,
             deadline: self.deadline,
             durability: None,
+            choosing: None,
             in_flight: self.in_flight,
         };
         let serves = async {
@@ -322,6 +323,8 @@ pub struct Cluster {
     shared: Arc<Shared>,
     deadline: Option<Duration>,
     durability: Option<Durability>,
+    /// With such a choice, the threads' handles that make it, for the requests that have no options.
+    choosing: Option<Arc<[Handle]>>,
     in_flight: usize,
     /// In a [`Snapshot`], the handle that all requests use.
     snapshot: Option<Handle>,
@@ -349,7 +352,7 @@ impl Cluster {
         let threads = vec![Thread { handle, mailbox: Mailbox::new(), ended: Mutex::new(None) }];
         let permits = Semaphore::new(in_flight);
         let shared = Arc::new(Shared { threads, tables, next: AtomicUsize::new(0), permits, grant: None });
-        Cluster { shared, deadline: None, durability: None, snapshot: None, in_flight }
+        Cluster { shared, deadline: None, durability: None, choosing: None, snapshot: None, in_flight }
     }
 
     /// Connects to the cluster of these management nodes, with all else as usual. In a tokio runtime.
@@ -369,7 +372,13 @@ impl Cluster {
     /// The same cluster and threads, with a choice of when commits are answered. Without one, the tables and the cluster
     /// decide, and their default is [`Durability::Disk`].
     pub fn with_durability(&self, durability: Durability) -> Cluster {
-        Cluster { durability: Some(durability), ..self.clone() }
+        let choose = |handle: &Handle| handle.with_durability(Some(durability));
+        Cluster {
+            durability: Some(durability),
+            choosing: Some(self.shared.threads.iter().map(|thread| choose(&thread.handle)).collect()),
+            snapshot: self.snapshot.as_ref().map(choose),
+            ..self.clone()
+        }
     }
 
     /// Whether all of the cluster can be reached now.
@@ -683,7 +692,8 @@ impl Cluster {
         }
         let threads = &self.shared.threads;
         let next = self.shared.next.fetch_add(1, Ordering::Relaxed);
-        &threads[next % threads.len()].handle
+        let place = next % threads.len();
+        self.choosing.as_ref().map_or(&threads[place].handle, |handles| &handles[place])
     }
 
     pub(crate) fn options(&self) -> Options {

@@ -28,7 +28,7 @@ use twofold_apinode::{
         item::{self, Keyspace},
         login::{Said, login},
     },
-    request::{Answer, Operations, Options, Request, Results},
+    request::{Answer, Dependency, Operations, Options, Request, Results},
     sql::{account::Grants, privilege::Privilege, session::Identity},
 };
 use twofold_proto::{
@@ -65,6 +65,8 @@ const PROTOCOL: &[u8] = b"memcached";
 const LOGIN_TIME: Duration = Duration::from_secs(10);
 /// How long input is discarded after a connection's last response.
 const LINGER_TIME: Duration = Duration::from_secs(1);
+/// A pipeline keeps back this many bytes of responses before it waits for the disks.
+const DEFERRED_BYTES: usize = 64 << 10;
 /// Bytes read at once, at most.
 const READ_BYTES: usize = 16 << 10;
 /// Connections at rest whose memory a thread keeps for others.
@@ -317,6 +319,8 @@ impl Thread {
         // Whether something was run since the last reading.
         let mut ran = true;
         let mut partial = PartialRequest::default();
+        // Set while a pipeline of several batches runs, so that it waits for the disks once.
+        let mut deferring: Option<Handle> = None;
         loop {
             if watch.update(&mut identity).is_err() {
                 return Ok(None);
@@ -329,7 +333,9 @@ impl Thread {
             // Only what is run needs them.
             let mut admitted = places.take().filter(|_| matches!(step, Step::Execute(_)));
             // What waits for its answer lets nothing that is answered wait. A client that does not read stays here.
-            self.send(&mut connection, stream, known).await?;
+            if !(matches!(step, Step::Execute(_)) && keeps_back(deferring.as_ref(), &connection)) {
+                self.send(&mut connection, stream, known, deferring.take()).await?;
+            }
             match step {
                 Step::Read => {
                     if !std::mem::take(&mut ran) {
@@ -370,13 +376,18 @@ impl Thread {
                     };
                     let options = Options { result_bytes: Some(RESULT_BYTES_MAX), ..Options::default() };
                     let schema_of = |_, id| tables.as_ref()?.with_id(id);
-                    let (results, held) =
-                        known.handle.execute_following(batch, options, admitted, schema_of).await;
+                    if deferring.is_none() && connection.has_more_input() {
+                        deferring = Some(known.handle.deferring());
+                    }
+                    let handle = deferring.as_ref().unwrap_or(&known.handle);
+                    let (results, held) = handle.execute_following(batch, options, admitted, schema_of).await;
                     connection.executed(&results);
                     durations::MEMCACHED.ended(began, || slow(&connection, stream, &results));
                     drop(results);
                     // The next step may add no more than a few lines to what they have become.
-                    self.send(&mut connection, stream, known).await?;
+                    if !keeps_back(deferring.as_ref(), &connection) {
+                        self.send(&mut connection, stream, known, deferring.take()).await?;
+                    }
                     drop(held);
                     ran = true;
                 }
@@ -502,8 +513,18 @@ impl Thread {
         connection: &mut Connection,
         stream: &mut Stream,
         known: &Principal,
+        deferring: Option<Handle>,
     ) -> io::Result<()> {
         self.server.count(&connection.take_counters());
+        if let Some(dependency) =
+            deferring.map(|handle| handle.take_dependency()).filter(Dependency::must_wait)
+            && let Err(error) = Box::pin(self.handle.await_safe(dependency)).await
+        {
+            // One error cannot stand for each of the responses, so the connection ends.
+            let text = error.to_string();
+            Box::pin(close_with(stream, connection.is_binary(), error)).await?;
+            return Err(io::Error::other(text));
+        }
         let bytes = connection.output().len();
         if bytes > 0 {
             say(&mut Watched(stream, &**known.connection()), connection.output()).await?;
@@ -665,6 +686,12 @@ async fn close_with(stream: &mut Stream, is_binary: bool, error: Error) -> io::R
         tokio::io::copy(stream, &mut tokio::io::sink()).await.map(drop)
     };
     time::timeout(LINGER_TIME, linger).await?
+}
+
+/// Whether the output waits for the next batch, because it has to wait for the disks anyway.
+fn keeps_back(deferring: Option<&Handle>, connection: &Connection) -> bool {
+    deferring.is_some_and(|handle| handle.dependency().must_wait())
+        && connection.output().len() < DEFERRED_BYTES
 }
 
 /// A batch that was slow: what was counted of it, by memcached's names.

@@ -115,6 +115,11 @@ impl Connection {
             && self.pipeline.is_at_rest()
     }
 
+    /// Whether there is input that no step has taken yet.
+    pub fn has_more_input(&self) -> bool {
+        self.read < self.input.len()
+    }
+
     /// Whether the client speaks the binary protocol.
     pub fn is_binary(&self) -> bool {
         self.is_binary

@@ -4,7 +4,7 @@ use std::{any::Any, pin::Pin, sync::Arc, time::Duration};
 
 use twofold_proto::{error::Error, format::ClusterVersion, schema::Schema, time::ClusterTime};
 
-use crate::request::{Answer, CatalogVersion, Request};
+use crate::request::{Answer, CatalogVersion, Dependency, Request};
 
 /// A future of one thread.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -15,6 +15,14 @@ pub trait Cluster {
     fn submit(&self, request: Request) -> Pending<'_, Answer>;
     /// Runs a request that bypasses admission control, because it mostly waits or its sender holds locks.
     fn submit_unmetered(&self, request: Request) -> Pending<'_, Answer>;
+    /// What the calling connection's answers rest on, if it waits for the disks later.
+    fn dependency(&self) -> Dependency {
+        Dependency::default()
+    }
+    /// Makes the calling connection wait, now or before it replies, for what another connection's answer rests on.
+    fn depend_on(&self, dependency: Dependency) -> Pending<'_, Result<(), Error>> {
+        Box::pin(async move { dependency.outcome(self.submit(Request::AwaitSafe(dependency)).await) })
+    }
     /// An unused handle for a transaction or snapshot, and a guard that abandons it when dropped.
     fn new_transaction(&self) -> (u64, Box<dyn Any>);
     /// Reserves memory for values until the guard is dropped.

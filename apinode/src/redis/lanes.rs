@@ -17,7 +17,7 @@ use twofold_proto::{
 use twofold_redis::operation::{Outcome, Program, RESULT_OVERHEAD, Target, Task};
 
 use super::{Engine, Stop, stop::results};
-use crate::request::{Operations, Options, Request, Results};
+use crate::request::{Dependency, Operations, Options, Request, Results};
 
 /// The size of a combined write. That many integer replies are within what replicas retain for a failover.
 const COMMANDS_MAX: usize = 1000;
@@ -48,7 +48,8 @@ struct Follower {
 enum Turn {
     /// The follower sends the next write, starting with its own commands.
     Lead(Lead, Vec<u8>),
-    Done(Result<Share, Stop>),
+    /// The leader may not have waited for the disks yet.
+    Done(Result<(Share, Dependency), Stop>),
 }
 
 /// The result of a combined write, and the offset of one caller's replies in it.
@@ -104,7 +105,13 @@ impl Engine {
             Ok(commands) => (Lead(self.lanes.clone(), id), commands, count),
             Err(receiver) => match receiver.await {
                 Ok(Turn::Lead(lead, commands)) => (lead, commands, COMMANDS_MAX),
-                Ok(Turn::Done(share)) => return share,
+                Ok(Turn::Done(done)) => {
+                    let (share, dependency) = done?;
+                    if dependency.must_wait() {
+                        self.cluster().depend_on(dependency).await?;
+                    }
+                    return Ok(share);
+                }
                 Err(_) => return Err(Error::new(ErrorCode::OutcomePending, "the write was abandoned").into()),
             },
         };
@@ -134,8 +141,10 @@ impl Engine {
             program.encode(target, (key, hash), LockMode::Exclusive, &mut operations.bytes);
             let answer =
                 self.cluster().submit(Request::Independent { operations, options: Options::default() }).await;
+            let dependency =
+                if followers.is_empty() { Dependency::default() } else { self.cluster().dependency() };
             most = match results(answer)
-                .and_then(|results| distribute(Rc::new(results), count, &mut followers))
+                .and_then(|results| distribute(Rc::new(results), dependency, count, &mut followers))
             {
                 Ok(Ok(share)) => {
                     let misses = Outcome::parse(share.0.get(0)?)?.misses();
@@ -166,6 +175,7 @@ impl Engine {
 /// Gives the followers their replies, and returns the leader's. After an overflow, returns how many commands would fit.
 fn distribute(
     results: Rc<Results>,
+    dependency: Dependency,
     mut skipped: usize,
     followers: &mut Vec<Follower>,
 ) -> Result<Result<Share, usize>, Stop> {
@@ -177,7 +187,8 @@ fn distribute(
     let first = result.len() - replies.rest().len();
     for follower in followers.drain(..) {
         (0..std::mem::replace(&mut skipped, follower.count)).try_for_each(|_| replies.block().map(drop))?;
-        _ = follower.turn.send(Turn::Done(Ok((results.clone(), result.len() - replies.rest().len()))));
+        let share = (results.clone(), result.len() - replies.rest().len());
+        _ = follower.turn.send(Turn::Done(Ok((share, dependency))));
     }
     Ok(Ok((results, first)))
 }

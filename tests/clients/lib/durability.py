@@ -189,6 +189,29 @@ def test_an_api_node_chooses_for_one_protocol_unless_the_request_does():
     restart_with()
 
 
+def test_a_pipeline_waits_once():
+    def epochs_of(pipeline):
+        def epoch():
+            return grpc_client.execute(insertion("probes"), options=tf.Options(durability=tf.MEMORY_ONLY)).epoch
+
+        first = epoch()
+        pipeline()
+        return epoch() - first
+
+    def by_redis_pipeline():
+        # SELECT separates the writes, which would otherwise form one transaction.
+        replies = redis_connection.Connection().pipeline(*["INCR piped", "SELECT 0"] * WRITES)
+        assert replies[::2] == list(range(1, WRITES + 1))
+
+    def by_memcached_pipeline():
+        with socket.create_connection(("127.0.0.1", int(os.environ["MEMCACHED_PORT"]))) as connection:
+            connection.sendall(b"set piped 0 0 1\r\n0\r\n" + b"incr piped 1\r\n" * WRITES + b"quit\r\n")
+            assert connection.makefile("rb").read().split()[1:] == [b"%d" % (n + 1) for n in range(WRITES)]
+
+    for pipeline in (by_redis_pipeline, by_memcached_pipeline):
+        assert 1 <= epochs_of(pipeline) < WRITES / 2
+
+
 def test_publishing_never_waits():
     subscriber, publisher = redis_connection.Connection(), redis_connection.Connection()
     subscriber("SUBSCRIBE news")

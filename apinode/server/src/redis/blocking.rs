@@ -293,6 +293,8 @@ impl Session {
     }
 
     async fn wait(&mut self, engine: &Engine, waiter: &Waiter<'_>, deadline: Option<Instant>) -> Event {
+        // Earlier replies are sent meanwhile.
+        self.end_deferral().await;
         let mut polls: Vec<_> =
             waiter.keys_at_front().into_iter().map(|key| Box::pin(poll_key(engine, key))).collect();
         let mut timer = pin!(deadline.map(sleep_until));

@@ -1,10 +1,10 @@
 //! The engine's access to the cluster through a thread's client.
 
-use std::{any::Any, cell::RefCell, sync::Arc, time::Duration};
+use std::{any::Any, cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_apinode::{
     redis::{Cluster, Engine, Pending},
-    request::{Answer, CatalogVersion, Request},
+    request::{Answer, CatalogVersion, Dependency, Durability, Request},
 };
 use twofold_client::handle::Handle;
 use twofold_proto::{
@@ -14,6 +14,7 @@ use twofold_proto::{
     time::ClusterTime,
 };
 
+use super::deferral::Deferral;
 use crate::{
     limits::Share,
     memory::{Purpose, Reservation},
@@ -29,31 +30,67 @@ tokio::task_local! {
 
 /// The engine of the thread that has this handle.
 pub(crate) fn engine(handle: Handle) -> Engine {
-    Engine::new(Box::new(Client(handle)), u64::from_le_bytes(random()))
+    Engine::new(Box::new(Client { handle, follows_pipelines: true }), u64::from_le_bytes(random()))
 }
 
-struct Client(Handle);
+/// An engine that never waits for the disks.
+pub(super) fn volatile_engine(handle: &Handle) -> Engine {
+    let handle = handle.with_durability(Some(Durability::Memory));
+    Engine::new(Box::new(Client { handle, follows_pipelines: false }), u64::from_le_bytes(random()))
+}
+
+struct Client {
+    handle: Handle,
+    /// Whether the requests of a pipeline go through its [`Deferral`].
+    follows_pipelines: bool,
+}
+
+impl Client {
+    #[inline]
+    fn deferral(&self) -> Option<Rc<Deferral>> {
+        self.follows_pipelines.then(Deferral::current)?
+    }
+}
 
 impl Cluster for Client {
     fn submit(&self, request: Request) -> Pending<'_, Answer> {
         if !matches!(request, Request::Change(_)) {
-            return Box::pin(self.0.submit(request));
+            return match self.deferral() {
+                Some(deferral) => Box::pin(async move { deferral.handle.submit(request).await }),
+                None => Box::pin(self.handle.submit(request)),
+            };
         }
         Box::pin(async move {
-            let answer = self.0.submit(request).await;
+            let answer = self.handle.submit(request).await;
             if let Answer::Catalog(version) = answer {
-                self.0.tables().wait_for(version).await;
+                self.handle.tables().wait_for(version).await;
             }
             answer
         })
     }
 
     fn submit_unmetered(&self, request: Request) -> Pending<'_, Answer> {
-        Box::pin(async move { self.0.begin_admitted(request, Ok(None)).await.answer().await })
+        let deferral = self.deferral();
+        Box::pin(async move {
+            let handle = deferral.as_ref().map_or(&self.handle, |deferral| &deferral.handle);
+            handle.begin_admitted(request, Ok(None)).await.answer().await
+        })
+    }
+
+    fn dependency(&self) -> Dependency {
+        self.deferral().map_or_else(Dependency::default, |deferral| deferral.handle.dependency())
+    }
+
+    fn depend_on(&self, dependency: Dependency) -> Pending<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(deferral) = self.deferral() else { return self.handle.await_safe(dependency).await };
+            deferral.adopt(dependency);
+            Ok(())
+        })
     }
 
     fn new_transaction(&self) -> (u64, Box<dyn Any>) {
-        let transaction = self.0.new_transaction();
+        let transaction = self.handle.new_transaction();
         (transaction.handle(), Box::new(transaction))
     }
 
@@ -71,22 +108,22 @@ impl Cluster for Client {
     }
 
     fn time(&self) -> ClusterTime {
-        self.0.cluster_time()
+        self.handle.cluster_time()
     }
 
     fn version(&self) -> ClusterVersion {
-        self.0.cluster_version()
+        self.handle.cluster_version()
     }
 
     fn catalog_version(&self) -> CatalogVersion {
-        self.0.tables().newest().version
+        self.handle.tables().newest().version
     }
 
     fn table(&self, name: &str) -> Option<Arc<Schema>> {
-        self.0.tables().newest().table(name).ok().cloned()
+        self.handle.tables().newest().table(name).ok().cloned()
     }
 
     fn partitions(&self) -> u16 {
-        self.0.tables().newest().partitions
+        self.handle.tables().newest().partitions
     }
 }

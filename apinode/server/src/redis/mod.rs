@@ -5,6 +5,7 @@ mod blocking;
 mod changes;
 mod clients;
 mod cluster;
+mod deferral;
 mod discovery;
 mod dispatch;
 mod login;
@@ -38,7 +39,7 @@ use tokio::{
 };
 use twofold_apinode::redis::Engine;
 use twofold_client::handle::Handle;
-use twofold_proto::{Durability, figure::Figure};
+use twofold_proto::figure::Figure;
 use twofold_runtime::revocation::Watch;
 
 #[doc(hidden)]
@@ -152,7 +153,7 @@ impl Server {
         let (seats, stats) = (self.seats.clone(), self.stats[place].clone());
         let engine =
             cluster::engine(handle.clone()).with_hooks(Box::new(EngineHooks(self.clone(), stats.clone())));
-        let volatile = cluster::engine(handle.with_durability(Some(Durability::Memory)));
+        let volatile = cluster::volatile_engine(&handle);
         let thread = Rc::new(Thread {
             server: self,
             stats,
@@ -237,6 +238,7 @@ impl Frontend for Thread {
             pending().await
         };
         let requests = pin!(session.serve());
+        let requests = deferral::DEFERRAL.scope(Default::default(), requests);
         tokio::select! {
             biased;
             () = close_if_revoked => {}

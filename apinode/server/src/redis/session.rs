@@ -26,6 +26,7 @@ use super::{
     Thread,
     admin::Handshake,
     clients::{Client, Signal},
+    deferral::Deferral,
     discovery::{Topology, is_divided},
     memory::SMALL_BUFFER,
     multi::{Multi, Watches},
@@ -62,6 +63,8 @@ pub(super) struct Session {
     pub client: Arc<Client>,
     pub socket: Socket,
     pub output: Output,
+    /// Set while a pipeline runs. The output must then wait for it.
+    pub deferral: Option<Rc<Deferral>>,
     /// `None` until the client authenticates.
     pub user: Option<User>,
     /// Closes the connection when its login is revoked or overdue.
@@ -101,6 +104,7 @@ impl Session {
             client,
             socket,
             output: Output::default(),
+            deferral: None,
             user: None,
             watchdog: None,
             db: 0,
@@ -174,6 +178,9 @@ impl Session {
             }
             let length = self.answer(input.bytes(), &mut parser).await;
             input.consume(length);
+            if self.deferral.is_some() {
+                self.end_deferral().await;
+            }
             self.subscriptions.holds.advance();
             if self.thread.server.tracking.is_active() {
                 self.thread.server.tracking.broadcast(&self.thread.stats);
@@ -219,6 +226,9 @@ impl Session {
                 break;
             };
             consumed += length;
+            if consumed < input.len() {
+                self.defer();
+            }
             let words;
             let command = match request {
                 Request::Borrowed(args) if args.is_empty() => continue,
@@ -428,6 +438,9 @@ impl Session {
     }
 
     pub async fn flush(&mut self) {
+        if self.deferral.is_some() {
+            self.await_deferred().await;
+        }
         let sent = poll_fn(|context| match self.is_closing() {
             true => Poll::Ready(Ok(())),
             false => self.socket.poll_send(context, &mut self.output.bytes),
