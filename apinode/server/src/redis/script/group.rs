@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use twofold_apinode::redis::{Group, Groups, Habits, Sharing, Stop, Transaction};
+use twofold_apinode::request::Dependency;
 use twofold_apinode::sql::session::Identity;
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_redis::resp::{Output, Protocol};
@@ -69,7 +70,8 @@ struct Job {
 
 #[derive(Clone)]
 enum Outcome {
-    Replied(Vec<u8>),
+    /// The group's leader may not have waited for the disks yet.
+    Replied(Vec<u8>, Dependency),
     Failed(Stop),
     /// The group was rolled back, so the script must run on its own.
     Returned,
@@ -136,9 +138,12 @@ impl Session {
         let outcomes = self.run_grouped(commands).await?;
         for (index, outcome) in outcomes.iter().enumerate() {
             let result = match outcome {
-                Outcome::Replied(reply) => {
-                    self.output.bytes.extend_from_slice(reply);
-                    Ok(())
+                Outcome::Replied(reply, dependency) => {
+                    let safe = match dependency.must_wait() {
+                        true => self.thread.engine.cluster().depend_on(*dependency).await,
+                        false => Ok(()),
+                    };
+                    safe.map(|()| self.output.bytes.extend_from_slice(reply)).map_err(Stop::from)
                 }
                 Outcome::Failed(stop) => Err(stop.clone()),
                 Outcome::Returned => Box::pin(self.transact(&commands[index..=index], &[], false)).await,
@@ -222,13 +227,16 @@ impl Session {
                 };
                 invocation.run(tx, self.db, &mut runner, Some(&habits.of(job)), &mut out).await?;
                 memory.grow(&self.user()?.share, out.bytes.len().saturating_sub(SMALL_BUFFER))?;
-                replies.push(Outcome::Replied(out.bytes));
+                replies.push(out.bytes);
             }
             running.set(None);
             runner.publish(tx).await.map(|()| replies)
         };
         let stop = match self.thread.engine.transact(run).await {
-            Ok(replies) => return replies,
+            Ok(replies) => {
+                let dependency = self.thread.engine.cluster().dependency();
+                return replies.into_iter().map(|reply| Outcome::Replied(reply, dependency)).collect();
+            }
             Err(stop) => stop,
         };
         // Trying each on its own would only multiply the wait for a cluster that is unavailable.
