@@ -9,9 +9,8 @@ import urllib.request
 from contextlib import contextmanager
 from itertools import count
 
-import pymysql
-
 import grpc_client
+import pymysql
 import redis_connection
 import suite
 import twofold_pb2 as tf
