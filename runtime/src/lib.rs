@@ -22,6 +22,7 @@ mod credentials;
 pub mod descriptors;
 mod dial;
 pub mod driver;
+pub mod files;
 pub mod handshake;
 pub mod http;
 #[doc(hidden)]

@@ -7,6 +7,7 @@ use std::{
 
 use twofold_datanode::disk::{INITIAL, MANIFEST, owner};
 use twofold_proto::ids::NodeId;
+use twofold_runtime::files::create_directory;
 
 use crate::Failure;
 
@@ -21,7 +22,7 @@ pub struct Lock(#[expect(dead_code, reason = "held, not used: the lock goes with
 pub fn lock(directory: &Path, name: &str) -> Result<Lock, Failure> {
     let path = directory.join(name);
     let named = |error| Failure::Setting(format!("cannot write to --dir {}: {error}", directory.display()));
-    fs::create_dir_all(directory).map_err(named)?;
+    create_directory(directory, File::sync_all).map_err(named)?;
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(named)?;
     match file.try_lock() {
         Ok(()) => Ok(Lock(file)),

@@ -27,6 +27,7 @@ use twofold_proto::{
 use twofold_runtime::{Clock, Metrics, mailbox::Hold};
 
 use crate::{
+    page_cache,
     reserve::{Reserve, free_bytes},
     row_reads::{OpenFiles, read_range},
     writer::Writer,
@@ -283,7 +284,11 @@ fn carry_out(
         Err(error) => Err((path, error)),
     };
     match request {
-        Request::List => list(directory).map(Answer::Files).map_err(|error| (directory.to_path_buf(), error)),
+        // Recovery begins with this request.
+        Request::List => page_cache::discard(directory)
+            .and_then(|()| list(directory))
+            .map(Answer::Files)
+            .map_err(|error| (directory.to_path_buf(), error)),
         Request::FreeSpace => {
             free_bytes(directory).map(Answer::FreeSpace).map_err(|error| (directory.to_path_buf(), error))
         }
@@ -352,6 +357,22 @@ mod tests {
 
     fn done(directory: &Path, request: Request) {
         assert_eq!(carry_out(directory, &mut Writer::new(), &request).unwrap(), Answer::Done, "{request:?}");
+    }
+
+    #[test]
+    fn recovery_reads_redo_from_the_disk() {
+        // The usual temporary directory may have no disk behind it.
+        let folder = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let segment = "redo-0000000001";
+        fs::write(folder.path().join(segment), vec![1; 1 << 20]).unwrap();
+        let bytes_from_disk = || {
+            let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+            counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok()).unwrap()
+        };
+        carry_out(folder.path(), &mut Writer::new(), &Request::List).unwrap();
+        let before = bytes_from_disk();
+        carry_out(folder.path(), &mut Writer::new(), &Request::Read(segment.into())).unwrap();
+        assert!(bytes_from_disk() - before >= 1 << 20);
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod frontends;
 mod latches;
 mod memory;
 mod node;
+mod page_cache;
 mod reserve;
 mod row_reads;
 mod shared_epoch;

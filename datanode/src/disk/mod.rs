@@ -73,6 +73,11 @@ fn part_name(number: u64) -> String {
     format!("{PART}{number:010}")
 }
 
+/// Whether recovery reads parts of this file that may never have been flushed. It uses other files only after a successful flush.
+pub fn is_written_in_place(name: &str) -> bool {
+    name == CATALOG_LOG || number_of(name, SEGMENT).is_some()
+}
+
 /// The number in a file's name, if it is of this kind.
 fn number_of(name: &str, prefix: &str) -> Option<u64> {
     name.strip_prefix(prefix)?.parse().ok()

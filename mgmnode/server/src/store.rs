@@ -12,6 +12,7 @@ use std::{
 };
 
 use twofold_mgmnode::log::{LogWrite, Stored};
+use twofold_runtime::files::{create_directory, drop_cached_pages};
 
 use crate::format_file::FormatFile;
 
@@ -80,20 +81,23 @@ impl Store {
     pub fn open_with(directory: &Path, mut sync: Sync) -> io::Result<(Store, Stored)> {
         let directory = directory.join("register");
         let with_name = named(&directory);
-        fs::create_dir_all(&directory).map_err(&with_name)?;
+        create_directory(&directory, &mut sync).map_err(&with_name)?;
         let format = FormatFile::check(&directory).map_err(&with_name)?;
         delete_unfinished(&directory).map_err(&with_name)?;
+        // The previous process may have exited because a flush failed.
+        let path = directory.join("db");
+        if path.exists() {
+            drop_cached_pages(&path).map_err(&with_name)?;
+        }
         let sled = sled::Config::new()
             .path(&directory)
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)
             .open()
             .map_err(|error| with_name(io::Error::from(error)))?;
-        let database = File::open(directory.join("db")).map_err(&with_name)?;
+        let database = File::open(path).map_err(&with_name)?;
         // The files that were made now have names that last.
-        for made in directory.ancestors().take(2) {
-            sync(&File::open(made)?)?;
-        }
+        sync(&File::open(&directory)?)?;
         let mut store = Store { sled, database, format, sync };
         let stored = store.read()?;
         (store.sync)(&store.database)?;
@@ -248,6 +252,19 @@ mod tests {
         assert_eq!(inodes(), [database]);
         let blobs = folder.path().join("register/blobs");
         assert_eq!(fs::read_dir(blobs).unwrap().count(), 0, "all is in the database");
+    }
+
+    #[test]
+    fn all_new_directories_are_flushed() {
+        let folder = tempfile::tempdir().unwrap();
+        let synced = Arc::new(Mutex::new(Vec::new()));
+        let note = synced.clone();
+        let sync = move |file: &File| file.metadata().map(|found| note.lock().unwrap().push(found.ino()));
+        Store::open_with(&folder.path().join("a/b"), Box::new(sync)).unwrap();
+        for name in ["", "a", "a/b", "a/b/register"] {
+            let inode = fs::metadata(folder.path().join(name)).unwrap().ino();
+            assert!(synced.lock().unwrap().contains(&inode), "'{name}'");
+        }
     }
 
     #[test]

@@ -1,0 +1,73 @@
+//! Flushes that a node needs before it relies on its directory.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+
+use rustix::fs::{Advice, fadvise};
+
+/// Creates a directory and its missing ancestors, and calls `flush` on each directory of its file system that leads to it.
+///
+/// Existing ancestors are flushed too, because a script or a killed process may have just created them.
+///
+/// # Errors
+/// If a directory cannot be created or flushed.
+pub fn create_directory(path: &Path, mut flush: impl FnMut(&File) -> io::Result<()>) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    let path = path.canonicalize()?;
+    let device = fs::metadata(&path)?.dev();
+    for ancestor in path.ancestors().skip(1) {
+        if fs::metadata(ancestor)?.dev() != device {
+            break;
+        }
+        match File::open(ancestor) {
+            Ok(directory) => flush(&directory)?,
+            // A directory that this user may only pass through belongs to someone else.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Flushes a file and drops it from the page cache, so that later reads return what the disk holds.
+///
+/// When writeback fails, Linux keeps the pages and marks them clean. Reads then return data that is not on disk, and the next flush
+/// succeeds without writing it.
+///
+/// # Errors
+/// If the file cannot be opened or flushed.
+pub fn drop_cached_pages(path: &Path) -> io::Result<()> {
+    let file = File::open(path)?;
+    // Dirty pages would not be dropped.
+    file.sync_data()?;
+    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn the_parent_of_every_new_directory_is_flushed() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        fs::create_dir(at("target")).unwrap();
+        symlink(at("target"), at("link")).unwrap();
+        let mut flushed = Vec::new();
+        let note = |directory: &File| directory.metadata().map(|found| flushed.push(found.ino()));
+        create_directory(&at("link/a/b"), note).unwrap();
+        assert!(at("target/a/b").is_dir());
+        assert_eq!(
+            flushed[..3],
+            ["target/a", "target", ""].map(|name| fs::metadata(at(name)).unwrap().ino())
+        );
+        let error = create_directory(&at("c"), |_| Err(io::Error::other("broken"))).unwrap_err();
+        assert_eq!(error.to_string(), "broken");
+    }
+}
