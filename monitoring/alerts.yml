@@ -83,6 +83,26 @@ groups:
           description: Clients get temporary errors. The disk may be on any data node.
           action: "Find the slow or full disk by running `twofold doctor` on each host. Reduce the write load until it catches up."
 
+      - alert: TwofoldDiskFailed
+        expr: twofold_node_disk_failed == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to its disk"
+          description: It is the last node of its group, so it stays and serves reads. The whole cluster refuses writes.
+          action: "Free space or repair the disk, and start the node's buddies. If none can take over, run `twofold node restart --force` on the node, which loses the commits that are not durable."
+
+      - alert: TwofoldDiskHangs
+        expr: twofold_node_disk_wait_ms >= 2000
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} completes no flushes"
+          description: No buddy with a working disk has taken over. The whole cluster refuses writes.
+          action: Check the node's storage, and the kernel log of its host.
+
       - alert: TwofoldRedoNearlyFull
         expr: twofold_disk_redo_bytes / twofold_disk_redo_bytes_max > 0.85
         for: 1m

@@ -23,6 +23,8 @@ tests:
       - { series: 'twofold_node_complete_epoch{instance="data2"}', values: "9x80" }
       - { series: 'twofold_worker_disk_busy_total{instance="data1"}', values: "7x80" }
       - { series: 'twofold_worker_not_durable_total{instance="data1"}', values: "7x80" }
+      - { series: 'twofold_node_disk_failed{instance="data1"}', values: "0x80" }
+      - { series: 'twofold_node_disk_wait_ms{instance="data1"}', values: "500x80" }
       # Checkpoints let it grow to three quarters.
       - { series: 'twofold_disk_redo_bytes{instance="data1"}', values: "78x80" }
       - { series: 'twofold_disk_redo_bytes_max{instance="data1"}', values: "100x80" }
@@ -57,6 +59,8 @@ tests:
       - { series: 'twofold_worker_not_durable_total{instance="data1"}', values: "0+1x80" }
       - { series: 'twofold_disk_redo_bytes{instance="data1"}', values: "88x80" }
       - { series: 'twofold_disk_redo_bytes_max{instance="data1"}', values: "100x80" }
+      - { series: 'twofold_node_disk_failed{instance="data1"}', values: "1x80" }
+      - { series: 'twofold_node_disk_wait_ms{instance="data2"}', values: "0+15000x80" }
       # One worker is full, though the node is not.
       - { series: 'twofold_worker_used_bytes{instance="data1", thread="worker0"}', values: "90x80" }
       - { series: 'twofold_worker_data_memory_bytes{instance="data1", thread="worker0"}', values: "100x80" }
@@ -81,6 +85,8 @@ tests:
           - { labels: '{alertname="TwofoldNodeDown"}', value: 1 }
           - { labels: '{alertname="TwofoldEpochsStandStill"}', value: 1 }
           - { labels: '{alertname="TwofoldWritesRefused"}', value: 1 }
+          - { labels: '{alertname="TwofoldDiskFailed"}', value: 1 }
+          - { labels: '{alertname="TwofoldDiskHangs"}', value: 1 }
           - { labels: '{alertname="TwofoldRedoNearlyFull"}', value: 1 }
           - { labels: '{alertname="TwofoldMemoryNearlyFull"}', value: 1 }
           - { labels: '{alertname="TwofoldDiskNearlyFull"}', value: 1 }

@@ -225,10 +225,13 @@ pub enum Mutation {
     CloseAcrossViews,
     /// A worker does not report the epochs that a read depends on.
     HideDependencies,
+    /// A joining node claims that it can restore epochs from before its copy. Only a scripted scenario finds this, so it is not in
+    /// [`Mutation::ALL`].
+    HideCopiedEpoch,
 }
 
 impl Mutation {
-    /// All of them: each is found within a hundred seeds.
+    /// Those that random scenarios find, each within a hundred seeds.
     pub const ALL: &[Mutation] = &[
         Mutation::IgnoreLease,
         Mutation::SkipFence,

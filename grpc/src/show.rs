@@ -13,7 +13,7 @@ pub(crate) const HEALTHY: &str = "cluster is healthy";
 pub enum Health {
     /// All nodes of the config serve.
     Good = 0,
-    /// All groups serve, but a node is missing or lacks disk space.
+    /// All groups serve, but a node is missing, lacks disk space or cannot write.
     Degraded = 1,
     /// Some data cannot be reached, or no API node is there to reach it by; or nothing is known of that.
     Bad = 2,
@@ -57,6 +57,11 @@ pub fn data_nodes(shown: &ShowResponse) -> impl Iterator<Item = &Node> {
     shown.nodes.iter().filter(|node| node.kind() == NodeKind::Data)
 }
 
+/// The data nodes whose disks have failed or hang.
+pub fn bad_disks(shown: &ShowResponse) -> impl Iterator<Item = &Node> {
+    shown.nodes.iter().filter(|node| !node.disk_problem.is_empty())
+}
+
 /// Nodes with their states, in words.
 pub fn states<'n>(nodes: impl Iterator<Item = &'n Node>) -> String {
     nodes.map(|node| format!("{} is {}", node.name, state_name(node))).collect::<Vec<_>>().join(", ")
@@ -95,7 +100,9 @@ pub fn health(shown: &ShowResponse) -> Health {
     let mut api_nodes = shown.nodes.iter().filter(|node| node.kind() == NodeKind::Api);
     if !shown.trouble.is_empty() || !groups.all(serves) || !api_nodes.any(is_good) {
         Health::Bad
-    } else if shown.leader != 0 && shown.nodes.iter().all(|node| is_good(node) && !node.disk_full) {
+    } else if shown.leader != 0
+        && shown.nodes.iter().all(|node| is_good(node) && !node.disk_full && node.disk_problem.is_empty())
+    {
         Health::Good
     } else {
         Health::Degraded
@@ -109,12 +116,13 @@ pub fn table(shown: &ShowResponse) -> String {
     for node in &shown.nodes {
         let leaving = if node.leaving { ", leaving" } else { "" };
         let full = if node.disk_full { ", disk full" } else { "" };
+        let problem = if node.disk_problem.is_empty() { "" } else { ", disk problem" };
         rows.push([
             node.name.clone(),
             node.id.to_string(),
             kind_name(node).into(),
             node.group.map_or("-".into(), |group| group.to_string()),
-            format!("{}{leaving}{full}", state_name(node)),
+            format!("{}{leaving}{full}{problem}", state_name(node)),
             address(node),
             if node.workers == 0 { "-".into() } else { node.workers.to_string() },
         ]);
@@ -150,11 +158,12 @@ fn headline(shown: &ShowResponse) -> String {
     )
 }
 
-/// What people have to know beside how the nodes are, a line each: what stands still, and the last system restart.
+/// What people have to know beside how the nodes are, a line each: what stands still, failed or hung disks, and the last system restart.
 pub fn notes(shown: &ShowResponse) -> String {
     let restart = shown.system_restart.as_ref().map(restarted);
     let trouble = Some(&shown.trouble).filter(|trouble| !trouble.is_empty());
-    trouble.into_iter().chain(&restart).map(|note| format!("{note}\n")).collect()
+    let disks = bad_disks(shown).map(|node| format!("{}. {}", node.disk_problem, node.disk_remedy));
+    trouble.cloned().into_iter().chain(disks).chain(restart).map(|note| format!("{note}\n")).collect()
 }
 
 /// That the cluster was restarted as a whole, which stays true for all of its present run.
@@ -181,6 +190,8 @@ fn node_json(node: &Node) -> Value {
         "incarnation": node.incarnation.to_string(),
         "leaving": node.leaving,
         "disk_full": node.disk_full,
+        "disk_problem": (!node.disk_problem.is_empty()).then_some(&node.disk_problem),
+        "disk_remedy": (!node.disk_remedy.is_empty()).then_some(&node.disk_remedy),
     })
 }
 
@@ -253,7 +264,8 @@ pub fn words(shown: &ShowResponse) -> String {
         true => String::new(),
         false => format!("; disk tables refuse inserts for lack of disk space on {}", full.join(", ")),
     };
-    format!("{how}: {up} of {} data nodes are up{full}{missing}", data_nodes(shown).count())
+    let disks: String = bad_disks(shown).map(|node| format!("; {} has a disk problem", node.name)).collect();
+    format!("{how}: {up} of {} data nodes are up{disks}{full}{missing}", data_nodes(shown).count())
 }
 
 /// How the cluster is, in a line or two.
@@ -281,6 +293,8 @@ mod tests {
             leaving: false,
             new_group: false,
             disk_full: false,
+            disk_problem: String::new(),
+            disk_remedy: String::new(),
         }
     }
 
@@ -348,6 +362,20 @@ web console: http://127.0.0.1:1188/
         assert!(words(&shown).ends_with("up; disk tables refuse inserts for lack of disk space on data2"));
         assert!(table(&shown).contains("up, disk full"));
         assert_eq!(json(&shown)["nodes"][2]["disk_full"], true);
+    }
+
+    #[test]
+    fn a_failed_disk_is_named_with_its_remedy() {
+        let mut shown = shown();
+        shown.nodes[2].disk_problem = "the disk of data2 has failed".into();
+        shown.nodes[2].disk_remedy = "Repair it.".into();
+        assert_eq!(health(&shown), Health::Degraded);
+        for text in [status(&shown), table(&shown)] {
+            assert!(text.contains("\nthe disk of data2 has failed. Repair it.\n"), "{text}");
+        }
+        assert!(words(&shown).ends_with("up; data2 has a disk problem"));
+        assert!(table(&shown).contains("up, disk problem"));
+        assert_eq!(json(&shown)["nodes"][2]["disk_remedy"], "Repair it.");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The next view, from what the leader knows: a pure function. What it must respect is in `docs/internals/membership.md`.
 
+mod disks;
 mod story;
 
 use std::{
@@ -11,7 +12,7 @@ pub use self::story::events;
 use twofold_proto::{
     config::ClusterConfig,
     ids::{Epoch, GroupId, Incarnation, NodeId, ViewNumber},
-    message::{Life, ReportOrd, Restorable},
+    message::{DiskRep, Life, ReportOrd, Restorable},
     view::{Leases, Member, MemberState, View},
 };
 
@@ -36,6 +37,8 @@ pub struct Heard {
     pub leaving: Duration,
     /// The last report.
     pub report: ReportOrd,
+    /// The last report on its disk, from cluster version 25.
+    pub disk: Option<DiskRep>,
 }
 
 /// What the leader knows besides the register.
@@ -281,10 +284,14 @@ impl Choice<'_> {
             return self.groups().any(|group| self.has_ended(group)).then(Vec::new);
         };
         self.let_go(&mut next);
+        self.drop_hung(&mut next);
         self.demote(&mut next);
         self.promote(&mut next);
         self.own(&mut next);
         self.join(&mut next);
+        if next == self.view.members {
+            self.replace_unusable(&mut next);
+        }
         Some(next)
     }
 
@@ -459,7 +466,8 @@ impl Choice<'_> {
                         // What was durable without it has to be so with it: its buddies may all go now.
                         let durable = under_this_view(life(member))?.report.durable;
                         let counted = next.iter().filter(is_buddy).all(counts);
-                        (durable && counted).then_some(MemberState::Up)
+                        (durable && counted && !self.lags_behind_copies(member, next))
+                            .then_some(MemberState::Up)
                     }
                     MemberState::Up => None,
                 }

@@ -110,6 +110,7 @@ impl Case {
             known: Duration::from_secs(1),
             leaving: Duration::from_secs(1),
             report,
+            disk: None,
         };
         for part in parts {
             let (word, rest) = part.split_once(' ').unwrap_or((part, ""));
@@ -129,6 +130,20 @@ impl Case {
                 }
                 "behind" => heard.report.durable = false,
                 "initial" => heard.report.initial = true,
+                "flushed" => heard.disk.get_or_insert_default().flushed = Epoch(rest.parse().expect(line)),
+                "oldest" => heard.disk.get_or_insert_default().oldest = Epoch(rest.parse().expect(line)),
+                "stored" => {
+                    heard.disk.get_or_insert_default().stored_view = ViewNumber(rest.parse().expect(line))
+                }
+                "caught" => {
+                    heard.disk.get_or_insert_default().caught_up = Some(ViewNumber(rest.parse().expect(line)))
+                }
+                "failed" => heard.disk.get_or_insert_default().failure = Some("it is full".into()),
+                "waited" => heard.disk.get_or_insert_default().longest_wait = millis(rest),
+                "waits" => {
+                    let disk = heard.disk.get_or_insert_default();
+                    (disk.wait, disk.longest_wait) = (millis(rest), millis(rest));
+                }
                 // The disk of this life, up to this epoch.
                 "disk" => {
                     let (name, epoch) = rest.split_once(' ').expect(line);
@@ -238,6 +253,7 @@ fn situation() -> impl Strategy<Value = (ClusterConfig, View, Facts)> {
                         restorable: None,
                         initial: false,
                     },
+                    disk: None,
                 };
                 facts.heard.insert(old, heard(old));
                 if report % 3 == 1 {

@@ -7,6 +7,7 @@
 
 mod access;
 mod cutover;
+mod disks;
 mod enquiry;
 mod frontends;
 mod guard;
@@ -43,7 +44,7 @@ use twofold_proto::{
     link::{FrameHeader, Hello, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
-    message::{Kind, Life},
+    message::{DiskRep, Kind, Life},
     sql_profile::SqlSettings,
     time::{Duration, Time},
     view::{MemberState, View},
@@ -169,6 +170,8 @@ pub struct ManagementNode {
     /// Something changed on which decisions depend.
     evaluate: bool,
     reporters: BTreeMap<Life, Reporter>,
+    /// The last bad report on each disk that is not known to work again.
+    bad_disks: BTreeMap<NodeId, (Life, DiskRep)>,
     patience: patience::Patience,
     /// Lives that have ended, when that was heard, and how they did.
     gone: BTreeMap<Life, (Time, String)>,
@@ -280,6 +283,7 @@ impl ManagementNode {
             wall_clock: None,
             evaluate: false,
             reporters: BTreeMap::new(),
+            bad_disks: BTreeMap::new(),
             patience: patience::Patience::default(),
             gone: BTreeMap::new(),
             changes: Vec::new(),
@@ -442,6 +446,7 @@ impl ManagementNode {
             Kind::ReportOrd => {
                 self.report(now, link, Life { node: peer.node, incarnation }, peer.worker, message.body)
             }
+            Kind::DiskRep => self.on_disk_report(now, Life { node: peer.node, incarnation }, message.body),
             Kind::GoneOrd => self.gone(now, peer.node, message.body, effects),
             Kind::StepOrd => self.on_step(Life { node: peer.node, incarnation }, message.body),
             Kind::UsageConf => self.on_usage(Life { node: peer.node, incarnation }, message.body),

@@ -74,6 +74,17 @@ pub struct NodeStatus {
     pub age: Option<Duration>,
     /// Whether a data node wants to leave.
     pub leaving: bool,
+    /// Set if a data node's disk has failed or hangs.
+    pub disk: Option<DiskProblem>,
+}
+
+/// A failed or hung disk.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DiskProblem {
+    /// Names the node and the reason.
+    pub text: String,
+    /// What the operator has to do.
+    pub remedy: String,
 }
 
 /// The cluster.

@@ -41,7 +41,7 @@ pub use inspect::{
     TransactionStage, WorkerReport,
 };
 pub use locking::{CycleOrd, LockOptions, LockWait, ProbeOrd, WhenLocked, YieldOrd};
-pub use membership::{GoneOrd, Life, RegisterConf, ReportOrd, Restorable, StopOrd};
+pub use membership::{DiskRep, GoneOrd, Life, RegisterConf, ReportOrd, Restorable, StopOrd};
 pub use moves::{Awaiting, DataSize, StepOrd, Usage};
 pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use replica::{
@@ -305,6 +305,8 @@ kinds! {
     DependencyOrd = 154;
     /// Primary to TC, likewise for a statement: in bincode, the transaction's ID and that epoch.
     StatementDependencyOrd = 155;
+    /// Data node to management nodes, after each `ReportOrd`: a bincode [`DiskRep`].
+    DiskRep = 160;
 }
 
 /// Appends the bincode of a control message.

@@ -68,6 +68,11 @@ pub fn state(shown: Option<&ShowResponse>, is_seen: bool) -> Finding {
     }
 }
 
+/// One finding for each disk that has failed or hangs.
+pub fn disks(shown: &ShowResponse) -> impl Iterator<Item = Finding> {
+    show::bad_disks(shown).map(|node| Finding::problem("disk", &node.disk_problem, &node.disk_remedy))
+}
+
 /// The conditions that the management node reports. The expiry of certificates has [its own check](certificates), which includes this command's.
 pub fn conditions(found: Result<Vec<Condition>, Failure>) -> Vec<Finding> {
     let finding = |Condition { topic, text, remedy, .. }| Finding {

@@ -190,6 +190,7 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
     findings.extend(machine::open_files(&nodes));
     let mut all = Vec::new();
     if let Some(shown) = &shown {
+        findings.extend(cluster::disks(shown));
         findings.extend(cluster::conditions(client::conditions(&management, shown).await));
         all = cluster::ask(&config).await;
         findings.extend([cluster::clocks(&all), cluster::versions(&all)]);

@@ -294,12 +294,13 @@ impl Node {
     }
 
     fn put_report(&mut self, id: LinkId, report: &ReportOrd) {
-        let frontends = self.frontends;
+        let (frontends, disk) = (self.frontends, self.disk_report());
         if let Some(link) = self.line(id) {
             link.send(Kind::ReportOrd as u8, 0, |out| {
                 put_control(out, report);
                 frontends.iter().for_each(|api_node| put_control(out, api_node));
             });
+            disk.iter().for_each(|disk| link.send_control(Kind::DiskRep, disk));
         }
     }
 

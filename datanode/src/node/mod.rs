@@ -16,7 +16,7 @@
 
 mod connections;
 mod departure;
-
+mod disk_health;
 mod epochs;
 mod event;
 mod handoff;
@@ -47,6 +47,7 @@ pub use self::event::Event;
 use self::{
     connections::Register,
     departure::{Exit, Stage},
+    disk_health::DiskHealth,
     epochs::Epochs,
     membership::Peer,
     storage::Storage,
@@ -161,6 +162,7 @@ pub struct Node {
     workers: Workers,
     epochs: Epochs,
     storage: Storage,
+    disk_health: DiskHealth,
     stage: Stage,
     reported: Option<ReportOrd>,
     /// The API node in its process, if it is a combined node.
@@ -203,6 +205,7 @@ impl Node {
             workers: Workers::new(workers),
             epochs: Epochs::default(),
             storage: Storage::default(),
+            disk_health: DiskHealth::default(),
             stage: Stage::Running,
             reported: None,
             moves: Default::default(),
@@ -309,6 +312,7 @@ impl Node {
             let reason = format!("worker {} is not responding", self.workers.most_silent());
             return self.exit(Exit { restart: true, refused: false, reason }, effects);
         }
+        self.measure_disk();
         // Idle workers are asked with each epoch instead, which wakes them anyway.
         if !self.epochs.has_asked(now) || !self.workers.are_idle() {
             self.ask(effects);
@@ -431,6 +435,16 @@ impl Machine for Node {
             "silent_ticks",
             "Heartbeat intervals since all workers last responded",
             self.workers.silence().into(),
+        );
+        gauge(
+            "disk_failed",
+            "1 if the node has stopped writing after an I/O error",
+            u64::from(self.storage.failure().is_some()),
+        );
+        gauge(
+            "disk_wait_ms",
+            "Time beyond flush_ms for which the disk has completed no flush",
+            self.disk_health.wait().as_millis() as u64,
         );
     }
 

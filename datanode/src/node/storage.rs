@@ -42,6 +42,8 @@ pub(super) struct Storage {
     whole: bool,
     /// It was asked to say so.
     asked: bool,
+    /// The latest view that it was asked to record.
+    asked_view: ViewNumber,
     congested: bool,
     /// What was copied is of this epoch at the latest: an older state of the cluster is not here.
     oldest: Epoch,
@@ -76,6 +78,30 @@ impl Storage {
     /// Whether what is committed gets to disk.
     pub(super) fn is_writing(&self) -> bool {
         matches!(self.stage, Stage::Running)
+    }
+
+    /// The error after which nothing is written.
+    pub(super) fn failure(&self) -> Option<&str> {
+        match &self.stage {
+            Stage::Failed(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The earliest epoch that this disk can restore.
+    pub(super) fn oldest(&self) -> Epoch {
+        self.oldest
+    }
+
+    /// The latest view that the manifest records.
+    pub(super) fn stored_view(&self) -> ViewNumber {
+        // A failed disk stands in for all views, so that nothing waits for it.
+        self.known.0.min(self.asked_view)
+    }
+
+    /// Whether a view is on its way to the manifest.
+    pub(super) fn awaits_manifest(&self) -> bool {
+        self.known.0 < self.asked_view
     }
 
     pub(super) fn is_congested(&self) -> bool {
@@ -227,7 +253,7 @@ impl Node {
         {
             return;
         }
-        self.storage.asked = true;
+        (self.storage.asked, self.storage.asked_view) = (true, number);
         if self.state() == Some(MemberState::Up) && self.storage.version() >= ClusterVersion::V10 {
             let copied = self.storage.oldest;
             #[cfg(feature = "mutations")]
@@ -283,7 +309,16 @@ impl Node {
         let (own, durable) = (self.own_durable(), self.epochs.durable);
         own > Epoch::default()
             && self.epochs.ordered == self.view.number
-            && (self.storage.oldest..=own).contains(&durable)
+            && durable <= own
+            && (self.storage.oldest <= durable || self.decides_cut_alone())
+    }
+
+    /// Whether no other group's disks can force a cut before this node's copy, so that it need not wait for a buddy whose disk may have
+    /// failed. From cluster version 25, the leader replaces such a buddy instead, with any number of groups.
+    fn decides_cut_alone(&self) -> bool {
+        let group = |node| self.view.group_of(&self.config, node);
+        self.storage.version() < ClusterVersion::V25
+            && self.view.members.iter().all(|member| group(member.node) == group(self.life.node))
     }
 
     /// Tells the disk what is durable in the cluster, as far as it is here.

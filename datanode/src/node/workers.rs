@@ -64,6 +64,10 @@ impl Workers {
         self.asked
     }
 
+    pub(super) fn last_question(&self) -> u64 {
+        self.asked
+    }
+
     pub(super) fn answered(&mut self, worker: WorkerId, question: u64) {
         let asked = self.asked;
         assert!(question <= asked, "worker {worker} answers question {question} of {asked}");

@@ -49,6 +49,7 @@ function showHeader({ cluster, node }) {
   write($("health"), cluster.text[0].toUpperCase() + cluster.text.slice(1));
   $("health").dataset.state = health;
   const notes = [former && `${former} did not respond; switched to ${node}.`, cluster.trouble, cluster.system_restart?.text,
+    ...cluster.nodes.map((each) => each.disk_problem && `${each.disk_problem}. ${each.disk_remedy}`),
     ...conditions.map(({ text, remedy }) => `${text}. ${remedy}`)];
   write($("notes"), notes.filter(Boolean).join("\n"));
   $("notes").hidden = !$("notes").textContent;

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, io};
 
-use twofold_grpc::management::Condition;
+use twofold_grpc::management::{Condition, ShowResponse};
 use twofold_runtime::{revocation, scrape};
 
 const MINUTE: f64 = 60.0;
@@ -60,6 +60,29 @@ const CERTIFICATE_REVOKED: Rule = Rule {
              The node reloads it automatically.",
 };
 
+const DISK_FAILED: Rule = Rule {
+    name: "TwofoldDiskFailed",
+    topic: "disk",
+    is_of_node: true,
+    find: |metrics| {
+        let text = "cannot write to its disk, so writes are refused; its log has the error";
+        Vec::from_iter((metrics.sum("node_disk_failed") > 0.0).then(|| text.into()))
+    },
+    remedy: "Free space or repair the disk, and start the node's buddies. If none can take over, run `twofold node restart --force` \
+             on the node, which loses the commits that are not durable.",
+};
+
+const DISK_HANGS: Rule = Rule {
+    name: "TwofoldDiskHangs",
+    topic: "disk",
+    is_of_node: true,
+    find: |metrics| {
+        let seconds = metrics.sum("node_disk_wait_ms") / 1000.0;
+        Vec::from_iter((seconds >= 2.0).then(|| format!("has completed no flush for {}", span(seconds))))
+    },
+    remedy: "Check the node's storage, and the kernel log of its host.",
+};
+
 impl Rule {
     fn condition(&self, node: &str, text: String) -> Condition {
         Condition {
@@ -72,7 +95,9 @@ impl Rule {
     }
 }
 
-const RULES: [Rule; 11] = [
+const RULES: [Rule; 13] = [
+    DISK_FAILED,
+    DISK_HANGS,
     Rule {
         name: "TwofoldMemoryNearlyFull",
         topic: "memory",
@@ -233,6 +258,12 @@ pub fn is_revocation(condition: &Condition) -> bool {
     condition.name == CERTIFICATE_REVOKED.name
 }
 
+/// Whether `shown` already describes a condition, with more detail. It does so for failed and hung disks from cluster version 25.
+pub fn is_shown(condition: &Condition, shown: &ShowResponse) -> bool {
+    [DISK_FAILED.name, DISK_HANGS.name].contains(&&*condition.name)
+        && shown.nodes.iter().any(|node| node.name == condition.node && !node.disk_problem.is_empty())
+}
+
 /// The condition of a running node whose metrics cannot be read, and whose other conditions are therefore unknown.
 pub fn unreadable(node: &str, reason: &str) -> Condition {
     Condition {
@@ -299,6 +330,16 @@ mod tests {
             (memory(85, 0), memory(94, 0), "data1 uses 94% of data_memory; inserts fail at 95%"),
             (memory(94, 50), memory(94, 4), "data1 uses 90% of data_memory; inserts fail at 95%"),
             (disk(2000), disk(900), "data1 has 900 MiB of disk space left"),
+            (
+                plain("node_disk_failed 0"),
+                plain("node_disk_failed 1"),
+                "data1 cannot write to its disk, so writes are refused; its log has the error",
+            ),
+            (
+                plain("node_disk_wait_ms 1950"),
+                plain("node_disk_wait_ms 4000"),
+                "data1 has completed no flush for 4 s",
+            ),
             (certificate(15), certificate(13), "data1 uses the certificate c.pem, which expires in 13 days"),
             (certificate(15), certificate(-1), "data1 uses the certificate c.pem, which has expired"),
             (

@@ -274,6 +274,7 @@ fn node(node: NodeStatus, full_disks: &BTreeSet<String>) -> grpc::Node {
         NodeState::Down => grpc::NodeState::Down,
         NodeState::Empty => grpc::NodeState::Empty,
     };
+    let disk = node.disk.unwrap_or_default();
     grpc::Node {
         id: node.id.0.into(),
         disk_full: full_disks.contains(&node.name),
@@ -288,6 +289,8 @@ fn node(node: NodeStatus, full_disks: &BTreeSet<String>) -> grpc::Node {
         age_ms: node.age.map(|age| age.as_millis() as u64),
         incarnation: node.incarnation.0,
         leaving: node.leaving,
+        disk_problem: disk.text,
+        disk_remedy: disk.remedy,
     }
 }
 

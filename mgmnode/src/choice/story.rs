@@ -72,6 +72,9 @@ impl Choice<'_> {
         if let Some(reason) = heard.and_then(|heard| heard.report.leaving.as_ref()) {
             return format!("it is leaving: {reason}");
         }
+        if let Some(fault) = self.disk_fault(member) {
+            return fault;
+        }
         let separated = next.members.iter().filter(|other| self.are_separated(member, other));
         match self.names(separated.map(|other| other.node)) {
             none if none.is_empty() => "the other nodes continue without it".into(),

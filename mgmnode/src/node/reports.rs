@@ -7,7 +7,7 @@ use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
     limits::{DATA_NODES_MAX, WORKERS_MAX},
     links::LinkId,
-    message::{GoneOrd, Kind, Life, ReportOrd, StepOrd, StopOrd, control, control_with_tail},
+    message::{DiskRep, GoneOrd, Kind, Life, ReportOrd, StepOrd, StopOrd, control, control_with_tail},
     time::{Duration, Time},
     wire::Malformed,
 };
@@ -43,6 +43,7 @@ pub(super) struct Reporter {
     /// Since when it has asked to leave.
     pub leaving_since: Option<Time>,
     pub report: ReportOrd,
+    pub disk: Option<DiskRep>,
     /// The API node in its process, if it is a combined node.
     pub frontends: Option<NodeId>,
     /// The peers that its reports have stopped naming as heard, and since when.
@@ -112,6 +113,7 @@ impl ManagementNode {
                     known_since: now,
                     leaving_since,
                     report,
+                    disk: None,
                     frontends,
                     unheard: BTreeMap::new(),
                     step: None,
@@ -199,6 +201,7 @@ impl ManagementNode {
                 known: now.since(reporter.known_since),
                 leaving: reporter.leaving_since.map_or(Duration::ZERO, |since| now.since(since)),
                 report,
+                disk: reporter.disk.clone(),
             };
             (life, heard)
         };

@@ -632,6 +632,7 @@ impl ManagementNode {
             age: reporter.map(|reporter| now.since(reporter.last)),
             leaving: reporter.is_some_and(|reporter| reporter.report.leaving.is_some())
                 && life.is_some_and(|life| self.is_fresh(now, life)),
+            disk: self.disk_problem(now, id),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod columns;
+mod disks;
 mod driver;
 mod empty_directory;
 mod guard;

@@ -9,6 +9,7 @@ use crate::{
     config::ClusterConfig,
     error::Error,
     ids::{Epoch, Incarnation, IndexId, NodeId, ViewNumber},
+    time::Duration,
     view::View,
 };
 
@@ -55,6 +56,25 @@ pub struct ReportOrd {
     pub restorable: Option<Restorable>,
     /// Whether it was told to begin without what its directory has.
     pub initial: bool,
+}
+
+/// The state of a data node's disk, from which the leader finds failed and hung ones.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct DiskRep {
+    /// The I/O error after which this incarnation writes nothing more.
+    pub failure: Option<String>,
+    /// The latest complete epoch on disk. It is 0 until the disk holds all of this incarnation's data.
+    pub flushed: Epoch,
+    /// The latest view that its manifest records.
+    pub stored_view: ViewNumber,
+    /// The epoch in which its copy ended. It cannot restore an earlier one.
+    pub oldest: Epoch,
+    /// Every epoch that was durable before this view counted the node is on its disk.
+    pub caught_up: Option<ViewNumber>,
+    /// How long, beyond `flush_ms`, the disk has had work without completing any.
+    pub wait: Duration,
+    /// The maximum of `wait` over the last few seconds.
+    pub longest_wait: Duration,
 }
 
 /// What stands on a data node's disk. The default: nothing, of nobody.

@@ -248,6 +248,7 @@ impl Scrapers {
         all.extend(
             absent.flat_map(|(_, found)| found).filter(|found| conditions::is_revocation(found)).cloned(),
         );
+        all.retain(|condition| !conditions::is_shown(condition, shown));
         self.running.send_replace(running);
         all
     }
