@@ -9,6 +9,7 @@
 mod api_failures;
 mod availability;
 mod durability;
+mod disk_faults;
 mod lost_locks;
 mod rounds;
 

@@ -238,7 +238,7 @@ fn damaged_redo_is_named_and_made_good_by_the_buddy() {
 #[ignore = "needs permission to mount a file system"]
 fn a_full_disk_stops_nobody() {
     let cluster = Cluster::prepare();
-    let _small = Small::mount(&cluster, "data1", 160).expect("cannot mount a tmpfs");
+    let small = Small::mount(&cluster, "data1", 160).expect("cannot mount a tmpfs");
     let output = cluster.try_start(&[]);
     assert!(output.status.success(), "{}", text(&output));
     let mut journal = Journal::with_load(&cluster, "full", Load { seconds: 20, ..Load::default() });
@@ -259,7 +259,29 @@ fn a_full_disk_stops_nobody() {
         let node = cluster.node("data1");
         (node["state"] != "up").then(|| format!("data1 is not back: {node}"))
     });
-    journal.finish(&cluster);
+    let journaled = journal.finish(&cluster);
+
+    // The last node of a group stays, and its returning buddy takes over.
+    cluster.done(&["kill", "data2", "--host"]);
+    told(&cluster, 1, &["data2 is down"]);
+    fs::write(cluster.file("data1").join("fill"), vec![1; 150 << 20]).unwrap_err();
+    let is_refused = (100..200).any(|id| {
+        !sql(&format!("INSERT INTO twofold.big VALUES ({id}, REPEAT('x', 1000000))")).status.success()
+    });
+    assert!(is_refused, "the disk was not full");
+    let words =
+        ["the disk of data1 has failed: ", "No space left on device", "until data2 runs and has taken over"];
+    told(&cluster, 1, &words);
+    for command in ["show", "doctor"] {
+        let said = text(&cluster.twofold(&[command]));
+        assert!(words.iter().all(|word| said.contains(word)), "{command}: {said}");
+    }
+    assert!(done("mount", &["-o", "remount,size=512m"], &small.0));
+    cluster.done(&["restart", "data2"]);
+    let status = told(&cluster, 0, &["2 of 2 data nodes are up"]);
+    assert!(!status.contains("went back to epoch"), "{status}");
+    assert!(sql("SET durability = 'disk'; INSERT INTO twofold.big VALUES (200, 'x')").status.success());
+    journaled.verify(&cluster);
 }
 
 /// Runs a command of the system; whether it succeeded.

@@ -57,6 +57,7 @@ pub(super) fn describe(message: &Message<'_>) -> String {
         K::EpochOrd => show::<message::EpochOrd>(body),
         K::EpochDoneRep => show::<message::EpochDoneRep>(body),
         K::ReportOrd => show::<message::ReportOrd>(body),
+        K::DiskRep => show::<message::DiskRep>(body),
         K::GoneOrd | K::GoneRep => show::<message::GoneOrd>(body),
         K::StopOrd => show::<message::StopOrd>(body),
         K::WriteSetReq | K::CommitOrd => {

@@ -40,6 +40,11 @@ impl World {
         self.releases = Releases { old: some.chain([hosts[1][0], last]).collect(), last, new: Some(new) };
     }
 
+    /// Installs a release that supports at most this version on all hosts, before any starts.
+    pub fn install_release(&mut self, version: ClusterVersion) {
+        self.releases.new = Some(version);
+    }
+
     /// The newest version that the new release supports.
     pub(super) fn new_version(&self) -> ClusterVersion {
         self.releases.new.unwrap_or(ClusterVersion::NEWEST)
