@@ -13,6 +13,7 @@ pub mod catalog;
 pub mod change_stream;
 pub mod check;
 pub mod checkpoints;
+pub mod closed_epochs;
 #[doc(hidden)]
 pub mod commit_order;
 pub mod config;

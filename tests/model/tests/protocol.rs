@@ -574,3 +574,51 @@ fn direct_reads_are_linearizable_and_need_every_rule() {
     }
     assert!(check(Some(ReadCommitted)).discovery("no read is dirty").is_some());
 }
+
+#[test]
+fn closed_epochs_lose_no_acknowledged_commit() {
+    use stateright::{Checker, Model};
+    use twofold_model::closed_epochs::{ClosedEpochs, Rule::RejoinFromComplete, Scenario};
+
+    for (scenario, without) in [
+        (Scenario::dependent(), None),
+        (Scenario::read(), None),
+        (Scenario::failover(), None),
+        (Scenario::dependent_failover(0), None),
+        (Scenario::dependent_failover(1), None),
+        (Scenario::three_replicas(), None),
+        (Scenario::join(), None),
+        (Scenario::rejoin(), None),
+        // A redundant safeguard: every possible successor of a node has left the epochs that the node has closed.
+        (Scenario::rejoin(), Some(RejoinFromComplete)),
+    ] {
+        ClosedEpochs { scenario, without }.checker().spawn_bfs().join().assert_properties();
+    }
+}
+
+#[test]
+fn closed_epochs_need_every_rule() {
+    use stateright::{Checker, HasDiscoveries, Model};
+    use twofold_model::closed_epochs::{
+        CLOSED_IS_FINAL, COMMITS_SURVIVE, CONSISTENT_CUT, ClosedEpochs, READS_SURVIVE, Rule::*, Scenario,
+    };
+
+    for (rule, scenario, property) in [
+        (AwaitDecisions, Scenario::dependent(), COMMITS_SURVIVE),
+        (AwaitOwnCommits, Scenario::dependent(), CLOSED_IS_FINAL),
+        (AwaitCloseOrd, Scenario::dependent(), CONSISTENT_CUT),
+        (AwaitAllDisks, Scenario::dependent(), COMMITS_SURVIVE),
+        (RestartFromClosed, Scenario::dependent(), COMMITS_SURVIVE),
+        (HoldReads, Scenario::read(), READS_SURVIVE),
+        (SameView, Scenario::three_replicas(), CLOSED_IS_FINAL),
+        (PauseInTakeover, Scenario::three_replicas(), CLOSED_IS_FINAL),
+        (PauseAfterInclude, Scenario::join(), COMMITS_SURVIVE),
+        (PauseWhileReady, Scenario::join(), COMMITS_SURVIVE),
+        (AwaitCopiedEpoch, Scenario::join(), COMMITS_SURVIVE),
+        (IncludeInLatestView, Scenario::join(), COMMITS_SURVIVE),
+    ] {
+        let checker = ClosedEpochs { scenario, without: Some(rule) }.checker();
+        let search = checker.finish_when(HasDiscoveries::AnyOf([property].into())).spawn_bfs().join();
+        assert!(search.discovery(property).is_some(), "{rule:?} is not needed for: {property}");
+    }
+}
