@@ -41,6 +41,18 @@ pub struct ViewRename {
     pub name: String,
 }
 
+/// Whether stored values of the table `old` disappear, or get another name, when `new` becomes its definition. Nothing relies on the
+/// contents of a hidden table.
+pub fn displaces_data(old: &Table, new: &Table) -> bool {
+    let keeps_names = old.name == new.name
+        && old.columns.len() <= new.columns.len()
+        && old.columns.iter().zip(&new.columns).all(|(old, new)| old.name == new.name);
+    let (before, after) = (TableDef::from_stored(old), TableDef::from_stored(new));
+    let drops = before.dropped_columns != after.dropped_columns
+        || after.purge.is_some() && after.purge != before.purge;
+    !old.purpose().is_hidden() && (!keeps_names || drops)
+}
+
 impl Redefinition {
     /// Changes only the table's name.
     pub fn rename(old: &Table, name: String) -> Redefinition {

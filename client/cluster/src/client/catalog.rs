@@ -71,10 +71,18 @@ impl Change {
 
 impl Client {
     pub(super) fn submit_change(&mut self, token: u64, change: CatalogChange) {
-        if self.changes.len() >= CHANGES_MAX {
+        if self.changes.len() + self.settling_changes >= CHANGES_MAX {
             let text = format!("{CHANGES_MAX} catalog changes are already in progress");
             return self.answer_error(token, Error::new(ErrorCode::Overloaded, text));
         }
+        if self.must_settle(&change) {
+            self.settle_and_change(token, change)
+        } else {
+            self.start_change(token, change)
+        }
+    }
+
+    pub(super) fn start_change(&mut self, token: u64, change: CatalogChange) {
         let number = self.next_change;
         self.next_change = number.wrapping_add(1);
         let (stage, deadline) = (Stage::Waiting(self.now), self.now + DEADLINE);

@@ -216,11 +216,13 @@ impl Client {
             Work::Statement(statement) => statement.has(COMMIT),
             _ => false,
         };
+        if call.since < self.restarted_at
+            && (commits && may_follow_scan(call) || super::restarts::may_rely_on_counter(call, &self.catalog))
+        {
+            let text = "the cluster restarted while the transaction was waiting";
+            return Err(Blocked::Failed(Error::new(ErrorCode::PrimaryChanged, text)));
+        }
         if commits {
-            if call.since < self.restarted_at && may_follow_scan(call) {
-                let text = "the cluster restarted while the transaction was waiting";
-                return Err(Blocked::Failed(Error::new(ErrorCode::PrimaryChanged, text)));
-            }
             if self.epoch == Epoch::default() {
                 // Without an epoch it could not be told later whether the outcome was forgotten. Every frame of a worker
                 // brings one, so anything that it answers will do.

@@ -19,6 +19,7 @@
 //! | `durable` | answers that wait for the disks |
 //! | `session` | numbers of transactions and commits, and the mark |
 //! | `catalog` | changes of the catalog |
+//! | `restarts` | what must not outlive the commits that a system restart undoes |
 //! | `stream` | requests of the change stream |
 //! | `inspect` | what workers tell people of themselves |
 //!
@@ -55,6 +56,7 @@ mod outcome;
 mod queries;
 mod ranges;
 mod replies;
+mod restarts;
 mod session;
 mod snapshots;
 mod stream;
@@ -330,6 +332,8 @@ pub struct Client {
     jobs: Jobs,
     changes: BTreeMap<u32, Change>,
     next_change: u32,
+    /// Changes that wait for the disks before they are sent.
+    settling_changes: usize,
     inspections: Inspections,
     streams: stream::StreamRequests,
     /// Calls that wait for a moment to be sent.
@@ -404,6 +408,7 @@ impl Client {
             jobs: Jobs::default(),
             changes: BTreeMap::new(),
             next_change: 0,
+            settling_changes: 0,
             inspections: Inspections::default(),
             streams: Default::default(),
             timers: BTreeSet::new(),

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::request::{Answer, Begin, Dependency, End, Isolation, Operations, Policy, Results, Statement};
 use job::Job;
-use port::Port;
+pub(super) use port::Port;
 
 /// The IDs of jobs count from this number. Frontends must not use them as tokens or handles.
 const INTERNAL: u64 = 1 << 63;
@@ -41,7 +41,7 @@ pub const LARGE_REQUEST_BYTES_MAX: usize = LARGE_OPERATION_BODY_MAX + TRANSACTIO
 /// Bytes of the values that a client's jobs work on at once. The oldest job may exceed this, so that it always finishes.
 const WORKING_BYTES: usize = 2 * VALUE_BYTES_MAX;
 
-struct Running {
+pub(super) struct Running {
     /// That of the request.
     token: u64,
     future: Pin<Box<dyn Future<Output = Answer> + Send>>,
@@ -194,10 +194,22 @@ impl Client {
         run: impl FnOnce(Job) -> F,
     ) -> &mut Running {
         self.counters.large_requests += 1;
+        let evaluator = self.jobs.evaluator;
+        self.spawn_job(token, handle, terms, |port| run(Job::new(port, terms, evaluator)))
+    }
+
+    /// Answers a request with the result of an `async` procedure. `handle` is the frontend's transaction, if it runs in one.
+    pub(super) fn spawn_job<F: Future<Output = Answer> + Send + 'static>(
+        &mut self,
+        token: u64,
+        handle: Option<u64>,
+        terms: Terms,
+        run: impl FnOnce(Port) -> F,
+    ) -> &mut Running {
         self.jobs.started += 1;
         let id = INTERNAL + self.jobs.started;
         let port = Port::new(id);
-        let future = Box::pin(run(Job::new(port.clone(), terms, self.jobs.evaluator)));
+        let future = Box::pin(run(port.clone()));
         self.jobs.ready.push_back(id);
         let (waiting, dependency, dependent, is_abandoned, reserved) = Default::default();
         let running = Running {

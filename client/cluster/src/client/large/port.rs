@@ -31,7 +31,7 @@ type Shared = std::sync::Mutex<Exchange>;
 
 /// Shared by a job and its client.
 #[derive(Clone)]
-pub(super) struct Port {
+pub(in crate::client) struct Port {
     /// The job's ID.
     pub id: u64,
     exchange: Arc<Shared>,
@@ -54,8 +54,8 @@ impl Port {
         self.exchange(|exchange| exchange.delivered = Some(Box::new(value)));
     }
 
-    /// Has the client run `call`, which must cause the delivery of a `T`.
-    async fn wait<T: 'static>(&self, call: impl FnOnce(&mut Client) + Send + 'static) -> T {
+    /// Has the client run `call`, which must cause the delivery of a `T`. The answer to a request with the job's ID is one.
+    pub async fn wait<T: 'static>(&self, call: impl FnOnce(&mut Client) + Send + 'static) -> T {
         self.exchange(|exchange| exchange.call = Some(Box::new(call)));
         let delivered = |_: &mut Context<'_>| {
             self.exchange(|exchange| exchange.delivered.take()).map_or(Poll::Pending, Poll::Ready)

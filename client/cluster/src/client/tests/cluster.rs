@@ -9,10 +9,10 @@ use twofold_proto::{
     stored_program::ProgramChange,
 };
 
-use super::*;
+use super::{restarts::settle, *};
 use crate::request::CatalogVersion;
 
-const FIRST: Endpoint = Endpoint::node(NodeId(1));
+pub(super) const FIRST: Endpoint = Endpoint::node(NodeId(1));
 const SECOND: Endpoint = Endpoint::node(NodeId(2));
 
 #[test]
@@ -206,7 +206,7 @@ fn a_management_node_that_was_started_anew_is_met_anew() {
     assert_eq!(net.client.links.get(new).unwrap().incarnation(), life(1, 2));
 }
 
-fn change(net: &mut Net, from: Endpoint) -> Option<CatalogReq> {
+pub(super) fn change(net: &mut Net, from: Endpoint) -> Option<CatalogReq> {
     net.turn();
     let id = net.to(from);
     let inbox = std::mem::take(&mut net.far.get_mut(&id).unwrap().inbox);
@@ -311,6 +311,7 @@ fn after_losing(lost: &CatalogChange, version: ClusterVersion) -> Net {
     publish(&mut net, &Catalog { version: 4, tables: vec![table("t")], ..Catalog::default() });
     net.client.cluster_version = version;
     net.submit(7, Request::Change(lost.clone()));
+    settle(&mut net);
     assert!(change(&mut net, FIRST).is_some());
     let link = net.to(FIRST);
     net.lives.insert(NodeId(1), life(1, 2));
@@ -329,7 +330,7 @@ fn after_barrier(lost: &CatalogChange, catalog: &Catalog) -> Net {
     net
 }
 
-fn rename(names: &[(&str, &str)]) -> CatalogChange {
+pub(super) fn rename(names: &[(&str, &str)]) -> CatalogChange {
     let tables = names.iter().map(|&(old, new)| Redefinition::rename(&table(old), new.into())).collect();
     CatalogChange::Redefine { tables, views: Vec::new() }
 }
@@ -376,6 +377,7 @@ fn the_client_finds_the_outcome_when_the_leader_steps_down_or_disappears() {
         let mut net = Net::ready(1);
         net.client.cluster_version = ClusterVersion::NEWEST;
         net.submit(7, Request::Change(CatalogChange::DropTable("t".into())));
+        settle(&mut net);
         assert!(change(&mut net, FIRST).is_some());
         if answers {
             answer_change(

@@ -28,7 +28,7 @@ fn asked(net: &mut Net, node: u16) -> Epoch {
     Epoch(Reader::new(&net.one(node, Kind::DurableReq), "test").u64().unwrap())
 }
 
-fn durable(net: &mut Net, node: u16, counter: u64) {
+pub(super) fn durable(net: &mut Net, node: u16, counter: u64) {
     net.tell(worker(node), Kind::DurableConf, |out| out.put_u64(epoch(counter).0));
 }
 
@@ -37,7 +37,7 @@ fn is_done(answer: &Answer) -> bool {
 }
 
 /// The next view, after a restart of the whole cluster.
-fn restart(net: &mut Net, cut: Epoch) {
+pub(super) fn restart(net: &mut Net, cut: Epoch) {
     let members = vec![member(11, life(11, 2), 1), member(12, life(12, 2), 1)];
     net.lives =
         [(NodeId(1), net.lives[&NodeId(1)]), (NodeId(11), life(11, 2)), (NodeId(12), life(12, 2))].into();

@@ -10,6 +10,7 @@ mod operations;
 mod outcome;
 mod queries;
 mod ranges;
+mod restarts;
 mod sharing;
 mod transactions;
 
