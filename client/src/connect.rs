@@ -153,6 +153,8 @@ impl Owner<Client> for ClientOwner {
         if let Some(node) = &mut self.local {
             client.read_directly(now, &mut *node.workers, effects);
         }
+        // Whoever gets an answer of this step must find its epoch here.
+        self.learned.epoch.store(client.epoch().0, Ordering::Relaxed);
     }
 
     #[inline]
@@ -167,7 +169,6 @@ impl Owner<Client> for ClientOwner {
         self.learned.expired_keys.store(client.expired_keys(), Ordering::Relaxed);
         if self.local.is_some() {
             self.learned.is_all_local.store(client.has_only_local_primaries(), Ordering::Relaxed);
-            self.learned.epoch.store(client.epoch().0, Ordering::Relaxed);
         }
         if let Some(catalog) = client.take_catalog() {
             self.publish_catalog(catalog);

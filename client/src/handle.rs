@@ -177,7 +177,7 @@ impl Handle {
         self.learned.is_all_local.load(Ordering::Relaxed)
     }
 
-    /// The newest epoch that the client of a combined node has seen.
+    /// The newest epoch that the thread's client has seen. Its later commits have at least this epoch.
     #[doc(hidden)]
     pub fn local_epoch(&self) -> Epoch {
         Epoch(self.learned.epoch.load(Ordering::Relaxed))

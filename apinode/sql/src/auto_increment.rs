@@ -6,7 +6,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use twofold_proto::replication::SITES_MAX;
+use twofold_proto::{ids::Epoch, replication::SITES_MAX};
 
 use crate::error::{SqlError, codes};
 
@@ -34,9 +34,33 @@ pub struct IdCache {
     used: u64,
     streak: u64,
     streak_expires: Duration,
+    /// An epoch that includes the writes of the counter on which `ids` and `floor` rest.
+    epoch: Epoch,
 }
 
 impl IdCache {
+    /// Whether a client that has seen `epoch` may rely on the cache: its commits then have at least the epoch of the counter's writes.
+    /// The cache is emptied first if a system restart may have undone those.
+    pub fn admits(&mut self, epoch: Epoch) -> bool {
+        if epoch.restart() > self.epoch.restart() {
+            *self = IdCache { epoch: Epoch::new(epoch.restart(), 0), ..IdCache::default() };
+        }
+        epoch >= self.epoch
+    }
+
+    /// Prepares for the result of a request to the counter, whose client had seen the epoch `asked` before it and `answered` after it.
+    /// Returns false if a system restart may have undone that result.
+    pub fn accepts(&mut self, asked: Epoch, answered: Epoch) -> bool {
+        self.admits(answered);
+        self.epoch = self.epoch.max(answered);
+        asked.restart() == self.epoch.restart()
+    }
+
+    /// A lower bound of the counter; 0 if none is known.
+    pub fn floor(&self, now: Duration) -> u64 {
+        if now < self.floor_expires { self.floor } else { 0 }
+    }
+
     /// Takes `count` consecutive ids and returns the first; `None` if the counter must be consulted.
     pub fn take(&mut self, count: u64, now: Duration) -> Option<u64> {
         if now >= self.ids_expire || self.available() < count {
@@ -79,7 +103,7 @@ impl IdCache {
     /// Discards cached ids below `next`. Returns whether the counter is known to have reached `next`.
     pub fn skip_to(&mut self, next: u64, now: Duration) -> bool {
         self.ids.start = next.clamp(self.ids.start, self.ids.end);
-        next <= self.floor && now < self.floor_expires
+        next <= self.floor(now)
     }
 
     /// The next id to report to users, given the counter's value.
@@ -215,6 +239,26 @@ mod tests {
         assert_eq!(cache.take(2, LEASE / 2), Some(150));
         assert!(!cache.skip_to(5, LEASE));
         assert_eq!(take(&mut cache, &mut 1, u64::MAX, LEASE), (1, true));
+    }
+
+    #[test]
+    fn a_client_relies_on_the_cache_only_from_the_epoch_of_its_reservation() {
+        let mut cache = IdCache::default();
+        assert!(cache.accepts(Epoch::new(1, 4), Epoch::new(1, 5)));
+        cache.refill(100..200, Duration::ZERO);
+        assert_eq!([4, 5, 6].map(|counter| cache.admits(Epoch::new(1, counter))), [false, true, true]);
+        assert_eq!((cache.available(), cache.floor(Duration::ZERO)), (100, 200));
+    }
+
+    #[test]
+    fn a_system_restart_empties_the_cache_and_voids_requests_in_flight() {
+        let (mut cache, before, after) = (IdCache::default(), Epoch::new(1, 5), Epoch::new(2, 0));
+        assert!(cache.accepts(before, before));
+        cache.refill(100..200, Duration::ZERO);
+        assert!(cache.admits(after));
+        assert_eq!((cache.available(), cache.floor(Duration::ZERO)), (0, 0));
+        assert!(!cache.admits(before) && !cache.accepts(before, before) && !cache.accepts(before, after));
+        assert!(cache.accepts(after, after));
     }
 
     #[test]

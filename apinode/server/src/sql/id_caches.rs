@@ -21,7 +21,7 @@ use twofold_apinode::{
 use twofold_client::{handle::Handle, scan::Steps};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::TableId,
+    ids::{Epoch, TableId},
     message::CatalogChange,
     replication::COUNTERS_TABLE,
     schema::Schema,
@@ -75,6 +75,11 @@ impl Counters {
         counters::reserve_row_ids(&self.through(handle), count).await
     }
 
+    /// See [`counters::floor`].
+    pub fn floor(&self, handle: &Handle, table: &Schema) -> u64 {
+        counters::floor(&self.through(handle), table)
+    }
+
     /// See [`counters::pass`].
     pub async fn pass(&self, handle: &Handle, table: &Schema, id: u64) -> Result<(), SqlError> {
         counters::pass(&self.through(handle), table, id).await
@@ -112,6 +117,10 @@ impl CounterHost for Counting {
         (self.handle.tables().newest().version.begun, table)
     }
 
+    fn epoch(&self) -> Epoch {
+        self.handle.local_epoch().max(Epoch::new(self.handle.system_restart(), 0))
+    }
+
     fn with_cache<R>(&self, key: CounterKey, change: impl FnOnce(&mut IdCache) -> R) -> R {
         self.caches.with_cache(key, change)
     }
@@ -140,7 +149,7 @@ impl CounterHost for Counting {
         }
     }
 
-    async fn run(&self, operations: Operations) -> Results {
-        self.handle.execute_admitted(operations, Options::default(), Ok(None)).await.0
+    async fn run(&self, operations: Operations, options: Options) -> Results {
+        self.handle.execute_admitted(operations, options, Ok(None)).await.0
     }
 }

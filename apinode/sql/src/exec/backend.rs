@@ -202,6 +202,16 @@ pub trait Backend {
     /// Reserves `count` consecutive keys for tables without a primary key, and returns the first.
     fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>>;
 
+    /// A value that a table's AUTO_INCREMENT counter is known to have reached.
+    fn id_floor(&self, _table: &Schema) -> u64 {
+        0
+    }
+
+    /// The number of the latest system restart. What a counter has returned before it is void.
+    fn system_restart(&self) -> u16 {
+        0
+    }
+
     /// Moves a table's AUTO_INCREMENT counter past `id`.
     fn pass_id<'a>(&'a mut self, table: &'a Schema, id: u64) -> Pending<'a, Result<(), SqlError>>;
 

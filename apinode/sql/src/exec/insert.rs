@@ -175,6 +175,11 @@ struct Inserter<'i, 'c> {
     /// The values that are reserved for it, and how many to reserve at a time.
     row_ids: Range<u64>,
     row_ids_wanted: u64,
+    /// The system restart in which it first relied on a counter.
+    counted_in: Option<u16>,
+    /// A value that the counter has reached, once a row has had an explicit id, and whether such an id may be beyond the counter.
+    id_floor: Option<u64>,
+    must_pass: bool,
     /// `None` while the statement can be a single-row autocommit write.
     entered: Option<Entered>,
     /// Writes that have not been sent, the id of each, and their size.
@@ -221,6 +226,9 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 .position(|column| column.is_hidden && !column.is_generated()),
             row_ids: 0..0,
             row_ids_wanted: count.unwrap_or(ROW_IDS_AT_ONCE),
+            counted_in: None,
+            id_floor: None,
+            must_pass: false,
             pending: Vec::new(),
             pending_ids: Vec::new(),
             pending_bytes: 0,
@@ -235,15 +243,20 @@ impl<'i, 'c> Inserter<'i, 'c> {
     async fn run(&mut self, source: &NewValues) -> Flow {
         let added = self.add_all(source).await;
         let end = match (&added, &self.entered) {
-            (Ok(()), Some(Entered { own: true, .. })) => End::Commit,
+            (Ok(()), Some(Entered { own: true, .. })) if !self.must_pass => End::Commit,
             _ => End::Stay,
         };
         // The rows before an invalid one are sent too, because the first error is the one to report.
-        let mut result = self.flush(end).await.and(added).map_err(Halt::from);
+        let mut written = self.flush(end).await.and(added);
+        // The counter moves before the commit, so that no restart keeps the rows without it.
+        if self.must_pass && written.is_ok() {
+            written = self.pass_explicit_ids().await;
+        }
+        let mut result = written.map_err(Halt::from);
         if let Some(entered) = self.entered.take() {
             result = self.env.leave(entered, result).await;
         }
-        // The rows may be committed, so this must not fail the statement. A lagging counter catches up when it meets a row.
+        // The rows of a failed statement move the counter too. Others may be committed, so this must not fail the statement.
         if let Err(error) = self.pass_explicit_ids().await {
             self.env.context.warnings.borrow_mut().push(Level::Warning, error);
         }
@@ -302,6 +315,9 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 }
             },
         };
+        if let (RowId::Explicit(_), Some(id)) = (id, id.unsigned()) {
+            self.note_explicit(id);
+        }
         let mut key_is_generated = id.is_generated() && self.id_is_key;
         if let Some(column) = self.row_id_column.filter(|column| values[*column].is_none()) {
             (values[column], key_is_generated) = (Some(Value::UInt(self.next_row_id().await?)), true);
@@ -332,6 +348,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 Box::pin(self.after_insert(&values)).await
             };
         }
+        self.check_counted()?;
         let (id, effect) = match Box::pin(self.upsert_at_once(&row)).await? {
             Some(done) => done,
             None => {
@@ -365,6 +382,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             let first = self.env.backend.reserve_ids(&self.insert.table.schema, self.ids.wanted()).await?;
             // As in MySQL, an exhausted counter keeps yielding the largest value, which is then a duplicate.
             self.ids.reserved(first.min(max));
+            self.note_counted();
         }
         self.ids.peek().filter(|id| *id <= max).ok_or_else(exhausted)
     }
@@ -373,8 +391,31 @@ impl<'i, 'c> Inserter<'i, 'c> {
         if self.row_ids.is_empty() {
             let first = self.env.backend.reserve_row_ids(self.row_ids_wanted).await?;
             self.row_ids = first..first.saturating_add(self.row_ids_wanted);
+            self.note_counted();
         }
         self.row_ids.next().ok_or_else(exhausted)
+    }
+
+    /// An id that may move the counter needs a transaction, because only a row that was written moves it.
+    fn note_explicit(&mut self, id: u64) {
+        let backend = &mut self.env.backend;
+        if id >= *self.id_floor.get_or_insert_with(|| backend.id_floor(&self.insert.table.schema)) {
+            self.must_pass = true;
+            self.entered.get_or_insert_with(|| backend.enter());
+        }
+        self.note_counted();
+    }
+
+    fn note_counted(&mut self) {
+        self.counted_in.get_or_insert_with(|| self.env.backend.system_restart());
+    }
+
+    /// Fails if a system restart may have undone a write of a counter that the rows rely on.
+    fn check_counted(&self) -> Result<(), SqlError> {
+        if self.counted_in.is_none_or(|restart| restart == self.env.backend.system_restart()) {
+            return Ok(());
+        }
+        Err(SqlError::new(codes::TEMPORARY, "The cluster restarted while ids were being assigned; try again"))
     }
 
     async fn pass_explicit_ids(&mut self) -> Result<(), SqlError> {
@@ -394,6 +435,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         if self.pending.is_empty() {
             return Ok(());
         }
+        self.check_counted()?;
         let (operations, ids) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.pending_ids));
         self.pending_bytes = 0;
         let route = if self.entered.is_some() { Route::Transaction(end) } else { Route::Independent };

@@ -301,6 +301,8 @@ impl Backend for Runner {
                     return result;
                 }
                 Box::pin(self.await_tables(operations)).await?;
+                // The operations may have ids whose reservation was undone.
+                self.check_restart()?;
             }
         })
     }
@@ -373,6 +375,14 @@ impl Backend for Runner {
 
     fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>> {
         Box::pin(counters::reserve_row_ids(self.handle(), count))
+    }
+
+    fn id_floor(&self, table: &Schema) -> u64 {
+        counters::floor(self.handle(), table)
+    }
+
+    fn system_restart(&self) -> u16 {
+        self.handle().system_restart()
     }
 
     fn pass_id<'a>(&'a mut self, table: &'a Schema, id: u64) -> Pending<'a, Result<(), SqlError>> {

@@ -1,4 +1,7 @@
 //! The AUTO_INCREMENT counters, which are rows of a system table. [`IdCache`] decides when they are consulted.
+//!
+//! A counter is written before the rows that rely on it commit, and in no later epoch. It is therefore on disk whenever they are,
+//! without a flush of its own.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -8,9 +11,10 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     filter::{Comparison, FilterBuilder},
-    ids::TableId,
+    ids::{Epoch, TableId},
     index::EntryRange,
     operation::{Change, Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
@@ -51,6 +55,9 @@ pub trait CounterHost {
     /// The key of a table's counter.
     fn key(&self, table: TableId) -> CounterKey;
 
+    /// The latest epoch that the client has seen. It is at least the first of the latest system restart that the client knows of.
+    fn epoch(&self) -> Epoch;
+
     /// Gives `change` the API node's cache of a counter.
     fn with_cache<R>(&self, key: CounterKey, change: impl FnOnce(&mut IdCache) -> R) -> R;
 
@@ -61,7 +68,7 @@ pub trait CounterHost {
     fn counters_table(&self) -> impl Future<Output = Result<Arc<Schema>, SqlError>>;
 
     /// Runs operations without waiting for admission. The caller may hold locks or places that admitted requests wait for.
-    fn run(&self, operations: Operations) -> impl Future<Output = Results>;
+    fn run(&self, operations: Operations, options: Options) -> impl Future<Output = Results>;
 }
 
 impl CounterHost for Handle {
@@ -73,6 +80,10 @@ impl CounterHost for Handle {
 
     fn key(&self, table: TableId) -> CounterKey {
         (self.tables().version.begun, table)
+    }
+
+    fn epoch(&self) -> Epoch {
+        (**self).epoch().max(Epoch::new(self.system_restart(), 0))
     }
 
     fn with_cache<R>(&self, key: CounterKey, change: impl FnOnce(&mut IdCache) -> R) -> R {
@@ -89,9 +100,26 @@ impl CounterHost for Handle {
         define::ensure(self, definition).await
     }
 
-    async fn run(&self, operations: Operations) -> Results {
-        self.execute_admitted(operations, Options::default()).await
+    async fn run(&self, operations: Operations, options: Options) -> Results {
+        self.execute_admitted(operations, options).await
     }
+}
+
+/// Gives `read` the cache of a counter, if the host's client may rely on it.
+fn cached<R>(handle: &impl CounterHost, key: CounterKey, read: impl FnOnce(&mut IdCache) -> R) -> Option<R> {
+    let epoch = handle.epoch();
+    handle.with_cache(key, |cache| cache.admits(epoch).then(|| read(cache)))
+}
+
+/// Gives `record` the cache for the result of a request that was sent in the epoch `asked`, unless a system restart may have undone it.
+fn answered<R>(
+    handle: &impl CounterHost,
+    key: CounterKey,
+    asked: Epoch,
+    record: impl FnOnce(&mut IdCache) -> R,
+) -> Option<R> {
+    let epoch = handle.epoch();
+    handle.with_cache(key, |cache| cache.accepts(asked, epoch).then(|| record(cache)))
 }
 
 /// Reserves `count` consecutive ids and returns the first. They may exceed the column's type.
@@ -116,7 +144,7 @@ async fn reserve_from(
     prefetch_below: impl FnOnce() -> u64,
 ) -> Result<u64, SqlError> {
     let (key, now) = (handle.key(table), handle.clock());
-    if let Some(first) = handle.with_cache(key, |cache| cache.take(count, now)) {
+    if let Some(first) = cached(handle, key, |cache| cache.take(count, now)).flatten() {
         return Ok(first);
     }
     let schema = handle.counters_table().await?;
@@ -125,8 +153,8 @@ async fn reserve_from(
     let prefetch_below = prefetch_below();
     let mut reusable = handle.with_cache(key, |cache| cache.available());
     loop {
-        let asked = handle.clock();
-        if let Some(first) = handle.with_cache(key, |cache| cache.take(count, asked)) {
+        let (asked, epoch) = (handle.clock(), handle.epoch());
+        if let Some(first) = cached(handle, key, |cache| cache.take(count, asked)).flatten() {
             return Ok(first);
         }
         // The first request assumes that the new ids will continue the cached ones.
@@ -136,36 +164,47 @@ async fn reserve_from(
         advance.assign(NEXT, Change::Add(ValueRef::UInt(more)));
         advance.after = Columns::List(vec![NEXT]);
         // A result that was lost with a data node takes its ids with it.
-        let Some(end) = run(handle, advance).await? else { continue };
-        let taken = handle.with_cache(key, |cache| {
+        let Some(end) = run(handle, advance, Durability::Memory).await? else { continue };
+        let taken = answered(handle, key, epoch, |cache| {
             cache.refill(end.saturating_sub(more)..end, asked);
             cache.take(count, asked)
         });
-        if let Some(first) = taken {
+        if let Some(first) = taken.flatten() {
             return Ok(first);
         }
     }
 }
 
-/// Moves the counter past an id that is in use.
-pub async fn pass(handle: &impl CounterHost, table: &Schema, id: u64) -> Result<(), SqlError> {
-    let (key, next, asked) = (handle.key(table.id), id.saturating_add(1), handle.clock());
-    if handle.with_cache(key, |cache| cache.skip_to(next, asked)) {
-        return Ok(());
-    }
-    let schema = handle.counters_table().await?;
-    let mut raise = operation(&schema, OperationKind::Write, table.id, next)?;
-    raise.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &ValueRef::UInt(next)));
-    let before = run(handle, raise).await?;
-    handle.with_cache(key, |cache| cache.saw_counter(before.unwrap_or(0).max(next), asked));
-    Ok(())
+/// A value that a table's counter is known to have reached, or 0. Rows with smaller ids need no [`pass`].
+pub fn floor(handle: &impl CounterHost, table: &Schema) -> u64 {
+    cached(handle, handle.key(table.id), |cache| cache.floor(handle.clock())).unwrap_or(0)
 }
 
-/// Sets the counter to `next`, or past the table's largest id. Returns once no API node relies on the old value.
+/// Moves the counter past an id. That must precede the commit of the id's row.
+pub async fn pass(handle: &impl CounterHost, table: &Schema, id: u64) -> Result<(), SqlError> {
+    let (key, next) = (handle.key(table.id), id.saturating_add(1));
+    loop {
+        let (asked, epoch) = (handle.clock(), handle.epoch());
+        // The cache drops smaller ids even if this client cannot rely on it yet.
+        if handle.with_cache(key, |cache| cache.admits(epoch) & cache.skip_to(next, asked)) {
+            return Ok(());
+        }
+        let schema = handle.counters_table().await?;
+        let mut raise = operation(&schema, OperationKind::Write, table.id, next)?;
+        raise.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &ValueRef::UInt(next)));
+        let counter = run(handle, raise, Durability::Memory).await?.unwrap_or(0).max(next);
+        if answered(handle, key, epoch, |cache| cache.saw_counter(counter, asked)).is_some() {
+            return Ok(());
+        }
+    }
+}
+
+/// Sets the counter to `next`, or past the table's largest id. Returns once that is on disk, and no API node relies on the old value.
 pub(super) async fn reset(handle: &Handle, table: &Arc<Schema>, next: u64) -> Result<(), SqlError> {
     let next = next.max(largest_id(handle, table).await?.saturating_add(1));
     let schema = handle.counters_table().await?;
-    let before = run(handle, operation(&schema, OperationKind::Write, table.id, next)?).await?;
+    let before =
+        run(handle, operation(&schema, OperationKind::Write, table.id, next)?, Durability::Disk).await?;
     handle.with_cache(handle.key(table.id), |cache| *cache = IdCache::default());
     if before != Some(1) {
         handle.sleep(LEASE).await;
@@ -182,7 +221,7 @@ pub(super) async fn discard(handle: &Handle, table: &Schema) {
         && let Ok(mut delete) = operation(schema, OperationKind::Delete, table.id, 0)
     {
         delete.row = None;
-        _ = run(handle, delete).await;
+        _ = run(handle, delete, Durability::Memory).await;
     }
 }
 
@@ -200,7 +239,8 @@ pub(super) async fn next_ids(
         let results = handle.execute(Operations::encode(&reads), Options::default()).await;
         for (index, (table, max)) in tables.iter().enumerate() {
             if let Some(value) = returned_number(results.get(index)?)? {
-                let next = handle.with_cache(handle.key(table.id), |cache| cache.next_id(value));
+                let next =
+                    cached(handle, handle.key(table.id), |cache| cache.next_id(value)).unwrap_or(value);
                 found.insert(table.id, next.min(*max));
             }
         }
@@ -256,8 +296,13 @@ fn operation(schema: &Schema, kind: OperationKind, table: TableId, next: u64) ->
     Ok(operation)
 }
 
-async fn run(handle: &impl CounterHost, operation: Operation) -> Result<Option<u64>, SqlError> {
-    let results = handle.run(Operations::encode([operation])).await;
+async fn run(
+    handle: &impl CounterHost,
+    operation: Operation,
+    durability: Durability,
+) -> Result<Option<u64>, SqlError> {
+    let options = Options { durability: Some(durability), ..Options::default() };
+    let results = handle.run(Operations::encode([operation]), options).await;
     returned_number(results.get(0)?)
 }
 

@@ -16,7 +16,7 @@ use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::{NodeId, TableId, ViewNumber},
+    ids::{Epoch, NodeId, TableId, ViewNumber},
     mysql_replication::{LogPoint, LogStatus},
     time::{ClusterTime, Time},
 };
@@ -97,6 +97,11 @@ pub trait Cluster {
 
     /// The number of the latest system restart that the client knows of; 0 before the cluster's first start.
     fn system_restart(&self) -> u16;
+
+    /// The latest epoch that the client has seen. A host needs it only if several clients share its [`IdCache`]s.
+    fn epoch(&self) -> Epoch {
+        Epoch::default()
+    }
 
     /// The number of the latest membership view that the client knows. It is at least that of every reply so far.
     #[doc(hidden)]

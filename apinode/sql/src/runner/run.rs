@@ -90,6 +90,8 @@ pub struct Runner {
     pub(super) time_limit: Option<Time>,
     /// When the running statement last let the thread's other connections run.
     pub(super) yielded: Time,
+    /// The latest system restart when the running statement began, or 0 if none was known.
+    pub(super) began_after: u16,
     pub(super) user_locks: UserLocks,
     pub(super) named: NamedStatements,
     pub(super) hidden_names: HiddenNames,
@@ -125,6 +127,7 @@ impl Runner {
             deadline: None,
             time_limit: None,
             yielded,
+            began_after: 0,
             user_locks: UserLocks::default(),
             named: NamedStatements::default(),
             hidden_names: HiddenNames::default(),

@@ -112,6 +112,7 @@ impl Runner {
             },
         };
         let running = &mut running.executed;
+        self.began_after = self.handle().system_restart();
         if self.transaction.is_open() {
             self.share.spend_operation();
         } else {

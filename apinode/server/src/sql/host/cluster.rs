@@ -25,7 +25,7 @@ use twofold_proto::{
     error::Error,
     error::ErrorCode,
     format::ClusterVersion,
-    ids::ViewNumber,
+    ids::{Epoch, ViewNumber},
     mysql_replication::{LogPoint, LogStatus},
     time::ClusterTime,
 };
@@ -142,6 +142,10 @@ impl Cluster for ThreadHost {
 
     fn system_restart(&self) -> u16 {
         self.handle.system_restart()
+    }
+
+    fn epoch(&self) -> Epoch {
+        self.handle.local_epoch()
     }
 
     fn view_number(&self) -> ViewNumber {

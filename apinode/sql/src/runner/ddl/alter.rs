@@ -9,7 +9,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     message::CatalogChange,
-    redefine::{Redefinition, ViewRename},
+    redefine::{Redefinition, ViewRename, displaces_data},
     schema::{Column, Index, Schema, Table},
 };
 
@@ -279,18 +279,15 @@ impl Runner {
         for database in tables.iter().map(database).collect::<BTreeSet<_>>() {
             check_database(self.handle(), &database).await?;
         }
-        // A system restart rolls back rows but not the catalog, so a table that replaces another could lose rows that were durable there.
-        let replaces =
-            tables.iter().any(|change| tables.iter().any(|other| other.old.name == change.new.name));
-        if replaces && self.await_durability().await?.is_none() {
-            return Err(Error::new(ErrorCode::Timeout, "the renamed tables did not reach the disks").into());
-        }
         self.redefine(tables.to_vec(), views.to_vec()).await
     }
 
     async fn redefine(&self, tables: Vec<Redefinition>, views: Vec<ViewRename>) -> Result<(), SqlError> {
         tables.iter().try_for_each(|change| self.check_trigger_move(&change.old.name, &change.new.name))?;
         self.check_renamed_constraints(&tables)?;
+        if tables.iter().any(|change| displaces_data(&change.old, &change.new)) {
+            self.check_restart()?;
+        }
         let names = tables.iter().map(|change| &change.new.name).chain(views.iter().map(|view| &view.name));
         let names: Vec<String> = names.cloned().collect();
         changed(self.handle(), CatalogChange::Redefine { tables, views }).await.map_err(|error| {

@@ -15,8 +15,8 @@ use twofold_proto::{
     constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::{Epoch, TableSet},
-    message::{CatalogChange, Outcome, Status, WhenLocked},
+    ids::Epoch,
+    message::{CatalogChange, WhenLocked},
     operation::Operation,
     redefine::Redefinition,
     schema::Schema,
@@ -363,16 +363,6 @@ impl Runner {
                 }
                 result => return Ok(result?),
             }
-        }
-    }
-
-    /// Waits until the committed rows are durable, and returns their epoch. `None` means that a system restart rolled it back.
-    pub(super) async fn await_durability(&self) -> Result<Option<Epoch>, SqlError> {
-        let (_, epoch) = self.handle().open_snapshot(TableSet::EMPTY, true).await?;
-        match self.handle().submit(Request::AwaitDurable(epoch)).await {
-            Answer::Status(Status::Decided(Outcome::Committed(_))) => Ok(Some(epoch)),
-            Answer::Failed(failure) => Err(failure.into()),
-            _ => Ok(None),
         }
     }
 

@@ -412,6 +412,7 @@ impl Runner {
                 if handle.tables().programs().any(|program| program.database == *name) {
                     drops.insert(0, CatalogChange::Program(Box::new(ProgramChange::DropAll(name.clone()))));
                 }
+                self.check_restart()?;
                 drop_all(&handle, drops).await?;
                 let delete = || on_database(&handle, name, OperationKind::Delete, collator::DEFAULT);
                 match delete().await {
@@ -454,9 +455,9 @@ impl Runner {
                 };
                 match created {
                     Ok(()) => {
-                        if let Some(before) = counts_from.and_then(|first| first.checked_sub(1)) {
+                        if let Some(before) = counts_from.filter(|first| *first > 1).map(|first| first - 1) {
                             let schema = handle.tables().table(&table.name)?.clone();
-                            counters::pass(&handle, &schema, before).await?;
+                            self.start_counter(&schema, before).await?;
                         }
                         Ok(0)
                     }
@@ -479,6 +480,7 @@ impl Runner {
                 let (temporary, stored): (Vec<_>, Vec<_>) =
                     names.iter().partition(|name| self.stored_name(name) != **name);
                 let removals = self.removals(stored.into_iter().map(TableName::catalog))?;
+                self.check_restart()?;
                 drop_all(&handle, removals).await?;
                 temporary.into_iter().for_each(|name| self.drop_temporary(name));
                 Ok(0)
@@ -539,6 +541,7 @@ impl Runner {
         if self.handle().cluster_version() < ClusterVersion::V6 {
             return self.delete_all(name, &schema).await;
         }
+        self.check_restart()?;
         match changed(self.handle(), truncation).await {
             Err(error) if error.code == ErrorCode::NoSuchTable => return Err(missing().into()),
             other => other?,

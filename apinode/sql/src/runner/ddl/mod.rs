@@ -8,5 +8,6 @@ pub(super) mod define;
 pub(super) mod hidden;
 pub(super) mod partitions;
 pub(super) mod rebuild;
+mod restarts;
 pub(super) mod temporary;
 pub(super) mod views;

@@ -73,6 +73,9 @@ impl Runner {
         let mut attempts = 0;
         let (shadow, rows) = loop {
             attempts += 1;
+            if rebuild.copied.len() < rebuild.old.columns.len() {
+                self.check_restart()?;
+            }
             let is_logged = self.must_log_rows(&rebuild, context);
             let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone(), is_logged).await?;
             let shadow = hidden.schema()?;

@@ -1,0 +1,54 @@
+//! Orders schema changes with the rows that they rely on. A system restart rolls back rows, but not the catalog.
+//!
+//! The cluster client holds a destructive change back until all earlier commits are on disk. It cannot know of a restart that
+//! has ended before it gets the change.
+
+use twofold_cluster_client::request::{Answer, Request};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{Epoch, TableSet},
+    message::{Outcome, Status},
+    schema::Schema,
+};
+
+use crate::{
+    error::SqlError,
+    runner::{Runner, counters},
+};
+
+impl Runner {
+    /// Fails if the cluster has restarted since the running statement began.
+    pub(in crate::runner) fn check_restart(&self) -> Result<(), Error> {
+        if [0, self.handle().system_restart()].contains(&self.began_after) {
+            return Ok(());
+        }
+        Err(Error::new(
+            ErrorCode::Timeout,
+            "the cluster has restarted, which may have undone earlier commits",
+        ))
+    }
+
+    /// Waits until the committed rows are durable, and returns their epoch. `None` means that a system restart rolled it back.
+    pub(super) async fn await_durability(&self) -> Result<Option<Epoch>, SqlError> {
+        let (_, epoch) = self.handle().open_snapshot(TableSet::EMPTY, true).await?;
+        match self.handle().submit(Request::AwaitDurable(epoch)).await {
+            Answer::Status(Status::Decided(Outcome::Committed(_))) => Ok(Some(epoch)),
+            Answer::Status(Status::Pending) => {
+                Err(Error::new(ErrorCode::Timeout, "the rows did not reach the disks in time").into())
+            }
+            Answer::Failed(failure) => Err(failure.into()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Moves the counter of a new table past `id`, and waits until that is on disk.
+    pub(super) async fn start_counter(&self, table: &Schema, id: u64) -> Result<(), SqlError> {
+        loop {
+            let restart = self.handle().system_restart();
+            counters::pass(self.handle(), table, id).await?;
+            if self.await_durability().await?.is_some() && self.handle().system_restart() == restart {
+                return Ok(());
+            }
+        }
+    }
+}
