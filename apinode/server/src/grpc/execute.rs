@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use twofold_apinode::{
-    request::{Answer, Begin, End, Failure, Isolation, Request, Results, Statement, TransactionToken},
+    request::{
+        Answer, Begin, End, Failure, Isolation, Locking, Operations, Options, Request, Results, Scope,
+        Statement, TransactionToken,
+    },
     sql::session::Identity,
 };
 use twofold_client::{
@@ -15,7 +18,8 @@ use twofold_client::{
 };
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
-    error::{Error, ErrorCode},
+    error::{Error, ErrorClass, ErrorCode},
+    message::WhenLocked,
     operation::OperationKind,
     time::ClusterTime,
 };
@@ -186,7 +190,7 @@ impl Twofold {
         if ids.is_empty() { outcome } else { Box::pin(self.settle_ids(batch, identity, ids, outcome)).await }
     }
 
-    /// Advances the counters past explicit ids, and repeats the operations whose generated id a row has already.
+    /// Repeats the operations whose generated id a row has already.
     async fn settle_ids(
         &self,
         batch: &Batch<'_, impl Assemble>,
@@ -204,10 +208,11 @@ impl Twofold {
                 }
                 Err(_) => Some(ErrorCode::TransactionFailed),
             };
-            let explicit =
-                ids.explicit(|index| matches!(code(index), None | Some(ErrorCode::OutcomePending)));
+            if ids.is_unconfirmed && matches!(code(0), None | Some(ErrorCode::OutcomePending)) {
+                // The row is written regardless. A counter that lags catches up when it meets the row.
+                _ = ids.confirm(&self.handle, &self.sql.counters).await;
+            }
             let taken = ids.taken(|index| code(index) == Some(ErrorCode::DuplicateKey));
-            ids::pass(&explicit, &self.handle, &self.sql.counters).await;
             if taken.is_empty() || retry == ids::RETRIES_MAX {
                 break;
             }
@@ -228,6 +233,36 @@ impl Twofold {
             }
         }
         outcome
+    }
+
+    /// See [`Ids::confirm`]. A single write that fails must not move its counter, so it is tried and rolled back first.
+    async fn confirm_ids(
+        &self,
+        ids: &mut Ids,
+        operations: &Operations,
+        options: Options,
+    ) -> Result<bool, Error> {
+        let (handle, counters) = (&self.handle, &self.sql.counters);
+        if operations.count == 1 && ids.may_move_counter(handle, counters) {
+            let trial = handle.new_transaction();
+            let statement = Statement {
+                handle: trial.handle(),
+                begin: Some(Begin::default()),
+                number: 1,
+                operations: operations.clone(),
+                options,
+                ..Statement::default()
+            };
+            let impatient = Scope::Locking(Locking { when_locked: WhenLocked::Fail, ..Locking::default() });
+            if let Answer::Failed(failure) =
+                handle.within(impatient).submit(Request::Statement(statement)).await
+                && failure.error.code.class() == ErrorClass::Permanent
+            {
+                ids.is_unconfirmed = true;
+                return Ok(true);
+            }
+        }
+        ids.confirm(handle, counters).await
     }
 
     /// Runs a batch, or `only` some of its operations.
@@ -258,10 +293,13 @@ impl Twofold {
                     _ => (Assembled::of_drafts(assemblies)?, Vec::new()),
                 }
             };
-            if !ids.is_incomplete() {
+            if ids.is_incomplete() {
+                Box::pin(ids.reserve(&self.handle, &self.sql.counters)).await;
+            } else if ids.is_empty()
+                || Box::pin(self.confirm_ids(ids, &assembled.0.operations, options)).await?
+            {
                 break assembled;
             }
-            Box::pin(ids.reserve(&self.handle, &self.sql.counters)).await;
         };
         let keys = Keys::of(&assembled);
         if batch.mode == pb::Mode::Independent {

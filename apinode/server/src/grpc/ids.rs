@@ -52,26 +52,21 @@ pub(super) struct Ids {
     /// Those of the latest pass, in the order of their operations.
     uses: Vec<Use>,
     reserved: BTreeMap<(usize, Counter), Result<u64, Error>>,
+    /// The system restart in which the counters were first consulted.
+    restart: Option<u16>,
+    /// Whether the operation was sent without [`Ids::confirm`], because it was expected to fail.
+    pub is_unconfirmed: bool,
 }
 
 /// The largest explicit id of each of some tables.
-pub(super) type Explicit = BTreeMap<TableId, (Arc<Schema>, u64)>;
+type Explicit = BTreeMap<TableId, (Arc<Schema>, u64)>;
 
 fn raise(largest: &mut Explicit, table: &Arc<Schema>, id: u64) {
     let known = &mut largest.entry(table.id).or_insert_with(|| (table.clone(), id)).1;
     *known = id.max(*known);
 }
 
-/// Moves the counters past these ids. The rows are written regardless: a counter that lags catches up when it meets one.
-pub(super) async fn pass(explicit: &Explicit, handle: &Handle, counters: &Counters) {
-    for (table, id) in explicit.values() {
-        if let Err(error) = counters.pass(handle, table, *id).await {
-            tracing::debug!("cannot advance the AUTO_INCREMENT counter of `{}`: {}", table.name, error.text);
-        }
-    }
-}
-
-/// The error of an operation that was not sent because it got no id.
+/// The error of an operation that was not sent because its counter failed.
 fn without_id(table: &Schema, error: &SqlError) -> Error {
     let code = match sql_failure(error, 0).error.code {
         _ if error.code == exhausted().code => ErrorCode::BadValue,
@@ -142,6 +137,7 @@ impl Ids {
             after: Option<u64>,
             operations: Vec<usize>,
         }
+        self.restart.get_or_insert(handle.system_restart());
         let mut runs = BTreeMap::<(TableId, Counter), (Arc<Schema>, Vec<Run>)>::new();
         for used in &self.uses {
             let (_, runs) =
@@ -172,15 +168,27 @@ impl Ids {
         }
     }
 
-    /// The explicit ids of the operations that were applied.
-    pub fn explicit(&self, is_applied: impl Fn(usize) -> bool) -> Explicit {
+    /// Whether an explicit id may be beyond its counter.
+    pub fn may_move_counter(&self, handle: &Handle, counters: &Counters) -> bool {
+        self.uses.iter().any(|used| used.explicit.is_some_and(|id| id >= counters.floor(handle, &used.table)))
+    }
+
+    /// The last step before the operations are sent. It moves the counters past their explicit ids, so that no system restart keeps
+    /// a row without its counter. Returns false, and forgets the reserved ids, if a restart may have undone one of these writes.
+    pub async fn confirm(&mut self, handle: &Handle, counters: &Counters) -> Result<bool, Error> {
+        let restart = *self.restart.get_or_insert(handle.system_restart());
         let mut largest = Explicit::new();
-        for used in &self.uses {
-            if let Some(id) = used.explicit.filter(|_| is_applied(used.operation)) {
-                raise(&mut largest, &used.table, id);
-            }
+        for used in self.uses.iter().filter(|used| used.table.refusal_to_write(&used.table.name).is_none()) {
+            used.explicit.into_iter().for_each(|id| raise(&mut largest, &used.table, id));
         }
-        largest
+        for (table, id) in largest.values() {
+            counters.pass(handle, table, *id).await.map_err(|error| without_id(table, &error))?;
+        }
+        let is_valid = handle.system_restart() == restart;
+        if !is_valid {
+            *self = Ids::default();
+        }
+        Ok(is_valid)
     }
 
     /// The operations whose primary key has a generated id, unless that is the column's largest value.
@@ -232,10 +240,17 @@ impl Ids {
         }
         // A growing margin outruns a client that keeps storing ascending ids.
         let margin = 4u64.pow(retry.saturating_sub(1)) - 1;
-        for (table, id) in largest.values_mut() {
-            *id = largest_id(handle, table).await.unwrap_or(0).max(*id).saturating_add(margin);
+        for (table, id) in largest.values() {
+            let id = largest_id(handle, table).await.unwrap_or(0).max(*id).saturating_add(margin);
+            // The next attempt then meets another row.
+            if let Err(error) = counters.pass(handle, table, id).await {
+                tracing::debug!(
+                    "cannot advance the AUTO_INCREMENT counter of `{}`: {}",
+                    table.name,
+                    error.text
+                );
+            }
         }
-        pass(&largest, handle, counters).await;
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     net::SocketAddr,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Mutex},
     time::Instant,
 };
 
@@ -32,7 +32,7 @@ use super::{
     Twofold, convert,
     encoded::Encoded,
     execute::{Assemble, assemblies},
-    ids::{self, Explicit, Ids},
+    ids::{self, Ids},
     intake::{Messages, is_refusal},
     replies::{self, SESSION_RESULTS, Writer},
     requests, results, slow, state,
@@ -88,8 +88,6 @@ struct Session {
     handle: Handle,
     sql: Arc<sql::Server>,
     writer: Arc<Mutex<Writer>>,
-    /// The explicit AUTO_INCREMENT ids of the requests in flight. Ids that are generated meanwhile must be greater.
-    explicit_ids: Vec<Weak<Explicit>>,
     known: Arc<Principal>,
     peer: Option<SocketAddr>,
     identity: Identity,
@@ -154,7 +152,6 @@ async fn serve(
         handle: presence.handle(&known.handle, known.share.account()),
         sql,
         writer,
-        explicit_ids: Vec::new(),
         known,
         identity,
         watch,
@@ -233,9 +230,8 @@ impl Session {
                 Ok(())
             }
         };
-        let mut ids = Ids::default();
         let statement = match turn {
-            Ok(()) => self.statement(request, operations, &mut ids).await,
+            Ok(()) => self.statement(request, operations, &mut Ids::default()).await,
             Err(error) => Err(error.into()),
         };
         match statement {
@@ -245,20 +241,8 @@ impl Session {
                 let pending = self.handle.begin(Request::Statement(statement)).await;
                 let answered = self.answered.clone();
                 self.unanswered += 1;
-                let explicit =
-                    Some(ids.explicit(|_| true)).filter(|explicit| !explicit.is_empty()).map(|explicit| {
-                        let explicit = Arc::new(explicit);
-                        self.explicit_ids.retain(|other| other.strong_count() > 0);
-                        self.explicit_ids.push(Arc::downgrade(&explicit));
-                        (explicit, self.handle.clone(), self.sql.clone())
-                    });
                 tokio::spawn(async move {
                     let delivery = pending.delivery().await;
-                    if let Some((explicit, handle, sql)) = explicit
-                        && matches!(delivery.0, Answer::Statement { .. })
-                    {
-                        Box::pin(ids::pass(&explicit, &handle, &sql.counters)).await;
-                    }
                     // A session that is gone needs no answer.
                     let _ = answered.send((sent, delivery));
                 });
@@ -293,28 +277,26 @@ impl Session {
     /// cannot be repeated if an id turns out to be taken. The ids are therefore tested first.
     async fn with_ids(
         &self,
+        mut assembled: Assembled,
         operations: &[impl Assemble],
         tables: &Permitted<'_>,
         ids: &mut Ids,
     ) -> Result<Assembled, Failure> {
         let (handle, counters) = (&self.handle, &self.sql.counters);
-        let in_flight: Vec<_> = self.explicit_ids.iter().filter_map(Weak::upgrade).collect();
-        for explicit in in_flight {
-            ids::pass(&explicit, handle, counters).await;
-        }
         let mut retry = 0;
         loop {
-            ids.reserve(handle, counters).await;
-            let assembled = Assembled::of_drafts(assemblies(operations.iter(), tables, handle, ids))?;
             if ids.is_incomplete() {
-                continue;
+                ids.reserve(handle, counters).await;
+            } else {
+                let taken = ids.find_taken(handle).await;
+                if !taken.is_empty() && retry < ids::RETRIES_MAX {
+                    ids.catch_up(&taken, retry, handle, counters).await;
+                    (*ids, retry) = (Ids::default(), retry + 1);
+                } else if ids.confirm(handle, counters).await? {
+                    return Ok(assembled);
+                }
             }
-            let taken = ids.find_taken(handle).await;
-            if taken.is_empty() || retry == ids::RETRIES_MAX {
-                return Ok(assembled);
-            }
-            ids.catch_up(&taken, retry, handle, counters).await;
-            (*ids, retry) = (Ids::default(), retry + 1);
+            assembled = Assembled::of_drafts(assemblies(operations.iter(), tables, handle, ids))?;
         }
     }
 
@@ -329,8 +311,8 @@ impl Session {
         let tables = Permitted { tables: &tables, identity: &self.identity };
         let (mut options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
         let mut converted = Assembled::of_drafts(assemblies(operations.iter(), &tables, &self.handle, ids))?;
-        if ids.is_incomplete() {
-            converted = Box::pin(self.with_ids(operations, &tables, ids)).await?;
+        if !ids.is_empty() {
+            converted = Box::pin(self.with_ids(converted, operations, &tables, ids)).await?;
         }
         let end = match pb::End::try_from(request.end) {
             Ok(pb::End::StayOpen) => End::Stay,
