@@ -11,6 +11,7 @@ mod availability;
 mod durability;
 mod disk_faults;
 mod lost_locks;
+mod restarts;
 mod rounds;
 
 use std::{

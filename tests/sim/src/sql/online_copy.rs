@@ -1,19 +1,14 @@
 //! A table that is replaced again and again with the statements of `pt-online-schema-change`, while sessions
 //! [write and read](super::writes) its rows.
 //!
-//! A schema change with an unknown outcome may take effect later. Each copy therefore has names of its own, and one whose RENAME has
-//! been sent is never given up.
+//! A schema change with an unknown outcome may take effect later. Each copy therefore has names of its own, and one whose RENAME may
+//! have been sent is given up only after a change that makes that RENAME fail.
 
 use std::{cell::Cell, rc::Rc};
 
 use twofold_apinode::{
-    request::{Answer, Request},
-    sql::{error::codes, exec::Pending, runner::Cluster},
-};
-use twofold_proto::{
-    error::{Error, ErrorCode},
-    ids::TableSet,
-    message::{Outcome as Decision, Status},
+    request::Durability,
+    sql::{error::codes, exec::Pending},
 };
 
 use super::{
@@ -40,6 +35,8 @@ pub struct OnlineCopy {
     number: Cell<u64>,
     /// Whether that copy is complete, and its RENAME is not known to have happened.
     is_renaming: Cell<bool>,
+    /// The number of system restarts before that copy.
+    restarts: Cell<u64>,
 }
 
 impl OnlineCopy {
@@ -48,14 +45,22 @@ impl OnlineCopy {
         if !self.is_renaming.get() {
             self.clean_up(session).await?;
             self.number.update(|number| number + 1);
-            self.fill(session).await?;
-            // A system restart undoes copied rows, but keeps the triggers.
-            if !session.is_current() {
-                return Ok(());
-            }
+            self.restarts.set(session.port.shared.restarts.get());
+            let durability = session.runner.session.durability.replace(Durability::Memory);
+            let filled = self.fill(session).await;
+            session.runner.session.durability = durability;
+            filled?;
             self.is_renaming.set(true);
         }
         let (old, new) = (format!("{TABLE}_old{}", self.number.get()), self.new_table());
+        // A system restart undoes copied rows, but keeps the triggers.
+        if self.restarts.get() != session.port.shared.restarts.get() {
+            session
+                .define(&format!("ALTER TABLE {new} COMMENT 'given up {}'", session.fresh()), &[1146])
+                .await?;
+            self.is_renaming.set(false);
+            return Ok(());
+        }
         let text = format!("RENAME TABLE {TABLE} TO {old}, {new} TO {TABLE}");
         if session.define(&text, &[1050, 1146]).await? || session.port.tables().table(&old).is_ok() {
             self.is_renaming.set(false);
@@ -84,7 +89,7 @@ impl OnlineCopy {
         Ok(())
     }
 
-    /// Creates the new table and the triggers, copies the rows, and waits until they are durable.
+    /// Creates the new table and the triggers, and copies the rows.
     async fn fill(&self, session: &mut Session) -> Outcome {
         let (new, number) = (self.new_table(), self.number.get());
         session
@@ -119,7 +124,7 @@ impl OnlineCopy {
             copy_chunk(&text, session).await?;
             lower = upper + 1;
         }
-        await_durability(session).await
+        Ok(())
     }
 
     async fn access(&self, session: &mut Session) -> Outcome {
@@ -145,27 +150,6 @@ async fn copy_chunk(text: &str, session: &mut Session) -> Outcome {
         }
     }
     session.run(text).await.map(drop)
-}
-
-/// Waits until all commits so far are on disk. RENAME waits too, but cannot tell whether a system restart undid chunks before it.
-async fn await_durability(session: &Session) -> Outcome {
-    let (port, handle) = (&session.port, session.port.new_handle());
-    let open = port.ask(Request::OpenSnapshot { handle, tables: TableSet::EMPTY, is_exact: true });
-    let _closes = Closes(session, handle);
-    let Answer::Snapshot(epoch) = open.await? else { panic!("no snapshot was opened") };
-    match port.ask(Request::AwaitDurable(epoch)).await? {
-        Answer::Status(Status::Decided(Decision::Committed(_))) => Ok(()),
-        _ => Err(Error::new(ErrorCode::Timeout, "the copy did not reach the disks").into()),
-    }
-}
-
-/// Closes the snapshot with this handle.
-struct Closes<'s>(&'s Session, u64);
-
-impl Drop for Closes<'_> {
-    fn drop(&mut self) {
-        self.0.port.abandon(self.1);
-    }
 }
 
 impl Work for OnlineCopy {
