@@ -8,8 +8,8 @@
 
 mod api_failures;
 mod availability;
-mod durability;
 mod disk_faults;
+mod durability;
 mod lost_locks;
 mod restarts;
 mod rounds;
