@@ -35,7 +35,9 @@ impl ManagementNode {
             {
                 self.tell(Event::warning(text));
             }
-        } else if disk.flushed > Epoch::default() && self.bad_disks.remove(&life.node).is_some() {
+        } else if self.bad_disks.get(&life.node).is_some_and(|(_, bad)| disk.flushed > bad.flushed) {
+            // The end of a wait is no proof, because a dropped node stops measuring.
+            self.bad_disks.remove(&life.node);
             self.tell(Event::news(format!("the disk of {} works again", self.name(life.node))));
         }
         Ok(())

@@ -48,9 +48,10 @@ fn a_problem_is_shown_until_the_disk_has_worked_again() {
     assert_eq!(after(&mut driver, a, &waiting(1999)), None);
     let text = after(&mut driver, a, &waiting(2500)).unwrap().text;
     assert_eq!(text, "the disk of data1 hangs: it completed no flush for 2 s");
+    assert_eq!(after(&mut driver, a, &working()).unwrap().text, text, "it has flushed nothing more");
     driver.end(a);
     let next = driver.data_node(life("11b"), [1]);
     driver.run(2000);
     assert_eq!(after(&mut driver, next, &DiskRep::default()).unwrap().text, text);
-    assert_eq!(after(&mut driver, next, &working()), None);
+    assert_eq!(after(&mut driver, next, &DiskRep { flushed: Epoch(51), ..working() }), None);
 }

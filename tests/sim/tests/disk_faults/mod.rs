@@ -256,6 +256,7 @@ fn a_node_whose_disk_hangs_is_removed_before_a_commit_times_out() {
             .assert_logged(&format!("data{} was dropped: its disk has completed no flush for 3", hung + 1));
         cluster.pass(seconds(5));
         assert_ne!(cluster.world.processes()[cluster.data[hung]].incarnation, removed, "it has restarted");
+        assert!(!cluster.log().iter().any(|entry| entry.contains("works again")));
         cluster.until_all_are_up();
         cluster.assert_logged(&format!("the disk of data{} works again", hung + 1));
         cluster.cut_power();
