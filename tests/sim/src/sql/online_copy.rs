@@ -8,7 +8,7 @@ use std::{cell::Cell, rc::Rc};
 
 use twofold_apinode::{
     request::Durability,
-    sql::{error::codes, exec::Pending},
+    sql::{error::codes, exec::Pending, runner::Cluster},
 };
 
 use super::{

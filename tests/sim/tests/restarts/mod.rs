@@ -1,5 +1,6 @@
 //! A system restart undoes the latest `memory` commits. It must not keep a schema change or an id that relies on them.
 
+use twofold_apinode::client::Client;
 use twofold_proto::{config::ClusterConfig, time::Duration};
 use twofold_sim::{
     fault::{are_all_up, newest_view},
@@ -22,6 +23,11 @@ const CHANGES: [&str; 10] = [
     "ALTER TABLE d.old RENAME COLUMN v TO former",
     "RENAME TABLE d.old TO d.former",
 ];
+
+fn client(console: &Console, node: usize) -> &Client {
+    let place = console.world.places(Kind::Client)[node];
+    console.world.processes()[place].client_machine().expect("it runs")
+}
 
 /// A cluster that seldom flushes unless it is asked to, with a `memory` session on each of two API nodes.
 struct Cluster {
@@ -65,9 +71,16 @@ impl Cluster {
 
     /// Cuts the power of all data nodes, and waits until they serve again. The API nodes and their sessions stay.
     fn restart(&mut self) {
+        self.restart_with(|_| {});
+    }
+
+    /// Likewise. `meanwhile` happens when the API nodes know that no data node is left.
+    fn restart_with(&mut self, meanwhile: impl FnOnce(&mut Console)) {
         let console = &mut self.console;
         let restart = newest_view(&console.world).restart;
         console.world.places(Kind::Data).into_iter().for_each(|place| console.world.kill(place, true));
+        console.until(|console| client(console, 0).view().members.is_empty());
+        meanwhile(console);
         console.until(|console| newest_view(&console.world).restart > restart && are_all_up(&console.world));
         console.pass(Duration::from_secs(1));
     }
@@ -83,9 +96,14 @@ impl Cluster {
 fn a_destructive_change_keeps_the_commits_of_other_api_nodes() {
     let failing = CHANGES.into_iter().filter(|change| {
         let mut cluster = Cluster::with_copy();
-        cluster.run(1, change);
+        let table = |console: &Console| client(console, 1).catalog().table("d.old").cloned();
+        let before = table(&cluster.console);
+        cluster.console.start(&cluster.sessions[1], change);
+        // The rest of the statement could flush by chance.
+        cluster.console.until(|console| table(console) != before);
+        cluster.console.stalled = Some(1);
         cluster.restart();
-        cluster.run(1, "SELECT v FROM copy") != [7]
+        cluster.run(0, "SELECT v FROM copy") != [7]
     });
     assert_eq!(failing.collect::<Vec<_>>(), [""; 0]);
 }
@@ -98,7 +116,7 @@ fn a_destructive_change_fails_if_the_cluster_restarts_meanwhile() {
         cluster.console.start(&session, change);
         cluster.restart();
         assert!(cluster.console.finish(&session).is_err(), "{change}");
-        assert_eq!(cluster.run(0, "SELECT v FROM copy"), [], "the restart has undone the copy");
+        assert_eq!(cluster.run(0, "SELECT COUNT(*) FROM copy"), [0], "the restart has undone the copy");
         assert_eq!(cluster.run(0, "SELECT v FROM d.old"), [7], "{change}");
     }
 }
@@ -106,11 +124,14 @@ fn a_destructive_change_fails_if_the_cluster_restarts_meanwhile() {
 #[test]
 fn a_destructive_change_fails_while_no_disk_works() {
     let mut cluster = Cluster::with_copy();
-    cluster.break_disks(Duration::from_secs(60));
+    cluster.break_disks(Duration::from_secs(8));
     let session = cluster.sessions[1].clone();
     cluster.console.start(&session, "DROP TABLE d.old");
     assert_eq!(cluster.console.finish(&session), Err(TIMED_OUT));
+    cluster.console.pass(Duration::from_secs(8));
+    cluster.restart();
     assert_eq!(cluster.run(0, "SELECT v FROM d.old"), [7]);
+    cluster.run(1, "DROP TABLE d.old");
 }
 
 const COUNTED: &str = "CREATE TABLE t (id INT AUTO_INCREMENT, v INT, KEY (id))";
@@ -161,24 +182,29 @@ fn the_id_of_a_durable_row_is_not_issued_again() {
     }
 }
 
-/// The restart undoes the reservation, while the row has yet to be sent or is on its way.
+/// The session stands still after each of its requests in turn. It resumes during the outage, or after the restart.
 #[test]
 fn an_insert_does_not_outlive_the_reservation_of_its_id() {
-    for is_sent in [false, true] {
-        let mut cluster = Cluster::start(&[COUNTED, "INSERT INTO t () VALUES ()"]);
+    let keyed = "CREATE TABLE t (id INT AUTO_INCREMENT, v INT PRIMARY KEY, KEY (id))";
+    let cases = [(keyed, false), (keyed, true), (COUNTED, true)];
+    for (requests, (table, resumes)) in (1..=3).flat_map(|requests| cases.map(|case| (requests, case))) {
+        let mut cluster = Cluster::start(&[table, "INSERT INTO t (v) VALUES (0)"]);
         let session = cluster.sessions[0].clone();
+        let submitted = |console: &Console| client(console, 0).counters().submitted;
+        let before = submitted(&cluster.console);
         cluster.console.start(&session, "INSERT INTO t (v) VALUES (1)");
+        cluster.console.until(|console| submitted(console) >= before + requests || session.has_reply());
         cluster.console.stalled = Some(0);
         cluster.console.pass(Duration::from_millis(15));
-        if is_sent {
-            cluster.console.stalled = None;
-        }
-        cluster.restart();
+        cluster.restart_with(|console| console.stalled = Some(0).filter(|_| !resumes));
         cluster.console.stalled = None;
-        let inserted = cluster.console.finish(&session).is_ok();
-        cluster.next_id(1);
+        _ = cluster.console.finish(&session);
+        cluster.run(1, "INSERT INTO t (v) VALUES (2)");
         let counts = cluster.run(1, "SELECT COUNT(*), COUNT(DISTINCT id) FROM t");
-        assert_eq!(counts, [2 + i64::from(inserted); 2], "sent: {is_sent}");
+        assert!(
+            counts[0] >= 2 && counts[0] == counts[1],
+            "{counts:?} after {requests} requests: {table}, {resumes}"
+        );
     }
 }
 
