@@ -465,7 +465,8 @@ impl Scenario {
         let (replicas, nodes) = match mutation {
             // Only a second backup can miss a decision that the new primary has.
             Mutation::CloseAcrossViews => (3, 3),
-            Mutation::ClosePastOpenStamp => (2, 4),
+            // Within one group, a restart prefers the disk that is ahead.
+            Mutation::TrustOneDisk => (2, 4),
             _ if DURABILITY_MUTATIONS.contains(&mutation) => (2, 2),
             _ => return,
         };

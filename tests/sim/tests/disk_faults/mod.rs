@@ -108,8 +108,10 @@ impl Cluster {
         let schema = self.schema();
         let operations =
             Operations::encode((0..ROWS).map(|row| rows::write(&schema, row, ValueRef::UInt(value))));
-        let answer = self
-            .ask(Request::Independent { operations, options: Options { durability, ..Options::default() } });
+        let answer = self.ask(Request::Independent {
+            operations,
+            options: Options { durability: Some(durability), ..Options::default() },
+        });
         matches!(answer, Answer::Operations(results) if results.iter().all(|result| result.is_ok()))
     }
 

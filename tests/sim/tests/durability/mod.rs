@@ -76,7 +76,6 @@ fn an_autocommit_write_takes_one_flush_and_few_hand_offs() {
             (1..=WRITES).map(write).collect::<Vec<(u128, Vec<u64>)>>()
         };
         let (memory, disk) = (measure(Durability::Memory), measure(Durability::Disk));
-        println!("{groups} groups: {memory:?}\n{disk:?}");
         for ((memory, _), (disk, _)) in memory.iter().zip(&disk) {
             assert!(*disk <= memory + 4, "{disk} hand-offs against {memory}");
         }
@@ -218,8 +217,8 @@ fn a_session_chooses_before_the_tables_and_those_before_the_cluster() {
                 "`{text}` in a cluster with {cluster}"
             );
         }
-        let before =
-            ["BEGIN", "SELECT v FROM ledger WHERE id = 1", &update("cache")].map(|text| (&session, text));
+        let before = ["BEGIN", "SELECT v FROM ledger WHERE id = 1", "UPDATE cache SET v = 0"]
+            .map(|text| (&session, text));
         assert!(waits(&mut console, &before, &session, "COMMIT"));
         assert!(!waits(
             &mut console,
@@ -250,8 +249,10 @@ fn replies_fail_at_their_deadlines_while_all_disks_stall() {
 #[test]
 fn a_new_table_whose_rows_stay_pending_is_reported_as_not_created() {
     let (mut console, session, _) = start(config(2, 2, 1, 2, 8));
-    hang_disks(&mut console, Duration::from_secs(8));
+    let statements = console.world.totals().statements;
     console.start(&session, "CREATE TABLE copy (PRIMARY KEY (id)) SELECT id FROM t");
+    console.until(|console| console.world.totals().statements > statements);
+    hang_disks(&mut console, Duration::from_secs(8));
     assert_eq!(console.finish(&session), Err(TIMEOUT));
     console.pass(Duration::from_secs(4));
     console.run(&session, "CREATE TABLE copy (id INT PRIMARY KEY)");
@@ -261,7 +262,11 @@ fn a_new_table_whose_rows_stay_pending_is_reported_as_not_created() {
 fn a_power_cut_fails_the_replies_that_it_undoes() {
     let (mut console, writer, reader) = start(config(2, 2, 1, 2, 8));
     console.run(&writer, "UPDATE t SET v = 1 WHERE id = 1");
-    hang_disks(&mut console, 3 * MOMENT);
+    hang_disks(&mut console, 4 * MOMENT);
+    // A write in progress may survive the cut, so another one occupies the disks.
+    let other = console.connect(0);
+    console.start(&other, "UPDATE t SET v = 1 WHERE id = 2");
+    console.pass(MOMENT);
     console.start(&writer, "UPDATE t SET v = 2 WHERE id = 1");
     console.pass(MOMENT);
     console.start(&reader, "SELECT v FROM t WHERE id = 1");
@@ -274,4 +279,19 @@ fn a_power_cut_fails_the_replies_that_it_undoes() {
     assert!(reply == Ok(vec![vec![1]]) || reply == Err(TIMEOUT), "{reply:?}");
     console.until(|console| are_all_up(&console.world));
     assert_eq!(console.run(&reader, "SELECT v FROM t WHERE id = 1"), [[1]]);
+}
+
+#[test]
+fn a_commit_that_survives_a_power_cut_without_its_reply_is_not_repeated() {
+    let (mut console, session, _) = start(config(2, 2, 1, 2, 8));
+    let (data, client) = (console.world.places(Kind::Data), console.world.places(Kind::Client)[0]);
+    data.iter().for_each(|&place| console.world.block(place, client));
+    console.start(&session, "UPDATE t SET v = v + 1 WHERE id = 1");
+    console.pass(MOMENT);
+    data.iter().for_each(|&place| console.world.kill(place, true));
+    console.world.heal();
+    let reply = console.finish(&session);
+    console.until(|console| are_all_up(&console.world));
+    assert_eq!(console.run(&session, "SELECT v FROM t WHERE id = 1"), [[1]]);
+    assert_eq!(reply, Err(UNKNOWN_OUTCOME));
 }

@@ -1,6 +1,6 @@
 //! The sequential messages of single statements, and the locks of a cascade that cannot take its shortcut.
 
-use twofold_proto::time::Duration;
+use twofold_proto::{Durability, config::ClusterConfig, time::Duration};
 use twofold_sim::{
     scenario::config,
     sql::console::{Console, Terminal},
@@ -11,9 +11,14 @@ const HOP: Duration = Duration::from_millis(10);
 /// Each statement runs on so many keys, so that every step leaves the coordinator's node for some of them.
 const KEYS: u64 = 8;
 
+/// A cluster in which no statement waits for a disk. `durability` counts the messages that such a wait adds.
+fn in_memory(replicas: u8, nodes: u16) -> ClusterConfig {
+    ClusterConfig { durability: Durability::Memory, ..config(replicas, nodes, 1, 1, 24) }
+}
+
 /// Node groups of two replicas with the tables of a blog.
 fn blog(groups: u16, has_innodb_profile: bool) -> (Console, Terminal) {
-    let mut console = Console::new(config(2, 2 * groups, 1, 1, 24), has_innodb_profile);
+    let mut console = Console::new(in_memory(2, 2 * groups), has_innodb_profile);
     let session = console.connect(0);
     for table in [
         "users (id INT PRIMARY KEY, email INT UNIQUE)",
@@ -78,7 +83,7 @@ fn inserts_and_cascades_take_few_sequential_messages() {
 
 #[test]
 fn a_coordinator_that_is_one_of_two_backups_waits_for_the_other() {
-    let mut console = Console::new(config(3, 3, 1, 1, 24), false);
+    let mut console = Console::new(in_memory(3, 3), false);
     let session = console.connect(0);
     console.run(&session, "CREATE TABLE jobs (id INT PRIMARY KEY)");
     console.world.fix_latency(HOP);
@@ -123,7 +128,7 @@ fn a_cascade_that_is_too_large_for_the_workers_deletes_all_its_rows() {
 #[test]
 fn a_range_write_waits_for_a_commit_beyond_its_first_chunk() {
     const UPDATE_ALL: &str = "UPDATE counters SET hits = hits + 1";
-    let mut console = Console::new(config(2, 2, 1, 1, 24), true);
+    let mut console = Console::new(in_memory(2, 2), true);
     let (session, rival) = (console.connect(0), console.connect(0));
     console.run(&session, "CREATE TABLE counters (id INT PRIMARY KEY, hits INT)");
     console.run(&session, &insert("counters", 0..3000, |id| format!("{id}, 0")));
