@@ -141,6 +141,7 @@ def client_jobs() -> Iterator[Job]:
             shortened = job(f"clients {suite}", str(path), **SHORTENED.get(suite, {}))
             yield replace(shortened, sources=(str(path), *scenarios))
     yield from (job(f"clients extended {suite}", f"{root}/{suite}") for suite in SHORTENED)
+    yield job("clients extended durability", f"{root}/durability", TWOFOLD_KILLS="100")
     # Only these jobs need the shared libraries. --examples keeps the features of the build.
     variables = [f"{name}={value}" for name, value in cargo_environment().items()]
     sources = ("client/", "proto/", "tests/clients/bindings", "tests/clients/lib/bindings/")
