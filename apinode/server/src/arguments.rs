@@ -82,19 +82,19 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_SQL_DURABILITY", value_name = "LEVEL")]
     pub sql_durability: Option<Durability>,
 
-    /// Likewise for gRPC clients
+    /// Default durability for gRPC clients: disk or memory
     #[arg(long, env = "TWOFOLD_GRPC_DURABILITY", value_name = "LEVEL")]
     pub grpc_durability: Option<Durability>,
 
-    /// Likewise for HTTP clients
+    /// Default durability for HTTP clients: disk or memory
     #[arg(long, env = "TWOFOLD_HTTP_DURABILITY", value_name = "LEVEL")]
     pub http_durability: Option<Durability>,
 
-    /// Likewise for Redis clients
+    /// Default durability for Redis clients: disk or memory
     #[arg(long, env = "TWOFOLD_REDIS_DURABILITY", value_name = "LEVEL")]
     pub redis_durability: Option<Durability>,
 
-    /// Likewise for memcached clients
+    /// Default durability for memcached clients: disk or memory
     #[arg(long, env = "TWOFOLD_MEMCACHED_DURABILITY", value_name = "LEVEL")]
     pub memcached_durability: Option<Durability>,
 

@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Basis {
     pub dependency: Dependency,
-    is_deferred: bool,
+    pub is_deferred: bool,
     deadline: Time,
     is_extensible: bool,
 }
@@ -199,10 +199,6 @@ impl Client {
             match &mut answer {
                 Answer::Operations(results) => {
                     dependent.iter().for_each(|&at| results.replace(at.into(), failure.clone()));
-                }
-                Answer::Statement { token, timestamp, .. } => {
-                    let token = token.filter(|_| basis.dependency.has_commit);
-                    answer = Answer::Failed(Failure { token, timestamp: *timestamp, ..failure });
                 }
                 _ => answer = Answer::Failed(failure),
             }

@@ -218,7 +218,7 @@ pub enum Effect {
         token: u64,
         /// The answer.
         answer: Answer,
-        /// What it rests on, if its request was deferred.
+        /// What it rests on, if the client has not waited for that.
         dependency: Dependency,
     },
     /// Answers to [`Input::Operation`]s, in the order in which they came.

@@ -119,7 +119,10 @@ impl Client {
             }
             // The cluster took this session for ended and has forgotten; nobody will ever know.
             Status::Finished => {
-                let text = "the outcome record expired while this client was disconnected from the cluster";
+                let text = match call.token.epoch.restart() < self.view.restart {
+                    true => "the whole cluster has restarted, and may have kept the commit",
+                    false => "the outcome record expired while this client was disconnected from the cluster",
+                };
                 let error = Error::new(ErrorCode::OutcomePending, text);
                 self.conclude_failed(slot, error, None, TransactionState::Aborted);
             }

@@ -457,12 +457,9 @@ impl Client {
     pub(super) fn basis(&self, slot: u32, state: TransactionState) -> Basis {
         let call = self.calls.get(slot);
         let mut basis = Basis::new(call.dependency(), call.terms());
-        // Within a transaction, only the commit waits.
-        if let Work::Statement(statement) = call.work
-            && !call.policy.is_deferred
-            && (state == TransactionState::Open || !statement.has(COMMIT))
-        {
-            basis.dependency = Dependency::default();
+        // Within a transaction only the commit waits, so the answer merely reports its dependency.
+        if let Work::Statement(statement) = call.work {
+            basis.is_deferred |= state == TransactionState::Open || !statement.has(COMMIT);
         }
         basis
     }

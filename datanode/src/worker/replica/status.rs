@@ -144,7 +144,12 @@ impl Worker {
 }
 
 fn was_confirmed(cx: &Context, request: &StatusReq) -> bool {
-    cx.outcomes.has_confirmed(request.transaction.session, request.commit_number)
+    let view = cx.membership.view();
+    // Outcomes are not logged, so a system restart can keep a commit without its outcome.
+    let may_be_restored = request.epoch.restart() < view.restart
+        && (view.keeps(request.epoch) || !view.knows_cuts_since(request.epoch));
+    may_be_restored
+        || cx.outcomes.has_confirmed(request.transaction.session, request.commit_number)
         || cx.outcomes.may_have_forgotten(request.epoch)
         || (request.epoch <= cx.complete && !cx.outcomes.knows(request.transaction.session))
 }

@@ -191,7 +191,11 @@ impl Job {
                 let stored = self.read_one(operation, Via::Transaction).await?;
                 let (result, refusal) = self.complete(operation, stored, Via::Transaction).await?;
                 let end = if refusal.is_some() { End::Rollback } else { End::Commit };
-                self.send(Operations::default(), end, Within::Nothing).await.map(|_| result)
+                self.send(Operations::default(), end, Within::Nothing).await?;
+                if refusal.is_some() {
+                    self.port.await_reads().await?;
+                }
+                Ok(result)
             };
             let failure = match written.await {
                 Ok(result) => return Ok(result),

@@ -15,7 +15,7 @@ use std::{
 };
 
 use twofold_proto::{
-    error::{Error, ErrorCode},
+    error::{Error, ErrorClass, ErrorCode},
     format::ClusterVersion,
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX},
     message::{BEGIN, COMMIT, SERIALIZABLE, TransactionState},
@@ -49,11 +49,11 @@ pub(super) struct Running {
     /// The frontend's transaction. Its later statements wait for the job.
     handle: Option<u64>,
     waiting: VecDeque<(u64, Within, Policy, Statement)>,
-    /// The terms of the request, and what the job's answers rest on. Only the job's own answer waits for that.
     terms: Terms,
+    /// What the answers to its statements rest on.
     dependency: Dependency,
-    /// As in a batch.
-    dependent: Vec<u16>,
+    /// The same for the other results of its batch, and their positions.
+    batch: (Dependency, Vec<u16>),
     is_abandoned: bool,
     /// Its share of [`WORKING_BYTES`].
     reserved: usize,
@@ -211,7 +211,7 @@ impl Client {
         let port = Port::new(id);
         let future = Box::pin(run(port.clone()));
         self.jobs.ready.push_back(id);
-        let (waiting, dependency, dependent, is_abandoned, reserved) = Default::default();
+        let (waiting, dependency, batch, is_abandoned, reserved) = Default::default();
         let running = Running {
             token,
             future,
@@ -220,7 +220,7 @@ impl Client {
             waiting,
             terms,
             dependency,
-            dependent,
+            batch,
             is_abandoned,
             reserved,
         };
@@ -234,11 +234,9 @@ impl Client {
         terms: Terms,
         deferred: Vec<(u16, Vec<u8>)>,
         results: Results,
-        (dependency, mut dependent): (Dependency, Vec<u16>),
+        batch: (Dependency, Vec<u16>),
     ) {
-        dependent.extend(deferred.iter().map(|(operation, _)| operation));
-        let job = self.start_job(token, None, terms, |job| job.run_independent(deferred, results));
-        (job.dependency, job.dependent) = (dependency, dependent);
+        self.start_job(token, None, terms, |job| job.run_independent(deferred, results)).batch = batch;
     }
 
     /// Runs a transaction of one request.
@@ -357,17 +355,17 @@ impl Client {
             Poll::Pending => return job.port.take_call()(self),
         };
         let job = self.jobs.running.remove(&id).expect("it has just run");
-        let mut basis = Basis::new(job.dependency, job.terms);
+        // A commit has waited by itself, and an open transaction keeps what it has read until then.
+        let is_refusal = matches!(&answer, Answer::Failed(failure)
+            if failure.state != TransactionState::Open && failure.error.code.class() == ErrorClass::Permanent);
+        let (mut dependency, dependent) = job.batch;
+        if job.terms.policy.is_deferred || is_refusal {
+            dependency.merge(job.dependency);
+        }
+        let basis = Basis::new(dependency, job.terms);
         match answer {
-            Answer::Operations(results) => self.answer_operations(job.token, results, basis, job.dependent),
-            answer => {
-                // The transaction keeps what it has read until its commit.
-                if !job.terms.policy.is_deferred && job.handle.is_some_and(|open| self.has_transaction(open))
-                {
-                    basis.dependency = Dependency::default();
-                }
-                self.answer_on(job.token, answer, basis);
-            }
+            Answer::Operations(results) => self.answer_operations(job.token, results, basis, dependent),
+            answer => self.answer_on(job.token, answer, basis),
         }
         for (token, within, policy, statement) in job.waiting {
             self.policy = policy;

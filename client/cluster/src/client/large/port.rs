@@ -14,7 +14,7 @@ use twofold_proto::{
 
 use crate::{
     client::{Client, calls::Within},
-    request::{Answer, Policy, Request},
+    request::{Answer, Dependency, Request},
 };
 
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
@@ -84,6 +84,24 @@ impl Port {
         .await
     }
 
+    /// Waits until no restart can undo what the job's statements have read, unless its frontend does that.
+    pub async fn await_reads(&self) -> Result<(), Error> {
+        let id = self.id;
+        let take = move |client: &mut Client| {
+            let job = client.jobs.running.get_mut(&id).expect("it runs");
+            if job.terms.policy.is_deferred {
+                Dependency::default()
+            } else {
+                std::mem::take(&mut job.dependency)
+            }
+        };
+        let dependency = self.with(take).await;
+        if !dependency.must_wait() {
+            return Ok(());
+        }
+        dependency.outcome(self.request(Request::AwaitSafe(dependency), Within::Nothing).await)
+    }
+
     pub async fn request(&self, request: Request, within: Within) -> Answer {
         let id = self.id;
         self.wait(move |client| {
@@ -92,7 +110,7 @@ impl Port {
                 let error = Error::new(ErrorCode::NoSuchTransaction, "the transaction was abandoned");
                 return client.answer_error(id, error);
             }
-            client.policy = Policy { is_deferred: true, ..client.jobs.running[&id].terms.policy };
+            client.policy = client.jobs.running[&id].terms.policy;
             client.submit_within(id, request, within);
         })
         .await
