@@ -240,7 +240,9 @@ impl Tested {
                 self.tell(ToDisk::Loaded(worker));
             }
             FromDisk::LoadEnd(_) | FromDisk::RowFiles(_) => {}
-            FromDisk::Log(..) => unreachable!("these tests read no stream"),
+            FromDisk::Log(..) | FromDisk::Closed(_) => {
+                unreachable!("these tests read no stream, and close no epoch")
+            }
             FromDisk::Flushed(bytes) => {
                 let state = &mut self.workers[usize::from(worker.0)];
                 state.flushed = bytes;
@@ -265,8 +267,8 @@ impl Tested {
     fn load(&mut self, block: &[u8], horizon: &Horizon) {
         for record in records(block) {
             match record.unwrap() {
-                Record::Catalog(..) | Record::Mirrored(_) | Record::Reset(_) => {
-                    unreachable!("these tests log no catalog or move")
+                Record::Catalog(..) | Record::Mirrored(_) | Record::Reset(_) | Record::Closed(..) => {
+                    unreachable!("these tests log no catalog, move or closed epoch")
                 }
                 Record::Images(images) if horizon.keeps(images.version.epoch) => {
                     for image in images.images().map(Result::unwrap) {

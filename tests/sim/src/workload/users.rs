@@ -623,6 +623,15 @@ impl<W> User<'_, W> {
 
     /// What became of a transaction, if it is known now.
     fn learn(&mut self, answer: &Answer) -> Option<(Handle, Outcome)> {
+        let restart = self.client.map_or(0, |client| client.view().restart);
+        // It was sent before its client had heard of the last system restart, which keeps no outcomes.
+        if *answer == Answer::Status(Status::Finished)
+            && let Some((handle, _)) =
+                self.seat.questions.pop_front_if(|(_, token)| token.epoch.restart() < restart)
+        {
+            self.record.history.transaction(handle).forgotten = true;
+            return None;
+        }
         let outcome = match answer {
             Answer::Status(Status::Decided(message::Outcome::Committed(epoch))) => {
                 Outcome::Committed { epoch: Some(*epoch) }

@@ -248,14 +248,15 @@ fn replies_fail_at_their_deadlines_while_all_disks_stall() {
 
 #[test]
 fn a_new_table_whose_rows_stay_pending_is_reported_as_not_created() {
-    let (mut console, session, _) = start(config(2, 2, 1, 2, 8));
-    let statements = console.world.totals().statements;
+    let (mut console, session, other) = start(config(2, 2, 1, 2, 8));
+    let scans = console.world.totals().scans;
+    console.world.fix_latency(Duration::from_millis(2));
     console.start(&session, "CREATE TABLE copy (PRIMARY KEY (id)) SELECT id FROM t");
-    console.until(|console| console.world.totals().statements > statements);
+    console.until(|console| console.world.totals().scans > scans);
     hang_disks(&mut console, Duration::from_secs(8));
     assert_eq!(console.finish(&session), Err(TIMEOUT));
     console.pass(Duration::from_secs(4));
-    console.run(&session, "CREATE TABLE copy (id INT PRIMARY KEY)");
+    console.run(&other, "CREATE TABLE copy (id INT PRIMARY KEY)");
 }
 
 #[test]

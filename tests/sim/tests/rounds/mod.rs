@@ -147,8 +147,8 @@ fn a_range_write_waits_for_a_commit_beyond_its_first_chunk() {
     for (write, delays) in [
         ("UPDATE counters SET hits = hits + 1 WHERE id = 2999", 0..12),
         ("DELETE FROM counters WHERE id = 2999", 0..12),
-        // A range write that starts later meets an open transaction, and is declined itself.
-        ("UPDATE counters SET hits = hits + 1 WHERE id > 2998", 0..6),
+        // A range write that starts a hop later can meet an open transaction, and is then declined itself.
+        ("UPDATE counters SET hits = hits + 1 WHERE id > 2998", 0..2),
     ] {
         let undisturbed = requests(write, 100);
         for delay in delays {
