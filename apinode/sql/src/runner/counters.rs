@@ -182,6 +182,16 @@ pub fn floor(handle: &impl CounterHost, table: &Schema) -> u64 {
 
 /// Moves the counter past an id. That must precede the commit of the id's row.
 pub async fn pass(handle: &impl CounterHost, table: &Schema, id: u64) -> Result<(), SqlError> {
+    raise(handle, table, id, Durability::Memory).await
+}
+
+/// Like [`pass`]. A counter that no row follows needs `Disk`.
+pub(super) async fn raise(
+    handle: &impl CounterHost,
+    table: &Schema,
+    id: u64,
+    durability: Durability,
+) -> Result<(), SqlError> {
     let (key, next) = (handle.key(table.id), id.saturating_add(1));
     loop {
         let (asked, epoch) = (handle.clock(), handle.epoch());
@@ -192,7 +202,7 @@ pub async fn pass(handle: &impl CounterHost, table: &Schema, id: u64) -> Result<
         let schema = handle.counters_table().await?;
         let mut raise = operation(&schema, OperationKind::Write, table.id, next)?;
         raise.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &ValueRef::UInt(next)));
-        let counter = run(handle, raise, Durability::Memory).await?.unwrap_or(0).max(next);
+        let counter = run(handle, raise, durability).await?.unwrap_or(0).max(next);
         if answered(handle, key, epoch, |cache| cache.saw_counter(counter, asked)).is_some() {
             return Ok(());
         }

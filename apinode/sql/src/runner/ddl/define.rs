@@ -457,7 +457,7 @@ impl Runner {
                     Ok(()) => {
                         if let Some(before) = counts_from.filter(|first| *first > 1).map(|first| first - 1) {
                             let schema = handle.tables().table(&table.name)?.clone();
-                            self.start_counter(&schema, before).await?;
+                            counters::raise(&handle, &schema, before, Durability::Disk).await?;
                         }
                         Ok(0)
                     }

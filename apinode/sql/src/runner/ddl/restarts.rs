@@ -8,13 +8,9 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TableSet},
     message::{Outcome, Status},
-    schema::Schema,
 };
 
-use crate::{
-    error::SqlError,
-    runner::{Runner, counters},
-};
+use crate::{error::SqlError, runner::Runner};
 
 impl Runner {
     /// Fails if the cluster has restarted since the running statement began.
@@ -38,17 +34,6 @@ impl Runner {
             }
             Answer::Failed(failure) => Err(failure.into()),
             _ => Ok(None),
-        }
-    }
-
-    /// Moves the counter of a new table past `id`, and waits until that is on disk.
-    pub(super) async fn start_counter(&self, table: &Schema, id: u64) -> Result<(), SqlError> {
-        loop {
-            let restart = self.handle().system_restart();
-            counters::pass(self.handle(), table, id).await?;
-            if self.await_durability().await?.is_some() && self.handle().system_restart() == restart {
-                return Ok(());
-            }
         }
     }
 }
