@@ -137,7 +137,7 @@ fn what_is_written_reads_the_same() {
         let config = read("t.toml", &text).unwrap();
         let written = write(&config, |_| String::new());
         assert_eq!(read("t.toml", &written), Ok(config), "{written}");
-        assert_eq!(written.matches('=').count(), 15 + 4 * written.matches("[[mgm]]").count() + 2 * 4 + 7);
+        assert_eq!(written.matches('=').count(), 16 + 4 * written.matches("[[mgm]]").count() + 2 * 4 + 7);
     }
     assert_eq!(size_text(3 << 29), "1536MiB");
 }

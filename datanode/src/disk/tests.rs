@@ -209,7 +209,10 @@ impl Tested {
             _ = self.io() || self.serve();
             if !becomes_whole {
                 self.log_in_vain();
-            } else if let Some((&key, &(version, value))) = self.rows.first_key_value() {
+            } else if self.words == [Word::Restored]
+                && let Some((&key, &(version, value))) = self.rows.first_key_value()
+            {
+                // A row that was logged before the end of loading could be one that a later record deletes.
                 self.log(Change { version, key, value: Some(value) });
             }
             if becomes_whole && !remembers && self.words == [Word::Restored] && self.random.one_in(4) {

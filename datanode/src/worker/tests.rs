@@ -401,7 +401,7 @@ impl Cluster {
         }
     }
 
-    /// What a node has sent to the client since the last time, views and time apart.
+    /// What a node has sent to the client since the last time, apart from views, time and dependencies.
     fn hear(&mut self, node: usize) -> Vec<Heard> {
         let at = self.link(node, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
         let out = self.nodes[node].worker.cx.links.writing(at).unwrap();
@@ -419,7 +419,7 @@ impl Cluster {
             self.client[node].processed(&header);
             rest = behind;
         }
-        heard.retain(|(kind, _)| !matches!(kind, Kind::ViewOrd | Kind::TimeOrd));
+        heard.retain(|(kind, _)| !matches!(kind, Kind::ViewOrd | Kind::DependencyOrd | Kind::TimeOrd));
         heard
     }
 
